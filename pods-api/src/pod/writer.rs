@@ -26,6 +26,7 @@ use super::store::StoreConfig;
 use super::table::PodTable;
 use super::tombstone::{Tombstone, Tombstones};
 use super::update::{SourceId, SourcePod, Update};
+use crate::wire::PodView;
 
 /// Receives all changes, on the store's thread. Must not block.
 pub trait EventSink: Send + 'static {
@@ -195,7 +196,7 @@ impl<S: EventSink> StoreWriter<S> {
     fn deleted_while_starting(&self, uid: &PodUid) -> Option<Arc<Record>> {
         let left = &self.tombstones.get(uid.as_str())?.record;
         // A static pod returns only with its manifest.
-        let is_static = || crate::wire::PodView::parse(left.pod_bytes()).is_ok_and(|pod| pod.is_static());
+        let is_static = || PodView::parse(left.pod_bytes()).is_ok_and(|pod| pod.is_static());
         (left.containers().is_empty() && !is_static()).then(|| left.clone())
     }
 

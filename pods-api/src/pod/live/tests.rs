@@ -183,6 +183,17 @@ fn pod_that_was_deleted_before_it_had_containers_returns_while_it_runs() {
 }
 
 #[test]
+fn static_pod_does_not_return_without_its_manifest() {
+    let mut fixture = Fixture::new();
+    let mut pod = PodSketch::new("a").source_pod();
+    pod.pod = PodEdit::new(&pod.pod).annotation("kubernetes.io/config.source", "file").finish().unwrap();
+    fixture.apply(Update::Set { source: SourceId::Manifest, pods: vec![pod] });
+    fixture.live_set(&[]);
+    assert_eq!(fixture.source(SourceId::Manifest, &[]), ["deleted a"]);
+    assert_eq!(fixture.live(&[("a", "running", true)]), [] as [&str; 0]);
+}
+
+#[test]
 fn deletion_timestamp_of_the_source_is_kept_and_its_grace_period_counts() {
     let now = Now { instant: Instant::now(), unix_seconds: 1_000 };
     let deletion = |pod: &v1::Pod| {
