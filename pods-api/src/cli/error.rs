@@ -140,6 +140,8 @@ pub(super) enum ClientError {
     HiddenField(String),
     #[error("nothing has the field of --sort-by; -o json shows the fields that there are")]
     SortField,
+    #[error("cannot fill the template")]
+    Template(#[from] gotmpl::TemplateError),
     #[error("writing the output")]
     Output(#[from] io::Error),
 }

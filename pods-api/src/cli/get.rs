@@ -25,6 +25,7 @@ Examples:
   pods-api get pods -A -w
   pods-api get pods -A --sort-by=.metadata.creationTimestamp
   pods-api get pods -A -o jsonpath='{.items[*].status.podIP}'
+  pods-api get pods -A -o go-template='{{range .items}}{{println .metadata.name}}{{end}}'
   pods-api get pods -A -o custom-columns=NAME:.metadata.name,UID:.metadata.uid
   pods-api get pods -A -o json --fields metadata.name,status.podIPs
   pods-api get containers -A
@@ -202,7 +203,7 @@ impl Get {
         }
         let without_events = match self.output {
             _ if !self.watch => Some("a list"),
-            OutputFormat::Name | OutputFormat::Template(_) => Some("names and templates"),
+            OutputFormat::Name => Some("names"),
             _ => None,
         };
         if let Some(output) = without_events.filter(|_| self.output_watch_events) {

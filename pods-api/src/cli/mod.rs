@@ -13,6 +13,7 @@ mod custom_columns;
 mod doctor;
 mod error;
 mod get;
+mod go_template;
 mod json_path;
 mod kubeconfig;
 mod lookup;

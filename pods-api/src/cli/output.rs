@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::custom_columns::CustomColumns;
 use super::error::ClientError;
+use super::go_template::GoTemplate;
 use super::table::AlignedTable;
 use super::template::JsonPathTemplate;
 use crate::columns::Shown;
@@ -17,7 +18,7 @@ use crate::wire;
 
 /// Help text of `-o`.
 pub(super) const FORMATS: &str = "How to print: `table`, `wide` (more columns), `json`, `yaml`, `name`, \
-    `jsonpath=TEMPLATE` or `custom-columns=HEADER:PATH,...`, as for kubectl";
+    `jsonpath=TEMPLATE`, `go-template=TEMPLATE` or `custom-columns=HEADER:PATH,...`, as for kubectl";
 
 /// The value of `-o`.
 #[derive(Debug, Clone)]
@@ -27,7 +28,8 @@ pub(super) enum OutputFormat {
     Json,
     Yaml,
     Name,
-    Template(JsonPathTemplate),
+    JsonPath(JsonPathTemplate),
+    GoTemplate(GoTemplate),
     Columns(CustomColumns),
 }
 
@@ -36,10 +38,14 @@ impl FromStr for OutputFormat {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Ok(match text.split_once('=').unwrap_or((text, "")) {
-            ("jsonpath", template) if !template.is_empty() => Self::Template(template.parse()?),
+            ("jsonpath", template) if !template.is_empty() => Self::JsonPath(template.parse()?),
             ("jsonpath", _) => {
                 return Err("a template is missing, such as jsonpath='{.metadata.name}'".into());
             }
+            ("go-template" | "template", "") => {
+                return Err("a template is missing, such as go-template='{{.metadata.name}}'".into());
+            }
+            ("go-template" | "template", template) => Self::GoTemplate(template.parse()?),
             ("custom-columns", columns) => Self::Columns(columns.parse()?),
             _ => match text {
                 "table" => Self::Table,
@@ -48,9 +54,11 @@ impl FromStr for OutputFormat {
                 "yaml" => Self::Yaml,
                 "name" => Self::Name,
                 _ => {
-                    return Err("use table, wide, json, yaml, name, jsonpath=TEMPLATE or \
+                    return Err(
+                        "use table, wide, json, yaml, name, jsonpath=TEMPLATE, go-template=TEMPLATE or \
                         custom-columns=HEADER:PATH,..."
-                        .into());
+                            .into(),
+                    );
                 }
             },
         })
@@ -178,7 +186,8 @@ impl Printer {
         let text = match &self.format {
             OutputFormat::Json => to_json(&json(objects)?)?,
             OutputFormat::Yaml => to_yaml(&json(objects)?)?,
-            OutputFormat::Template(template) => template.fill(&json(objects)?),
+            OutputFormat::JsonPath(template) => template.fill(&json(objects)?),
+            OutputFormat::GoTemplate(template) => template.fill(&json(objects)?)?,
             _ => self.lines(&[], objects)?,
         };
         write(&text)
@@ -206,8 +215,11 @@ impl Printer {
             OutputFormat::Yaml => {
                 events.iter().map(|event| Ok(format!("---\n{}", to_yaml(&json(event)?)?))).collect()
             }
-            OutputFormat::Template(template) => {
-                events.iter().map(|(_, object)| Ok(template.fill(&object.json()?))).collect()
+            OutputFormat::JsonPath(template) => {
+                events.iter().map(|event| Ok(template.fill(&json(event)?))).collect()
+            }
+            OutputFormat::GoTemplate(template) => {
+                events.iter().map(|event| Ok(template.fill(&json(event)?)?)).collect()
             }
             _ => {
                 let types: Vec<_> = events.iter().map(|(kind, _)| *kind).collect();

@@ -96,6 +96,15 @@ fn watch_prints_each_change_and_why_it_ended() {
 }
 
 #[test]
+fn templates_can_print_the_type_of_a_change() {
+    let server = serve_web();
+    for output in [r#"jsonpath={.type} {.object.kind}{"\n"}"#, "go-template={{println .type .object.kind}}"] {
+        let arguments = ["get", "pods", "-A", "-w", "--output-watch-events", "-o", output];
+        assert_eq!(RunningCommand::start(&server, &arguments).line(), "ADDED Pod");
+    }
+}
+
+#[test]
 fn watched_table_keeps_the_last_row_of_a_deleted_pod() {
     let server = serve_web();
     let watching = RunningCommand::start(&server, &["get", "pods", "-A", "-w"]);

@@ -130,6 +130,8 @@ fn objects_are_printed_for_programs() {
     assert!(yaml.contains("version: \"1\"") || yaml.contains("version: '1'"), "{yaml}");
     let template = r#"jsonpath={range .items[*]}{.metadata.name}{"\t"}{.metadata.uid}{"\n"}{end}"#;
     assert_eq!(get(&server, &["pods", "-A", "-o", template]), format!("web-node-1\t{UID}\n"));
+    let template = "go-template={{range .items}}{{println .metadata.name .metadata.uid}}{{end}}";
+    assert_eq!(get(&server, &["pods", "-A", "-o", template]), format!("web-node-1 {UID}\n"));
     let columns = "custom-columns=NAME:.metadata.name,IMAGE:.spec.containers[*].image";
     let rows = get(&server, &["pods", "-A", "-o", columns]);
     assert_eq!(rows, "NAME         IMAGE\nweb-node-1   registry.example/main:1\n");
@@ -155,6 +157,7 @@ fn pods_are_selected_cut_and_sorted() {
     );
     for (arguments, expected) in [
         (&["--fields", "spec.nope", "-o", "json"][..], "spec.nope"),
+        (&["-A", "-o", "go-template={{index .items 7}}"], "cannot fill the template: "),
         (&["-l", "app in b"], "expected `(`"),
         (&["-A", "--sort-by", "spec.nope"], "-o json shows the fields"),
         (&["-n", "shop,web"], "\"shop,web\" is not the name of a namespace"),
