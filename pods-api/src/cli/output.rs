@@ -268,7 +268,8 @@ impl Printer {
         if self.prints_event_types {
             header.insert(0, "EVENT".to_owned());
             for (row, kind) in rows.iter_mut().zip(types) {
-                row.insert(0, kind.as_str_name().to_owned());
+                // As wide as MODIFIED, so that the other columns do not move later.
+                row.insert(0, format!("{:8}", kind.as_str_name()));
             }
         }
         if !self.is_header_printed {

@@ -66,8 +66,8 @@ fn watch_prints_each_change_and_why_it_ended() {
     let mut watching = RunningCommand::start(&server, &command);
     let of_objects = RunningCommand::start(&server, &command[..7]);
     let table = RunningCommand::start(&server, &["get", "pods", "-n", "shop", "-w", "--output-watch-events"]);
-    assert!(table.line().starts_with("EVENT   NAME "));
-    assert!(table.line().starts_with("ADDED   web-"));
+    assert!(table.line().starts_with("EVENT      NAME "));
+    assert!(table.line().starts_with("ADDED      web-"));
     let event = |watching: &RunningCommand| {
         let event = json(&watching.line());
         let object = &event["object"]["metadata"];
