@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
+use tonic_types::StatusExt as _;
 
 use super::ServerAddress;
 use super::error::ClientError;
@@ -25,8 +26,11 @@ pub(super) const MESSAGE_LIMIT: usize = 512 << 20;
 /// trips.
 const WINDOW: u32 = 4 << 20;
 
-/// How long a command waits for the first answer. A healthy server needs less than a millisecond.
-const FIRST_ANSWER: Duration = Duration::from_secs(10);
+/// How long [`quick_call`] waits for the answer. A healthy server needs less than a millisecond.
+const QUICK_CALL: Duration = Duration::from_secs(10);
+
+/// How long [`paced_call`] repeats a call.
+const RATE_LIMIT_WAIT: Duration = Duration::from_secs(5);
 
 /// How long every command waits for a server, which may have been started just before the command.
 const START: Duration = Duration::from_secs(1);
@@ -67,7 +71,8 @@ async fn wait_for_restart(socket: &Path, limit: Duration) -> Result<(), ClientEr
 /// Waits for a server that has just started and still reads its sources. Other servers count as ready.
 pub(super) async fn wait_until_ready(channel: &Channel) -> Result<(), ClientError> {
     let mut client = HealthClient::new(channel.clone());
-    let is_ready = async || match first_answer(client.check(HealthCheckRequest::default())).await {
+    let is_ready = async || match quick_call(async || client.check(HealthCheckRequest::default()).await).await
+    {
         Ok(answer) => Ok(answer.status() != ServingStatus::NotServing),
         Err(error @ ClientError::Silent(_)) => Err(error),
         Err(_) => Ok(true),
@@ -97,12 +102,30 @@ pub(super) async fn connect_to_pods_api(address: &ServerAddress) -> Result<Chann
     connect_to(address, &[DEFAULT_SOCKET]).await
 }
 
-/// Waits for the answer to the first call of a command.
-pub(super) async fn first_answer<T>(
-    call: impl Future<Output = Result<Response<T>, Status>>,
+/// Makes a call that a healthy server answers at once.
+pub(super) async fn quick_call<T>(
+    call: impl AsyncFnMut() -> Result<Response<T>, Status>,
 ) -> Result<T, ClientError> {
-    let answer = timeout(FIRST_ANSWER, call).await.map_err(|_| ClientError::Silent(FIRST_ANSWER))?;
-    Ok(answer?.into_inner())
+    Ok(timeout(QUICK_CALL, paced_call(call)).await.map_err(|_| ClientError::Silent(QUICK_CALL))??)
+}
+
+/// Makes a call, and repeats it while the rate limit rejects it. All commands of a user share one limit, which a loop
+/// in a shell reaches.
+pub(super) async fn paced_call<T>(
+    mut call: impl AsyncFnMut() -> Result<Response<T>, Status>,
+) -> Result<T, Status> {
+    let start = Instant::now();
+    loop {
+        let status = match call().await {
+            Ok(response) => return Ok(response.into_inner()),
+            Err(status) => status,
+        };
+        let retry = status.get_details_retry_info().filter(|_| status.code() == Code::ResourceExhausted);
+        match retry.and_then(|retry| retry.retry_delay) {
+            Some(delay) if delay < RATE_LIMIT_WAIT.saturating_sub(start.elapsed()) => sleep(delay).await,
+            _ => return Err(status),
+        }
+    }
 }
 
 async fn connect_to(address: &ServerAddress, defaults: &[&str]) -> Result<Channel, ClientError> {

@@ -127,7 +127,7 @@ impl Get {
             return Err(ClientError::HiddenField(field));
         }
         let has_default_socket = self.target.socket.is_none();
-        let mut client = PodClient::new(channel.clone(), selection, fields, grant.visible_fields.clone());
+        let client = PodClient::new(channel.clone(), selection, fields, grant.visible_fields.clone());
         if self.watch {
             if has_default_socket {
                 note_old_containers()?;

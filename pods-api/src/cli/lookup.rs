@@ -15,7 +15,9 @@ use tonic::transport::Channel;
 use super::ServerAddress;
 use super::admin::note_old_containers;
 use super::completion::{namespace, output_format};
-use super::connect::{MESSAGE_LIMIT, connect_to_pods_api, wait_for_default_server, wait_until_ready};
+use super::connect::{
+    MESSAGE_LIMIT, connect_to_pods_api, paced_call, wait_for_default_server, wait_until_ready,
+};
 use super::error::ClientError;
 use super::lookup_key::{KeyArguments, container_of_path};
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
@@ -97,10 +99,11 @@ fn has_any_namespace(key: Option<&Key>) -> bool {
 async fn look_up(channel: &Channel, key: Option<Key>, wait: Duration) -> Result<LookupResponse, ClientError> {
     let call = |key, wait: Duration| {
         let mut client = NodeClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LIMIT);
-        async move { client.lookup(LookupRequest { key, wait: wait.try_into().ok() }).await }
+        let request = LookupRequest { key, wait: wait.try_into().ok() };
+        paced_call(async move || client.lookup(request.clone()).await)
     };
     let status = match call(key.clone(), wait).await {
-        Ok(response) => return Ok(response.into_inner()),
+        Ok(response) => return Ok(response),
         Err(status) => status,
     };
     let has_namespace = !has_any_namespace(key.as_ref());
@@ -113,7 +116,7 @@ async fn look_up(channel: &Channel, key: Option<Key>, wait: Duration) -> Result<
                 [] => ClientError::NoSuchName { message, has_namespace },
                 [only] if !has_namespace => {
                     let uid = Some(Key::PodUid(only.uid().to_owned()));
-                    return Ok(call(uid, Duration::ZERO).await?.into_inner());
+                    return Ok(call(uid, Duration::ZERO).await?);
                 }
                 several if !has_namespace => {
                     ClientError::SeveralPods(several.iter().map(full_name).collect())

@@ -20,7 +20,7 @@ use serde_json::Value;
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
-use super::connect::{MESSAGE_LIMIT, first_answer};
+use super::connect::{MESSAGE_LIMIT, paced_call, quick_call};
 use super::error::ClientError;
 use super::output::Printable;
 use super::selection::{NamedPod, PodSelection};
@@ -72,20 +72,20 @@ impl PodClient {
     }
 
     /// Lists the selected pods in the order of the selected names, then by namespace and name.
-    pub(super) async fn list(&mut self) -> Result<Vec<ShownPod>, ClientError> {
-        let mut received = Vec::new();
+    pub(super) async fn list(&self) -> Result<Vec<ShownPod>, ClientError> {
+        let (mut client, mut received) = (self.client.clone(), Vec::new());
         if let Some(uids) = self.selection.uids() {
             for uid in uids {
-                let request = self.request(GetPodRequest { pod_uid: uid.clone() });
-                match self.client.get_pod(request).await {
-                    Ok(response) => received.push(response.into_inner().pod),
+                let request = || self.request(GetPodRequest { pod_uid: uid.clone() });
+                match paced_call(async || client.get_pod(request()).await).await {
+                    Ok(response) => received.push(response.pod),
                     Err(status) if status.code() == Code::NotFound => {}
                     Err(status) => return Err(status.into()),
                 }
             }
         } else {
-            let request = self.request(ListPodsRequest {});
-            received = self.client.list_pods(request).await?.into_inner().pods;
+            let request = || self.request(ListPodsRequest {});
+            received = paced_call(async || client.list_pods(request()).await).await?.pods;
         }
         let mut pods = Vec::new();
         for bytes in received {
@@ -159,7 +159,8 @@ impl PodClient {
 
 /// Asks the server what its access rules show to this caller. The kubelet has no such rules.
 pub(super) async fn own_grant(channel: Channel) -> Result<Grant, ClientError> {
-    let rule = match first_answer(NodeClient::new(channel).who_am_i(WhoAmIRequest {})).await {
+    let mut client = NodeClient::new(channel);
+    let rule = match quick_call(async || client.who_am_i(WhoAmIRequest {}).await).await {
         Ok(answer) => answer.rule,
         Err(ClientError::Call(status)) if status.code() == Code::Unimplemented => String::new(),
         Err(error) => return Err(error),

@@ -7,7 +7,7 @@ use pods_api_proto::podsapi::v1::{Watcher, WatchersRequest};
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 
-use super::connect::first_answer;
+use super::connect::quick_call;
 use super::error::ClientError;
 use super::output::Printable;
 use crate::columns::{HIDDEN, Shown};
@@ -15,7 +15,8 @@ use crate::durations::format_duration;
 
 /// Asks the server for the open watches. A caller that is restricted by its access rule gets only its own.
 pub(super) async fn watches(channel: Channel) -> Result<Vec<Watcher>, ClientError> {
-    Ok(first_answer(NodeClient::new(channel).watchers(WatchersRequest {})).await?.watchers)
+    let mut client = NodeClient::new(channel);
+    Ok(quick_call(async || client.watchers(WatchersRequest {}).await).await?.watchers)
 }
 
 fn age_seconds(watch: &Watcher) -> Option<i64> {

@@ -6,7 +6,7 @@ use pods_api_proto::podsapi::v1::{WhoAmIRequest, WhoAmIResponse};
 use serde_json::{Value, json};
 
 use super::ServerAddress;
-use super::connect::{connect_to_pods_api, first_answer};
+use super::connect::{connect_to_pods_api, quick_call};
 use super::error::ClientError;
 use super::output::ReportFormat;
 
@@ -22,8 +22,8 @@ pub struct WhoAmI {
 
 impl WhoAmI {
     pub(super) async fn run(self) -> Result<(), ClientError> {
-        let channel = connect_to_pods_api(&self.target).await?;
-        let answer = first_answer(NodeClient::new(channel).who_am_i(WhoAmIRequest {})).await?;
+        let mut client = NodeClient::new(connect_to_pods_api(&self.target).await?);
+        let answer = quick_call(async || client.who_am_i(WhoAmIRequest {}).await).await?;
         self.output.print(&json(&answer), |_| describe(&answer))
     }
 }

@@ -169,6 +169,17 @@ fn pods_are_selected_cut_and_sorted() {
 }
 
 #[test]
+fn command_waits_for_the_rate_limit() {
+    let manifest = pod_manifest(&serde_json::json!({"name": "web"}));
+    let setup = Setup::new().argument("--rate-limit-qps=1").argument("--rate-limit-burst=1");
+    let server = setup.manifest("web.json", &manifest).start();
+    eventually("the server to reject a call", TIMEOUT, || {
+        assert_eq!(get(&server, &["pods", "-o", "name"]), "pod/web-node-1\n");
+        server.metric("pods_api_requests_rejected_total{reason=\"rate_limit\"}").filter(|count| *count > 0.0)
+    });
+}
+
+#[test]
 fn hidden_fields_are_printed_as_hyphens() {
     let uid = rustix::process::geteuid().as_raw();
     let rule = format!("--allow=uid={uid},fields=metadata.name+metadata.namespace+metadata.uid+status.phase");
