@@ -40,6 +40,7 @@ pub(super) fn container_fields() -> Mask {
 pub(super) struct ListedContainer {
     namespace: String,
     pod: String,
+    pod_uid: String,
     name: String,
     /// `app`, `init`, `sidecar` or `ephemeral`.
     kind: &'static str,
@@ -109,6 +110,7 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
         ListedContainer {
             namespace: meta.namespace().to_owned(),
             pod: meta.name().to_owned(),
+            pod_uid: meta.uid().to_owned(),
             name: container.name().to_owned(),
             kind,
             id: without_scheme(container.container_id()).to_owned(),
@@ -134,6 +136,7 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
             containers.push(ListedContainer {
                 namespace: meta.namespace().to_owned(),
                 pod: meta.name().to_owned(),
+                pod_uid: meta.uid().to_owned(),
                 name: planned.name().to_owned(),
                 kind,
                 image: planned.image().to_owned(),
@@ -231,9 +234,9 @@ impl Printable for ListedContainer {
 
     fn json(&self) -> Result<Value, ClientError> {
         let mut container = json!({
-            "namespace": self.namespace, "pod": self.pod, "name": self.name, "type": self.kind, "id": self.id,
-            "image": self.image, "state": self.state, "reason": self.reason, "message": self.message,
-            "ready": self.is_ready, "lastExit": self.last_exit.as_ref().map(exit_json),
+            "namespace": self.namespace, "pod": self.pod, "podUid": self.pod_uid, "name": self.name,
+            "type": self.kind, "id": self.id, "image": self.image, "state": self.state, "reason": self.reason,
+            "message": self.message, "ready": self.is_ready, "lastExit": self.last_exit.as_ref().map(exit_json),
             "restarts": self.restarts, "pid": self.pid,
         });
         // A template prints nothing for a missing field, but `null` for this value.
