@@ -1,6 +1,7 @@
 """Prints each change of the node's pods, for as long as it runs."""
 
 import os
+import signal
 import sys
 import time
 
@@ -48,6 +49,7 @@ def report(change, pod):
     print(f"{change} {pod.metadata.namespace}/{pod.metadata.name}", flush=True)
 
 
+signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C ends the program without a traceback.
 pods = {}
 while True:
     # A watch ends when the server restarts or this client is too slow. The next one begins with all pods.
