@@ -8,7 +8,6 @@ mod port;
 
 pub(crate) use port::Port;
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
 use std::sync::Arc;
@@ -20,7 +19,8 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use prometheus_client::registry::Registry;
-use serde::{Deserialize, Serialize};
+
+use crate::service::{CheckState, ReadinessCheck, ReportStatus};
 
 /// The most connections at the same time. The clients are probes, Prometheus and people, so there are only a few.
 pub(crate) const MAX_CONNECTIONS: usize = 128;
@@ -31,68 +31,21 @@ const LIFETIME: Duration = Duration::from_secs(10);
 /// The answer of `/`.
 const PAGES: &str = "/metrics\n/healthz\n/readyz\n/readyz?verbose\n/status\n";
 
-/// The answer of /status, which `pods-api doctor` shows.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ServerStatus {
-    /// The state of each part of the server.
-    pub checks: Vec<ReadinessCheck>,
-    /// How often the server has compared the status from the kubelet with that from the container runtime.
-    pub status_comparisons: u64,
-    /// How often each field differed in these comparisons. Omits fields that never differed.
-    pub status_differences: BTreeMap<String, u64>,
-}
-
-/// The state of one part of the server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ReadinessCheck {
-    /// The name of the part, such as `source/manifest`.
-    pub name: String,
-    pub state: CheckState,
-    /// Details, and what to do about a problem.
-    pub detail: String,
-}
-
-/// Whether a part of the server works.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum CheckState {
-    /// It works.
-    Ok,
-    /// It has a problem, but the server answers calls.
-    Degraded,
-    /// It has a problem, and the server is not ready.
-    Failed,
-}
-
-impl CheckState {
-    /// The name of the state in all outputs.
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Degraded => "degraded",
-            Self::Failed => "failed",
-        }
-    }
-}
-
-/// Returns the current status of the server.
-pub(crate) type ReadStatus = Arc<dyn Fn() -> ServerStatus + Send + Sync>;
-
 #[derive(Clone)]
 struct Admin {
     metrics: Arc<Registry>,
-    status: ReadStatus,
+    status: Arc<dyn ReportStatus>,
 }
 
 /// Starts the thread that serves the admin listener. It ends with the process.
-pub(crate) fn start(port: Port, metrics: Arc<Registry>, status: ReadStatus) -> io::Result<()> {
+pub(crate) fn start(port: Port, metrics: Arc<Registry>, status: Arc<dyn ReportStatus>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let thread = std::thread::Builder::new().name("pods-admin".into());
     thread.spawn(move || runtime.block_on(serve(port, metrics, status))).map(drop)
 }
 
 /// Serves the admin listener. Never returns. Waits first if another process has the port.
-async fn serve(port: Port, metrics: Arc<Registry>, status: ReadStatus) {
+async fn serve(port: Port, metrics: Arc<Registry>, status: Arc<dyn ReportStatus>) {
     let router = Router::new()
         .route("/", get(|| async { PAGES }))
         .route("/metrics", get(show_metrics))
@@ -112,14 +65,15 @@ async fn show_metrics(State(admin): State<Admin>, request: HeaderMap) -> Respons
 
 /// Indents the JSON, because people read it with curl.
 async fn show_status(State(admin): State<Admin>) -> Response {
-    let text = serde_json::to_string_pretty(&(admin.status)()).expect("all keys of the status are strings");
+    let text =
+        serde_json::to_string_pretty(&admin.status.status()).expect("all keys of the status are strings");
     ([(header::CONTENT_TYPE, "application/json")], text + "\n").into_response()
 }
 
 async fn show_readiness(State(admin): State<Admin>, RawQuery(query): RawQuery) -> (StatusCode, String) {
     let verbose =
         query.is_some_and(|query| query.split('&').any(|part| part.split('=').next() == Some("verbose")));
-    report(&(admin.status)().checks, verbose)
+    report(&admin.status.status().checks, verbose)
 }
 
 /// Writes the response of /readyz, in the format of the health endpoints of Kubernetes.

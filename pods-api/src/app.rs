@@ -142,10 +142,10 @@ async fn run(config: &Config) -> Result<(), AppError> {
     let kubernetes = kubernetes.map(|listener| (listener, kubernetes_addresses));
     let clients = ClientServer::start(config, limits, &pipeline, listener, kubernetes).await?;
     let admin_address = admin_port.as_ref().map(admin::Port::address);
+    let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf));
+    clients.service.reporter.get_or_init(|| Arc::<StatusView>::downgrade(&view));
     if let Some(port) = admin_port {
-        let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf));
-        let registry = view.clone().registry();
-        admin::start(port, registry, Arc::new(move || view.status()))
+        admin::start(port, view.clone().registry(), view.clone())
             .map_err(AppError::start("the admin thread"))?;
     }
     info!(

@@ -1,6 +1,6 @@
 //! Serves gRPC clients, on the server's own socket and on that of the kubelet, and clients of the Kubernetes API.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tonic::service::Routes;
@@ -61,6 +61,7 @@ impl ClientServer {
             shares: Shares::new(limits, config.rates),
             refusals: RefusalLog::default(),
             watch_buffer: config.watch_buffer,
+            reporter: OnceLock::new(),
         });
         let kubernetes =
             kubernetes.zip(pipeline.timeline.clone()).map(|((listener, addresses), timeline)| {

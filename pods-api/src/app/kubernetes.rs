@@ -6,11 +6,10 @@ use std::sync::Arc;
 use super::AppError;
 use super::node::ApiServerAccess;
 use super::own_socket::OwnSocket;
-use crate::admin::{CheckState, ReadinessCheck};
 use crate::causes::with_causes;
 use crate::config::{Config, KubernetesTls};
 use crate::http::{CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline};
-use crate::service::Service;
+use crate::service::{CheckState, ReadinessCheck, Service};
 use crate::tokens::{ApiServerConnection, Authenticator, ConnectApiServer};
 use crate::transport::Listener;
 

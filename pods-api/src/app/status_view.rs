@@ -1,4 +1,5 @@
-//! Collects the state of all modules for `/readyz`, `/status` and `/metrics`. Runs on the control thread.
+//! Collects the state of all modules for `/readyz`, `/status`, `/metrics` and the call `Status`. Runs on the threads
+//! `admin` and `control`.
 
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -11,12 +12,11 @@ use super::kubernetes::KubernetesEndpoint;
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
 use super::sources::SourceReports;
-use crate::admin::{CheckState, ReadinessCheck, ServerStatus};
 use crate::grpc::GrpcServer;
 use crate::kernel::{EbpfState, KernelView};
 use crate::metrics;
 use crate::pod::SourceId;
-use crate::service::Service;
+use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
 use crate::source::upstream::UpstreamLink;
 use crate::transport::{ReactorMonitor, ReactorStatus};
 
@@ -57,22 +57,6 @@ impl StatusView {
         let families = metrics::Families(move |scrape: &mut metrics::Scrape<'_>| self.metrics(scrape));
         registry.register_collector(Box::new(families));
         Arc::new(registry)
-    }
-
-    /// The answer of `/status`. Its checks are also those of `/readyz`.
-    pub(super) fn status(&self) -> ServerStatus {
-        let runtime = self.sources.container_runtime.as_ref().map(|status| status.report());
-        let runtime = runtime.unwrap_or_default();
-        ServerStatus {
-            checks: self.checks(),
-            status_comparisons: runtime.counts.comparisons,
-            status_differences: runtime
-                .differences
-                .into_iter()
-                .filter(|(_, count)| *count > 0)
-                .map(|(field, count)| (field.to_owned(), count))
-                .collect(),
-        }
     }
 
     fn checks(&self) -> Vec<ReadinessCheck> {
@@ -203,6 +187,12 @@ impl StatusView {
         metrics::kernel(scrape, &self.kernel)?;
         metrics::ebpf(scrape, &self.ebpf)?;
         metrics::transport(scrape, &self.reactor.status())
+    }
+}
+
+impl ReportStatus for StatusView {
+    fn status(&self) -> ServerStatus {
+        ServerStatus { version: env!("CARGO_PKG_VERSION").to_owned(), checks: self.checks() }
     }
 }
 

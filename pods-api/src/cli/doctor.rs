@@ -1,24 +1,22 @@
 //! `doctor`: shows whether each part of the server on this machine works, and what to do if one does not.
-//!
-//! Asks the admin listener, not the Pods API: it answers before the server is ready, and shows no pod data.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use clap::Args;
 
-use super::admin::AdminListener;
 use super::compare::{ComparisonReport, compare};
 use super::error::ClientError;
 use super::output::ReportFormat;
-use crate::admin::{CheckState, ReadinessCheck, ServerStatus};
+use super::status::StatusAddress;
 use crate::config::KUBELET_SOCKET;
+use crate::service::{CheckState, ReadinessCheck, ServerStatus};
 
 /// The arguments of `doctor`.
 #[derive(Debug, Args)]
 pub struct Doctor {
     #[command(flatten)]
-    admin: AdminListener,
+    server: StatusAddress,
     /// How to print the result
     #[arg(short, long, value_enum, default_value_t)]
     output: ReportFormat,
@@ -36,13 +34,13 @@ impl Doctor {
     }
 
     fn compare(&self) -> Result<(), ClientError> {
-        let comparison = super::in_runtime(compare(&self.admin.socket, &self.kubelet_socket))?;
+        let comparison = super::in_runtime(compare(&self.server.socket, &self.kubelet_socket))?;
         self.output.print(&comparison, ComparisonReport::describe)?;
         if comparison.unexpected() == 0 { Ok(()) } else { Err(ClientError::Differs) }
     }
 
     fn check(&self) -> Result<(), ClientError> {
-        let status: ServerStatus = self.admin.get("/status", |answer| Ok(serde_json::from_str(answer)?))?;
+        let status = self.server.status()?;
         self.output.print(&status, describe)?;
         let named = |state| -> Vec<_> {
             status
@@ -60,7 +58,7 @@ impl Doctor {
     }
 }
 
-/// Formats one line for each part of the server, and how well the statuses of pods agree.
+/// Formats one line for each part of the server.
 fn describe(status: &ServerStatus) -> String {
     let width = status.checks.iter().map(|check| check.name.len()).max().unwrap_or_default();
     let mut text = String::new();
@@ -68,25 +66,10 @@ fn describe(status: &ServerStatus) -> String {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{:<8}  {name:<width$}  {detail}", state.as_str());
     }
-    let ServerStatus { status_comparisons: comparisons, status_differences: differences, .. } = status;
-    match (comparisons, differences.is_empty()) {
-        (0, _) => {}
-        (_, true) => {
-            let _ = writeln!(
-                text,
-                "\nThe kubelet's status and the container runtime agreed in all {comparisons} comparisons."
-            );
-        }
-        (_, false) => {
-            let _ = writeln!(
-                text,
-                "\nThe kubelet's status was compared with the container runtime {comparisons} times. Brief \
-                 differences are normal, because the kubelet looks once a second. Differences by field:"
-            );
-            for (field, count) in differences {
-                let _ = writeln!(text, "  {field}: {count}");
-            }
-        }
+    if status.checks.iter().all(|check| check.detail.is_empty()) {
+        text.push_str(
+            "\nAn access rule hides the details from this caller. Run this on the node to see them.\n",
+        );
     }
     text
 }
@@ -96,18 +79,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_part_has_a_line_and_differences_are_named() {
+    fn every_part_has_a_line() {
         let check = |name: &str, state| ReadinessCheck { name: name.into(), state, detail: "detail".into() };
-        let mut status = ServerStatus {
+        let status = ServerStatus {
             checks: vec![check("source/cri", CheckState::Degraded), check("ebpf", CheckState::Ok)],
-            status_comparisons: 0,
-            status_differences: [].into(),
+            version: "1.0.0".into(),
         };
         let lines = "degraded  source/cri  detail\nok        ebpf        detail\n";
         assert_eq!(describe(&status), lines);
-        status.status_comparisons = 7;
-        assert!(describe(&status).ends_with("agreed in all 7 comparisons.\n"));
-        status.status_differences.insert("phase".into(), 2);
-        assert!(describe(&status).ends_with("\n  phase: 2\n"));
     }
 }

@@ -55,20 +55,9 @@ pub(super) enum ClientError {
     WatchClosed,
     #[error(
         "no answer from the admin listener at {address}: {source}\nis the server running? its --admin and the one given \
-         here must be the same; in a pod, this needs hostNetwork"
+         here must be the same. With --admin off, this command asks through the socket"
     )]
     Admin { address: String, source: io::Error },
-    #[error(
-        "the server has no admin listener to ask (PODS_API_ADMIN or --admin is none)\ngive serve and doctor the same \
-         address, such as 127.0.0.1:9477"
-    )]
-    NoAdmin,
-    #[error(
-        "--admin has no default with the socket {}\ngive the address of that server's admin listener, and run this in \
-         the server's network. A server with its own --socket has one only with --admin, such as 127.0.0.1:9478",
-        .0.display()
-    )]
-    NoAdminOf(PathBuf),
     #[error(
         "cannot read {}: {source}\nthe server writes it if it runs with --kubernetes-listen, and only the server's user, \
          usually root, can read it", .path.display()

@@ -3,7 +3,6 @@
 use clap::Args;
 
 use super::ServerAddress;
-use super::admin::note_old_containers;
 use super::changes::{print_container_changes, print_pod_changes};
 use super::completion::{output_format, resource_or_pod};
 use super::connect::{connect, connect_to_pods_api, wait_for_default_server};
@@ -14,6 +13,7 @@ use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, pri
 use super::pods::{PodClient, column_fields, full_name, own_grant, pods_named};
 use super::selection::{NamedPod, PodSelection};
 use super::sort::sort_by;
+use super::status::note_old_pods;
 use super::watches::watches;
 use crate::pod::Namespace;
 use crate::wire::Mask;
@@ -126,12 +126,9 @@ impl Get {
         if let Some(field) = selection.hidden_field(&grant.visible_fields) {
             return Err(ClientError::HiddenField(field));
         }
-        let has_default_socket = self.target.socket.is_none();
         let client = PodClient::new(channel.clone(), selection, fields, grant.visible_fields.clone());
         if self.watch {
-            if has_default_socket {
-                note_old_containers()?;
-            }
+            note_old_pods(channel).await?;
             let options = self.table_options(&client.selection);
             let printer = Printer::new(self.output, options).with_event_types(self.output_watch_events);
             return if is_of_pods {
@@ -149,9 +146,7 @@ impl Get {
             let message = selection.describe_empty("containers", &grant);
             self.print(resource, containers(&pods)?, selection, &message)?;
         }
-        if has_default_socket {
-            note_old_containers()?;
-        }
+        note_old_pods(channel.clone()).await?;
         if missing.is_empty() {
             return Ok(());
         }

@@ -13,7 +13,6 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::ServerAddress;
-use super::admin::note_old_containers;
 use super::completion::{namespace, output_format};
 use super::connect::{
     MESSAGE_LIMIT, connect_to_pods_api, paced_call, wait_for_default_server, wait_until_ready,
@@ -22,6 +21,7 @@ use super::error::ClientError;
 use super::lookup_key::{KeyArguments, container_of_path};
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
 use super::pods::{ShownPod, full_name, own_grant, pods_named};
+use super::status::note_old_pods;
 use crate::columns::{HIDDEN, NONE, Shown};
 use crate::wire::{Mask, without_scheme};
 
@@ -86,7 +86,7 @@ impl Lookup {
         let options =
             TableOptions { with_namespace: true, without_header: self.no_headers, ..Default::default() };
         Printer::new(self.output, options).single(&found)?;
-        if self.target.socket.is_none() { note_old_containers() } else { Ok(()) }
+        note_old_pods(channel).await
     }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! `get pods` and `get containers` also work with the kubelet's own Pods API. Each command uses one thread.
 
-mod admin;
 mod arguments;
 mod changes;
 mod compare;
@@ -23,6 +22,7 @@ mod pods;
 mod processes;
 mod selection;
 mod sort;
+mod status;
 mod table;
 mod template;
 mod version;

@@ -4,33 +4,24 @@ use std::io::{self, Write as _};
 
 use clap::Args;
 
-use super::admin::AdminListener;
 use super::error::ClientError;
 use super::output::print_note;
+use super::status::StatusAddress;
 use crate::causes::with_causes;
 
 /// The arguments of `version`.
 #[derive(Debug, Args)]
 pub struct Version {
     #[command(flatten)]
-    admin: AdminListener,
+    server: StatusAddress,
 }
 
 impl Version {
     pub(super) fn run(&self) -> Result<(), ClientError> {
         writeln!(io::stdout(), "client {}", env!("CARGO_PKG_VERSION"))?;
-        match self.admin.get("/metrics", read_version) {
-            Ok(version) => Ok(writeln!(io::stdout(), "server {version}")?),
+        match self.server.status() {
+            Ok(status) => Ok(writeln!(io::stdout(), "server {}", status.version)?),
             Err(error) => print_note(&with_causes(&error)),
         }
     }
-}
-
-/// Finds the version in the server's metrics.
-fn read_version(metrics: &str) -> io::Result<String> {
-    let version = |line: &str| {
-        let (version, _) = line.strip_prefix("pods_api_build_info{version=\"")?.split_once('"')?;
-        Some(version.to_owned())
-    };
-    metrics.lines().find_map(version).ok_or_else(|| io::Error::other("what answers there is no pods-api"))
 }

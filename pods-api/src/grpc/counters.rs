@@ -35,6 +35,8 @@ pub enum Method {
     WhoAmI,
     /// podsapi.v1 Watchers.
     Watchers,
+    /// podsapi.v1 Status.
+    Status,
 }
 
 impl Api {
@@ -54,12 +56,12 @@ impl Api {
 
 impl Method {
     /// Every method.
-    pub const ALL: [Self; 6] =
-        [Self::List, Self::Get, Self::Watch, Self::Lookup, Self::WhoAmI, Self::Watchers];
+    pub const ALL: [Self; 7] =
+        [Self::List, Self::Get, Self::Watch, Self::Lookup, Self::WhoAmI, Self::Watchers, Self::Status];
 
     /// The method of podsapi.v1.Node with this name.
     pub(super) fn of_node(name: &[u8]) -> Option<Self> {
-        [Self::Lookup, Self::WhoAmI, Self::Watchers]
+        [Self::Lookup, Self::WhoAmI, Self::Watchers, Self::Status]
             .into_iter()
             .find(|method| method.as_str().as_bytes() == name)
     }
@@ -72,6 +74,7 @@ impl Method {
             Self::Lookup => CallKind::Lookup,
             Self::WhoAmI => CallKind::Other,
             Self::Watchers => CallKind::Watchers,
+            Self::Status => CallKind::Status,
         }
     }
 
@@ -85,6 +88,7 @@ impl Method {
             Self::Lookup => "Lookup",
             Self::WhoAmI => "WhoAmI",
             Self::Watchers => "Watchers",
+            Self::Status => "Status",
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `podsapi.v1.Node`: looks up pods, describes the caller, and lists the open watches.
+//! `podsapi.v1.Node`: looks up pods, describes the caller and the server, and lists the open watches.
 //!
 //! Runs as a tower service on the control thread. The workers answer most lookups themselves, see
 //! [`answer_at_once`](super::lookup::answer_at_once). The other calls are rare.
@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use pods_api_proto::podsapi::v1::node_server::Node;
 use pods_api_proto::podsapi::v1::{
-    LookupRequest, LookupResponse, Watcher, WatchersRequest, WatchersResponse, WhoAmIRequest, WhoAmIResponse,
+    LookupRequest, LookupResponse, StatusRequest, StatusResponse, Watcher, WatchersRequest, WatchersResponse,
+    WhoAmIRequest, WhoAmIResponse,
 };
 
 use super::counters::Api;
@@ -123,6 +124,15 @@ impl Node for NodeService {
     ) -> Result<tonic::Response<WatchersResponse>, tonic::Status> {
         let watches = self.list_watches(&caller_of(&request));
         watches.map(tonic::Response::new).map_err(|status| to_tonic(&status))
+    }
+
+    async fn status(
+        &self,
+        request: tonic::Request<StatusRequest>,
+    ) -> Result<tonic::Response<StatusResponse>, tonic::Status> {
+        let status =
+            self.service.status(&caller_of(&request)).map_err(|refusal| to_tonic(&refusal.into()))?;
+        Ok(tonic::Response::new(status.into()))
     }
 }
 

@@ -92,6 +92,7 @@ impl Node {
             shares,
             refusals: RefusalLog::default(),
             watch_buffer: 1024,
+            reporter: std::sync::OnceLock::new(),
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
         let others = tonic::service::Routes::default();

@@ -1,7 +1,7 @@
 //! Admits calls: checks the caller's share, its permissions, its rate limit, and whether the server is ready.
 
 use std::os::fd::BorrowedFd;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use super::caller::{Caller, is_same_program};
 use super::connection_share::ConnectionShare;
@@ -9,6 +9,7 @@ use super::denial::Denial;
 use super::reader::PodReader;
 use super::refusal::Refusal;
 use super::refusal_log::{RefusalLog, RefusalReason};
+use super::status::ReportStatus;
 use crate::access::{Grant, Identify, Operation, Peer, Policy, RateClass, Resource, Shares};
 use crate::pod::{Locate, PodStore};
 use crate::watch::{Hub, WatcherInfo};
@@ -34,6 +35,9 @@ pub struct Service {
     pub refusals: RefusalLog,
     /// How many events can wait for a slow watch.
     pub watch_buffer: usize,
+    /// Reports the status of the server. It is set after the workers have started, because it describes them, too. Weak,
+    /// because it refers to this service.
+    pub reporter: OnceLock<Weak<dyn ReportStatus>>,
 }
 
 /// A kind of call: which permission the caller needs, and which rate limit counts the call.
@@ -49,6 +53,8 @@ pub enum CallKind {
     Lookup,
     /// Lists the open watches.
     Watchers,
+    /// Shows the status of the server. Every rule allows this.
+    Status,
     /// Shows no pods except the caller's own, so every caller may make it.
     Other,
 }
@@ -61,7 +67,7 @@ impl CallKind {
             Self::Get => Some(Operation::Get),
             Self::Watch | Self::Watchers => Some(Operation::Watch),
             Self::Lookup => Some(Operation::Lookup),
-            Self::Other => None,
+            Self::Status | Self::Other => None,
         }
     }
 
@@ -70,7 +76,7 @@ impl CallKind {
             Self::List | Self::Get => RateClass::Pods,
             Self::Lookup => RateClass::Lookups,
             Self::Watch => RateClass::Watches,
-            Self::Watchers | Self::Other => RateClass::Others,
+            Self::Watchers | Self::Status | Self::Other => RateClass::Others,
         }
     }
 }
@@ -129,9 +135,9 @@ impl Service {
     /// # Errors
     /// The policy refuses the call, or the caller calls too often.
     pub fn admit(&self, caller: &Caller, kind: CallKind) -> Result<(), Refusal> {
-        if let Some(operation) = kind.operation() {
+        if kind != CallKind::Other {
             let grant = self.grant(caller)?;
-            if !grant.allows(operation) {
+            if let Some(operation) = kind.operation().filter(|operation| !grant.allows(*operation)) {
                 return Err(self.deny(caller, &Denial::Operation(grant.clone(), operation)));
             }
         }
@@ -171,7 +177,7 @@ impl Service {
         Ok(watches)
     }
 
-    fn grant<'a>(&self, caller: &'a Caller) -> Result<&'a Arc<Grant>, Refusal> {
+    pub(super) fn grant<'a>(&self, caller: &'a Caller) -> Result<&'a Arc<Grant>, Refusal> {
         caller.grant(&self.policy, &self.store).map_err(|denial| self.deny(caller, &denial))
     }
 

@@ -16,6 +16,7 @@ mod lookup_wait;
 mod reader;
 mod refusal;
 mod refusal_log;
+mod status;
 mod whoami;
 
 pub use admission::{CallKind, Service};
@@ -26,4 +27,5 @@ pub use lookup_wait::Lookups;
 pub use reader::{PodReader, Selection, VisibleFields, VisiblePods, WatchRequest};
 pub use refusal::Refusal;
 pub use refusal_log::{RefusalLog, RefusalReason};
+pub use status::{CheckState, ReadinessCheck, ReportStatus, ServerStatus};
 pub use whoami::CallerPod;

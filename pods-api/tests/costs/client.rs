@@ -86,6 +86,7 @@ impl Client {
             shares: Shares::new(ResourceLimits::default(), rates),
             refusals: RefusalLog::default(),
             watch_buffer: 1024,
+            reporter: std::sync::OnceLock::new(),
         };
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let server =

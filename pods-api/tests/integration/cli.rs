@@ -315,15 +315,30 @@ fn useless_arguments_are_rejected_before_connecting() {
 }
 
 #[test]
-fn doctor_reports_that_there_is_no_admin_listener() {
-    let output = binary().arg("doctor").env("PODS_API_ADMIN", "none").output().unwrap();
+fn doctor_and_version_need_only_the_socket() {
+    let server = serve_web();
+    for arguments in [&["doctor"][..], &["doctor", "--admin=off"]] {
+        let text = succeed(&mut server.client_command(arguments));
+        assert!(text.contains("ok        source/manifest") && text.contains("1 static pod"), "{text}");
+    }
+    let versions = succeed(&mut server.client_command(&["version"]));
+    assert!(versions.ends_with(&format!("server {}\n", env!("CARGO_PKG_VERSION"))), "{versions}");
+
+    let waiting = Setup::new().argument("--cri-socket=/no/such/runtime.sock").listen();
+    let output = waiting.client(&["doctor"]);
     assert_eq!(output.status.code(), Some(1));
-    assert!(stderr(&output).contains("the server has no admin listener"), "{}", stderr(&output));
-    // The server with the default socket has the default address.
-    let output = binary().arg("doctor").env("PODS_API_SOCKET", "/run/second.sock").output().unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    let expected = "--admin has no default with the socket /run/second.sock";
-    assert!(stderr(&output).contains(expected), "{}", stderr(&output));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("failed    source/cri"), "{output:?}");
+}
+
+#[test]
+fn doctor_shows_no_details_to_a_restricted_caller() {
+    let rule = format!("--allow=uid={},namespaces=shop", rustix::process::geteuid().as_raw());
+    let server = Setup::new().manifest("secret.json", "{").argument(&rule).start();
+    let printed = |output: std::process::Output| String::from_utf8(output.stdout).unwrap();
+    assert!(printed(server.client_of_admin(&["doctor"])).contains("secret.json"));
+    let text = printed(server.client(&["doctor"]));
+    assert!(text.contains("degraded  source/manifest") && !text.contains("secret.json"), "{text}");
+    assert!(text.contains("An access rule hides the details"), "{text}");
 }
 
 #[test]
@@ -365,7 +380,7 @@ fn doctor_names_the_source_that_is_missing() {
     let healthy = server.client_of_admin(&["doctor"]);
     let text = String::from_utf8_lossy(&healthy.stdout);
     assert!(healthy.status.success(), "{text}");
-    assert!(text.contains("ok        source/manifest") && !text.contains("comparisons"), "{text}");
+    assert!(text.contains("ok        source/manifest"), "{text}");
 
     let waiting = Setup::new().argument("--cri-socket=/no/such/runtime.sock").listen();
     let said = stderr(&waiting.client(&["get", "pods"]));

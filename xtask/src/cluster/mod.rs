@@ -139,7 +139,7 @@ pods-api runs on the node without flags. From another terminal, in this director
       {TEST_IMAGE}, a BusyBox
   {}
       let programs outside of the node connect to its server, such as those in examples/clients/. For
-      pods-api doctor and curl, use the shell on the node
+      curl, use the shell on the node
   {}
       change a static pod: a new pod replaces the old one. kubectl shows this some 15 seconds later
   {}

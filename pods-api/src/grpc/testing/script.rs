@@ -10,7 +10,7 @@ use crate::access::Resource;
 use crate::http2::ErrorCode;
 use crate::http2::testing::{data, goaway, headers, ping, rst_stream, settings, window_update};
 
-const PATHS: [&str; 8] = [
+const PATHS: [&str; 9] = [
     "/v1alpha1.Pods/WatchPods",
     "/Pods/WatchPods",
     "/v1alpha1.Pods/ListPods",
@@ -18,6 +18,7 @@ const PATHS: [&str; 8] = [
     "/podsapi.v1.Node/Lookup",
     "/podsapi.v1.Node/WhoAmI",
     "/podsapi.v1.Node/Watchers",
+    "/podsapi.v1.Node/Status",
     "/v1alpha1.Pods/Nothing",
 ];
 

@@ -259,14 +259,20 @@ fn caller_without_a_matching_rule_is_rejected() {
         assert!(message.contains(&format!("(seen as: uid {uid}, ")), "{message}");
         assert!(message.contains(&format!("pid {}", std::process::id())), "{message}");
     }
-    for path in ["/Pods/GetPod", "/Pods/WatchPods", "/podsapi.v1.Node/Lookup", "/podsapi.v1.Node/Watchers"] {
+    for path in [
+        "/Pods/GetPod",
+        "/Pods/WatchPods",
+        "/podsapi.v1.Node/Lookup",
+        "/podsapi.v1.Node/Watchers",
+        "/podsapi.v1.Node/Status",
+    ] {
         assert_eq!(calls.unary(path, &[], &[]).unwrap_err().0, Code::PermissionDenied, "{path}");
     }
     // Services that show no pods accept every caller.
     assert!(calls.unary("/grpc.health.v1.Health/Check", &[], &[]).is_ok());
     let me = calls.who_am_i();
     assert_eq!((me.uid, me.pid, &*me.rule), (uid, std::process::id().cast_signed(), ""));
-    assert_eq!(server.metric("pods_api_requests_rejected_total{reason=\"policy\"}"), Some(204.0));
+    assert_eq!(server.metric("pods_api_requests_rejected_total{reason=\"policy\"}"), Some(205.0));
     let (_, metrics) = server.http("/metrics");
     assert!(!metrics.contains("kubelet_pod_requests_total{"), "{metrics}");
     assert!(server.stop().success());

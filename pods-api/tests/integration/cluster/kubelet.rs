@@ -11,7 +11,7 @@ use rustix::process::{Signal, kill_process};
 use super::events::list_pods;
 use super::outages::find_process;
 use super::served::{KUBELET_SOCKET, SOCKET, ServedNode, TIMEOUT};
-use crate::harness::{eventually, succeed};
+use crate::harness::{eventually, stderr, succeed};
 
 /// Pods whose state depends on the kubelet alone: probes, waits before the next start, and a deadline.
 const PODS: &str = r#"
@@ -150,6 +150,8 @@ fn restarts_of_the_kubelet_are_no_events() {
     let (kubelet, _) = find_process(|arguments| arguments[0].ends_with("kubelet"));
     kill_process(kubelet, Signal::KILL).unwrap();
     served.wait_for_doctor("the kubelet has stopped");
+    let notes = stderr(&served.command("pods-api").args(["get", "pods"]).output().unwrap());
+    assert!(notes.contains("the kubelet does not answer"), "{notes}");
     served.node.start_component(Component::Kubelet).unwrap();
     wait_for_new_connection(&served);
     check_no_event(&served, position, "the kubelet was killed");

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use pods_api_proto::podsapi::v1::node_server::{Node, NodeServer};
 use pods_api_proto::podsapi::v1::{
-    LookupRequest, LookupResponse, WatchersRequest, WatchersResponse, WhoAmIRequest, WhoAmIResponse,
+    LookupRequest, LookupResponse, StatusRequest, StatusResponse, WatchersRequest, WatchersResponse,
+    WhoAmIRequest, WhoAmIResponse,
 };
 use pods_api_proto::v1alpha1::pods_server::{Pods, PodsServer};
 use pods_api_proto::v1alpha1::{
@@ -119,6 +120,10 @@ impl Node for PodsApiNode {
     }
 
     async fn who_am_i(&self, _: Request<WhoAmIRequest>) -> Result<Response<WhoAmIResponse>, Status> {
+        Err(Status::permission_denied("no rule admits this caller"))
+    }
+
+    async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         Err(Status::permission_denied("no rule admits this caller"))
     }
 

@@ -1,32 +1,37 @@
-//! Requests pages of the server's admin listener. It answers before the server is ready, and shows no pod data.
+//! Requests the status of the server, from its admin listener or through its socket.
+//!
+//! The admin listener comes first: every user of the node can ask it, and it answers even if the socket does not. Only
+//! the socket can be reached from another network namespace, such as that of a pod.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use pods_api_proto::podsapi::v1::StatusRequest;
+use pods_api_proto::podsapi::v1::node_client::NodeClient;
+use tonic::transport::Channel;
 
+use super::ServerAddress;
+use super::connect::{connect_to_pods_api, quick_call};
 use super::error::ClientError;
 use super::output::print_note;
-use crate::admin::{CheckState, ReadinessCheck, ServerStatus};
 use crate::config::{DEFAULT_ADMIN, DEFAULT_SOCKET, socket_parser};
+use crate::service::{CheckState, ServerStatus};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a command waits for the state of the runtime after it has printed its result.
-const NOTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Far above what the listener sends.
 const MAX_ANSWER_BYTES: u64 = 16 << 20;
 
 /// What PODS_API_ADMIN is if the server has no admin listener.
 const NO_LISTENER: [&str; 2] = ["none", "off"];
 
-/// How to reach the admin listener.
+/// Where to ask for the status.
 #[derive(Debug, Args)]
-pub(super) struct AdminListener {
-    /// The server's admin listener [default: 127.0.0.1:9477; none if --socket is not the default]
+pub(super) struct StatusAddress {
+    /// The server's admin listener [default: 127.0.0.1:9477 with the default socket]. Without one, the command asks
+    /// through the socket
     #[arg(long = "admin", env = "PODS_API_ADMIN", value_name = "ADDRESS", value_parser = parse_address)]
     address: Option<String>,
     /// UNIX socket of the server
@@ -45,55 +50,56 @@ fn parse_address(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Prints a note if the container runtime does not answer the server at the default socket: containers can then be
-/// shown as running that have ended.
-pub(super) fn note_old_containers() -> Result<(), ClientError> {
-    let address = std::env::var("PODS_API_ADMIN").unwrap_or_else(|_| DEFAULT_ADMIN.to_owned());
-    let (sender, receiver) = mpsc::channel();
-    thread::spawn(move || {
-        let read = |answer: &str| Ok(serde_json::from_str::<ServerStatus>(answer)?);
-        sender.send(get(&address, "/status", read))
-    });
-    // Without the admin listener, the state of the runtime is unknown. Another program can have its port.
-    let Ok(Ok(status)) = receiver.recv_timeout(NOTE_TIMEOUT) else { return Ok(()) };
-    let is_down = |check: &ReadinessCheck| check.name == "source/cri" && check.state != CheckState::Ok;
-    if status.checks.iter().any(is_down) {
-        print_note("the container runtime does not answer; containers are shown as they last were")?;
-    }
-    Ok(())
-}
-
-impl AdminListener {
-    /// Requests a page, and converts it with `read`.
-    pub(super) fn get<T>(
-        &self,
-        path: &str,
-        read: impl FnOnce(&str) -> io::Result<T>,
-    ) -> Result<T, ClientError> {
-        match &self.address {
-            Some(address) => get(address, path, read),
-            None if self.socket == Path::new(DEFAULT_SOCKET) => get(DEFAULT_ADMIN, path, read),
-            None => Err(ClientError::NoAdminOf(self.socket.clone())),
+impl StatusAddress {
+    /// Requests the status.
+    pub(super) fn status(&self) -> Result<ServerStatus, ClientError> {
+        match self.address.as_deref() {
+            Some(address) if !NO_LISTENER.contains(&address) => ask_listener(address),
+            // A server with another socket has no admin listener by default.
+            None if self.socket == Path::new(DEFAULT_SOCKET) => {
+                ask_listener(DEFAULT_ADMIN).or_else(|_| self.ask_socket())
+            }
+            _ => self.ask_socket(),
         }
     }
+
+    fn ask_socket(&self) -> Result<ServerStatus, ClientError> {
+        let address = ServerAddress { socket: Some(self.socket.clone()) };
+        super::in_runtime(async { call_status(connect_to_pods_api(&address).await?).await })
+    }
 }
 
-fn get<T>(address: &str, path: &str, read: impl FnOnce(&str) -> io::Result<T>) -> Result<T, ClientError> {
-    if NO_LISTENER.contains(&address) {
-        return Err(ClientError::NoAdmin);
-    }
-    let get = || {
+/// Prints a note for each reason why the server's pods can be out of date.
+pub(super) async fn note_old_pods(channel: Channel) -> Result<(), ClientError> {
+    // The kubelet does not have this call.
+    let Ok(status) = call_status(channel).await else { return Ok(()) };
+    reasons_for_old_pods(&status).try_for_each(print_note)
+}
+
+fn reasons_for_old_pods(status: &ServerStatus) -> impl Iterator<Item = &'static str> {
+    let notes = status.checks.iter().filter(|check| check.state != CheckState::Ok);
+    notes.filter_map(|check| match &*check.name {
+        "source/cri" => Some("the container runtime does not answer; containers are shown as they last were"),
+        "source/upstream" => Some("the kubelet does not answer; the results of probes can be out of date"),
+        _ => None,
+    })
+}
+
+async fn call_status(channel: Channel) -> Result<ServerStatus, ClientError> {
+    let mut client = NodeClient::new(channel);
+    Ok(quick_call(async || client.status(StatusRequest {}).await).await?.into())
+}
+
+fn ask_listener(address: &str) -> Result<ServerStatus, ClientError> {
+    let get = || -> io::Result<ServerStatus> {
         let mut stream = connect(address)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
-        write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
-        read(&read_answer(stream)?)
+        write!(stream, "GET /status HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
+        Ok(serde_json::from_str(&read_answer(stream)?)?)
     };
-    get().map_err(|error| {
-        let source = match error.kind() {
-            io::ErrorKind::WouldBlock => io::Error::other("it accepts the connection, but does not respond"),
-            _ => error,
-        };
-        ClientError::Admin { address: address.to_owned(), source }
+    get().map_err(|source| match source.kind() {
+        io::ErrorKind::WouldBlock => ClientError::Silent(TIMEOUT),
+        _ => ClientError::Admin { address: address.to_owned(), source },
     })
 }
 

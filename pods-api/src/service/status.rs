@@ -1,0 +1,105 @@
+//! The state of each part of the server, and how much of it a caller sees.
+
+use std::sync::Weak;
+
+use pods_api_proto::podsapi::v1::{Check, StatusResponse, check};
+use serde::{Deserialize, Serialize};
+
+use super::admission::Service;
+use super::caller::Caller;
+use super::refusal::Refusal;
+
+/// Collects the state of all parts of the server.
+pub trait ReportStatus: Send + Sync {
+    /// Returns the current status.
+    fn status(&self) -> ServerStatus;
+}
+
+/// The answer of `/status` and of the call `Status`. `pods-api doctor` shows it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerStatus {
+    /// The version of pods-api.
+    pub version: String,
+    /// The state of each part of the server.
+    pub checks: Vec<ReadinessCheck>,
+}
+
+/// The state of one part of the server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadinessCheck {
+    /// The name of the part, such as `source/manifest`.
+    pub name: String,
+    /// Whether the part works.
+    pub state: CheckState,
+    /// Details, and what to do about a problem.
+    pub detail: String,
+}
+
+/// Whether a part of the server works.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CheckState {
+    /// It works.
+    Ok,
+    /// It has a problem, but the server answers calls.
+    Degraded,
+    /// It has a problem, and the server is not ready.
+    Failed,
+}
+
+impl CheckState {
+    /// The name of the state in all outputs.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Degraded => "degraded",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+impl Service {
+    /// Returns the status of the server, also before it is ready. A caller with restrictions gets no details, because
+    /// they name files and static pods.
+    ///
+    /// # Errors
+    /// The policy refuses the call, or the server starts or stops at this moment.
+    pub fn status(&self, caller: &Caller) -> Result<ServerStatus, Refusal> {
+        let grant = self.grant(caller)?;
+        let reporter = self.reporter.get().ok_or_else(|| Refusal::NotReady(vec!["its workers"]))?;
+        let mut status = Weak::upgrade(reporter).ok_or(Refusal::ShuttingDown)?.status();
+        if !grant.is_unrestricted() {
+            status.checks.iter_mut().for_each(|check| check.detail.clear());
+        }
+        Ok(status)
+    }
+}
+
+impl From<ServerStatus> for StatusResponse {
+    fn from(status: ServerStatus) -> Self {
+        let convert = |ReadinessCheck { name, state, detail }| {
+            let state = match state {
+                CheckState::Ok => check::State::Ok,
+                CheckState::Degraded => check::State::Degraded,
+                CheckState::Failed => check::State::Failed,
+            };
+            Check { name, state: state.into(), detail }
+        };
+        Self { version: status.version, checks: status.checks.into_iter().map(convert).collect() }
+    }
+}
+
+impl From<StatusResponse> for ServerStatus {
+    fn from(response: StatusResponse) -> Self {
+        let convert = |check: Check| {
+            let state = match check.state() {
+                check::State::Ok => CheckState::Ok,
+                // A newer server can have more states.
+                check::State::Degraded | check::State::Unspecified => CheckState::Degraded,
+                check::State::Failed => CheckState::Failed,
+            };
+            ReadinessCheck { name: check.name, state, detail: check.detail }
+        };
+        Self { version: response.version, checks: response.checks.into_iter().map(convert).collect() }
+    }
+}
