@@ -137,7 +137,8 @@ async fn connect_to(address: &ServerAddress, defaults: &[&str]) -> Result<Channe
     dial::connect(endpoint, stream).await.map_err(|error| ClientError::Handshake(socket, error))
 }
 
-/// Repeats [`open`] until a server listens, but at most for `limit`.
+/// Repeats [`open`] until a server listens, but at most for `limit`. For the first half of that time, it tries only the
+/// first of `defaults`, so that the kubelet does not answer in place of a pods-api that is starting.
 async fn open_within(
     limit: Duration,
     address: &ServerAddress,
@@ -145,8 +146,10 @@ async fn open_within(
 ) -> Result<(PathBuf, UnixStream), ClientError> {
     let start = Instant::now();
     loop {
-        match open(address, defaults).await {
-            Err(error) if error.is_absent_server() && start.elapsed() < limit => sleep(PAUSE).await,
+        let waited = start.elapsed();
+        let sockets = if waited < limit / 2 { defaults.get(..1).unwrap_or_default() } else { defaults };
+        match open(address, sockets).await {
+            Err(error) if error.is_absent_server() && waited < limit => sleep(PAUSE).await,
             result => return result,
         }
     }
@@ -209,6 +212,20 @@ mod tests {
         assert!(timeout(Duration::from_millis(1), &mut waiting).await.is_err());
         let _server = UnixListener::bind(address.socket.as_ref().unwrap()).unwrap();
         waiting.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn server_that_starts_is_preferred_to_the_kubelet() {
+        let root = tempfile::TempDir::new().unwrap();
+        let paths = ["pods-api.sock", "kubelet.sock"].map(|name| root.path().join(name));
+        let sockets = paths.each_ref().map(|path| path.to_str().unwrap());
+        let _kubelet = UnixListener::bind(&paths[1]).unwrap();
+        let open = |limit| open_within(limit, &ServerAddress { socket: None }, &sockets);
+        assert_eq!(open(PAUSE).await.unwrap().0, paths[1]);
+        let mut waiting = std::pin::pin!(open(Duration::from_secs(600)));
+        assert!(timeout(PAUSE, &mut waiting).await.is_err());
+        let _server = UnixListener::bind(&paths[0]).unwrap();
+        assert_eq!(waiting.await.unwrap().0, paths[0]);
     }
 
     #[tokio::test]
