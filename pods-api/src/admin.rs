@@ -30,6 +30,7 @@ const LIFETIME: Duration = Duration::from_secs(10);
 
 /// The answer of `/`.
 const PAGES: &str = "/metrics\n/healthz\n/readyz\n/readyz?verbose\n/status\n";
+const NO_SUCH_PAGE: &str = "no such page; for pods, use pods-api get pods -A -o json. This port has:\n";
 
 #[derive(Clone)]
 struct Admin {
@@ -52,6 +53,7 @@ async fn serve(port: Port, metrics: Arc<Registry>, status: Arc<dyn ReportStatus>
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(show_readiness))
         .route("/status", get(show_status))
+        .fallback(|| async { (StatusCode::NOT_FOUND, format!("{NO_SUCH_PAGE}{PAGES}")) })
         .with_state(Admin { metrics, status });
     connections::serve(port.listener().await, router, MAX_CONNECTIONS, LIFETIME).await;
 }

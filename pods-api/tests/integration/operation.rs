@@ -236,3 +236,9 @@ fn connections_leave_file_descriptors_for_manifests() {
     );
     server.wait_for_report("1 static pod in 1 file");
 }
+
+#[test]
+fn unknown_page_of_the_admin_listener_lists_the_others() {
+    let (code, text) = Setup::new().start().http("/pods");
+    assert!(code == 404 && text.contains("pods-api get pods") && text.contains("/metrics"), "{code} {text}");
+}
