@@ -26,7 +26,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::access::{Decision, Peer, Policy, RateConfig, ResourceLimits};
+use crate::access::{Decision, Peer, Policy, RateConfig, ResourceLimits, Rule, Subject};
 use crate::kernel::{CgroupRoot, EbpfConfig};
 use crate::pod::{Snapshot, SourceId};
 use crate::transport::{ListenerConfig, SocketGroup, TransportMode};
@@ -120,6 +120,19 @@ impl Config {
                  before rules about pods"
                     .to_owned(),
             );
+        }
+        let admits_others = |rule: &&Rule| match rule.subject {
+            Subject::Uid(uid) => uid != 0 && uid != rustix::process::geteuid().as_raw(),
+            Subject::Gid(gid) => gid != 0 && gid != rustix::process::getegid().as_raw(),
+            _ => false,
+        };
+        if self.socket_mode & 0o022 == 0
+            && let Some(rule) = self.policy.rules().iter().find(admits_others)
+        {
+            remarks.push(format!(
+                "--allow {:?} admits users who cannot connect; add --socket-group, or --socket-mode 0666",
+                rule.grant.rule
+            ));
         }
         remarks
     }

@@ -238,10 +238,10 @@ fn permission_advice(socket: &Path) -> String {
                 directory.display()
             )
         }
-        None => "run this as root. To admit a group, start the server with --socket-group GROUP --socket-mode 0660 \
-                 --allow 'uid=0;gid=NUMBER'; in a container, this needs the capability CHOWN. To admit pods, use \
-                 --socket-mode 0666 --allow 'serviceaccount=NAMESPACE/NAME;uid=0'. Connecting needs write permission on \
-                 the socket, but a read-only mount of its directory is enough"
+        None => "run this as root. To admit a group, start the server with --socket-group GROUP --allow \
+                 'gid=NUMBER;uid=0'. To admit pods, use --socket-mode 0666 --allow \
+                 'serviceaccount=NAMESPACE/NAME;uid=0'. Connecting needs write permission on the socket, but a read-only \
+                 mount of its directory is enough"
             .to_owned(),
     }
 }

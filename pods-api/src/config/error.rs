@@ -41,7 +41,7 @@ pub(crate) enum ConfigError {
         "--sources cri: the runtime provides only the state of containers; add apiserver, upstream or manifest"
     )]
     OnlyRuntime,
-    #[error("--socket-group: its members cannot connect with --socket-mode {0:04o}; add --socket-mode 0660")]
+    #[error("--socket-group: its members cannot connect with --socket-mode {0:04o}; use --socket-mode 0660")]
     GroupMode(u32),
     #[error(
         "--socket-group: the server needs the capability CHOWN; in a container, add it to the securityContext"

@@ -108,11 +108,10 @@ pub struct ServeArgs {
     #[arg(long, env = "PODS_API_TOMBSTONE_SECONDS", default_value_t = 60, value_name = "SECONDS", help_heading = SOURCES)]
     pub(super) tombstone_seconds: u32,
 
-    /// Permissions of the sockets, octal. Clients need write permission
-    #[arg(long, env = "PODS_API_SOCKET_MODE", default_value = "0600", value_name = "MODE", help_heading = ACCESS,
-          value_parser = parse_mode)]
-    pub(super) socket_mode: u32,
-    /// Group of the sockets, by name or number. Also set --socket-mode 0660 and add an --allow rule
+    /// Permissions of the sockets, octal. Clients need write permission [default: 0600, or 0660 with --socket-group]
+    #[arg(long, env = "PODS_API_SOCKET_MODE", value_name = "MODE", help_heading = ACCESS, value_parser = parse_mode)]
+    pub(super) socket_mode: Option<u32>,
+    /// Group of the sockets, by name or number. Its members can connect; add an --allow rule for them
     #[arg(long, env = "PODS_API_SOCKET_GROUP", value_name = "GROUP", help_heading = ACCESS)]
     pub(super) socket_group: Option<SocketGroup>,
     /// Access rule. It begins with the callers: `uid=N`, `gid=N`, `namespace=NS`, `serviceaccount=NS/NAME`,

@@ -53,7 +53,7 @@ fn invalid_flags_are_rejected_with_the_fix() {
         (&["--socket-mode", "0400"], "its owner needs read and write permission"),
         (&["--socket-mode", "rw"], "not an octal mode"),
         (&["--sources", "cri"], "add apiserver, upstream or manifest"),
-        (&["--socket-group", "pods"], "add --socket-mode 0660"),
+        (&["--socket-group", "pods", "--socket-mode", "0600"], "use --socket-mode 0660"),
         (&["--max-pinned-bytes", "1GB"], "unknown unit \"GB\""),
         (&["--max-pinned-bytes", "256"], "less than 1MiB"),
         (&["--log", "pods_api=loud"], "--log pods_api=loud"),
@@ -194,4 +194,13 @@ fn api_server_is_mandatory_if_the_user_names_it() {
     assert!(names_api_server(&["--sources", "manifest,apiserver"]));
     assert!(names_api_server(&["--require", "apiserver"]));
     assert!(!names_api_server(&["--sources", "manifest", "--require", "manifest"]));
+}
+
+#[test]
+fn rule_for_users_who_cannot_connect_gets_a_remark() {
+    for rule in ["--allow=uid=54321", "--allow=gid=54321"] {
+        let remarks = |flags: &[&str]| config(&[&[rule], flags].concat()).unwrap().remarks().concat();
+        assert!(remarks(&[]).contains("admits users who cannot connect"), "{rule}");
+        assert_eq!([remarks(&["--socket-group=54321"]), remarks(&["--socket-mode=0666"])], ["", ""]);
+    }
 }

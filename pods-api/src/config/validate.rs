@@ -25,8 +25,9 @@ impl ServeArgs {
         if self.socket.file_name().is_none() {
             return Err(ConfigError::Socket(self.socket));
         }
-        if self.socket_group.is_some() && self.socket_mode & 0o020 == 0 {
-            return Err(ConfigError::GroupMode(self.socket_mode));
+        let socket_mode = self.socket_mode.unwrap_or(if self.socket_group.is_some() { 0o660 } else { 0o600 });
+        if self.socket_group.is_some() && socket_mode & 0o020 == 0 {
+            return Err(ConfigError::GroupMode(socket_mode));
         }
         check_log_filter(&self.log)?;
         let cri = cri_sockets(&self.cri_socket)?;
@@ -76,7 +77,7 @@ impl ServeArgs {
             kubernetes_tls,
             kubernetes_http: self.kubernetes_http,
             socket,
-            socket_mode: self.socket_mode,
+            socket_mode,
             socket_group: self.socket_group,
             manifests: self.manifests.map(absolute),
             manifest_extensions: self.manifest_extensions,

@@ -44,7 +44,7 @@ fn configuration_can_be_checked_without_a_start() {
         let output = binary().args(["serve", "--check"]).env("PODS_API_ALLOW", rules).output().unwrap();
         (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned() + &stderr(&output))
     };
-    assert_eq!(check("uid=0;gid=990"), (Some(0), "the configuration is valid\n".to_owned()));
+    assert_eq!(check("uid=0;namespace=web"), (Some(0), "the configuration is valid\n".to_owned()));
     let (code, remark) = check("uid=0;namespace=web,profile=no-env");
     assert!(
         code == Some(0) && remark.contains("does not restrict pods whose processes run as root"),

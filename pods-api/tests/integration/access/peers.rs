@@ -70,7 +70,6 @@ fn other_user_needs_a_rule_for_its_user_or_group() {
         let server = Setup::new()
             .manifest("web.json", &manifest(POD, "shop", "s3cr3t", "1"))
             .argument("--socket-group=4242")
-            .argument("--socket-mode=0660")
             .argument(&format!("--allow={rule}"))
             .start();
         // Other users must be able to access the directory of the test and the program.

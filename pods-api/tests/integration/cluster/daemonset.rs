@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 
 use pods_api_testnode::{Component, Options, TEST_IMAGE, TestNode};
 
@@ -38,8 +39,9 @@ fn daemonset_serves_every_pod_to_the_agents_that_its_rules_admit() {
     let rules = "serviceaccount=monitoring/exporter,namespaces=monitoring;namespace=mesh,namespaces=default";
     let variables = [format!("PODS_API_ALLOW={rules}"), "PODS_API_SOCKET_MODE=0666".to_owned()];
     let set = ["set", "env", "--namespace=kube-system", "daemonset/pods-api", &variables[0], &variables[1]];
-    node.kubectl(&set).unwrap();
+    node.kubectl(&[&set[..], &["PODS_API_SOCKET_GROUP=990"]].concat()).unwrap();
     wait_until_ready(&node);
+    assert_eq!(node.path(SOCKETS).join("pods-api.sock").metadata().unwrap().gid(), 990);
     for namespace in ["monitoring", "mesh"] {
         node.kubectl(&["create", "namespace", namespace]).unwrap();
     }
