@@ -8,6 +8,7 @@ use std::time::Duration;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
+use super::json_path::IndexError;
 use super::selection::NamedPod;
 use crate::config::KUBELET_SOCKET;
 
@@ -130,7 +131,9 @@ pub(super) enum ClientError {
     #[error("nothing has the field of --sort-by; -o json shows the fields that there are")]
     SortField,
     #[error("cannot fill the template")]
-    Template(#[from] gotmpl::TemplateError),
+    GoTemplate(#[from] gotmpl::TemplateError),
+    #[error("cannot fill the template")]
+    JsonPath(#[from] IndexError),
     #[error("writing the output")]
     Output(#[from] io::Error),
 }

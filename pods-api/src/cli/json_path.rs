@@ -5,7 +5,7 @@
 
 use std::str::FromStr;
 
-use jsonpath_rust::parser::model::JpQuery;
+use jsonpath_rust::parser::model::{JpQuery, Segment, Selector};
 use jsonpath_rust::parser::parse_json_path;
 use jsonpath_rust::query::js_path_process;
 use serde_json::Value;
@@ -31,6 +31,15 @@ pub(super) struct PathError {
     reason: String,
 }
 
+/// A path that names an element beyond the end of a list.
+#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+#[error("{path}: array index out of bounds: index {index}, length {length}")]
+pub(super) struct IndexError {
+    path: String,
+    index: i64,
+    length: usize,
+}
+
 impl JsonPath {
     /// Parses a path of `--sort-by` or of a custom column, which may lack the first dot and may be in braces.
     pub(super) fn parse_relaxed(text: &str) -> Result<Self, PathError> {
@@ -46,6 +55,25 @@ impl JsonPath {
     pub(super) fn find<'a>(&self, object: &'a Value) -> Vec<&'a Value> {
         let found = self.queries.iter().filter_map(|query| js_path_process(query, object).ok());
         found.flatten().map(|found| found.val).collect()
+    }
+
+    /// As [`Self::find`], but fails if a list is too short for an index. Scripts for kubectl notice in this way that
+    /// `.items[0]` does not exist.
+    pub(super) fn find_in_bounds<'a>(&self, object: &'a Value) -> Result<Vec<&'a Value>, IndexError> {
+        for JpQuery { segments } in &self.queries {
+            for (position, segment) in segments.iter().enumerate() {
+                let Segment::Selector(Selector::Index(index)) = *segment else { continue };
+                // -1 is the last element.
+                let needed = index.unsigned_abs() + u64::from(index >= 0);
+                let lists = js_path_process(&JpQuery::new(segments[..position].to_vec()), object);
+                let lengths =
+                    lists.into_iter().flatten().filter_map(|list| list.val.as_array().map(Vec::len));
+                if let Some(length) = lengths.min().filter(|length| (*length as u64) < needed) {
+                    return Err(IndexError { path: self.text.clone(), index, length });
+                }
+            }
+        }
+        Ok(self.find(object))
     }
 
     /// Whether the path names a field of the Pod schema.

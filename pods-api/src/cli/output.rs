@@ -186,7 +186,7 @@ impl Printer {
         let text = match &self.format {
             OutputFormat::Json => to_json(&json(objects)?)?,
             OutputFormat::Yaml => to_yaml(&json(objects)?)?,
-            OutputFormat::JsonPath(template) => template.fill(&json(objects)?),
+            OutputFormat::JsonPath(template) => template.fill(&json(objects)?)?,
             OutputFormat::GoTemplate(template) => template.fill(&json(objects)?)?,
             _ => self.lines(&[], objects)?,
         };
@@ -216,7 +216,7 @@ impl Printer {
                 events.iter().map(|event| Ok(format!("---\n{}", to_yaml(&json(event)?)?))).collect()
             }
             OutputFormat::JsonPath(template) => {
-                events.iter().map(|event| Ok(template.fill(&json(event)?))).collect()
+                events.iter().map(|event| Ok(template.fill(&json(event)?)?)).collect()
             }
             OutputFormat::GoTemplate(template) => {
                 events.iter().map(|event| Ok(template.fill(&json(event)?)?)).collect()

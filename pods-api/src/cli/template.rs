@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use serde_json::Value;
 
-use super::json_path::{JsonPath, PathError, closing_position};
+use super::json_path::{IndexError, JsonPath, PathError, closing_position};
 
 /// A parsed template.
 #[derive(Debug, Clone)]
@@ -34,10 +34,10 @@ pub(super) enum TemplateError {
 
 impl JsonPathTemplate {
     /// Fills in the values of an object.
-    pub(super) fn fill(&self, object: &Value) -> String {
+    pub(super) fn fill(&self, object: &Value) -> Result<String, IndexError> {
         let mut text = String::new();
-        fill(&self.0, object, &mut text);
-        text
+        fill(&self.0, object, &mut text)?;
+        Ok(text)
     }
 }
 
@@ -100,21 +100,22 @@ fn unquote(quoted: &str) -> String {
     text
 }
 
-fn fill(pieces: &[Piece], object: &Value, text: &mut String) {
+fn fill(pieces: &[Piece], object: &Value, text: &mut String) -> Result<(), IndexError> {
     for piece in pieces {
         match piece {
             Piece::Text(piece) => text.push_str(piece),
             Piece::Path(path) => {
-                let found: Vec<_> = path.find(object).into_iter().map(plain).collect();
+                let found: Vec<_> = path.find_in_bounds(object)?.into_iter().map(plain).collect();
                 text.push_str(&found.join(" "));
             }
             Piece::Range(path, inner) => {
-                for object in path.find(object) {
-                    fill(inner, object, text);
+                for object in path.find_in_bounds(object)? {
+                    fill(inner, object, text)?;
                 }
             }
         }
     }
+    Ok(())
 }
 
 /// Formats a string without quotation marks, and any other value as JSON.

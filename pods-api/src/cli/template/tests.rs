@@ -42,6 +42,8 @@ fn templates_print_what_kubectl_prints() {
         ("{.spec.containers[-1].name}", "b"),
         ("{.spec.containers[0:1].name}", "a"),
         ("{.nope}x", "x"),
+        ("{.nope[0]}x", "x"),
+        ("{.spec.containers[*].ports[0].containerPort}", "80"),
         ("{.spec.containers[*]['name','image']}", "a b i1 i2"),
         ("{['metadata.name', 'status.phase']}", "web Running"),
         (".metadata.name", ".metadata.name"),
@@ -50,7 +52,20 @@ fn templates_print_what_kubectl_prints() {
         (r"{.metadata.name}{'\t'}{.status.phase}{'}\n'}", "web\tRunning}\n"),
         ("{range .spec.containers[*]}{.name}", "ab"),
     ] {
-        assert_eq!(template.parse::<JsonPathTemplate>().unwrap().fill(&pod()), expected, "{template}");
+        assert_eq!(
+            template.parse::<JsonPathTemplate>().unwrap().fill(&pod()).unwrap(),
+            expected,
+            "{template}"
+        );
+    }
+}
+
+#[test]
+fn index_beyond_the_end_of_a_list_is_an_error() {
+    for index in [2, -3] {
+        let template: JsonPathTemplate = format!("{{.spec.containers[{index}].name}}").parse().unwrap();
+        let error = template.fill(&pod()).unwrap_err().to_string();
+        assert!(error.ends_with(&format!("out of bounds: index {index}, length 2")), "{error}");
     }
 }
 
@@ -58,7 +73,7 @@ fn templates_print_what_kubectl_prints() {
 fn ranges_can_be_nested() {
     let list = json!({"items": [pod(), pod()]});
     let template = "{range .items[*]}{.metadata.name}={range .spec.containers[*]}{.name},{end};{end}";
-    assert_eq!(template.parse::<JsonPathTemplate>().unwrap().fill(&list), "web=a,b,;web=a,b,;");
+    assert_eq!(template.parse::<JsonPathTemplate>().unwrap().fill(&list).unwrap(), "web=a,b,;web=a,b,;");
 }
 
 #[test]
