@@ -106,6 +106,9 @@ enum NextSegment {
 /// Resolves one path.
 pub(crate) fn parse_path(path: &str) -> Result<Vec<PathStep>, MaskError> {
     let fail = |reason: String| MaskError::Path { path: clip(path, SHOWN_CHARS), reason };
+    if path.starts_with('.') {
+        return Err(fail("write it without the first dot".to_owned()));
+    }
     let mut steps = Vec::new();
     let mut next = NextSegment::Field { message: schema::pod(), is_in_list: false };
     let mut segments = split_unquoted(path, '.').peekable();
@@ -273,7 +276,7 @@ mod tests {
             ),
             ("Metadata", "path \"Metadata\": Pod has no field \"Metadata\"; did you mean \"metadata\"?"),
             ("spec..x", "path \"spec..x\": a name is missing"),
-            (".spec", "path \".spec\": a name is missing"),
+            (".spec", "path \".spec\": write it without the first dot"),
             ("spec.", "path \"spec.\": a name is missing"),
             ("spec,,status", "path \"\": a name is missing"),
             ("spec,", "path \"\": a name is missing"),
