@@ -156,6 +156,14 @@ impl PodSelection {
 
     /// The message to print if no pod matches and the user named none.
     pub(super) fn describe_empty(&self, resource: &str, grant: &Grant) -> String {
+        if let (Some(namespace), Some(shown)) = (self.namespace(), &grant.namespaces)
+            && !grant.shows_namespace(&namespace.into())
+        {
+            let shown = shown.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            return format!(
+                "an access rule hides the namespace {namespace} from this caller; it shows {shown}"
+            );
+        }
         let labels = self.selector.iter().map(ToString::to_string);
         let fields = self.field_selector.iter().map(|_| "--field-selector".to_owned());
         let selectors = labels.chain(fields).collect::<Vec<_>>().join(" and ");

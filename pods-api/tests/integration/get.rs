@@ -196,7 +196,10 @@ fn hidden_fields_are_printed_as_hyphens() {
     }
     let rule = format!("--allow=uid={uid},namespaces=shop");
     let restricted = Setup::new().argument(&rule).start().client(&["get", "pods", "-n", "web"]);
-    assert!(stderr(&restricted).contains("an access rule hides some namespaces"), "{}", stderr(&restricted));
+    assert_eq!(
+        stderr(&restricted),
+        "an access rule hides the namespace web from this caller; it shows shop\n"
+    );
     let containers = server.client(&["get", "containers", "-A"]);
     assert!(
         !containers.status.success() && stderr(&containers).contains("whoami"),
