@@ -6,13 +6,14 @@ use std::time::Duration;
 use super::AppError;
 use super::node::LocalNode;
 use crate::config::Config;
-use crate::pod::{ArcCell, PodStore, SourceId, Update};
+use crate::pod::{ArcCell, NodeName, PodStore, SourceId, SourcePod, Update};
 use crate::runtime::{RuntimeConfig, RuntimeSource, RuntimeStatus};
 use crate::source::SourceHandle;
 use crate::source::apiserver::{self, ApiServerConfig, ApiServerReport};
 use crate::source::manifest::{ManifestConfig, ManifestReport, ManifestSource};
 use crate::source::upstream::{self, UpstreamConfig, UpstreamHints, UpstreamReport};
-use crate::state::{SaveReport, StateSaver};
+use crate::state::{SaveReport, SavedPods, StateSaver};
+use crate::wire::PodView;
 
 /// If the container runtime does not answer, the server starts after this time with the status from other sources.
 const MAX_START_DELAY: Duration = Duration::from_secs(10);
@@ -52,6 +53,7 @@ impl RunningSources {
         let upstream_hints = UpstreamHints::default();
 
         let runtime = config.cri.as_ref().map(|sockets| {
+            to_store(Update::Terminating(saved_terminating_pods(config, &node.name)));
             let runtime_config = RuntimeConfig {
                 follow_events: config.runtime_events,
                 max_start_delay: config.require.is_none().then_some(MAX_START_DELAY),
@@ -128,4 +130,13 @@ impl RunningSources {
             save: self.saver.as_ref().map(StateSaver::report),
         }
     }
+}
+
+/// The pods that were terminating when the last process stopped. Returns none if the saved pods cannot be read.
+fn saved_terminating_pods(config: &Config, node: &NodeName) -> Vec<SourcePod> {
+    let saved =
+        config.state_directory.as_ref().and_then(|directory| SavedPods::load(directory, node).ok()?);
+    let mut pods = saved.map(|saved| saved.pods).unwrap_or_default();
+    pods.retain(|pod| PodView::parse(&pod.pod).is_ok_and(|pod| pod.deletion_timestamp.is_some()));
+    pods
 }

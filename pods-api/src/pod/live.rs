@@ -82,6 +82,8 @@ pub(super) struct LivePods {
     reported: HashMap<PodUid, ReportedStatus>,
     /// Pods that have left their sources and whose containers still run.
     leaving: HashMap<PodUid, SourcePod>,
+    /// Pods that were terminating before a restart. The first list of the runtime shows whether they still run.
+    pub(super) saved_terminating: Vec<SourcePod>,
     pub(super) node_addresses: Vec<IpAddr>,
 }
 
@@ -107,6 +109,7 @@ impl LivePods {
         self.statuses = pods.into_iter().collect();
         self.absent = Some(absent);
         self.is_awaited = false;
+        self.leaving.extend(self.saved_terminating.drain(..).map(|pod| (pod.uid.clone(), pod)));
     }
 
     /// The UIDs of the pods that the runtime has, and of those that are only served until their containers have ended.

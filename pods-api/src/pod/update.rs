@@ -87,6 +87,9 @@ pub enum Update {
         /// All saved pods.
         pods: Vec<SourcePod>,
     },
+    /// The pods that had a deletion timestamp before a restart. Those that still run are served until they have ended,
+    /// even if no source has them. Must come before the first [`Update::LiveSet`].
+    Terminating(Vec<SourcePod>),
     /// The changes since the source's last update. They are published together, so a pod that gets another UID is never
     /// missing.
     Changes {

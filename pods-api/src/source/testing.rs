@@ -39,7 +39,9 @@ impl StoredPods {
             Update::Connected(_) => return self.is_connected = true,
             Update::Disconnected(_) => return self.is_connected = false,
             Update::NodeAddresses(addresses) => return self.addresses.push(addresses),
-            other @ (Update::Live { .. } | Update::LiveSet { .. }) => panic!("unexpected: {other:?}"),
+            other @ (Update::Terminating(_) | Update::Live { .. } | Update::LiveSet { .. }) => {
+                panic!("unexpected: {other:?}")
+            }
         };
         let uids: BTreeSet<_> = pods.iter().map(|pod| pod.uid.as_str()).collect();
         assert_eq!(uids.len(), pods.len(), "an update has a UID twice");

@@ -1,7 +1,7 @@
 //! The state directory, which keeps data for the next start of the server:
 //!
 //! - The pods that were served last. [`StateSaver`] writes them while the server runs. At the next start, the API server
-//!   source reads them if the API server does not respond.
+//!   source reads them if the API server does not respond. The store always gets those that were terminating.
 //! - A revision that is greater than all that were used ([`RevisionMark`]).
 //!
 //! Other modules save their own files here with [`replace_file`].

@@ -183,6 +183,20 @@ fn pod_that_was_deleted_before_it_had_containers_returns_while_it_runs() {
 }
 
 #[test]
+fn pod_that_was_terminating_before_a_restart_is_served_while_it_runs() {
+    let mut fixture = Fixture::new();
+    let saved = ["ended", "returned", "runs"].map(|uid| {
+        let pod = PodSketch::new(uid).source_pod();
+        SourcePod { pod: PodEdit::new(&pod.pod).deletion_timestamp(990).finish().unwrap(), ..pod }
+    });
+    fixture.apply(Update::Terminating(saved.to_vec()));
+    assert_eq!(fixture.source(SourceId::Manifest, &["returned"]), ["added returned running"]);
+    let events = fixture.live_set(&[("returned", "up", true), ("runs", "up", true)]);
+    assert_eq!(events, ["added runs up deletion=990", "modified returned up"]);
+    assert_eq!(fixture.live(&[("runs", "down", false)]), ["deleted runs"]);
+}
+
+#[test]
 fn static_pod_does_not_return_without_its_manifest() {
     let mut fixture = Fixture::new();
     let mut pod = PodSketch::new("a").source_pod();

@@ -28,6 +28,10 @@ impl<S: EventSink> StoreWriter<S> {
                 self.update_static_pods(SourceId::ApiServer, &affected);
                 affected
             }
+            Update::Terminating(pods) => {
+                self.live.saved_terminating = pods;
+                AffectedPods::new()
+            }
             Update::Changes { source, pods, gone } => {
                 let affected = self.sources.change(source, pods, gone, now.instant);
                 self.update_static_pods(source, &affected);

@@ -1,4 +1,4 @@
-//! The server restarts while the API server is away.
+//! The server restarts while a source is away, or while a pod terminates.
 
 use pods_api_testnode::{Component, NODE_NAME, Options, TEST_IMAGE};
 
@@ -86,6 +86,28 @@ fn restart_without_the_container_runtime_serves_the_pods_of_the_other_sources() 
     assert_eq!(served.printed_states("web"), ["1/1 Running"]);
     let output = served.node.command("pods-api").unwrap().args(["get", "containers"]).output().unwrap();
     assert!(stderr(&output).contains("the container runtime does not answer"), "{output:?}");
+}
+
+#[test]
+fn edited_static_pod_is_still_terminating_after_a_restart() {
+    let Some(mut served) = ServedNode::start(Options::default()) else { return };
+    // As the first process of a container, sleep ignores SIGTERM.
+    let manifest = |seconds: u32| {
+        let pod = STATIC_POD.replace("IMAGE", &format!("{TEST_IMAGE}, command: [sleep, '{seconds}']"));
+        pod.replace("spec: {", "spec: {terminationGracePeriodSeconds: 1000, ")
+    };
+    served.write_manifest("proxy.yaml", &manifest(10_000));
+    served.both_show("before the edit", "proxy-", &["1/1 Running"]);
+    served.write_manifest("proxy.yaml", &manifest(20_000));
+    let wait_for_both = |served: &ServedNode| {
+        eventually("the old pod beside the new one", TIMEOUT, || {
+            let states = served.printed_states("proxy-");
+            (states.len() == 2 && states.iter().any(|state| state == "1/1 Terminating")).then_some(())
+        });
+    };
+    wait_for_both(&served);
+    served.node.restart_component(Component::PodsApi).unwrap();
+    wait_for_both(&served);
 }
 
 /// The kinds of the events of pods whose names begin with `name`.
