@@ -18,8 +18,9 @@ use crate::wire::{Mask, format_rfc3339, without_scheme};
 /// Characters of a container ID in the table, as in crictl. `lookup` finds the container by these.
 const SHORT_ID: usize = 13;
 
-/// The state of a container that runs, as crictl names it.
+/// States of containers, as the table names them.
 const RUNNING: &str = "Running";
+const WAITING: &str = "Waiting";
 
 /// The fields of pods that the list of containers needs.
 pub(super) fn container_fields() -> Mask {
@@ -29,8 +30,14 @@ pub(super) fn container_fields() -> Mask {
         fields.map(|field| format!("status.{list}.{field}")).join(",")
     });
     let planned = ["initContainers", "containers"].map(|list| format!("spec.{list}.name,spec.{list}.image"));
-    let others = ["spec.initContainers.restartPolicy", "status.phase", "status.reason", "status.message"]
-        .map(str::to_owned);
+    let others = [
+        "metadata.generation",
+        "spec.initContainers.restartPolicy",
+        "status.phase",
+        "status.reason",
+        "status.message",
+    ]
+    .map(str::to_owned);
     Mask::parse(&[&paths[..], &planned[..], &others[..]].concat().join(","))
         .expect("these are fields of a Pod")
 }
@@ -97,8 +104,13 @@ pub(super) fn containers(pods: &[ShownPod]) -> Result<Vec<ListedContainer>, Clie
 fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
     let Some(meta) = &pod.metadata else { return Vec::new() };
     let (spec, status) = (pod.spec.clone().unwrap_or_default(), pod.status.clone().unwrap_or_default());
-    // As in `kubectl describe`. The status can have another name of the same image.
+    // The status can have another name of the same image, so prefer that in the spec, as `kubectl describe` does. But if
+    // the spec may have changed, only the status shows which image a container has started with.
     let image = |container: &ContainerStatus| {
+        let has_started = container.state.as_ref().is_some_and(|state| state_name(state) != WAITING);
+        if has_started && meta.generation() != 1 && !container.image().is_empty() {
+            return container.image().to_owned();
+        }
         let mut planned = spec.init_containers.iter().chain(&spec.containers);
         let planned = planned.find(|planned| planned.name() == container.name() && planned.image.is_some());
         planned.map_or_else(|| container.image(), Container::image).to_owned()
@@ -140,7 +152,7 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
                 name: planned.name().to_owned(),
                 kind,
                 image: planned.image().to_owned(),
-                state: if shows_states { "Waiting" } else { HIDDEN },
+                state: if shows_states { WAITING } else { HIDDEN },
                 // If the kubelet has refused the pod, these say why.
                 reason: status.reason().to_owned(),
                 message: status.message().to_owned(),
@@ -178,7 +190,7 @@ fn state_name(state: &ContainerState) -> &'static str {
         (Some(_), _) => RUNNING,
         (_, Some(_)) => "Exited",
         // The API defines a state without members as waiting.
-        _ => "Waiting",
+        _ => WAITING,
     }
 }
 
@@ -275,8 +287,12 @@ mod tests {
         };
         let running =
             ContainerState { running: Some(ContainerStateRunning::default()), ..Default::default() };
-        let pod = Pod {
-            metadata: Some(ObjectMeta { name: Some("web".into()), ..Default::default() }),
+        let mut pod = Pod {
+            metadata: Some(ObjectMeta {
+                name: Some("web".into()),
+                generation: Some(1),
+                ..Default::default()
+            }),
             status: Some(PodStatus {
                 phase: Some("Pending".into()),
                 init_container_statuses: ["setup", "proxy"]
@@ -315,6 +331,13 @@ mod tests {
         assert_eq!((&*hidden.name, hidden.state), ("later", HIDDEN), "it may have started");
         let names: Vec<_> = containers.iter().filter_map(Printable::name).collect();
         assert_eq!(names, ["container/0123456789abcdef"], "only containers that exist have a name");
+        pod.metadata.as_mut().unwrap().generation = Some(2);
+        let changed = pod_containers(&pod, true);
+        assert_eq!(
+            [&changed[1].image, &changed[2].image],
+            ["proxy:1", "other:name"],
+            "after kubectl set image"
+        );
     }
 
     #[test]
