@@ -1,6 +1,5 @@
 //! `doctor`: shows whether each part of the server on this machine works, and what to do if one does not.
 
-use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -63,12 +62,12 @@ fn describe(status: &ServerStatus) -> String {
     let width = status.checks.iter().map(|check| check.name.len()).max().unwrap_or_default();
     let mut text = String::new();
     for ReadinessCheck { name, state, detail } in &status.checks {
-        // Writing to a string cannot fail.
-        let _ = writeln!(text, "{:<8}  {name:<width$}  {detail}", state.as_str());
+        text += format!("{:<8}  {name:<width$}  {detail}", state.as_str()).trim_end();
+        text += "\n";
     }
     if status.checks.iter().all(|check| check.detail.is_empty()) {
         text.push_str(
-            "\nAn access rule hides the details from this caller. Run this on the node to see them.\n",
+            "\nAn access rule hides the details from this caller. The admin listener shows them.\n",
         );
     }
     text

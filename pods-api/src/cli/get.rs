@@ -13,7 +13,7 @@ use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, pri
 use super::pods::{PodClient, column_fields, full_name, own_grant, pods_named};
 use super::selection::{NamedPod, PodSelection};
 use super::sort::sort_by;
-use super::status::note_old_pods;
+use super::status::note_failing_sources;
 use super::watches::watches;
 use crate::pod::Namespace;
 use crate::wire::Mask;
@@ -128,7 +128,7 @@ impl Get {
         }
         let client = PodClient::new(channel.clone(), selection, fields, grant.visible_fields.clone());
         if self.watch {
-            note_old_pods(channel).await?;
+            note_failing_sources(channel).await?;
             let options = self.table_options(&client.selection);
             let printer = Printer::new(self.output, options).with_event_types(self.output_watch_events);
             return if is_of_pods {
@@ -146,7 +146,7 @@ impl Get {
             let message = selection.describe_empty("containers", &grant);
             self.print(resource, containers(&pods)?, selection, &message)?;
         }
-        note_old_pods(channel.clone()).await?;
+        note_failing_sources(channel.clone()).await?;
         if missing.is_empty() {
             return Ok(());
         }

@@ -21,7 +21,7 @@ use super::error::ClientError;
 use super::lookup_key::{KeyArguments, container_of_path};
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
 use super::pods::{ShownPod, full_name, own_grant, pods_named};
-use super::status::note_old_pods;
+use super::status::note_failing_sources;
 use crate::columns::{HIDDEN, NONE, Shown};
 use crate::wire::{Mask, without_scheme};
 
@@ -86,7 +86,7 @@ impl Lookup {
         let options =
             TableOptions { with_namespace: true, without_header: self.no_headers, ..Default::default() };
         Printer::new(self.output, options).single(&found)?;
-        note_old_pods(channel).await
+        note_failing_sources(channel).await
     }
 }
 

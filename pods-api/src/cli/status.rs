@@ -11,6 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use pods_api_proto::podsapi::v1::StatusRequest;
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
+use tokio::time::timeout;
 use tonic::transport::Channel;
 
 use super::ServerAddress;
@@ -21,6 +22,8 @@ use crate::config::{DEFAULT_ADMIN, DEFAULT_SOCKET, socket_parser};
 use crate::service::{CheckState, ServerStatus};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a command waits for the state of the sources.
+const NOTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Far above what the listener sends.
 const MAX_ANSWER_BYTES: u64 = 16 << 20;
 
@@ -54,10 +57,18 @@ impl StatusAddress {
     /// Requests the status.
     pub(super) fn status(&self) -> Result<ServerStatus, ClientError> {
         match self.address.as_deref() {
-            Some(address) if !NO_LISTENER.contains(&address) => ask_listener(address),
+            Some(address) if !NO_LISTENER.contains(&address) => ask_listener(address)
+                .map_err(|source| ClientError::Admin { address: address.to_owned(), source }),
             // A server with another socket has no admin listener by default.
             None if self.socket == Path::new(DEFAULT_SOCKET) => {
-                ask_listener(DEFAULT_ADMIN).or_else(|_| self.ask_socket())
+                ask_listener(DEFAULT_ADMIN).or_else(|error| {
+                    if error.kind() != io::ErrorKind::ConnectionRefused {
+                        print_note(&format!(
+                            "no status at {DEFAULT_ADMIN}: {error}; asking through the socket"
+                        ))?;
+                    }
+                    self.ask_socket()
+                })
             }
             _ => self.ask_socket(),
         }
@@ -65,41 +76,42 @@ impl StatusAddress {
 
     fn ask_socket(&self) -> Result<ServerStatus, ClientError> {
         let address = ServerAddress { socket: Some(self.socket.clone()) };
-        super::in_runtime(async { call_status(connect_to_pods_api(&address).await?).await })
+        super::in_runtime(async {
+            let mut client = NodeClient::new(connect_to_pods_api(&address).await?);
+            Ok(quick_call(async || client.status(StatusRequest {}).await).await?.into())
+        })
     }
 }
 
-/// Prints a note for each reason why the server's pods can be out of date.
-pub(super) async fn note_old_pods(channel: Channel) -> Result<(), ClientError> {
-    // The kubelet does not have this call.
-    let Ok(status) = call_status(channel).await else { return Ok(()) };
-    reasons_for_old_pods(&status).try_for_each(print_note)
+/// Prints a note for each source that does not answer the server, because pods can then be out of date.
+pub(super) async fn note_failing_sources(channel: Channel) -> Result<(), ClientError> {
+    // The notes are optional, so the command does not wait for the rate limit. The kubelet does not have this call.
+    let answer = timeout(NOTE_TIMEOUT, NodeClient::new(channel).status(StatusRequest {})).await;
+    let Ok(Ok(answer)) = answer else { return Ok(()) };
+    let status = ServerStatus::from(answer.into_inner());
+    for check in status.checks.iter().filter(|check| check.state != CheckState::Ok) {
+        print_note(match &*check.name {
+            "source/apiserver" => "no changes arrive from the API server; new pods can be missing",
+            "source/upstream" => {
+                "the kubelet's Pods API does not answer; results of probes can be out of date"
+            }
+            "source/cri" => "the container runtime does not answer; containers are shown as they last were",
+            _ => continue,
+        })?;
+    }
+    Ok(())
 }
 
-fn reasons_for_old_pods(status: &ServerStatus) -> impl Iterator<Item = &'static str> {
-    let notes = status.checks.iter().filter(|check| check.state != CheckState::Ok);
-    notes.filter_map(|check| match &*check.name {
-        "source/cri" => Some("the container runtime does not answer; containers are shown as they last were"),
-        "source/upstream" => Some("the kubelet does not answer; the results of probes can be out of date"),
-        _ => None,
-    })
-}
-
-async fn call_status(channel: Channel) -> Result<ServerStatus, ClientError> {
-    let mut client = NodeClient::new(channel);
-    Ok(quick_call(async || client.status(StatusRequest {}).await).await?.into())
-}
-
-fn ask_listener(address: &str) -> Result<ServerStatus, ClientError> {
+fn ask_listener(address: &str) -> io::Result<ServerStatus> {
     let get = || -> io::Result<ServerStatus> {
         let mut stream = connect(address)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         write!(stream, "GET /status HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
         Ok(serde_json::from_str(&read_answer(stream)?)?)
     };
-    get().map_err(|source| match source.kind() {
-        io::ErrorKind::WouldBlock => ClientError::Silent(TIMEOUT),
-        _ => ClientError::Admin { address: address.to_owned(), source },
+    get().map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => io::Error::other("it accepts the connection, but does not respond"),
+        _ => error,
     })
 }
 

@@ -151,7 +151,7 @@ fn restarts_of_the_kubelet_are_no_events() {
     kill_process(kubelet, Signal::KILL).unwrap();
     served.wait_for_doctor("the kubelet has stopped");
     let notes = stderr(&served.command("pods-api").args(["get", "pods"]).output().unwrap());
-    assert!(notes.contains("the kubelet does not answer"), "{notes}");
+    assert!(notes.contains("the kubelet's Pods API does not answer"), "{notes}");
     served.node.start_component(Component::Kubelet).unwrap();
     wait_for_new_connection(&served);
     check_no_event(&served, position, "the kubelet was killed");

@@ -60,6 +60,8 @@ fn restart_without_the_api_server_serves_the_same_pods() {
     eventually("the pods as they were before the restart", TIMEOUT, || {
         (served.pods() == before).then_some(())
     });
+    let output = served.command("pods-api").args(["get", "pods"]).output().unwrap();
+    assert!(stderr(&output).contains("no changes arrive from the API server"), "{output:?}");
 
     served.events = EventLog::watch(&served.node.path(SOCKET));
     let position = served.events.position();

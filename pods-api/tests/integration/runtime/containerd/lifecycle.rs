@@ -21,7 +21,8 @@ fn status_follows_a_real_containerd() {
     check_removal(&mut fixture);
     let admin = fixture.server.admin().unwrap().to_string();
     let report = succeed(binary().args(["doctor", "--admin", &admin]));
-    assert!(report.contains("events: containerd") && !report.contains("comparisons"), "{report}");
+    assert!(report.contains("events: containerd"), "{report}");
+    assert_eq!(fixture.server.metric("pods_api_status_comparisons_total"), Some(0.0), "there is no kubelet");
 }
 
 fn check_exits(fixture: &mut ContainerdFixture) {
