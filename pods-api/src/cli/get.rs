@@ -169,7 +169,7 @@ impl Get {
             objects = sort_by(objects, path, resource == ObjectKind::Pods && path.is_pod_field())?;
         }
         let is_named = !selection.names.is_empty();
-        if objects.is_empty() && (is_named || self.output.is_table()) {
+        if objects.is_empty() && (is_named || self.ignore_not_found || self.output.is_table()) {
             // The caller reports missing names as an error.
             return if is_named || self.ignore_not_found { Ok(()) } else { print_note(message_if_empty) };
         }

@@ -152,6 +152,8 @@ fn pods_are_selected_cut_and_sorted() {
     assert_eq!(pod["spec"], serde_json::json!({"containers": [{"image": "registry.example/main:1"}]}));
     assert!(get(&server, &["pods", "-A", "--sort-by=.metadata.name"]).contains("web-node-1"));
     let created = "jsonpath={.items[0].metadata.creationTimestamp}";
+    assert!(stderr(&server.client(&["get", "pods", "-o", created])).contains("index 0, length 0"));
+    assert_eq!(get(&server, &["pods", "--ignore-not-found", "-o", created]), "");
     assert!(
         get(&server, &["pods", "-A", "-o", created]).starts_with("20"),
         "static pods have a creation time"
