@@ -134,6 +134,12 @@ impl Config {
                 rule.grant.rule
             ));
         }
+        let is_about_server = |rule: &Rule| matches!(rule.subject, Subject::Uid(_)) && !admits_others(&rule);
+        if self.socket_group.is_some() && self.policy.rules().iter().all(is_about_server) {
+            remarks.push(
+                "no rule admits the members of --socket-group; add --allow 'gid=NUMBER;uid=0'".to_owned(),
+            );
+        }
         remarks
     }
 

@@ -204,3 +204,9 @@ fn rule_for_users_who_cannot_connect_gets_a_remark() {
         assert_eq!([remarks(&["--socket-group=54321"]), remarks(&["--socket-mode=0666"])], ["", ""]);
     }
 }
+
+#[test]
+fn group_without_a_rule_gets_a_remark() {
+    let remarks = config(&["--socket-group=54321"]).unwrap().remarks().concat();
+    assert!(remarks.contains("no rule admits the members"), "{remarks}");
+}
