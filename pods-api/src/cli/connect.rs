@@ -109,8 +109,8 @@ pub(super) async fn quick_call<T>(
     Ok(timeout(QUICK_CALL, paced_call(call)).await.map_err(|_| ClientError::Silent(QUICK_CALL))??)
 }
 
-/// Makes a call, and repeats it while the rate limit rejects it. All commands of a user share one limit, which a loop
-/// in a shell reaches.
+/// Makes a call, and repeats it while the rate limit rejects it. All commands of a user share one limit, and a shell
+/// loop can exceed it.
 pub(super) async fn paced_call<T>(
     mut call: impl AsyncFnMut() -> Result<Response<T>, Status>,
 ) -> Result<T, Status> {

@@ -57,8 +57,7 @@ impl JsonPath {
         found.flatten().map(|found| found.val).collect()
     }
 
-    /// As [`Self::find`], but fails if a list is too short for an index. Scripts for kubectl notice in this way that
-    /// `.items[0]` does not exist.
+    /// As [`Self::find`], but fails if a list is too short for an index. Scripts for kubectl rely on this error.
     pub(super) fn find_in_bounds<'a>(&self, object: &'a Value) -> Result<Vec<&'a Value>, IndexError> {
         for JpQuery { segments } in &self.queries {
             for (position, segment) in segments.iter().enumerate() {

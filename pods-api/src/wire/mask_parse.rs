@@ -162,7 +162,9 @@ fn find_field(
     let similar = message.json_members().find(|(_, field)| simplify(&field.name) == simple_name);
     let hint = match similar {
         Some((_, field)) => format!("; did you mean {:?}?", field.name),
-        None if name.contains('[') => "; write it without brackets, as in spec.containers.image".to_owned(),
+        None if name.contains('[') => {
+            "; write it without brackets, as in spec.containers.image or metadata.labels.app".to_owned()
+        }
         None => String::new(),
     };
     Err(format!("{} has no field {:?}{hint}", message.name, clip(name, SHOWN_CHARS)))
@@ -306,7 +308,7 @@ mod tests {
         ] {
             assert_eq!(error(paths), expected);
         }
-        assert!(error("spec.containers[*].image").ends_with("without brackets, as in spec.containers.image"));
+        assert!(error("spec.containers[*].image").contains("without brackets, as in spec.containers.image"));
         for path in ["spec.containers.*.*.name", "metadata.labels.*.x", "spec.containers.args.*.*"] {
             assert!(parse_path(path).is_err(), "{path}");
         }
