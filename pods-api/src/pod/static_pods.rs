@@ -21,6 +21,8 @@ use smallvec::SmallVec;
 
 use super::id::{Namespace, PodName, PodUid};
 use super::update::SourcePod;
+use crate::wire::PodView;
+use crate::wire::annotations::CONFIG_SEEN;
 use entry::StaticPod;
 
 /// The kubelet starts an edited pod only 10 to 15 seconds after it began to stop the old one, so an edited manifest
@@ -48,6 +50,9 @@ pub(super) struct StaticPods {
     published: HashMap<PodUid, StaticPodKey>,
     /// Manifests that wait for their UID, and until when.
     waiting: HashMap<StaticPodKey, Instant>,
+    /// The pods whose manifests were removed before a restart, each with the time at which the kubelet first saw it. The
+    /// kubelet and the mirror show such a pod for a while. If its manifest returns, the pod has a new time.
+    removed: HashMap<PodUid, String>,
     /// The names whose pod may have changed. A name can occur twice.
     dirty: Vec<StaticPodKey>,
     first_set: FirstSet,
@@ -79,6 +84,11 @@ pub(super) struct StaticChanges {
 impl StaticPods {
     pub(super) fn new(uid_wait: Duration) -> Self {
         Self { uid_wait, ..Self::default() }
+    }
+
+    /// Records the pods that were terminating before a restart.
+    pub(super) fn set_removed(&mut self, pods: &[SourcePod]) {
+        self.removed = pods.iter().filter_map(|pod| Some((pod.uid.clone(), first_seen(pod)?))).collect();
     }
 
     /// Replaces all manifests.
@@ -205,7 +215,10 @@ impl StaticPods {
         }
         let pod = entry.pod(self.waiting.contains_key(key), self.has_runtime).filter(|pod| {
             // A mirror with the UID of another static pod is not the kubelet's.
-            entry.manifest.is_some() || published.get(&pod.uid).is_none_or(|owner| owner == key)
+            let is_own = published.get(&pod.uid).is_none_or(|owner| owner == key);
+            let is_removed =
+                self.removed.get(&pod.uid).is_some_and(|seen| first_seen(pod).as_ref() == Some(seen));
+            entry.manifest.is_some() || (is_own && !is_removed)
         });
         if entry.published.as_ref() != pod.as_ref().map(|pod| &pod.uid) {
             if let Some(old) = entry.published.take() {
@@ -228,6 +241,11 @@ impl StaticPods {
             None => {}
         }
     }
+}
+
+/// When the kubelet first saw a pod, as it writes that time.
+fn first_seen(pod: &SourcePod) -> Option<String> {
+    Some(PodView::parse(&pod.pod).ok()?.annotation(CONFIG_SEEN)?.into_owned())
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ impl<S: EventSink> StoreWriter<S> {
                 affected
             }
             Update::Terminating(pods) => {
+                self.static_pods.set_removed(&pods);
                 self.live.saved_terminating = pods;
                 AffectedPods::new()
             }

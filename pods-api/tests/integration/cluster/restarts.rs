@@ -91,7 +91,7 @@ fn restart_without_the_container_runtime_serves_the_pods_of_the_other_sources() 
 }
 
 #[test]
-fn edited_static_pod_is_still_terminating_after_a_restart() {
+fn edited_and_removed_static_pods_are_still_terminating_after_a_restart() {
     let Some(mut served) = ServedNode::start(Options::default()) else { return };
     // As the first process of a container, sleep ignores SIGTERM.
     let manifest = |seconds: u32| {
@@ -99,12 +99,19 @@ fn edited_static_pod_is_still_terminating_after_a_restart() {
         pod.replace("spec: {", "spec: {terminationGracePeriodSeconds: 1000, ")
     };
     served.write_manifest("proxy.yaml", &manifest(10_000));
-    served.both_show("before the edit", "proxy-", &["1/1 Running"]);
+    served.write_manifest("removed.yaml", &manifest(10_000).replace("proxy", "removed"));
+    for name in ["proxy-", "removed-"] {
+        served.both_show("before the edit", name, &["1/1 Running"]);
+    }
+    served.remove_manifest("removed.yaml");
     served.write_manifest("proxy.yaml", &manifest(20_000));
     let wait_for_both = |served: &ServedNode| {
         eventually("the old pod beside the new one", TIMEOUT, || {
             let states = served.printed_states("proxy-");
             (states.len() == 2 && states.iter().any(|state| state == "1/1 Terminating")).then_some(())
+        });
+        eventually("the removed pod to terminate", TIMEOUT, || {
+            (served.printed_states("removed-") == ["1/1 Terminating"]).then_some(())
         });
     };
     wait_for_both(&served);
