@@ -18,7 +18,7 @@ use super::connect::{
     MESSAGE_LIMIT, connect_to_pods_api, paced_call, wait_for_default_server, wait_until_ready,
 };
 use super::error::ClientError;
-use super::lookup_key::{KeyArguments, container_of_path};
+use super::lookup_key::{KeyArguments, container_of_path, other_meaning};
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
 use super::pods::{ShownPod, full_name, own_grant, pods_named};
 use super::status::note_failing_sources;
@@ -70,14 +70,20 @@ impl Lookup {
         let channel = connect_to_pods_api(&self.target).await?;
         wait_until_ready(&channel).await?;
         let visible = own_grant(channel.clone()).await?.visible_fields;
-        let path = self.key.word().map(str::to_owned);
+        let word = self.key.word().map(str::to_owned);
         let key = self.key.key(self.namespace.as_deref().unwrap_or_default());
         let max = if has_any_namespace(key.as_ref()) { NAMESPACE_WAIT } else { MAX_CALL_WAIT };
-        let call = |wait| look_up(&channel, key.clone(), wait);
+        let other_key = word.as_deref().and_then(other_meaning);
+        let call = async |wait| match look_up(&channel, key.clone(), wait).await {
+            Err(error @ ClientError::NoSuchName { .. }) if other_key.is_some() => {
+                look_up(&channel, other_key.clone(), Duration::ZERO).await.or(Err(error))
+            }
+            answer => answer,
+        };
         let is_deleted = |answer: &LookupResponse| answer.deleted;
         let response = repeat(self.wait.unwrap_or_default(), max, call, is_deleted).await?;
         let mut found = LookupOutput::new(response, &visible)?;
-        if let Some(path) = path.filter(|_| found.container_id.is_empty()) {
+        if let Some(path) = word.filter(|_| found.container_id.is_empty()) {
             found.find_container_in(&path);
         }
         if found.is_deleted {

@@ -14,6 +14,9 @@ use crate::kernel::is_uid;
 /// The number of characters of a container ID that Docker prints. crictl prints one more.
 const SHORTEST_ID: usize = 12;
 
+/// The shortest word that is tried as the start of a container ID. Shorter names would often match by chance.
+const SHORTEST_PREFIX: usize = 4;
+
 /// The highest process ID on Linux.
 const MAX_PID: i32 = 1 << 22;
 
@@ -112,6 +115,11 @@ fn key_of(word: &str) -> Option<Key> {
     // Generated names of pods and namespaces can contain UIDs and digests, too.
     let is_file = word.contains('_') || word.ends_with(".scope") || word.matches('/').count() > 1;
     if is_file || word.strip_prefix("pod").is_some_and(is_uid) { key_of_path(word) } else { None }
+}
+
+/// Returns what else a word can mean, if no pod has this name.
+pub(super) fn other_meaning(word: &str) -> Option<Key> {
+    key_of(word).or_else(|| (is_hex(word) && word.len() >= SHORTEST_PREFIX).then(|| container(word)))
 }
 
 /// Finds a UID in what other programs write: NAME_NAMESPACE(UID) in the kubelet's log, NAMESPACE_NAME_UID and podUID in

@@ -130,6 +130,8 @@ fn container_is_found_by_every_key_with_both_cgroup_drivers() {
             &["--container", C1],
             &["--container", &with_scheme],
             &["--container", "aaaa1"],
+            &["aaaa1"],
+            &[C1, "-n", "shop"],
         ] {
             assert_eq!(find(&server, key), found("web", C1), "{key:?} with {driver:?}");
         }
