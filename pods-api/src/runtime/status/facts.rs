@@ -5,6 +5,9 @@ use v1::ContainerRestartRule;
 use super::v1;
 use crate::wire::annotations::CONFIG_SOURCE;
 
+/// The action of a restart rule that removes all containers of the pod, and starts them again in the same sandbox.
+const RESTART_ALL: &str = "RestartAllContainers";
+
 /// The kind of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
@@ -75,6 +78,14 @@ impl<'a> PodFacts<'a> {
         }
     }
 
+    /// Whether the exit of one container can restart all of them.
+    pub(super) fn can_restart_all(&self) -> bool {
+        self.containers
+            .iter()
+            .flat_map(|container| container.restart_rules)
+            .any(|rule| rule.action() == RESTART_ALL)
+    }
+
     pub(super) fn with_role(&self, role: Role) -> impl Iterator<Item = &SpecContainer<'a>> {
         self.containers.iter().filter(move |container| container.role == role)
     }
@@ -88,7 +99,7 @@ fn rule_restarts(rule: &ContainerRestartRule, exit_code: i32) -> bool {
         "NotIn" => !is_listed,
         _ => false,
     };
-    matches && matches!(rule.action(), "Restart" | "RestartAllContainers")
+    matches && matches!(rule.action(), "Restart" | RESTART_ALL)
 }
 
 impl<'a> SpecContainer<'a> {

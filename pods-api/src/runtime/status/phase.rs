@@ -30,9 +30,7 @@ pub(super) fn phase(context: &Context<'_>, containers: &[DerivedContainer<'_>]) 
     if has_ended && !is_terminal(computed) {
         return FAILED;
     }
-    // A final phase is shown only after the last container has exited. An exit that only an event has reported does not
-    // change the phase.
-    if is_terminal(computed) && context.inputs.runtime.containers().iter().any(Container::may_run) {
+    if is_terminal(computed) && may_continue(context) {
         return match shown {
             PENDING => PENDING,
             RUNNING => RUNNING,
@@ -45,6 +43,16 @@ pub(super) fn phase(context: &Context<'_>, containers: &[DerivedContainer<'_>]) 
         return RUNNING;
     }
     computed
+}
+
+/// Whether a container may still run, or run again, although the container statuses give the pod a final phase.
+fn may_continue(context: &Context<'_>) -> bool {
+    let runtime = context.inputs.runtime;
+    // While the kubelet restarts all containers, the pod looks as if it had ended, except that its sandbox still runs.
+    let may_restart =
+        context.facts.can_restart_all() && runtime.sandboxes().iter().any(|sandbox| sandbox.is_ready);
+    // An exit that only an event has reported does not change the phase.
+    may_restart || runtime.containers().iter().any(Container::may_run)
 }
 
 /// The final phase that the kubelet reported, or that was shown last. A pod never leaves a final phase.

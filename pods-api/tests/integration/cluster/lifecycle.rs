@@ -220,3 +220,28 @@ fn wait_for_new_uid(served: &ServedNode, name: &str, old: &BTreeSet<String>) -> 
         (kubelet.len() == 1 && kubelet == uids(served.pods())).then(|| kubelet[0].clone())
     })
 }
+
+/// A pod whose first container fails twice. Each time, the kubelet removes all containers and starts them again.
+const RESTARTS_ALL: &str = "
+apiVersion: v1
+kind: Pod
+metadata: {name: restarts-all}
+spec:
+  restartPolicy: Never
+  initContainers: [{name: count, image: localhost/test:1, command: [sh, -c, 'echo >> /dev/shm/runs']}]
+  containers:
+  - name: fails
+    image: localhost/test:1
+    command: [sh, -c, 'test $(wc -l < /dev/shm/runs) -gt 2 && touch /tmp/ready && sleep 10000; sleep 3; exit 42']
+    readinessProbe: {exec: {command: [test, -e, /tmp/ready]}, periodSeconds: 1}
+    restartPolicy: Never
+    restartPolicyRules: [{action: RestartAllContainers, exitCodes: {operator: In, values: [42]}}]
+  - {name: other, image: localhost/test:1}
+";
+
+#[test]
+fn pod_runs_again_after_all_its_containers_were_restarted() {
+    let Some(served) = ServedNode::start(Options::default()) else { return };
+    served.apply(RESTARTS_ALL);
+    served.both_show("after two restarts", "restarts-all", &["2/2 Running"]);
+}

@@ -108,6 +108,12 @@ impl PodBuilder {
         })
     }
 
+    pub(in crate::runtime) fn restarts_all_after(self, code: i32) -> Self {
+        self.restart_rule("In", &[code]).with(|container| {
+            container.restart_policy_rules[0].action = Some("RestartAllContainers".to_owned());
+        })
+    }
+
     pub(in crate::runtime) fn container_policy(self, policy: &str) -> Self {
         self.with(|container| container.restart_policy = Some(policy.to_owned()))
     }

@@ -297,3 +297,26 @@ fn final_phase_comes_after_the_last_exit_and_stays() {
     let status = scene(a(), s().exited("a", "a0", 137)).base(evicted()).derive();
     assert_eq!((status.reason(), containers(&status).as_str()), ("Evicted", "a 137/Error a0 r0"));
 }
+
+#[test]
+fn pod_does_not_end_while_all_its_containers_restart() {
+    let both = || pod().regular("a").restarts_all_after(42).regular("b").policy("Never");
+    let ran = || status("Running").running("a", "a0").running("b", "b0");
+    let ended = |sandbox: RuntimeView| sandbox.exited("a", "a0", 0).exited("b", "b0", 0);
+    check(
+        &[
+            ("the containers were removed", scene(both(), view().ready("s")).previous(ran()), "Running"),
+            (
+                "the sandbox has stopped",
+                scene(both(), ended(view().stopped("s"))).previous(ran()),
+                "Succeeded",
+            ),
+            (
+                "the kubelet reports the end",
+                scene(both(), ended(view().ready("s"))).base(status("Succeeded")),
+                "Succeeded",
+            ),
+        ],
+        |status| status.phase().to_owned(),
+    );
+}
