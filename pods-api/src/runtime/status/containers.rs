@@ -209,10 +209,10 @@ fn last_terminated(
 }
 
 /// The state of a container that has never run. It keeps the reason for which it was shown as waiting, such as
-/// `ContainerCreating`, because it starts within milliseconds.
+/// `ContainerCreating`, because it starts within milliseconds. But `CrashLoopBackOff` was about the last container.
 fn not_started_state(last: Option<&v1::ContainerStatus>) -> v1::ContainerState {
-    let waiting = last.and_then(entry::waiting).cloned().unwrap_or_default();
-    v1::ContainerState { waiting: Some(waiting), ..Default::default() }
+    let waiting = last.and_then(entry::waiting).filter(|waiting| waiting.reason() != "CrashLoopBackOff");
+    v1::ContainerState { waiting: Some(waiting.cloned().unwrap_or_default()), ..Default::default() }
 }
 
 /// Returns the exit to show for a container whose state the runtime no longer knows, or `None` if it never ran. Also

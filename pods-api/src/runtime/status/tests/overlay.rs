@@ -118,7 +118,7 @@ fn newer_container_replaces_the_kubelets_entry() {
                 "the next container is created, but not started",
                 scene(a(), view().ready("s").exited("a", "a0", 1).created("a", "a1"))
                     .base(status("Running").waiting("a", "a0", "CrashLoopBackOff").last("a0", 1, "Error")),
-                "a waiting(CrashLoopBackOff) a1 r1 last=1/Error(a0)",
+                "a waiting() a1 r1 last=1/Error(a0)",
             ),
             (
                 "it runs, the kubelet reported it as created",
