@@ -5,9 +5,9 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::{fmt, iter};
 
 use super::grant::{Grant, Operation};
 use crate::pod::{Namespace, PodUid};
@@ -74,13 +74,13 @@ impl FromStr for Rule {
     type Err = RuleError;
 
     fn from_str(text: &str) -> Result<Self, RuleError> {
-        let mut parts = split_unquoted(text, ',').map(str::trim);
+        let mut parts = split_unquoted(text, ',').map(str::trim).peekable();
         let at = |part: &str, reason: String| RuleError { rule: text.into(), part: part.into(), reason };
         let first = parts.next().unwrap_or_default();
         let subject = subject(first).map_err(|reason| at(first, reason))?;
         let mut grant = Grant::of_everything(text);
         let mut given = BTreeSet::new();
-        for part in parts {
+        while let Some(part) = parts.next() {
             let Some((name, value)) = part.split_once('=') else {
                 return Err(at(part, EXPECTED_OPTION.to_owned()));
             };
@@ -89,8 +89,12 @@ impl FromStr for Rule {
             }
             match name {
                 "methods" => operations(value).map(|operations| grant.operations = operations),
-                "fields" => fields(value)
-                    .map(|fields| grant.visible_fields = grant.visible_fields.intersection(&fields)),
+                "fields" => {
+                    // Users paste field masks, whose paths are joined by commas.
+                    let more = iter::from_fn(|| parts.next_if(|part| !part.contains('=')));
+                    fields(&iter::once(value).chain(more).collect::<Vec<_>>().join("+"))
+                        .map(|fields| grant.visible_fields = grant.visible_fields.intersection(&fields))
+                }
                 "namespaces" => namespaces(value).map(|namespaces| grant.namespaces = Some(namespaces)),
                 "profile" if value == "no-env" => {
                     grant.visible_fields = grant.visible_fields.difference(&environment());
@@ -234,6 +238,18 @@ mod tests {
         assert_eq!(grant.visible_fields, Mask::parse("metadata.name,metadata.labels.`x+y,z`").unwrap());
         assert!(!grant.is_unrestricted());
         assert!(self::rule("uid=7,fields=*").grant.is_unrestricted());
+    }
+
+    #[test]
+    fn fields_can_be_joined_by_commas() {
+        let grant = rule("uid=7,fields=metadata.name,status.phase,methods=get").grant;
+        assert_eq!(grant.visible_fields, Mask::parse("metadata.name,status.phase").unwrap());
+        assert!(!grant.allows(Operation::List));
+        for text in
+            ["uid=7,fields=spec,no-env", "uid=7,fields=spec,", "uid=7,fields=spec,*", "uid=7,fields=,spec"]
+        {
+            assert!(text.parse::<Rule>().is_err(), "{text}");
+        }
     }
 
     #[test]
