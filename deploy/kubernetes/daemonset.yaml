@@ -41,6 +41,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
+            # For PODS_API_KUBERNETES_LISTEN (docs/agents.md).
+            - name: HOST_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.hostIP
             # For the probes. Without it, a server with another PODS_API_SOCKET has no admin listener.
             - name: PODS_API_ADMIN
               value: 127.0.0.1:9477

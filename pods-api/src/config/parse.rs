@@ -50,7 +50,10 @@ pub(super) fn parse_node_address(text: &str) -> Result<SocketAddr, String> {
             Err("clients need one address of this node; give one like 10.0.0.7:10270".into())
         }
         Some(address) => Ok(address),
-        None => Err("not an address and port; give one like 10.0.0.7:10270".into()),
+        None => {
+            Err("not an address and port; give one like 10.0.0.7:10270, or $(HOST_IP):10270 in the DaemonSet"
+                .into())
+        }
     }
 }
 

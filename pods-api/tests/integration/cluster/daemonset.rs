@@ -39,7 +39,10 @@ fn daemonset_serves_every_pod_to_the_agents_that_its_rules_admit() {
     let rules = "serviceaccount=monitoring/exporter,namespaces=monitoring;namespace=mesh,namespaces=default";
     let variables = [format!("PODS_API_ALLOW={rules}"), "PODS_API_SOCKET_MODE=0666".to_owned()];
     let set = ["set", "env", "--namespace=kube-system", "daemonset/pods-api", &variables[0], &variables[1]];
-    node.kubectl(&[&set[..], &["PODS_API_SOCKET_GROUP=990"]].concat()).unwrap();
+    node.kubectl(
+        &[&set[..], &["PODS_API_SOCKET_GROUP=990", "PODS_API_KUBERNETES_LISTEN=$(HOST_IP):10270"]].concat(),
+    )
+    .unwrap();
     wait_until_ready(&node);
     assert_eq!(node.path(SOCKETS).join("pods-api.sock").metadata().unwrap().gid(), 990);
     for namespace in ["monitoring", "mesh"] {
@@ -51,13 +54,13 @@ fn daemonset_serves_every_pod_to_the_agents_that_its_rules_admit() {
     let proxy = Agent { uid: 1000, host_network: true, ..agent("mesh", "proxy") };
     assert_eq!(proxy.start_and_list(), pods(&node, "--namespace=default"));
 
-    // The directory stays, because agents have it mounted. It is empty, so that the next server can start.
+    // The directories stay, because agents have them mounted. No socket is left, so that the next server can start.
     // With `--cascade=foreground`, kubectl returns after the pod has ended.
     let manifests = deployed::path("kubernetes");
     let manifests = manifests.to_str().unwrap();
     node.kubectl(&["delete", "--cascade=foreground", "--filename", manifests, KUBECTL_TIMEOUT]).unwrap();
     let left: Vec<_> = fs::read_dir(node.path(SOCKETS)).unwrap().map(|file| file.unwrap().path()).collect();
-    assert!(left.is_empty(), "{left:?}");
+    assert_eq!(left, [node.path(SOCKETS).join("agent")]);
     node.start_component(Component::PodsApi).unwrap();
 }
 
