@@ -243,8 +243,8 @@ fn permission_advice(socket: &Path) -> String {
         }
         None => "run this as root. To admit a group, start the server with --socket-group GROUP --allow \
                  'gid=NUMBER;uid=0'. To admit pods, use --socket-mode 0666 --allow \
-                 'serviceaccount=NAMESPACE/NAME;uid=0'. Connecting needs write permission on the socket, but a read-only \
-                 mount of its directory is enough"
+                 'serviceaccount=NAMESPACE/NAME;uid=0'. Connecting needs write permission on the socket, but a \
+                 read-only mount of its directory is enough"
             .to_owned(),
     }
 }

@@ -9,8 +9,8 @@ use crate::dial::retry_delays;
 /// After a watch that was open for this long, the delays begin at the first one again.
 const HEALTHY_AFTER: Duration = Duration::from_secs(120);
 
-/// The longest delay while the API server cannot be reached, before its random part. Such attempts put no load on the API
-/// server, and pods are out of date until the next one.
+/// The longest delay while the API server cannot be reached, before its random part. Such attempts put no load on the
+/// API server, and pods are out of date until the next one.
 const MAX_UNREACHABLE_DELAY: Duration = Duration::from_secs(5);
 
 /// The longest delay that a server can request with `Retry-After`.
