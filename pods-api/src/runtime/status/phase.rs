@@ -42,6 +42,12 @@ pub(super) fn phase(context: &Context<'_>, containers: &[DerivedContainer<'_>]) 
     if computed == PENDING && shown == RUNNING && !counts.starts_over(context) {
         return RUNNING;
     }
+    // A pod that starts over does not run in the pause between two init containers.
+    let has_sandbox = context.inputs.runtime.sandboxes().iter().any(|sandbox| sandbox.is_ready);
+    let was_pending = context.inputs.previous.is_some_and(|previous| previous.phase() == PENDING);
+    if computed == RUNNING && was_pending && has_sandbox && counts.running == 0 && !counts.has_initialized {
+        return PENDING;
+    }
     computed
 }
 

@@ -320,3 +320,10 @@ fn pod_does_not_end_while_all_its_containers_restart() {
         |status| status.phase().to_owned(),
     );
 }
+
+#[test]
+fn pod_that_starts_over_stays_pending_between_its_init_containers() {
+    let old = view().stopped("old").exited("s", "s0", 137).exited("a", "a0", 137);
+    let paused = scene(pod().init("i").sidecar("s").regular("a"), old.ready("new").exited("i", "i1", 0));
+    assert_eq!(paused.previous(status("Pending")).derive().phase(), "Pending");
+}
