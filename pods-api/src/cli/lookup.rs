@@ -1,9 +1,11 @@
 //! `lookup`: finds one pod by its UID, name, address, container, process or cgroup. Can wait until the pod exists.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use pods_api_proto::k8s::io::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
+use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::podsapi::v1::{LookupRequest, LookupResponse};
@@ -33,6 +35,9 @@ const NAMESPACE_WAIT: Duration = Duration::from_millis(500);
 
 /// The server names a container only to callers that may read these fields.
 const CONTAINER_FIELDS: [&str; 2] = ["status.containerStatuses.containerID", "status.containerStatuses.name"];
+
+/// The directory in which the kubelet creates a link to the log of each container.
+const LOG_LINKS: &str = "/var/log/containers";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -203,17 +208,28 @@ impl LookupOutput {
         let mut containers = lists.into_iter().flatten();
         if let Some(found) = containers.find(|container| container.name() == name) {
             found.name().clone_into(&mut self.container_name);
-            without_scheme(id_of_run(found, run)).clone_into(&mut self.container_id);
+            let meta = self.pod.pod.metadata.as_ref();
+            let newest_run = meta.and_then(|meta| run_of_log_link(Path::new(LOG_LINKS), meta, found));
+            let id = id_of_run(found, newest_run.unwrap_or(found.restart_count()), run);
+            without_scheme(id).clone_into(&mut self.container_id);
         }
     }
 }
 
+/// Returns the run whose log the newest container writes. It is lower than `restartCount` after the kubelet has begun to
+/// count from zero again.
+fn run_of_log_link(links: &Path, pod: &ObjectMeta, container: &ContainerStatus) -> Option<i32> {
+    let id = without_scheme(container.container_id());
+    let link = links.join(format!("{}_{}_{}-{id}.log", pod.name(), pod.namespace(), container.name()));
+    link.read_link().ok()?.file_stem()?.to_str()?.parse().ok()
+}
+
 /// Returns the ID that a container had in a run, or its newest ID if `run` is `None`. Empty if the pod no longer has it.
-fn id_of_run(container: &ContainerStatus, run: Option<i32>) -> &str {
+fn id_of_run(container: &ContainerStatus, newest_run: i32, run: Option<i32>) -> &str {
     let last = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
     // While the container waits for its next run, both IDs are those of the last one.
     let last = last.map(ContainerStateTerminated::container_id).filter(|id| *id != container.container_id());
-    match container.restart_count() - run.unwrap_or(container.restart_count()) {
+    match newest_run.saturating_sub(run.unwrap_or(newest_run)) {
         0 => container.container_id(),
         1 => last.unwrap_or_default(),
         _ => "",
@@ -269,14 +285,29 @@ mod tests {
         let last = ContainerStateTerminated { container_id: id("c2"), ..Default::default() };
         let running = ContainerStatus {
             container_id: id("c3"),
-            restart_count: Some(3),
             last_state: Some(ContainerState { terminated: Some(last), ..Default::default() }),
             ..Default::default()
         };
         let runs = [None, Some(3), Some(2), Some(1)];
-        assert_eq!(runs.map(|run| id_of_run(&running, run)), ["c3", "c3", "c2", ""]);
-        let waiting = ContainerStatus { container_id: id("c2"), restart_count: Some(2), ..running };
-        assert_eq!(runs.map(|run| id_of_run(&waiting, run)), ["c2", "", "c2", ""]);
+        assert_eq!(runs.map(|run| id_of_run(&running, 3, run)), ["c3", "c3", "c2", ""]);
+        let waiting = ContainerStatus { container_id: id("c2"), ..running };
+        assert_eq!(runs.map(|run| id_of_run(&waiting, 2, run)), ["c2", "", "c2", ""]);
+    }
+
+    #[test]
+    fn link_of_the_kubelet_shows_the_newest_run() {
+        let links = tempfile::tempdir().unwrap();
+        let pod =
+            ObjectMeta { name: Some("web".into()), namespace: Some("shop".into()), ..Default::default() };
+        let container = ContainerStatus {
+            name: Some("main".into()),
+            container_id: Some("containerd://c1".into()),
+            ..Default::default()
+        };
+        assert_eq!(run_of_log_link(links.path(), &pod, &container), None);
+        let link = links.path().join("web_shop_main-c1.log");
+        std::os::unix::fs::symlink("/var/log/pods/shop_web_UID/main/4.log", link).unwrap();
+        assert_eq!(run_of_log_link(links.path(), &pod, &container), Some(4));
     }
 
     #[test]
