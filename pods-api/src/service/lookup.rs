@@ -48,6 +48,8 @@ pub struct FoundPod {
     pub container_id: Option<ContainerId>,
     /// The name of that container, if a source has reported it.
     pub container_name: Option<Arc<str>>,
+    /// Whether only the kernel shows the container so far, so that the runtime will probably report its name soon.
+    pub is_name_pending: bool,
     /// Whether the pod has been deleted. This is then its last state.
     pub is_deleted: bool,
     /// The revision of the snapshot.
@@ -270,10 +272,12 @@ impl Search<'_> {
         let may_see_id = may_see("status.containerStatuses.containerID");
         // Callers get the name even if they request no status, but not if their rule hides it.
         let may_see_name = may_see_id && may_see("status.containerStatuses.name");
+        let is_new = container.is_some() && known.is_none() && !is_sandbox && !is_deleted;
         FoundPod {
             pod: record.projection(self.fields),
             container_id: container.filter(|_| may_see_id && !is_sandbox).cloned(),
             container_name: known.and_then(|known| known.name.clone()).filter(|_| may_see_name),
+            is_name_pending: is_new && may_see_name && self.has_sandboxes,
             is_deleted,
             revision: self.pods.revision(),
         }

@@ -15,6 +15,9 @@ use crate::access::{Resource, Share};
 
 /// The longest wait.
 const MAX_WAIT: Duration = Duration::from_secs(60);
+
+/// The longest wait for the name of a new container. It is short, because a cgroup that is no container never gets one.
+const MAX_NAME_WAIT: Duration = Duration::from_secs(1);
 /// How often a waiting lookup searches for a process again. Without eBPF, the server gets no event when a process moves
 /// or ends. Each search opens files in `/proc`, so publications do not cause further searches.
 const PROCESS_INTERVAL: Duration = Duration::from_millis(50);
@@ -38,12 +41,12 @@ impl Wake for Lookups {
 }
 
 impl PodReader<'_> {
-    /// Finds a pod, as [`Lookups::find`] does, but does not wait. `None` if there is no such pod yet, or if the lookup
-    /// fails.
+    /// Finds a pod, as [`Lookups::find`] does, but does not wait. `None` if there is no such pod yet, if the name of
+    /// the container is pending, or if the lookup fails.
     #[must_use]
     pub fn find_at_once(&self, key: &LookupKey, fields: &VisibleFields) -> Option<FoundPod> {
         self.grant.require_visible(key.fields()).ok()?;
-        self.search(key, fields, !key.is_reused()).ok()
+        self.search(key, fields, !key.is_reused()).ok().filter(|found| !found.is_name_pending)
     }
 
     fn search(
@@ -91,15 +94,36 @@ impl Lookups {
         let PodReader { service, caller, grant } = reader;
         grant.require_visible(key.fields()).map_err(|hidden| reader.forbid("finding", hidden))?;
         let search = |finds_deleted| reader.search(key, fields, finds_deleted);
-        let is_reused = key.is_reused();
+        let (is_reused, start) = (key.is_reused(), Instant::now());
         let found = self
             .until_found(wait.min(MAX_WAIT), key.is_process(), &caller.share, || search(!is_reused))
             .await;
         let found = match found {
             Err(refusal) if is_reused => search(true).map_err(|_| refusal),
+            Ok(unnamed) if unnamed.is_name_pending && !wait.is_zero() => {
+                // Search by the ID from now on: a process can end, and reading `/proc` is slow.
+                let id = LookupKey::Container(unnamed.container_id.iter().map(ToString::to_string).collect());
+                let left = wait.saturating_sub(start.elapsed());
+                let named = self.until_named(left, &caller.share, || reader.search(&id, fields, true)).await;
+                Ok(named.filter(|named| named.container_id == unnamed.container_id).unwrap_or(unnamed))
+            }
             found => found,
         };
         found.map_err(|refusal| service.log_if_exhausted(caller, refusal))
+    }
+
+    /// Repeats a search until its container has a name, but at most for [`MAX_NAME_WAIT`].
+    async fn until_named(
+        &self,
+        wait: Duration,
+        share: &Arc<Share>,
+        search: impl Fn() -> Result<FoundPod, LookupError>,
+    ) -> Option<FoundPod> {
+        let named = || match search()? {
+            found if found.is_name_pending => Err(LookupError::NotYet(Refusal::NotFound(String::new()))),
+            found => Ok(found),
+        };
+        self.until_found(wait.min(MAX_NAME_WAIT), false, share, named).await.ok()
     }
 
     /// Repeats a search until it has an answer. Searches for the last time when the wait is over.

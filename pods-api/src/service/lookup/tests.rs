@@ -174,7 +174,9 @@ fn unknown_id_is_that_of_the_sandbox_until_the_runtime_reports_one() {
             fields: &grant.visible_fields,
             finds_deleted: true,
         };
-        search.find(&process(4)).unwrap().container_id
+        let found = search.find(&process(4)).unwrap();
+        assert_eq!(found.is_name_pending, found.container_id.is_some(), "a sandbox never gets a name");
+        found.container_id
     };
     let pod = PodSketch::new("u4");
     assert_eq!(container_of(&snapshot_of(std::slice::from_ref(&pod))), None);

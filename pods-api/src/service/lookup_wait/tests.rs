@@ -86,3 +86,23 @@ fn publications_repeat_all_lookups_except_those_of_processes() {
         }
     });
 }
+
+#[test]
+fn lookup_waits_a_limited_time_for_the_name_of_a_container() {
+    with_time(async || {
+        let (lookups, share, searches) = (Lookups::default(), Share::alone(), Cell::new(0));
+        let search = |unnamed_answers| {
+            Ok(FoundPod {
+                pod: bytes::Bytes::new(),
+                container_id: None,
+                container_name: None,
+                is_name_pending: searches.replace(searches.get() + 1) < unnamed_answers,
+                is_deleted: false,
+                revision: crate::pod::Revision(1),
+            })
+        };
+        assert!(lookups.until_named(MAX_WAIT, &share, || search(1)).await.is_some());
+        assert_eq!(searches.get(), 2);
+        assert_eq!(lookups.until_named(MAX_WAIT, &share, || search(u32::MAX)).await, None);
+    });
+}
