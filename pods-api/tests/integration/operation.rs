@@ -120,8 +120,10 @@ fn path_of_a_server_in_another_root_directory_is_shown_as_such() {
 #[test]
 fn socket_of_another_server_is_reported_once_in_the_log_and_in_readyz() {
     let server = Setup::new().start();
-    std::fs::remove_file(server.socket()).unwrap();
-    let other = UnixListener::bind(server.socket()).unwrap();
+    // Replace the socket in one step, because the server binds a missing one again.
+    let path = server.socket().with_file_name("other.sock");
+    let other = UnixListener::bind(&path).unwrap();
+    std::fs::rename(path, server.socket()).unwrap();
     let report = eventually("the server to report the loss", TIMEOUT, || {
         let (code, report) = server.http("/readyz");
         (code == 503).then_some(report)
