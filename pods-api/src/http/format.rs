@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use pods_api_proto::k8s::io::api::core::v1::Pod;
+use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 use prost::Message as _;
 use serde_json::{Value, json};
 
@@ -9,7 +10,7 @@ use super::form::Form;
 use super::options::IncludeObject;
 use super::pod_json::{Dialect, PodJson};
 use super::served_pod::ServedPod;
-use crate::columns::{COLUMNS, PodRow, Shown};
+use crate::columns::{COLUMNS, PodRow, Shown, creation_time};
 use crate::pod::{Now, Revision};
 use crate::wire::Mask;
 use crate::wire::annotations::INITIAL_EVENTS_END;
@@ -98,10 +99,25 @@ impl PodFormat {
         out.push(b'}');
     }
 
-    fn put_row(&self, pod: &ServedPod, out: &mut Vec<u8>) {
+    /// Decodes the fields that the caller may see. Cells such as STATUS summarise many fields, and must not reveal others.
+    fn visible_pod(&self, pod: &ServedPod) -> Pod {
         // A pod that does not decode has empty cells.
-        let decoded = Pod::decode(pod.record.pod_bytes()).unwrap_or_default();
-        let cells = json!(cells(&decoded, &self.visible));
+        let whole = Pod::decode(pod.record.pod_bytes()).unwrap_or_default();
+        if self.visible.is_all() {
+            return whole;
+        }
+        let mut visible = Pod::decode(pod.record.projection(&self.visible)).unwrap_or_default();
+        if self.visible.contains("metadata.creationTimestamp") {
+            // That of a static pod follows from other fields.
+            let created = Time { seconds: creation_time(&whole), nanos: None };
+            visible.metadata.get_or_insert_default().creation_timestamp =
+                Some(created).filter(|it| it.seconds.is_some());
+        }
+        visible
+    }
+
+    fn put_row(&self, pod: &ServedPod, out: &mut Vec<u8>) {
+        let cells = json!(cells(&self.visible_pod(pod), &self.visible));
         out.extend_from_slice(format!(r#"{{"cells":{cells}"#).as_bytes());
         if self.include_object != IncludeObject::None {
             out.extend_from_slice(br#","object":"#);
@@ -147,8 +163,11 @@ fn column_definitions() -> Value {
 
 #[cfg(test)]
 mod tests {
+    use pods_api_proto::k8s::io::api::core::v1::PodStatus;
+
     use super::*;
     use crate::pod::testing::{PodSketch, record_of};
+    use crate::wire::PodEdit;
 
     fn format(form: Form, include_object: IncludeObject) -> PodFormat {
         PodFormat { form, include_object, visible: Mask::All }
@@ -202,6 +221,23 @@ mod tests {
         let with = |include| list(&format(Form::Table, include))["rows"][0].get("object").cloned();
         assert_eq!(with(IncludeObject::None), None);
         assert_eq!(with(IncludeObject::Object).unwrap()["kind"], "Pod");
+    }
+
+    #[test]
+    fn table_reveals_no_hidden_field() {
+        let status =
+            PodStatus { phase: Some("Failed".into()), reason: Some("Evicted".into()), ..Default::default() };
+        let mut pod = PodSketch::new("u-1").source_pod();
+        pod.pod = PodEdit::new(&pod.pod).status(&status.encode_to_vec()).finish().unwrap();
+        let pod = ServedPod::new(record_of(&pod, 1), Revision(7));
+        for (fields, expected) in [("metadata,status", "Evicted"), ("metadata,status.phase", "Failed")] {
+            let format = PodFormat {
+                visible: Mask::parse(fields).unwrap(),
+                ..format(Form::Table, IncludeObject::None)
+            };
+            let table: Value = serde_json::from_slice(&format.object(&pod, true)).unwrap();
+            assert_eq!(table["rows"][0]["cells"][2], expected);
+        }
     }
 
     #[test]
