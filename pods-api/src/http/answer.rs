@@ -58,6 +58,12 @@ impl KubernetesApi {
         request: ApiRequest,
         headers: &HeaderMap,
     ) -> Result<Response<Body>, KubernetesStatus> {
+        // Discovery works, so that kubectl reaches the request for pods and prints this reason.
+        if headers.contains_key("impersonate-user") && !matches!(request, ApiRequest::Document(_)) {
+            return Err(KubernetesStatus::forbidden(
+                "pods-api does not support impersonation (--as); to see what a pod sees, use a token of that pod",
+            ));
+        }
         match request {
             ApiRequest::Document(document) => Ok(self.document(document)),
             ApiRequest::Pods(options) => self.pods(caller, *options, headers),

@@ -62,7 +62,8 @@ impl<'a> ServiceAccountToken<'a> {
         let (token, begins) = Self::parse(text).ok_or_else(|| {
             TokenError::invalid(
                 "the bearer token is not that of a pod; use the one that Kubernetes mounts into each pod, in \
-                 /var/run/secrets/kubernetes.io/serviceaccount/token",
+                 /var/run/secrets/kubernetes.io/serviceaccount/token, or create one with kubectl create token \
+                 ACCOUNT --bound-object-kind Pod --bound-object-name POD",
             )
         })?;
         let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();

@@ -65,6 +65,15 @@ fn kubectl_gets_tables_and_metadata_informers_get_metadata() {
 }
 
 #[test]
+fn impersonation_is_refused() {
+    let server = setup().start();
+    for (target, code) in [("/api/v1/pods", 403), ("/pods", 403), ("/api", 200)] {
+        let request = format!("GET {target} HTTP/1.0\r\nImpersonate-User: someone\r\n\r\n");
+        assert_eq!(send(&server.kubernetes_socket(), &request).code, code, "{target}");
+    }
+}
+
+#[test]
 fn discovery_names_pods_and_nothing_else() {
     let server = setup().start();
     let socket = server.kubernetes_socket();
