@@ -67,7 +67,25 @@ impl Policy {
                     rule.grant.rule
                 )
             })
+            .chain(self.unused_rules())
             .collect()
+    }
+
+    /// Describes the rules that never apply, because an earlier one is about all their callers.
+    fn unused_rules(&self) -> impl Iterator<Item = String> {
+        self.rules.iter().enumerate().filter_map(|(position, rule)| {
+            let earlier =
+                self.rules[..position].iter().find(|earlier| match (&earlier.subject, &rule.subject) {
+                    (Subject::Namespace(wide), Subject::ServiceAccount { namespace, .. }) => {
+                        wide == namespace
+                    }
+                    (earlier, later) => earlier == later,
+                })?;
+            Some(format!(
+                "--allow {:?} has no effect, because {:?} comes before it",
+                rule.grant.rule, earlier.grant.rule
+            ))
+        })
     }
 
     /// Whether a rule is about the members of a group.
@@ -252,6 +270,18 @@ mod tests {
             assert_eq!(decision(&policy, &Peer { uid: 0, ..peer(place) }), root);
         }
         assert_eq!(policy.remarks(), [""; 0]);
+    }
+
+    #[test]
+    fn rule_after_a_wider_one_gets_a_remark() {
+        let (wide, narrow) = ("namespace=shop", "serviceaccount=shop/web,profile=no-env");
+        for rules in [[wide, narrow], ["gid=7,methods=get", "gid=7,methods=list"]] {
+            assert!(policy(&rules).remarks().concat().contains("has no effect"), "{rules:?}");
+        }
+        for policy in [policy(&[narrow, wide]), policy(&["namespace=other", narrow]), Policy::for_root_and(0)]
+        {
+            assert_eq!(policy.remarks(), [""; 0]);
+        }
     }
 
     #[test]
