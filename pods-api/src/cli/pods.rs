@@ -32,7 +32,7 @@ use crate::wire::{self, Mask, format_rfc3339};
 /// The fields that the columns are computed from: 300 bytes of a 6 kB pod.
 const COLUMN_FIELDS: &str = "metadata.creationTimestamp,metadata.deletionTimestamp,\
     metadata.annotations.`kubernetes.io/config.seen`,spec.nodeName,spec.readinessGates,spec.containers.name,\
-    spec.initContainers.name,spec.initContainers.restartPolicy,status.phase,status.reason,status.startTime,\
+    spec.initContainers.name,spec.initContainers.restartPolicy,status.phase,status.reason,status.startTime,status.podIP,\
     status.podIPs,status.nominatedNodeName,status.conditions.type,status.conditions.status,status.conditions.reason,\
     status.containerStatuses.name,status.containerStatuses.ready,status.containerStatuses.restartCount,\
     status.containerStatuses.state,status.containerStatuses.lastState,status.initContainerStatuses.name,\

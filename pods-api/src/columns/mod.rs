@@ -75,6 +75,7 @@ impl PodRow {
         let created = creation_time(pod);
         let age = created.map_or_else(|| UNKNOWN.to_owned(), |at| format_duration(now - at));
         let labels: Vec<_> = meta.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let address_field = if visible.contains("status.podIP") { "status.podIP" } else { "status.podIPs" };
         Self([
             cell(&["metadata.namespace"], meta.namespace().to_owned()),
             cell(&["metadata.name"], meta.name().to_owned()),
@@ -85,7 +86,7 @@ impl PodRow {
             cell(&["status.phase"], summary.status),
             cell(&["status.containerStatuses.restartCount"], restarts),
             cell(&["metadata.creationTimestamp"], age),
-            cell(&["status.podIPs"], or_none(status.pod_i_ps.first().map_or("", PodIp::ip))),
+            cell(&[address_field], or_none(status.pod_i_ps.first().map_or(status.pod_ip(), PodIp::ip))),
             cell(&["spec.nodeName"], or_none(spec.node_name())),
             cell(&["status.nominatedNodeName"], or_none(status.nominated_node_name())),
             cell(&["spec.readinessGates", "status.conditions"], readiness_gates(spec, status)),

@@ -305,7 +305,10 @@ fn columns_of_hidden_fields_show_a_dash() {
 }
 
 #[test]
-fn column_of_the_address_needs_only_pod_ips() {
+fn column_of_the_address_needs_only_one_of_its_fields() {
+    let mut single = Case::phase("Running");
+    single.status().pod_ip = text("10.0.0.7");
+    assert_eq!(PodRow::new(&single.0, NOW, &Mask::parse("status.podIP").unwrap()).cells()[6], "10.0.0.7");
     let mut case = Case::phase("Running");
     case.status().pod_i_ps = ["10.0.0.7", "fd00::7"].map(|ip| PodIp { ip: text(ip) }).to_vec();
     let visible = Mask::parse("status.podIPs").unwrap();
