@@ -150,6 +150,9 @@ impl Get {
         if missing.is_empty() {
             return Ok(());
         }
+        if grant.namespaces.is_some() {
+            print_note("an access rule hides some namespaces; pods-api whoami shows the rule")?;
+        }
         let mut elsewhere = pods_named(channel, missing.iter().filter_map(NamedPod::name)).await;
         // A pod with the given name can be missing because of a selector.
         elsewhere.retain(|pod| !missing.iter().any(|name| client.selection.is_name_of(name, pod)));

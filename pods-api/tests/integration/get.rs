@@ -197,7 +197,9 @@ fn hidden_fields_are_printed_as_hyphens() {
         assert!(stderr(&output).contains(&format!("{field} from this caller")), "{}", stderr(&output));
     }
     let rule = format!("--allow=uid={uid},namespaces=shop");
-    let restricted = Setup::new().argument(&rule).start().client(&["get", "pods", "-n", "web"]);
+    let of_shop = Setup::new().argument(&rule).start();
+    assert!(stderr(&of_shop.client(&["get", "pods", "db"])).contains("an access rule hides some namespaces"));
+    let restricted = of_shop.client(&["get", "pods", "-n", "web"]);
     assert_eq!(
         stderr(&restricted),
         "an access rule hides the namespace web from this caller; it shows shop\n"
