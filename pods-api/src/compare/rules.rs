@@ -93,7 +93,7 @@ static RULES: [ExpectedDifference; 8] = [
 ];
 
 /// Rules that explain a difference only in certain states of the pod.
-static RULES_FOR_STATES: [StateRule; 3] = [
+static RULES_FOR_STATES: [StateRule; 4] = [
     StateRule {
         rule: ExpectedDifference {
             name: "early-phase",
@@ -123,7 +123,7 @@ static RULES_FOR_STATES: [StateRule; 3] = [
         rule: ExpectedDifference {
             name: "restart-counts",
             reason: "The kubelet can count the restarts of a container from zero again, for example those of a sidecar \
-                     after its sandbox was replaced. pods-api keeps the highest count until it restarts itself.",
+                     after its sandbox was replaced. pods-api keeps the highest count.",
             covers: |difference| {
                 let count = |value: &Option<Value>| value.as_ref().and_then(Value::as_i64);
                 difference.field.ends_with(".restartCount")
@@ -132,6 +132,19 @@ static RULES_FOR_STATES: [StateRule; 3] = [
         },
         // The kubelet removes init containers with the old sandbox, and loses their counts.
         applies: |kubelet, _| kubelet["status"]["initContainerStatuses"].is_array(),
+    },
+    StateRule {
+        rule: ExpectedDifference {
+            name: "missed-transitions",
+            reason: "The kubelet can miss that a condition changed and changed back, for example if a container restarts \
+                     while the API server is away and the kubelet restarts, too. pods-api then has the later time.",
+            covers: |difference| {
+                let [kubelet, ours] =
+                    [&difference.kubelet, &difference.ours].map(|time| time.as_ref()?.as_str());
+                difference.field.ends_with(".lastTransitionTime") && kubelet.is_some() && kubelet < ours
+            },
+        },
+        applies: |_, ours| containers(ours).any(|container| container["restartCount"].as_i64() > Some(0)),
     },
 ];
 
@@ -265,6 +278,17 @@ mod tests {
         assert_eq!(rule("initContainerStatuses", [0, 1]), Some("restart-counts"));
         assert_eq!(rule("initContainerStatuses", [1, 0]), None);
         assert_eq!(rule("containerStatuses", [0, 1]), None);
+    }
+
+    #[test]
+    fn time_may_be_later_than_the_kubelets_after_a_restart_of_a_container() {
+        let [kubelet, ours] = ["2026-12-17T13:36:59Z", "2026-12-17T13:37:01Z"].map(|time| Some(time.into()));
+        let later =
+            Difference { field: "status.conditions[Ready].lastTransitionTime".to_owned(), kubelet, ours };
+        for (count, expected) in [(0, None), (1, Some("missed-transitions"))] {
+            let pod = json!({"status": {"containerStatuses": [{"restartCount": count}]}});
+            assert_eq!(find_rule_for_pods(&later, &pod, &pod).map(|rule| rule.name), expected);
+        }
     }
 
     #[test]

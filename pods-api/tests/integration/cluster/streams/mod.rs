@@ -49,7 +49,8 @@ fn compare_lists(served: &ServedNode) -> BTreeSet<String> {
         let output =
             served.command("pods-api").args(["doctor", "--compare", "--output=json"]).output().unwrap();
         report = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        output.status.success().then_some(())
+        // In this test, the kubelet sees every change of a condition.
+        (output.status.success() && !report.contains("missed-transitions")).then_some(())
     };
     eventually("doctor to find no unexpected difference", TIMEOUT, is_settled);
     let comparison: Value = serde_json::from_str(&report).unwrap();
