@@ -91,7 +91,9 @@ pub(super) async fn note_failing_sources(channel: Channel) -> Result<(), ClientE
     let status = ServerStatus::from(answer.into_inner());
     for check in status.checks.iter().filter(|check| check.state != CheckState::Ok) {
         print_note(match &*check.name {
-            "source/apiserver" => "no changes arrive from the API server; new pods can be missing",
+            "source/apiserver" => {
+                "no changes arrive from the API server; pods can be missing, and readiness out of date"
+            }
             "source/upstream" => {
                 "the kubelet's Pods API does not answer; results of probes can be out of date"
             }
