@@ -46,9 +46,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.hostIP
-            # For the probes. Without it, a server with another PODS_API_SOCKET has no admin listener.
-            - name: PODS_API_ADMIN
-              value: 127.0.0.1:9477
+          # For the probes. The image sets PODS_API_ADMIN to 127.0.0.1:9477.
+          # If you change that port, change this one, too.
           ports:
             - name: admin
               containerPort: 9477

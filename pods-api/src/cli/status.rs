@@ -56,11 +56,12 @@ fn parse_address(text: &str) -> Result<String, &'static str> {
 impl StatusAddress {
     /// Requests the status.
     pub(super) fn status(&self) -> Result<ServerStatus, ClientError> {
-        match self.address.as_deref() {
+        // The container image sets the default address, also in pods that cannot reach it.
+        match self.address.as_deref().filter(|address| *address != DEFAULT_ADMIN) {
             Some(address) if !NO_LISTENER.contains(&address) => ask_listener(address)
                 .map_err(|source| ClientError::Admin { address: address.to_owned(), source }),
             // A server with another socket has no admin listener by default.
-            None if self.socket == Path::new(DEFAULT_SOCKET) => {
+            None if self.address.is_some() || self.socket == Path::new(DEFAULT_SOCKET) => {
                 ask_listener(DEFAULT_ADMIN).or_else(|error| {
                     if error.kind() != io::ErrorKind::ConnectionRefused {
                         print_note(&format!(

@@ -16,8 +16,11 @@ const PROGRAM: &str = "/usr/local/bin/pods-api";
 /// name of this image.
 pub(super) fn create(platform: &Platform, program: &NamedTempFile, output: &Path) -> Result<PathBuf> {
     let archive = output.join(file_name(platform, "tar"));
-    let mut image =
-        Image::new(&format!("localhost/pods-api:{VERSION}"), &[PROGRAM]).for_architecture(platform.name());
+    let mut image = Image::new(&format!("localhost/pods-api:{VERSION}"), &[PROGRAM])
+        .for_architecture(platform.name())
+        // Probes need the admin listener, also with another socket. If the DaemonSet set this variable, `kubectl apply`
+        // would undo `kubectl set env`.
+        .with_variable("PODS_API_ADMIN", "127.0.0.1:9477");
     let program = program.path();
     for (path, source) in platform.libraries(program)?.into_iter().chain([(PROGRAM.into(), program.into())]) {
         let contents = fs::read(&source).with_context(|| format!("reading {}", source.display()))?;

@@ -24,6 +24,8 @@ pub struct Image {
     entrypoint: Vec<String>,
     /// The command that the image runs if a container names no other one.
     command: Vec<String>,
+    /// The environment of its containers, as NAME=VALUE.
+    variables: Vec<String>,
     layer: Builder<Vec<u8>>,
 }
 
@@ -36,6 +38,7 @@ impl Image {
             architecture: architecture(),
             entrypoint,
             command: Vec::new(),
+            variables: vec!["PATH=/usr/local/bin:/bin".to_owned()],
             layer: Builder::new(Vec::new()),
         };
         for directory in DIRECTORIES {
@@ -49,6 +52,13 @@ impl Image {
     #[must_use]
     pub fn for_architecture(mut self, architecture: &'static str) -> Self {
         self.architecture = architecture;
+        self
+    }
+
+    /// Sets an environment variable for the containers that do not set it themselves.
+    #[must_use]
+    pub fn with_variable(mut self, name: &str, value: &str) -> Self {
+        self.variables.push(format!("{name}={value}"));
         self
     }
 
@@ -112,7 +122,7 @@ impl Image {
         let configuration = json!({
             "architecture": platform["architecture"],
             "os": platform["os"],
-            "config": {"Entrypoint": self.entrypoint, "Cmd": self.command, "Env": ["PATH=/usr/local/bin:/bin"]},
+            "config": {"Entrypoint": self.entrypoint, "Cmd": self.command, "Env": self.variables},
             "rootfs": {"type": "layers", "diff_ids": [digest(&layer)]},
         });
         let manifest = json!({

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use pods_api_testnode::{Component, Options, TEST_IMAGE, TestNode};
 
 use super::agent::{self, Agent, KUBECTL_TIMEOUT, lines};
-use super::deployed::{self, apply, expect_checks, wait_until_ready};
+use super::deployed::{self, apply, expect_checks};
 use super::served::TIMEOUT;
 use crate::harness::{BINARY, eventually, succeed};
 
@@ -25,6 +25,10 @@ fn daemonset_serves_every_pod_to_the_agents_that_its_rules_admit() {
     let sources = ["source/apiserver ok: ", "source/manifest ok: ", "source/cri ok: "];
     expect_checks(&node, &[&sources[..], &["kernel ok: ", "ebpf ok: ", "transport ok: "]].concat());
 
+    // The default address, which the image sets, needs no socket.
+    let version = "exec --namespace=kube-system daemonset/pods-api -- pods-api version --socket=/missing";
+    assert!(node.kubectl(&version.split(' ').collect::<Vec<_>>()).unwrap().contains("\nserver "));
+
     // The default rule admits root, on the node and in pods.
     node.install(BINARY.as_ref()).unwrap();
     eventually("the server to have all four pods that the API server has", TIMEOUT, || {
@@ -39,11 +43,16 @@ fn daemonset_serves_every_pod_to_the_agents_that_its_rules_admit() {
     let rules = "serviceaccount=monitoring/exporter,namespaces=monitoring;namespace=mesh,namespaces=default";
     let variables = [format!("PODS_API_ALLOW={rules}"), "PODS_API_SOCKET_MODE=0666".to_owned()];
     let set = ["set", "env", "--namespace=kube-system", "daemonset/pods-api", &variables[0], &variables[1]];
-    node.kubectl(
-        &[&set[..], &["PODS_API_SOCKET_GROUP=990", "PODS_API_KUBERNETES_LISTEN=$(HOST_IP):10270"]].concat(),
-    )
-    .unwrap();
-    wait_until_ready(&node);
+    let listeners = ["PODS_API_KUBERNETES_LISTEN=$(HOST_IP):10270", "PODS_API_ADMIN=0.0.0.0:9477"];
+    node.kubectl(&[&set[..], &listeners, &["PODS_API_SOCKET_GROUP=990"]].concat()).unwrap();
+    // An upgrade keeps these variables. Only a listener on all addresses answers at 127.0.0.2.
+    apply(&node, "--filename", "kubernetes");
+    succeed(node.command("curl").unwrap().args([
+        "--fail",
+        "--noproxy",
+        "*",
+        "http://127.0.0.2:9477/metrics",
+    ]));
     assert_eq!(node.path(SOCKETS).join("pods-api.sock").metadata().unwrap().gid(), 990);
     for namespace in ["monitoring", "mesh"] {
         node.kubectl(&["create", "namespace", namespace]).unwrap();
