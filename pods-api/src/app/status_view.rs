@@ -106,8 +106,7 @@ impl StatusView {
             let address =
                 address.as_ref().as_ref().map_or_else(String::new, |address| format!("{address}: "));
             let detail = format!("{address}{}", report.summary(now));
-            let works = report.is_connected && report.problem.is_none();
-            checks.push(source(SourceId::ApiServer, works, detail));
+            checks.push(source(SourceId::ApiServer, report.works(), detail));
         }
         if let Some(report) = self.sources.upstream.as_ref().map(|source| source.load()) {
             // It is no problem if the kubelet has no Pods API.

@@ -140,6 +140,7 @@ where
         );
         (self.sink)(self.sent.restore(pods));
         self.report.pods = self.sent.len();
+        self.report.has_had_pods |= self.report.pods > 0;
         self.report.saved_at = Some(saved_at);
         self.report.problem = Some(problem);
         self.publish_report();
@@ -331,6 +332,7 @@ where
     /// Updates the report after a message from the API server.
     fn report_response(&mut self) {
         self.report.pods = self.sent.len();
+        self.report.has_had_pods |= self.report.pods > 0;
         self.report.last_response = Some(Instant::now());
         self.publish_report();
     }

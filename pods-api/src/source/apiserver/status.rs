@@ -9,6 +9,8 @@ use crate::durations::{describe_next_attempt, format_age};
 pub(crate) struct ApiServerReport {
     /// The number of pods in the store.
     pub pods: usize,
+    /// Whether the node had a pod at any time. This proves that its name is correct.
+    pub has_had_pods: bool,
     /// When an earlier process saved these pods. `None` if they come from the API server.
     pub saved_at: Option<SystemTime>,
     /// Whether a watch is open, or ended normally and is being reopened.
@@ -21,7 +23,7 @@ pub(crate) struct ApiServerReport {
     pub problem: Option<String>,
     /// When the next attempt to connect begins. `None` before the first one has failed.
     pub next_attempt: Option<Instant>,
-    /// A permission that is missing, and its effect.
+    /// The message to show if the server may not get the Node object.
     pub restriction: Option<String>,
     /// The number of lists.
     pub lists: u64,
@@ -81,6 +83,7 @@ impl ApiServerReport {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             pods: 0,
+            has_had_pods: false,
             saved_at: None,
             is_connected: false,
             since: now,
@@ -104,6 +107,16 @@ impl ApiServerReport {
         self.lists > 0 || self.saved_at.is_some()
     }
 
+    /// Whether the source receives the pods of this node.
+    pub(crate) fn works(&self) -> bool {
+        self.is_connected && self.problem.is_none() && !self.may_have_wrong_node_name()
+    }
+
+    /// Without the Node object, an empty list is the only sign of a wrong name.
+    fn may_have_wrong_node_name(&self) -> bool {
+        self.is_connected && !self.has_had_pods && self.restriction.is_some()
+    }
+
     /// Describes the source in one line.
     pub(crate) fn summary(&self, now: Instant) -> String {
         let connection = if self.is_connected { "connected" } else { "not connected" };
@@ -119,6 +132,9 @@ impl ApiServerReport {
         }
         for detail in self.problem.iter().chain(&self.restriction) {
             text = format!("{text}; {detail}");
+        }
+        if self.may_have_wrong_node_name() {
+            text += "; the node has no pods, so its name may be wrong: correct --node-name, or grant that permission";
         }
         text
     }

@@ -60,3 +60,16 @@ fn pods_are_served_without_the_permission_to_get_the_node() {
     assert!(restriction.contains("not allowed to get nodes"), "{restriction}");
     assert!(fixture.store().addresses.is_empty());
 }
+
+#[test]
+fn node_without_pods_is_a_problem_if_its_name_cannot_be_checked() {
+    let fixture = Fixture::start(|cluster| cluster.refuse("/nodes/", 403, "Forbidden"));
+    fixture.eventually("a connection", |fixture| fixture.report().is_connected);
+    let summary = fixture.report().summary(Instant::now());
+    assert!(!fixture.report().works() && summary.contains("--node-name"), "{summary}");
+    fixture.server.change(|cluster| cluster.create("a"));
+    fixture.eventually("the source to work", |fixture| fixture.report().works());
+    fixture.server.change(|cluster| cluster.delete("a"));
+    fixture.eventually("no pods", |fixture| fixture.report().pods == 0);
+    assert!(fixture.report().works());
+}
