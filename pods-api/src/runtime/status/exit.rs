@@ -1,10 +1,11 @@
 //! Exits that an event has reported and that the runtime's status calls do not show yet.
 //!
-//! Such an exit changes the container's state, `ready` and `started`, and the conditions that depend on them. Phase,
-//! restart count and `lastState` change after the next read of the runtime.
+//! Such an exit changes the container's state, `ready` and `started`, and the conditions that depend on them. For the
+//! phase, a regular container counts as running until the next read of the runtime. Restart count and `lastState` also
+//! change only then.
 
 use super::containers::DerivedContainer;
-use super::entry;
+use super::entry::{self, ContainerProgress};
 use super::facts::Role;
 use super::view::{Container, Exit};
 use super::{convert, v1};
@@ -23,6 +24,15 @@ pub(super) fn apply(containers: &mut [DerivedContainer<'_>]) -> bool {
         }
     }
     has_changed
+}
+
+/// Whether an event has reported the exit of a container whose start neither the runtime nor the kubelet shows yet.
+pub(super) fn precedes_start(container: &DerivedContainer<'_>) -> bool {
+    let status = &container.status;
+    ContainerProgress::of_entry(status) == ContainerProgress::Waiting
+        && container
+            .newest
+            .is_some_and(|newest| newest.unconfirmed_exit.is_some() && entry::is_about(status, newest))
 }
 
 fn set_exit(status: &mut v1::ContainerStatus, role: Role, container: &Container, exit: Exit) {

@@ -128,7 +128,7 @@ impl Context<'_> {
         let current_base =
             self.inputs.base.filter(|base| self.is_base_current(base, &containers, ips.as_deref()));
         let phase = current_base.map_or_else(|| phase::phase(self, &containers), |base| base.phase());
-        // An exit that only an event has reported does not change the phase: the next read of the runtime does.
+        // An exit that only an event has reported does not end the pod: the next read of the runtime does.
         let has_exits = exit::apply(&mut containers);
         if let Some(base) = current_base.filter(|_| !has_exits) {
             return base.clone();
@@ -170,7 +170,9 @@ impl Context<'_> {
         let shows_ips = self.is_base_terminal() || ips.is_none_or(|ips| network::shows(base, ips));
         let was_terminal = self.inputs.previous.is_some_and(|previous| phase::is_terminal(previous.phase()));
         self.keeps_base
-            && !containers.iter().any(|container| container.differs_from_base)
+            && !containers
+                .iter()
+                .any(|container| container.differs_from_base || exit::precedes_start(container))
             && shows_ips
             && conditions::shows_sandbox(self, base)
             && (self.is_base_terminal() || !was_terminal)

@@ -1,10 +1,9 @@
 //! The pod's phase.
 
 use super::containers::DerivedContainer;
-use super::entry;
 use super::facts::{PodFacts, Role, SpecContainer};
 use super::view::{Container, RunState};
-use super::{Context, StatusInputs, v1};
+use super::{Context, StatusInputs, entry, exit, v1};
 
 pub(super) const PENDING: &str = "Pending";
 pub(super) const RUNNING: &str = "Running";
@@ -57,7 +56,7 @@ fn may_continue(context: &Context<'_>) -> bool {
     // While the kubelet restarts all containers, the pod looks as if it had ended, except that its sandbox still runs.
     let may_restart =
         context.facts.can_restart_all() && runtime.sandboxes().iter().any(|sandbox| sandbox.is_ready);
-    // An exit that only an event has reported does not change the phase.
+    // An exit that only an event has reported does not end the pod.
     may_restart || runtime.containers().iter().any(Container::may_run)
 }
 
@@ -122,12 +121,16 @@ impl ContainerCounts {
     fn new(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> Self {
         let runtime = context.inputs.runtime;
         let mut counts = Self::default();
-        for DerivedContainer { spec, status, .. } in containers {
+        for container @ DerivedContainer { spec, status, .. } in containers {
             match spec.role {
                 Role::Init => counts.add_init(spec, status),
                 Role::Sidecar => counts.add_sidecar(status),
                 Role::Regular => {
-                    counts.add_regular(spec, status);
+                    if exit::precedes_start(container) {
+                        counts.running += 1;
+                    } else {
+                        counts.add_regular(spec, status);
+                    }
                     counts.has_initialized |= runtime.active_sandbox().is_some_and(|active| {
                         runtime.named(spec.name).any(|container| container.sandbox == active.id)
                     });

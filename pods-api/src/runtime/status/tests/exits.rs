@@ -99,6 +99,17 @@ fn exit_event_changes_conditions_but_not_the_phase() {
 }
 
 #[test]
+fn pod_is_not_pending_after_its_only_container_has_exited() {
+    let exited = || view().ready("s").created("a", "a0").event_exit(0);
+    let job = || pod().regular("a").policy("Never");
+    assert_eq!(scene(job(), exited()).base(status("Pending")).derive().phase(), "Running");
+    let mut reported_as_created = scene(job(), exited());
+    reported_as_created.base = Some(scene(job(), view().ready("s").created("a", "a0")).derive());
+    assert_eq!(reported_as_created.derive().phase(), "Running");
+    assert_eq!(scene(job().regular("b"), exited()).derive().phase(), "Pending");
+}
+
+#[test]
 fn exit_event_sets_code_and_time() {
     let status = scene(pod().regular("a"), view().ready("s").running("a", "a0").event_exit(9)).derive();
     let ended = status.container_statuses[0].state.as_ref().unwrap().terminated.as_ref().unwrap();
