@@ -19,6 +19,7 @@ use super::ServerAddress;
 use super::connect::{MESSAGE_LIMIT, connect};
 use super::error::ClientError;
 use super::output::print_note;
+use super::status::note_failing_sources;
 use crate::compare::{PodDifference, compare_lists};
 use crate::source::manifest::{DEFAULT_RESCAN, DEFAULT_RETENTION};
 use crate::wire::pod_to_json;
@@ -46,6 +47,7 @@ pub(super) async fn compare(socket: &Path, kubelet_socket: &Path) -> Result<Comp
     let of_kubelet = |error: ClientError| ClientError::Kubelet(Box::new(error));
     let kubelet = connect_kubelet(kubelet_socket).await.map_err(of_kubelet)?;
     let ours = connect(&ServerAddress { socket: Some(socket.to_owned()) }).await?;
+    note_failing_sources(ours.clone()).await?;
     let start = Instant::now();
     let mut lasting: Option<Vec<PodDifference>> = None;
     let mut is_noted = false;

@@ -119,6 +119,10 @@ fn stop_api_server(served: &mut ServedNode) -> String {
     changes.retain(|change| change.starts_with("Deleted"));
     assert_eq!(changes, Vec::<String>::new(), "nothing is deleted while the API server is away");
 
+    let comparison = served.command("pods-api").args(["doctor", "--compare"]).output().unwrap();
+    let notes = String::from_utf8(comparison.stderr).unwrap();
+    assert!(notes.contains("no changes arrive from the API server"), "{notes}");
+
     let is_proxy = |name: &str| name.starts_with("kube-system/proxy-");
     let kubelet = list_pods(&served.node.path(KUBELET_SOCKET)).unwrap_or_default();
     let ours =
