@@ -35,11 +35,13 @@ impl SocketGroup {
             Self::Id(id) => Ok(Gid::from_raw(*id)),
             Self::Name(name) => {
                 let path = Path::new("/etc/group");
-                let table = std::fs::read_to_string(path).map_err(|cause| BindError::Io {
-                    action: "read",
-                    path: path.into(),
-                    cause,
-                })?;
+                let table = match std::fs::read_to_string(path) {
+                    // The container image has no groups.
+                    Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => String::new(),
+                    table => {
+                        table.map_err(|cause| BindError::Io { action: "read", path: path.into(), cause })?
+                    }
+                };
                 find(&table, name).ok_or_else(|| BindError::UnknownGroup { name: name.clone() })
             }
         }

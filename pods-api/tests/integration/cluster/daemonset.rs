@@ -39,6 +39,11 @@ fn daemonset_serves_every_pod_to_the_agents_that_its_rules_admit() {
     let agent = |namespace, name| Agent { node: &node, namespace, name, uid: 0, host_network: false };
     assert_eq!(agent("default", "root").start_and_list(), pods(&node, "--all-namespaces"));
 
+    let check =
+        "exec --namespace=kube-system daemonset/pods-api -- pods-api serve --check --socket-group=adm";
+    let error = node.kubectl(&check.split(' ').collect::<Vec<_>>()).unwrap_err().to_string();
+    assert!(error.contains("give its number"), "{error}");
+
     // Rules about pods can replace the rule for root. Then other users can get permission for the socket.
     let rules = "serviceaccount=monitoring/exporter,namespaces=monitoring;namespace=mesh,namespaces=default";
     let variables = [format!("PODS_API_ALLOW={rules}"), "PODS_API_SOCKET_MODE=0666".to_owned()];
