@@ -157,7 +157,10 @@ fn subject(text: &str) -> Result<Subject, String> {
             Some((account_namespace, name)) if is_dns_subdomain(name) => {
                 Ok(Subject::ServiceAccount { namespace: namespace(account_namespace)?, name: name.into() })
             }
-            _ => Err("give it as NAMESPACE/NAME".to_owned()),
+            _ => {
+                Err("give it as NAMESPACE/NAME; namespace=NAMESPACE admits all pods of a namespace"
+                    .to_owned())
+            }
         },
         "pod-uid" if value.is_empty() => Err("the UID is missing".to_owned()),
         "pod-uid" => Ok(Subject::PodUid(value.into())),
@@ -293,6 +296,7 @@ mod tests {
             ("gid=4294967295", "gid=4294967295", "not the number"),
             ("namespace=Kube", "namespace=Kube", "not the name of a namespace"),
             ("serviceaccount=cilium", "serviceaccount=cilium", "NAMESPACE/NAME"),
+            ("serviceaccount=a/*", "serviceaccount=a/*", "namespace=NAMESPACE"),
             ("serviceaccount=a/", "serviceaccount=a/", "NAMESPACE/NAME"),
             ("pod-uid=", "pod-uid=", "the UID is missing"),
             ("uid=0,list", "list", "methods=list+get+watch+lookup"),

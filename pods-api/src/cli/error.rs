@@ -118,6 +118,11 @@ pub(super) enum ClientError {
         "{0}\nthis server knows only the pods of its node. The addresses of nodes and Services belong to no pod"
     )]
     NoSuchAddress(String),
+    #[error(
+        "{0}\nif the PID is from a pod without hostPID, give the PID that the process has on the node. For the ID of \
+         a container, give --container"
+    )]
+    NoSuchProcess(String),
     /// `elsewhere` are the pods with these names in other namespaces. `is_of_pods` is false if the user asked for
     /// containers.
     #[error("{}", no_such_pods(.names, .elsewhere, *.is_of_pods))]
@@ -166,6 +171,7 @@ impl ClientError {
             | Self::OtherNamespaces { .. }
             | Self::NoSuchUid(_)
             | Self::NoSuchContainer(_)
+            | Self::NoSuchProcess(_)
             | Self::NoSuchAddress(_) => true,
             _ => false,
         }
@@ -303,7 +309,8 @@ fn explain(status: &Status) -> String {
         }
         Code::Unimplemented => {
             format!(
-                "the server does not know this operation: {message}\nit is not a pods-api; the kubelet only serves pods"
+                "the server does not know this operation: {message}\nthe socket belongs to another program, such as \
+                 the kubelet or the container runtime; name the socket of pods-api with --socket"
             )
         }
         Code::Unavailable => format!("the server went away: {message}"),

@@ -141,6 +141,9 @@ async fn look_up(channel: &Channel, key: Option<Key>, wait: Duration) -> Result<
         (Code::NotFound, Some(Key::ContainerId(_))) if !message.contains("UID") => {
             ClientError::NoSuchContainer(message)
         }
+        (Code::NotFound, Some(Key::Pid(_))) if !message.contains("UID") => {
+            ClientError::NoSuchProcess(message)
+        }
         (Code::NotFound, Some(Key::PodIp(_))) => ClientError::NoSuchAddress(message),
         (Code::NotFound, Some(Key::PodUid(_))) => ClientError::NoSuchUid(message),
         _ => status.into(),

@@ -99,7 +99,8 @@ pub(crate) fn runtime(scrape: &mut Scrape<'_>, status: &RuntimeStatus) -> fmt::R
     )?;
     scrape.counters(
         "pods_api_status_divergence",
-        "Times that the kubelet's status of a pod differed from the one derived from the runtime, by field",
+        "Times that the kubelet's status of a pod differed from the one derived from the runtime, by field. It is \
+         normal that this rises while pods change",
         report.differences.into_iter().map(|(field, count)| ([("field", field)], count)),
     )
 }

@@ -160,6 +160,7 @@ fn failed_lookup_reports_the_reason() {
     let pid = pid(&process);
     let reason = refused(&["--pid", &pid]);
     assert!(reason.contains("runs in no pod: its cgroup is /"), "{reason}");
+    assert!(reason.contains("give the PID that the process has on the node"), "{reason}");
     drop(process);
     let reason = refused(&["--pid", &pid]);
     assert!(reason.contains(&format!("there is no process {pid}")), "{reason}");
