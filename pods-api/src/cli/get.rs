@@ -8,6 +8,7 @@ use super::completion::{output_format, resource_or_pod};
 use super::connect::{connect, connect_to_pods_api, wait_for_default_server};
 use super::containers::{container_fields, containers};
 use super::error::ClientError;
+use super::go_template::GoTemplate;
 use super::json_path::JsonPath;
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
 use super::pods::{PodClient, column_fields, full_name, own_grant, pods_named};
@@ -43,6 +44,9 @@ pub struct Get {
     selection: PodSelection,
     #[arg(short, long, value_name = "FORMAT", default_value = "table", help = FORMATS, add = output_format())]
     output: OutputFormat,
+    /// The same as -o go-template=TEMPLATE
+    #[arg(long, conflicts_with = "output")]
+    template: Option<GoTemplate>,
     /// Print only these fields of pods, e.g. `metadata.name,status.podIPs`. Needs output as json or yaml
     #[arg(long, value_name = "PATHS", value_parser = Mask::parse)]
     fields: Option<Mask>,
@@ -100,6 +104,7 @@ impl Get {
         if let Some(namespace) = self.selection.namespace().filter(|name| !Namespace::is_valid(name)) {
             return Err(ClientError::Namespace(namespace.to_owned()));
         }
+        self.output = self.template.take().map_or(self.output, OutputFormat::GoTemplate);
         self.watch |= self.watch_only;
         self.reject_useless_flags(resource)?;
         if resource == ObjectKind::Watches {

@@ -132,6 +132,7 @@ fn objects_are_printed_for_programs() {
     assert_eq!(get(&server, &["pods", "-A", "-o", template]), format!("web-node-1\t{UID}\n"));
     let template = "go-template={{range .items}}{{println .metadata.name .metadata.uid}}{{end}}";
     assert_eq!(get(&server, &["pods", "-A", "-o", template]), format!("web-node-1 {UID}\n"));
+    assert_eq!(get(&server, &["pods", UID, "--template={{.metadata.name}}"]), "web-node-1");
     assert_eq!(get(&server, &["containers", "-A", "-o", "jsonpath={.items[0].podUid}"]), UID);
     let columns = "custom-columns=NAME:.metadata.name,IMAGE:.spec.containers[*].image";
     let rows = get(&server, &["pods", "-A", "-o", columns]);
