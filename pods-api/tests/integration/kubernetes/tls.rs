@@ -238,6 +238,16 @@ fn idle_connections_and_endless_requests_keep_no_one_out() {
 }
 
 #[test]
+fn plain_request_to_the_tls_port_is_told_to_use_tls() {
+    let tls = TlsServer::start(&[]);
+    let mut stream = TcpStream::connect(tls.address()).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.write_all(b"GET /api/v1/pods HTTP/1.0\r\n\r\n").unwrap();
+    let response = std::io::read_to_string(stream).unwrap();
+    assert!(response.starts_with("HTTP/1.0 400 ") && response.contains("https://"), "{response}");
+}
+
+#[test]
 fn without_tls_callers_are_anonymous() {
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let answer = |rules: &[&str]| {
