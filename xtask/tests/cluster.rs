@@ -42,6 +42,7 @@ fn node_can_be_used_from_another_terminal_and_is_always_removed() {
         }
         let in_shell = run(&["sh", "-c", "kubectl get nodes --output=name"]);
         assert_eq!(String::from_utf8_lossy(&in_shell.stdout), "node/node-1\n", "{in_shell:?}");
+        assert!(run(&["grpcurl", "-version"]).status.success());
         kill_process(Pid::from_child(&cluster), signal).unwrap();
         let status = cluster.wait().unwrap();
         assert_eq!(status.success(), signal == Signal::INT, "{status}");

@@ -108,6 +108,7 @@ fn run_node(arguments: &Arguments) -> Result<()> {
     say("starting a Kubernetes node; this takes some seconds");
     let mut node = TestNode::start()?;
     node.install(&binary)?;
+    node.link("grpcurl".as_ref(), &setup::grpcurl())?;
     let manifest = node.path(MANIFEST);
     fs::copy(root().join(STATIC_POD), &manifest).context("writing the static pod's manifest")?;
     node.kubectl(&["apply", "--filename", &root().join(WORKLOADS).to_string_lossy()])?;
@@ -135,8 +136,8 @@ pods-api runs on the node without flags. From another terminal, in this director
   {}
       show the pods, their changes, and the API server's view of them
   {}
-      open a shell on the node. It has kubectl and crictl, but no network: pods can use only the image
-      {TEST_IMAGE}, a BusyBox
+      open a shell on the node. It has kubectl, crictl and grpcurl, but no network: pods can use only
+      the image {TEST_IMAGE}, a BusyBox
   {}
       let programs outside of the node connect to its server, such as those in examples/clients/. For
       curl, use the shell on the node

@@ -153,8 +153,8 @@ pub(super) fn install_java_packages() -> Result<()> {
     JAVA.record()
 }
 
-/// The path at which the test of the documented grpcurl command expects the program.
-pub(super) fn grpcurl() -> PathBuf {
+/// The path at which `cargo xtask cluster` and the tests expect grpcurl.
+pub(crate) fn grpcurl() -> PathBuf {
     target().join("clients/bin/grpcurl")
 }
 

@@ -14,6 +14,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 
+pub(crate) use self::clients::grpcurl;
 use self::prerequisites::{Installation, PREREQUISITES, Prerequisite};
 use crate::shell::{in_root, run, say};
 

@@ -61,8 +61,8 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Debian(&["openssl"]),
     },
     Prerequisite {
-        description: "curl, a client in the tests",
-        purposes: &[Purpose::Test, Purpose::QuickTest],
+        description: "curl, a client in the tests and the documentation",
+        purposes: &[Purpose::Test, Purpose::QuickTest, Purpose::Cluster],
         is_present: || has_program("curl"),
         seconds: 5,
         installation: Installation::Debian(&["curl"]),
@@ -261,7 +261,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "grpcurl, for the commands in the documentation",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::Test, Purpose::Cluster],
         is_present: || clients::grpcurl().is_file(),
         seconds: 60,
         installation: Installation::Other(clients::install_grpcurl),

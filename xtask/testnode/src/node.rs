@@ -212,7 +212,11 @@ impl TestNode {
     }
 
     /// Creates a link to a program on the node's PATH. It has priority over a program of the machine with this name.
-    fn link(&self, name: &OsStr, program: &Path) -> Result<(), NodeError> {
+    ///
+    /// # Errors
+    ///
+    /// The link cannot be created.
+    pub fn link(&self, name: &OsStr, program: &Path) -> Result<(), NodeError> {
         let link = self.state.join("bin").join(name);
         let _ = fs::remove_file(&link);
         symlink(program, &link).map_err(NodeError::at("creating", &link))
