@@ -164,9 +164,9 @@ fn documented_commands_exist() {
             }
             // Optional parts are in brackets. The rest of the line can be another command.
             let command = command.split(['[', '|', '&', '#']).next().unwrap();
-            // With --help, a program only checks its other arguments.
-            let output =
-                Command::new("sh").env("PATH", &path).args(["-c", &format!("{command} --help")]).output();
+            // With --help, a program only checks its other arguments. The processes of the examples do not run here.
+            let script = format!("pidof() {{ echo 1; }}; {command} --help");
+            let output = Command::new("sh").env("PATH", &path).args(["-c", &script]).output();
             let output = output.unwrap();
             if !output.status.success() {
                 unknown.push(format!("`{text}`: {}", String::from_utf8_lossy(&output.stderr)));

@@ -11,12 +11,11 @@ use tempfile::{NamedTempFile, TempDir};
 
 use super::deployed;
 use super::served::TIMEOUT;
-use crate::harness::{BINARY, eventually, root, succeed};
+use crate::clients::installed;
+use crate::harness::{BINARY, cannot_run, eventually, root, succeed};
 
 /// The pod that the examples name.
 const POD: &str = "etcd-node-1";
-/// The number that stands for a process of the reader's choice.
-const ANY_PID: &str = "4711";
 
 /// The processes of a command that runs until it is stopped. Dropping this ends them.
 struct Background(Child);
@@ -44,7 +43,8 @@ struct Terminal {
 }
 
 impl Terminal {
-    /// Starts a node with the pod that the examples name. Returns `None` if this machine cannot run one.
+    /// Starts a node with the pod and the process that the examples name. Returns `None` if this machine cannot
+    /// run one.
     fn open() -> Option<Self> {
         let node = super::start(Options::default())?;
         node.install(BINARY.as_ref()).unwrap();
@@ -52,7 +52,7 @@ impl Terminal {
             "apiVersion: v1
 kind: Pod
 metadata: {{name: etcd, namespace: kube-system}}
-spec: {{containers: [{{name: etcd, image: '{TEST_IMAGE}'}}]}}
+spec: {{containers: [{{name: etcd, image: '{TEST_IMAGE}', command: [httpd, -f]}}]}}
 "
         );
         fs::write(node.path("/etc/kubernetes/manifests/etcd.yaml"), manifest).unwrap();
@@ -130,11 +130,18 @@ fn examples(help: &str) -> impl Iterator<Item = String> {
 
 #[test]
 fn printed_commands_work_as_printed() {
+    let grpcurl = installed().join("bin/grpcurl");
+    if !grpcurl.exists() {
+        return cannot_run("grpcurl is missing");
+    }
     let Some(terminal) = Terminal::open() else { return };
+    terminal.node.link("grpcurl".as_ref(), &grpcurl).unwrap();
     // The README comes first, because it starts the server that the other examples need.
-    let mut commands = readme_commands("pods-api");
+    let mut commands = ["pods-api", "grpcurl", "curl"].map(readme_commands).concat();
     commands.extend(terminal.help_texts().iter().flat_map(|help| examples(help)));
-    for start in ["pods-api serve &", "pods-api whoami", "kubectl --kubeconfig", "source <("] {
+    for start in
+        ["pods-api serve &", "pods-api whoami", "grpcurl", "curl", "kubectl --kubeconfig", "source <("]
+    {
         assert!(commands.iter().any(|command| command.starts_with(start)), "no `{start}` in {commands:?}");
     }
 
@@ -149,10 +156,10 @@ fn printed_commands_work_as_printed() {
             terminal.serve(&mut server, command);
         } else if command.ends_with(" -w") || command.ends_with(" --watch") {
             terminal.watch(command);
-        } else if command.contains(ANY_PID) {
-            let pid =
-                "$(crictl inspect -o go-template --template '{{.info.pid}}' $(crictl ps -q --name etcd))";
-            assert!(terminal.run(&command.replace(ANY_PID, pid)).contains(POD), "{command}");
+        } else if command.contains("--pid") || command.starts_with("grpcurl") {
+            assert!(terminal.run(command).contains(POD), "{command}");
+        } else if command.starts_with("curl") {
+            assert!(terminal.run(command).contains("source/apiserver"), "{command}");
         } else {
             terminal.run(command);
         }
