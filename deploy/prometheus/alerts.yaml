@@ -32,12 +32,13 @@ groups:
         annotations:
           summary: pods-api on {{ $labels.instance }} has a problem with {{ $labels.check }}
           description: It answers calls, but pods can be missing or old, or some clients cannot connect.
+      # Everyone who reaches --kubernetes-listen can cause the reason `certificate`, a scanner of ports, too.
       - alert: PodsApiClientRefused
         expr: increase(pods_api_requests_rejected_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: pods-api on {{ $labels.instance }} refuses calls of an agent ({{ $labels.reason }})
-          description: Its log names the agent, and the access rule or the limit.
+          summary: Calls of an agent to pods-api on {{ $labels.instance }} fail ({{ $labels.reason }})
+          description: Its log names the agent, and the access rule, the limit or the problem with the certificate.
       - alert: PodsApiWatchTooSlow
         expr: increase(kubelet_pod_watch_events_dropped_total{job="pods-api"}[10m]) > 0
         labels: {severity: warning}

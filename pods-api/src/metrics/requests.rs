@@ -69,7 +69,8 @@ pub(crate) fn kubernetes_requests(
 pub(crate) fn refusals(scrape: &mut Scrape<'_>, refusals: &RefusalLog) -> fmt::Result {
     scrape.counters(
         "pods_api_requests_rejected",
-        "Calls rejected before they were counted as requests, by reason",
+        "Calls rejected before they were counted as requests, by reason. With the reason certificate, a client \
+         did not trust the server",
         RefusalReason::ALL.map(|reason| ([("reason", reason.as_str())], refusals.refused(reason))),
     )
 }

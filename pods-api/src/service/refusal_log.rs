@@ -3,6 +3,8 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
+use std::hash::Hash;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -27,11 +29,13 @@ pub enum RefusalReason {
     RateLimit,
     /// The caller, or all callers together, have reached the limit of memory or of connections.
     Share,
+    /// The client does not trust the server's TLS certificate.
+    Certificate,
 }
 
 impl RefusalReason {
     /// Every reason.
-    pub const ALL: [Self; 3] = [Self::Policy, Self::RateLimit, Self::Share];
+    pub const ALL: [Self; 4] = [Self::Policy, Self::RateLimit, Self::Share, Self::Certificate];
 
     /// The reason in metrics.
     #[must_use]
@@ -40,6 +44,7 @@ impl RefusalReason {
             Self::Policy => "policy",
             Self::RateLimit => "rate_limit",
             Self::Share => "share",
+            Self::Certificate => "certificate",
         }
     }
 }
@@ -48,9 +53,14 @@ impl RefusalReason {
 #[derive(Debug, Default)]
 pub struct RefusalLog {
     counts: [AtomicU64; RefusalReason::ALL.len()],
-    /// The callers that were logged within the last minute. Locked for one lookup per refused call.
-    logged: Mutex<HashMap<PeerKey, LoggedCaller>>,
+    callers: LoggedCallers<PeerKey>,
+    /// Clients without a token have their own table, so that they cannot keep callers out of the log.
+    addresses: LoggedCallers<IpAddr>,
 }
+
+/// The callers that were logged within the last minute. Locked for one lookup per refused call.
+#[derive(Debug)]
+struct LoggedCallers<K>(Mutex<HashMap<K, LoggedCaller>>);
 
 #[derive(Debug)]
 struct LoggedCaller {
@@ -72,7 +82,7 @@ impl RefusalLog {
 
     /// Logs what happened to a call, unless its caller was logged within the last minute.
     pub(crate) fn log(&self, peer: &Peer, pods: &PodStore, event: &str, reason: &dyn Display) {
-        let Some(more) = self.register(peer.key(), Instant::now()) else { return };
+        let Some(more) = self.callers.register(peer.key(), Instant::now()) else { return };
         let pod = peer.pod().map(|uid| match pods.load().get(uid.as_str()) {
             Some(record) => format!("{}/{}", record.namespace(), record.name()),
             None => uid.to_string(),
@@ -89,10 +99,30 @@ impl RefusalLog {
         );
     }
 
+    /// Counts a client that does not trust the server's certificate, and logs it at most once a minute.
+    pub(crate) fn report_rejected_certificate(&self, address: IpAddr) {
+        self.count(RefusalReason::Certificate);
+        let Some(more) = self.addresses.register(address, Instant::now()) else { return };
+        warn!(
+            %address,
+            more_since_last = (more > 0).then_some(more),
+            "a client does not trust the server's certificate; it needs the current ca.crt and the address of \
+             --kubernetes-listen. If the certificate authority has changed, restart the client"
+        );
+    }
+}
+
+impl<K> Default for LoggedCallers<K> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Eq + Hash> LoggedCallers<K> {
     /// Registers a call to log. If it must be logged, returns how many calls of the caller were refused without being
     /// logged since the last one that was.
-    fn register(&self, caller: PeerKey, now: Instant) -> Option<u64> {
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+    fn register(&self, caller: K, now: Instant) -> Option<u64> {
+        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = logged.get_mut(&caller) {
             if now.saturating_duration_since(known.logged_at) < LOG_INTERVAL {
                 known.refused_since += 1;
@@ -121,7 +151,7 @@ mod tests {
 
     #[test]
     fn caller_is_logged_once_a_minute_with_the_number_of_other_refusals() {
-        let (refusals, start) = (RefusalLog::default(), Instant::now());
+        let (refusals, start) = (LoggedCallers::default(), Instant::now());
         assert_eq!(refusals.register(key(1), start), Some(0));
         for second in 0..59 {
             assert_eq!(refusals.register(key(1), start + Duration::from_secs(second)), None);
@@ -132,10 +162,10 @@ mod tests {
 
     #[test]
     fn many_callers_cannot_flood_the_log() {
-        let (refusals, start) = (RefusalLog::default(), Instant::now());
+        let (refusals, start) = (LoggedCallers::default(), Instant::now());
         let logged = (0..1000).filter(|uid| refusals.register(key(*uid), start).is_some()).count();
         assert_eq!(logged, MAX_LOGGED);
         assert_eq!(refusals.register(key(5000), start + LOG_INTERVAL), Some(0));
-        assert_eq!(refusals.logged.lock().unwrap().len(), 1);
+        assert_eq!(refusals.0.lock().unwrap().len(), 1);
     }
 }

@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -13,6 +12,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::certificates::{CertificateAuthority, CertificateError};
 use super::client_files::ClientFiles;
+use super::handshake::{is_plain_http, reject_plain_http, rejects_certificate};
 use super::new_connections::{Identified, NewConnections};
 use super::status::AddressStatus;
 use super::tls::TlsSession;
@@ -27,12 +27,6 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The pause after the address could not be bound.
 const BIND_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The response to a request without TLS.
-const NEEDS_TLS: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nthis port needs TLS; use https://\n";
-
-/// How much of a request without TLS the server reads and drops.
-const MAX_PLAIN_BYTES: u64 = 16 << 10;
 
 /// A TCP address at which the Kubernetes API is served.
 #[derive(Debug)]
@@ -168,8 +162,8 @@ impl NetworkAddress {
 }
 
 impl TlsSecurity {
-    /// Serves a connection. Closes it if the client does not identify itself in time. Ignores errors of the connection,
-    /// because only the client can cause them.
+    /// Serves a connection. Closes it if the client does not identify itself in time. Reports a rejected
+    /// certificate. Ignores other errors of the connection, because only the client can cause them.
     async fn serve(
         self: Arc<Self>,
         api: Arc<KubernetesApi>,
@@ -182,9 +176,18 @@ impl TlsSecurity {
         let serve = async {
             if is_plain_http(&socket).await {
                 let _ = reject_plain_http(socket).await;
-            } else if let Ok(socket) = self.acceptor.accept(socket).await {
-                let answer = |request| session.answer(request);
-                connection::serve_requests(socket, connection::IDLE_TIMEOUT, answer, stopped(sockets)).await;
+                return;
+            }
+            match self.acceptor.accept(socket).await {
+                Ok(socket) => {
+                    let answer = |request| session.answer(request);
+                    connection::serve_requests(socket, connection::IDLE_TIMEOUT, answer, stopped(sockets))
+                        .await;
+                }
+                Err(error) if rejects_certificate(&error) => {
+                    api.service.refusals.report_rejected_certificate(client.ip());
+                }
+                Err(_) => {}
             }
         };
         let not_identified = async {
@@ -205,18 +208,4 @@ impl std::fmt::Debug for TlsSecurity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("TlsSecurity").field("files", &self.files).finish_non_exhaustive()
     }
-}
-
-/// Whether the client begins with a letter, as an HTTP method does. A TLS handshake begins with the byte 22.
-async fn is_plain_http(socket: &TcpStream) -> bool {
-    let mut first = [0];
-    socket.peek(&mut first).await.is_ok() && first[0].is_ascii_uppercase()
-}
-
-/// Tells the client to use TLS.
-async fn reject_plain_http(mut socket: TcpStream) -> io::Result<()> {
-    socket.write_all(NEEDS_TLS).await?;
-    socket.shutdown().await?;
-    // Closing a socket with unread bytes resets the connection, and the client can lose the response.
-    tokio::io::copy(&mut socket.take(MAX_PLAIN_BYTES), &mut tokio::io::sink()).await.map(drop)
 }

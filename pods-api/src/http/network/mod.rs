@@ -7,6 +7,7 @@ mod address;
 mod authority_key;
 mod certificates;
 mod client_files;
+mod handshake;
 mod new_connections;
 mod status;
 mod tls;

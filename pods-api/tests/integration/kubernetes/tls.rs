@@ -4,6 +4,7 @@ use std::fs;
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -245,6 +246,18 @@ fn plain_request_to_the_tls_port_is_told_to_use_tls() {
     stream.write_all(b"GET /api/v1/pods HTTP/1.0\r\n\r\n").unwrap();
     let response = std::io::read_to_string(stream).unwrap();
     assert!(response.starts_with("HTTP/1.0 400 ") && response.contains("https://"), "{response}");
+}
+
+#[test]
+fn client_that_trusts_another_authority_is_logged() {
+    let (tls, other) = (TlsServer::start(&[]), TlsServer::start(&[]));
+    let mut curl = Command::new("curl");
+    curl.args(["--noproxy", "*", "--cacert"]).arg(other.agent_file("ca.crt"));
+    assert!(!curl.arg(format!("https://{}", tls.address())).output().unwrap().status.success());
+    eventually("a warning", TIMEOUT, || {
+        tls.server.log().contains("restart the client address=127.0.0.1").then_some(())
+    });
+    assert_eq!(tls.server.metric(r#"pods_api_requests_rejected_total{reason="certificate"}"#), Some(1.0));
 }
 
 #[test]
