@@ -33,9 +33,9 @@ impl Denial {
                 grant.rule
             ),
             Self::Undecided(grant) if !peer.is_known() => format!(
-                "the server cannot find out whether this caller runs in a pod, and --allow {:?} depends on it; keep the \
-                 process running that opens the connection, or put --allow unknown or a rule for its user before that \
-                 rule",
+                "the server cannot find out whether this caller runs in a pod, and --allow {:?} depends on it; check \
+                 the server with pods-api doctor, and keep the process running that opens the connection, or put \
+                 --allow unknown or a rule for its user before that rule",
                 grant.rule
             ),
             // The API server can report a pod after its container has called, for example when this server reconnects
