@@ -18,7 +18,7 @@ pub(super) enum UpstreamError {
         "the kubelet has stopped, or no longer serves the Pods API; in the second case, restart pods-api"
     )]
     Left,
-    #[error("nothing listens at {}: the kubelet has stopped", .0.display())]
+    #[error("nothing listens at {}: the kubelet has stopped, or its Pods API was turned off", .0.display())]
     Stopped(PathBuf),
     #[error("cannot connect to {}: {source}", socket.display())]
     Connect { socket: PathBuf, source: io::Error },
