@@ -19,14 +19,14 @@ groups:
           summary: Prometheus finds no pods-api
           description: The DaemonSet was removed, or the settings of the job pods-api are wrong.
       - alert: PodsApiNotReady
-        expr: pods_api_ready == 0
+        expr: pods_api_ready{job="pods-api"} == 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: pods-api on {{ $labels.instance }} does not answer calls
           description: It has not read all sources since its start.
       - alert: PodsApiDegraded
-        expr: pods_api_check_ok == 0
+        expr: pods_api_check_ok{job="pods-api"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -34,7 +34,7 @@ groups:
           description: It answers calls, but pods can be missing or old, or some clients cannot connect.
       # Everyone who reaches --kubernetes-listen can cause the reason `certificate`, a scanner of ports, too.
       - alert: PodsApiClientRefused
-        expr: increase(pods_api_requests_rejected_total[10m]) > 0
+        expr: increase(pods_api_requests_rejected_total{job="pods-api"}[10m]) > 0
         labels: {severity: warning}
         annotations:
           summary: Calls of an agent to pods-api on {{ $labels.instance }} fail ({{ $labels.reason }})
