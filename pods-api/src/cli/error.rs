@@ -77,8 +77,8 @@ pub(super) enum ClientError {
     )]
     NoKubelet(PathBuf),
     #[error(
-        "some differences are unexpected\nif pods-api doctor finds no problem and the next comparison shows them again, \
-         pods-api or the kubelet has a bug"
+        "some differences are unexpected\nif pods-api doctor finds no problem and the next comparison shows them \
+         again, pods-api or the kubelet has a bug"
     )]
     Differs,
     #[error("the server sent a pod that does not decode")]

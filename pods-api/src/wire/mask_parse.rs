@@ -163,7 +163,7 @@ fn find_field(
     let hint = match similar {
         Some((_, field)) => format!("; did you mean {:?}?", field.name),
         None if name.contains('[') => {
-            "; write it without brackets, as in spec.containers.image or metadata.labels.app".to_owned()
+            "; write it without brackets, as in spec.containers.image or metadata.labels.`app`".to_owned()
         }
         None => String::new(),
     };
@@ -308,7 +308,9 @@ mod tests {
         ] {
             assert_eq!(error(paths), expected);
         }
-        assert!(error("spec.containers[*].image").contains("without brackets, as in spec.containers.image"));
+        let hint = error("spec.containers[*].image");
+        let (_, examples) = hint.split_once("without brackets, as in ").unwrap();
+        assert!(examples.split(" or ").all(|path| parse_path(path).is_ok()), "{hint}");
         for path in ["spec.containers.*.*.name", "metadata.labels.*.x", "spec.containers.args.*.*"] {
             assert!(parse_path(path).is_err(), "{path}");
         }
