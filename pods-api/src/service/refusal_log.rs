@@ -91,6 +91,7 @@ impl RefusalLog {
             pid = peer.pid.map(|pid| pid.as_raw()),
             uid = peer.user(),
             gid = peer.user().map(|_| peer.gid),
+            executable = peer.executable.as_deref(),
             pod = pod.map(tracing::field::display),
             address = peer.address.map(tracing::field::display),
             %reason,

@@ -278,6 +278,7 @@ fn caller_without_a_matching_rule_is_rejected() {
     assert!(server.stop().success());
     let log = server.log();
     assert_eq!(log.matches("call refused by the access policy").count(), 1, "{log}");
+    assert!(log.contains(&format!("executable=\"{}\"", std::env::current_exe().unwrap().display())), "{log}");
 }
 
 #[test]
