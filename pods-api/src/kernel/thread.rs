@@ -247,6 +247,15 @@ impl KernelLoop {
             report.last_scan = Some(now);
             report.scans_total += 1;
         });
+        if let Some(root) = self.view.report().missing_root()
+            && before.missing_root().is_none()
+        {
+            tracing::warn!(
+                "{} does not exist, so no process is in a pod; unless the kubelet creates it soon, \
+                 correct --cgroup-root",
+                root.display()
+            );
+        }
     }
 
     /// Scans the mounted hierarchies. Returns the first one with pods, or the first readable one if there are no pods.

@@ -241,6 +241,7 @@ fn missing_cgroup_root_is_reported_until_it_is_created() {
     let server = Setup::new().argument(&format!("{}/kubepods", cgroups.argument())).start();
     server.wait_for_report("kernel degraded");
     server.wait_for_report("correct --cgroup-root");
+    eventually("a warning", TIMEOUT, || server.log().contains("correct --cgroup-root").then_some(()));
     fs::create_dir(cgroups.root().join("kubepods")).unwrap();
     server.wait_for_report("kernel ok");
 }
