@@ -56,21 +56,18 @@ fn parse_address(text: &str) -> Result<String, &'static str> {
 impl StatusAddress {
     /// Requests the status.
     pub(super) fn status(&self) -> Result<ServerStatus, ClientError> {
-        // The container image sets the default address, also in pods that cannot reach it.
-        match self.address.as_deref().filter(|address| *address != DEFAULT_ADMIN) {
+        // A server with another socket has no admin listener by default.
+        let default = (self.socket == Path::new(DEFAULT_SOCKET)).then_some(DEFAULT_ADMIN);
+        match self.address.as_deref().or(default) {
+            // Pods with their own network cannot reach this address.
+            Some(DEFAULT_ADMIN) => ask_listener(DEFAULT_ADMIN).or_else(|error| {
+                if error.kind() != io::ErrorKind::ConnectionRefused {
+                    print_note(&format!("no status at {DEFAULT_ADMIN}: {error}; asking through the socket"))?;
+                }
+                self.ask_socket()
+            }),
             Some(address) if !NO_LISTENER.contains(&address) => ask_listener(address)
                 .map_err(|source| ClientError::Admin { address: address.to_owned(), source }),
-            // A server with another socket has no admin listener by default.
-            None if self.address.is_some() || self.socket == Path::new(DEFAULT_SOCKET) => {
-                ask_listener(DEFAULT_ADMIN).or_else(|error| {
-                    if error.kind() != io::ErrorKind::ConnectionRefused {
-                        print_note(&format!(
-                            "no status at {DEFAULT_ADMIN}: {error}; asking through the socket"
-                        ))?;
-                    }
-                    self.ask_socket()
-                })
-            }
             _ => self.ask_socket(),
         }
     }
