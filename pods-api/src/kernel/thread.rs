@@ -239,6 +239,7 @@ impl KernelLoop {
         if (&before.hierarchy, &before.problem, before.events) != (&mount, &problem, events) {
             tracing::info!(hierarchy = mount, events, problem, "watching cgroups");
         }
+        let is_new_root = before.root != root;
         self.view.edit_report(|report| {
             report.hierarchy = mount;
             report.root = root;
@@ -247,9 +248,7 @@ impl KernelLoop {
             report.last_scan = Some(now);
             report.scans_total += 1;
         });
-        if let Some(root) = self.view.report().missing_root()
-            && before.missing_root().is_none()
-        {
+        if is_new_root && let Some(root) = self.view.report().missing_root() {
             tracing::warn!(
                 "{} does not exist, so no process is in a pod; unless the kubelet creates it soon, \
                  correct --cgroup-root",
