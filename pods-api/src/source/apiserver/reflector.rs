@@ -140,7 +140,6 @@ where
         );
         (self.sink)(self.sent.restore(pods));
         self.report.pods = self.sent.len();
-        self.report.has_had_pods |= self.report.pods > 0;
         self.report.saved_at = Some(saved_at);
         self.report.problem = Some(problem);
         self.publish_report();

@@ -9,7 +9,7 @@ use crate::durations::{describe_next_attempt, format_age};
 pub(crate) struct ApiServerReport {
     /// The number of pods in the store.
     pub pods: usize,
-    /// Whether the node had a pod at any time. This proves that its name is correct.
+    /// Whether the API server has ever sent a pod. This proves that the node's name is correct.
     pub has_had_pods: bool,
     /// When an earlier process saved these pods. `None` if they come from the API server.
     pub saved_at: Option<SystemTime>,
