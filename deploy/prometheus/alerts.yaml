@@ -32,13 +32,13 @@ groups:
         annotations:
           summary: pods-api on {{ $labels.instance }} has a problem with {{ $labels.check }}
           description: It answers calls, but pods can be missing or old, or some clients cannot connect.
-      # Everyone who reaches --kubernetes-listen can cause the reason `certificate`, a scanner of ports, too.
+      # Any TLS client that reaches --kubernetes-listen, such as a scanner, can fire this with the reason `certificate`.
       - alert: PodsApiClientRefused
         expr: increase(pods_api_requests_rejected_total{job="pods-api"}[10m]) > 0
         labels: {severity: warning}
         annotations:
           summary: Calls of an agent to pods-api on {{ $labels.instance }} fail ({{ $labels.reason }})
-          description: Its log names the agent, and the access rule, the limit or the problem with the certificate.
+          description: The log of pods-api names the agent and the cause.
       - alert: PodsApiWatchTooSlow
         expr: increase(kubelet_pod_watch_events_dropped_total{job="pods-api"}[10m]) > 0
         labels: {severity: warning}

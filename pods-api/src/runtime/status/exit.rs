@@ -27,7 +27,7 @@ pub(super) fn apply(containers: &mut [DerivedContainer<'_>]) -> bool {
 }
 
 /// Whether an event has reported the exit of a container whose start neither the runtime nor the kubelet shows yet.
-pub(super) fn precedes_start(container: &DerivedContainer<'_>) -> bool {
+pub(super) fn is_known_before_start(container: &DerivedContainer<'_>) -> bool {
     let status = &container.status;
     ContainerProgress::of_entry(status) == ContainerProgress::Waiting
         && container

@@ -172,7 +172,7 @@ impl Context<'_> {
         self.keeps_base
             && !containers
                 .iter()
-                .any(|container| container.differs_from_base || exit::precedes_start(container))
+                .any(|container| container.differs_from_base || exit::is_known_before_start(container))
             && shows_ips
             && conditions::shows_sandbox(self, base)
             && (self.is_base_terminal() || !was_terminal)

@@ -126,7 +126,7 @@ impl ContainerCounts {
                 Role::Init => counts.add_init(spec, status),
                 Role::Sidecar => counts.add_sidecar(status),
                 Role::Regular => {
-                    if exit::precedes_start(container) {
+                    if exit::is_known_before_start(container) {
                         counts.running += 1;
                     } else {
                         counts.add_regular(spec, status);
