@@ -3,6 +3,7 @@
 //! The main thread becomes the control thread. Its runtime drives the admin listener, the gRPC services other than
 //! Pods, and [`supervise`]. The other threads belong to the modules.
 
+mod check;
 mod clients;
 mod error;
 mod health;
@@ -40,7 +41,7 @@ use crate::kernel;
 use crate::lifecycle::StopSignals;
 use crate::privileges;
 use crate::telemetry;
-use crate::transport::{Listener, SocketGroup};
+use crate::transport::Listener;
 
 /// How often the server checks its sockets and threads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,7 +58,7 @@ pub fn serve(args: ServeArgs) -> ExitCode {
         Err(error) => return fail(&error, EXIT_USAGE),
     };
     if only_checks {
-        return report_valid_configuration(&config);
+        return check::report(&config);
     }
     match catch_unwind(|| start(&config)) {
         Ok(Ok(())) => ExitCode::SUCCESS,
@@ -65,32 +66,6 @@ pub fn serve(args: ServeArgs) -> ExitCode {
         // The panic hook has printed the reason.
         Err(_) => ExitCode::from(EXIT_INTERNAL),
     }
-}
-
-/// Prints that the configuration is valid, and what in it may be a mistake.
-fn report_valid_configuration(config: &Config) -> ExitCode {
-    let mut output = io::stdout().lock();
-    for remark in config.remarks() {
-        let _ = writeln!(output, "{remark}");
-    }
-    for unknown in config::unknown_variables() {
-        let _ = writeln!(output, "{} belongs to no flag; the nearest is {}", unknown.name, unknown.nearest);
-    }
-    for (flag, path) in [("--kubeconfig", &config.kubeconfig), ("--manifests", &config.manifests)] {
-        if let Some(path) = path.as_ref().filter(|path| matches!(path.try_exists(), Ok(false))) {
-            let _ = writeln!(output, "{flag} {}: does not exist on this machine", path.display());
-        }
-    }
-    match config.socket_group.as_ref().map(SocketGroup::resolve) {
-        Some(Err(error)) => return fail(&error, EXIT_USAGE),
-        // Another user probably checks the configuration of a server that runs as root.
-        Some(Ok(group)) if rustix::process::geteuid().is_root() && !privileges::may_set_group(group) => {
-            return fail(&config::ConfigError::GroupCapability, EXIT_USAGE);
-        }
-        _ => {}
-    }
-    let _ = writeln!(output, "the configuration is valid");
-    ExitCode::SUCCESS
 }
 
 /// Prints an error to stderr, because the log may not have started yet.

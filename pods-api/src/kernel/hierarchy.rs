@@ -96,6 +96,14 @@ struct Rank {
     point_bytes: usize,
 }
 
+/// Whether no mounted hierarchy has a cgroup with this path. False if no mount could show it.
+pub(crate) fn is_cgroup_missing(path: &str) -> bool {
+    let hierarchies = Hierarchy::mounted().unwrap_or_default();
+    let directories: Vec<_> =
+        hierarchies.iter().filter_map(|hierarchy| hierarchy.directory_of(path)).collect();
+    !directories.is_empty() && directories.iter().all(|directory| matches!(directory.try_exists(), Ok(false)))
+}
+
 /// Decodes the octal escapes of mountinfo. Each backslash begins one, because the kernel escapes backslashes, too.
 fn unescape(text: &str) -> Option<PathBuf> {
     let mut parts = text.split('\\');

@@ -33,6 +33,7 @@ mod view;
 pub(crate) use cgroup_path::is_uid;
 pub use cgroup_path::{CgroupRoot, MAX_PATH_BYTES, PodPath};
 pub use event::{CgroupMap, CgroupOwner, Feed, KernelEvent};
+pub(crate) use hierarchy::is_cgroup_missing;
 pub(crate) use load::load_as_configured;
 pub use load::{DEFAULT_RING_BYTES, EbpfConfig, EbpfMode, KernelPrograms, load};
 pub(crate) use locator::Locator;

@@ -6,7 +6,7 @@ use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::harness::{BINARY, Setup, TIMEOUT, binary, eventually, is_root, stderr};
+use crate::harness::{BINARY, Setup, TIMEOUT, binary, eventually, is_root, stderr, succeed};
 
 /// Runs a server that must fail to start.
 fn serve(socket: &Path, arguments: &[&str]) -> Output {
@@ -44,20 +44,36 @@ fn configuration_can_be_checked_without_a_start() {
         let output = binary().args(["serve", "--check"]).env("PODS_API_ALLOW", rules).output().unwrap();
         (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned() + &stderr(&output))
     };
-    assert_eq!(check("uid=0;namespace=web"), (Some(0), "the configuration is valid\n".to_owned()));
+    assert_eq!(check("uid=0;gid=0"), (Some(0), "the configuration is valid\n".to_owned()));
     let (code, remark) = check("uid=0;namespace=web,profile=no-env");
     assert!(
         code == Some(0) && remark.contains("does not restrict pods whose processes run as root"),
         "{remark}"
     );
-    let output = binary().args(["serve", "--check", "--kubeconfig=/nope"]).output().unwrap();
-    assert!(String::from_utf8_lossy(&output.stdout).contains("/nope: does not exist"), "{output:?}");
     let group = ["--socket-group=no-such-group", "--socket-mode=0660"];
     let output = binary().args(["serve", "--check"]).args(group).output().unwrap();
     assert!(output.status.code() == Some(64) && stderr(&output).contains("no-such-group"), "{output:?}");
     let (code, error) = check("uid=0,gid=990");
     assert_eq!(code, Some(64));
     assert!(error.contains("another rule begins after a semicolon"), "{error}");
+}
+
+#[test]
+fn check_reports_what_this_machine_does_not_have() {
+    let check = |flags: &str| succeed(binary().args(["serve", "--check"]).args(flags.split(' ')));
+    let missing = [
+        "--kubeconfig /nope",
+        "--manifests /nope",
+        "--tls-ca /nope",
+        "--cri-socket /nope",
+        "--admin 203.0.113.7:9477",
+        "--kubernetes-listen 203.0.113.7:10270",
+        "--cgroup-root /nope",
+    ];
+    let warnings = missing.map(|flag| format!("warning: {flag}: does not exist on this machine\n")).concat();
+    assert_eq!(check(&missing.join(" ")), warnings + "the configuration is valid, but see the warnings\n");
+    let present = "--manifests / --admin 0.0.0.0:9477 --kubernetes-listen 127.0.0.1:10270 --cgroup-root /";
+    assert_eq!(check(present), "the configuration is valid\n");
 }
 
 #[test]

@@ -1,0 +1,67 @@
+//! `serve --check`: compares a valid configuration with this machine, and starts nothing.
+
+use std::io::{self, Write as _};
+use std::net::{IpAddr, UdpSocket};
+use std::process::ExitCode;
+
+use super::fail;
+use crate::config::{self, Config, ConfigError, EXIT_USAGE};
+use crate::transport::SocketGroup;
+use crate::{kernel, privileges};
+
+/// Prints that the configuration is valid, and what in it may be a mistake.
+pub(super) fn report(config: &Config) -> ExitCode {
+    let mut warnings = config.remarks();
+    for unknown in config::unknown_variables() {
+        warnings.push(format!("{} belongs to no flag; the nearest is {}", unknown.name, unknown.nearest));
+    }
+    // These are not errors, because the configuration may be for another machine.
+    warnings.extend(missing(config).iter().map(|flag| format!("{flag}: does not exist on this machine")));
+    let mut output = io::stdout().lock();
+    for warning in &warnings {
+        let _ = writeln!(output, "warning: {warning}");
+    }
+    match config.socket_group.as_ref().map(SocketGroup::resolve) {
+        Some(Err(error)) => return fail(&error, EXIT_USAGE),
+        // Another user probably checks the configuration of a server that runs as root.
+        Some(Ok(group)) if rustix::process::geteuid().is_root() && !privileges::may_set_group(group) => {
+            return fail(&ConfigError::GroupCapability, EXIT_USAGE);
+        }
+        _ => {}
+    }
+    let caveat = if warnings.is_empty() { "" } else { ", but see the warnings" };
+    let _ = writeln!(output, "the configuration is valid{caveat}");
+    ExitCode::SUCCESS
+}
+
+/// Returns the flags, with their values, that name a file, an address or a cgroup that this machine does not have.
+fn missing(config: &Config) -> Vec<String> {
+    let tls = config.kubernetes_tls.as_ref();
+    let paths = [
+        ("--kubeconfig", config.kubeconfig.as_ref()),
+        ("--manifests", config.manifests.as_ref()),
+        ("--tls-ca", tls.and_then(|tls| tls.authority.as_ref())),
+        // Without the flag, there are several sockets to try.
+        ("--cri-socket", config.cri.as_ref().filter(|all| all.len() == 1).and_then(|all| all.first())),
+    ];
+    let mut missing = Vec::new();
+    for (flag, path) in paths {
+        if let Some(path) = path.filter(|path| matches!(path.try_exists(), Ok(false))) {
+            missing.push(format!("{flag} {}", path.display()));
+        }
+    }
+    for (flag, address) in [("--admin", config.admin), ("--kubernetes-listen", tls.map(|tls| tls.address))] {
+        if let Some(address) = address.filter(|address| is_address_missing(address.ip())) {
+            missing.push(format!("{flag} {address}"));
+        }
+    }
+    if kernel::is_cgroup_missing(&config.cgroup_root.to_string()) {
+        missing.push(format!("--cgroup-root {}", config.cgroup_root));
+    }
+    missing
+}
+
+/// Tries a free port, because a running server can have the configured one.
+fn is_address_missing(address: IpAddr) -> bool {
+    UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+}
