@@ -79,7 +79,7 @@ fn start(config: &Config) -> Result<(), AppError> {
     #[cfg(target_env = "gnu")]
     malloc::return_large_allocations();
     telemetry::init(&config.log, config.log_json);
-    for remark in config.remarks() {
+    for remark in check::remarks(config) {
         warn!("{remark}");
     }
     for unknown in config::unknown_variables() {

@@ -16,6 +16,7 @@ pub mod testing;
 
 pub use grant::{Grant, Operation};
 pub use identity::{Identify, Identity};
+pub(crate) use peer::lacks_peer_pidfd;
 pub use peer::{Peer, PeerKey};
 pub use policy::{Decision, Policy};
 pub(crate) use process::{has_proc_of_this_namespace, is_alive, start_ticks};

@@ -12,7 +12,8 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd as _, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use rustix::io::Errno;
@@ -146,6 +147,12 @@ impl Peer {
         self.identity != Identity::Unknown
     }
 
+    /// Whether the server has found a process with the caller's ID, but the kernel is too old to prove that it is the
+    /// one that connected.
+    pub fn needs_newer_kernel(&self) -> bool {
+        !self.is_known() && self.charged.is_some()
+    }
+
     /// Whether the caller is a member of a group, by its effective or a supplementary one.
     pub fn is_in_group(&self, gid: u32) -> bool {
         self.gid == gid || self.groups.contains(&gid)
@@ -193,17 +200,26 @@ impl fmt::Display for Peer {
 /// Finds the process that connected. Without SO_PEERPIDFD (before Linux 6.5), this is certain only for a process that
 /// is older than this server: it had its process ID before any client could connect.
 fn find_process(socket: BorrowedFd<'_>, pid: Pid) -> Option<Process> {
-    let mut pidfd = [0];
-    match read_option(socket, libc::SO_PEERPIDFD, &mut pidfd) {
-        Ok(1) => {
-            // SAFETY: the kernel has just created this descriptor for us, and nothing else owns it.
-            let pidfd = unsafe { OwnedFd::from_raw_fd(pidfd[0].cast_signed()) };
-            Some(Process::new(pid, pidfd))
-        }
+    match read_pidfd(socket) {
+        Ok(pidfd) => Some(Process::new(pid, pidfd)),
         Err(Errno::NOPROTOOPT) => Process::find(pid),
         // Already gone and waited for, or we are out of descriptors.
-        _ => None,
+        Err(_) => None,
     }
+}
+
+/// Whether the kernel lacks SO_PEERPIDFD. Some distributions have added it to kernels before Linux 6.5.
+pub(crate) fn lacks_peer_pidfd() -> bool {
+    UnixStream::pair().is_ok_and(|(one, _other)| matches!(read_pidfd(one.as_fd()), Err(Errno::NOPROTOOPT)))
+}
+
+fn read_pidfd(socket: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
+    let mut pidfd = [0];
+    if read_option(socket, libc::SO_PEERPIDFD, &mut pidfd)? != 1 {
+        return Err(Errno::INVAL);
+    }
+    // SAFETY: the kernel has just created this descriptor for us, and nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(pidfd[0].cast_signed()) })
 }
 
 /// Reads the supplementary groups that rules are about. A process can have 65,536 groups, so the connection does not
@@ -241,9 +257,6 @@ fn read_option(socket: BorrowedFd<'_>, name: libc::c_int, values: &mut [u32]) ->
 
 #[cfg(test)]
 mod tests {
-    use std::os::fd::AsFd;
-    use std::os::unix::net::UnixStream;
-
     use super::super::testing::NoProcesses;
     use super::*;
     use crate::testing::cannot_run;

@@ -55,11 +55,7 @@ impl Policy {
     /// Describes rules that restrict less than they seem to.
     pub fn remarks(&self) -> Vec<String> {
         let after_root = self.rules.iter().skip_while(|rule| rule.subject != Subject::Uid(0));
-        let is_about_pods = |rule: &&Rule| {
-            let subject = &rule.subject;
-            matches!(subject, Subject::Namespace(_) | Subject::ServiceAccount { .. } | Subject::PodUid(_))
-        };
-        let without_effect = after_root.filter(is_about_pods).filter(|rule| !rule.grant.is_unrestricted());
+        let without_effect = after_root.filter(|rule| rule.is_about_pods() && !rule.grant.is_unrestricted());
         without_effect
             .map(|rule| {
                 format!(
@@ -86,6 +82,11 @@ impl Policy {
                 rule.grant.rule, earlier.grant.rule
             ))
         })
+    }
+
+    /// Whether a rule is about pods.
+    pub fn is_about_pods(&self) -> bool {
+        self.rules.iter().any(Rule::is_about_pods)
     }
 
     /// Whether a rule is about the members of a group.

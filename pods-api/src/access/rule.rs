@@ -63,6 +63,11 @@ const EXPECTED_OPTION: &str = "the options are methods=list+get+watch+lookup, fi
     profile=no-env; another rule begins after a semicolon";
 
 impl Rule {
+    /// Whether the server must know a caller's pod to apply this rule.
+    pub(super) fn is_about_pods(&self) -> bool {
+        matches!(self.subject, Subject::Namespace(_) | Subject::ServiceAccount { .. } | Subject::PodUid(_))
+    }
+
     /// Creates a rule that allows a user everything.
     pub fn everything_for_uid(uid: u32) -> Self {
         let rule = format!("uid={uid}");

@@ -1,4 +1,4 @@
-//! `serve --check`: compares a valid configuration with this machine, and starts nothing.
+//! Compares a valid configuration with this machine, for `serve --check` and for the warnings at the start.
 
 use std::io::{self, Write as _};
 use std::net::{IpAddr, UdpSocket};
@@ -7,11 +7,24 @@ use std::process::ExitCode;
 use super::fail;
 use crate::config::{self, Config, ConfigError, EXIT_USAGE};
 use crate::transport::SocketGroup;
-use crate::{kernel, privileges};
+use crate::{access, kernel, privileges};
+
+/// Describes settings that do not work as they seem to, anywhere or with this kernel.
+pub(super) fn remarks(config: &Config) -> Vec<String> {
+    let mut remarks = config.remarks();
+    if config.policy.is_about_pods() && access::lacks_peer_pidfd() {
+        remarks.push(
+            "before Linux 6.5, an --allow rule about pods refuses every caller on a UNIX socket that starts after the \
+             server; admit these callers by uid= or gid=, before that rule"
+                .to_owned(),
+        );
+    }
+    remarks
+}
 
 /// Prints that the configuration is valid, and what in it may be a mistake.
 pub(super) fn report(config: &Config) -> ExitCode {
-    let mut warnings = config.remarks();
+    let mut warnings = remarks(config);
     for unknown in config::unknown_variables() {
         warnings.push(format!("{} belongs to no flag; the nearest is {}", unknown.name, unknown.nearest));
     }

@@ -32,6 +32,11 @@ impl Denial {
                 "the server cannot know who calls, and --allow {:?} depends on it; put --allow unknown before that rule",
                 grant.rule
             ),
+            Self::Undecided(grant) if peer.needs_newer_kernel() => format!(
+                "before Linux 6.5, the server cannot identify a caller that has started after it, and --allow {:?} \
+                 depends on the caller's pod; put a rule for its user or group before that rule",
+                grant.rule
+            ),
             Self::Undecided(grant) if !peer.is_known() => format!(
                 "the server cannot find out whether this caller runs in a pod, and --allow {:?} depends on it; check \
                  the server with pods-api doctor, and keep the process running that opens the connection, or put \

@@ -6,8 +6,9 @@ use anyhow::Result;
 
 use super::{Binaries, machine};
 
-/// Tests whose result can depend on the kernel: events, losses, pins, and the memory limit of old kernels.
-const TESTS: &str = "kernel::events:: kernel::storm:: kernel::users:: kernel::maps:: kernel::pins::pins_are kernel::unavailable::small_memory";
+/// Tests whose result can depend on the kernel: events, losses, pins, callers, and the memory limit of old kernels.
+const TESTS: &str = "kernel::events:: kernel::storm:: kernel::users:: kernel::maps:: kernel::pins::pins_are \
+    kernel::unavailable::small_memory access::kernels::";
 
 /// Returns the files of a machine that runs the tests.
 pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {

@@ -2,6 +2,7 @@
 
 mod calls;
 mod connect;
+mod kernels;
 mod peers;
 mod pid_namespace;
 mod privileges;
