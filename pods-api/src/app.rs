@@ -82,6 +82,12 @@ fn start(config: &Config) -> Result<(), AppError> {
     for remark in check::remarks(config) {
         warn!("{remark}");
     }
+    // Not a warning, because many agents run as root.
+    if config.policy.is_about_pods() && config.is_socket_private() {
+        info!(
+            "pods that run as another user than the server cannot connect to the socket; --socket-mode 0666 lets them"
+        );
+    }
     for unknown in config::unknown_variables() {
         warn!(
             name = unknown.name,

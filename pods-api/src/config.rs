@@ -126,7 +126,7 @@ impl Config {
             Subject::Gid(gid) => gid != 0 && gid != rustix::process::getegid().as_raw(),
             _ => false,
         };
-        if self.socket_mode & 0o022 == 0
+        if self.is_socket_private()
             && let Some(rule) = self.policy.rules().iter().find(admits_others)
         {
             remarks.push(format!(
@@ -141,6 +141,11 @@ impl Config {
             );
         }
         remarks
+    }
+
+    /// Whether only the server's user and root can connect to the sockets.
+    pub(crate) fn is_socket_private(&self) -> bool {
+        self.socket_mode & 0o022 == 0
     }
 
     /// The configuration of a socket at `path`.

@@ -77,6 +77,15 @@ fn check_reports_what_this_machine_does_not_have() {
 }
 
 #[test]
+fn log_says_that_admitted_pods_may_be_unable_to_connect() {
+    let rules = format!("--allow=uid={};namespace=shop", rustix::process::geteuid().as_raw());
+    for (mode, is_logged) in [("--socket-mode=0600", true), ("--socket-mode=0666", false)] {
+        let log = Setup::new().argument(&rules).argument(mode).start().log();
+        assert_eq!(log.contains("--socket-mode 0666 lets them"), is_logged, "{log}");
+    }
+}
+
+#[test]
 fn check_reports_that_a_group_needs_a_capability() {
     if !is_root() {
         return;
