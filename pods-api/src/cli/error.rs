@@ -110,8 +110,8 @@ pub(super) enum ClientError {
     #[error("{0}\na deleted pod is found for a minute, unless the server restarts; {UID_ADVICE}")]
     NoSuchUid(String),
     #[error(
-        "{0}\nit may be on another node, or was removed before the server started, or its pod has left this node more than \
-         a minute ago. The kernel's message about an OOM kill, and the path of a log in /var/log/pods, also lead to a pod"
+        "{0}\nthis server knows the containers of its node, and those of a deleted pod for a minute, unless it restarts. \
+         The kernel's message about an OOM kill, and the path of a log in /var/log/pods, also lead to a pod"
     )]
     NoSuchContainer(String),
     #[error(

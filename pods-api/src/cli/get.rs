@@ -11,7 +11,7 @@ use super::error::ClientError;
 use super::go_template::GoTemplate;
 use super::json_path::JsonPath;
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
-use super::pods::{PodClient, column_fields, full_name, own_grant, pods_named};
+use super::pods::{PodClient, column_fields, full_name, note_hidden_namespaces, own_grant, pods_named};
 use super::selection::{NamedPod, PodSelection};
 use super::sort::sort_by;
 use super::status::note_failing_sources;
@@ -155,9 +155,7 @@ impl Get {
         if missing.is_empty() {
             return Ok(());
         }
-        if grant.namespaces.is_some() {
-            print_note("an access rule hides some namespaces; pods-api whoami shows the rule")?;
-        }
+        note_hidden_namespaces(&grant)?;
         let mut elsewhere = pods_named(channel, missing.iter().filter_map(NamedPod::name)).await;
         // A pod with the given name can be missing because of a selector.
         elsewhere.retain(|pod| !missing.iter().any(|name| client.selection.is_name_of(name, pod)));

@@ -22,7 +22,7 @@ use super::connect::{
 use super::error::ClientError;
 use super::lookup_key::{KeyArguments, container_of_path, other_meaning};
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
-use super::pods::{ShownPod, full_name, own_grant, pods_named};
+use super::pods::{ShownPod, full_name, note_hidden_namespaces, own_grant, pods_named};
 use super::status::note_failing_sources;
 use crate::columns::{HIDDEN, NONE, Shown};
 use crate::wire::{Mask, without_scheme};
@@ -74,7 +74,7 @@ impl Lookup {
         }
         let channel = connect_to_pods_api(&self.target).await?;
         wait_until_ready(&channel).await?;
-        let visible = own_grant(channel.clone()).await?.visible_fields;
+        let grant = own_grant(channel.clone()).await?;
         let word = self.key.word().map(str::to_owned);
         let key = self.key.key(self.namespace.as_deref().unwrap_or_default());
         let max = if has_any_namespace(key.as_ref()) { NAMESPACE_WAIT } else { MAX_CALL_WAIT };
@@ -86,8 +86,11 @@ impl Lookup {
             answer => answer,
         };
         let is_deleted = |answer: &LookupResponse| answer.deleted;
-        let response = repeat(self.wait.unwrap_or_default(), max, call, is_deleted).await?;
-        let mut found = LookupOutput::new(response, &visible)?;
+        let response = repeat(self.wait.unwrap_or_default(), max, call, is_deleted).await;
+        if response.as_ref().is_err_and(ClientError::is_missing_pod) {
+            note_hidden_namespaces(&grant)?;
+        }
+        let mut found = LookupOutput::new(response?, &grant.visible_fields)?;
         if let Some(path) = word.filter(|_| found.container_id.is_empty()) {
             found.find_container_in(&path);
         }
@@ -137,13 +140,8 @@ async fn look_up(channel: &Channel, key: Option<Key>, wait: Duration) -> Result<
                 }
             }
         }
-        // With a UID, the message itself says where the pod may be.
-        (Code::NotFound, Some(Key::ContainerId(_))) if !message.contains("UID") => {
-            ClientError::NoSuchContainer(message)
-        }
-        (Code::NotFound, Some(Key::Pid(_))) if !message.contains("UID") => {
-            ClientError::NoSuchProcess(message)
-        }
+        (Code::NotFound, Some(Key::ContainerId(_))) => ClientError::NoSuchContainer(message),
+        (Code::NotFound, Some(Key::Pid(_))) => ClientError::NoSuchProcess(message),
         (Code::NotFound, Some(Key::PodIp(_))) => ClientError::NoSuchAddress(message),
         (Code::NotFound, Some(Key::PodUid(_))) => ClientError::NoSuchUid(message),
         _ => status.into(),

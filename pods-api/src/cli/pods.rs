@@ -22,7 +22,7 @@ use tonic::{Code, Streaming};
 
 use super::connect::{MESSAGE_LIMIT, paced_call, quick_call};
 use super::error::ClientError;
-use super::output::Printable;
+use super::output::{Printable, print_note};
 use super::selection::{NamedPod, PodSelection};
 use crate::access::{Grant, Rule};
 use crate::columns::{COLUMNS, PodRow, Shown, creation_time};
@@ -167,6 +167,14 @@ pub(super) async fn own_grant(channel: Channel) -> Result<Grant, ClientError> {
     };
     // The rule of a newer server may not parse. Then assume that it shows everything.
     Ok(rule.parse::<Rule>().map_or_else(|_| Grant::of_everything(""), |rule| Grant::clone(&rule.grant)))
+}
+
+/// Prints a note if the caller's access rule can be the reason why a pod was not found.
+pub(super) fn note_hidden_namespaces(grant: &Grant) -> Result<(), ClientError> {
+    if grant.namespaces.is_some() {
+        print_note("an access rule hides some namespaces; pods-api whoami shows the rule")?;
+    }
+    Ok(())
 }
 
 /// Finds the pods that have one of these names, in any namespace. Returns none if the server does not answer.

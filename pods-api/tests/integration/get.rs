@@ -199,7 +199,10 @@ fn hidden_fields_are_printed_as_hyphens() {
     }
     let rule = format!("--allow=uid={uid},namespaces=shop");
     let of_shop = Setup::new().argument(&rule).start();
-    assert!(stderr(&of_shop.client(&["get", "pods", "db"])).contains("an access rule hides some namespaces"));
+    for command in [&["get", "pods", "db"][..], &["lookup", "db"]] {
+        let has_note = |server: &Server| stderr(&server.client(command)).contains("hides some namespaces");
+        assert!(has_note(&of_shop) && !has_note(&server), "{command:?}");
+    }
     let restricted = of_shop.client(&["get", "pods", "-n", "web"]);
     assert_eq!(
         stderr(&restricted),
