@@ -46,6 +46,8 @@ pub(super) enum ClientError {
     KubernetesSocket(PathBuf),
     #[error("the server has accepted the connection, but does not answer within {} s; restart it", .0.as_secs())]
     Silent(Duration),
+    #[error("no answer within the --request-timeout of {0:?}\npods-api doctor shows the state of the server")]
+    RequestTimeout(Duration),
     #[error("{0} is not an HTTP/2 server's socket")]
     Handshake(PathBuf, #[source] tonic::transport::Error),
     #[error("{}", explain(.0))]

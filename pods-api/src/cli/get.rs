@@ -1,8 +1,12 @@
 //! `get`: prints pods, their containers, or the open watches.
 
+use std::time::Duration;
+
 use clap::Args;
+use tokio::time::timeout;
 
 use super::ServerAddress;
+use super::arguments::parse_duration;
 use super::changes::{print_container_changes, print_pod_changes};
 use super::completion::{output_format, resource_or_pod};
 use super::connect::{connect, connect_to_pods_api, wait_for_default_server};
@@ -74,6 +78,9 @@ pub struct Get {
     /// Succeed without a message if there is no such pod
     #[arg(long)]
     ignore_not_found: bool,
+    /// Fail after this time, e.g. 5s. A watch that has started ends without an error. 0 for no limit
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    request_timeout: Option<Duration>,
     #[command(flatten)]
     target: ServerAddress,
 }
@@ -98,7 +105,18 @@ impl ObjectKind {
 }
 
 impl Get {
-    pub(super) async fn run(mut self) -> Result<(), ClientError> {
+    pub(super) async fn run(self) -> Result<(), ClientError> {
+        let limit = self.request_timeout.filter(|limit| !limit.is_zero()).unwrap_or(Duration::MAX);
+        let mut is_watching = false;
+        match timeout(limit, self.request_and_print(&mut is_watching)).await {
+            Ok(outcome) => outcome,
+            Err(_) if is_watching => Ok(()),
+            Err(_) => Err(ClientError::RequestTimeout(limit)),
+        }
+    }
+
+    /// Sets `is_watching` when the server has answered, and only the watch is left.
+    async fn request_and_print(mut self, is_watching: &mut bool) -> Result<(), ClientError> {
         let (resource, names) = parse_words(&self.words)?;
         self.selection.names = names;
         if let Some(namespace) = self.selection.namespace().filter(|name| !Namespace::is_valid(name)) {
@@ -136,6 +154,7 @@ impl Get {
             note_failing_sources(channel).await?;
             let options = self.table_options(&client.selection);
             let printer = Printer::new(self.output, options).with_event_types(self.output_watch_events);
+            *is_watching = true;
             return if is_of_pods {
                 print_pod_changes(client, printer, self.watch_only).await
             } else {

@@ -15,6 +15,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::ServerAddress;
+use super::arguments::parse_duration;
 use super::completion::{namespace, output_format};
 use super::connect::{
     MESSAGE_LIMIT, connect_to_pods_api, paced_call, wait_for_default_server, wait_until_ready,
@@ -267,12 +268,6 @@ impl Printable for LookupOutput {
     }
 }
 
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let parsed: jiff::SignedDuration =
-        text.parse().map_err(|_| "not a duration; give one like 500ms, 5s or 1m".to_owned())?;
-    parsed.try_into().map_err(|_| "a wait cannot be negative".to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use pods_api_proto::k8s::io::api::core::v1::ContainerState;
@@ -309,14 +304,6 @@ mod tests {
         let link = links.path().join("web_shop_main-c1.log");
         std::os::unix::fs::symlink("/var/log/pods/shop_web_UID/main/4.log", link).unwrap();
         assert_eq!(run_of_log_link(links.path(), &pod, &container), Some(4));
-    }
-
-    #[test]
-    fn wait_needs_a_unit_and_is_not_negative() {
-        assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
-        assert_eq!(parse_duration("1m30s"), Ok(Duration::from_secs(90)));
-        assert!(parse_duration("5").is_err());
-        assert!(parse_duration("-5s").is_err());
     }
 
     #[tokio::test]

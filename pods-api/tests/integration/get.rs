@@ -107,6 +107,24 @@ fn uids_are_found_in_every_namespace() {
 }
 
 #[test]
+fn request_timeout_fails_a_call_without_an_answer_and_ends_a_watch() {
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("silent.sock");
+    let _silent = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+    for watch in ["--watch=false", "--watch"] {
+        let arguments = ["--request-timeout=50ms", "get", "pods", watch, "--socket"];
+        let output = binary().args(arguments).arg(&socket).output().unwrap();
+        assert!(output.status.code() == Some(1) && stderr(&output).contains("timeout of 50ms"), "{output:?}");
+    }
+    let server = serve_web();
+    assert_eq!(get(&server, &["pods", "-A", "-oname", "--request-timeout=0"]), "pod/web-node-1\n");
+    eventually("a watch that starts in time", TIMEOUT, || {
+        let output = server.client(&["get", "pods", "-Aw", "-oname", "--request-timeout=1"]);
+        (output.status.success() && output.stdout == b"pod/web-node-1\n").then_some(())
+    });
+}
+
+#[test]
 fn flags_can_come_before_the_command() {
     let server = serve_web();
     let socket = server.socket();
