@@ -1,7 +1,7 @@
 //! Derives the container statuses of a pod: the kubelet's entries, or the runtime's view where it is newer.
 
 use super::convert::{self, UNKNOWN};
-use super::entry::{self, bare_id};
+use super::entry::{self, ContainerProgress, bare_id};
 use super::facts::{Role, SpecContainer};
 use super::view::{Container, RunState};
 use super::{Context, probes, resources, v1};
@@ -93,7 +93,7 @@ fn is_earlier_run(context: &Context<'_>, container: &Container, last: &v1::Conta
     (context.facts.is_deleted || context.is_base_terminal())
         && container.state == RunState::Exited
         && container.restart_count < last.restart_count()
-        && entry::terminated(last).is_some()
+        && ContainerProgress::of_entry(last) >= ContainerProgress::Exited
         && entry::names_unknown_container(last, context.inputs.runtime)
 }
 

@@ -160,3 +160,14 @@ fn last_exit_stays_while_the_containers_of_a_pod_are_removed() {
         assert_eq!((status.phase(), &*containers(&status)), (phase, "a 0/Completed a1 r1 last=3/Error(a0)"));
     }
 }
+
+#[test]
+fn container_in_back_off_does_not_go_back_to_an_earlier_run() {
+    let waiting =
+        || status("Running").waiting("a", "a1", "CrashLoopBackOff").restarts(1).last("a1", 7, "Error");
+    let derive =
+        |left| scene(pod().regular("a").deleted(), left).base(waiting()).previous(waiting()).derive();
+    let shown = containers(&derive(view().stopped("s").exited("a", "a0", 3)));
+    assert!(shown.contains("7/Error") && !shown.contains("a0"), "{shown}");
+    assert_eq!(shown, containers(&derive(view().stopped("s"))), "the same as when all runs are removed");
+}
