@@ -133,7 +133,8 @@ fn check_lookup(heading: &str, repository: &Path) {
     let cgroups = Cgroups::new();
     let process = start_process_in(&cgroups.container(CgroupDriver::Cgroupfs, UID, C1));
     let server = serve(&cgroups, &[("web", UID)]);
-    let commands = commands(PAGE, heading).replace("4711", &pid(&process));
+    // The real `pidof` would find the web servers of other tests.
+    let commands = format!("pidof() {{ echo {}; }}\n{}", pid(&process), commands(PAGE, heading));
     let mut shell = Command::new("bash");
     shell.args(["-e", "-c", &commands]).current_dir(repository).env("PODS_API_SOCKET", server.socket());
     assert_eq!(succeed(&mut shell), format!("pod shop/web-node-1, container {C1}\n"));
