@@ -5,14 +5,16 @@ use std::net::{IpAddr, UdpSocket};
 use std::process::ExitCode;
 
 use super::fail;
+use crate::access::lacks_peer_pidfd;
 use crate::config::{self, Config, ConfigError, EXIT_USAGE};
+use crate::kernel::is_cgroup_missing;
+use crate::privileges::may_set_group;
 use crate::transport::SocketGroup;
-use crate::{access, kernel, privileges};
 
 /// Describes settings that do not work as they seem to, anywhere or with this kernel.
 pub(super) fn remarks(config: &Config) -> Vec<String> {
     let mut remarks = config.remarks();
-    if config.policy.is_about_pods() && access::lacks_peer_pidfd() {
+    if config.policy.is_about_pods() && lacks_peer_pidfd() {
         remarks.push(
             "before Linux 6.5, an --allow rule about pods refuses every caller on a UNIX socket that starts after the \
              server; admit these callers by uid= or gid=, before that rule"
@@ -37,7 +39,7 @@ pub(super) fn report(config: &Config) -> ExitCode {
     match config.socket_group.as_ref().map(SocketGroup::resolve) {
         Some(Err(error)) => return fail(&error, EXIT_USAGE),
         // Another user probably checks the configuration of a server that runs as root.
-        Some(Ok(group)) if rustix::process::geteuid().is_root() && !privileges::may_set_group(group) => {
+        Some(Ok(group)) if rustix::process::geteuid().is_root() && !may_set_group(group) => {
             return fail(&ConfigError::GroupCapability, EXIT_USAGE);
         }
         _ => {}
@@ -68,7 +70,7 @@ fn missing(config: &Config) -> Vec<String> {
             missing.push(format!("{flag} {address}"));
         }
     }
-    if kernel::is_cgroup_missing(&config.cgroup_root.to_string()) {
+    if is_cgroup_missing(&config.cgroup_root.to_string()) {
         missing.push(format!("--cgroup-root {}", config.cgroup_root));
     }
     missing
