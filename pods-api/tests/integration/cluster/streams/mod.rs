@@ -5,6 +5,7 @@ mod player;
 mod scenarios;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use compare::{Comparison, StreamEvent};
@@ -44,15 +45,15 @@ fn our_stream_contains_every_state_of_the_kubelets_stream() {
 /// Waits until `doctor --compare` finds no unexpected difference. Returns the rules that explain the others.
 #[track_caller]
 fn compare_lists(served: &ServedNode) -> BTreeSet<String> {
-    let mut report = String::new();
-    let is_settled = || {
+    let report = eventually("doctor to find no unexpected difference", TIMEOUT, || {
+        let mut doctor = served.command("pods-api");
+        // Stderr has a note for each source to which the server has not yet reconnected.
         let output =
-            served.command("pods-api").args(["doctor", "--compare", "--output=json"]).output().unwrap();
-        report = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+            doctor.args(["doctor", "--compare", "--output=json"]).stderr(Stdio::inherit()).output().unwrap();
+        let report = String::from_utf8(output.stdout).unwrap();
         // In this test, the kubelet sees every change of a condition.
-        (output.status.success() && !report.contains("missed-transitions")).then_some(())
-    };
-    eventually("doctor to find no unexpected difference", TIMEOUT, is_settled);
+        (output.status.success() && !report.contains("missed-transitions")).then_some(report)
+    });
     let comparison: Value = serde_json::from_str(&report).unwrap();
     let differences = comparison["differences"].as_array().unwrap().iter();
     differences.map(|difference| difference["rule"].as_str().unwrap().to_owned()).collect()
