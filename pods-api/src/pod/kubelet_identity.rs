@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use jiff::{SignedDuration, Timestamp};
 use pods_api_proto::k8s::io::api::core::v1;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use prost::Message as _;
@@ -15,6 +16,9 @@ use crate::wire::splice::PodEdit;
 const CONFIG_PREFIX: &str = "kubernetes.io/config.";
 /// Labels and annotations that the kubelet and the runtime add to a sandbox.
 const RUNTIME_PREFIX: &str = "io.kubernetes.";
+/// How much earlier than this server the kubelet can read a manifest. If the server misses the event, its next scan
+/// follows within 20 s.
+const MAX_KUBELET_LEAD: SignedDuration = SignedDuration::from_secs(25);
 
 /// The identity that the kubelet gave to a static pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +58,17 @@ impl KubeletIdentity {
             annotations: metadata.annotations,
             rank: IdentityRank { has_ready_sandbox: false, created_at: i64::MIN },
         }
+    }
+
+    /// When the kubelet first saw the pod.
+    pub(super) fn seen_at(&self) -> Option<Timestamp> {
+        self.annotations.get(CONFIG_SEEN)?.parse().ok()
+    }
+
+    /// Whether the kubelet saw this pod so late that it can have read this manifest, and done so before this server.
+    pub(super) fn is_as_new_as(&self, manifest: &ObjectMeta) -> bool {
+        let ours = manifest.annotations.get(CONFIG_SEEN).and_then(|seen| seen.parse::<Timestamp>().ok());
+        self.seen_at().zip(ours).is_some_and(|(theirs, ours)| ours.duration_since(theirs) <= MAX_KUBELET_LEAD)
     }
 
     /// Whether the kubelet can have made this pod from a manifest with these labels and annotations. The mirror may

@@ -106,7 +106,7 @@ impl StaticPods {
         for uid in gone {
             let Some(key) = self.manifests.remove(&uid) else { continue };
             if let Some(entry) = self.pods.get_mut(&key).filter(|entry| entry.has_manifest(&uid)) {
-                entry.manifest = None;
+                entry.remove_manifest();
                 self.waiting.remove(&key);
                 self.dirty.push(key);
             }
@@ -130,7 +130,6 @@ impl StaticPods {
             self.dirty.push(old);
         }
         let entry = self.pods.entry(key.clone()).or_default();
-        entry.kubelet_pod = None;
         if pod.is_uid_provisional {
             let wait =
                 if entry.versions.is_empty() { self.uid_wait } else { self.uid_wait * EDITED_WAIT_FACTOR };
@@ -144,7 +143,7 @@ impl StaticPods {
             // Another manifest may have this UID from a sandbox. It belongs to the one that states it.
             self.dirty.extend(self.published.get(&pod.uid).cloned());
         }
-        entry.manifest = Some(pod);
+        entry.replace_manifest(pod);
     }
 
     /// When [`StaticPods::take_changes`] may have a result without a further update.
@@ -210,7 +209,7 @@ impl StaticPods {
         let is_stated_elsewhere = |uid: &PodUid| manifests.get(uid).is_some_and(|other| other != key);
         entry.drop_deleted_mirror();
         entry.update_kubelet_pod(is_stated_elsewhere);
-        if entry.kubelet_pod.is_some() {
+        if entry.has_kubelet_uid() {
             self.waiting.remove(key);
         }
         let pod = entry.pod(self.waiting.contains_key(key), self.has_runtime).filter(|pod| {

@@ -17,14 +17,17 @@ use crate::wire::{PodEdit, pod_to_json};
 pub(super) struct StaticPod {
     pub(super) manifest: Option<SourcePod>,
     /// The pod that the kubelet made from the manifest.
-    pub(super) kubelet_pod: Option<KubeletPod>,
+    kubelet_pod: Option<KubeletPod>,
     pub(super) listed: Option<Listed>,
     pub(super) mirror: Option<Mirror>,
     /// Identities from the container runtime.
     pub(super) sandboxes: Vec<KubeletIdentity>,
     /// The UIDs that the kubelet gave to this and earlier versions of the manifest, each with the UID that the manifest
-    /// source gave to that version. An edited manifest never gets the UID of an earlier version, whose containers may
+    /// source gave to that version. An edited manifest does not get the UID of an earlier version, whose containers may
     /// still run.
+    ///
+    /// If the kubelet reads an edit before this server does, the new UID is recorded for the earlier version. So a pod
+    /// that is as new as the manifest is published for as long as the kubelet lists it, whatever its version.
     pub(super) versions: HashMap<PodUid, PodUid>,
     /// The UID of the published pod.
     pub(super) published: Option<PodUid>,
@@ -32,7 +35,7 @@ pub(super) struct StaticPod {
 
 /// The pod that the kubelet made from a manifest.
 #[derive(Debug)]
-pub(super) struct KubeletPod {
+struct KubeletPod {
     identity: KubeletIdentity,
     /// The pod as the kubelet listed it last. `None` if it never did or if the manifest is equal: the manifest then
     /// provides metadata and spec.
@@ -60,6 +63,23 @@ impl StaticPod {
         self.manifest.as_ref().is_some_and(|manifest| manifest.uid == *uid)
     }
 
+    /// Removes the manifest. The kubelet's pod keeps its bytes, because it can stay with the next manifest.
+    pub(super) fn remove_manifest(&mut self) {
+        if let (Some(manifest), Some(KubeletPod { identity, pod })) =
+            (self.manifest.take(), &mut self.kubelet_pod)
+        {
+            pod.get_or_insert_with(|| with_identity(&manifest, identity));
+        }
+    }
+
+    /// Sets a new version of the manifest. Only a pod that the kubelet lists can stay.
+    pub(super) fn replace_manifest(&mut self, manifest: SourcePod) {
+        self.remove_manifest();
+        let listed = self.listed.as_ref().map(|listed| &listed.identity.uid);
+        self.kubelet_pod.take_if(|pod| !manifest.is_uid_provisional || listed != Some(&pod.identity.uid));
+        self.manifest = Some(manifest);
+    }
+
     /// Every identity that the kubelet gave to pods of this name, the likeliest first.
     pub(super) fn identities(&self) -> impl Iterator<Item = &KubeletIdentity> {
         let listed = self.listed.iter().map(|listed| &listed.identity);
@@ -85,6 +105,12 @@ impl StaticPod {
             .any(|identity| identity.rank.has_ready_sandbox && self.versions.contains_key(&identity.uid))
     }
 
+    /// Whether the kubelet's UID for the current version of the manifest is known.
+    pub(super) fn has_kubelet_uid(&self) -> bool {
+        let version = self.kubelet_pod.as_ref().and_then(|pod| self.versions.get(&pod.identity.uid));
+        version.is_some_and(|version| self.has_manifest(version))
+    }
+
     /// Updates the pod that the kubelet made from the manifest. Keeps the last one when no source shows it any more.
     /// `is_stated_elsewhere` returns whether a manifest with another name states a UID.
     pub(super) fn update_kubelet_pod(&mut self, is_stated_elsewhere: impl Fn(&PodUid) -> bool) {
@@ -96,8 +122,10 @@ impl StaticPod {
                 // The mirror has this UID, and remains for a while after the manifest.
                 self.versions.insert(manifest.uid.clone(), manifest.uid.clone());
             } else if let Some(found) = self.find_kubelet_pod(manifest, &is_stated_elsewhere) {
-                self.versions.insert(found.identity.uid.clone(), manifest.uid.clone());
+                self.versions.entry(found.identity.uid.clone()).or_insert_with(|| manifest.uid.clone());
                 self.kubelet_pod = Some(found);
+            } else if !self.has_kubelet_uid() {
+                self.kubelet_pod = None;
             }
         }
         self.kubelet_pod.take_if(|pod| is_stated_elsewhere(&pod.identity.uid));
@@ -121,17 +149,26 @@ impl StaticPod {
         let listed = |uid: &PodUid| self.listed.as_ref().filter(|listed| listed.identity.uid == *uid);
         let identity = self.identities().find(|identity| {
             let version = self.versions.get(&identity.uid);
-            version.is_none_or(|version| *version == manifest.uid)
-                && !is_stated_elsewhere(&identity.uid)
-                // A listed pod has its own metadata and spec, so it need not match.
-                && (listed(&identity.uid).is_some() || identity.is_made_from(&metadata))
+            let is_of_manifest = version.is_none_or(|version| *version == manifest.uid);
+            !is_stated_elsewhere(&identity.uid)
+                && match listed(&identity.uid) {
+                    // A listed pod has its own metadata and spec, so it need not match.
+                    Some(listed) => is_of_manifest || listed.identity.is_as_new_as(&metadata),
+                    None => is_of_manifest && identity.is_made_from(&metadata),
+                }
         })?;
         let old = self.kubelet_pod.as_ref().filter(|old| old.identity.uid == identity.uid);
         if old.is_none() {
             tracing::debug!(namespace = %identity.namespace, name = %identity.name, uid = %identity.uid, "using the UID that the kubelet gave to this static pod");
         }
-        let pod = listed(&identity.uid).map(|listed| &listed.pod).or_else(|| old?.pod.as_ref());
-        let pod = pod.filter(|pod| !is_equal(pod, &with_identity(manifest, identity)));
+        // Keep the bytes of a pod that has not changed. Other bytes would cause an event.
+        let shown = old.and_then(|old| old.pod.as_ref());
+        let pod = match listed(&identity.uid).map(|listed| &listed.pod) {
+            Some(new) if shown.is_none_or(|shown| !is_equal(shown, new)) => {
+                Some(new).filter(|new| !is_equal(new, &with_identity(manifest, identity)))
+            }
+            _ => shown,
+        };
         Some(KubeletPod { identity: identity.clone(), pod: pod.cloned() })
     }
 
@@ -153,14 +190,10 @@ impl StaticPod {
     /// Returns the pod with the time at which the kubelet first saw it. A restarted kubelet writes a new time to the pod,
     /// but not to its sandbox and its mirror.
     fn with_first_seen(&self, pod: SourcePod, identity: &KubeletIdentity) -> SourcePod {
-        let time_of = |seen: &str| seen.parse::<jiff::Timestamp>().ok();
         let same = self.identities().filter(|other| other.uid == identity.uid);
-        let times = same.filter_map(|other| {
-            let seen = other.annotations.get(CONFIG_SEEN)?;
-            Some((time_of(seen)?, seen))
-        });
+        let times = same.filter_map(|other| other.seen_at().zip(other.annotations.get(CONFIG_SEEN)));
         let Some((first, seen)) = times.min() else { return pod };
-        if identity.annotations.get(CONFIG_SEEN).and_then(|seen| time_of(seen)) == Some(first) {
+        if identity.seen_at() == Some(first) {
             return pod;
         }
         match PodEdit::new(&pod.pod).annotation(CONFIG_SEEN, seen).finish() {

@@ -33,9 +33,15 @@ impl StaticPods {
         // Static pods are published with an initial status. The kubelet's status is merged later.
         let pod = pod.clone().with_status(PENDING);
         let entry = self.pods.entry(key_of(&pod)).or_default();
-        if entry.listed.as_ref().is_none_or(|listed| listed.pod != pod) {
+        if entry.listed.as_ref().is_some_and(|listed| listed.pod == pod) {
+            return;
+        }
+        let identity = KubeletIdentity::of(&pod);
+        // After an edit, the kubelet still sends events of the old pod.
+        let is_newer = |other: &KubeletIdentity| other.uid != *uid && other.seen_at() > identity.seen_at();
+        if !entry.listed.as_ref().is_some_and(|listed| is_newer(&listed.identity)) {
             self.dirty.push(key_of(&pod));
-            entry.listed = Some(Listed { identity: KubeletIdentity::of(&pod), pod });
+            entry.listed = Some(Listed { identity, pod });
         }
     }
 

@@ -6,6 +6,7 @@ use prost::Message as _;
 
 use super::*;
 use crate::pod::kubelet_identity::{IdentityRank, KubeletIdentity};
+use crate::wire::PodEdit;
 use crate::wire::annotations::{CONFIG_HASH, CONFIG_SEEN};
 
 const WAIT: Duration = Duration::from_secs(5);
@@ -60,6 +61,12 @@ fn sandbox(uid: &str, name: &str, version: &str, created_at: i64) -> KubeletIden
     }
 }
 
+/// Sets the time at which the kubelet or this server first saw a pod.
+fn seen_after(seconds: i64, pod: SourcePod) -> SourcePod {
+    let time = jiff::Timestamp::from_second(seconds).unwrap().to_string();
+    SourcePod { pod: PodEdit::new(&pod.pod).annotation(CONFIG_SEEN, &time).finish().unwrap(), ..pod }
+}
+
 /// The static pods and those that are published. Methods that change them return the UIDs of all published pods.
 struct Fixture {
     pods: StaticPods,
@@ -90,6 +97,18 @@ impl Fixture {
 
     fn set_mirror(&mut self, pod: &SourcePod) -> Vec<&str> {
         self.pods.set_mirror(&pod.uid, Some(pod));
+        self.take_changes()
+    }
+
+    /// Adds a pod to the kubelet's list, or changes it.
+    fn list(&mut self, pod: &SourcePod) -> Vec<&str> {
+        self.pods.complete_kubelet_list();
+        self.pods.set_listed(&pod.uid, Some(pod));
+        self.take_changes()
+    }
+
+    fn unlist(&mut self, uid: &str) -> Vec<&str> {
+        self.pods.set_listed(&uid.into(), None);
         self.take_changes()
     }
 
@@ -153,24 +172,46 @@ fn listed_pod_provides_metadata_and_spec_until_the_manifest_changes() {
     let mut fixture = Fixture::new();
     fixture.set_sandboxes(&[sandbox("old", "a", "1", 5)]);
     assert_eq!(fixture.set_manifests(&[manifest("v1", "a", "1")]), ["old"]);
-    let list = |fixture: &mut Fixture, uid: &str, pod: Option<&SourcePod>| {
-        fixture.pods.set_listed(&uid.into(), pod);
-        fixture.take_changes().into_iter().map(str::to_owned).collect::<Vec<_>>()
-    };
     let shows_listed_pod = |fixture: &Fixture, uid: &str| {
         let pod = v1::Pod::decode(&*fixture.published[uid].pod).unwrap();
         pod.metadata.unwrap().annotations.contains_key(PLUGIN_ANNOTATION)
     };
     assert!(!shows_listed_pod(&fixture, "old"));
-    assert_eq!(list(&mut fixture, "old", Some(&mirror("old", "a", "1"))), ["old"]);
+    assert_eq!(fixture.list(&mirror("old", "a", "1")), ["old"]);
     assert!(shows_listed_pod(&fixture, "old"));
     // The manifest was removed, and the kubelet notices this before the server.
-    assert_eq!(list(&mut fixture, "old", None), ["old"]);
+    assert_eq!(fixture.unlist("old"), ["old"]);
     assert!(shows_listed_pod(&fixture, "old"));
     // The manifest is edited. The kubelet lists the new version at once, but starts its containers much later.
     assert_eq!(fixture.set_manifests(&[manifest("v2", "a", "1")]), NO_PODS);
     // The kubelet's metadata counts, also where this server reads the manifest differently.
-    assert_eq!(list(&mut fixture, "new", Some(&mirror("new", "a", "other"))), ["new"]);
+    assert_eq!(fixture.list(&mirror("new", "a", "other")), ["new"]);
+}
+
+#[test]
+fn pod_stays_if_the_kubelet_reads_an_edit_before_this_server() {
+    let mut fixture = Fixture::new();
+    let old = seen_after(0, mirror("old", "a", "1"));
+    fixture.set_manifests(&[seen_after(0, manifest("v1", "a", "1"))]);
+    assert_eq!(fixture.list(&old), ["old"]);
+    assert_eq!(fixture.list(&seen_after(100, mirror("new", "a", "1"))), ["new"]);
+    assert_eq!(fixture.set_manifests(&[seen_after(101, manifest("v2", "a", "1"))]), ["new"]);
+    assert_eq!(fixture.list(&old), ["new"], "a late event of the old pod");
+    assert_eq!(fixture.unlist("old"), ["new"]);
+    assert_eq!(fixture.advance(10 * WAIT), ["new"]);
+    // This server reads the next edit first.
+    assert_eq!(fixture.set_manifests(&[seen_after(200, manifest("v3", "a", "1"))]), NO_PODS);
+}
+
+#[test]
+fn recent_pod_of_an_edited_manifest_leaves_with_the_kubelets_list() {
+    let mut fixture = Fixture::new();
+    fixture.set_manifests(&[seen_after(0, manifest("v1", "a", "1"))]);
+    fixture.set_sandboxes(&[sandbox("old", "a", "1", 5)]);
+    fixture.list(&seen_after(0, mirror("old", "a", "1")));
+    assert_eq!(fixture.set_manifests(&[seen_after(1, manifest("v2", "a", "1"))]), ["old"]);
+    assert_eq!(fixture.unlist("old"), NO_PODS, "the kubelet may refuse the new version");
+    assert_eq!(fixture.list(&seen_after(1, mirror("new", "a", "1"))), ["new"]);
 }
 
 #[test]
@@ -184,6 +225,22 @@ fn listed_pod_that_is_equal_to_the_manifest_is_no_change() {
     fixture.pods.set_listed(&"kubelet".into(), Some(&source_pod(metadata, false)));
     fixture.take_changes();
     assert_eq!(fixture.published["kubelet"], before);
+}
+
+#[test]
+fn pod_that_stays_after_an_edit_is_no_change() {
+    let listed = |uid, version| {
+        seen_after(0, source_pod(ObjectMeta { generation: Some(0), ..metadata(uid, "a", version) }, false))
+    };
+    // The kubelet lists the version before the edit, or already the one after it.
+    for version in ["1", "2"] {
+        let mut fixture = Fixture::new();
+        fixture.set_manifests(&[seen_after(0, manifest("v1", "a", "1"))]);
+        fixture.list(&listed("kubelet", version));
+        let before = fixture.published.clone();
+        fixture.set_manifests(&[seen_after(1, manifest("v2", "a", "2"))]);
+        assert_eq!(fixture.published, before, "{version}");
+    }
 }
 
 #[test]

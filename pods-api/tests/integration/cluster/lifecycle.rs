@@ -2,7 +2,8 @@
 //! order.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::fs::{self, File};
+use std::io::Write as _;
 
 use pods_api_testnode::{NODE_NAME, Options, TEST_IMAGE};
 
@@ -186,21 +187,34 @@ spec:
     let mut watch = served.command("pods-api");
     watch.args(["get", "pods", "-n", "kube-system", "-w"]).stdout(printed.reopen().unwrap());
     let _watch = ChildGuard(watch.spawn().unwrap());
-    let has_printed_deletion = || fs::read_to_string(printed.path()).unwrap().contains("Deleted");
+    let lines = || fs::read_to_string(&printed).unwrap();
     let mut uids = BTreeSet::new();
     for (stage, arguments) in [("manifest added", "'10000'"), ("manifest edited", "'20000'")] {
         served.write_manifest("proxy.yaml", &manifest(arguments));
         uids.insert(wait_for_new_uid(&served, &name, &uids));
         served.both_show(stage, &name, &["1/1 Running"]);
     }
-    assert!(!has_printed_deletion(), "it would look like that of the new pod");
+    // While the writer keeps the file open, the server waits for more, and so the kubelet reads the edit first.
+    let path = served.node.path("/etc/kubernetes/manifests/proxy.yaml");
+    let mut writer = File::options().write(true).open(path).unwrap();
+    writer.write_all(manifest("'30000'").as_bytes()).unwrap();
+    uids.insert(wait_for_new_uid(&served, &name, &uids));
+    drop(writer);
+    eventually("kubectl to show the last edit", TIMEOUT, || {
+        served
+            .kubectl(&["get", "pods", "-n", "kube-system", "-o", "yaml"])
+            .contains("\"30000\"")
+            .then_some(())
+    });
+    served.both_show("manifest edited slowly", &name, &["1/1 Running"]);
+    assert!(!lines().contains("Deleted"), "it would look like that of the new pod:\n{}", lines());
     // The kubelet refuses a static pod with a service account.
     let refused = manifest("'10000'").replace("name: proxy,", "name: refused,");
     served.write_manifest("refused.yaml", &refused.replace("spec:", "spec:\n  serviceAccountName: default"));
     served.wait_for_doctor(&format!("kube-system/refused-{NODE_NAME}: the kubelet has not started this pod"));
     served.remove_manifest("proxy.yaml");
     served.both_show("manifest removed", &name, &[]);
-    eventually("the deletion to be printed", TIMEOUT, || has_printed_deletion().then_some(()));
+    eventually("the deletion to be printed", TIMEOUT, || lines().contains("Deleted").then_some(()));
     served.events.check(&BTreeMap::from([(format!("kube-system/{name}"), uids)]));
 }
 
@@ -216,8 +230,9 @@ fn wait_for_new_uid(served: &ServedNode, name: &str, old: &BTreeSet<String>) -> 
                 .map(|pod| pod.uid)
                 .collect()
         };
-        let kubelet = uids(super::events::list_pods(&socket).ok()?);
-        (kubelet.len() == 1 && kubelet == uids(served.pods())).then(|| kubelet[0].clone())
+        // Ask the kubelet only afterwards. Polling would exhaust its rate limit, which the server shares.
+        let [ours] = uids(served.pods()).try_into().ok()?;
+        (uids(super::events::list_pods(&socket).ok()?) == [&*ours]).then_some(ours)
     })
 }
 
