@@ -39,6 +39,12 @@ impl ListSchedule {
         self.next = self.next.min((now + CHANGE_DELAY).max(self.last + self.min_interval));
     }
 
+    /// Schedules another attempt after the kubelet has rejected a list. The interval does not grow.
+    pub(super) fn rejected(&mut self, now: Instant) {
+        self.last = now;
+        self.next = now + self.min_interval;
+    }
+
     /// Schedules the next list after one that ended at `now`.
     pub(super) fn listed(&mut self, now: Instant, duration: Duration) {
         let interval = self.interval.max(duration * MIN_INTERVAL_FACTOR);
@@ -84,6 +90,16 @@ mod tests {
             schedule.list_soon(now + SECOND * step / 100);
         }
         assert_eq!(schedule.next, now + SECOND);
+    }
+
+    #[test]
+    fn rejected_list_is_repeated_after_a_second() {
+        let now = Instant::now();
+        let mut schedule = ListSchedule::new(&UpstreamConfig::new("/".into()), now);
+        intervals(&mut schedule, now, 7);
+        let due = schedule.next;
+        schedule.rejected(due);
+        assert_eq!(schedule.next, due + SECOND);
     }
 
     #[test]

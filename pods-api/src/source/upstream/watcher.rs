@@ -104,8 +104,11 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
                 Some(result) = list.task.join_next() => {
                     match result.expect("the task neither panics nor is aborted") {
                         Ok(pods) => self.apply_list(&pods, &list.newer),
-                        // Other clients can exhaust the kubelet's rate limit. The next list follows soon.
-                        Err(UpstreamError::Call { status, .. }) if status.code() == Code::ResourceExhausted => {}
+                        // Other clients can exhaust the kubelet's rate limit.
+                        Err(UpstreamError::Call { status, .. }) if status.code() == Code::ResourceExhausted => {
+                            schedule.rejected(Instant::now());
+                            continue;
+                        }
                         Err(error) => return Err(error),
                     }
                     schedule.listed(Instant::now(), list.started.elapsed());
