@@ -97,6 +97,8 @@ impl Lookup {
         }
         if found.is_deleted {
             print_note("the pod has left this node; this is its last known state")?;
+        } else if matches!(key, Some(Key::PodIp(_))) && found.is_finished() {
+            print_note("no pod has this address now; this pod had it until it finished")?;
         }
         let options =
             TableOptions { with_namespace: true, without_header: self.no_headers, ..Default::default() };
@@ -196,6 +198,10 @@ impl LookupOutput {
             shows_container: CONTAINER_FIELDS.iter().all(|field| visible.contains(field)),
             is_deleted: response.deleted,
         })
+    }
+
+    fn is_finished(&self) -> bool {
+        self.pod.pod.status.as_ref().is_some_and(|status| matches!(status.phase(), "Succeeded" | "Failed"))
     }
 
     /// Sets the container to which the path of a log or a directory belongs.

@@ -22,6 +22,7 @@ pub struct PodSketch {
     container_ids: Vec<String>,
     service_account: String,
     is_on_host_network: bool,
+    phase: &'static str,
     padding: usize,
     generation: u64,
 }
@@ -38,6 +39,7 @@ impl PodSketch {
             container_ids: Vec::new(),
             service_account: String::new(),
             is_on_host_network: false,
+            phase: "Running",
             padding: 0,
             generation: 0,
         }
@@ -86,6 +88,12 @@ impl PodSketch {
         self
     }
 
+    /// Sets `status.phase`.
+    pub fn phase(mut self, phase: &'static str) -> Self {
+        self.phase = phase;
+        self
+    }
+
     /// Sets `metadata.generation`, so that two states of a pod differ.
     pub fn generation(mut self, generation: u64) -> Self {
         self.generation = generation;
@@ -121,7 +129,7 @@ impl PodSketch {
         }
         put_varint_field(&mut spec, 11, u64::from(self.is_on_host_network));
         let mut status = Vec::new();
-        put_length_field(&mut status, 1, b"Running");
+        put_length_field(&mut status, 1, self.phase.as_bytes());
         for ip in &self.ips {
             let mut entry = Vec::new();
             put_length_field(&mut entry, 1, ip.as_bytes());

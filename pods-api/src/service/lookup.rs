@@ -13,7 +13,7 @@ use super::refusal::Refusal;
 use crate::access::Grant;
 use crate::pod::{
     CgroupId, ContainerId, Locate, Located, Namespace, Pid, PodLocation, PodName, PodUid, Record, Revision,
-    Snapshot,
+    Snapshot, Tombstone,
 };
 use crate::wire::Mask;
 
@@ -111,14 +111,23 @@ pub(super) struct Search<'a> {
     pub(super) grant: &'a Grant,
     /// The fields to return, of those that `grant` shows.
     pub(super) fields: &'a Mask,
-    /// Whether a lookup by UID, name or address also finds deleted pods.
-    pub(super) finds_deleted: bool,
+    /// Whether a lookup by UID, name or address also finds deleted pods, and one by address finished pods.
+    pub(super) finds_ended: bool,
 }
 
 impl Search<'_> {
     pub(super) fn find(&self, key: &LookupKey) -> Result<FoundPod, LookupError> {
+        let deleted = self.pods.tombstones();
         let located = match key {
-            LookupKey::Uid(_) | LookupKey::Name(..) | LookupKey::Ip(_) => return self.find_by_field(key),
+            LookupKey::Uid(uid) => return self.find_by_field(key, self.pods.get(uid), deleted.get(uid)),
+            LookupKey::Name(namespace, name) => {
+                return self.find_by_field(
+                    key,
+                    self.pods.by_name(namespace, name),
+                    deleted.by_name(namespace, name),
+                );
+            }
+            LookupKey::Ip(ip) => return self.find_by_address(key, *ip),
             LookupKey::Container(prefix) => self.find_container(prefix)?,
             LookupKey::Process(pid) => self.locate.process(*pid, self.pods),
             LookupKey::CgroupPath(path) => self.locate.cgroup_path(path, self.pods),
@@ -135,40 +144,51 @@ impl Search<'_> {
         }
     }
 
-    /// Finds a pod by its own fields. Prefers pods that exist, then those that do not terminate, then the newest.
-    fn find_by_field(&self, key: &LookupKey) -> Result<FoundPod, LookupError> {
-        let mut pods: Vec<_> = match key {
-            LookupKey::Uid(uid) => self.pods.get(uid).into_iter().collect(),
-            LookupKey::Name(namespace, name) => self.pods.by_name(namespace, name).collect(),
-            LookupKey::Ip(ip) => self.pods.by_ip(*ip).collect(),
-            _ => Vec::new(),
-        };
-        pods.retain(|record| self.may_see(record));
-        // The node and its processes have the address of a pod on the host network, too.
-        if let LookupKey::Ip(ip) = key
-            && (pods.len() > 1 || pods.iter().any(|pod| pod.view().host_network))
-        {
-            return Err(LookupError::Final(self.shared_address(*ip, &pods)));
-        }
-        if let Some(record) = pods
-            .into_iter()
-            .max_by_key(|record| (record.view().deletion_timestamp.is_none(), record.revision()))
-        {
+    /// Finds a pod by its UID or name. Prefers pods that exist, then those that do not terminate, then the newest.
+    fn find_by_field<'a>(
+        &self,
+        key: &LookupKey,
+        pods: impl IntoIterator<Item = &'a Arc<Record>>,
+        deleted: impl IntoIterator<Item = &'a Tombstone>,
+    ) -> Result<FoundPod, LookupError> {
+        let pods = pods.into_iter().filter(|record| self.may_see(record));
+        if let Some(record) = pods.max_by_key(|record| (!is_terminating(record), record.revision())) {
             return Ok(self.found_pod(record, None, false));
         }
-        let mut deleted: Vec<_> = match key {
-            _ if !self.finds_deleted => Vec::new(),
-            LookupKey::Uid(uid) => self.pods.tombstones().get(uid).into_iter().collect(),
-            LookupKey::Name(namespace, name) => self.pods.tombstones().by_name(namespace, name).collect(),
-            LookupKey::Ip(ip) => self.pods.tombstones().by_ip(*ip).collect(),
-            _ => Vec::new(),
-        };
-        // The node keeps the address of a pod on the host network.
-        let is_of_node = |record: &Record| matches!(key, LookupKey::Ip(_)) && record.view().host_network;
-        deleted.retain(|tombstone| self.may_see(&tombstone.record) && !is_of_node(&tombstone.record));
-        match deleted.into_iter().max_by_key(|tombstone| tombstone.deleted) {
+        let deleted =
+            deleted.into_iter().filter(|tombstone| self.finds_ended && self.may_see(&tombstone.record));
+        match deleted.max_by_key(|tombstone| tombstone.deleted) {
             Some(tombstone) => Ok(self.found_pod(&tombstone.record, None, true)),
             None => Err(not_yet(format!("{} not found", key.subject()))),
+        }
+    }
+
+    /// Finds the pod that has an address, or else the last one that had it.
+    ///
+    /// The status of a finished pod still shows its address, but the next pod can have it already.
+    fn find_by_address(&self, key: &LookupKey, ip: IpAddr) -> Result<FoundPod, LookupError> {
+        let pods: Vec<_> = self.pods.by_ip(ip).filter(|record| self.may_see(record)).collect();
+        // The node and its processes have the address of a pod on the host network, too.
+        if pods.iter().any(|pod| pod.view().host_network) {
+            return Err(LookupError::Final(self.shared_address(ip, &pods)));
+        }
+        let (finished, mut owners): (Vec<_>, Vec<_>) =
+            pods.into_iter().partition(|pod| pod.view().is_finished());
+        // A pod that terminates can have released its address, too.
+        if !owners.iter().all(|pod| is_terminating(pod)) {
+            owners.retain(|pod| !is_terminating(pod));
+        }
+        match owners[..] {
+            [] => {}
+            [owner] => return Ok(self.found_pod(owner, None, false)),
+            _ => return Err(LookupError::Final(self.shared_address(ip, &owners))),
+        }
+        let deleted = self.pods.tombstones().by_ip(ip).map(|tombstone| &tombstone.record);
+        let deleted = deleted.filter(|record| self.may_see(record) && !record.view().host_network);
+        let ended = finished.into_iter().map(|pod| (pod, false)).chain(deleted.map(|pod| (pod, true)));
+        match ended.max_by_key(|(pod, _)| (pod.view().creation_timestamp(), pod.revision())) {
+            Some((pod, is_deleted)) if self.finds_ended => Ok(self.found_pod(pod, None, is_deleted)),
+            _ => Err(not_yet(format!("{} not found", key.subject()))),
         }
     }
 
@@ -238,9 +258,12 @@ impl Search<'_> {
 
     fn shared_address(&self, ip: IpAddr, pods: &[&Arc<Record>]) -> Refusal {
         let mut message = match pods.len() {
-            1 => format!("a pod shares the address {ip} with the node (host network)"),
-            count => format!("{count} pods share the address {ip} (host network)"),
+            1 => format!("a pod shares the address {ip} with the node"),
+            count => format!("{count} pods share the address {ip}"),
         };
+        if pods.iter().any(|pod| pod.view().host_network) {
+            message.push_str(" (host network)");
+        }
         if self.may_see_names() {
             let names = pods.iter().map(|pod| format!("{}/{}", pod.namespace(), pod.name()));
             message = format!("{message}: {}", join_first(names, pods.len()));
@@ -282,6 +305,10 @@ impl Search<'_> {
             revision: self.pods.revision(),
         }
     }
+}
+
+fn is_terminating(record: &Record) -> bool {
+    record.view().deletion_timestamp.is_some()
 }
 
 fn not_yet(message: String) -> LookupError {

@@ -53,7 +53,7 @@ impl PodReader<'_> {
         &self,
         key: &LookupKey,
         fields: &VisibleFields,
-        finds_deleted: bool,
+        finds_ended: bool,
     ) -> Result<FoundPod, LookupError> {
         let Service { store, locate, has_sandboxes, .. } = self.service;
         let search = Search {
@@ -62,7 +62,7 @@ impl PodReader<'_> {
             has_sandboxes: *has_sandboxes,
             grant: self.grant,
             fields,
-            finds_deleted,
+            finds_ended,
         };
         search.find(key)
     }
@@ -80,7 +80,7 @@ impl Lookups {
     }
 
     /// Finds a pod, and returns these fields of it. If there is none, waits for it up to `wait`, but at most a minute.
-    /// Does not return a deleted pod before the time is up if the next pod can have its name or address.
+    /// Does not return a pod that has ended before the time is up if the next pod can have its name or address.
     ///
     /// # Errors
     /// There is no such pod, several pods match, or the caller's rule hides the field that the key names.
@@ -93,7 +93,7 @@ impl Lookups {
     ) -> Result<FoundPod, Refusal> {
         let PodReader { service, caller, grant } = reader;
         grant.require_visible(key.fields()).map_err(|hidden| reader.forbid("finding", hidden))?;
-        let search = |finds_deleted| reader.search(key, fields, finds_deleted);
+        let search = |finds_ended| reader.search(key, fields, finds_ended);
         let (is_reused, start) = (key.is_reused(), Instant::now());
         let found = self
             .until_found(wait.min(MAX_WAIT), key.is_process(), &caller.share, || search(!is_reused))

@@ -77,6 +77,12 @@ impl<'a> PodView<'a> {
         values_of(self.metadata, number::META_ANNOTATIONS).filter_map(|entry| read_entry(entry).ok())
     }
 
+    /// Whether the phase is final: `Succeeded` or `Failed`.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        matches!(&*self.phase, "Succeeded" | "Failed")
+    }
+
     /// `metadata.creationTimestamp` in seconds since 1970.
     #[must_use]
     pub fn creation_timestamp(&self) -> Option<i64> {

@@ -58,7 +58,7 @@ fn find_as(grant: &str, pods: &[PodSketch], known: &Known, key: &LookupKey) -> R
         has_sandboxes: false,
         grant: &grant,
         fields: &grant.visible_fields,
-        finds_deleted: true,
+        finds_ended: true,
     })
     .find(key)
     {
@@ -101,6 +101,34 @@ fn address_of_the_node_belongs_to_no_single_pod() {
     assert!(error.starts_with("a pod shares the address 10.0.0.1 with the node"), "{error}");
     let error = find(&[pod("u1").on_host_network(), pod("u2")]).unwrap_err();
     assert!(error.starts_with("2 pods share the address 10.0.0.1"), "{error}");
+}
+
+#[test]
+fn address_of_a_finished_pod_belongs_to_the_next_pod() {
+    let key = LookupKey::Ip([10, 0, 0, 5].into());
+    let find = |pods: &[PodSketch]| find(pods, &Known::default(), &key);
+    let pod = |uid: &str, phase| PodSketch::new(uid).ip("10.0.0.5").phase(phase);
+    assert_eq!(
+        find(&[pod("u1", "Succeeded"), pod("u2", "Pending"), pod("u3", "Failed")]),
+        found("u2", "", "")
+    );
+    assert_eq!(find(&[pod("u1", "Succeeded")]), found("u1", "", ""));
+    let error = find(&[pod("u1", "Running"), pod("u2", "Running"), pod("u3", "Failed")]).unwrap_err();
+    assert!(
+        error.starts_with("2 pods share the address 10.0.0.5: default/pod-u1, default/pod-u2;"),
+        "{error}"
+    );
+
+    let grant = Grant::of_everything("uid=0");
+    let waiting = Search {
+        pods: &snapshot_of(&[pod("u1", "Succeeded")]),
+        locate: &Known::default(),
+        has_sandboxes: false,
+        grant: &grant,
+        fields: &grant.visible_fields,
+        finds_ended: false,
+    };
+    assert!(matches!(waiting.find(&key), Err(LookupError::NotYet(_))));
 }
 
 #[test]
@@ -156,7 +184,7 @@ fn container_is_named_even_if_the_caller_requests_no_status() {
         has_sandboxes: false,
         grant: &grant,
         fields: &fields,
-        finds_deleted: true,
+        finds_ended: true,
     };
     let found = search.find(&process(3)).unwrap();
     assert_eq!((Pod::decode(found.pod).unwrap().status, found.container_name.as_deref()), (None, Some("c0")));
@@ -172,7 +200,7 @@ fn unknown_id_is_that_of_the_sandbox_until_the_runtime_reports_one() {
             has_sandboxes: true,
             grant: &grant,
             fields: &grant.visible_fields,
-            finds_deleted: true,
+            finds_ended: true,
         };
         let found = search.find(&process(4)).unwrap();
         assert_eq!(found.is_name_pending, found.container_id.is_some(), "a sandbox never gets a name");
