@@ -188,6 +188,10 @@ impl PodSummary {
             self.restarts.add(container);
             if let Some(reason) = waiting_reason(container) {
                 reason.clone_into(&mut self.status);
+            } else if container.state.as_ref().is_some_and(|state| state.waiting == Some(Default::default()))
+            {
+                // The container is created, but has not started. kubectl would show the phase, often `Running`.
+                "ContainerCreating".clone_into(&mut self.status);
             } else if let Some(state) = terminated(container.state.as_ref()) {
                 self.status = exit_reason(state);
                 if state.exit_code() != 0 {

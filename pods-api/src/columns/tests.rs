@@ -143,6 +143,12 @@ fn status_is_the_phase_or_a_waiting_reason() {
 }
 
 #[test]
+fn created_container_is_not_shown_as_running() {
+    let created = ContainerState { waiting: Some(Default::default()), ..Default::default() };
+    assert_shows(&Case::phase("Running").container(created, false), "0/1", "ContainerCreating", "0");
+}
+
+#[test]
 fn status_is_the_reason_of_the_first_container_that_has_one() {
     let case = Case::phase("Running")
         .container(waiting("CrashLoopBackOff"), false)
