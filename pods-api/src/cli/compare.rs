@@ -93,6 +93,7 @@ async fn connect_kubelet(socket: &Path) -> Result<Channel, ClientError> {
         Err(ClientError::NoSocket(_) | ClientError::NoListener(_)) => {
             return Err(ClientError::NoKubelet(socket.to_owned()));
         }
+        Err(ClientError::Permission(socket)) => return Err(ClientError::KubeletPermission(socket)),
         channel => channel?,
     };
     match NodeClient::new(channel.clone()).who_am_i(WhoAmIRequest {}).await {
@@ -157,6 +158,10 @@ fn short(value: &Option<Value>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt as _;
+    use std::os::unix::net::UnixListener;
+
     use serde_json::json;
 
     use super::*;
@@ -196,6 +201,21 @@ mod tests {
         assert_eq!(settle_time(&[pod("Pending", "1")], &ours), SETTLE, "both list it");
         ours["metadata"]["deletionTimestamp"] = "2026-12-17T13:36:59Z".into();
         assert_eq!(settle_time(&[], &ours), Duration::ZERO, "the difference is expected");
+    }
+
+    #[test]
+    fn other_user_than_root_is_not_advised_to_open_the_kubelets_socket() {
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("kubelet.sock");
+        let _kubelet = UnixListener::bind(&socket).unwrap();
+        fs::set_permissions(&socket, fs::Permissions::from_mode(0o000)).unwrap();
+        let connect = || {
+            // Changes only this thread. It fails for other users, who cannot connect either.
+            let _ = rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65534));
+            crate::cli::in_runtime(connect_kubelet(&socket)).unwrap_err().to_string()
+        };
+        let error = std::thread::scope(|scope| scope.spawn(connect).join().unwrap());
+        assert!(error.ends_with("the kubelet admits only root; run this as root"), "{error}");
     }
 
     #[test]

@@ -78,6 +78,8 @@ pub(super) enum ClientError {
          --kubelet-socket"
     )]
     NoKubelet(PathBuf),
+    #[error("permission denied on {0}\nthe kubelet admits only root; run this as root")]
+    KubeletPermission(PathBuf),
     #[error(
         "some differences are unexpected\nif pods-api doctor finds no problem and the next comparison shows them \
          again, pods-api or the kubelet has a bug"
@@ -136,7 +138,7 @@ pub(super) enum ClientError {
         "an access rule hides {0} from this caller, so it cannot select pods\npods-api whoami shows the rule"
     )]
     HiddenField(String),
-    #[error("nothing has the field of --sort-by; -o json shows the fields that there are")]
+    #[error("the field of --sort-by does not exist; run the command with -o json instead to see the fields")]
     SortField,
     #[error("cannot fill the template")]
     GoTemplate(#[from] gotmpl::TemplateError),
@@ -219,14 +221,11 @@ fn no_such_pods(names: &[NamedPod], elsewhere: &[String], is_of_pods: bool) -> S
     let is_elsewhere = |name: &NamedPod| {
         name.name().is_some_and(|name| elsewhere.iter().any(|pod| pod.ends_with(&format!("/{name}"))))
     };
-    if !names.iter().all(is_elsewhere) {
-        text.push_str(
-            "\nonly pods of this node are known; pods-api get pods -A shows them, and -n takes a namespace. For the ID of \
-             a container, use pods-api lookup --container",
-        );
-    }
     if !is_of_pods {
         text.push_str("\nget containers takes the names of pods, not those of containers");
+    }
+    if !names.iter().all(is_elsewhere) {
+        text.push_str("\npods-api get pods -A shows all pods of this node");
     }
     if names.iter().any(|name| matches!(name, NamedPod::Uid(_))) {
         text.push_str(&format!("\n{UID_ADVICE}"));
