@@ -262,12 +262,15 @@ impl Files {
     }
 
     /// Says what happens to the pod of an invalid file.
-    fn effect_of_failure(&self, name: &OsStr) -> &'static str {
+    fn effect_of_failure(&self, name: &OsStr) -> String {
         match self.pod_of(name) {
-            None => "the file creates no pod",
-            Some(_) if self.path_kind == PathKind::File => "its last valid version stays",
+            None => "the file creates no pod".to_owned(),
+            Some(_) if self.path_kind == PathKind::File => "its last valid version stays".to_owned(),
             // The kubelet stops the pod when it next reads the whole directory.
-            Some(_) => "its pod will be removed soon",
+            Some(_) => {
+                let limit = self.config.retention.saturating_add(self.config.rescan);
+                format!("its pod will be removed within {} s", limit.as_secs())
+            }
         }
     }
 
