@@ -39,7 +39,8 @@ impl SaveReport {
         let directory = self.directory.display();
         let saved = match self.saved_at {
             Some(saved_at) => format!("pods saved to {directory} {} ago", format_age(saved_at, now)),
-            None => format!("no pods saved to {directory} since the start"),
+            None if self.problem.is_some() => format!("no pods saved to {directory}"),
+            None => format!("no changes to save to {directory} yet"),
         };
         match &self.problem {
             Some(problem) => format!("{saved}; {problem}; make it writable, or set --state-dir"),
