@@ -9,6 +9,9 @@ from podsapi.v1 import node_pb2, node_pb2_grpc
 
 SOCKET = os.environ.get("PODS_API_SOCKET", "/run/pods-api/pods-api.sock")
 
+if len(sys.argv) != 2:
+    sys.exit(f"usage: {sys.argv[0]} PID")
+
 with grpc.insecure_channel(f"unix:{SOCKET}") as channel:
     try:
         found = node_pb2_grpc.NodeStub(channel).Lookup(node_pb2.LookupRequest(pid=int(sys.argv[1])))
