@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::os::unix::fs::FileExt as _;
 
 use pods_api_testnode::{NODE_NAME, Options, TEST_IMAGE};
 
@@ -187,18 +187,21 @@ spec:
     let mut watch = served.command("pods-api");
     watch.args(["get", "pods", "-n", "kube-system", "-w"]).stdout(printed.reopen().unwrap());
     let _watch = ChildGuard(watch.spawn().unwrap());
-    let lines = || fs::read_to_string(&printed).unwrap();
+    let output = || fs::read_to_string(&printed).unwrap();
     let mut uids = BTreeSet::new();
     for (stage, arguments) in [("manifest added", "'10000'"), ("manifest edited", "'20000'")] {
         served.write_manifest("proxy.yaml", &manifest(arguments));
         uids.insert(wait_for_new_uid(&served, &name, &uids));
         served.both_show(stage, &name, &["1/1 Running"]);
     }
-    // While the writer keeps the file open, the server waits for more, and so the kubelet reads the edit first.
+    assert!(!output().contains("Deleted"), "it would look like that of the new pod:\n{}", output());
+    // The server waits until the writes to a file have ended. The kubelet does not, so it reads this edit first.
     let path = served.node.path("/etc/kubernetes/manifests/proxy.yaml");
-    let mut writer = File::options().write(true).open(path).unwrap();
-    writer.write_all(manifest("'30000'").as_bytes()).unwrap();
-    uids.insert(wait_for_new_uid(&served, &name, &uids));
+    let writer = File::options().write(true).open(path).unwrap();
+    uids.insert(eventually("the pod of an edit that only the kubelet has read", TIMEOUT, || {
+        writer.write_all_at(manifest("'30000'").as_bytes(), 0).unwrap();
+        served.pods().into_iter().map(|pod| pod.uid).find(|uid| !uids.contains(uid))
+    }));
     drop(writer);
     eventually("kubectl to show the last edit", TIMEOUT, || {
         served
@@ -207,14 +210,15 @@ spec:
             .then_some(())
     });
     served.both_show("manifest edited slowly", &name, &["1/1 Running"]);
-    assert!(!lines().contains("Deleted"), "it would look like that of the new pod:\n{}", lines());
     // The kubelet refuses a static pod with a service account.
     let refused = manifest("'10000'").replace("name: proxy,", "name: refused,");
     served.write_manifest("refused.yaml", &refused.replace("spec:", "spec:\n  serviceAccountName: default"));
     served.wait_for_doctor(&format!("kube-system/refused-{NODE_NAME}: the kubelet has not started this pod"));
     served.remove_manifest("proxy.yaml");
     served.both_show("manifest removed", &name, &[]);
-    eventually("the deletion to be printed", TIMEOUT, || lines().contains("Deleted").then_some(()));
+    eventually("the deletion to be printed", TIMEOUT, || {
+        output().lines().last()?.contains("Deleted").then_some(())
+    });
     served.events.check(&BTreeMap::from([(format!("kube-system/{name}"), uids)]));
 }
 
