@@ -16,9 +16,6 @@ use crate::wire::splice::PodEdit;
 const CONFIG_PREFIX: &str = "kubernetes.io/config.";
 /// Labels and annotations that the kubelet and the runtime add to a sandbox.
 const RUNTIME_PREFIX: &str = "io.kubernetes.";
-/// How much earlier than this server the kubelet can read a manifest. If the server misses the event, its next scan
-/// follows within 20 s.
-const MAX_KUBELET_LEAD: SignedDuration = SignedDuration::from_secs(25);
 
 /// The identity that the kubelet gave to a static pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,10 +62,10 @@ impl KubeletIdentity {
         self.annotations.get(CONFIG_SEEN)?.parse().ok()
     }
 
-    /// Whether the kubelet saw this pod so late that it can have read this manifest, and done so before this server.
-    pub(super) fn is_as_new_as(&self, manifest: &ObjectMeta) -> bool {
+    /// Whether the kubelet first saw this pod after this server read the manifest, or at most `lead` earlier.
+    pub(super) fn is_seen_since(&self, manifest: &ObjectMeta, lead: SignedDuration) -> bool {
         let ours = manifest.annotations.get(CONFIG_SEEN).and_then(|seen| seen.parse::<Timestamp>().ok());
-        self.seen_at().zip(ours).is_some_and(|(theirs, ours)| ours.duration_since(theirs) <= MAX_KUBELET_LEAD)
+        self.seen_at().zip(ours).is_some_and(|(theirs, ours)| ours.duration_since(theirs) <= lead)
     }
 
     /// Whether the kubelet can have made this pod from a manifest with these labels and annotations. The mirror may

@@ -3,6 +3,7 @@
 use std::cell::LazyCell;
 use std::collections::HashMap;
 
+use jiff::SignedDuration;
 use pods_api_proto::k8s::io::api::core::v1;
 use prost::Message as _;
 
@@ -11,6 +12,10 @@ use crate::pod::kubelet_identity::{KubeletIdentity, with_identity};
 use crate::pod::update::SourcePod;
 use crate::wire::annotations::CONFIG_SEEN;
 use crate::wire::{PodEdit, pod_to_json};
+
+/// How much earlier than this server the kubelet can read a manifest. If the server misses the event, its next scan
+/// follows within 20 s.
+const MAX_KUBELET_LEAD: SignedDuration = SignedDuration::from_secs(25);
 
 /// What the sources report about the static pod with one name.
 #[derive(Debug, Default)]
@@ -26,8 +31,9 @@ pub(super) struct StaticPod {
     /// source gave to that version. An edited manifest does not get the UID of an earlier version, whose containers may
     /// still run.
     ///
-    /// If the kubelet reads an edit before this server does, the new UID is recorded for the earlier version. So a pod
-    /// that is as new as the manifest is published for as long as the kubelet lists it, whatever its version.
+    /// If the kubelet reads an edit before this server does, the new UID is recorded for the earlier version. So a
+    /// listed pod of another version counts if the kubelet saw it at about the time of the edit, or later. If it is
+    /// equal to the manifest, its version is corrected. Otherwise it counts only while it is listed.
     pub(super) versions: HashMap<PodUid, PodUid>,
     /// The UID of the published pod.
     pub(super) published: Option<PodUid>,
@@ -37,9 +43,15 @@ pub(super) struct StaticPod {
 #[derive(Debug)]
 struct KubeletPod {
     identity: KubeletIdentity,
-    /// The pod as the kubelet listed it last. `None` if it never did or if the manifest is equal: the manifest then
-    /// provides metadata and spec.
+    /// The pod as the kubelet listed it last, or as it was published before an edit. `None` if the manifest provides
+    /// metadata and spec, because the kubelet has not listed the pod or because both are equal.
     pod: Option<SourcePod>,
+}
+
+impl KubeletPod {
+    fn is_equal_to(&self, manifest: &SourcePod) -> bool {
+        self.pod.as_ref().is_none_or(|pod| is_equal(pod, &with_identity(manifest, &self.identity)))
+    }
 }
 
 /// A static pod in the kubelet's list.
@@ -63,7 +75,7 @@ impl StaticPod {
         self.manifest.as_ref().is_some_and(|manifest| manifest.uid == *uid)
     }
 
-    /// Removes the manifest. The kubelet's pod keeps its bytes, because it can stay with the next manifest.
+    /// Removes the manifest. Copies the published pod first, so that it does not change if it stays after an edit.
     pub(super) fn remove_manifest(&mut self) {
         if let (Some(manifest), Some(KubeletPod { identity, pod })) =
             (self.manifest.take(), &mut self.kubelet_pod)
@@ -72,7 +84,8 @@ impl StaticPod {
         }
     }
 
-    /// Sets a new version of the manifest. Only a pod that the kubelet lists can stay.
+    /// Sets a new version of the manifest. Drops the kubelet's pod, unless the kubelet lists it and the manifest
+    /// states no UID.
     pub(super) fn replace_manifest(&mut self, manifest: SourcePod) {
         self.remove_manifest();
         let listed = self.listed.as_ref().map(|listed| &listed.identity.uid);
@@ -122,7 +135,11 @@ impl StaticPod {
                 // The mirror has this UID, and remains for a while after the manifest.
                 self.versions.insert(manifest.uid.clone(), manifest.uid.clone());
             } else if let Some(found) = self.find_kubelet_pod(manifest, &is_stated_elsewhere) {
-                self.versions.entry(found.identity.uid.clone()).or_insert_with(|| manifest.uid.clone());
+                let version =
+                    self.versions.entry(found.identity.uid.clone()).or_insert_with(|| manifest.uid.clone());
+                if *version != manifest.uid && found.is_equal_to(manifest) {
+                    *version = manifest.uid.clone();
+                }
                 self.kubelet_pod = Some(found);
             } else if !self.has_kubelet_uid() {
                 self.kubelet_pod = None;
@@ -150,10 +167,13 @@ impl StaticPod {
         let identity = self.identities().find(|identity| {
             let version = self.versions.get(&identity.uid);
             let is_of_manifest = version.is_none_or(|version| *version == manifest.uid);
+            // A pod that is gone returns only if the kubelet has started it again.
+            let is_published = self.published.as_ref() == Some(&identity.uid);
+            let lead = if is_published { MAX_KUBELET_LEAD } else { SignedDuration::ZERO };
             !is_stated_elsewhere(&identity.uid)
                 && match listed(&identity.uid) {
                     // A listed pod has its own metadata and spec, so it need not match.
-                    Some(listed) => is_of_manifest || listed.identity.is_as_new_as(&metadata),
+                    Some(listed) => is_of_manifest || listed.identity.is_seen_since(&metadata, lead),
                     None => is_of_manifest && identity.is_made_from(&metadata),
                 }
         })?;

@@ -23,6 +23,7 @@ impl StaticPods {
             Some(pod) => self.listed.insert(uid.clone(), key_of(pod)),
             None => self.listed.remove(uid),
         };
+        let is_known = old.is_some();
         if let Some(old) = old.filter(|old| pod.is_none_or(|pod| *old != key_of(pod))) {
             if let Some(entry) = self.pods.get_mut(&old) {
                 entry.listed.take_if(|listed| listed.identity.uid == *uid);
@@ -33,15 +34,11 @@ impl StaticPods {
         // Static pods are published with an initial status. The kubelet's status is merged later.
         let pod = pod.clone().with_status(PENDING);
         let entry = self.pods.entry(key_of(&pod)).or_default();
-        if entry.listed.as_ref().is_some_and(|listed| listed.pod == pod) {
-            return;
-        }
-        let identity = KubeletIdentity::of(&pod);
-        // After an edit, the kubelet still sends events of the old pod.
-        let is_newer = |other: &KubeletIdentity| other.uid != *uid && other.seen_at() > identity.seen_at();
-        if !entry.listed.as_ref().is_some_and(|listed| is_newer(&listed.identity)) {
+        // After an edit, the kubelet still sends events of the old pod. They must not replace the new one.
+        let is_replaced = is_known && entry.listed.as_ref().is_some_and(|listed| listed.pod.uid != *uid);
+        if !is_replaced && entry.listed.as_ref().is_none_or(|listed| listed.pod != pod) {
             self.dirty.push(key_of(&pod));
-            entry.listed = Some(Listed { identity, pod });
+            entry.listed = Some(Listed { identity: KubeletIdentity::of(&pod), pod });
         }
     }
 

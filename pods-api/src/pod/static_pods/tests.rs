@@ -48,6 +48,11 @@ fn mirror(uid: &str, name: &str, version: &str) -> SourcePod {
     source_pod(metadata, false)
 }
 
+/// The pod as the kubelet lists it, if it is equal to the manifest. The kubelet also encodes empty fields.
+fn listed(uid: &str, name: &str, version: &str) -> SourcePod {
+    source_pod(ObjectMeta { generation: Some(0), ..metadata(uid, name, version) }, false)
+}
+
 fn sandbox(uid: &str, name: &str, version: &str, created_at: i64) -> KubeletIdentity {
     let ObjectMeta { mut labels, annotations, .. } = metadata(uid, name, version);
     labels.insert("io.kubernetes.pod.uid".into(), uid.into());
@@ -191,14 +196,19 @@ fn listed_pod_provides_metadata_and_spec_until_the_manifest_changes() {
 #[test]
 fn pod_stays_if_the_kubelet_reads_an_edit_before_this_server() {
     let mut fixture = Fixture::new();
-    let old = seen_after(0, mirror("old", "a", "1"));
+    let old = seen_after(0, listed("old", "a", "1"));
     fixture.set_manifests(&[seen_after(0, manifest("v1", "a", "1"))]);
     assert_eq!(fixture.list(&old), ["old"]);
-    assert_eq!(fixture.list(&seen_after(100, mirror("new", "a", "1"))), ["new"]);
+    let new = seen_after(100, listed("new", "a", "1"));
+    assert_eq!(fixture.list(&new), ["new"]);
     assert_eq!(fixture.set_manifests(&[seen_after(101, manifest("v2", "a", "1"))]), ["new"]);
     assert_eq!(fixture.list(&old), ["new"], "a late event of the old pod");
     assert_eq!(fixture.unlist("old"), ["new"]);
     assert_eq!(fixture.advance(10 * WAIT), ["new"]);
+    // The kubelet restarts, and lists no pods at first.
+    fixture.set_sandboxes(&[sandbox("new", "a", "1", 5)]);
+    assert_eq!(fixture.unlist("new"), ["new"]);
+    fixture.list(&new);
     // This server reads the next edit first.
     assert_eq!(fixture.set_manifests(&[seen_after(200, manifest("v3", "a", "1"))]), NO_PODS);
 }
@@ -215,28 +225,32 @@ fn recent_pod_of_an_edited_manifest_leaves_with_the_kubelets_list() {
 }
 
 #[test]
+fn removed_pod_returns_only_if_the_kubelet_starts_it_again() {
+    let mut fixture = Fixture::new();
+    fixture.set_manifests(&[seen_after(0, manifest("v1", "a", "1"))]);
+    fixture.list(&seen_after(0, listed("kubelet", "a", "2")));
+    assert_eq!(fixture.set_manifests(&[]), NO_PODS);
+    assert_eq!(fixture.set_manifests(&[seen_after(1, manifest("v2", "a", "2"))]), NO_PODS);
+    assert_eq!(fixture.list(&seen_after(20, listed("kubelet", "a", "2"))), ["kubelet"]);
+}
+
+#[test]
 fn listed_pod_that_is_equal_to_the_manifest_is_no_change() {
     let mut fixture = Fixture::new();
     fixture.set_sandboxes(&[sandbox("kubelet", "a", "1", 5)]);
     fixture.set_manifests(&[manifest("provisional", "a", "1")]);
     let before = fixture.published["kubelet"].clone();
-    // The kubelet encodes empty fields.
-    let metadata = ObjectMeta { generation: Some(0), ..metadata("kubelet", "a", "1") };
-    fixture.pods.set_listed(&"kubelet".into(), Some(&source_pod(metadata, false)));
-    fixture.take_changes();
+    fixture.list(&listed("kubelet", "a", "1"));
     assert_eq!(fixture.published["kubelet"], before);
 }
 
 #[test]
 fn pod_that_stays_after_an_edit_is_no_change() {
-    let listed = |uid, version| {
-        seen_after(0, source_pod(ObjectMeta { generation: Some(0), ..metadata(uid, "a", version) }, false))
-    };
     // The kubelet lists the version before the edit, or already the one after it.
     for version in ["1", "2"] {
         let mut fixture = Fixture::new();
         fixture.set_manifests(&[seen_after(0, manifest("v1", "a", "1"))]);
-        fixture.list(&listed("kubelet", version));
+        fixture.list(&seen_after(0, listed("kubelet", "a", version)));
         let before = fixture.published.clone();
         fixture.set_manifests(&[seen_after(1, manifest("v2", "a", "2"))]);
         assert_eq!(fixture.published, before, "{version}");
