@@ -1,7 +1,8 @@
 //! The columns in which kubectl shows a pod, for `pods-api get pods` and for the tables of the Kubernetes API.
 //!
-//! STATUS, READY and RESTARTS follow kubectl's rules, so that both tools show the same text for the same pod. A column
-//! shows `-` if the caller's access rule hides the fields that it is computed from.
+//! STATUS, READY and RESTARTS follow kubectl's rules, so that both tools show the same text for the same pod. The
+//! one exception is a container that waits without a reason. A column shows `-` if the caller's access rule hides the
+//! fields that it is computed from.
 
 use k8s::api::core::v1::{
     ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodIp, PodSpec, PodStatus,
@@ -188,8 +189,7 @@ impl PodSummary {
             self.restarts.add(container);
             if let Some(reason) = waiting_reason(container) {
                 reason.clone_into(&mut self.status);
-            } else if container.state.as_ref().is_some_and(|state| state.waiting == Some(Default::default()))
-            {
+            } else if container.state.as_ref().is_some_and(|state| state.waiting.is_some()) {
                 // The container is created, but has not started. kubectl would show the phase, often `Running`.
                 "ContainerCreating".clone_into(&mut self.status);
             } else if let Some(state) = terminated(container.state.as_ref()) {

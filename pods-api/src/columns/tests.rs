@@ -144,8 +144,7 @@ fn status_is_the_phase_or_a_waiting_reason() {
 
 #[test]
 fn created_container_is_not_shown_as_running() {
-    let created = ContainerState { waiting: Some(Default::default()), ..Default::default() };
-    assert_shows(&Case::phase("Running").container(created, false), "0/1", "ContainerCreating", "0");
+    assert_shows(&Case::phase("Running").container(waiting(""), false), "0/1", "ContainerCreating", "0");
 }
 
 #[test]
