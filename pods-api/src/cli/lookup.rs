@@ -86,8 +86,8 @@ impl Lookup {
             }
             answer => answer,
         };
-        let is_deleted = |answer: &LookupResponse| answer.deleted;
-        let response = repeat(self.wait.unwrap_or_default(), max, call, is_deleted).await;
+        let has_ended = |answer: &LookupResponse| answer.deleted || answer.address_released;
+        let response = repeat(self.wait.unwrap_or_default(), max, call, has_ended).await;
         if response.as_ref().is_err_and(ClientError::is_missing_pod) {
             note_hidden_namespaces(&grant)?;
         }
@@ -97,8 +97,8 @@ impl Lookup {
         }
         if found.is_deleted {
             print_note("the pod has left this node; this is its last known state")?;
-        } else if matches!(key, Some(Key::PodIp(_))) && found.is_finished() {
-            print_note("no pod has this address now; this pod had it until it finished")?;
+        } else if found.is_address_released {
+            print_note("the pod has finished and released this address")?;
         }
         let options =
             TableOptions { with_namespace: true, without_header: self.no_headers, ..Default::default() };
@@ -152,12 +152,12 @@ async fn look_up(channel: &Channel, key: Option<Key>, wait: Duration) -> Result<
 }
 
 /// Repeats a call that waits for a pod, until it finds one or `wait` is over. Each call waits for at most `max`, and
-/// then returns the last pod with the same name, if that was deleted.
+/// then returns the last pod with the same name or address, if that has ended.
 async fn repeat<T, C: Future<Output = Result<T, ClientError>>>(
     wait: Duration,
     max: Duration,
     mut call: impl FnMut(Duration) -> C,
-    is_deleted: impl Fn(&T) -> bool,
+    has_ended: impl Fn(&T) -> bool,
 ) -> Result<T, ClientError> {
     let start = Instant::now();
     loop {
@@ -165,7 +165,7 @@ async fn repeat<T, C: Future<Output = Result<T, ClientError>>>(
         let left = wait.saturating_sub(start.elapsed());
         let answer = call(left.min(max)).await;
         let has_found = match &answer {
-            Ok(found) => !is_deleted(found),
+            Ok(found) => !has_ended(found),
             Err(error) => !error.is_missing_pod(),
         };
         // If the server answers long before the time is up, waiting does not help: the process has ended, for example.
@@ -183,6 +183,7 @@ struct LookupOutput {
     /// Whether the caller's access rule shows containers.
     shows_container: bool,
     is_deleted: bool,
+    is_address_released: bool,
 }
 
 impl LookupOutput {
@@ -197,11 +198,8 @@ impl LookupOutput {
             container_id: response.container_id,
             shows_container: CONTAINER_FIELDS.iter().all(|field| visible.contains(field)),
             is_deleted: response.deleted,
+            is_address_released: response.address_released,
         })
-    }
-
-    fn is_finished(&self) -> bool {
-        self.pod.pod.status.as_ref().is_some_and(|status| matches!(status.phase(), "Succeeded" | "Failed"))
     }
 
     /// Sets the container to which the path of a log or a directory belongs.
@@ -266,6 +264,9 @@ impl Printable for LookupOutput {
         pod["containerName"] = (&*self.container_name).into();
         pod["containerId"] = (&*self.container_id).into();
         pod["deleted"] = self.is_deleted.into();
+        if self.is_address_released {
+            pod["addressReleased"] = true.into();
+        }
         Ok(pod)
     }
 

@@ -101,6 +101,7 @@ pub(super) fn response(found: FoundPod) -> LookupResponse {
         container_name: found.container_name.map(|name| name.to_string()).unwrap_or_default(),
         revision: found.revision.0,
         deleted: found.is_deleted,
+        address_released: found.is_address_released,
     }
 }
 

@@ -52,6 +52,8 @@ pub struct FoundPod {
     pub is_name_pending: bool,
     /// Whether the pod has been deleted. This is then its last state.
     pub is_deleted: bool,
+    /// Whether the key is an address that the pod no longer has.
+    pub is_address_released: bool,
     /// The revision of the snapshot.
     pub revision: Revision,
 }
@@ -111,7 +113,7 @@ pub(super) struct Search<'a> {
     pub(super) grant: &'a Grant,
     /// The fields to return, of those that `grant` shows.
     pub(super) fields: &'a Mask,
-    /// Whether a lookup by UID, name or address also finds deleted pods, and one by address finished pods.
+    /// Whether a lookup by UID, name or address returns deleted pods. By address, it then also returns finished pods.
     pub(super) finds_ended: bool,
 }
 
@@ -186,8 +188,10 @@ impl Search<'_> {
         let deleted = self.pods.tombstones().by_ip(ip).map(|tombstone| &tombstone.record);
         let deleted = deleted.filter(|record| self.may_see(record) && !record.view().host_network);
         let ended = finished.into_iter().map(|pod| (pod, false)).chain(deleted.map(|pod| (pod, true)));
-        match ended.max_by_key(|(pod, _)| (pod.view().creation_timestamp(), pod.revision())) {
-            Some((pod, is_deleted)) if self.finds_ended => Ok(self.found_pod(pod, None, is_deleted)),
+        match ended.max_by_key(|(pod, _)| (pod.view().start_time(), pod.revision())) {
+            Some((pod, is_deleted)) if self.finds_ended => {
+                Ok(FoundPod { is_address_released: true, ..self.found_pod(pod, None, is_deleted) })
+            }
             _ => Err(not_yet(format!("{} not found", key.subject()))),
         }
     }
@@ -302,6 +306,7 @@ impl Search<'_> {
             container_name: known.and_then(|known| known.name.clone()).filter(|_| may_see_name),
             is_name_pending: is_new && may_see_name && self.has_sandboxes,
             is_deleted,
+            is_address_released: false,
             revision: self.pods.revision(),
         }
     }

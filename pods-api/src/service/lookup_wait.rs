@@ -80,7 +80,8 @@ impl Lookups {
     }
 
     /// Finds a pod, and returns these fields of it. If there is none, waits for it up to `wait`, but at most a minute.
-    /// Does not return a pod that has ended before the time is up if the next pod can have its name or address.
+    /// By name or address, returns a deleted pod only after the wait, because the next pod can have the same key. By
+    /// address, this also applies to a finished pod.
     ///
     /// # Errors
     /// There is no such pod, several pods match, or the caller's rule hides the field that the key names.

@@ -89,6 +89,12 @@ impl<'a> PodView<'a> {
         read_time(values_of(self.metadata, number::META_CREATION_TIMESTAMP).last()?).ok().flatten()
     }
 
+    /// `status.startTime` in seconds since 1970.
+    #[must_use]
+    pub fn start_time(&self) -> Option<i64> {
+        read_time(values_of(self.status, number::STATUS_START_TIME).last()?).ok().flatten()
+    }
+
     /// Iterates over the names and IDs of all containers in the status, without the scheme of the runtime. Includes
     /// containers that have ended. An ID can occur several times. Malformed fields are skipped.
     pub fn containers(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {

@@ -118,17 +118,25 @@ fn address_of_a_finished_pod_belongs_to_the_next_pod() {
         error.starts_with("2 pods share the address 10.0.0.5: default/pod-u1, default/pod-u2;"),
         "{error}"
     );
+}
 
+#[test]
+fn finished_pod_is_found_by_its_address_only_after_the_wait_and_is_marked() {
     let grant = Grant::of_everything("uid=0");
-    let waiting = Search {
-        pods: &snapshot_of(&[pod("u1", "Succeeded")]),
-        locate: &Known::default(),
-        has_sandboxes: false,
-        grant: &grant,
-        fields: &grant.visible_fields,
-        finds_ended: false,
+    let is_released = |phase, finds_ended| {
+        let search = Search {
+            pods: &snapshot_of(&[PodSketch::new("u1").ip("10.0.0.5").phase(phase)]),
+            locate: &Known::default(),
+            has_sandboxes: false,
+            grant: &grant,
+            fields: &grant.visible_fields,
+            finds_ended,
+        };
+        search.find(&LookupKey::Ip([10, 0, 0, 5].into())).map(|found| found.is_address_released)
     };
-    assert!(matches!(waiting.find(&key), Err(LookupError::NotYet(_))));
+    assert!(matches!(is_released("Running", false), Ok(false)));
+    assert!(matches!(is_released("Succeeded", false), Err(LookupError::NotYet(_))));
+    assert!(matches!(is_released("Succeeded", true), Ok(true)));
 }
 
 #[test]

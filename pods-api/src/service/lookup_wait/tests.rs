@@ -98,6 +98,7 @@ fn lookup_waits_a_limited_time_for_the_name_of_a_container() {
                 container_name: None,
                 is_name_pending: searches.replace(searches.get() + 1) < unnamed_answers,
                 is_deleted: false,
+                is_address_released: false,
                 revision: crate::pod::Revision(1),
             })
         };

@@ -136,6 +136,9 @@ fn pods_look_the_same_as_in_kubectl_all_their_lives() {
     served.both_show("deployment rolled back", "web-", &["1/1 Running"]);
 
     served.both_show("job that completes", "completes-", &["0/1 Completed"]);
+    let address = served.kubectl(&["get", "pods", "-l", "job-name=completes", "-o", "jsonpath={..podIP}"]);
+    let lookup = ["lookup", address.trim(), "-o", "jsonpath={.addressReleased}"];
+    assert_eq!(succeed(served.command("pods-api").args(lookup)).trim(), "true", "{address}");
     served.both_show("job that fails twice", "fails-", &["0/1 Error"; 2]);
     // The kubelet 1.37 reports CrashLoopBackOff from its next sync on, which it plans for the end of that wait.
     served.both_show("container that always fails", "crashes", &["0/1 Error"]);
