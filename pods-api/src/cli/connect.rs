@@ -131,7 +131,7 @@ pub(super) async fn paced_call<T>(
 async fn connect_to(address: &ServerAddress, defaults: &[&str]) -> Result<Channel, ClientError> {
     let (socket, stream) = open_within(START, address, defaults).await?;
     if address.socket.is_none() && socket == Path::new(KUBELET_SOCKET) {
-        print_note("pods-api does not answer on this machine; the kubelet does")?;
+        print_note("pods-api does not answer; asking the kubelet instead")?;
     }
     let endpoint = dial::endpoint().initial_stream_window_size(WINDOW).initial_connection_window_size(WINDOW);
     dial::connect(endpoint, stream).await.map_err(|error| ClientError::Handshake(socket, error))

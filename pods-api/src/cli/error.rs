@@ -73,9 +73,9 @@ pub(super) enum ClientError {
     #[error("cannot compare with the kubelet")]
     Kubelet(#[source] Box<Self>),
     #[error(
-        "no kubelet serves the Pods API at {0}\ncheck that the kubelet runs. It serves this API from Kubernetes 1.37 \
-         on, and in 1.36 with the feature gate PodsAPI. For a kubelet with another --root-dir, give \
-         --kubelet-socket"
+        "no kubelet serves the Pods API at {0}\ncheck that the kubelet runs; in a pod, mount the socket's directory. \
+         The kubelet serves this API from Kubernetes 1.37 on, and in 1.36 with the feature gate PodsAPI. For a kubelet \
+         with another --root-dir, give --kubelet-socket"
     )]
     NoKubelet(PathBuf),
     #[error("permission denied on {0}\nthe kubelet admits only root; run this as root")]
@@ -102,9 +102,9 @@ pub(super) enum ClientError {
     #[error("no resource {0:?} here; there are pods, containers and watches, as in pods-api get pods -A")]
     Resource(String),
     #[error(
-        "{message}\npods-api get pods -A shows all pods of this node. Deleted pods are kept for a minute, unless the \
-         server restarts{}. For an address, a process or a container, give --ip, --pid or --container",
-        if *.has_namespace { "" } else { "; give -n to find one" }
+        "{message}\n{}pods-api get pods -A shows all pods of this node. A deleted pod is found for a minute, by its \
+         namespace and name",
+        if *.has_namespace { "" } else { "no other namespace has it either; " }
     )]
     NoSuchName { message: String, has_namespace: bool },
     #[error("{message}\nother namespaces have pods with this name: {}", .pods.join(" "))]
@@ -119,7 +119,8 @@ pub(super) enum ClientError {
     )]
     NoSuchContainer(String),
     #[error(
-        "{0}\nthis server knows only the pods of its node. The addresses of nodes and Services belong to no pod"
+        "{0}\nthis server knows only the pods of its node, each by its latest address. The addresses of nodes and \
+         Services belong to no pod"
     )]
     NoSuchAddress(String),
     #[error(

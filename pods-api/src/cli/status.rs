@@ -89,10 +89,7 @@ pub(super) async fn note_failing_sources(channel: Channel) -> Result<(), ClientE
     let status = ServerStatus::from(answer.into_inner());
     for check in status.checks.iter().filter(|check| check.state != CheckState::Ok) {
         print_note(match &*check.name {
-            "source/apiserver" => {
-                "no changes arrive from the API server; pods can be missing, and readiness is current only if the kubelet \
-                 has the Pods API"
-            }
+            "source/apiserver" => "no changes arrive from the API server; pods can be missing or out of date",
             "source/upstream" => {
                 "the kubelet's Pods API does not answer; results of probes can be out of date"
             }

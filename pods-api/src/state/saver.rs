@@ -40,7 +40,7 @@ impl SaveReport {
         let saved = match self.saved_at {
             Some(saved_at) => format!("pods saved to {directory} {} ago", format_age(saved_at, now)),
             None if self.problem.is_some() => format!("no pods saved to {directory}"),
-            None => format!("no changes to save to {directory} yet"),
+            None => format!("pods are saved to {directory} as soon as the API server has listed them"),
         };
         match &self.problem {
             Some(problem) => format!("{saved}; {problem}; make it writable, or set --state-dir"),

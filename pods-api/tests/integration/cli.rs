@@ -196,7 +196,7 @@ fn lookup_waits_for_a_pod_that_does_not_exist_yet() {
     assert_eq!(waiting.end().0, Some(0));
     let absent = server.client(&["lookup", "db-node-1", "--wait", "10ms"]);
     assert_eq!(absent.status.code(), Some(1));
-    assert!(stderr(&absent).contains("give -n to find one"), "{}", stderr(&absent));
+    assert!(stderr(&absent).contains("no other namespace has it either"), "{}", stderr(&absent));
 }
 
 #[test]
