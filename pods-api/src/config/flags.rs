@@ -104,7 +104,7 @@ pub struct ServeArgs {
     /// none [default: /var/lib/pods-api; off if --socket is not the default]
     #[arg(long, env = "PODS_API_STATE_DIR", value_name = "PATH", help_heading = SOURCES)]
     pub(super) state_dir: Option<String>,
-    /// Seconds for which a deleted pod can still be looked up
+    /// Seconds for which a deleted pod, and the address of a finished one, can still be looked up
     #[arg(long, env = "PODS_API_TOMBSTONE_SECONDS", default_value_t = 60, value_name = "SECONDS", help_heading = SOURCES)]
     pub(super) tombstone_seconds: u32,
 

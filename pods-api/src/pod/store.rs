@@ -56,6 +56,7 @@ pub struct PodStore {
     readiness: Arc<Readiness>,
     stats: Arc<StoreStats>,
     updates: Sender<Update>,
+    tombstones_kept_for: Duration,
 }
 
 impl PodStore {
@@ -86,7 +87,8 @@ impl PodStore {
         let (updates, queue) = channel::bounded(config.queue);
         let writer = StoreWriter::new(snapshot.clone(), meter, config, sink);
         let (readiness, stats) = (writer.readiness.clone(), writer.stats.clone());
-        let store = Self { snapshot, readiness, stats, updates };
+        let store =
+            Self { snapshot, readiness, stats, updates, tombstones_kept_for: config.tombstones_kept_for };
         (store, writer, queue)
     }
 
@@ -103,6 +105,11 @@ impl PodStore {
     /// Whether the server is ready, and which sources it waits for.
     pub fn readiness(&self) -> &Arc<Readiness> {
         &self.readiness
+    }
+
+    /// How long Lookup finds a pod that has left.
+    pub fn tombstones_kept_for(&self) -> Duration {
+        self.tombstones_kept_for
     }
 
     /// The store's counters.

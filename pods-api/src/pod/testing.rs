@@ -22,7 +22,8 @@ pub struct PodSketch {
     container_ids: Vec<String>,
     service_account: String,
     is_on_host_network: bool,
-    phase: &'static str,
+    /// When the pod has succeeded, in seconds since 1970.
+    finished_at: Option<i64>,
     padding: usize,
     generation: u64,
 }
@@ -39,7 +40,7 @@ impl PodSketch {
             container_ids: Vec::new(),
             service_account: String::new(),
             is_on_host_network: false,
-            phase: "Running",
+            finished_at: None,
             padding: 0,
             generation: 0,
         }
@@ -88,9 +89,9 @@ impl PodSketch {
         self
     }
 
-    /// Sets `status.phase`.
-    pub fn phase(mut self, phase: &'static str) -> Self {
-        self.phase = phase;
+    /// Sets the phase `Succeeded`, and adds a container that exited at this time, in seconds since 1970.
+    pub fn finished_at(mut self, seconds: i64) -> Self {
+        self.finished_at = Some(seconds);
         self
     }
 
@@ -129,7 +130,7 @@ impl PodSketch {
         }
         put_varint_field(&mut spec, 11, u64::from(self.is_on_host_network));
         let mut status = Vec::new();
-        put_length_field(&mut status, 1, self.phase.as_bytes());
+        put_length_field(&mut status, 1, if self.finished_at.is_some() { b"Succeeded" } else { b"Running" });
         for ip in &self.ips {
             let mut entry = Vec::new();
             put_length_field(&mut entry, 1, ip.as_bytes());
@@ -140,6 +141,16 @@ impl PodSketch {
             put_length_field(&mut container, 1, format!("c{number}").as_bytes());
             put_length_field(&mut container, 8, id.as_bytes());
             put_length_field(&mut status, 8, &container);
+        }
+        if let Some(seconds) = self.finished_at {
+            let mut time = Vec::new();
+            put_varint_field(&mut time, 1, seconds.cast_unsigned());
+            // From the inside: finishedAt, terminated, state, containerStatuses.
+            status.extend([6, 3, 2, 8].into_iter().fold(time, |inner, number| {
+                let mut outer = Vec::new();
+                put_length_field(&mut outer, number, &inner);
+                outer
+            }));
         }
         let mut pod = Vec::new();
         put_length_field(&mut pod, 1, &metadata);

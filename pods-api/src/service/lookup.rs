@@ -6,14 +6,15 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::refusal::Refusal;
 use crate::access::Grant;
 use crate::pod::{
-    CgroupId, ContainerId, Locate, Located, Namespace, Pid, PodLocation, PodName, PodUid, Record, Revision,
-    Snapshot, Tombstone,
+    CgroupId, ContainerId, Locate, Located, Namespace, Now, Pid, PodLocation, PodName, PodUid, Record,
+    Revision, Snapshot, Tombstone,
 };
 use crate::wire::Mask;
 
@@ -115,6 +116,8 @@ pub(super) struct Search<'a> {
     pub(super) fields: &'a Mask,
     /// Whether a lookup by UID, name or address returns deleted pods. By address, it then also returns finished pods.
     pub(super) finds_ended: bool,
+    /// How long a finished pod is found by the address that it has released.
+    pub(super) released_for: Duration,
 }
 
 impl Search<'_> {
@@ -165,7 +168,7 @@ impl Search<'_> {
         }
     }
 
-    /// Finds the pod that has an address, or else the last one that had it.
+    /// Finds the pod that has an address, or else the last one that had it recently.
     ///
     /// The status of a finished pod still shows its address, but the next pod can have it already.
     fn find_by_address(&self, key: &LookupKey, ip: IpAddr) -> Result<FoundPod, LookupError> {
@@ -188,7 +191,15 @@ impl Search<'_> {
         let deleted = self.pods.tombstones().by_ip(ip).map(|tombstone| &tombstone.record);
         let deleted = deleted.filter(|record| self.may_see(record) && !record.view().host_network);
         let ended = finished.into_iter().map(|pod| (pod, false)).chain(deleted.map(|pod| (pod, true)));
-        match ended.max_by_key(|(pod, _)| (pod.view().start_time(), pod.revision())) {
+        // After some time, another pod can have had the address without leaving a trace.
+        let now = Now::read().unix_seconds;
+        let oldest = now.saturating_sub_unsigned(self.released_for.as_secs());
+        let released = |pod: &Record| match pod.view() {
+            view if view.is_finished() => view.last_exit_time(),
+            _ => Some(now),
+        };
+        let recent = ended.filter(|(pod, _)| released(pod) >= Some(oldest));
+        match recent.max_by_key(|(pod, _)| (released(pod), pod.revision())) {
             Some((pod, is_deleted)) if self.finds_ended => {
                 Ok(FoundPod { is_address_released: true, ..self.found_pod(pod, None, is_deleted) })
             }

@@ -63,6 +63,7 @@ impl PodReader<'_> {
             grant: self.grant,
             fields,
             finds_ended,
+            released_for: store.tombstones_kept_for(),
         };
         search.find(key)
     }

@@ -39,4 +39,5 @@ pub(crate) const CONTAINER_LAST_STATE: u32 = 3;
 pub(crate) const CONTAINER_ID: u32 = 8;
 pub(crate) const STATE_RUNNING: u32 = 2;
 pub(crate) const STATE_TERMINATED: u32 = 3;
+pub(crate) const TERMINATED_FINISHED_AT: u32 = 6;
 pub(crate) const TERMINATED_CONTAINER_ID: u32 = 7;

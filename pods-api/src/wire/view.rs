@@ -89,10 +89,15 @@ impl<'a> PodView<'a> {
         read_time(values_of(self.metadata, number::META_CREATION_TIMESTAMP).last()?).ok().flatten()
     }
 
-    /// `status.startTime` in seconds since 1970.
+    /// When the last container exited, in seconds since 1970. Ignores containers that run again.
     #[must_use]
-    pub fn start_time(&self) -> Option<i64> {
-        read_time(values_of(self.status, number::STATUS_START_TIME).last()?).ok().flatten()
+    pub fn last_exit_time(&self) -> Option<i64> {
+        container_statuses(self.status)
+            .flat_map(|container| values_of(container, number::CONTAINER_STATE))
+            .flat_map(|state| values_of(state, number::STATE_TERMINATED))
+            .flat_map(|terminated| values_of(terminated, number::TERMINATED_FINISHED_AT))
+            .filter_map(|time| read_time(time).ok().flatten())
+            .max()
     }
 
     /// Iterates over the names and IDs of all containers in the status, without the scheme of the runtime. Includes

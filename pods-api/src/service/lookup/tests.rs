@@ -7,6 +7,8 @@ use super::*;
 use crate::pod::testing::{PodSketch, snapshot_of, snapshot_with_sandbox};
 use crate::wire::PodView;
 
+const RELEASED_FOR: Duration = Duration::from_secs(600);
+
 /// The processes and cgroups of the tests.
 #[derive(Debug, Default)]
 struct Known {
@@ -59,6 +61,7 @@ fn find_as(grant: &str, pods: &[PodSketch], known: &Known, key: &LookupKey) -> R
         grant: &grant,
         fields: &grant.visible_fields,
         finds_ended: true,
+        released_for: RELEASED_FOR,
     })
     .find(key)
     {
@@ -103,17 +106,21 @@ fn address_of_the_node_belongs_to_no_single_pod() {
     assert!(error.starts_with("2 pods share the address 10.0.0.1"), "{error}");
 }
 
+fn with_address(uid: &str) -> PodSketch {
+    PodSketch::new(uid).ip("10.0.0.5")
+}
+
+fn finished(uid: &str, seconds_ago: i64) -> PodSketch {
+    with_address(uid).finished_at(Now::read().unix_seconds - seconds_ago)
+}
+
 #[test]
 fn address_of_a_finished_pod_belongs_to_the_next_pod() {
-    let key = LookupKey::Ip([10, 0, 0, 5].into());
-    let find = |pods: &[PodSketch]| find(pods, &Known::default(), &key);
-    let pod = |uid: &str, phase| PodSketch::new(uid).ip("10.0.0.5").phase(phase);
-    assert_eq!(
-        find(&[pod("u1", "Succeeded"), pod("u2", "Pending"), pod("u3", "Failed")]),
-        found("u2", "", "")
-    );
-    assert_eq!(find(&[pod("u1", "Succeeded")]), found("u1", "", ""));
-    let error = find(&[pod("u1", "Running"), pod("u2", "Running"), pod("u3", "Failed")]).unwrap_err();
+    let find = |pods: &[PodSketch]| find(pods, &Known::default(), &LookupKey::Ip([10, 0, 0, 5].into()));
+    assert_eq!(find(&[finished("u1", 0), with_address("u2"), finished("u3", 0)]), found("u2", "", ""));
+    assert_eq!(find(&[finished("u1", 9), finished("u2", 0), finished("u3", 9)]), found("u2", "", ""));
+    assert_eq!(find(&[finished("u1", 601)]), Err("? pod with IP 10.0.0.5 not found".into()));
+    let error = find(&[with_address("u1"), with_address("u2"), finished("u3", 0)]).unwrap_err();
     assert!(
         error.starts_with("2 pods share the address 10.0.0.5: default/pod-u1, default/pod-u2;"),
         "{error}"
@@ -123,20 +130,21 @@ fn address_of_a_finished_pod_belongs_to_the_next_pod() {
 #[test]
 fn finished_pod_is_found_by_its_address_only_after_the_wait_and_is_marked() {
     let grant = Grant::of_everything("uid=0");
-    let is_released = |phase, finds_ended| {
+    let is_released = |pod, finds_ended| {
         let search = Search {
-            pods: &snapshot_of(&[PodSketch::new("u1").ip("10.0.0.5").phase(phase)]),
+            pods: &snapshot_of(&[pod]),
             locate: &Known::default(),
             has_sandboxes: false,
             grant: &grant,
             fields: &grant.visible_fields,
             finds_ended,
+            released_for: RELEASED_FOR,
         };
         search.find(&LookupKey::Ip([10, 0, 0, 5].into())).map(|found| found.is_address_released)
     };
-    assert!(matches!(is_released("Running", false), Ok(false)));
-    assert!(matches!(is_released("Succeeded", false), Err(LookupError::NotYet(_))));
-    assert!(matches!(is_released("Succeeded", true), Ok(true)));
+    assert!(matches!(is_released(with_address("u1"), false), Ok(false)));
+    assert!(matches!(is_released(finished("u1", 0), false), Err(LookupError::NotYet(_))));
+    assert!(matches!(is_released(finished("u1", 0), true), Ok(true)));
 }
 
 #[test]
@@ -193,6 +201,7 @@ fn container_is_named_even_if_the_caller_requests_no_status() {
         grant: &grant,
         fields: &fields,
         finds_ended: true,
+        released_for: RELEASED_FOR,
     };
     let found = search.find(&process(3)).unwrap();
     assert_eq!((Pod::decode(found.pod).unwrap().status, found.container_name.as_deref()), (None, Some("c0")));
@@ -209,6 +218,7 @@ fn unknown_id_is_that_of_the_sandbox_until_the_runtime_reports_one() {
             grant: &grant,
             fields: &grant.visible_fields,
             finds_ended: true,
+            released_for: RELEASED_FOR,
         };
         let found = search.find(&process(4)).unwrap();
         assert_eq!(found.is_name_pending, found.container_id.is_some(), "a sandbox never gets a name");

@@ -136,9 +136,6 @@ fn pods_look_the_same_as_in_kubectl_all_their_lives() {
     served.both_show("deployment rolled back", "web-", &["1/1 Running"]);
 
     served.both_show("job that completes", "completes-", &["0/1 Completed"]);
-    let address = served.kubectl(&["get", "pods", "-l", "job-name=completes", "-o", "jsonpath={..podIP}"]);
-    let lookup = ["lookup", address.trim(), "-o", "jsonpath={.addressReleased}"];
-    assert_eq!(succeed(served.command("pods-api").args(lookup)).trim(), "true", "{address}");
     served.both_show("job that fails twice", "fails-", &["0/1 Error"; 2]);
     // The kubelet 1.37 reports CrashLoopBackOff from its next sync on, which it plans for the end of that wait.
     served.both_show("container that always fails", "crashes", &["0/1 Error"]);
@@ -241,6 +238,17 @@ fn wait_for_new_uid(served: &ServedNode, name: &str, old: &BTreeSet<String>) -> 
         let [ours] = uids(served.pods()).try_into().ok()?;
         (uids(super::events::list_pods(&socket).ok()?) == [&*ours]).then_some(ours)
     })
+}
+
+#[test]
+fn finished_pod_is_found_by_the_address_that_it_has_released() {
+    let Some(served) = ServedNode::start(Options::default()) else { return };
+    served.kubectl(&["run", "once", "--image", TEST_IMAGE, "--restart=Never", "--command", "--", "true"]);
+    served.kubectl(&["wait", "pod/once", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=120s"]);
+    served.both_show("finished", "once", &["0/1 Completed"]);
+    let address = served.kubectl(&["get", "pod/once", "-o", "jsonpath={.status.podIP}"]);
+    let lookup = ["lookup", address.trim(), "-o", "jsonpath={.metadata.name} {.addressReleased}"];
+    assert_eq!(succeed(served.command("pods-api").args(lookup)).trim(), "once true");
 }
 
 /// A pod whose first container fails twice. Each time, the kubelet removes all containers and starts them again.
