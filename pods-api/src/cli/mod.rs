@@ -105,8 +105,10 @@ pub fn run(command: Command, program: impl FnOnce() -> clap::Command) -> ExitCod
     }
 }
 
+/// Runs `work` on this thread, and the connection on another one. The server closes a connection that is not read, and
+/// this thread blocks while a pager does not read the output.
 fn in_runtime<T>(work: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
+    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?.block_on(work)
 }
 
 /// Prints an error and its causes. Ignores that stderr may be closed.

@@ -250,3 +250,20 @@ fn watches_are_listed_with_their_progress() {
     assert!(watch["sentBytes"].as_u64().unwrap() > 100, "{watch}");
     assert!(table.lines().nth(1).unwrap().contains(BINARY), "{table}");
 }
+
+#[test]
+fn watch_reads_its_connection_while_nobody_reads_the_output() {
+    // Together, the pods are much larger than the buffers of the socket and the pipe.
+    const PODS: u64 = 12;
+    let server = serve_web();
+    let mut watch = server.client_command(&["get", "pods", "-A", "-w", "-o", "json"]);
+    let _watch = ChildGuard(watch.stdout(Stdio::piped()).spawn().unwrap());
+    let sent = || json(&get(&server, &["watches", "-o", "json"]))["items"][0]["sent"].as_u64();
+    let first = eventually("the initial sync", TIMEOUT, || sent().filter(|sent| *sent == 2));
+    for number in 1..=PODS {
+        let metadata =
+            serde_json::json!({"name": format!("p{number}"), "annotations": {"a": "x".repeat(200_000)}});
+        server.write_manifest(&format!("{number}.json"), &pod_manifest(&metadata));
+        eventually("the server to send the pod", TIMEOUT, || sent().filter(|sent| *sent >= first + number));
+    }
+}
