@@ -274,6 +274,12 @@ impl Calls {
         }
     }
 
+    /// Removes all calls, because the client does not read from the connection.
+    pub(super) fn remove_all_stalled(&mut self) {
+        let open: Vec<StreamId> = self.open.iter_mut().map(|(stream, _)| stream).collect();
+        open.into_iter().for_each(|stream| self.remove_stalled(stream));
+    }
+
     fn log_slow_watch(&self) {
         let Service { refusals, store, .. } = &*self.server.service;
         refusals.log(&self.caller.peer, store, "watch ended", &"the client reads too slowly");

@@ -196,6 +196,10 @@ impl Protocol for GrpcConnection {
         [self.calls.deadline(), self.http2.deadline()].into_iter().flatten().min()
     }
 
+    fn record_stall(&mut self) {
+        self.calls.remove_all_stalled();
+    }
+
     fn shutdown(&mut self, now: Instant) {
         self.http2.shutdown(now);
     }

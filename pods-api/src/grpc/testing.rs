@@ -212,6 +212,12 @@ impl Client {
         self.connection.wake();
     }
 
+    /// Does what the worker does if the client has stopped reading from the socket.
+    #[cfg(test)]
+    pub(crate) fn stall(&mut self) {
+        self.connection.record_stall();
+    }
+
     /// Whether the server still reads from the socket.
     pub(crate) fn accepts_bytes(&self) -> bool {
         self.connection.accepts_bytes()

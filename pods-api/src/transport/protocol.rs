@@ -97,6 +97,9 @@ pub trait Protocol {
     /// When [`Protocol::process`] must be called next, even if nothing else happens.
     fn deadline(&self) -> Option<Instant>;
 
+    /// Records that the worker closes the connection because the peer has stopped reading.
+    fn record_stall(&mut self);
+
     /// Starts a graceful shutdown: rejects new work, and finishes or ends the rest. Then [`Protocol::is_done`] returns
     /// true.
     fn shutdown(&mut self, now: Instant);

@@ -221,8 +221,11 @@ impl<P: Protocol> ConnectionTable<P> {
             let send_stall = self.send_stall;
             let Some(connection) = self.get_mut(slot) else { continue };
             connection.timer = None;
-            if connection.stalls_at(send_stall).is_some_and(|deadline| deadline <= now) {
-                connection.closing.get_or_insert(CloseReason::Stalled);
+            if connection.closing.is_none()
+                && connection.stalls_at(send_stall).is_some_and(|deadline| deadline <= now)
+            {
+                connection.closing = Some(CloseReason::Stalled);
+                connection.protocol.record_stall();
             }
             self.enqueue(slot);
         }

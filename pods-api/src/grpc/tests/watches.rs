@@ -47,6 +47,16 @@ fn deadlines_end_watches_whose_requests_ended_out_of_order() {
 }
 
 #[test]
+fn watches_of_a_connection_that_is_not_read_count_as_dropped() {
+    let node = Node::default();
+    let mut client = node.connect(0);
+    client.call(1, WATCH, &[]);
+    client.call(3, WATCH, &[]);
+    client.stall();
+    assert_eq!((node.service().hub.watcher_count(), node.service().hub.stats().dropped()), (0, 2));
+}
+
+#[test]
 fn a_watch_ends_when_its_client_sends_pings_but_reads_nothing() {
     let node = Node::default();
     let mut client = node.connect(0);

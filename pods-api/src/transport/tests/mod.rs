@@ -61,6 +61,8 @@ struct World {
     /// What the workers have done for all connections together.
     work: Mutex<Work>,
     asker: Mutex<Option<Asker>>,
+    /// The calls of [`Protocol::record_stall`].
+    stalls: AtomicUsize,
 }
 
 /// A client whose requests the worker itself sends, so that the test does not depend on the speed of another thread.
@@ -328,6 +330,10 @@ impl Protocol for TestProtocol {
 
     fn wake(&mut self) {
         self.look();
+    }
+
+    fn record_stall(&mut self) {
+        self.world.stalls.fetch_add(1, Ordering::Relaxed);
     }
 
     fn is_behind(&self) -> bool {

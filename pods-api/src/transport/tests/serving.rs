@@ -138,7 +138,7 @@ over_both_drivers! {
         let mut rest = vec![0; (8 << 20) - received];
         slow.read_exact(&mut rest).unwrap();
         assert_answers(&mut slow);
-        assert_eq!(server.closed_for(CloseReason::Stalled), 1);
+        assert_eq!((server.closed_for(CloseReason::Stalled), server.world.stalls.load(Ordering::Relaxed)), (1, 1));
         let mut left = Vec::new();
         stopped.read_to_end(&mut left).unwrap();
         assert!(left.len() < 8 << 20);
