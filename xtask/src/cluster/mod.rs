@@ -129,7 +129,7 @@ fn print_introduction(node: &TestNode) {
     let command = |text: &str| bold(format_args!("cargo xtask cluster {text}"));
     eprintln!(
         "
-pods-api runs on the node without flags. From another terminal, in this directory:
+A debug build of pods-api runs on the node without flags. From another terminal, in this directory:
 
   {}
   {}
