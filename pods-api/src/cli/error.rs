@@ -119,8 +119,8 @@ pub(super) enum ClientError {
     )]
     NoSuchContainer(String),
     #[error(
-        "{0}\nthis server knows only the pods of its node, each by its latest address, until a minute after its end. \
-         The addresses of nodes and Services belong to no pod"
+        "{0}\nthis server knows the current addresses of its node's pods, and keeps them for a minute after a pod has \
+         ended. The addresses of nodes and Services belong to no pod"
     )]
     NoSuchAddress(String),
     #[error(

@@ -191,7 +191,7 @@ impl Search<'_> {
         let deleted = self.pods.tombstones().by_ip(ip).map(|tombstone| &tombstone.record);
         let deleted = deleted.filter(|record| self.may_see(record) && !record.view().host_network);
         let ended = finished.into_iter().map(|pod| (pod, false)).chain(deleted.map(|pod| (pod, true)));
-        // After some time, another pod can have had the address without leaving a trace.
+        // Ignore pods that finished long ago. A later pod with this address may be deleted and forgotten by now.
         let now = Now::read().unix_seconds;
         let oldest = now.saturating_sub_unsigned(self.released_for.as_secs());
         let released = |pod: &Record| match pod.view() {
