@@ -191,7 +191,12 @@ impl StatusView {
 
 impl ReportStatus for StatusView {
     fn status(&self) -> ServerStatus {
-        ServerStatus { version: env!("CARGO_PKG_VERSION").to_owned(), checks: self.checks() }
+        let link = self.sources.upstream.as_ref().map(|source| source.load().link);
+        ServerStatus {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            checks: self.checks(),
+            is_kubelet_connected: matches!(link, Some(UpstreamLink::Connected(_))),
+        }
     }
 }
 

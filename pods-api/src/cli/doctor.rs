@@ -83,6 +83,7 @@ mod tests {
         let status = ServerStatus {
             checks: vec![check("source/cri", CheckState::Degraded), check("ebpf", CheckState::Ok)],
             version: "1.0.0".into(),
+            is_kubelet_connected: false,
         };
         let lines = "degraded  source/cri  detail\nok        ebpf        detail\n";
         assert_eq!(describe(&status), lines);

@@ -86,18 +86,24 @@ pub(super) async fn note_failing_sources(channel: Channel) -> Result<(), ClientE
     // The notes are optional, so the command does not wait for the rate limit. The kubelet does not have this call.
     let answer = timeout(NOTE_TIMEOUT, NodeClient::new(channel).status(StatusRequest {})).await;
     let Ok(Ok(answer)) = answer else { return Ok(()) };
-    let status = ServerStatus::from(answer.into_inner());
-    for check in status.checks.iter().filter(|check| check.state != CheckState::Ok) {
-        print_note(match &*check.name {
-            "source/apiserver" => "no changes arrive from the API server; pods can be missing or out of date",
-            "source/upstream" => {
-                "the kubelet's Pods API does not answer; results of probes can be out of date"
-            }
-            "source/cri" => "the container runtime does not answer; containers are shown as they last were",
-            _ => continue,
-        })?;
-    }
-    Ok(())
+    notes(&answer.into_inner().into()).try_for_each(print_note)
+}
+
+/// Says for each failing source what can be wrong in the pods.
+fn notes(status: &ServerStatus) -> impl Iterator<Item = &'static str> {
+    let failing = status.checks.iter().filter(|check| check.state != CheckState::Ok);
+    failing.filter_map(|check| match &*check.name {
+        "source/apiserver" if status.is_kubelet_connected => {
+            Some("no changes arrive from the API server; pods can be missing, and their labels out of date")
+        }
+        "source/apiserver" => Some(
+            "no changes arrive from the API server; pods can be missing. READY can be wrong, because results of probes \
+             are not updated, and CrashLoopBackOff is not shown",
+        ),
+        "source/upstream" => Some("the kubelet's Pods API does not answer; results of probes can be out of date"),
+        "source/cri" => Some("the container runtime does not answer; containers are shown as they last were"),
+        _ => None,
+    })
 }
 
 fn ask_listener(address: &str) -> io::Result<ServerStatus> {
@@ -138,6 +144,18 @@ fn read_answer(stream: impl io::Read) -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::service::ReadinessCheck;
+
+    #[test]
+    fn note_warns_of_readiness_only_if_the_kubelet_does_not_replace_the_api_server() {
+        for is_kubelet_connected in [false, true] {
+            let (name, detail) = ("source/apiserver".to_owned(), String::new());
+            let checks = vec![ReadinessCheck { name, state: CheckState::Degraded, detail }];
+            let status = ServerStatus { version: String::new(), checks, is_kubelet_connected };
+            let notes: String = notes(&status).collect();
+            assert_eq!(notes.contains("READY can be wrong"), !is_kubelet_connected, "{notes}");
+        }
+    }
 
     #[test]
     fn answer_is_read_to_its_end_whatever_it_is() {

@@ -22,6 +22,9 @@ pub struct ServerStatus {
     pub version: String,
     /// The state of each part of the server.
     pub checks: Vec<ReadinessCheck>,
+    /// Whether the server watches the kubelet's Pods API. If not, only the API server has the results of probes.
+    #[serde(rename = "kubeletConnected", default)]
+    pub is_kubelet_connected: bool,
 }
 
 /// The state of one part of the server.
@@ -85,7 +88,11 @@ impl From<ServerStatus> for StatusResponse {
             };
             Check { name, state: state.into(), detail }
         };
-        Self { version: status.version, checks: status.checks.into_iter().map(convert).collect() }
+        Self {
+            version: status.version,
+            checks: status.checks.into_iter().map(convert).collect(),
+            kubelet_connected: status.is_kubelet_connected,
+        }
     }
 }
 
@@ -100,6 +107,10 @@ impl From<StatusResponse> for ServerStatus {
             };
             ReadinessCheck { name: check.name, state, detail: check.detail }
         };
-        Self { version: response.version, checks: response.checks.into_iter().map(convert).collect() }
+        Self {
+            version: response.version,
+            checks: response.checks.into_iter().map(convert).collect(),
+            is_kubelet_connected: response.kubelet_connected,
+        }
     }
 }

@@ -174,6 +174,8 @@ fn restarts_of_the_kubelet_are_no_events() {
 #[track_caller]
 fn wait_for_new_connection(served: &ServedNode) {
     eventually("a connection to the kubelet", TIMEOUT, || served.is_connected_to_kubelet().then_some(()));
+    let status = served.command("pods-api").args(["doctor", "-o", "json"]).output().unwrap().stdout;
+    assert_eq!(serde_json::from_slice::<serde_json::Value>(&status).unwrap()["kubeletConnected"], true);
 }
 
 #[track_caller]
