@@ -129,7 +129,13 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
             image: image(container),
             state: container.state.as_ref().map_or(HIDDEN, state_name),
             reason: reason.to_owned(),
-            message: message.to_owned(),
+            // If the kubelet has ended the pod, for example at its deadline, only the pod's message says why.
+            message: if message.is_empty() && status.phase() == "Failed" {
+                status.message()
+            } else {
+                message
+            }
+            .to_owned(),
             is_ready: container.ready,
             last_exit,
             restarts: container.restart_count,
@@ -356,6 +362,18 @@ mod tests {
         };
         let cells = pod_containers(&pod, true)[0].cells();
         assert_eq!((&*cells[7], &*cells[12]), ("OutOfcpu", "Node didn't have enough resource: cpu"));
+    }
+
+    #[test]
+    fn containers_of_a_pod_that_the_kubelet_has_ended_say_why() {
+        let status = PodStatus {
+            phase: Some("Failed".into()),
+            message: Some("Pod was active on the node longer than the specified deadline".into()),
+            container_statuses: vec![ContainerStatus::default()],
+            ..Default::default()
+        };
+        let pod = Pod { metadata: Some(ObjectMeta::default()), spec: None, status: Some(status) };
+        assert!(pod_containers(&pod, true)[0].cells()[12].ends_with("deadline"));
     }
 
     #[test]
