@@ -200,6 +200,8 @@ fn parse_address(text: &str) -> Result<IpAddr, AddrParseError> {
         Some((_, rest)) => rest.split('/').next().unwrap_or(rest),
         None => text.strip_prefix('/').unwrap_or(text),
     };
+    // Routes and the annotations of network plugins write a single address in this way.
+    let text = text.strip_suffix(if text.contains(':') { "/128" } else { "/32" }).unwrap_or(text);
     text.parse().or_else(|error| text.parse::<SocketAddr>().map(|address| address.ip()).map_err(|_| error))
 }
 
@@ -309,9 +311,13 @@ mod tests {
             assert_eq!(key(&[process]), Ok(Key::Pid(7)));
         }
         assert_eq!(key(&["7", "-n", "shop"]), named("shop", "7"));
-        for arguments in
-            [&["10.0.0.7:80"][..], &["--ip", "10.0.0.7:80"], &["/10.0.0.7:80"], &["http://10.0.0.7:80/x"]]
-        {
+        for arguments in [
+            &["10.0.0.7:80"][..],
+            &["--ip", "10.0.0.7:80"],
+            &["/10.0.0.7:80"],
+            &["10.0.0.7/32"],
+            &["http://10.0.0.7:80/x"],
+        ] {
             assert_eq!(key(arguments), Ok(Key::PodIp("10.0.0.7".into())));
         }
         for (text, sent) in [
