@@ -188,6 +188,9 @@ fn parse_word(text: &str) -> Result<String, String> {
     if is_cgroup(text) {
         return parse_cgroup(text);
     }
+    if text.trim().contains('\n') {
+        return Err("it has several lines; look up one at a time".to_owned());
+    }
     if text.starts_with('/') && key_of(text).is_none() {
         return Err("the path names no pod; give the path of a log, volume, cgroup or process".to_owned());
     }
@@ -208,6 +211,13 @@ fn parse_address(text: &str) -> Result<IpAddr, AddrParseError> {
 fn parse_cgroup(text: &str) -> Result<String, String> {
     if text.contains("Killed process") && !text.contains("task_memcg=") {
         return Err("this message names no cgroup; the one before it does, with task_memcg=".to_owned());
+    }
+    let kills = text.matches("task_memcg=").count();
+    if kills > 1 {
+        return Err(format!(
+            "these are the messages of {kills} OOM kills; give one, such as the last: \
+             pods-api lookup \"$(dmesg | grep oom-kill: | tail -1)\""
+        ));
     }
     if text.starts_with("/proc/") && text.ends_with("/cgroup") {
         let content = fs::read_to_string(text).map_err(|error| format!("cannot read the file: {error}"))?;
@@ -373,6 +383,8 @@ mod tests {
             (&["--pid", "1", "--ip", "10.0.0.1"], "cannot be used with"),
             (&["--cgroup", "Memory cgroup out of memory: Killed process 8 (sh)"], "names no cgroup"),
             (&["Memory cgroup out of memory: Killed process 8 (sh)"], "names no cgroup"),
+            (&["oom-kill:task_memcg=/a\noom-kill:task_memcg=/b"], "messages of 2 OOM kills"),
+            (&["4711\n4712"], "several lines"),
             (&[""], "it is empty"),
             (&["/var/lib/containerd/snapshots/12/fs"], "the path names no pod"),
             (&[], "required"),
