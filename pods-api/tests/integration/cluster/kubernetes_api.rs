@@ -43,6 +43,17 @@ fn comparable(mut pod: Value) -> Value {
     pod
 }
 
+/// Applies the rule `transition-times`: the kubelet can notice a change in a later second than pods-api does.
+fn accept_earlier_transitions(ours: &mut Value, theirs: &Value) {
+    const TIME: &str = "lastTransitionTime";
+    let ours = ours["status"]["conditions"].as_array_mut().unwrap();
+    for (ours, theirs) in ours.iter_mut().zip(theirs["status"]["conditions"].as_array().unwrap()) {
+        if ours[TIME].as_str().is_some_and(|time| Some(time) < theirs[TIME].as_str()) {
+            ours[TIME] = theirs[TIME].clone();
+        }
+    }
+}
+
 #[test]
 fn clients_of_the_api_server_get_the_same_pods() {
     let Some(mut served) = ServedNode::start(Options::default()) else { return };
@@ -65,7 +76,8 @@ fn clients_of_the_api_server_get_the_same_pods() {
     eventually("both APIs to return the same pod", TIMEOUT, || {
         let theirs = served.kubectl(&["get", "pod", "web", "-o", "json"]);
         let ours = get(&socket, "/api/v1/namespaces/default/pods/web").json();
-        let (theirs, ours) = (comparable(serde_json::from_str(&theirs).unwrap()), comparable(ours));
+        let (theirs, mut ours) = (comparable(serde_json::from_str(&theirs).unwrap()), comparable(ours));
+        accept_earlier_transitions(&mut ours, &theirs);
         if theirs != ours {
             eprintln!("theirs: {theirs}\nours:   {ours}");
         }
