@@ -119,6 +119,9 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
         let terminated = |state: &Option<ContainerState>| state.as_ref()?.terminated.clone();
         let last_exit = terminated(&container.state).or_else(|| terminated(&container.last_state));
         let (reason, message) = container.state.as_ref().map(explanation).unwrap_or_default();
+        // If the kubelet has ended the pod, for example at its deadline, only the pod's message says why.
+        let message =
+            if message.is_empty() && status.phase() == "Failed" { status.message() } else { message };
         ListedContainer {
             namespace: meta.namespace().to_owned(),
             pod: meta.name().to_owned(),
@@ -129,13 +132,7 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
             image: image(container),
             state: container.state.as_ref().map_or(HIDDEN, state_name),
             reason: reason.to_owned(),
-            // If the kubelet has ended the pod, for example at its deadline, only the pod's message says why.
-            message: if message.is_empty() && status.phase() == "Failed" {
-                status.message()
-            } else {
-                message
-            }
-            .to_owned(),
+            message: message.to_owned(),
             is_ready: container.ready,
             last_exit,
             restarts: container.restart_count,

@@ -157,7 +157,9 @@ impl Search<'_> {
         deleted: impl IntoIterator<Item = &'a Tombstone>,
     ) -> Result<FoundPod, LookupError> {
         let pods = pods.into_iter().filter(|record| self.may_see(record));
-        if let Some(record) = pods.max_by_key(|record| (!is_terminating(record), record.revision())) {
+        if let Some(record) =
+            pods.max_by_key(|record| (record.view().deletion_timestamp.is_none(), record.revision()))
+        {
             return Ok(self.found_pod(record, None, false));
         }
         let deleted =
@@ -172,17 +174,21 @@ impl Search<'_> {
     ///
     /// The status of a finished pod still shows its address, but the next pod can have it already.
     fn find_by_address(&self, key: &LookupKey, ip: IpAddr) -> Result<FoundPod, LookupError> {
-        let pods: Vec<_> = self.pods.by_ip(ip).filter(|record| self.may_see(record)).collect();
-        // The node and its processes have the address of a pod on the host network, too.
-        if pods.iter().any(|pod| pod.view().host_network) {
-            return Err(LookupError::Final(self.shared_address(ip, &pods)));
+        let pods = || self.pods.by_ip(ip).filter(|record| self.may_see(record));
+        let (mut active, mut terminating, mut finished) = (Vec::new(), Vec::new(), Vec::new());
+        for pod in pods() {
+            match pod.view() {
+                // The node and its processes have this address, too.
+                view if view.host_network => {
+                    return Err(LookupError::Final(self.shared_address(ip, &pods().collect::<Vec<_>>())));
+                }
+                view if view.is_finished() => finished.push(pod),
+                view if view.deletion_timestamp.is_some() => terminating.push(pod),
+                _ => active.push(pod),
+            }
         }
-        let (finished, mut owners): (Vec<_>, Vec<_>) =
-            pods.into_iter().partition(|pod| pod.view().is_finished());
         // A pod that terminates can have released its address, too.
-        if !owners.iter().all(|pod| is_terminating(pod)) {
-            owners.retain(|pod| !is_terminating(pod));
-        }
+        let owners = if active.is_empty() { terminating } else { active };
         match owners[..] {
             [] => {}
             [owner] => return Ok(self.found_pod(owner, None, false)),
@@ -321,10 +327,6 @@ impl Search<'_> {
             revision: self.pods.revision(),
         }
     }
-}
-
-fn is_terminating(record: &Record) -> bool {
-    record.view().deletion_timestamp.is_some()
 }
 
 fn not_yet(message: String) -> LookupError {
