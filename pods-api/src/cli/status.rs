@@ -101,7 +101,7 @@ fn notes(status: &ServerStatus) -> impl Iterator<Item = &'static str> {
              are not updated, and CrashLoopBackOff is not shown",
         ),
         "source/upstream" => Some("the kubelet's Pods API does not answer; results of probes can be out of date"),
-        "source/cri" => Some("the container runtime does not answer; containers are shown as they last were"),
+        "source/cri" => Some("the container runtime does not answer; states of containers can be out of date"),
         _ => None,
     })
 }

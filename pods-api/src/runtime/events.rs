@@ -180,7 +180,7 @@ fn task_exit(task: TaskExit) -> Option<RuntimeEvent> {
     }
     let at =
         task.exited_at.map(|at| at.seconds.saturating_mul(1_000_000_000).saturating_add(at.nanos.into()));
-    let exit = Exit { code: task.exit_status.cast_signed(), at: at.and_then(UnixNanos::new) };
+    let exit = Exit { code: Some(task.exit_status.cast_signed()), at: at.and_then(UnixNanos::new) };
     Some(RuntimeEvent::Exited(task.container_id.into(), exit))
 }
 
@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn exit_of_an_executed_process_is_ignored() {
         let own = containerd_event(envelope("k8s.io", "containerd.events.TaskExit", exit("c", "c")));
-        let expected = Exit { code: 7, at: UnixNanos::new(5_000_000_007) };
+        let expected = Exit { code: Some(7), at: UnixNanos::new(5_000_000_007) };
         assert_eq!(own, Some(RuntimeEvent::Exited("c".into(), expected)));
         assert_eq!(
             containerd_event(envelope("k8s.io", "containerd.events.TaskExit", exit("exec", "c"))),

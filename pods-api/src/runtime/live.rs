@@ -21,7 +21,7 @@ use crate::wire::varint::Fields;
 const LAST_KNOWN_STATUS_FIELD: u32 = 22;
 
 /// What all pods of one connection to the runtime share.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct LiveContext {
     /// The scheme of `containerID`.
     pub(super) runtime_name: String,
@@ -29,15 +29,25 @@ pub(super) struct LiveContext {
     pub(super) hints: RuntimeHints,
 }
 
+impl LiveContext {
+    /// Wraps the view of a pod for the store. `None` is a pod of which every read has failed.
+    pub(super) fn wrap(self: &Arc<Self>, pod: Option<RuntimePod>) -> Arc<dyn LiveStatus> {
+        match pod {
+            Some(pod) => Arc::new(LivePod::new(pod, self.clone())),
+            None => Arc::new(UnreadPod),
+        }
+    }
+}
+
 /// The runtime's view of a pod, from which the store gets the pod's status.
 #[derive(Debug)]
-pub(super) struct LivePod {
+struct LivePod {
     runtime: RuntimePod,
     context: Arc<LiveContext>,
 }
 
 impl LivePod {
-    pub(super) fn new(runtime: RuntimePod, context: Arc<LiveContext>) -> Self {
+    fn new(runtime: RuntimePod, context: Arc<LiveContext>) -> Self {
         Self { runtime, context }
     }
 }
@@ -112,7 +122,7 @@ impl LiveStatus for LivePod {
 /// A pod that the runtime has, but of which every read has failed. It keeps the status from its source, and counts as
 /// running, so that it is not removed.
 #[derive(Debug)]
-pub(super) struct UnreadPod;
+struct UnreadPod;
 
 impl LiveStatus for UnreadPod {
     fn status(&self, _: &LiveInputs<'_>) -> Option<Bytes> {

@@ -4,6 +4,7 @@
 //! at which it was requested, and never replaces one that was requested later. Lists show which pods have changed.
 //! Events show it earlier.
 
+mod ends;
 mod events;
 mod expected;
 mod lists;
@@ -68,6 +69,7 @@ impl PodTracker {
         self.queue.finish(uid);
         let is_initial = matches!(self.initial_reads, InitialReads::Pending(_));
         self.finish_initial_read(uid);
+        self.settle_ends(uid, &pod, now);
         let tracked = self.pods.entry(uid.clone()).or_default();
         (tracked.failures, tracked.needs_read) = (0, false);
         if tracked.requested_at().is_some_and(|newer| newer > pod.requested_at()) {

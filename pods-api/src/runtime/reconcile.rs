@@ -1,10 +1,11 @@
 //! The loop that keeps the store up to date with the container runtime: lists, reads, events and hints.
 //!
 //! One task on the `runtime` thread owns all state. It lists everything once a second, or every 30 seconds while an
-//! event stream is open. When the connection is lost, all pods keep their last state until a runtime answers again.
+//! event stream is open. While no runtime answers, all pods keep their last state, except that the ends of containers
+//! come from the kernel.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use tokio::sync::mpsc;
 
@@ -25,8 +26,8 @@ pub(super) struct Reconciler<S> {
     status: Arc<RuntimeStatus>,
     pods: PodTracker,
     hints: mpsc::Receiver<RuntimeHint>,
-    /// The store's thread sends hints with a clone of it.
-    hint_sender: RuntimeHints,
+    /// The context of the current connection, or else of the last one.
+    live: Arc<LiveContext>,
     /// The number of dropped hints at the last check. If it has grown, the reconciler lists everything.
     dropped_hints: u64,
     /// Sends updates to the store. Blocks while the store's queue is full.
@@ -44,13 +45,13 @@ impl<S: FnMut(Update)> Reconciler<S> {
         hint_sender: RuntimeHints,
         sink: S,
     ) -> Self {
-        let pods = PodTracker::default();
+        let live = LiveContext { runtime_name: String::new(), status: status.clone(), hints: hint_sender };
         Self {
             config,
             status,
-            pods,
+            pods: PodTracker::default(),
             hints,
-            hint_sender,
+            live: Arc::new(live),
             dropped_hints: 0,
             sink,
             has_sent_all: false,
@@ -62,24 +63,28 @@ impl<S: FnMut(Update)> Reconciler<S> {
     pub(super) async fn run(mut self) {
         let mut delays = retry_delays();
         loop {
-            let error = match CriClient::connect(&self.config.sockets, self.config.call_timeout).await {
+            let RuntimeConfig { sockets, call_timeout, .. } = self.config.clone();
+            let error = match self.wait_disconnected(CriClient::connect(&sockets, call_timeout)).await {
                 Ok(client) => {
                     delays = retry_delays();
                     self.report_connected(&client);
                     let error = self.follow(client).await;
                     tracing::warn!(
                         error = with_causes(&error),
-                        "lost the container runtime; pods keep their last known state"
+                        "lost the container runtime; until it is back, only the ends of containers are noticed"
                     );
                     error
                 }
-                Err(error) => error,
+                Err(error) => match (error, self.status.report().socket) {
+                    (CriError::NoSocket { .. }, Some(socket)) => CriError::Stopped { socket },
+                    (error, _) => error,
+                },
             };
             self.report_disconnected(&error);
             self.limit_start_delay();
             let next_attempt = Instant::now() + delays.next().unwrap_or(MAX_RETRY_DELAY);
             self.status.update(|report| report.next_attempt = Some(next_attempt));
-            self.wait(next_attempt).await;
+            self.wait_disconnected(tokio::time::sleep_until(next_attempt.into())).await;
         }
     }
 
@@ -120,27 +125,30 @@ impl<S: FnMut(Update)> Reconciler<S> {
         }
     }
 
-    /// Waits until the next attempt to connect. Drops hints, because after a reconnect every known pod is read.
-    async fn wait(&mut self, until: Instant) {
-        let drop_hints = async {
-            while let Some(hint) = self.hints.recv().await {
-                // The store waits for a report of this pod, even if the runtime no longer has it.
-                if let RuntimeHint::UnknownContainer(uid) = hint {
-                    self.pods.force_report(&uid);
-                }
+    /// Waits for `future` while there is no connection, and shows the ends of containers that the kernel reports.
+    /// Drops the other hints, because after a reconnect every known pod is read.
+    async fn wait_disconnected<T>(&mut self, future: impl Future<Output = T>) -> T {
+        let mut future = std::pin::pin!(future);
+        loop {
+            let ended = self.pods.show_all_ends();
+            self.send(ended);
+            tokio::select! {
+                output = &mut future => return output,
+                Some(hint) = self.hints.recv() => match hint {
+                    RuntimeHint::Ended(id) => self.pods.record_end(&id, Instant::now(), SystemTime::now()),
+                    // The store waits for a report of this pod, even if the runtime no longer has it.
+                    RuntimeHint::UnknownContainer(uid) => self.pods.force_report(&uid),
+                    _ => {}
+                },
             }
-        };
-        let _ = tokio::time::timeout_at(until.into(), drop_hints).await;
+        }
     }
 
     /// Follows the runtime until the connection is lost. Returns the error.
     async fn follow(&mut self, client: CriClient) -> CriError {
-        let live_context = LiveContext {
-            runtime_name: client.version.name.clone(),
-            status: self.status.clone(),
-            hints: self.hint_sender.clone(),
-        };
-        let mut session = RuntimeSession::new(client, live_context, &self.config);
+        self.live =
+            Arc::new(LiveContext { runtime_name: client.version.name.clone(), ..(*self.live).clone() });
+        let mut session = RuntimeSession::new(client, &self.config);
         self.status.update(|report| report.expects_events = session.expects_events());
         self.pods.start_over();
         loop {
@@ -207,7 +215,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
             StreamMessage::Event(event) => {
                 self.status.update(|report| report.counts.events += 1);
                 let change = self.pods.apply_event(event, Instant::now());
-                self.send(session, change);
+                self.send(change);
             }
         }
     }
@@ -229,7 +237,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
                     report.pods = list.pods.len();
                     report.error = None;
                 });
-                self.send(session, removed);
+                self.send(removed);
             }
             TaskResult::List(Err(error)) => {
                 session.record_failed_list(now);
@@ -237,11 +245,15 @@ impl<S: FnMut(Update)> Reconciler<S> {
             }
             TaskResult::Read(uid, Ok(read)) => {
                 let change = self.pods.apply_read(&uid, read, now);
-                self.send(session, change);
+                self.send(change);
             }
             TaskResult::Read(uid, Err(error)) => {
                 let change = self.pods.fail_read(&uid, now);
-                self.send(session, change);
+                self.send(change);
+                if matches!(error, CriError::Timeout { .. }) {
+                    let change = self.pods.show_ends(&uid);
+                    self.send(change);
+                }
                 return Err(error);
             }
             TaskResult::Lookup(id, Ok(owner)) => self.pods.apply_lookup(&id, owner),
@@ -261,12 +273,15 @@ impl<S: FnMut(Update)> Reconciler<S> {
         Ok(())
     }
 
-    /// Requests the reads and lists that a hint makes necessary. A hint itself never changes a pod.
+    /// Requests the reads and lists that a hint makes necessary.
     fn apply_hint(&mut self, session: &RuntimeSession, hint: RuntimeHint) {
         match hint {
             // With an event stream, no list is needed: the runtime reports a new pod when it is visible.
             RuntimeHint::Appeared(pod, id) => self.pods.expect_container(&pod, &id, !session.has_events()),
-            RuntimeHint::Ended(id) => self.pods.expect_end(id, session.has_exit_events(), Instant::now()),
+            RuntimeHint::Ended(id) => {
+                self.pods.record_end(&id, Instant::now(), SystemTime::now());
+                self.pods.expect_end(id, session.has_exit_events(), Instant::now());
+            }
             RuntimeHint::OutOfMemory(id) => {
                 drop(self.pods.apply_event(RuntimeEvent::OutOfMemory(id), Instant::now()));
             }
@@ -276,8 +291,8 @@ impl<S: FnMut(Update)> Reconciler<S> {
     }
 
     /// Sends changed pods to the store. Drops them before [`Self::send_all_when_read`] has sent all pods.
-    fn send(&mut self, session: &RuntimeSession, pods: impl IntoIterator<Item = ChangedPod>) {
-        let pods: Vec<_> = pods.into_iter().map(|pod| session.live_status(pod)).collect();
+    fn send(&mut self, pods: impl IntoIterator<Item = ChangedPod>) {
+        let pods: Vec<_> = pods.into_iter().map(|(uid, pod)| (uid, self.live.wrap(pod))).collect();
         if self.has_sent_all && !pods.is_empty() {
             (self.sink)(Update::Live { pods });
         }
@@ -288,7 +303,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
         let Some(pods) = self.pods.take_initial_pods() else { return };
         self.has_sent_all = true;
         tracing::info!(pods = pods.len(), "read every pod in the container runtime");
-        let pods = pods.into_iter().map(|pod| session.live_status(pod)).collect();
-        (self.sink)(Update::LiveSet { pods, absent: session.absent_status() });
+        let pods = pods.into_iter().map(|(uid, pod)| (uid, self.live.wrap(pod))).collect();
+        (self.sink)(Update::LiveSet { pods, absent: self.live.wrap(Some(session.absent_pod())) });
     }
 }

@@ -3,7 +3,6 @@
 //! Each call is a separate task, so that one that hangs blocks no other. [`super::reconcile`] owns the session and
 //! receives the results.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
@@ -12,12 +11,10 @@ use tonic::Status;
 
 use super::cri::{CriClient, CriError, ListedPod, Listing};
 use super::events::{self, EventSource, StreamMessage};
-use super::live::{LiveContext, LivePod, UnreadPod};
-use super::pod_tracker::ChangedPod;
 use super::source::RuntimeConfig;
 use super::status::RuntimePod;
 use crate::dial;
-use crate::pod::{ContainerId, LiveStatus, PodUid};
+use crate::pod::{ContainerId, PodUid};
 
 /// Stream messages that can be queued. When the queue is full, events wait in the runtime.
 const STREAM_QUEUE_LENGTH: usize = 256;
@@ -49,7 +46,6 @@ pub(super) enum TaskResult {
 /// The state of one connection. Dropping it cancels its tasks.
 pub(super) struct RuntimeSession {
     pub(super) client: CriClient,
-    live_context: Arc<LiveContext>,
     pub(super) tasks: JoinSet<TaskResult>,
     pub(super) stream_messages: mpsc::Receiver<StreamMessage>,
     stream_sender: mpsc::Sender<StreamMessage>,
@@ -83,13 +79,12 @@ pub(super) fn retry_delays() -> backon::ExponentialBackoff {
 }
 
 impl RuntimeSession {
-    pub(super) fn new(client: CriClient, live_context: LiveContext, config: &RuntimeConfig) -> Self {
+    pub(super) fn new(client: CriClient, config: &RuntimeConfig) -> Self {
         let (stream_sender, stream_messages) = mpsc::channel(STREAM_QUEUE_LENGTH);
         let sources = if config.follow_events { events::sources(&client.version) } else { &[] };
         let now = Instant::now();
         Self {
             client,
-            live_context: Arc::new(live_context),
             tasks: JoinSet::new(),
             stream_messages,
             stream_sender,
@@ -114,18 +109,9 @@ impl RuntimeSession {
         [list, stream].into_iter().flatten().min()
     }
 
-    /// Wraps a changed pod for the store.
-    pub(super) fn live_status(&self, (uid, pod): ChangedPod) -> (PodUid, Arc<dyn LiveStatus>) {
-        let live: Arc<dyn LiveStatus> = match pod {
-            Some(pod) => Arc::new(LivePod::new(pod, self.live_context.clone())),
-            None => Arc::new(UnreadPod),
-        };
-        (uid, live)
-    }
-
-    /// The status that the store uses for every pod that the runtime does not have.
-    pub(super) fn absent_status(&self) -> Arc<dyn LiveStatus> {
-        Arc::new(LivePod::new(RuntimePod::absent(self.last_list), self.live_context.clone()))
+    /// The view of every pod that the runtime does not have.
+    pub(super) fn absent_pod(&self) -> RuntimePod {
+        RuntimePod::absent(self.last_list)
     }
 
     /// Schedules a full list as soon as one is allowed.

@@ -18,6 +18,9 @@ pub(crate) enum CriError {
         list(sockets)
     )]
     NoSocket { sockets: Vec<PathBuf> },
+    /// The runtime has answered before, and has removed its socket.
+    #[error("the container runtime has stopped, and {} is gone: start the runtime", socket.display())]
+    Stopped { socket: PathBuf },
     /// This process may not connect to the socket.
     #[error("permission denied on the container runtime's socket {}: {denial}", socket.display())]
     Denied { socket: PathBuf, denial: SocketDenial },
@@ -103,6 +106,7 @@ impl CriError {
     pub(in crate::runtime) fn is_connection_lost(&self) -> bool {
         match self {
             Self::NoSocket { .. }
+            | Self::Stopped { .. }
             | Self::Denied { .. }
             | Self::Down { .. }
             | Self::NoCri { .. }

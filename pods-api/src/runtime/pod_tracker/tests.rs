@@ -1,5 +1,6 @@
 //! Tests of lists and reads.
 
+mod ends;
 mod events;
 
 use super::expected::{EXIT_LAG, MAX_EXPECTED};
@@ -85,7 +86,7 @@ fn ended(reason: &str) -> RuntimeView {
 }
 
 fn exit(id: &str) -> RuntimeEvent {
-    RuntimeEvent::Exited(id.into(), Exit { code: 1, at: UnixNanos::new(1) })
+    RuntimeEvent::Exited(id.into(), Exit { code: Some(1), at: UnixNanos::new(1) })
 }
 
 fn shows_reported_exit(pod: &RuntimePod) -> bool {

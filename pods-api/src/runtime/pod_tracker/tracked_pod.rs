@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::backoff;
+use super::ends::KernelEnd;
 use crate::pod::PodUid;
 use crate::runtime::cri::ListedPod;
 use crate::runtime::queue::ReadQueue;
@@ -29,6 +30,8 @@ pub(super) struct TrackedPod {
     pub(super) needs_read: bool,
     /// Whether the next read is returned even if the pod has not changed.
     pub(super) needs_report: bool,
+    /// The ends of containers that only the kernel has reported.
+    pub(super) ends: Vec<KernelEnd>,
     /// Consecutive reads that failed.
     pub(super) failures: u32,
     /// Consecutive reads with an unsettled container: one that has not started, or whose state is unknown.

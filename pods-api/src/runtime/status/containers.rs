@@ -1,6 +1,6 @@
 //! Derives the container statuses of a pod: the kubelet's entries, or the runtime's view where it is newer.
 
-use super::convert::{self, UNKNOWN};
+use super::convert::{self, UNKNOWN, UNKNOWN_EXIT_CODE};
 use super::entry::{self, ContainerProgress, bare_id};
 use super::facts::{Role, SpecContainer};
 use super::view::{Container, RunState};
@@ -12,8 +12,6 @@ const LOST_WHEN_DELETED: &str =
     "The container could not be located when the pod was deleted.  The container used to be Running";
 const INIT_REMOVED: &str = "Unable to get init container status from container runtime and pod has been initialized, \
                             treat it as exited normally";
-/// The kubelet's exit code for a container that is missing from the runtime.
-const LOST_EXIT_CODE: i32 = 137;
 
 /// A container of the spec, and the status that is derived for it.
 #[derive(Debug)]
@@ -225,7 +223,7 @@ fn lost_exit(last: &v1::ContainerStatus, newest: &Container) -> Option<(v1::Cont
 
 /// Returns the state of a container whose end the runtime does not know.
 fn lost_state(message: &str) -> v1::ContainerState {
-    convert::terminated_state(LOST_EXIT_CODE, UNKNOWN, message)
+    convert::terminated_state(UNKNOWN_EXIT_CODE, UNKNOWN, message)
 }
 
 /// Derives the status of a container that is missing from the runtime.

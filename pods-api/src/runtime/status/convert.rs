@@ -13,6 +13,8 @@ pub(super) const OOM_KILLED: &str = "OOMKilled";
 const SIGKILL_EXIT_CODE: i32 = 137;
 /// The kubelet's reason for a container that is missing from the runtime.
 pub(super) const UNKNOWN: &str = "ContainerStatusUnknown";
+/// The kubelet's exit code with the reason [`UNKNOWN`].
+pub(super) const UNKNOWN_EXIT_CODE: i32 = 137;
 
 /// Returns a text field. It is absent if the text is empty.
 pub(super) fn non_empty(text: &str) -> Option<String> {

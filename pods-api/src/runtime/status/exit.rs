@@ -3,12 +3,17 @@
 //! Such an exit changes the container's state, `ready` and `started`, and the conditions that depend on them. For the
 //! phase, a regular container counts as running until the next read of the runtime. Restart count and `lastState` also
 //! change only then.
+//!
+//! If the exit code is not known, the container is shown as the kubelet shows one that it cannot find.
 
 use super::containers::DerivedContainer;
 use super::entry::{self, ContainerProgress};
 use super::facts::Role;
 use super::view::{Container, Exit};
 use super::{convert, v1};
+
+const CODE_UNKNOWN: &str =
+    "The container has ended. Its exit code is not known until the container runtime answers";
 
 /// Applies the reported exits to the statuses of their containers. Returns whether any status has changed.
 pub(super) fn apply(containers: &mut [DerivedContainer<'_>]) -> bool {
@@ -38,16 +43,23 @@ pub(super) fn is_known_before_start(container: &DerivedContainer<'_>) -> bool {
 fn set_exit(status: &mut v1::ContainerStatus, role: Role, container: &Container, exit: Exit) {
     let running = status.state.as_ref().and_then(|state| state.running.as_ref());
     let shown_start = running.and_then(|running| running.started_at);
+    let (code, reason, message) = match exit.code {
+        Some(code) => (code, convert::early_reason(code), None),
+        None => {
+            (convert::UNKNOWN_EXIT_CODE, Some(convert::UNKNOWN.to_owned()), Some(CODE_UNKNOWN.to_owned()))
+        }
+    };
     let terminated = v1::ContainerStateTerminated {
-        exit_code: Some(exit.code),
-        reason: convert::early_reason(exit.code),
+        exit_code: Some(code),
+        reason,
+        message,
         started_at: shown_start.or_else(|| convert::time(container.started_at)),
         finished_at: convert::time(exit.at),
         container_id: status.container_id.clone(),
         ..Default::default()
     };
     status.state = Some(v1::ContainerState { terminated: Some(terminated), ..Default::default() });
-    status.ready = Some(role == Role::Init && exit.code == 0);
+    status.ready = Some(role == Role::Init && code == 0);
     if role != Role::Ephemeral {
         status.started = Some(false);
     }

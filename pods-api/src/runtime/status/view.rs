@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use pods_api_proto::runtime::v1::{LinuxContainerResources, LinuxContainerUser};
 
@@ -19,6 +19,11 @@ impl UnixNanos {
     /// Returns `None` for zero and negative values, which runtimes send if there is no time yet.
     pub(crate) fn new(nanos: i64) -> Option<Self> {
         (nanos > 0).then_some(Self(nanos))
+    }
+
+    /// Converts a time of the system's clock. Returns `None` if it is out of range.
+    pub(crate) fn from_system(time: SystemTime) -> Option<Self> {
+        Self::new(time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_nanos().try_into().ok()?)
     }
 
     /// Whole seconds since the epoch. Times in the API have no fractions.
@@ -64,7 +69,8 @@ pub(crate) enum RunState {
 /// The exit of a container's first process, as an event reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Exit {
-    pub code: i32,
+    /// `None` if only the kernel has reported the exit.
+    pub code: Option<i32>,
     pub at: Option<UnixNanos>,
 }
 
@@ -182,7 +188,7 @@ impl RuntimePod {
         self.sandboxes.iter().any(|sandbox| sandbox.is_ready) || self.containers.iter().any(may_run)
     }
 
-    /// Records an exit that an event has reported.
+    /// Records an exit that an event has reported. An exit with a code replaces one without.
     ///
     /// Returns false, and changes nothing, if the container's exit is known already, if its state is unknown, or if
     /// it is not the newest container with its name.
@@ -194,7 +200,7 @@ impl RuntimePod {
         let container = &mut rest[0];
         let is_new = newer.iter().all(|newer| newer.name != container.name)
             && matches!(container.state, RunState::Created | RunState::Running)
-            && container.unconfirmed_exit.is_none();
+            && container.unconfirmed_exit.is_none_or(|known| known.code.is_none() && exit.code.is_some());
         if is_new {
             container.unconfirmed_exit = Some(exit);
         }

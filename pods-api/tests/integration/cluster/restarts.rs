@@ -1,6 +1,7 @@
 //! The server restarts while a source is away, or while a pod terminates.
 
 use pods_api_testnode::{Component, NODE_NAME, Options, TEST_IMAGE};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::events::EventLog;
 use super::served::{SOCKET, ServedNode, TIMEOUT};
@@ -88,6 +89,23 @@ fn restart_without_the_container_runtime_serves_the_pods_of_the_other_sources() 
     assert_eq!(served.printed_states("web"), ["1/1 Running"]);
     let output = served.node.command("pods-api").unwrap().args(["get", "containers"]).output().unwrap();
     assert!(stderr(&output).contains("the container runtime does not answer"), "{output:?}");
+}
+
+#[test]
+fn end_of_a_container_is_shown_without_the_container_runtime() {
+    let Some(mut served) = ServedNode::start(Options::default()) else { return };
+    served.kubectl(&["run", "web", "--image", TEST_IMAGE, "--restart=Never"]);
+    served.both_show("before the outage", "web", &["1/1 Running"]);
+    let mut get = served.command("pods-api");
+    let pid = get.args(["get", "containers", "web", "-o", "jsonpath={..pid}"]).output().unwrap().stdout;
+    let pid = Pid::from_raw(String::from_utf8(pid).unwrap().trim().parse().unwrap()).unwrap();
+    served.node.stop_component(Component::Containerd);
+    kill_process(pid, Signal::KILL).unwrap();
+    eventually("the end of the container", TIMEOUT, || {
+        (served.printed_states("web") == ["0/1 ContainerStatusUnknown"]).then_some(())
+    });
+    served.node.start_component(Component::Containerd).unwrap();
+    served.both_show("after the outage", "web", &["0/1 Error"]);
 }
 
 #[test]

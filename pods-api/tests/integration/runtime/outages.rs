@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use pods_api::pod::RuntimeHint;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::fake::{FakeRuntime, FakeState, Fault};
@@ -47,6 +48,30 @@ fn pods_stay_as_they_are_while_the_runtime_is_away() {
 }
 
 #[test]
+fn end_that_the_kernel_reports_is_shown_while_the_runtime_is_away() {
+    let mut fixture = Fixture::with_one_running(OFTEN);
+    fixture.kill_runtime();
+    fixture.with_state(|state| state.end_container("a0", 0, "Completed"));
+    fixture.send_hint(RuntimeHint::Ended("a0".into()));
+    fixture.wait_for("p", "Running a:137/ContainerStatusUnknown(a0) r0");
+    fixture.start_runtime();
+    fixture.wait_for("p", "Running a:0/Completed(a0) r0");
+}
+
+#[test]
+fn end_that_the_kernel_reports_is_shown_while_the_runtime_hangs() {
+    let fixture = Fixture::with_one_running(OFTEN);
+    fixture.with_state(|state| {
+        state.set_fault("ContainerStatus a0", Fault::Hang);
+        state.end_container("a0", 0, "Completed");
+    });
+    fixture.send_hint(RuntimeHint::Ended("a0".into()));
+    fixture.wait_for("p", "Running a:137/ContainerStatusUnknown(a0) r0");
+    fixture.with_state(FakeState::clear_faults);
+    fixture.wait_for("p", "Running a:0/Completed(a0) r0");
+}
+
+#[test]
 fn another_runtime_does_not_replace_the_one_with_the_pods() {
     let fixture = Fixture::new(|state| {
         state.add_pod("p", "a0");
@@ -64,7 +89,7 @@ fn another_runtime_does_not_replace_the_one_with_the_pods() {
     fixture.wait_for("p", "Running a:running(a0) r0 ready");
     let events = fixture.history("p").len();
     fixture.kill_runtime();
-    let expected = format!("there is no {}:", ours.display());
+    let expected = format!("has stopped, and {} is gone", ours.display());
     eventually("an error about the only socket that is tried", TIMEOUT, || {
         fixture.report().error.filter(|error| error.contains(&expected))
     });

@@ -130,6 +130,6 @@ impl RuntimeView {
 
     /// Adds an exit of the last container that only an event has reported.
     pub(in crate::runtime) fn event_exit(self, code: i32) -> Self {
-        self.with(|container| container.unconfirmed_exit = Some(Exit { code, at: at(9_000) }))
+        self.with(|container| container.unconfirmed_exit = Some(Exit { code: Some(code), at: at(9_000) }))
     }
 }

@@ -132,12 +132,12 @@ fn status_stays_when_the_runtime_confirms_an_exit() {
 #[test]
 fn exit_is_recorded_once_and_only_for_the_newest_container() {
     use super::super::Exit;
-    let exit = Exit { code: 1, at: None };
+    let exit = Exit { code: Some(1), at: None };
     let mut runtime = view().stopped("s").exited("a", "a0", 0).running("a", "a1").build();
     assert!(!runtime.record_exit(&"a0".into(), exit), "there is a newer container");
     assert!(!runtime.record_exit(&"unknown".into(), exit));
     assert!(runtime.record_exit(&"a1".into(), exit));
-    assert!(!runtime.record_exit(&"a1".into(), Exit { code: 2, at: None }), "already recorded");
+    assert!(!runtime.record_exit(&"a1".into(), Exit { code: Some(2), at: None }), "already recorded");
     assert!(!runtime.is_running());
     let mut runtime = view().ready("s").exited("a", "a0", 0).build();
     assert!(!runtime.record_exit(&"a0".into(), exit), "the runtime shows the exit");
