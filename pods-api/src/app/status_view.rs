@@ -203,7 +203,7 @@ impl ReportStatus for StatusView {
 fn transport(status: &ReactorStatus) -> ReadinessCheck {
     let drivers: Vec<_> = status.workers.iter().map(|worker| worker.driver.label()).collect();
     let mut detail =
-        format!("{} connections, {} workers on {}", status.connections, drivers.len(), drivers[0]);
+        format!("{}; workers: {}, connections: {}", drivers[0], drivers.len(), status.connections);
     if let Some(refusal) = status.workers.iter().find_map(|worker| worker.refusal.as_ref()) {
         detail = format!("{detail}; io_uring is not used: {refusal}");
     }

@@ -53,7 +53,7 @@ readiness() { wget -q -O - 'http://127.0.0.1:9477/readyz?verbose'; }
 pods-api serve >/var/log/pods-api.log 2>&1 &
 expect 'readyz check passed' readiness
 expect '^.\+.ebpf ok: attached' readiness
-expect '^.\+.transport ok: .* workers on( io_uring)+$' readiness
+expect '^.\+.transport ok: io_uring; workers: ' readiness
 expect 'web-vm .*Running' pods-api get pods -A
 expect web-vm pods-api lookup --pid "$(pidof tail)"
 echo "pods-api serves the node's pod after $(uptime_seconds) s"
