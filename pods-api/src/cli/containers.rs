@@ -18,6 +18,9 @@ use crate::wire::{Mask, format_rfc3339, without_scheme};
 /// Characters of a container ID in the table, as in crictl. `lookup` finds the container by these.
 const SHORT_ID: usize = 13;
 
+/// Bytes of a message in the table. JSON has the whole message.
+const SHORT_MESSAGE: usize = 300;
+
 /// States of containers, as the table names them.
 const RUNNING: &str = "Running";
 const WAITING: &str = "Waiting";
@@ -31,6 +34,7 @@ pub(super) fn container_fields() -> Mask {
     });
     let planned = ["initContainers", "containers"].map(|list| format!("spec.{list}.name,spec.{list}.image"));
     let others = [
+        "metadata.deletionTimestamp",
         "metadata.generation",
         "spec.initContainers.restartPolicy",
         "status.phase",
@@ -55,7 +59,7 @@ pub(super) struct ListedContainer {
     id: String,
     image: String,
     state: &'static str,
-    /// Why it waits or has ended.
+    /// Why it waits or has ended. `Terminating` if it runs in a deleted pod.
     reason: String,
     /// What the kubelet says about that, or the container wrote when it ended.
     message: String,
@@ -119,6 +123,8 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
         let terminated = |state: &Option<ContainerState>| state.as_ref()?.terminated.clone();
         let last_exit = terminated(&container.state).or_else(|| terminated(&container.last_state));
         let (reason, message) = container.state.as_ref().map(explanation).unwrap_or_default();
+        let is_running = container.state.as_ref().is_some_and(|state| state.running.is_some());
+        let reason = if is_running && meta.deletion_timestamp.is_some() { "Terminating" } else { reason };
         // If the kubelet has ended the pod, for example at its deadline, only the pod's message says why.
         let message =
             if message.is_empty() && status.phase() == "Failed" { status.message() } else { message };
@@ -164,6 +170,22 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
         }
     }
     containers
+}
+
+/// Returns the start of a container's ID.
+pub(super) fn short_id(id: &str) -> String {
+    id.chars().take(SHORT_ID).collect()
+}
+
+/// Returns a message as one line. Of a long one, such as a stack trace, returns the start and the end.
+fn short_message(message: &str) -> String {
+    let line = message.split_whitespace().collect::<Vec<_>>().join(" ");
+    if line.len() <= SHORT_MESSAGE {
+        return line;
+    }
+    let start = &line[..line.floor_char_boundary(SHORT_MESSAGE / 2)];
+    let end = &line[line.ceil_char_boundary(line.len() - SHORT_MESSAGE / 2)..];
+    format!("{start} [...] {end}")
 }
 
 /// Writes an exit like `137 OOMKilled (5m ago)`.
@@ -233,7 +255,7 @@ impl Printable for ListedContainer {
             or_hidden(&self.namespace),
             or_hidden(&self.pod),
             or_hidden(&self.name),
-            or_hidden(&self.id.chars().take(SHORT_ID).collect::<String>()),
+            or_hidden(&short_id(&self.id)),
             or_hidden(&self.image),
             self.state.to_owned(),
             self.is_ready.map_or(HIDDEN, |is_ready| if is_ready { "yes" } else { "no" }).to_owned(),
@@ -242,8 +264,7 @@ impl Printable for ListedContainer {
             number(self.pid),
             self.kind.to_owned(),
             self.last_exit.as_ref().map_or_else(|| HIDDEN.to_owned(), describe_exit),
-            // One line for each container.
-            or_hidden(&self.most_useful_message().split_whitespace().collect::<Vec<_>>().join(" ")),
+            or_hidden(&short_message(self.most_useful_message())),
         ]
     }
 
@@ -341,6 +362,16 @@ mod tests {
             ["proxy:1", "other:name"],
             "after kubectl set image"
         );
+        pod.metadata.as_mut().unwrap().deletion_timestamp = Some(Time::default());
+        let reasons: Vec<_> = pod_containers(&pod, true).into_iter().map(|it| it.reason).collect();
+        assert_eq!(reasons, ["", "", "Terminating", "", ""]);
+    }
+
+    #[test]
+    fn long_message_keeps_its_start_and_its_end() {
+        let message = short_message(&format!("panic:\n{}\nout of memory", "ä".repeat(1_000)));
+        assert!(message.starts_with("panic: ä") && message.ends_with("ä out of memory"), "{message}");
+        assert!(message.len() < 2 * SHORT_MESSAGE, "{message}");
     }
 
     #[test]

@@ -139,8 +139,9 @@ pub(super) enum ClientError {
         "an access rule hides {0} from this caller, so it cannot select pods\npods-api whoami shows the rule"
     )]
     HiddenField(String),
-    #[error("the field of --sort-by does not exist; run the command with -o json instead to see the fields")]
-    SortField,
+    /// Has the paths of the fields at the top level of an object.
+    #[error("the field of --sort-by does not exist; the fields are {}, as -o json shows them", .0.join(", "))]
+    SortField(Vec<String>),
     #[error("cannot fill the template")]
     GoTemplate(#[from] gotmpl::TemplateError),
     #[error("cannot fill the template")]
@@ -315,6 +316,7 @@ fn explain(status: &Status) -> String {
                  the kubelet or the container runtime; name the socket of pods-api with --socket"
             )
         }
+        Code::Unavailable if message.starts_with("the server ") => message.to_owned(),
         Code::Unavailable => format!("the server went away: {message}"),
         _ => message.to_owned(),
     }

@@ -20,6 +20,7 @@ use super::completion::{namespace, output_format};
 use super::connect::{
     MESSAGE_LIMIT, connect_to_pods_api, paced_call, wait_for_default_server, wait_until_ready,
 };
+use super::containers::short_id;
 use super::error::ClientError;
 use super::lookup_key::{KeyArguments, container_of_path, other_meaning};
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
@@ -254,7 +255,11 @@ impl Printable for LookupOutput {
         let none = if self.shows_container { NONE } else { HIDDEN };
         let or_none = |text: &String| if text.is_empty() { none.to_owned() } else { text.clone() };
         let has_name = !self.container_name.is_empty();
-        cells.push(or_none(if has_name { &self.container_name } else { &self.container_id }));
+        cells.push(if has_name {
+            self.container_name.clone()
+        } else {
+            or_none(&short_id(&self.container_id))
+        });
         cells.push(or_none(&self.container_id));
         cells
     }

@@ -185,6 +185,9 @@ fn parse_word(text: &str) -> Result<String, String> {
     if text.trim().is_empty() {
         return Err("it is empty; give a name, a UID or an address".to_owned());
     }
+    if text == "-" {
+        return Err("lookup does not read its input; give the text as an argument: \"$(COMMAND)\"".to_owned());
+    }
     if is_cgroup(text) {
         return parse_cgroup(text);
     }

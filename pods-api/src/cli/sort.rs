@@ -24,8 +24,13 @@ pub(super) fn sort_by<T: Printable>(
         let key = path.find(&object.json()?).first().copied().cloned();
         keyed.push((key, object));
     }
-    if !keyed.is_empty() && keyed.iter().all(|(key, _)| key.is_none()) && !is_in_schema {
-        return Err(ClientError::SortField);
+    if let Some((_, first)) = keyed.first()
+        && keyed.iter().all(|(key, _)| key.is_none())
+        && !is_in_schema
+    {
+        let json = first.json()?;
+        let names = json.as_object().into_iter().flat_map(|object| object.keys());
+        return Err(ClientError::SortField(names.map(|name| format!(".{name}")).collect()));
     }
     keyed.sort_by(|(a, _), (b, _)| match (a, b) {
         (Some(a), Some(b)) => compare(a, b),
@@ -61,7 +66,7 @@ mod tests {
         for path in [".metadata.creationTimestamp", "{.metadata.creationTimestamp}", "status.podIP"] {
             assert!(matches!(sort(path), Ok(1)), "{path}");
         }
-        assert!(matches!(sort("spec.nope"), Err(ClientError::SortField)));
+        assert!(sort("spec.nope").unwrap_err().to_string().contains(".kind"));
     }
 
     #[test]

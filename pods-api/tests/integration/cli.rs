@@ -92,7 +92,7 @@ fn watch_prints_each_change_and_why_it_ended() {
     assert!(server.stop().success());
     let (code, said) = watching.end();
     assert_eq!(code, Some(1));
-    assert!(said.starts_with("error: the watch ended: the server went away"), "{said}");
+    assert!(said.starts_with("error: the watch ended: the server is shutting down"), "{said}");
 }
 
 #[test]

@@ -181,7 +181,7 @@ fn pods_are_selected_cut_and_sorted() {
         (&["--fields", "spec.nope", "-o", "json"][..], "spec.nope"),
         (&["-A", "-o", "go-template={{index .items 7}}"], "cannot fill the template: "),
         (&["-l", "app in b"], "expected `(`"),
-        (&["-A", "--sort-by", "spec.nope"], "-o json instead to see the fields"),
+        (&["-A", "--sort-by", "spec.nope"], ".metadata, .spec"),
         (&["-n", "shop,web"], "\"shop,web\" is not the name of a namespace"),
         (&["containerd://c1"], "pods-api lookup --container containerd://c1"),
     ] {
