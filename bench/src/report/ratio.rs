@@ -52,7 +52,8 @@ impl Ratio {
     pub(crate) fn new(of: &ServerResult, to: &ServerResult, compared: ComparedFigure) -> Option<Self> {
         let pairs = of.samples.iter().zip(&to.samples);
         let rounds: Vec<f64> = pairs.map(|(of, to)| compared.of(of) / compared.of(to)).collect();
-        Some(Self { spread: Spread::of(&rounds)?, rounds })
+        // A cost that is too small to measure has no ratio.
+        Some(Self { spread: Spread::of(&rounds).filter(|spread| spread.median > 0.0)?, rounds })
     }
 
     /// What to write after the ratio: nothing if it is reliable, `~` if all rounds agree only which server takes less,
