@@ -71,8 +71,8 @@ spec:
               host: 127.0.0.1
               path: /healthz
               port: admin
-          # The server uses about 30 MB with 6 pods, and 54 MB with 500 pods and 1,000 watches. Slow watches can use
-          # --max-pinned-bytes (256MiB) more; lower that before you lower the limit.
+          # The server uses about 40 MB with 110 pods, and 70 MB with 500; see docs/operation.md. Slow watches can use
+          # up to twice --max-pinned-bytes more; lower that before you lower the limit.
           resources:
             requests:
               cpu: 10m
