@@ -26,6 +26,10 @@ const SOCKET: &str = "/run/pods-api/pods-api.sock";
 /// Starts a shell that shows where it is, and completes commands and names of pods.
 const SHELL: &str = r#"exec bash --rcfile <(pods-api completion bash; echo 'PS1="node:\w# "')"#;
 
+/// What to expect after an outage of the API server.
+const KUBELET_DELAY: &str = "after a long stop, the kubelet can take a minute or two to connect again. New pods stay \
+                             Pending until then; to avoid the wait, stop and start the kubelet";
+
 /// The arguments of `cargo xtask cluster`.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -86,6 +90,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
             } else {
                 node.start_component(*component)?;
                 say(format_args!("{component} is running"));
+                if *component == Component::ApiServer {
+                    say(KUBELET_DELAY);
+                }
             }
         }
     }
