@@ -222,6 +222,8 @@ fn state_name(state: &ContainerState) -> &'static str {
 /// Returns the reason and the message of a state.
 fn explanation(state: &ContainerState) -> (&str, &str) {
     match (&state.waiting, &state.terminated) {
+        // The container is created, but has not started. `get pods` names this state in the same way.
+        (Some(waiting), _) if waiting.reason().is_empty() => ("ContainerCreating", waiting.message()),
         (Some(waiting), _) => (waiting.reason(), waiting.message()),
         (_, Some(terminated)) => (terminated.reason(), terminated.message()),
         _ => ("", ""),
