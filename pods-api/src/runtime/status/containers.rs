@@ -4,7 +4,7 @@ use super::convert::{self, UNKNOWN, UNKNOWN_EXIT_CODE};
 use super::entry::{self, ContainerProgress, bare_id};
 use super::facts::{Role, SpecContainer};
 use super::view::{Container, RunState};
-use super::{Context, probes, resources, v1};
+use super::{Context, exit, probes, resources, v1};
 
 const LOST_WHEN_TERMINATED: &str = "The container could not be located when the pod was terminated";
 // The kubelet writes two spaces.
@@ -62,8 +62,8 @@ pub(super) fn set(status: &mut v1::PodStatus, containers: Vec<DerivedContainer<'
 
 fn derive_one<'a>(context: &'a Context<'_>, spec: &'a SpecContainer<'_>) -> DerivedContainer<'a> {
     let reported = entry::find(context.inputs.base, spec.name);
-    let previous = entry::find(context.inputs.previous, spec.name);
-    let last = entry::newer(previous, reported);
+    let previous = entry::find(context.inputs.previous, spec.name).map(exit::without_unknown_exit);
+    let last = entry::newer(previous.as_deref(), reported);
     let newest = context.inputs.runtime.named(spec.name).next();
     let newest = newest.filter(|newest| !last.is_some_and(|last| is_earlier_run(context, newest, last)));
     let current = reported.filter(|reported| {

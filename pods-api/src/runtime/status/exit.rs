@@ -6,6 +6,8 @@
 //!
 //! If the exit code is not known, the container is shown as the kubelet shows one that it cannot find.
 
+use std::borrow::Cow;
+
 use super::containers::DerivedContainer;
 use super::entry::{self, ContainerProgress};
 use super::facts::Role;
@@ -38,6 +40,16 @@ pub(super) fn is_known_before_start(container: &DerivedContainer<'_>) -> bool {
         && container
             .newest
             .is_some_and(|newest| newest.unconfirmed_exit.is_some() && entry::is_about(status, newest))
+}
+
+/// Returns a served entry without an exit whose code is not known, so that no rule takes its code as a fact.
+pub(super) fn without_unknown_exit(served: &v1::ContainerStatus) -> Cow<'_, v1::ContainerStatus> {
+    let Some(exit) = entry::terminated(served).filter(|exit| exit.message() == CODE_UNKNOWN) else {
+        return Cow::Borrowed(served);
+    };
+    let running = Some(v1::ContainerStateRunning { started_at: exit.started_at });
+    let state = Some(v1::ContainerState { running, ..Default::default() });
+    Cow::Owned(v1::ContainerStatus { state, ..served.clone() })
 }
 
 fn set_exit(status: &mut v1::ContainerStatus, role: Role, container: &Container, exit: Exit) {

@@ -132,4 +132,9 @@ impl RuntimeView {
     pub(in crate::runtime) fn event_exit(self, code: i32) -> Self {
         self.with(|container| container.unconfirmed_exit = Some(Exit { code: Some(code), at: at(9_000) }))
     }
+
+    /// Only the kernel has reported the end of the last container.
+    pub(crate) fn kernel_end(self) -> Self {
+        self.with(|container| container.unconfirmed_exit = Some(Exit { code: None, at: at(9_000) }))
+    }
 }

@@ -130,6 +130,20 @@ fn status_stays_when_the_runtime_confirms_an_exit() {
 }
 
 #[test]
+fn unknown_exit_code_of_an_init_container_does_not_fail_its_pod() {
+    let job = || pod().init("i").regular("a").policy("Never");
+    let ended = scene(job(), view().ready("s").running("i", "i0").kernel_end()).derive();
+    assert!(containers(&ended).starts_with("i 137/ContainerStatusUnknown i0"), "{}", containers(&ended));
+    assert_eq!(ended.phase(), "Pending");
+    // The runtime is back, and has removed the init container.
+    let mut later = scene(job(), view().ready("s").running("a", "a0"));
+    later.previous = Some(ended);
+    let later = later.derive();
+    assert!(containers(&later).starts_with("i 0/Completed"), "{}", containers(&later));
+    assert_eq!(later.phase(), "Running");
+}
+
+#[test]
 fn exit_is_recorded_once_and_only_for_the_newest_container() {
     use super::super::Exit;
     let exit = Exit { code: Some(1), at: None };
