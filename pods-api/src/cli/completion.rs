@@ -8,7 +8,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
+use clap_complete::engine::{ArgValueCompleter, CompletionCandidate, PathCompleter, ValueCompleter as _};
 use clap_complete::env::{CompleteEnv, Shells};
 
 use super::ServerAddress;
@@ -85,6 +85,14 @@ pub(super) fn output_format() -> ArgValueCompleter {
 /// Completes a pod.
 pub(super) fn pod() -> ArgValueCompleter {
     ArgValueCompleter::new(|typed: &OsStr| starting_with(typed, pod_names()))
+}
+
+/// Completes a pod, or a path that begins with a slash.
+pub(super) fn pod_or_path() -> ArgValueCompleter {
+    ArgValueCompleter::new(|typed: &OsStr| match typed.as_encoded_bytes() {
+        [b'/', ..] => PathCompleter::any().complete(typed),
+        _ => starting_with(typed, pod_names()),
+    })
 }
 
 /// Completes a namespace.

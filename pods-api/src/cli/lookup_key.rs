@@ -7,7 +7,7 @@ use clap::Args;
 use pods_api_proto::podsapi::v1::NamespacedName;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 
-use super::completion::pod;
+use super::completion::{pod, pod_or_path};
 use super::selection::NamedPod;
 use crate::kernel::is_uid;
 
@@ -35,7 +35,7 @@ const STATISTICS: &str = "Memory cgroup stats for ";
 pub(super) struct KeyArguments {
     /// A name, UID or address of the pod, the ID of a process or container in it, the path of one of its logs or volumes,
     /// or what --cgroup takes. NAMESPACE/NAME works, too
-    #[arg(value_name = "POD", add = pod(), value_parser = parse_word)]
+    #[arg(value_name = "POD", add = pod_or_path(), value_parser = parse_word)]
     pod: Option<String>,
     /// The pod's UID
     #[arg(long, value_name = "UID")]

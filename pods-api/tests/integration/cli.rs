@@ -360,6 +360,7 @@ fn bash_completes_commands_and_names_of_pods() {
         ("get pods -n ''", "shop"),
         ("get pods -n shop web", "web-node-1"),
         ("lookup shop/", "shop/web-node-1"),
+        ("lookup /proc/self/cgro", "/proc/self/cgroup"),
         ("get pods -o j", "json jsonpath="),
         ("get pods --no", "--no-headers"),
     ] {
