@@ -3,6 +3,7 @@
 use super::convert::{self, UNKNOWN, UNKNOWN_EXIT_CODE};
 use super::entry::{self, ContainerProgress, bare_id};
 use super::facts::{Role, SpecContainer};
+use super::forgotten::is_later;
 use super::view::{Container, RunState};
 use super::{Context, exit, probes, resources, v1};
 
@@ -199,7 +200,11 @@ fn last_terminated(
     }
     let last = last?;
     // `last` may be about an older container, which the runtime has removed and replaced by this one.
-    let replaced = entry::terminated(last).filter(|_| !entry::is_about(last, newest));
+    // After `crictl rm` of the newest container, it is about a later one.
+    let is_earlier = |exit: &&v1::ContainerStateTerminated| {
+        !entry::is_about(last, newest) && !is_later(exit.started_at, convert::time(newest.started_at))
+    };
+    let replaced = entry::terminated(last).filter(is_earlier);
     let mut terminated = replaced.or_else(|| entry::last_terminated(last))?.clone();
     convert::set_missing_reason(&mut terminated);
     // The newest container itself is in `lastState` while the kubelet waits before a restart.

@@ -144,6 +144,15 @@ fn unknown_exit_code_of_an_init_container_does_not_fail_its_pod() {
 }
 
 #[test]
+fn removed_container_is_not_the_last_state_of_an_earlier_one() {
+    let first = || view().ready("s").exited("a", "a0", 1);
+    let both = first().exited("a", "a1", 2).with(|a1| a1.started_at = at(5_000));
+    let mut after_removal = scene(pod().regular("a"), first());
+    after_removal.previous = Some(scene(pod().regular("a"), both).derive());
+    assert_eq!(containers(&after_removal.derive()), "a 1/Error a0 r1");
+}
+
+#[test]
 fn exit_is_recorded_once_and_only_for_the_newest_container() {
     use super::super::Exit;
     let exit = Exit { code: Some(1), at: None };
