@@ -224,7 +224,9 @@ fn no_such_pods(names: &[NamedPod], elsewhere: &[String], is_of_pods: bool) -> S
         name.name().is_some_and(|name| elsewhere.iter().any(|pod| pod.ends_with(&format!("/{name}"))))
     };
     if !is_of_pods {
-        text.push_str("\nget containers takes the names of pods, not those of containers");
+        text.push_str(
+            "\nget containers takes the names of pods; pods-api lookup finds a container by its ID",
+        );
     }
     if !names.iter().all(is_elsewhere) {
         text.push_str("\npods-api get pods -A shows all pods of this node");

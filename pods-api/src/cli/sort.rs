@@ -1,6 +1,7 @@
 //! `--sort-by PATH`: sorts objects by one of their fields.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
@@ -24,19 +25,27 @@ pub(super) fn sort_by<T: Printable>(
         let key = path.find(&object.json()?).first().copied().cloned();
         keyed.push((key, object));
     }
-    if let Some((_, first)) = keyed.first()
-        && keyed.iter().all(|(key, _)| key.is_none())
-        && !is_in_schema
-    {
-        let json = first.json()?;
-        let names = json.as_object().into_iter().flat_map(|object| object.keys());
-        return Err(ClientError::SortField(names.map(|name| format!(".{name}")).collect()));
+    if !keyed.is_empty() && keyed.iter().all(|(key, _)| key.is_none()) && !is_in_schema {
+        return Err(ClientError::SortField(top_fields(keyed.iter().map(|(_, object)| object))?));
     }
     keyed.sort_by(|(a, _), (b, _)| match (a, b) {
         (Some(a), Some(b)) => compare(a, b),
         (a, b) => a.is_some().cmp(&b.is_some()),
     });
     Ok(keyed.into_iter().map(|(_, object)| object).collect())
+}
+
+/// Returns the paths of the fields that any of the objects has at its top level.
+fn top_fields<'a, T: Printable + 'a>(
+    objects: impl Iterator<Item = &'a T>,
+) -> Result<Vec<String>, ClientError> {
+    let mut paths = BTreeSet::new();
+    for object in objects {
+        if let Value::Object(fields) = object.json()? {
+            paths.extend(fields.keys().map(|name| format!(".{name}")));
+        }
+    }
+    Ok(paths.into_iter().collect())
 }
 
 /// Compares numbers and quantities by value, and any other text character by character, as kubectl does.

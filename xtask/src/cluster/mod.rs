@@ -147,7 +147,7 @@ A debug build of pods-api runs on the node without flags. From another terminal,
       the image {TEST_IMAGE}, a BusyBox
   {}
       let programs outside of the node connect to its server, such as those in examples/clients/. For
-      curl, use the shell on the node
+      curl and bpftool, use the shell on the node
   {}
       change a static pod: a new pod replaces the old one. kubectl shows this some 15 seconds later
   {}
