@@ -1,6 +1,7 @@
 //! `get --watch`: prints pods or containers, then each change.
 
 use std::collections::HashMap;
+use std::error::Error as _;
 
 use bytes::Bytes;
 use pods_api_proto::v1alpha1::EventType;
@@ -103,6 +104,8 @@ async fn follow(
         let event = match events.message().await {
             Ok(Some(event)) => event,
             Ok(None) => return Err(ClientError::WatchClosed),
+            // Only a status that comes from the transport has a source.
+            Err(status) if status.source().is_some() => return Err(ClientError::WatchBroken),
             Err(status) => return Err(ClientError::WatchEnded(Box::new(status))),
         };
         if event.r#type() == EventType::InitialSyncComplete {

@@ -57,6 +57,11 @@ pub(super) enum ClientError {
     #[error("the watch ended: the server closed it without saying why")]
     WatchClosed,
     #[error(
+        "the watch ended: the connection was closed\nthe server was killed, or this command was suspended for more \
+         than a minute; the server's log says which"
+    )]
+    WatchBroken,
+    #[error(
         "no answer from the admin listener at {address}: {source}\nis the server running? its --admin and the one given \
          here must be the same. With --admin off, this command asks through the socket"
     )]

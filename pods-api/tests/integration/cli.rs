@@ -60,6 +60,17 @@ impl RunningCommand {
 }
 
 #[test]
+fn watch_explains_a_closed_connection() {
+    let server = serve_web();
+    let mut watching = RunningCommand::start(&server, &["get", "pods", "-A", "-w", "--no-headers"]);
+    assert!(watching.line().starts_with("shop "));
+    drop(server);
+    let (code, said) = watching.end();
+    assert_eq!(code, Some(1));
+    assert!(said.contains("the connection was closed\nthe server was killed"), "{said}");
+}
+
+#[test]
 fn watch_prints_each_change_and_why_it_ended() {
     let mut server = serve_web();
     let command = ["get", "pods", "-n", "shop", "-w", "-o", "json", "--output-watch-events"];
