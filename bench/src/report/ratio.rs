@@ -52,8 +52,7 @@ impl Ratio {
     pub(crate) fn new(of: &ServerResult, to: &ServerResult, compared: ComparedFigure) -> Option<Self> {
         let pairs = of.samples.iter().zip(&to.samples);
         let rounds: Vec<f64> = pairs.map(|(of, to)| compared.of(of) / compared.of(to)).collect();
-        // A cost that is too small to measure has no ratio.
-        Some(Self { spread: Spread::of(&rounds).filter(|spread| spread.median > 0.0)?, rounds })
+        Some(Self { spread: Spread::of(&rounds)?, rounds })
     }
 
     /// What to write after the ratio: nothing if it is reliable, `~` if all rounds agree only which server takes less,

@@ -49,8 +49,9 @@ impl Experiment {
                 let result = workload.servers.iter().find(|result| result.server == **server);
                 let cost = result
                     .map_or_else(String::new, |result| median(result, |sample| sample.cpu_micros, cost));
-                let ratio =
-                    workload.ratio(servers[0], server, ComparedFigure::Cpu).filter(|_| *server != servers[0]);
+                let ratio = workload.ratio(servers[0], server, ComparedFigure::Cpu);
+                // A cost that is too small to measure can be negative, and so can its ratio.
+                let ratio = ratio.filter(|ratio| *server != servers[0] && ratio.spread.median > 0.0);
                 ratio.map_or(cost.clone(), |ratio| format!("{cost} ({ratio})"))
             };
             let title = [format!("{}, per {}", workload.title, workload.operation)];
@@ -144,5 +145,14 @@ mod tests {
         let table = example().experiments[0].cost_table();
         assert_eq!(table.head, ["CPU time of the server", "pods-api", "tonic"]);
         assert_eq!(table.rows, [["GetPod <1 x 1>, per request", "20.0 µs", "40.0 µs (0.500 ~)"]]);
+    }
+
+    #[test]
+    fn negative_ratio_is_computed_but_not_printed() {
+        let mut run = example();
+        let workload = &mut run.experiments[0].workloads[0];
+        workload.servers[0].samples.iter_mut().for_each(|sample| sample.cpu_micros = -1.0);
+        assert!(workload.ratio("pods-api", "tonic", ComparedFigure::Cpu).is_some(), "budgets need it");
+        assert_eq!(run.experiments[0].cost_table().rows[0][1..], ["too small", "40.0 µs"]);
     }
 }
