@@ -69,12 +69,13 @@ impl PodTracker {
         self.queue.finish(uid);
         let is_initial = matches!(self.initial_reads, InitialReads::Pending(_));
         self.finish_initial_read(uid);
-        self.settle_ends(uid, &pod, now);
         let tracked = self.pods.entry(uid.clone()).or_default();
         (tracked.failures, tracked.needs_read) = (0, false);
         if tracked.requested_at().is_some_and(|newer| newer > pod.requested_at()) {
             return None;
         }
+        self.settle_ends(uid, &pod, now);
+        let tracked = self.pods.get_mut(uid)?;
         apply_recent_exits(&mut self.exits, &mut pod, now);
         for id in tracked.listed.ids().filter(|id| !listed.contains(id)) {
             self.owners.remove(&id);

@@ -129,13 +129,17 @@ impl<S: FnMut(Update)> Reconciler<S> {
     /// Drops the other hints, because after a reconnect every known pod is read.
     async fn wait_disconnected<T>(&mut self, future: impl Future<Output = T>) -> T {
         let mut future = std::pin::pin!(future);
+        let ended = self.pods.show_all_ends();
+        self.send(ended);
         loop {
-            let ended = self.pods.show_all_ends();
-            self.send(ended);
             tokio::select! {
                 output = &mut future => return output,
                 Some(hint) = self.hints.recv() => match hint {
-                    RuntimeHint::Ended(id) => self.pods.record_end(&id, Instant::now(), SystemTime::now()),
+                    RuntimeHint::Ended(id) => {
+                        self.pods.record_end(&id, Instant::now(), SystemTime::now());
+                        let change = self.pods.show_ends_in_pod_of(&id);
+                        self.send(change);
+                    }
                     // The store waits for a report of this pod, even if the runtime no longer has it.
                     RuntimeHint::UnknownContainer(uid) => self.pods.force_report(&uid),
                     _ => {}

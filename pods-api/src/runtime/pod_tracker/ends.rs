@@ -30,6 +30,12 @@ impl PodTracker {
         }
     }
 
+    /// Adds the kept ends to the pod of a container. Returns the pod if it has changed.
+    pub(in crate::runtime) fn show_ends_in_pod_of(&mut self, id: &ContainerId) -> Option<ChangedPod> {
+        let uid = self.owners.get(id)?.clone();
+        self.show_ends(&uid)
+    }
+
     /// Adds the kept ends to a pod. Returns the pod if it has changed.
     pub(in crate::runtime) fn show_ends(&mut self, uid: &PodUid) -> Option<ChangedPod> {
         let tracked = self.pods.get_mut(uid)?;
@@ -51,14 +57,16 @@ impl PodTracker {
     /// and the container does not appear to run again.
     pub(super) fn settle_ends(&mut self, uid: &PodUid, read: &RuntimePod, now: Instant) {
         let Some(tracked) = self.pods.get_mut(uid) else { return };
-        for end in std::mem::take(&mut tracked.ends).into_iter().filter(|end| is_running(read, &end.id)) {
+        tracked.ends.retain(|end| is_running(read, &end.id));
+        let is_shown = |end: &mut KernelEnd| {
             let mut containers = tracked.pod.iter().flat_map(RuntimePod::containers);
-            if containers.any(|it| it.id == end.id && it.unconfirmed_exit == Some(end.exit)) {
-                self.exits.insert(end.id.clone(), (end.exit, now));
-                self.expected.insert(end.id, ExpectedChange::Ended, EXIT_LAG, now);
-            } else if read.requested_at() < end.reported_at + MAX_STATUS_LAG {
-                tracked.ends.push(end);
-            }
+            containers.any(|it| it.id == end.id && it.unconfirmed_exit == Some(end.exit))
+        };
+        let shown: Vec<_> = tracked.ends.extract_if(.., is_shown).collect();
+        tracked.ends.retain(|end| read.requested_at() < end.reported_at + MAX_STATUS_LAG);
+        for end in shown {
+            self.exits.insert(end.id.clone(), (end.exit, now));
+            self.expect(end.id, ExpectedChange::Ended, EXIT_LAG, now);
         }
     }
 }

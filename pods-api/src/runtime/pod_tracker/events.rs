@@ -52,7 +52,7 @@ impl PodTracker {
     }
 
     /// Reads the pod of a container or sandbox after `delay`, and from then on until it shows the change.
-    fn expect(&mut self, id: ContainerId, change: ExpectedChange, delay: Duration, now: Instant) {
+    pub(super) fn expect(&mut self, id: ContainerId, change: ExpectedChange, delay: Duration, now: Instant) {
         let is_kept = self.expected.insert(id, change, delay, now);
         self.is_list_requested |= !is_kept;
     }

@@ -199,8 +199,8 @@ fn last_terminated(
         return Some(convert::terminated(second, context.inputs.runtime_name));
     }
     let last = last?;
-    // `last` may be about an older container, which the runtime has removed and replaced by this one.
-    // After `crictl rm` of the newest container, it is about a later one.
+    // `last` may be about a container that the runtime has removed. Its exit counts only if it ran before this one.
+    // After `crictl rm` of the newest container, it ran later.
     let is_earlier = |exit: &&v1::ContainerStateTerminated| {
         !entry::is_about(last, newest) && !is_later(exit.started_at, convert::time(newest.started_at))
     };

@@ -14,7 +14,8 @@ use super::facts::Role;
 use super::view::{Container, Exit};
 use super::{convert, v1};
 
-const CODE_UNKNOWN: &str =
+/// The message of an exit without a code. [`without_unknown_exit`] recognizes such an exit by it.
+const UNKNOWN_EXIT_MESSAGE: &str =
     "The container has ended. Its exit code is not known until the container runtime answers";
 
 /// Applies the reported exits to the statuses of their containers. Returns whether any status has changed.
@@ -42,9 +43,11 @@ pub(super) fn is_known_before_start(container: &DerivedContainer<'_>) -> bool {
             .is_some_and(|newest| newest.unconfirmed_exit.is_some() && entry::is_about(status, newest))
 }
 
-/// Returns a served entry without an exit whose code is not known, so that no rule takes its code as a fact.
+/// If a served entry shows an exit without a known code, returns the entry as running again.
+///
+/// The other rules copy exits from the served status. They must not copy this one, because its code is a placeholder.
 pub(super) fn without_unknown_exit(served: &v1::ContainerStatus) -> Cow<'_, v1::ContainerStatus> {
-    let Some(exit) = entry::terminated(served).filter(|exit| exit.message() == CODE_UNKNOWN) else {
+    let Some(exit) = entry::terminated(served).filter(|exit| exit.message() == UNKNOWN_EXIT_MESSAGE) else {
         return Cow::Borrowed(served);
     };
     let running = Some(v1::ContainerStateRunning { started_at: exit.started_at });
@@ -57,9 +60,11 @@ fn set_exit(status: &mut v1::ContainerStatus, role: Role, container: &Container,
     let shown_start = running.and_then(|running| running.started_at);
     let (code, reason, message) = match exit.code {
         Some(code) => (code, convert::early_reason(code), None),
-        None => {
-            (convert::UNKNOWN_EXIT_CODE, Some(convert::UNKNOWN.to_owned()), Some(CODE_UNKNOWN.to_owned()))
-        }
+        None => (
+            convert::UNKNOWN_EXIT_CODE,
+            Some(convert::UNKNOWN.to_owned()),
+            Some(UNKNOWN_EXIT_MESSAGE.to_owned()),
+        ),
     };
     let terminated = v1::ContainerStateTerminated {
         exit_code: Some(code),

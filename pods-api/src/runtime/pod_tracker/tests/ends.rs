@@ -28,6 +28,16 @@ fn end_is_dropped_if_the_runtime_still_contradicts_it_after_a_while() {
 }
 
 #[test]
+fn outdated_read_does_not_drop_an_end() {
+    let mut fixture = Fixture::new();
+    let before = fixture.now;
+    fixture.wait(MS).track("p", &running());
+    fixture.tracker.record_end(&"a0".into(), fixture.now, SystemTime::now());
+    assert!(fixture.read("p", &view().ready("s").created("a", "a0"), before).is_none());
+    assert!(fixture.tracker.show_ends_in_pod_of(&"a0".into()).is_some());
+}
+
+#[test]
 fn exit_of_a_process_that_prepares_a_container_is_no_end() {
     let mut fixture = Fixture::new();
     fixture.track("p", &view().ready("s").created("a", "a0"));
