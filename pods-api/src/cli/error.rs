@@ -58,7 +58,7 @@ pub(super) enum ClientError {
     WatchClosed,
     #[error(
         "the watch ended: the connection was closed\nthe server was killed, or this command was suspended for more \
-         than a minute; the server's log says which"
+         than a minute; run it again, or check the server with pods-api doctor"
     )]
     WatchBroken,
     #[error(
@@ -323,8 +323,10 @@ fn explain(status: &Status) -> String {
                  the kubelet or the container runtime; name the socket of pods-api with --socket"
             )
         }
-        Code::Unavailable if message.starts_with("the server ") => message.to_owned(),
-        Code::Unavailable => format!("the server went away: {message}"),
+        // Only a status that comes from the transport has a source. The server's own message needs no explanation.
+        Code::Unavailable if std::error::Error::source(status).is_some() => {
+            format!("the server went away: {message}")
+        }
         _ => message.to_owned(),
     }
 }
