@@ -71,8 +71,8 @@ spec:
               host: 127.0.0.1
               path: /healthz
               port: admin
-          # The server uses about 40 MB with 110 pods, and 70 MB with 500; see docs/operation.md. Slow watches can use
-          # up to twice --max-pinned-bytes more; lower that before you lower the limit.
+          # The server uses about 40 MB with 110 pods, and 70 MB with 500. Slow clients can use up to twice
+          # --max-pinned-bytes more; lower that before you lower the limit.
           resources:
             requests:
               cpu: 10m
