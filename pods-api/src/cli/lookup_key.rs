@@ -206,8 +206,11 @@ fn parse_address(text: &str) -> Result<IpAddr, AddrParseError> {
         Some((_, rest)) => rest.split('/').next().unwrap_or(rest),
         None => text.strip_prefix('/').unwrap_or(text),
     };
-    // Routes and the annotations of network plugins write a single address in this way.
-    let text = text.strip_suffix(if text.contains(':') { "/128" } else { "/32" }).unwrap_or(text);
+    // `ip address`, routes and network plugins add the length of the prefix.
+    let text = match text.split_once('/') {
+        Some((address, length)) if length.parse::<u8>().is_ok() => address,
+        _ => text,
+    };
     text.parse().or_else(|error| text.parse::<SocketAddr>().map(|address| address.ip()).map_err(|_| error))
 }
 
@@ -329,6 +332,7 @@ mod tests {
             &["--ip", "10.0.0.7:80"],
             &["/10.0.0.7:80"],
             &["10.0.0.7/32"],
+            &["10.0.0.7/24"],
             &["http://10.0.0.7:80/x"],
         ] {
             assert_eq!(key(arguments), Ok(Key::PodIp("10.0.0.7".into())));
