@@ -48,15 +48,15 @@ pub(super) struct StaticPods {
     sandboxes: HashMap<PodUid, StaticPodKey>,
     /// The name of each published pod.
     published: HashMap<PodUid, StaticPodKey>,
-    /// Manifests that wait for their UID, and until when.
-    waiting: HashMap<StaticPodKey, Instant>,
+    /// Manifests that wait for their UID, and until when. `None` if the kubelet did not list the pod in that time.
+    waiting: HashMap<StaticPodKey, Option<Instant>>,
     /// The pods whose manifests were removed before a restart, each with the time at which the kubelet first saw it. The
     /// kubelet and the mirror show such a pod for a while. If its manifest returns, the pod has a new time.
     removed: HashMap<PodUid, String>,
     /// The names whose pod may have changed. A name can occur twice.
     dirty: Vec<StaticPodKey>,
     first_set: FirstSet,
-    /// Whether the kubelet has listed its pods.
+    /// Whether the kubelet is connected and has listed its pods.
     has_kubelet_list: bool,
     /// Whether the container runtime has been read in full.
     has_runtime: bool,
@@ -137,7 +137,7 @@ impl StaticPods {
                 FirstSet::Waiting(until) => until,
                 FirstSet::Missing | FirstSet::Published => now + wait,
             };
-            self.waiting.insert(key.clone(), until);
+            self.waiting.insert(key.clone(), Some(until));
         } else {
             self.waiting.remove(key);
             // Another manifest may have this UID from a sandbox. It belongs to the one that states it.
@@ -152,7 +152,7 @@ impl StaticPods {
             FirstSet::Waiting(until) => Some(until),
             FirstSet::Missing | FirstSet::Published => None,
         };
-        let waits = self.waiting.values().filter(|_| !self.has_kubelet_list);
+        let waits = self.waiting.values().flatten().filter(|_| !self.has_kubelet_list);
         waits.copied().chain(first_set).min()
     }
 
@@ -189,12 +189,12 @@ impl StaticPods {
         let (pods, uid_wait) = (&self.pods, self.uid_wait);
         let dirty = &mut self.dirty;
         self.waiting.retain(|key, until| {
-            if *until > now {
+            if until.is_none_or(|until| until > now) {
                 return true;
             }
             // The kubelet starts the new version only after the old one has stopped.
             if pods.get(key).is_some_and(StaticPod::runs_older_version) {
-                *until = now + uid_wait;
+                *until = Some(now + uid_wait);
                 return true;
             }
             dirty.push(key.clone());

@@ -1,6 +1,7 @@
 //! What the kubelet, the API server and the container runtime show of static pods.
 
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 use super::entry::{Listed, Mirror};
 use super::{StaticPodKey, StaticPods};
@@ -15,6 +16,15 @@ impl StaticPods {
     /// Records that the kubelet has listed all its pods.
     pub(in crate::pod) fn complete_kubelet_list(&mut self) {
         self.has_kubelet_list = true;
+    }
+
+    /// Records that the kubelet no longer answers. It may still start pods, so its last list says nothing about new
+    /// manifests. Those that it has had time to list stay unpublished.
+    pub(in crate::pod) fn disconnect_kubelet(&mut self, now: Instant) {
+        self.has_kubelet_list = false;
+        for until in self.waiting.values_mut() {
+            until.take_if(|until| *until <= now);
+        }
     }
 
     /// Records the static pod with this UID as the kubelet lists it, or that it does not.

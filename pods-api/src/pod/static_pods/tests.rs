@@ -422,3 +422,31 @@ fn restart_of_the_kubelet_does_not_change_when_it_first_saw_a_pod() {
     fixture.set_mirror(&seen_at("2026-01-02T07:00:00Z"));
     assert_eq!(shown(&fixture), "2026-01-02T07:00:00Z");
 }
+
+#[test]
+fn last_list_of_a_disconnected_kubelet_hides_only_the_manifests_that_it_has_left_out() {
+    let mut fixture = Fixture::new();
+    fixture.pods.complete_kubelet_list();
+    let manifests = ["refused", "just-before", "after"].map(|name| manifest(name, name, "1"));
+    fixture.set_manifests(&manifests[..1]);
+    assert_eq!(fixture.advance(WAIT), NO_PODS);
+    fixture.set_manifests(&manifests[..2]);
+    fixture.pods.disconnect_kubelet(fixture.now);
+    assert_eq!(fixture.set_manifests(&manifests), NO_PODS);
+    assert_eq!(fixture.pods.next_due(), Some(fixture.now + WAIT));
+    assert_eq!(fixture.advance(WAIT), ["after", "just-before"]);
+    assert_eq!(fixture.pods.next_due(), None);
+    let started = [sandbox("kubelet", "after", "1", 5)];
+    assert_eq!(fixture.set_sandboxes(&started), ["just-before", "kubelet"]);
+}
+
+#[test]
+fn manifest_that_is_edited_while_the_kubelet_is_disconnected_replaces_the_listed_pod() {
+    let mut fixture = Fixture::new();
+    fixture.set_manifests(&[manifest("first", "a", "1")]);
+    assert_eq!(fixture.list(&listed("old", "a", "1")), ["old"]);
+    fixture.pods.disconnect_kubelet(fixture.now);
+    assert_eq!(fixture.set_manifests(&[manifest("second", "a", "2")]), NO_PODS);
+    assert_eq!(fixture.advance(WAIT * EDITED_WAIT_FACTOR), ["second"]);
+    assert_eq!(fixture.set_sandboxes(&[sandbox("new", "a", "2", 5)]), ["new"]);
+}

@@ -55,6 +55,9 @@ impl<S: EventSink> StoreWriter<S> {
             }
             Update::Disconnected(source) => {
                 self.sources.disconnect(source, now.instant);
+                if source == SourceId::Upstream {
+                    self.static_pods.disconnect_kubelet(now.instant);
+                }
                 self.accept_kubelet_list();
                 AffectedPods::new()
             }

@@ -120,6 +120,17 @@ fn what_the_kubelet_alone_knows_is_shown_without_the_api_server() {
     for (name, expected) in [("probed", "Running: runs"), ("pull-fails", "Pending: ImagePullBackOff")] {
         both_list(&served, name, expected);
     }
+
+    // A kubelet that starts without the API server runs static pods, but answers no calls. A network plugin needs the
+    // pod before it has a sandbox.
+    served.node.stop_component(Component::Kubelet);
+    served.write_manifest("proxy.yaml", super::PROXY);
+    let name = format!("kube-system/proxy-{NODE_NAME}");
+    succeed(served.command("pods-api").args(["lookup", &name, "--wait=60s"]));
+    served.node.start_component(Component::Kubelet).unwrap();
+    eventually("the static pod to run", TIMEOUT, || {
+        (served.printed_states("proxy-") == ["1/1 Running"]).then_some(())
+    });
 }
 
 #[test]
