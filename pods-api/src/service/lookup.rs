@@ -21,6 +21,9 @@ use crate::wire::Mask;
 /// How many candidates an error message names.
 const MAX_CANDIDATES: usize = 3;
 
+/// The length of the UID that the kubelet gives to a static pod. Those of the API server have four dashes more.
+const STATIC_UID_CHARS: usize = 32;
+
 /// What identifies the pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LookupKey {
@@ -103,6 +106,16 @@ impl LookupKey {
             Self::Cgroup(id) => format!("pod of cgroup {id}"),
         }
     }
+
+    /// What to try if no pod has this key.
+    fn advice(&self) -> &'static str {
+        match self {
+            Self::Uid(uid) if uid.len() == STATIC_UID_CHARS => {
+                "; if this is a static pod that has no sandbox yet, look up its name"
+            }
+            _ => "",
+        }
+    }
 }
 
 /// A search in one snapshot.
@@ -166,7 +179,7 @@ impl Search<'_> {
             deleted.into_iter().filter(|tombstone| self.finds_ended && self.may_see(&tombstone.record));
         match deleted.max_by_key(|tombstone| tombstone.deleted) {
             Some(tombstone) => Ok(self.found_pod(&tombstone.record, None, true)),
-            None => Err(not_yet(format!("{} not found", key.subject()))),
+            None => Err(not_yet(format!("{} not found{}", key.subject(), key.advice()))),
         }
     }
 

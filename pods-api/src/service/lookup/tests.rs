@@ -96,6 +96,13 @@ fn web() -> PodSketch {
 }
 
 #[test]
+fn unknown_uid_of_a_static_pod_leads_to_its_name() {
+    let error = |uid: &str| find(&[], &Known::default(), &LookupKey::Uid(uid.into())).unwrap_err();
+    assert!(error("7c0f6a5200004000800000000000c001").ends_with("look up its name"));
+    assert!(error("7c0f6a52-0000-4000-8000-00000000c001").ends_with("not found"));
+}
+
+#[test]
 fn address_of_the_node_belongs_to_no_single_pod() {
     let find = |pods: &[PodSketch]| find(pods, &Known::default(), &LookupKey::Ip([10, 0, 0, 1].into()));
     let pod = |uid: &str| PodSketch::new(uid).ip("10.0.0.1");
