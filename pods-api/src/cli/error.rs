@@ -86,8 +86,9 @@ pub(super) enum ClientError {
     #[error("permission denied on {0}\nthe kubelet admits only root; run this as root")]
     KubeletPermission(PathBuf),
     #[error(
-        "some differences are unexpected\nif pods-api doctor finds no problem and the next comparison shows them \
-         again, pods-api or the kubelet has a bug"
+        "some differences are unexpected\nwhile the API server is away, and for up to two minutes after that, the \
+         kubelet misses changes of pods. If the differences last longer and pods-api doctor finds no problem, pods-api \
+         or the kubelet has a bug"
     )]
     Differs,
     #[error("the server sent a pod that does not decode")]
