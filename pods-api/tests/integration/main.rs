@@ -4,6 +4,7 @@
 
 mod access;
 mod cgroups;
+mod checkout;
 mod cli;
 mod clients;
 mod cluster;

@@ -5,12 +5,13 @@ use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
-use pods_api_testnode::{Options, TEST_IMAGE, TestNode};
+use pods_api_testnode::{Options, TEST_IMAGE, TestNode, architecture};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tempfile::{NamedTempFile, TempDir};
 
-use super::deployed;
+use super::deployed::expect_checks;
 use super::served::TIMEOUT;
+use crate::checkout::{self, Foreground};
 use crate::clients::installed;
 use crate::harness::{BINARY, cannot_run, eventually, root, succeed};
 
@@ -169,10 +170,27 @@ fn printed_commands_work_as_printed() {
 #[test]
 fn daemonset_is_installed_as_printed() {
     let Some(terminal) = Terminal::open() else { return };
-    deployed::load_image(&terminal.node);
+    let image = format!("packages/pods-api-{}-{}.tar", env!("CARGO_PKG_VERSION"), architecture());
+    terminal.node.import_image(&checkout::create("cargo xtask image", &image)).unwrap();
     terminal.run(&format!("kubectl get pod --namespace kube-system {POD}"));
     // As if pasted: no command is repeated, and none waits for the reader.
     let script = readme_commands("kubectl").join(" && ");
     let output = succeed(&mut terminal.shell(&script));
     assert!(output.contains(POD), "{script}: {output}");
+    // No other test runs the optimized program on a node.
+    expect_checks(&terminal.node, &["source/apiserver ok: ", "source/cri ok: ", "ebpf ok: "]);
+}
+
+#[test]
+fn node_is_started_as_printed() {
+    // Skip this test like the others if the machine cannot run a node, and wait until no other node runs.
+    let Some(node) = super::start(Options::default()) else { return };
+    drop(node);
+    let mut cluster = Foreground::start("cargo xtask cluster");
+    let introduction = cluster.expect("Ctrl-C removes everything");
+    let lists = introduction.lines().filter(|line| line.ends_with(" get pods -A"));
+    let lists: Vec<_> = lists.map(|command| succeed(&mut checkout::shell(command))).collect();
+    assert!(lists.len() == 2 && lists.iter().all(|pods| pods.contains("web-")), "{lists:?}");
+    cluster.interrupt();
+    assert!(TestNode::running().is_err(), "the node is left");
 }

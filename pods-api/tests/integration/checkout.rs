@@ -1,0 +1,141 @@
+//! Runs the commands of the README that compile the program, as printed. [`crate::cluster`] has those that need a node.
+//!
+//! They write their results to `target/readme`, so that they do not replace programs that other tests run.
+
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use pods_api_testnode::architecture;
+use rustix::process::{Pid, Signal, kill_process_group};
+use tempfile::NamedTempFile;
+
+use crate::harness::{eventually, root, succeed};
+
+/// The time limit for a debug build without a cache, on a busy machine.
+const BUILD_TIMEOUT: Duration = Duration::from_mins(40);
+
+/// Cargo's target directory for the tests.
+fn target() -> &'static Path {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap()
+}
+
+/// Returns the real path of a file that a command writes to `target/`.
+fn in_target(path: &str) -> PathBuf {
+    target().join("readme").join(path)
+}
+
+/// Checks that the README has a command, after a prompt or as code in the text.
+#[track_caller]
+fn assert_printed(command: &str) {
+    let readme = fs::read_to_string(root().join("README.md")).unwrap();
+    let forms = [format!("$ {command}\n"), format!("# {command}\n"), format!("`{command}`")];
+    assert!(forms.iter().any(|form| readme.contains(form)), "the README does not have `{command}`");
+}
+
+/// Returns a command that runs in the root of the repository.
+pub(crate) fn shell(command: &str) -> Command {
+    // The compiler must not delay the tests that run beside it.
+    let mut shell = Command::new("nice");
+    shell.args(["-n", "19", "bash", "-c", command]).current_dir(root()).stdin(Stdio::null());
+    shell.env("CARGO_TARGET_DIR", in_target(""));
+    // Share the compiled dependencies with other builds.
+    shell.env("CARGO_BUILD_BUILD_DIR", target());
+    // These variables describe the package of this test. With them, cargo would compile some dependencies again.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"]
+            .iter()
+            .any(|start| name.to_string_lossy().starts_with(start))
+        {
+            shell.env_remove(name);
+        }
+    }
+    shell
+}
+
+/// Runs a command of the README that must create a file in `target/`. Returns the path of the file.
+#[track_caller]
+pub(crate) fn create(command: &str, file: &str) -> PathBuf {
+    assert_printed(command);
+    let path = in_target(file);
+    if path.exists() {
+        fs::remove_file(&path).unwrap();
+    }
+    succeed(&mut shell(command));
+    assert!(path.exists(), "`{command}` does not create target/{file}");
+    path
+}
+
+/// A command of the README that runs until Ctrl-C. Dropping this ends it.
+pub(crate) struct Foreground {
+    shell: Child,
+    output: NamedTempFile,
+}
+
+impl Foreground {
+    #[track_caller]
+    pub(crate) fn start(command: &str) -> Self {
+        assert_printed(command);
+        let output = NamedTempFile::new().unwrap();
+        let file = File::create(&output).unwrap();
+        let shell = shell(command).stdout(file.try_clone().unwrap()).stderr(file).process_group(0).spawn();
+        Self { shell: shell.unwrap(), output }
+    }
+
+    /// Waits until the command has printed a text. Returns all that it has printed.
+    #[track_caller]
+    pub(crate) fn expect(&mut self, text: &str) -> String {
+        eventually(&format!("{text:?} to be printed"), BUILD_TIMEOUT, || {
+            let output = fs::read_to_string(&self.output).unwrap();
+            assert_eq!(self.shell.try_wait().unwrap(), None, "the command has ended:\n{output}");
+            output.contains(text).then_some(output)
+        })
+    }
+
+    /// Sends the signal of Ctrl-C, and checks that the command succeeds.
+    #[track_caller]
+    pub(crate) fn interrupt(mut self) {
+        kill_process_group(Pid::from_child(&self.shell), Signal::INT).unwrap();
+        let status = self.shell.wait().unwrap();
+        assert!(status.success(), "{status}:\n{}", fs::read_to_string(&self.output).unwrap());
+    }
+}
+
+impl Drop for Foreground {
+    fn drop(&mut self) {
+        // After a failure, let the command remove what it has started.
+        if let Ok(None) = self.shell.try_wait() {
+            let _ = kill_process_group(Pid::from_child(&self.shell), Signal::TERM);
+            let _ = self.shell.wait();
+        }
+    }
+}
+
+#[test]
+fn example_pods_are_shown_as_printed() {
+    let mut run = Foreground::start("cargo xtask run");
+    let output = run.expect("web-example-node");
+    let (_, commands) = output.split_once("From another terminal:\n").unwrap();
+    let (commands, _) = commands.split_once("\n\n").unwrap();
+    assert!(succeed(&mut shell(commands)).contains("etcd-example-node"), "{commands}");
+    run.interrupt();
+}
+
+#[test]
+fn release_is_created_as_printed() {
+    let setup = "cargo xtask setup --for package";
+    assert_printed(setup);
+    succeed(&mut shell(setup));
+    let version = env!("CARGO_PKG_VERSION");
+    let package = create("cargo xtask deb", &format!("packages/pods-api_{version}_{}.deb", architecture()));
+    // `cargo xtask vm --package` runs this command, in a system of its own.
+    assert_printed(&format!("apt install ./target/packages/pods-api_{version}_amd64.deb"));
+    let files = tempfile::tempdir().unwrap();
+    succeed(Command::new("dpkg-deb").arg("--extract").arg(package).arg(files.path()));
+    let built = create("cargo build --release --package pods-api", "release/pods-api");
+    for program in [files.path().join("usr/bin/pods-api"), built] {
+        assert!(succeed(Command::new(program).arg("--version")).contains(version));
+    }
+}
