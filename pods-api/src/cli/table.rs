@@ -13,14 +13,16 @@ pub(super) struct AlignedTable {
 impl AlignedTable {
     /// Formats rows. Widens the columns where a cell does not fit.
     pub(super) fn rows(&mut self, rows: &[Vec<String>]) -> String {
-        for row in rows {
+        let rows: Vec<Vec<_>> =
+            rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
+        for row in &rows {
             self.widths.resize(row.len(), MIN_WIDTH);
             for (width, cell) in self.widths.iter_mut().zip(row) {
                 *width = (*width).max(cell.chars().count());
             }
         }
         let mut text = String::new();
-        for row in rows {
+        for row in &rows {
             let Some((last, cells)) = row.split_last() else { continue };
             for (cell, width) in cells.iter().zip(&self.widths) {
                 text.push_str(&format!("{cell:<width$}{PADDING}"));
@@ -30,6 +32,15 @@ impl AlignedTable {
         }
         text
     }
+}
+
+/// Escapes control characters. A pod chooses its messages and annotations, and must not control the reader's terminal.
+fn printable(cell: &str) -> String {
+    let mut text = String::with_capacity(cell.len());
+    for character in cell.chars() {
+        if character.is_control() { text.extend(character.escape_default()) } else { text.push(character) }
+    }
+    text
 }
 
 #[cfg(test)]
@@ -47,5 +58,11 @@ mod tests {
              database   2     5s\n"
         );
         assert_eq!(table.rows(&[row(["web", "1000", "5s"])]), "web        1000   5s\n");
+    }
+
+    #[test]
+    fn control_characters_are_escaped() {
+        let text = AlignedTable::default().rows(&[vec!["\x1b[31mrød\nrow\u{9b}".to_owned()]]);
+        assert_eq!(text, "\\u{1b}[31mrød\\nrow\\u{9b}\n");
     }
 }
