@@ -1,6 +1,7 @@
 //! Prints each change of the node's pods, for as long as it runs.
 
 use std::collections::{HashMap, HashSet};
+use std::iter::successors;
 use std::time::Duration;
 
 use pods_api_proto::k8s::io::api::core::v1::Pod;
@@ -17,7 +18,9 @@ async fn main() {
     loop {
         // A watch ends when the server restarts or this client is too slow.
         if let Err(error) = watch(&socket, &mut pods, &mut revision).await {
-            eprintln!("the watch ended: {error}");
+            // Only the last source of a transport error says what has happened.
+            let cause = successors(Some(&*error), |error| error.source()).last().unwrap_or(&*error);
+            eprintln!("the watch of {socket} ended: {cause}");
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
