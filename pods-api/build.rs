@@ -147,6 +147,8 @@ impl Toolchain {
             .current_dir(PROGRAMS)
             .args(["--release", "--locked", "--target", target()?, "--target-dir"])
             .arg(&directory)
+            // If the user has set a build directory, the cargo that runs this script holds its lock.
+            .env("CARGO_BUILD_BUILD_DIR", &directory)
             .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
         let output = build.output().map_err(|error| format!("{:?}: {error}", build.get_program()))?;
         if !output.status.success() {
