@@ -208,7 +208,7 @@ impl StaticPods {
         let (manifests, published) = (&self.manifests, &mut self.published);
         let is_stated_elsewhere = |uid: &PodUid| manifests.get(uid).is_some_and(|other| other != key);
         entry.drop_deleted_mirror();
-        entry.update_kubelet_pod(is_stated_elsewhere);
+        entry.update_kubelet_pod(self.has_kubelet_list, is_stated_elsewhere);
         if entry.has_kubelet_uid() {
             self.waiting.remove(key);
         }

@@ -124,9 +124,19 @@ impl StaticPod {
         version.is_some_and(|version| self.has_manifest(version))
     }
 
+    /// Whether the pod is published with a provisional UID.
+    pub(super) fn has_provisional_uid(&self) -> bool {
+        let manifest = self.manifest.as_ref().filter(|manifest| manifest.is_uid_provisional);
+        manifest.is_some_and(|manifest| self.published.as_ref() == Some(&manifest.uid))
+    }
+
     /// Updates the pod that the kubelet made from the manifest. Keeps the last one when no source shows it any more.
     /// `is_stated_elsewhere` returns whether a manifest with another name states a UID.
-    pub(super) fn update_kubelet_pod(&mut self, is_stated_elsewhere: impl Fn(&PodUid) -> bool) {
+    pub(super) fn update_kubelet_pod(
+        &mut self,
+        is_list_current: bool,
+        is_stated_elsewhere: impl Fn(&PodUid) -> bool,
+    ) {
         if self.kubelet_pod.is_none() && self.versions.is_empty() && self.identities().next().is_none() {
             return;
         }
@@ -134,7 +144,8 @@ impl StaticPod {
             if !manifest.is_uid_provisional {
                 // The mirror has this UID, and remains for a while after the manifest.
                 self.versions.insert(manifest.uid.clone(), manifest.uid.clone());
-            } else if let Some(found) = self.find_kubelet_pod(manifest, &is_stated_elsewhere) {
+            } else if let Some(found) = self.find_kubelet_pod(manifest, is_list_current, &is_stated_elsewhere)
+            {
                 let version =
                     self.versions.entry(found.identity.uid.clone()).or_insert_with(|| manifest.uid.clone());
                 if *version != manifest.uid && found.is_equal_to(manifest) {
@@ -158,25 +169,34 @@ impl StaticPod {
     fn find_kubelet_pod(
         &self,
         manifest: &SourcePod,
+        is_list_current: bool,
         is_stated_elsewhere: impl Fn(&PodUid) -> bool,
     ) -> Option<KubeletPod> {
         let metadata = LazyCell::new(|| {
             v1::Pod::decode(&*manifest.pod).ok().and_then(|pod| pod.metadata).unwrap_or_default()
         });
         let listed = |uid: &PodUid| self.listed.as_ref().filter(|listed| listed.identity.uid == *uid);
-        let identity = self.identities().find(|identity| {
-            let version = self.versions.get(&identity.uid);
-            let is_of_manifest = version.is_none_or(|version| *version == manifest.uid);
+        let is_of_manifest = |identity: &KubeletIdentity| {
+            self.versions.get(&identity.uid).is_none_or(|version| *version == manifest.uid)
+        };
+        let mut candidates = self.identities().filter(|identity| {
             // A pod that is gone returns only if the kubelet has started it again.
             let is_published = self.published.as_ref() == Some(&identity.uid);
             let lead = if is_published { MAX_KUBELET_LEAD } else { SignedDuration::ZERO };
             !is_stated_elsewhere(&identity.uid)
                 && match listed(&identity.uid) {
                     // A listed pod has its own metadata and spec, so it need not match.
-                    Some(listed) => is_of_manifest || listed.identity.is_seen_since(&metadata, lead),
-                    None => is_of_manifest && identity.is_made_from(&metadata),
+                    Some(listed) => {
+                        is_of_manifest(identity) || listed.identity.is_seen_since(&metadata, lead)
+                    }
+                    None => is_of_manifest(identity) && identity.is_made_from(&metadata),
                 }
-        })?;
+        });
+        let mut identity = candidates.next()?;
+        // The kubelet may have started the new version after its last list.
+        if !is_list_current && !is_of_manifest(identity) {
+            identity = candidates.find(|other| is_of_manifest(other)).unwrap_or(identity);
+        }
         let old = self.kubelet_pod.as_ref().filter(|old| old.identity.uid == identity.uid);
         if old.is_none() {
             tracing::debug!(namespace = %identity.namespace, name = %identity.name, uid = %identity.uid, "using the UID that the kubelet gave to this static pod");

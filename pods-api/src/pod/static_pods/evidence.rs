@@ -13,13 +13,17 @@ use crate::pod::update::SourcePod;
 const PENDING: &[u8] = b"\x0a\x07Pending";
 
 impl StaticPods {
-    /// Records that the kubelet has listed all its pods.
+    /// Records that the kubelet has listed all its pods. It does not run those that still have a provisional UID.
     pub(in crate::pod) fn complete_kubelet_list(&mut self) {
         self.has_kubelet_list = true;
+        for (key, _) in self.pods.iter().filter(|(_, entry)| entry.has_provisional_uid()) {
+            self.waiting.insert(key.clone(), None);
+            self.dirty.push(key.clone());
+        }
     }
 
     /// Records that the kubelet no longer answers. It may still start pods, so its last list says nothing about new
-    /// manifests. Those that it has had time to list stay unpublished.
+    /// manifests. A manifest that it did not list in time stays unpublished.
     pub(in crate::pod) fn disconnect_kubelet(&mut self, now: Instant) {
         self.has_kubelet_list = false;
         for until in self.waiting.values_mut() {

@@ -450,3 +450,24 @@ fn manifest_that_is_edited_while_the_kubelet_is_disconnected_replaces_the_listed
     assert_eq!(fixture.advance(WAIT * EDITED_WAIT_FACTOR), ["second"]);
     assert_eq!(fixture.set_sandboxes(&[sandbox("new", "a", "2", 5)]), ["new"]);
 }
+
+#[test]
+fn sandbox_of_an_edit_replaces_a_pod_that_the_kubelet_saw_just_before_it_disconnected() {
+    let mut fixture = Fixture::new();
+    fixture.set_manifests(&[seen_after(100, manifest("first", "a", "1"))]);
+    fixture.list(&seen_after(100, listed("old", "a", "1")));
+    fixture.pods.disconnect_kubelet(fixture.now);
+    let edit = seen_after(110, manifest("second", "a", "2"));
+    assert_eq!(fixture.set_manifests(&[edit]), ["old"], "the kubelet may have read the edit first");
+    assert_eq!(fixture.set_sandboxes(&[sandbox("new", "a", "2", 5)]), ["new"]);
+}
+
+#[test]
+fn provisional_pod_leaves_if_the_kubelet_connects_and_does_not_list_it() {
+    let mut fixture = Fixture::new();
+    fixture.set_manifests(&["refused", "started"].map(|name| manifest(name, name, "1")));
+    assert_eq!(fixture.advance(WAIT), ["refused", "started"]);
+    assert_eq!(fixture.list(&listed("kubelet", "started", "1")), ["kubelet"]);
+    fixture.pods.disconnect_kubelet(fixture.now);
+    assert_eq!(fixture.advance(WAIT), ["kubelet"]);
+}
