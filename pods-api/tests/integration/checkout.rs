@@ -3,16 +3,15 @@
 //! They write their results to `target/readme`, so that they do not replace programs that other tests run.
 
 use std::fs::{self, File};
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use pods_api_testnode::architecture;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 
-use crate::harness::{eventually, root, succeed};
+use crate::harness::{eventually, is_root, root, succeed};
 
 /// The time limit for a debug build without a cache, on a busy machine.
 const BUILD_TIMEOUT: Duration = Duration::from_mins(40);
@@ -37,9 +36,8 @@ fn assert_printed(command: &str) {
 
 /// Returns a command that runs in the root of the repository.
 pub(crate) fn shell(command: &str) -> Command {
-    // The compiler must not delay the tests that run beside it.
-    let mut shell = Command::new("nice");
-    shell.args(["-n", "19", "bash", "-c", command]).current_dir(root()).stdin(Stdio::null());
+    let mut shell = Command::new("bash");
+    shell.args(["-c", command]).current_dir(root()).stdin(Stdio::null());
     shell.env("CARGO_TARGET_DIR", in_target(""));
     // Share the compiled dependencies with other builds.
     shell.env("CARGO_BUILD_BUILD_DIR", target());
@@ -59,11 +57,15 @@ pub(crate) fn shell(command: &str) -> Command {
 #[track_caller]
 pub(crate) fn create(command: &str, file: &str) -> PathBuf {
     assert_printed(command);
+    // The commands share files, so they run one at a time.
+    let lock = File::create(target().join("readme.lock")).unwrap();
+    lock.lock().unwrap();
     let path = in_target(file);
     if path.exists() {
         fs::remove_file(&path).unwrap();
     }
-    succeed(&mut shell(command));
+    // The compiler must not delay the tests that run beside it.
+    succeed(&mut shell(&format!("nice -n 19 {command}")));
     assert!(path.exists(), "`{command}` does not create target/{file}");
     path
 }
@@ -80,7 +82,8 @@ impl Foreground {
         assert_printed(command);
         let output = NamedTempFile::new().unwrap();
         let file = File::create(&output).unwrap();
-        let shell = shell(command).stdout(file.try_clone().unwrap()).stderr(file).process_group(0).spawn();
+        // The command stays in the process group of the test, so that it also ends if the test runner ends the test.
+        let shell = shell(command).stdout(file.try_clone().unwrap()).stderr(file).spawn();
         Self { shell: shell.unwrap(), output }
     }
 
@@ -97,7 +100,7 @@ impl Foreground {
     /// Sends the signal of Ctrl-C, and checks that the command succeeds.
     #[track_caller]
     pub(crate) fn interrupt(mut self) {
-        kill_process_group(Pid::from_child(&self.shell), Signal::INT).unwrap();
+        kill_process(Pid::from_child(&self.shell), Signal::INT).unwrap();
         let status = self.shell.wait().unwrap();
         assert!(status.success(), "{status}:\n{}", fs::read_to_string(&self.output).unwrap());
     }
@@ -107,7 +110,7 @@ impl Drop for Foreground {
     fn drop(&mut self) {
         // After a failure, let the command remove what it has started.
         if let Ok(None) = self.shell.try_wait() {
-            let _ = kill_process_group(Pid::from_child(&self.shell), Signal::TERM);
+            let _ = kill_process(Pid::from_child(&self.shell), Signal::TERM);
             let _ = self.shell.wait();
         }
     }
@@ -125,6 +128,10 @@ fn example_pods_are_shown_as_printed() {
 
 #[test]
 fn release_is_created_as_printed() {
+    // The commands install the tools that they need.
+    if !is_root() {
+        return;
+    }
     let setup = "cargo xtask setup --for package";
     assert_printed(setup);
     succeed(&mut shell(setup));

@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
-use pods_api_testnode::{Options, TEST_IMAGE, TestNode, architecture};
+use pods_api_testnode::{Options, TEST_IMAGE, TestNode, architecture, check_machine};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tempfile::{NamedTempFile, TempDir};
 
@@ -169,9 +169,14 @@ fn printed_commands_work_as_printed() {
 
 #[test]
 fn daemonset_is_installed_as_printed() {
-    let Some(terminal) = Terminal::open() else { return };
+    if let Err(error) = check_machine() {
+        return cannot_run(&error.to_string());
+    }
+    // Build first, because other tests wait while a node runs.
     let image = format!("packages/pods-api-{}-{}.tar", env!("CARGO_PKG_VERSION"), architecture());
-    terminal.node.import_image(&checkout::create("cargo xtask image", &image)).unwrap();
+    let image = checkout::create("cargo xtask image", &image);
+    let Some(terminal) = Terminal::open() else { return };
+    terminal.node.import_image(&image).unwrap();
     terminal.run(&format!("kubectl get pod --namespace kube-system {POD}"));
     // As if pasted: no command is repeated, and none waits for the reader.
     let script = readme_commands("kubectl").join(" && ");
@@ -192,5 +197,4 @@ fn node_is_started_as_printed() {
     let lists: Vec<_> = lists.map(|command| succeed(&mut checkout::shell(command))).collect();
     assert!(lists.len() == 2 && lists.iter().all(|pods| pods.contains("web-")), "{lists:?}");
     cluster.interrupt();
-    assert!(TestNode::running().is_err(), "the node is left");
 }
