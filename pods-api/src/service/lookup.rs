@@ -21,7 +21,7 @@ use crate::wire::Mask;
 /// How many candidates an error message names.
 const MAX_CANDIDATES: usize = 3;
 
-/// The length of the UID that the kubelet gives to a static pod. Those of the API server have four dashes more.
+/// The length of the UID that the kubelet gives to a static pod. A UID from the API server has 36 characters.
 const STATIC_UID_CHARS: usize = 32;
 
 /// What identifies the pod.
