@@ -52,8 +52,8 @@ pub struct FoundPod {
     pub container_id: Option<ContainerId>,
     /// The name of that container, if a source has reported it.
     pub container_name: Option<Arc<str>>,
-    /// Whether only the kernel shows the container so far, so that the runtime will probably report its name soon.
-    pub is_name_pending: bool,
+    /// The ID of the container or sandbox, if only the kernel shows it so far. The runtime will probably report it soon.
+    pub unreported_id: Option<ContainerId>,
     /// Whether the pod has been deleted. This is then its last state.
     pub is_deleted: bool,
     /// Whether the key is an address that the pod no longer has.
@@ -329,12 +329,13 @@ impl Search<'_> {
         let may_see_id = may_see("status.containerStatuses.containerID");
         // Callers get the name even if they request no status, but not if their rule hides it.
         let may_see_name = may_see_id && may_see("status.containerStatuses.name");
-        let is_new = container.is_some() && known.is_none() && !is_sandbox && !is_deleted;
+        // This includes an assumed sandbox: on a busy node, the first container can start before the runtime is read.
+        let is_unreported = known.is_none() && !is_deleted && self.has_sandboxes;
         FoundPod {
             pod: record.projection(self.fields),
             container_id: container.filter(|_| may_see_id && !is_sandbox).cloned(),
             container_name: known.and_then(|known| known.name.clone()).filter(|_| may_see_name),
-            is_name_pending: is_new && may_see_name && self.has_sandboxes,
+            unreported_id: container.filter(|_| is_unreported && may_see_name).cloned(),
             is_deleted,
             is_address_released: false,
             revision: self.pods.revision(),

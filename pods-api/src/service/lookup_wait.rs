@@ -46,7 +46,7 @@ impl PodReader<'_> {
     #[must_use]
     pub fn find_at_once(&self, key: &LookupKey, fields: &VisibleFields) -> Option<FoundPod> {
         self.grant.require_visible(key.fields()).ok()?;
-        self.search(key, fields, !key.is_reused()).ok().filter(|found| !found.is_name_pending)
+        self.search(key, fields, !key.is_reused()).ok().filter(|found| found.unreported_id.is_none())
     }
 
     fn search(
@@ -102,19 +102,20 @@ impl Lookups {
             .await;
         let found = match found {
             Err(refusal) if is_reused => search(true).map_err(|_| refusal),
-            Ok(unnamed) if unnamed.is_name_pending && !wait.is_zero() => {
+            Ok(unnamed) if unnamed.unreported_id.is_some() && !wait.is_zero() => {
                 // Search by the ID from now on: a process can end, and reading `/proc` is slow.
-                let id = LookupKey::Container(unnamed.container_id.iter().map(ToString::to_string).collect());
+                let id =
+                    LookupKey::Container(unnamed.unreported_id.iter().map(ToString::to_string).collect());
                 let left = wait.saturating_sub(start.elapsed());
                 let named = self.until_named(left, &caller.share, || reader.search(&id, fields, true)).await;
-                Ok(named.filter(|named| named.container_id == unnamed.container_id).unwrap_or(unnamed))
+                Ok(named.unwrap_or(unnamed))
             }
             found => found,
         };
         found.map_err(|refusal| service.log_if_exhausted(caller, refusal))
     }
 
-    /// Repeats a search until its container has a name, but at most for [`MAX_NAME_WAIT`].
+    /// Repeats a search until a source has reported its container, but at most for [`MAX_NAME_WAIT`].
     async fn until_named(
         &self,
         wait: Duration,
@@ -122,7 +123,9 @@ impl Lookups {
         search: impl Fn() -> Result<FoundPod, LookupError>,
     ) -> Option<FoundPod> {
         let named = || match search()? {
-            found if found.is_name_pending => Err(LookupError::NotYet(Refusal::NotFound(String::new()))),
+            found if found.unreported_id.is_some() => {
+                Err(LookupError::NotYet(Refusal::NotFound(String::new())))
+            }
             found => Ok(found),
         };
         self.until_found(wait.min(MAX_NAME_WAIT), false, share, named).await.ok()

@@ -228,15 +228,15 @@ fn unknown_id_is_that_of_the_sandbox_until_the_runtime_reports_one() {
             released_for: RELEASED_FOR,
         };
         let found = search.find(&process(4)).unwrap();
-        assert_eq!(found.is_name_pending, found.container_id.is_some(), "a sandbox never gets a name");
-        found.container_id
+        (found.container_id, found.unreported_id)
     };
+    let id = || Some("abc0".into());
     let pod = PodSketch::new("u4");
-    assert_eq!(container_of(&snapshot_of(std::slice::from_ref(&pod))), None);
-    assert_eq!(container_of(&snapshot_with_sandbox(&pod, "s")), Some("abc0".into()));
-    assert_eq!(container_of(&snapshot_with_sandbox(&pod, "abc0")), None);
+    assert_eq!(container_of(&snapshot_of(std::slice::from_ref(&pod))), (None, id()), "a lookup can wait");
+    assert_eq!(container_of(&snapshot_with_sandbox(&pod, "s")), (id(), id()));
+    assert_eq!(container_of(&snapshot_with_sandbox(&pod, "abc0")), (None, None));
     // The runtime does not answer, but the kubelet has reported an earlier container.
-    assert_eq!(container_of(&snapshot_of(&[pod.container_id("containerd://earlier")])), Some("abc0".into()));
+    assert_eq!(container_of(&snapshot_of(&[pod.container_id("containerd://earlier")])), (id(), id()));
 }
 
 #[test]

@@ -96,7 +96,8 @@ fn lookup_waits_a_limited_time_for_the_name_of_a_container() {
                 pod: bytes::Bytes::new(),
                 container_id: None,
                 container_name: None,
-                is_name_pending: searches.replace(searches.get() + 1) < unnamed_answers,
+                unreported_id: (searches.replace(searches.get() + 1) < unnamed_answers)
+                    .then(|| "abc0".into()),
                 is_deleted: false,
                 is_address_released: false,
                 revision: crate::pod::Revision(1),
