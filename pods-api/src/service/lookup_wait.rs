@@ -41,8 +41,8 @@ impl Wake for Lookups {
 }
 
 impl PodReader<'_> {
-    /// Finds a pod, as [`Lookups::find`] does, but does not wait. `None` if there is no such pod yet, if the name of
-    /// the container is pending, or if the lookup fails.
+    /// Finds a pod, as [`Lookups::find`] does, but does not wait. `None` if there is no such pod yet, if only the kernel
+    /// shows the container, or if the lookup fails.
     #[must_use]
     pub fn find_at_once(&self, key: &LookupKey, fields: &VisibleFields) -> Option<FoundPod> {
         self.grant.require_visible(key.fields()).ok()?;
@@ -102,13 +102,12 @@ impl Lookups {
             .await;
         let found = match found {
             Err(refusal) if is_reused => search(true).map_err(|_| refusal),
-            Ok(unnamed) if unnamed.unreported_id.is_some() && !wait.is_zero() => {
+            Ok(ref unnamed @ FoundPod { unreported_id: Some(ref id), .. }) if !wait.is_zero() => {
                 // Search by the ID from now on: a process can end, and reading `/proc` is slow.
-                let id =
-                    LookupKey::Container(unnamed.unreported_id.iter().map(ToString::to_string).collect());
+                let id = LookupKey::Container(id.to_string());
                 let left = wait.saturating_sub(start.elapsed());
                 let named = self.until_named(left, &caller.share, || reader.search(&id, fields, true)).await;
-                Ok(named.unwrap_or(unnamed))
+                Ok(named.unwrap_or_else(|| unnamed.clone()))
             }
             found => found,
         };

@@ -3,7 +3,7 @@
 //! They write their results to `target/readme`, so that they do not replace programs that other tests run.
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -11,15 +11,10 @@ use pods_api_testnode::architecture;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 
-use crate::harness::{eventually, is_root, root, succeed};
+use crate::harness::{eventually, is_root, root, succeed, target};
 
 /// The time limit for a debug build without a cache, on a busy machine.
 const BUILD_TIMEOUT: Duration = Duration::from_mins(40);
-
-/// Cargo's target directory for the tests.
-fn target() -> &'static Path {
-    Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap()
-}
 
 /// Returns the real path of a file that a command writes to `target/`.
 fn in_target(path: &str) -> PathBuf {

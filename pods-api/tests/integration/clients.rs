@@ -9,7 +9,7 @@ use pods_api_proto::v1alpha1::pods_client::PodsClient;
 use serde_json::json;
 use tonic::transport::Endpoint;
 
-use crate::harness::{Server, Setup, TRANSPORTS, cannot_run, pod_manifest, root, succeed};
+use crate::harness::{Server, Setup, TRANSPORTS, cannot_run, pod_manifest, root, succeed, target};
 use crate::runtime::node::{connect, executor};
 
 /// The large list has 64 pods of 200 KB, so 12.8 MB. The default limit of all clients is 4 MiB.
@@ -63,7 +63,7 @@ fn large_manifest(number: usize) -> String {
 
 /// The directory into which `cargo xtask setup` installs the packages of the client programs.
 pub(crate) fn installed() -> PathBuf {
-    PathBuf::from(env!("CARGO_TARGET_TMPDIR")).parent().unwrap().join("clients")
+    target().join("clients")
 }
 
 fn program(language: &str) -> PathBuf {

@@ -13,7 +13,9 @@ use tempfile::TempDir;
 use crate::cgroups::{CgroupDriver, Cgroups};
 use crate::clients::installed;
 use crate::documents::commands;
-use crate::harness::{Server, Setup, TIMEOUT, cannot_run, eventually, is_root, pod_manifest, root, succeed};
+use crate::harness::{
+    Server, Setup, TIMEOUT, cannot_run, eventually, is_root, pod_manifest, root, succeed, target,
+};
 use crate::lookup::{C1, UID, pid, serve, start_process_in};
 
 /// The page with the commands.
@@ -33,7 +35,6 @@ impl ReadmeCommands {
     fn start(heading: &str, repository: &Path, server: &Server) -> Self {
         let directory = tempfile::Builder::new().prefix("pods-api-test-").tempdir().unwrap();
         let output = File::create(directory.path().join("output")).unwrap();
-        let target = installed().parent().unwrap().to_owned();
         let shell = Command::new("bash")
             .args(["-e", "-c", &commands(PAGE, &format!("## {heading}"))])
             .current_dir(repository)
@@ -43,7 +44,7 @@ impl ReadmeCommands {
             .env("PIP_FIND_LINKS", installed().join("python/wheels"))
             .env("PIP_NO_COMPILE", "1")
             .env("NPM_CONFIG_PREFER_OFFLINE", "true")
-            .env("CARGO_TARGET_DIR", target)
+            .env("CARGO_TARGET_DIR", target())
             .stdin(Stdio::null())
             .stdout(output.try_clone().unwrap())
             .stderr(output)

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output, Stdio};
 use std::thread;
 
@@ -24,6 +24,11 @@ pub(crate) use crate::runtime::node::{TIMEOUT, eventually, root, succeed};
 pub(crate) fn cannot_run(why: &str) {
     assert!(std::env::var_os("CI").is_none(), "cannot run: {why}; cargo xtask setup --for test");
     eprintln!("skipped: {why}; cargo xtask setup --for test");
+}
+
+/// Cargo's target directory.
+pub(crate) fn target() -> &'static Path {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap()
 }
 
 /// Whether the test runs as root. If not, reports that it cannot run.

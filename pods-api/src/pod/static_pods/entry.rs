@@ -134,7 +134,7 @@ impl StaticPod {
     /// `is_stated_elsewhere` returns whether a manifest with another name states a UID.
     pub(super) fn update_kubelet_pod(
         &mut self,
-        is_list_current: bool,
+        has_kubelet_list: bool,
         is_stated_elsewhere: impl Fn(&PodUid) -> bool,
     ) {
         if self.kubelet_pod.is_none() && self.versions.is_empty() && self.identities().next().is_none() {
@@ -144,7 +144,8 @@ impl StaticPod {
             if !manifest.is_uid_provisional {
                 // The mirror has this UID, and remains for a while after the manifest.
                 self.versions.insert(manifest.uid.clone(), manifest.uid.clone());
-            } else if let Some(found) = self.find_kubelet_pod(manifest, is_list_current, &is_stated_elsewhere)
+            } else if let Some(found) =
+                self.find_kubelet_pod(manifest, has_kubelet_list, &is_stated_elsewhere)
             {
                 let version =
                     self.versions.entry(found.identity.uid.clone()).or_insert_with(|| manifest.uid.clone());
@@ -169,7 +170,7 @@ impl StaticPod {
     fn find_kubelet_pod(
         &self,
         manifest: &SourcePod,
-        is_list_current: bool,
+        has_kubelet_list: bool,
         is_stated_elsewhere: impl Fn(&PodUid) -> bool,
     ) -> Option<KubeletPod> {
         let metadata = LazyCell::new(|| {
@@ -194,7 +195,7 @@ impl StaticPod {
         });
         let mut identity = candidates.next()?;
         // The kubelet may have started the new version after its last list.
-        if !is_list_current && !is_of_manifest(identity) {
+        if !has_kubelet_list && !is_of_manifest(identity) {
             identity = candidates.find(|other| is_of_manifest(other)).unwrap_or(identity);
         }
         let old = self.kubelet_pod.as_ref().filter(|old| old.identity.uid == identity.uid);
