@@ -8,7 +8,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::admission::Service;
-use super::lookup::{FoundPod, LookupError, LookupKey, Search};
+use super::lookup::{FoundPod, LookupError, Search};
+use super::lookup_key::LookupKey;
 use super::reader::{PodReader, VisibleFields};
 use super::refusal::Refusal;
 use crate::access::{Resource, Share};

@@ -5,6 +5,7 @@ use prost::Message as _;
 
 use super::*;
 use crate::pod::testing::{PodSketch, snapshot_of, snapshot_with_sandbox};
+use crate::pod::{CgroupId, Pid};
 use crate::wire::PodView;
 
 const RELEASED_FOR: Duration = Duration::from_secs(600);

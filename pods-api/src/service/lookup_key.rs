@@ -1,0 +1,74 @@
+//! The keys by which a lookup finds a pod, and what each of them reveals.
+
+use std::net::IpAddr;
+
+use crate::pod::{CgroupId, Namespace, Pid, PodName};
+
+/// The length of the UID that the kubelet gives to a static pod. A UID from the API server has 36 characters.
+const STATIC_UID_CHARS: usize = 32;
+
+/// What identifies the pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LookupKey {
+    /// The UID of the pod.
+    Uid(String),
+    /// The namespace and the name of the pod.
+    Name(Namespace, PodName),
+    /// An address of the pod.
+    Ip(IpAddr),
+    /// The ID of a container or sandbox, or the beginning of one.
+    Container(String),
+    /// A process in the pod.
+    Process(Pid),
+    /// The path of a cgroup of the pod.
+    CgroupPath(String),
+    /// The kernel's ID of a cgroup of the pod.
+    Cgroup(CgroupId),
+}
+
+impl LookupKey {
+    /// The fields of a pod that a lookup by this key reveals. Every caller may use UIDs, as in GetPod. Processes and
+    /// cgroups are not fields of a pod.
+    pub(super) fn fields(&self) -> &'static [&'static str] {
+        match self {
+            Self::Uid(_) | Self::Process(_) | Self::CgroupPath(_) | Self::Cgroup(_) => &[],
+            Self::Name(..) => &["metadata.namespace", "metadata.name"],
+            Self::Ip(_) => &["status.podIPs"],
+            Self::Container(_) => &["status.containerStatuses.containerID"],
+        }
+    }
+
+    /// Whether this is a process. To find its pod, the server reads `/proc`, which can take milliseconds.
+    #[must_use]
+    pub fn is_process(&self) -> bool {
+        matches!(self, Self::Process(_))
+    }
+
+    /// Whether another pod can have the same key after this one.
+    pub(super) fn is_reused(&self) -> bool {
+        matches!(self, Self::Name(..) | Self::Ip(_))
+    }
+
+    /// Describes the pod or container to find, for error messages.
+    pub(super) fn subject(&self) -> String {
+        match self {
+            Self::Uid(uid) => format!("pod with UID {uid}"),
+            Self::Name(namespace, name) => format!("pod {namespace}/{name}"),
+            Self::Ip(ip) => format!("pod with IP {ip}"),
+            Self::Container(id) => format!("container {id}"),
+            Self::Process(pid) => format!("pod of process {pid}"),
+            Self::CgroupPath(path) => format!("pod of cgroup path {path:?}"),
+            Self::Cgroup(id) => format!("pod of cgroup {id}"),
+        }
+    }
+
+    /// What to try if no pod has this key.
+    pub(super) fn advice(&self) -> &'static str {
+        match self {
+            Self::Uid(uid) if uid.len() == STATIC_UID_CHARS => {
+                "; if this is a static pod that has no sandbox yet, look up its name"
+            }
+            _ => "",
+        }
+    }
+}
