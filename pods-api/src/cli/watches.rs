@@ -69,7 +69,7 @@ impl Printable for Watcher {
             self.sent_bytes.to_string(),
             behind,
             self.server_api_version.clone(),
-            or(&self.namespace, "all"),
+            or(&self.namespace, &or(&self.visible_namespaces, "all")),
             or(&self.label_selector, "all"),
             or(&self.field_mask, "all").replace('*', "all"),
         ]
@@ -83,7 +83,7 @@ impl Printable for Watcher {
             "ageSeconds": age_seconds(self),
             "synced": self.synced, "sent": self.sent, "sentBytes": self.sent_bytes, "pending": self.pending,
             "fieldMask": self.field_mask, "namespace": self.namespace, "labelSelector": self.label_selector,
-            "coalesce": self.coalesce,
+            "visibleNamespaces": self.visible_namespaces, "coalesce": self.coalesce,
         }))
     }
 

@@ -142,6 +142,8 @@ fn describe(info: &WatcherInfo, pods: &Snapshot) -> Watcher {
     let record = pod.and_then(|uid| pods.get(uid.as_str()));
     let selector = info.selector.as_ref();
     let namespace = selector.and_then(|selector| selector.namespace());
+    let visible = selector.and_then(|selector| selector.visible_namespaces()).unwrap_or_default();
+    let visible: Vec<_> = visible.iter().map(ToString::to_string).collect();
     let api = match info.contract {
         Some(Contract::V1alpha1) => Api::V1alpha1.as_str(),
         Some(Contract::Documented) => Api::Documented.as_str(),
@@ -167,6 +169,7 @@ fn describe(info: &WatcherInfo, pods: &Snapshot) -> Watcher {
         pod_name: record.map(|record| record.name().to_string()).unwrap_or_default(),
         sent_bytes: info.sent_bytes,
         address: info.caller.address.map(|address| address.to_string()).unwrap_or_default(),
+        visible_namespaces: shortened(visible.join(",")),
     }
 }
 

@@ -91,6 +91,11 @@ impl Selector {
         self.namespace.as_ref()
     }
 
+    /// The namespaces that the caller may see. `None` for all.
+    pub fn visible_namespaces(&self) -> Option<&[Namespace]> {
+        self.within.as_deref()
+    }
+
     /// Whether every pod is selected.
     pub fn is_everything(&self) -> bool {
         self.namespace.is_none()

@@ -298,6 +298,7 @@ fn restricted_caller_sees_only_its_own_watches() {
         let mut calls = CallClient::connect(&server.socket());
         let watchers = calls.watchers().unwrap().watchers;
         assert_eq!(watchers.len(), expected, "{options}: {watchers:?}");
-        assert!(watchers.iter().any(|watch| watch.pid == std::process::id().cast_signed()), "{watchers:?}");
+        let own = watchers.iter().find(|watch| watch.pid == std::process::id().cast_signed()).unwrap();
+        assert_eq!(own.visible_namespaces, options.strip_prefix(",namespaces=").unwrap_or_default());
     }
 }
