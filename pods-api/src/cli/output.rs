@@ -18,7 +18,8 @@ use crate::wire;
 
 /// Help text of `-o`.
 pub(super) const FORMATS: &str = "How to print: `table`, `wide` (more columns), `json`, `yaml`, `name`, \
-    `jsonpath=TEMPLATE`, `go-template=TEMPLATE` or `custom-columns=HEADER:PATH,...`, as for kubectl";
+    `jsonpath=TEMPLATE`, `jsonpath-as-json=TEMPLATE`, `go-template=TEMPLATE` or `custom-columns=HEADER:PATH,...`, as \
+    for kubectl";
 
 /// The value of `-o`.
 #[derive(Debug, Clone)]
@@ -29,6 +30,8 @@ pub(super) enum OutputFormat {
     Yaml,
     Name,
     JsonPath(JsonPathTemplate),
+    /// The values of each part of the template, as a JSON array.
+    JsonPathAsJson(JsonPathTemplate),
     GoTemplate(GoTemplate),
     Columns(CustomColumns),
 }
@@ -38,10 +41,11 @@ impl FromStr for OutputFormat {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Ok(match text.split_once('=').unwrap_or((text, "")) {
-            ("jsonpath", template) if !template.is_empty() => Self::JsonPath(template.parse()?),
-            ("jsonpath", _) => {
-                return Err("a template is missing, such as jsonpath='{.metadata.name}'".into());
+            (name @ ("jsonpath" | "jsonpath-as-json"), "") => {
+                return Err(format!("a template is missing, such as {name}='{{.metadata.name}}'").into());
             }
+            ("jsonpath", template) => Self::JsonPath(template.parse()?),
+            ("jsonpath-as-json", template) => Self::JsonPathAsJson(template.parse()?),
             ("go-template" | "template", "") => {
                 return Err("a template is missing, such as go-template='{{.metadata.name}}'".into());
             }
@@ -55,8 +59,8 @@ impl FromStr for OutputFormat {
                 "name" => Self::Name,
                 _ => {
                     return Err(
-                        "use table, wide, json, yaml, name, jsonpath=TEMPLATE, go-template=TEMPLATE or \
-                        custom-columns=HEADER:PATH,..."
+                        "use table, wide, json, yaml, name, jsonpath=TEMPLATE, jsonpath-as-json=TEMPLATE, \
+                        go-template=TEMPLATE or custom-columns=HEADER:PATH,..."
                             .into(),
                     );
                 }
@@ -187,6 +191,7 @@ impl Printer {
             OutputFormat::Json => to_json(&json(objects)?)?,
             OutputFormat::Yaml => to_yaml(&json(objects)?)?,
             OutputFormat::JsonPath(template) => template.fill(&json(objects)?)?,
+            OutputFormat::JsonPathAsJson(template) => to_json_arrays(template, &json(objects)?)?,
             OutputFormat::GoTemplate(template) => template.fill(&json(objects)?)?,
             _ => self.lines(&[], objects)?,
         };
@@ -217,6 +222,9 @@ impl Printer {
             }
             OutputFormat::JsonPath(template) => {
                 events.iter().map(|event| Ok(template.fill(&json(event)?)?)).collect()
+            }
+            OutputFormat::JsonPathAsJson(template) => {
+                events.iter().map(|event| to_json_arrays(template, &json(event)?)).collect()
             }
             OutputFormat::GoTemplate(template) => {
                 events.iter().map(|event| Ok(template.fill(&json(event)?)?)).collect()
@@ -318,6 +326,10 @@ fn to_json(value: &impl Serialize) -> Result<String, ClientError> {
         .map_err(io::Error::from)?;
     text.push(b'\n');
     Ok(String::from_utf8(text).map_err(io::Error::other)?)
+}
+
+fn to_json_arrays(template: &JsonPathTemplate, object: &Value) -> Result<String, ClientError> {
+    template.values(object)?.iter().map(to_json).collect()
 }
 
 fn list<T: Printable>(objects: &[T]) -> Result<Value, ClientError> {

@@ -12,7 +12,8 @@ pub(super) struct JsonPathTemplate(Vec<Piece>);
 
 #[derive(Debug, Clone)]
 enum Piece {
-    Text(String),
+    /// A JSON string.
+    Text(Value),
     /// All values at the path, separated by spaces.
     Path(JsonPath),
     /// `{range PATH}...{end}`: the inner pieces, repeated for each value at the path.
@@ -35,9 +36,15 @@ pub(super) enum TemplateError {
 impl JsonPathTemplate {
     /// Fills in the values of an object.
     pub(super) fn fill(&self, object: &Value) -> Result<String, IndexError> {
-        let mut text = String::new();
-        fill(&self.0, object, &mut text)?;
-        Ok(text)
+        let text = |values: Vec<&Value>| values.into_iter().map(plain).collect::<Vec<_>>().join(" ");
+        Ok(self.values(object)?.into_iter().map(text).collect())
+    }
+
+    /// Returns the values of each text and each path of the template, in order.
+    pub(super) fn values<'a>(&'a self, object: &'a Value) -> Result<Vec<Vec<&'a Value>>, IndexError> {
+        let mut values = Vec::new();
+        collect_values(&self.0, object, &mut values)?;
+        Ok(values)
     }
 }
 
@@ -54,7 +61,7 @@ impl FromStr for JsonPathTemplate {
                 rest.split_once('{').map_or((rest, None), |(text, rest)| (text, Some(rest)));
             let innermost = open.last_mut().map_or(&mut pieces, |(_, inner)| inner);
             if !before.is_empty() {
-                innermost.push(Piece::Text(before.to_owned()));
+                innermost.push(Piece::Text(before.into()));
             }
             let Some(action) = action else { break };
             let length = closing_position(action, ['{', '}']).ok_or(TemplateError::Unclosed)?;
@@ -67,7 +74,7 @@ impl FromStr for JsonPathTemplate {
                 open.last_mut().map_or(&mut pieces, |(_, outer)| outer).push(Piece::Range(path, inner));
             } else {
                 innermost.push(match action.chars().next() {
-                    Some('"' | '\'') => Piece::Text(unquote(action)),
+                    Some('"' | '\'') => Piece::Text(unquote(action).into()),
                     Some('.' | '[' | '$' | '@') => Piece::Path(action.parse()?),
                     _ => return Err(TemplateError::Unknown(action.to_owned())),
                 });
@@ -100,17 +107,18 @@ fn unquote(quoted: &str) -> String {
     text
 }
 
-fn fill(pieces: &[Piece], object: &Value, text: &mut String) -> Result<(), IndexError> {
+fn collect_values<'a>(
+    pieces: &'a [Piece],
+    object: &'a Value,
+    values: &mut Vec<Vec<&'a Value>>,
+) -> Result<(), IndexError> {
     for piece in pieces {
         match piece {
-            Piece::Text(piece) => text.push_str(piece),
-            Piece::Path(path) => {
-                let found: Vec<_> = path.find_in_bounds(object)?.into_iter().map(plain).collect();
-                text.push_str(&found.join(" "));
-            }
+            Piece::Text(text) => values.push(vec![text]),
+            Piece::Path(path) => values.push(path.find_in_bounds(object)?),
             Piece::Range(path, inner) => {
                 for object in path.find_in_bounds(object)? {
-                    fill(inner, object, text)?;
+                    collect_values(inner, object, values)?;
                 }
             }
         }

@@ -148,6 +148,8 @@ fn objects_are_printed_for_programs() {
     assert!(yaml.contains("version: \"1\"") || yaml.contains("version: '1'"), "{yaml}");
     let template = r#"jsonpath={range .items[*]}{.metadata.name}{"\t"}{.metadata.uid}{"\n"}{end}"#;
     assert_eq!(get(&server, &["pods", "-A", "-o", template]), format!("web-node-1\t{UID}\n"));
+    let arrays = get(&server, &["pods", UID, "-o", "jsonpath-as-json={.metadata.name}{.nope}"]);
+    assert_eq!(arrays, "[\n    \"web-node-1\"\n]\n[]\n");
     let template = "go-template={{range .items}}{{println .metadata.name .metadata.uid}}{{end}}";
     assert_eq!(get(&server, &["pods", "-A", "-o", template]), format!("web-node-1 {UID}\n"));
     assert_eq!(get(&server, &["pods", UID, "--template={{.metadata.name}}"]), "web-node-1");
