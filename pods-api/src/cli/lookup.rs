@@ -57,6 +57,9 @@ pub struct Lookup {
     /// Namespace of the pod, if its name is given without one [default: default, else the only one with such a pod]
     #[arg(short, long, overrides_with = "namespace", add = namespace())]
     namespace: Option<String>,
+    /// Has no effect: without --namespace, the lookup searches all namespaces
+    #[arg(short = 'A', long = "all-namespaces", hide = true, conflicts_with = "namespace")]
+    _all_namespaces: bool,
     /// Wait up to this long for a pod that does not exist yet, e.g. 5s
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,

@@ -251,6 +251,18 @@ fn finished_pod_is_found_by_the_address_that_it_has_released() {
     assert_eq!(succeed(served.command("pods-api").args(lookup)).trim(), "once true");
 }
 
+#[test]
+fn pod_is_found_by_its_network_namespace() {
+    let Some(served) = ServedNode::start(Options::default()) else { return };
+    served.kubectl(&["run", "web", "--image", TEST_IMAGE]);
+    served.both_show("started", "web", &["1/1 Running"]);
+    let run = |script: &str| succeed(served.command("sh").args(["-c", script])).trim().to_owned();
+    let name = run("ip netns identify $(pods-api get containers web -o jsonpath={..pid})");
+    for key in [format!("/var/run/netns/{name}"), name] {
+        assert_eq!(run(&format!("pods-api lookup {key} -A -o name")), "pod/web", "{key}");
+    }
+}
+
 /// A pod whose first container fails twice. Each time, the kubelet removes all containers and starts them again.
 const RESTARTS_ALL: &str = "
 apiVersion: v1
