@@ -142,7 +142,7 @@ pub(super) enum ClientError {
     #[error("an access rule hides the containers of pods from this caller\npods-api whoami shows the rule")]
     HiddenContainers,
     #[error(
-        "an access rule hides {0} from this caller, so it cannot select pods\npods-api whoami shows the rule"
+        "an access rule hides {0} from this caller, so it cannot select by that\npods-api whoami shows the rule"
     )]
     HiddenField(String),
     /// Has the paths of the fields at the top level of an object.

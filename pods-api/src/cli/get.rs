@@ -10,7 +10,7 @@ use super::arguments::parse_duration;
 use super::changes::{print_container_changes, print_pod_changes};
 use super::completion::{output_format, resource_or_pod};
 use super::connect::{connect, connect_to_pods_api, wait_for_default_server};
-use super::containers::{container_fields, containers};
+use super::containers::{STATES, container_fields, containers};
 use super::error::ClientError;
 use super::go_template::GoTemplate;
 use super::json_path::JsonPath;
@@ -23,6 +23,9 @@ use super::watches::watches;
 use crate::pod::Namespace;
 use crate::wire::Mask;
 
+/// The field that `--state` compares.
+const STATE_FIELD: &str = "status.containerStatuses.state";
+
 const EXAMPLES: &str = "\
 Examples:
   pods-api get pods -A
@@ -34,6 +37,7 @@ Examples:
   pods-api get pods -A -o custom-columns=NAME:.metadata.name,UID:.metadata.uid
   pods-api get pods -A -o json --fields metadata.name,status.podIPs
   pods-api get containers -A
+  pods-api get containers -A --state running
   pods-api get watches";
 
 /// The arguments of `get`.
@@ -46,6 +50,10 @@ pub struct Get {
     words: Vec<String>,
     #[command(flatten)]
     selection: PodSelection,
+    /// Containers in one of these states, e.g. `waiting,exited`
+    #[arg(long, value_name = "STATES", value_parser = STATES, ignore_case = true, value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["watch", "watch_only"])]
+    state: Vec<String>,
     #[arg(short, long, value_name = "FORMAT", default_value = "table", help = FORMATS, add = output_format())]
     output: OutputFormat,
     /// The same as -o go-template=TEMPLATE
@@ -149,6 +157,9 @@ impl Get {
         if let Some(field) = selection.hidden_field(&grant.visible_fields) {
             return Err(ClientError::HiddenField(field));
         }
+        if !self.state.is_empty() && !grant.visible_fields.contains(STATE_FIELD) {
+            return Err(ClientError::HiddenField(STATE_FIELD.to_owned()));
+        }
         let client = PodClient::new(channel.clone(), selection, fields, grant.visible_fields.clone());
         if self.watch {
             note_failing_sources(channel).await?;
@@ -167,8 +178,12 @@ impl Get {
         if is_of_pods {
             self.print(resource, pods, selection, &selection.describe_empty("pods", &grant))?;
         } else {
-            let message = selection.describe_empty("containers", &grant);
-            self.print(resource, containers(&pods)?, selection, &message)?;
+            let (mut containers, mut subject) = (containers(&pods)?, "containers".to_owned());
+            if !self.state.is_empty() {
+                containers.retain(|container| container.is_in(&self.state));
+                subject = format!("containers in the state {}", self.state.join(" or "));
+            }
+            self.print(resource, containers, selection, &selection.describe_empty(&subject, &grant))?;
         }
         note_failing_sources(channel.clone()).await?;
         if missing.is_empty() {
@@ -241,10 +256,13 @@ impl Get {
             ("--selector", self.selection.selector.is_some()),
             ("--field-selector", self.selection.field_selector.is_some()),
         ];
+        let of_containers = [("--state", !self.state.is_empty())];
         let useless = match resource {
-            ObjectKind::Pods => None,
+            ObjectKind::Pods => of_containers.iter().find(|(_, is_given)| *is_given),
             ObjectKind::Containers => of_pods.iter().find(|(_, is_given)| *is_given),
-            ObjectKind::Watches => of_pods.iter().chain(&of_lists).find(|(_, is_given)| *is_given),
+            ObjectKind::Watches => {
+                of_pods.iter().chain(&of_containers).chain(&of_lists).find(|(_, is_given)| *is_given)
+            }
         };
         useless
             .map_or(Ok(()), |(flag, _)| Err(ClientError::Useless { flag, resource: self.words[0].clone() }))

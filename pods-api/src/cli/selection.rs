@@ -71,7 +71,7 @@ pub(super) struct PodSelection {
     #[arg(short = 'l', long, overrides_with = "selector", value_name = "SELECTOR", value_parser = Selector::parse)]
     pub(super) selector: Option<Selector>,
     /// Pods whose fields match, e.g. `status.phase=Running,spec.hostNetwork!=true`
-    #[arg(long, value_name = "SELECTOR", value_parser = FieldSelector::parse)]
+    #[arg(long, value_name = "SELECTOR", value_parser = parse_field_selector)]
     pub(super) field_selector: Option<FieldSelector>,
     /// Empty for all pods.
     #[arg(skip)]
@@ -185,6 +185,14 @@ impl PodSelection {
     fn own_namespace(&self) -> &str {
         self.namespace.as_deref().filter(|namespace| !namespace.is_empty()).unwrap_or("default")
     }
+}
+
+/// Parses `--field-selector`. Points to `--state` if the user selects containers by their state.
+fn parse_field_selector(text: &str) -> Result<FieldSelector, String> {
+    FieldSelector::parse(text).map_err(|error| match text.trim_start_matches('.').starts_with("state") {
+        true => "this selects pods; select containers with --state, such as --state running".to_owned(),
+        false => error.to_string(),
+    })
 }
 
 #[cfg(test)]

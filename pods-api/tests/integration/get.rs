@@ -193,6 +193,21 @@ fn pods_are_selected_cut_and_sorted() {
 }
 
 #[test]
+fn containers_are_selected_by_their_state() {
+    let server = serve_web();
+    let select = |states| get(&server, &["containers", "-A", "--state", states, "-o", "jsonpath={..pod}"]);
+    assert_eq!((&*select("exited,waiting"), &*select("Running")), ("web-node-1", ""));
+    for (arguments, expected) in [
+        (&["containers", "-A", "--state=running"][..], "no containers in the state running on this node"),
+        (&["containers", "--field-selector=state=Running"], "select containers with --state"),
+        (&["pods", "--state=running"], "--state has no effect on pods"),
+    ] {
+        let output = server.client(&[&["get"], arguments].concat());
+        assert!(stderr(&output).contains(expected), "{}", stderr(&output));
+    }
+}
+
+#[test]
 fn command_waits_for_the_rate_limit() {
     let manifest = pod_manifest(&serde_json::json!({"name": "web"}));
     let setup = Setup::new().argument("--rate-limit-qps=1").argument("--rate-limit-burst=1");
@@ -228,6 +243,8 @@ fn hidden_fields_are_printed_as_hyphens() {
         stderr(&restricted),
         "an access rule hides the namespace web from this caller; it shows shop\n"
     );
+    let by_state = stderr(&server.client(&["get", "containers", "-A", "--state=running"]));
+    assert!(by_state.contains("containerStatuses.state from this caller"), "{by_state}");
     let containers = server.client(&["get", "containers", "-A"]);
     assert!(
         !containers.status.success() && stderr(&containers).contains("whoami"),
