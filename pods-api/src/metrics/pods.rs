@@ -23,7 +23,7 @@ pub(crate) fn watch(scrape: &mut Scrape<'_>, hub: &Hub) -> fmt::Result {
     )?;
     scrape.gauge(
         "pods_api_watch_pinned_bytes",
-        "Bytes kept only because a watcher has not read them yet",
+        "Bytes kept for watchers, measured before they read the latest change",
         stats.pinned_bytes(),
     )?;
     scrape.counter(
