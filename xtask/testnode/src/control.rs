@@ -114,6 +114,8 @@ impl TestNode {
     pub(crate) fn launch(&mut self, component: Component) -> Result<(), NodeError> {
         let _ = fs::remove_file(self.stop_marker(component));
         let path = self.log_path(component);
+        // Keep the log of the previous run. There is none at the first start.
+        let _ = fs::rename(&path, path.with_extension("previous.log"));
         let log = File::create(&path).map_err(NodeError::at("creating", &path))?;
         let mut command = self.command(component.name())?;
         // The component must not get the settings of the test or the test runner.
