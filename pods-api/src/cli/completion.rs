@@ -78,7 +78,17 @@ pub(super) fn resource_or_pod() -> ArgValueCompleter {
 
 /// Completes the value of `-o`.
 pub(super) fn output_format() -> ArgValueCompleter {
-    let names = ["table", "wide", "json", "yaml", "name", "jsonpath=", "go-template=", "custom-columns="];
+    let names = [
+        "table",
+        "wide",
+        "json",
+        "yaml",
+        "name",
+        "jsonpath=",
+        "jsonpath-as-json=",
+        "go-template=",
+        "custom-columns=",
+    ];
     ArgValueCompleter::new(move |typed: &OsStr| starting_with(typed, names.map(str::to_owned)))
 }
 

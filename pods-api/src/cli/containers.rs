@@ -25,7 +25,7 @@ const SHORT_MESSAGE: usize = 300;
 const RUNNING: &str = "Running";
 const WAITING: &str = "Waiting";
 const EXITED: &str = "Exited";
-/// The pod has failed before the container was created, for example because the kubelet refused it.
+/// The pod has failed before the container was created: the kubelet has refused it, or an init container has failed.
 const NEVER_STARTED: &str = "NeverStarted";
 
 /// The values of `--state`.
@@ -85,7 +85,7 @@ impl ListedContainer {
     }
 
     /// Whether the container is in one of these states. Ignores the case of letters.
-    pub(super) fn is_in(&self, states: &[String]) -> bool {
+    pub(super) fn has_any_state(&self, states: &[String]) -> bool {
         states.iter().any(|state| state.eq_ignore_ascii_case(self.state))
     }
 
@@ -163,7 +163,6 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
     containers.extend(status.container_statuses.iter().map(|container| listed("app", container)));
     containers.extend(status.ephemeral_container_statuses.iter().map(|debug| listed("ephemeral", debug)));
     let init = spec.init_containers.iter().map(|init| (init_kind(init.restart_policy() == "Always"), init));
-    let state = if status.phase() == "Failed" { NEVER_STARTED } else { WAITING };
     for (kind, planned) in init.chain(spec.containers.iter().map(|container| ("app", container))) {
         if containers.iter().all(|known| known.name != planned.name()) {
             containers.push(ListedContainer {
@@ -173,13 +172,18 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
                 name: planned.name().to_owned(),
                 kind,
                 image: planned.image().to_owned(),
-                state: if shows_states { state } else { HIDDEN },
+                state: if shows_states { WAITING } else { HIDDEN },
                 // If the kubelet has refused the pod, these say why.
                 reason: status.reason().to_owned(),
                 message: status.message().to_owned(),
                 ..Default::default()
             });
         }
+    }
+    let has_never_run =
+        |it: &&mut ListedContainer| it.state == WAITING && it.id.is_empty() && it.last_exit.is_none();
+    if status.phase() == "Failed" {
+        containers.iter_mut().filter(has_never_run).for_each(|container| container.state = NEVER_STARTED);
     }
     containers
 }

@@ -9,6 +9,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 use super::json_path::IndexError;
+use super::network_namespace::NetworkNamespaceError;
 use super::selection::NamedPod;
 use crate::config::KUBELET_SOCKET;
 
@@ -134,6 +135,8 @@ pub(super) enum ClientError {
          a container, give --container"
     )]
     NoSuchProcess(String),
+    #[error(transparent)]
+    NetworkNamespace(#[from] NetworkNamespaceError),
     /// `elsewhere` are the pods with these names in other namespaces. `is_of_pods` is false if the user asked for
     /// containers.
     #[error("{}", no_such_pods(.names, .elsewhere, *.is_of_pods))]
@@ -141,9 +144,7 @@ pub(super) enum ClientError {
     /// Every pod has containers, so the server has left them out.
     #[error("an access rule hides the containers of pods from this caller\npods-api whoami shows the rule")]
     HiddenContainers,
-    #[error(
-        "an access rule hides {0} from this caller, so it cannot select by that\npods-api whoami shows the rule"
-    )]
+    #[error("cannot select by {0}: an access rule hides it from this caller\npods-api whoami shows the rule")]
     HiddenField(String),
     /// Has the paths of the fields at the top level of an object.
     #[error("the field of --sort-by does not exist; the fields are {}, as -o json shows them", .0.join(", "))]

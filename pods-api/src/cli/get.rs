@@ -23,8 +23,8 @@ use super::watches::watches;
 use crate::pod::Namespace;
 use crate::wire::Mask;
 
-/// The field that `--state` compares.
-const STATE_FIELD: &str = "status.containerStatuses.state";
+/// The fields that `--state` compares.
+const STATE_FIELDS: [&str; 2] = ["status.containerStatuses.state", "status.initContainerStatuses.state"];
 
 const EXAMPLES: &str = "\
 Examples:
@@ -50,7 +50,7 @@ pub struct Get {
     words: Vec<String>,
     #[command(flatten)]
     selection: PodSelection,
-    /// Containers in one of these states, e.g. `waiting,exited`
+    /// Containers in one of these states, e.g. `waiting,exited`. Not with --watch
     #[arg(long, value_name = "STATES", value_parser = STATES, ignore_case = true, value_delimiter = ',')]
     #[arg(conflicts_with_all = ["watch", "watch_only"])]
     state: Vec<String>,
@@ -157,8 +157,9 @@ impl Get {
         if let Some(field) = selection.hidden_field(&grant.visible_fields) {
             return Err(ClientError::HiddenField(field));
         }
-        if !self.state.is_empty() && !grant.visible_fields.contains(STATE_FIELD) {
-            return Err(ClientError::HiddenField(STATE_FIELD.to_owned()));
+        let hidden = STATE_FIELDS.into_iter().find(|field| !grant.visible_fields.contains(field));
+        if let Some(field) = hidden.filter(|_| !self.state.is_empty()) {
+            return Err(ClientError::HiddenField(field.to_owned()));
         }
         let client = PodClient::new(channel.clone(), selection, fields, grant.visible_fields.clone());
         if self.watch {
@@ -180,8 +181,9 @@ impl Get {
         } else {
             let (mut containers, mut subject) = (containers(&pods)?, "containers".to_owned());
             if !self.state.is_empty() {
-                containers.retain(|container| container.is_in(&self.state));
-                subject = format!("containers in the state {}", self.state.join(" or "));
+                containers.retain(|container| container.has_any_state(&self.state));
+                let owner = if selection.names.is_empty() { "" } else { " of the named pods" };
+                subject = format!("containers{owner} in the state {}", self.state.join(" or "));
             }
             self.print(resource, containers, selection, &selection.describe_empty(&subject, &grant))?;
         }
@@ -208,10 +210,10 @@ impl Get {
         if let Some(path) = &self.sort_by {
             objects = sort_by(objects, path, resource == ObjectKind::Pods && path.is_pod_field())?;
         }
-        let is_named = !selection.names.is_empty();
-        if objects.is_empty() && (is_named || self.ignore_not_found || self.output.is_table()) {
-            // The caller reports missing names as an error.
-            return if is_named || self.ignore_not_found { Ok(()) } else { print_note(message_if_empty) };
+        // The caller reports missing names as an error. With `--state`, a pod can exist and still have no row.
+        let is_missing = !selection.names.is_empty() && self.state.is_empty();
+        if objects.is_empty() && (is_missing || self.ignore_not_found || self.output.is_table()) {
+            return if is_missing || self.ignore_not_found { Ok(()) } else { print_note(message_if_empty) };
         }
         let options = self.table_options(selection);
         let mut printer = Printer::new(self.output, options);

@@ -1,4 +1,5 @@
-//! `lookup`: finds one pod by its UID, name, address, container, process or cgroup. Can wait until the pod exists.
+//! `lookup`: finds one pod by its UID, name, address, container, process, cgroup or network namespace. Can wait
+//! until the pod exists.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ use super::connect::{
 use super::containers::short_id;
 use super::error::ClientError;
 use super::lookup_key::{KeyArguments, container_of_path, other_meaning};
+use super::network_namespace::NetworkNamespace;
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
 use super::pods::{ShownPod, full_name, note_hidden_namespaces, own_grant, pods_named};
 use super::status::note_failing_sources;
@@ -58,7 +60,7 @@ pub struct Lookup {
     #[arg(short, long, overrides_with = "namespace", add = namespace())]
     namespace: Option<String>,
     /// Has no effect: without --namespace, the lookup searches all namespaces
-    #[arg(short = 'A', long = "all-namespaces", hide = true, conflicts_with = "namespace")]
+    #[arg(short = 'A', long = "all-namespaces", hide = true)]
     _all_namespaces: bool,
     /// Wait up to this long for a pod that does not exist yet, e.g. 5s
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
@@ -81,7 +83,11 @@ impl Lookup {
         wait_until_ready(&channel).await?;
         let grant = own_grant(channel.clone()).await?;
         let word = self.key.word().map(str::to_owned);
-        let key = self.key.key(self.namespace.as_deref().unwrap_or_default());
+        let (start, wait) = (Instant::now(), self.wait.unwrap_or_default());
+        let key = match word.as_deref().and_then(NetworkNamespace::parse) {
+            Some(namespace) => Some(Key::PodUid(namespace.pod_uid(wait).await?)),
+            None => self.key.key(self.namespace.as_deref().unwrap_or_default()),
+        };
         let max = if has_any_namespace(key.as_ref()) { NAMESPACE_WAIT } else { MAX_CALL_WAIT };
         let other_key = word.as_deref().and_then(other_meaning);
         let call = async |wait| match look_up(&channel, key.clone(), wait).await {
@@ -91,7 +97,7 @@ impl Lookup {
             answer => answer,
         };
         let has_ended = |answer: &LookupResponse| answer.deleted || answer.address_released;
-        let response = repeat(self.wait.unwrap_or_default(), max, call, has_ended).await;
+        let response = repeat(wait.saturating_sub(start.elapsed()), max, call, has_ended).await;
         if response.as_ref().is_err_and(ClientError::is_missing_pod) {
             note_hidden_namespaces(&grant)?;
         }

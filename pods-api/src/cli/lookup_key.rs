@@ -2,14 +2,13 @@
 
 use std::fs;
 use std::net::{AddrParseError, IpAddr, SocketAddr};
-use std::path::Path;
 
 use clap::Args;
 use pods_api_proto::podsapi::v1::NamespacedName;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 
 use super::completion::{pod, pod_or_path};
-use super::processes::pods_in_network_namespace;
+use super::network_namespace::NetworkNamespace;
 use super::selection::NamedPod;
 use crate::kernel::is_uid;
 
@@ -30,9 +29,6 @@ const CONTAINER: &str = "container/";
 
 /// What precedes the path of a cgroup in a message that the kernel writes before an OOM kill.
 const STATISTICS: &str = "Memory cgroup stats for ";
-
-/// The directories in which container runtimes keep network namespaces. Usually they are the same directory.
-const NETWORK_NAMESPACES: [&str; 2] = ["/run/netns", "/var/run/netns"];
 
 /// The key of the lookup: exactly one of these.
 #[derive(Debug, Args)]
@@ -199,32 +195,13 @@ fn parse_word(text: &str) -> Result<String, String> {
     if text.trim().contains('\n') {
         return Err("it has several lines; look up one at a time".to_owned());
     }
-    // `ip netns` prints only the name. containerd creates names like this.
-    if text.strip_prefix("cni-").is_some_and(is_uid) {
-        return pod_of_network_namespace(&Path::new(NETWORK_NAMESPACES[0]).join(text));
-    }
-    if NETWORK_NAMESPACES.iter().any(|directory| Path::new(text).parent() == Some(directory.as_ref())) {
-        return pod_of_network_namespace(text.as_ref());
-    }
-    if text.starts_with('/') && key_of(text).is_none() {
+    if text.starts_with('/') && key_of(text).is_none() && NetworkNamespace::parse(text).is_none() {
         return Err(
             "the path names no pod; give the path of a log, volume, cgroup, network namespace or process"
                 .to_owned(),
         );
     }
     Ok(text.to_owned())
-}
-
-/// Returns the UID of the pod whose processes are in a network namespace.
-fn pod_of_network_namespace(file: &Path) -> Result<String, String> {
-    let pods = pods_in_network_namespace(file);
-    let pods = pods.map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-    let pods: Vec<_> = pods.iter().map(ToString::to_string).collect();
-    match &*pods {
-        [] => Err("found no process of a pod in this network namespace; run this as root, and in a pod with hostPID".to_owned()),
-        [only] => Ok(only.clone()),
-        _ => Err(format!("several pods have processes in this network namespace: {}", pods.join(" "))),
-    }
 }
 
 /// Parses an address as logs show it: possibly in a URL, with a port, and in Java with a slash before it.
@@ -421,7 +398,6 @@ mod tests {
             (&["4711\n4712"], "several lines"),
             (&[""], "it is empty"),
             (&["/var/lib/containerd/snapshots/12/fs"], "the path names no pod"),
-            (&["/run/netns/no-such-namespace"], "cannot read /run/netns/no-such-namespace"),
             (&[], "required"),
         ] {
             let error = key(arguments).unwrap_err();

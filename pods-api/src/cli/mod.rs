@@ -17,6 +17,7 @@ mod json_path;
 mod kubeconfig;
 mod lookup;
 mod lookup_key;
+mod network_namespace;
 mod output;
 mod pods;
 mod processes;
@@ -46,7 +47,7 @@ use error::ClientError;
 pub enum Command {
     /// Show the pods of this node, their containers, or the open watches
     Get(get::Get),
-    /// Find one pod by its UID, name, address, container, process or cgroup
+    /// Find one pod by its UID, name, address, container, process, cgroup or network namespace
     Lookup(lookup::Lookup),
     /// Show how the server identifies this caller, and what it may do
     Whoami(whoami::WhoAmI),

@@ -189,10 +189,9 @@ impl PodSelection {
 
 /// Parses `--field-selector`. Points to `--state` if the user selects containers by their state.
 fn parse_field_selector(text: &str) -> Result<FieldSelector, String> {
-    FieldSelector::parse(text).map_err(|error| match text.trim_start_matches('.').starts_with("state") {
-        true => "this selects pods; select containers with --state, such as --state running".to_owned(),
-        false => error.to_string(),
-    })
+    let advice =
+        if text.contains("state") { "; select containers with --state, such as --state running" } else { "" };
+    FieldSelector::parse(text).map_err(|error| format!("{error}{advice}"))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ pub(super) struct JsonPathTemplate(Vec<Piece>);
 
 #[derive(Debug, Clone)]
 enum Piece {
-    /// A JSON string.
+    /// Literal text, stored as a `Value` so that [`JsonPathTemplate::values`] can borrow it.
     Text(Value),
     /// All values at the path, separated by spaces.
     Path(JsonPath),
@@ -40,7 +40,7 @@ impl JsonPathTemplate {
         Ok(self.values(object)?.into_iter().map(text).collect())
     }
 
-    /// Returns the values of each text and each path of the template, in order.
+    /// Returns one list of values for each literal text and each path, in order.
     pub(super) fn values<'a>(&'a self, object: &'a Value) -> Result<Vec<Vec<&'a Value>>, IndexError> {
         let mut values = Vec::new();
         collect_values(&self.0, object, &mut values)?;

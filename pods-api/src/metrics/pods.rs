@@ -23,7 +23,7 @@ pub(crate) fn watch(scrape: &mut Scrape<'_>, hub: &Hub) -> fmt::Result {
     )?;
     scrape.gauge(
         "pods_api_watch_pinned_bytes",
-        "Bytes kept for watchers, measured before they read the latest change",
+        "Bytes that watchers had not read at the latest change. Can be above zero although no watcher is behind",
         stats.pinned_bytes(),
     )?;
     scrape.counter(

@@ -372,7 +372,7 @@ fn bash_completes_commands_and_names_of_pods() {
         ("get pods -n shop web", "web-node-1"),
         ("lookup shop/", "shop/web-node-1"),
         ("lookup /proc/self/cgro", "/proc/self/cgroup"),
-        ("get pods -o j", "json jsonpath="),
+        ("get pods -o j", "json jsonpath= jsonpath-as-json="),
         ("get pods --no", "--no-headers"),
     ] {
         // As bash does after a tab: the function gets the program, the word to complete and the word before it.

@@ -197,6 +197,8 @@ fn containers_are_selected_by_their_state() {
     let server = serve_web();
     let select = |states| get(&server, &["containers", "-A", "--state", states, "-o", "jsonpath={..pod}"]);
     assert_eq!((&*select("exited,waiting"), &*select("Running")), ("web-node-1", ""));
+    let none = json(&get(&server, &["containers", UID, "--state=exited", "-o", "json"]));
+    assert_eq!(none["items"], serde_json::json!([]), "the pod exists");
     for (arguments, expected) in [
         (&["containers", "-A", "--state=running"][..], "no containers in the state running on this node"),
         (&["containers", "--field-selector=state=Running"], "select containers with --state"),
@@ -230,7 +232,11 @@ fn hidden_fields_are_printed_as_hyphens() {
         [("--field-selector=spec.nodeName=node-1", "spec.nodeName"), ("-lapp", "labels.`app`")]
     {
         let output = server.client(&["get", "pods", "-A", selector]);
-        assert!(stderr(&output).contains(&format!("{field} from this caller")), "{}", stderr(&output));
+        assert!(
+            stderr(&output).contains(&format!("{field}: an access rule hides it")),
+            "{}",
+            stderr(&output)
+        );
     }
     let rule = format!("--allow=uid={uid},namespaces=shop");
     let of_shop = Setup::new().argument(&rule).start();
@@ -244,7 +250,7 @@ fn hidden_fields_are_printed_as_hyphens() {
         "an access rule hides the namespace web from this caller; it shows shop\n"
     );
     let by_state = stderr(&server.client(&["get", "containers", "-A", "--state=running"]));
-    assert!(by_state.contains("containerStatuses.state from this caller"), "{by_state}");
+    assert!(by_state.contains("containerStatuses.state: an access rule hides it"), "{by_state}");
     let containers = server.client(&["get", "containers", "-A"]);
     assert!(
         !containers.status.success() && stderr(&containers).contains("whoami"),

@@ -159,7 +159,7 @@ A debug build of pods-api runs on the node without flags. From another terminal,
   {}
       after the stop, run pods-api with flags. The DaemonSet needs this stop, too
 
-Its log: {} (after a restart, the one before it is pods-api.previous.log)
+Its log: {} (a restart renames it to pods-api.previous.log)
 Ctrl-C removes everything.
 ",
         command("run -- pods-api get pods -A"),

@@ -59,6 +59,9 @@ fn started_and_planned_containers_are_listed() {
     pod.metadata.as_mut().unwrap().deletion_timestamp = Some(Time::default());
     let reasons: Vec<_> = pod_containers(&pod, true).into_iter().map(|it| it.reason).collect();
     assert_eq!(reasons, ["", "", "Terminating", "", ""]);
+    pod.status.as_mut().unwrap().phase = Some("Failed".into());
+    let states: Vec<_> = pod_containers(&pod, true).into_iter().map(|it| it.state).collect();
+    assert_eq!(states, [NEVER_STARTED, NEVER_STARTED, RUNNING, HIDDEN, NEVER_STARTED]);
 }
 
 #[test]
