@@ -42,7 +42,7 @@ pub struct RateConfig {
 
 /// The caller has called too often. The message begins with that of the kubelet, which clients compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("rejected by rate limit: at most {per_second} {} a second, and {burst} at once", .class.description())]
+#[error("rejected by rate limit: at most {per_second} {} a second, and {burst} in a burst", .class.description())]
 pub struct RateLimited {
     class: RateClass,
     per_second: NonZeroU32,
@@ -165,7 +165,7 @@ mod tests {
         let limited = share.take_token(RateClass::Pods).unwrap_err();
         let delay = limited.retry_after;
         assert!(!delay.is_zero() && delay <= Duration::from_secs(1), "{delay:?}");
-        let message = "rejected by rate limit: at most 1 lists and gets a second, and 10 at once";
+        let message = "rejected by rate limit: at most 1 lists and gets a second, and 10 in a burst";
         assert_eq!(limited.to_string(), message);
     }
 

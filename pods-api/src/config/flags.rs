@@ -131,7 +131,7 @@ pub struct ServeArgs {
     /// ListPods and GetPod calls per second of each caller. Also the limit for Lookup, and for each other kind of call
     #[arg(long, env = "PODS_API_RATE_LIMIT_QPS", default_value = "100", value_name = "N", help_heading = LIMITS)]
     pub(super) rate_limit_qps: NonZeroU32,
-    /// ListPods and GetPod calls that a caller can make at once before the rate limit applies
+    /// ListPods and GetPod calls that a caller can make in a burst before the rate limit applies
     #[arg(long, env = "PODS_API_RATE_LIMIT_BURST", default_value = "10", value_name = "N", help_heading = LIMITS)]
     pub(super) rate_limit_burst: NonZeroU32,
     /// What the rate limit of ListPods and GetPod applies to: each caller (a pod, else a program of root, else a user),

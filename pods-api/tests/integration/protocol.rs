@@ -285,7 +285,7 @@ fn rate_limited_calls_get_a_retry_delay_and_are_counted_separately() {
     let answers: Vec<_> = (0..15).map(|_| client.run(LIST, &[], &[])).collect();
     let rejected: Vec<_> = answers.iter().filter(|answer| answer.code() == Code::ResourceExhausted).collect();
     assert!((3..=5).contains(&rejected.len()), "10 at once, then one a second: {}", rejected.len());
-    let message = "rejected by rate limit: at most 1 lists and gets a second, and 10 at once";
+    let message = "rejected by rate limit: at most 1 lists and gets a second, and 10 in a burst";
     assert_eq!(rejected[0].status(), (Code::ResourceExhausted, message));
     assert!(!rejected[0].field("grpc-status-details-bin").is_empty(), "RetryInfo");
     let counted = "kubelet_pod_requests_list_total{server_api_version=\"v1alpha1\",status_code=";

@@ -178,7 +178,7 @@ fn every_call_has_a_rate_limit() {
     let rates = |tokens| NonZeroU32::new(tokens).unwrap();
     let rates = RateConfig { per_second: rates(1), burst: rates(3), ..RateConfig::default() };
     let node = Node::with(Shares::new(ResourceLimits { watches: 20, ..ResourceLimits::default() }, rates));
-    let limited = |calls| format!("rejected by rate limit: at most 1 {calls} at once");
+    let limited = |calls| format!("rejected by rate limit: at most 1 {calls} in a burst");
     let mut stranger = node.connect(STRANGER);
     for path in [WHO_AM_I, HEALTH] {
         let (calls, refusal) = flood(&mut node.connect(STRANGER), |stream| begin(stream, path, &[]));
