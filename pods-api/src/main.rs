@@ -42,7 +42,8 @@ fn main() -> ExitCode {
     if cli::complete(Program::command) {
         return ExitCode::SUCCESS;
     }
-    let program = match Program::try_parse_from(cli::arrange_arguments(std::env::args_os())) {
+    let arguments = cli::arrange_arguments(std::env::args_os());
+    let program = match Program::try_parse_from(&arguments) {
         Ok(program) => program,
         Err(mut error) => {
             // For an unknown flag, clap suggests to pass it as the name of a pod. No pod has such a name.
@@ -50,9 +51,11 @@ fn main() -> ExitCode {
             if tip.is_some_and(|tip| tip.contains("as a value")) {
                 error.remove(ContextKind::Suggested);
             }
-            if let Some(ContextValue::String(command)) = error.get(ContextKind::InvalidSubcommand)
-                && let Some(advice) = cli::advice_for_kubectl_command(command)
-            {
+            let advice = match error.get(ContextKind::InvalidSubcommand) {
+                Some(ContextValue::String(command)) => cli::advice_for_kubectl_command(command),
+                _ => cli::advice_for_several_processes(&arguments),
+            };
+            if let Some(advice) = advice {
                 error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice.into()]));
             }
             let code = if error.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS };

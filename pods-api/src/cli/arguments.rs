@@ -53,6 +53,14 @@ pub fn advice_for_kubectl_command(command: &str) -> Option<&'static str> {
     })
 }
 
+/// Says what to do if `lookup` has got several PIDs, as from `$(pidof NAME)`.
+pub fn advice_for_several_processes(arguments: &[OsString]) -> Option<&'static str> {
+    let is_number = |argument: &OsString| argument.to_str().is_some_and(|text| text.parse::<u32>().is_ok());
+    let has_several = arguments.windows(2).any(|pair| pair.iter().all(is_number));
+    (has_several && arguments.get(1)? == "lookup")
+        .then_some("look up one process at a time; pidof -s prints only one PID")
+}
+
 /// Parses a duration such as `500ms` or `1m30s`. As in kubectl, a number without a unit means seconds.
 pub(super) fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     if let Ok(seconds) = text.parse::<u32>() {

@@ -38,7 +38,7 @@ use clap::{Args, Subcommand};
 
 use crate::causes::with_causes;
 use crate::config::{EXIT_USAGE, socket_parser};
-pub use arguments::{advice_for_kubectl_command, arrange_arguments};
+pub use arguments::{advice_for_kubectl_command, advice_for_several_processes, arrange_arguments};
 pub use completion::complete;
 use error::ClientError;
 

@@ -317,6 +317,8 @@ fn useless_arguments_are_rejected_before_connecting() {
         (&["get", "pods", "--output-watch-events"], "--output-watch-events has no effect on a list"),
         (&["get", "watches", "web"], "a name has no effect on watches"),
         (&["get", "pods", "-o", "jsonpath={.metadata"], "a brace is not closed"),
+        (&["lookup", "7", "8"], "look up one process at a time"),
+        (&["lookup", "--pid", "7", "8"], "look up one process at a time"),
         (&["doctor", "--admin", "localhost"], "give one like 127.0.0.1:9477"),
     ] {
         let output = binary().args(arguments).env("PODS_API_SOCKET", "/no/such/socket").output().unwrap();
