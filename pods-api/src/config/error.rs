@@ -29,7 +29,9 @@ pub(crate) enum ConfigError {
          node, like 10.0.0.7:10270"
     )]
     TlsAuthority(PathBuf),
-    #[error("--admin {0}: not an address and port; give one like 127.0.0.1:9477, or none")]
+    #[error(
+        "--admin {0}: not an address and port; give one like 127.0.0.1:9477, 0.0.0.0:9477 for all addresses, or none"
+    )]
     Admin(String),
     #[error(
         "--cri-socket {0:?}: not a UNIX socket; give one like /run/containerd/containerd.sock, or auto, or none"
