@@ -24,7 +24,9 @@ pub(super) struct NetworkNamespace(PathBuf);
 /// Why a network namespace leads to no pod.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NetworkNamespaceError {
-    #[error("cannot read {}: {}\nip netns lists the network namespaces. A pod needs the node's /run/netns", .0.display(), .1)]
+    #[error(
+        "cannot read {0}: {1}\nip netns lists the network namespaces; in a pod, mount the node's /run/netns"
+    )]
     Unreadable(PathBuf, io::Error),
     #[error(
         "no pod has a process in this network namespace\nthe sandbox starts only after the CNI plugins have run, so a \
