@@ -53,7 +53,7 @@ pub fn advice_for_kubectl_command(command: &str) -> Option<&'static str> {
     })
 }
 
-/// Says what to do if `lookup` has got several PIDs, as from `$(pidof NAME)`.
+/// Says what to do if the user gave `lookup` several PIDs, as from `$(pidof NAME)`.
 pub fn advice_for_several_processes(arguments: &[OsString]) -> Option<&'static str> {
     let is_number = |argument: &OsString| argument.to_str().is_some_and(|text| text.parse::<u32>().is_ok());
     let has_several = arguments.windows(2).any(|pair| pair.iter().all(is_number));

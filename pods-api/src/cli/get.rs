@@ -15,16 +15,15 @@ use super::error::ClientError;
 use super::go_template::GoTemplate;
 use super::json_path::JsonPath;
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
-use super::pods::{PodClient, column_fields, full_name, note_hidden_namespaces, own_grant, pods_named};
+use super::pods::{
+    PodClient, column_fields, full_name, hidden_state_field, note_hidden_namespaces, own_grant, pods_named,
+};
 use super::selection::{NamedPod, PodSelection};
 use super::sort::sort_by;
 use super::status::note_failing_sources;
 use super::watches::watches;
 use crate::pod::Namespace;
 use crate::wire::Mask;
-
-/// The fields that `--state` compares.
-const STATE_FIELDS: [&str; 2] = ["status.containerStatuses.state", "status.initContainerStatuses.state"];
 
 const EXAMPLES: &str = "\
 Examples:
@@ -157,8 +156,7 @@ impl Get {
         if let Some(field) = selection.hidden_field(&grant.visible_fields) {
             return Err(ClientError::HiddenField(field));
         }
-        let hidden = STATE_FIELDS.into_iter().find(|field| !grant.visible_fields.contains(field));
-        if let Some(field) = hidden.filter(|_| !self.state.is_empty()) {
+        if let Some(field) = hidden_state_field(&grant.visible_fields).filter(|_| !self.state.is_empty()) {
             return Err(ClientError::HiddenField(field.to_owned()));
         }
         let client = PodClient::new(channel.clone(), selection, fields, grant.visible_fields.clone());
@@ -176,7 +174,9 @@ impl Get {
         let pods = client.list().await?;
         let missing = if self.ignore_not_found { Vec::new() } else { client.missing(&pods) };
         let selection = &client.selection;
-        if is_of_pods {
+        if pods.is_empty() && !missing.is_empty() {
+            // Print only the error below, as kubectl does.
+        } else if is_of_pods {
             self.print(resource, pods, selection, &selection.describe_empty("pods", &grant))?;
         } else {
             let (mut containers, mut subject) = (containers(&pods)?, "containers".to_owned());
@@ -210,10 +210,8 @@ impl Get {
         if let Some(path) = &self.sort_by {
             objects = sort_by(objects, path, resource == ObjectKind::Pods && path.is_pod_field())?;
         }
-        // The caller reports missing names as an error. With `--state`, a pod can exist and still have no row.
-        let is_missing = !selection.names.is_empty() && self.state.is_empty();
-        if objects.is_empty() && (is_missing || self.ignore_not_found || self.output.is_table()) {
-            return if is_missing || self.ignore_not_found { Ok(()) } else { print_note(message_if_empty) };
+        if objects.is_empty() && (self.ignore_not_found || self.output.is_table()) {
+            return if self.ignore_not_found { Ok(()) } else { print_note(message_if_empty) };
         }
         let options = self.table_options(selection);
         let mut printer = Printer::new(self.output, options);

@@ -3,13 +3,13 @@
 //! The client reads `/proc` itself, because the server does not track network namespaces.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use std::{fs, io};
 
-use super::processes::processes;
-use crate::kernel::{CgroupRoot, PodPath, is_uid};
+use super::processes::{find_in_cgroups, processes};
+use crate::kernel::is_uid;
 
 /// The directories in which container runtimes keep network namespaces. Usually they are the same directory.
 const DIRECTORIES: [&str; 2] = ["/run/netns", "/var/run/netns"];
@@ -33,7 +33,7 @@ pub(super) enum NetworkNamespaceError {
          plugin must use K8S_POD_UID. Otherwise run this as root; a pod also needs hostPID"
     )]
     NoPod,
-    #[error("several pods have processes in this network namespace: {}", .0.join(" "))]
+    #[error("several pods have processes in this network namespace; give one of their UIDs: {}", .0.join(" "))]
     SeveralPods(Vec<String>),
 }
 
@@ -52,34 +52,26 @@ impl NetworkNamespace {
     pub(super) async fn pod_uid(&self, wait: Duration) -> Result<String, NetworkNamespaceError> {
         let start = Instant::now();
         loop {
-            let error = match self.pod_uids() {
-                Ok(pods) if pods.len() > 1 => return Err(NetworkNamespaceError::SeveralPods(pods)),
-                Ok(mut pods) => match pods.pop() {
-                    Some(pod) => return Ok(pod),
-                    None => NetworkNamespaceError::NoPod,
-                },
-                Err(error) => NetworkNamespaceError::Unreadable(self.0.clone(), error),
-            };
-            if start.elapsed() >= wait {
-                return Err(error);
+            let found = self.find_pod();
+            if found.is_ok() || start.elapsed() >= wait {
+                return found;
             }
             tokio::time::sleep(POLL).await;
         }
     }
 
-    /// Returns the UIDs of all pods that have a process in this namespace.
-    fn pod_uids(&self) -> io::Result<Vec<String>> {
+    fn find_pod(&self) -> Result<String, NetworkNamespaceError> {
         let identity = |file: &Path| file.metadata().map(|status| (status.dev(), status.ino()));
-        let namespace = identity(&self.0)?;
+        let namespace =
+            identity(&self.0).map_err(|error| NetworkNamespaceError::Unreadable(self.0.clone(), error))?;
         let is_inside =
             |pid: &i32| identity(format!("/proc/{pid}/ns/net").as_ref()).is_ok_and(|own| own == namespace);
-        let root = CgroupRoot::new("/");
-        let pod = |pid| {
-            let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-            cgroups.lines().find_map(|line| PodPath::parse(line, &root)?.uid.usual_uid())
-        };
-        let pods: BTreeSet<_> = processes().filter(is_inside).filter_map(pod).collect();
-        Ok(pods.iter().map(ToString::to_string).collect())
+        let pod = |pid| find_in_cgroups(pid, |path| Some(path.uid.usual_uid()?.to_string()));
+        let mut pods: BTreeSet<_> = processes().filter(is_inside).filter_map(pod).collect();
+        if pods.len() > 1 {
+            return Err(NetworkNamespaceError::SeveralPods(pods.into_iter().collect()));
+        }
+        pods.pop_first().ok_or(NetworkNamespaceError::NoPod)
     }
 }
 

@@ -212,7 +212,7 @@ impl ShownPod {
     pub(super) fn new(bytes: Bytes, pod: Pod, visible: &Mask) -> Self {
         let row = PodRow::new(&pod, Now::read().unix_seconds, visible);
         let created = creation_time(&pod).filter(|_| visible.contains(CREATION));
-        let shows_states = visible.contains("status.containerStatuses.state");
+        let shows_states = hidden_state_field(visible).is_none();
         Self { bytes, pod, row, created, shows_states, is_deleted: false }
     }
 
@@ -252,6 +252,12 @@ impl Printable for ShownPod {
     fn name(&self) -> Option<String> {
         Some(format!("pod/{}", self.pod.metadata.as_ref()?.name()))
     }
+}
+
+/// Returns a field with the states of containers that is not among the `visible` ones.
+pub(super) fn hidden_state_field(visible: &Mask) -> Option<&'static str> {
+    let fields = ["status.containerStatuses.state", "status.initContainerStatuses.state"];
+    fields.into_iter().find(|field| !visible.contains(field))
 }
 
 #[cfg(test)]

@@ -199,6 +199,8 @@ fn containers_are_selected_by_their_state() {
     assert_eq!((&*select("exited,waiting"), &*select("Running")), ("web-node-1", ""));
     let none = json(&get(&server, &["containers", UID, "--state=exited", "-o", "json"]));
     assert_eq!(none["items"], serde_json::json!([]), "the pod exists");
+    let missing = server.client(&["get", "containers", "nope", "--state=exited", "-o", "json"]);
+    assert_eq!((missing.status.code(), missing.stdout.len()), (Some(1), 0));
     for (arguments, expected) in [
         (&["containers", "-A", "--state=running"][..], "no containers in the state running on this node"),
         (&["containers", "--field-selector=state=Running"], "select containers with --state"),
