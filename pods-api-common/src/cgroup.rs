@@ -1,4 +1,4 @@
-//! Entries of the maps `pods_cgroups` and `pods_processes`: the pod of each cgroup, and the cgroup of each process.
+//! Entries of the map `pods_cgroups`: the pod of each cgroup.
 
 use core::ffi::CStr;
 use core::mem::size_of;
@@ -96,17 +96,8 @@ fn padded<const N: usize>(value: &str, field: &'static str) -> Result<[u8; N], E
     Ok(bytes)
 }
 
-/// An entry of the map `pods_processes`, whose keys are thread group IDs.
-#[repr(C)]
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ProcessEntry {
-    /// The cgroup that the process is in.
-    pub cgroup_id: u64,
-}
-
 // Without padding, the size is the sum of the fields.
 const _: () = assert!(size_of::<CgroupEntry>() == 4 + 4 + 64 + 72 + 64 + 256);
-const _: () = assert!(size_of::<ProcessEntry>() == 8);
 
 #[cfg(test)]
 mod tests {

@@ -20,7 +20,7 @@ pub struct Counters {
     pub read_failed: u64,
     /// Cgroups that did not fit into `pods_tracked`. Their later events are not sent.
     pub tracked_full: u64,
-    /// Processes that did not fit into `pods_processes`. Their exits are not sent.
+    /// Processes that did not fit into `pods_processes`. The server finds their pods in `/proc`.
     pub processes_full: u64,
 }
 

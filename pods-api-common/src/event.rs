@@ -24,11 +24,13 @@ pub enum EventKind {
     ProcessExited = 6,
     /// The OOM killer chose a process.
     OomKilled = 7,
+    /// A process in `pods_firsts` ended. `value` is its wait status.
+    FirstProcessExited = 8,
 }
 
 impl EventKind {
     /// All kinds in the order of their numbers, which begin at 1, with the labels of the metric.
-    pub const ALL: [(Self, &str); 7] = [
+    pub const ALL: [(Self, &str); 8] = [
         (Self::CgroupCreated, "cgroup_created"),
         (Self::CgroupPopulated, "cgroup_populated"),
         (Self::CgroupReleased, "cgroup_released"),
@@ -36,6 +38,7 @@ impl EventKind {
         (Self::ProcessExecuted, "process_executed"),
         (Self::ProcessExited, "process_exited"),
         (Self::OomKilled, "oom_killed"),
+        (Self::FirstProcessExited, "first_process_exited"),
     ];
 }
 
@@ -111,8 +114,8 @@ mod tests {
 
     #[test]
     fn every_kind_is_parsed() {
-        assert!(EventKind::ALL.iter().map(|(kind, _)| *kind as u32).eq(1..=7));
-        for kind in 1..=7 {
+        assert!(EventKind::ALL.iter().map(|(kind, _)| *kind as u32).eq(1..=8));
+        for kind in 1..=8 {
             let bytes = event(kind, "/kubepods");
             let (read, header, path) = EventHeader::parse(&bytes).unwrap();
             assert_eq!((read as u32, header.cgroup_id, header.pid, header.value), (kind, 77, 12, 1));
@@ -123,7 +126,7 @@ mod tests {
     #[test]
     fn unknown_and_truncated_events_are_rejected() {
         assert_eq!(EventHeader::parse(&event(0, "")), None);
-        assert_eq!(EventHeader::parse(&event(8, "")), None);
+        assert_eq!(EventHeader::parse(&event(9, "")), None);
         let bytes = event(1, "/kubepods");
         for end in 0..bytes.len() {
             assert_eq!(EventHeader::parse(&bytes[..end]), None, "{end}");

@@ -10,10 +10,12 @@
 mod cgroup;
 mod counter;
 mod event;
+mod process;
 
-pub use cgroup::{CgroupEntry, ENTRY_VERSION, EntryTooLong, FLAG_CONTAINER, FLAG_NAMED, ProcessEntry};
+pub use cgroup::{CgroupEntry, ENTRY_VERSION, EntryTooLong, FLAG_CONTAINER, FLAG_NAMED};
 pub use counter::Counters;
 pub use event::{EventHeader, EventKind, PATH_BYTES, PathEvent};
+pub use process::{ENDED_SLOTS, EndedProcess, PeerState, ProcessEntry};
 
 /// Names of the maps. At most 15 characters, because the kernel truncates longer names.
 pub mod map {
@@ -25,6 +27,10 @@ pub mod map {
     pub const TRACKED: &str = "pods_tracked";
     /// Thread group ID to [`ProcessEntry`](crate::ProcessEntry), for processes in those cgroups.
     pub const PROCESSES: &str = "pods_processes";
+    /// Array of [`EndedProcess`](crate::EndedProcess)es.
+    pub const ENDED: &str = "pods_ended";
+    /// Thread group IDs of the first processes of containers.
+    pub const FIRSTS: &str = "pods_firsts";
     /// Cgroup ID to [`CgroupEntry`](crate::CgroupEntry). Other programs can read this map.
     pub const CGROUPS: &str = "pods_cgroups";
 }
@@ -32,7 +38,7 @@ pub mod map {
 #[cfg(feature = "user")]
 #[allow(unsafe_code, reason = "`aya::Pod` can only be implemented with `unsafe impl`")]
 mod plain {
-    use super::{CgroupEntry, Counters, ProcessEntry};
+    use super::{CgroupEntry, Counters, EndedProcess, ProcessEntry};
 
     // SAFETY: the type is `repr(C)`, `Copy` and has no padding (asserted in its module). Every bit pattern is valid,
     // because the fields are integers and byte arrays.
@@ -43,4 +49,7 @@ mod plain {
 
     // SAFETY: as for `CgroupEntry`.
     unsafe impl aya::Pod for ProcessEntry {}
+
+    // SAFETY: as for `CgroupEntry`.
+    unsafe impl aya::Pod for EndedProcess {}
 }

@@ -1,19 +1,35 @@
 //! Sends events to the ring buffer, and counts sent and lost events.
+//!
+//! Waking the reader costs far more than an event, because it takes an interrupt. So events of ordinary processes, of
+//! which a pod can cause any number, wait in the buffer. All other events wake the reader at once.
 
 use core::mem::size_of;
 use core::ptr::from_ref;
 
-use aya_ebpf::helpers::generated::bpf_ringbuf_output;
+use aya_ebpf::bindings::{BPF_RB_AVAIL_DATA, BPF_RB_FORCE_WAKEUP, BPF_RB_NO_WAKEUP, BPF_RB_RING_SIZE};
+use aya_ebpf::helpers::generated::{bpf_ringbuf_output, bpf_ringbuf_query};
 use pods_api_common::{Counters, EventHeader, EventKind, PATH_BYTES, PathEvent};
 
 use crate::maps::{COUNTERS, EVENTS};
+
+/// Waiting events wake the reader when they fill this part of the buffer. An exit waits until they are read.
+const WAITING_SHARE: u64 = 16;
 
 /// Sends an event without a path.
 #[inline(always)]
 pub fn report(kind: EventKind, cgroup_id: u64, pid: u32, value: u32) {
     let header = EventHeader { kind: kind as u32, path_bytes: 0, cgroup_id, pid, value };
-    let outcome = EVENTS.output(header, 0);
-    count_outcome(outcome.is_ok());
+    let can_wait = matches!(kind, EventKind::ProcessExecuted | EventKind::ProcessExited)
+        && query(BPF_RB_AVAIL_DATA) < query(BPF_RB_RING_SIZE) / WAITING_SHARE;
+    let flags = if can_wait { BPF_RB_NO_WAKEUP } else { BPF_RB_FORCE_WAKEUP };
+    count_outcome(EVENTS.output(header, flags.into()).is_ok());
+}
+
+/// Returns a property of the ring buffer.
+#[inline(always)]
+fn query(property: u32) -> u64 {
+    // SAFETY: the map is a ring buffer. The helper returns 0 for an unknown property.
+    unsafe { bpf_ringbuf_query(from_ref(&EVENTS).cast_mut().cast(), property.into()) }
 }
 
 /// Sends the event of a new cgroup. [`path::read`](crate::path::read) has written the path into the event, and has
@@ -31,11 +47,10 @@ pub fn report_path(event: &mut PathEvent, length: usize, cgroup_id: u64) {
         value: 0,
     };
     let bytes = (size_of::<EventHeader>() + length) as u64;
+    let (ring, flags) = (from_ref(&EVENTS).cast_mut().cast(), BPF_RB_FORCE_WAKEUP.into());
     // SAFETY: the event is a valid map value. `bytes` covers the header and a part of the path, because `length` is
     // less than `PATH_BYTES`.
-    let outcome = unsafe {
-        bpf_ringbuf_output(from_ref(&EVENTS).cast_mut().cast(), from_ref(event).cast_mut().cast(), bytes, 0)
-    };
+    let outcome = unsafe { bpf_ringbuf_output(ring, from_ref(event).cast_mut().cast(), bytes, flags) };
     count_outcome(outcome == 0);
 }
 

@@ -1,4 +1,5 @@
-//! The eBPF programs of pods-api. They report changes of the cgroups and processes of pods to the server.
+//! The eBPF programs of pods-api. They report changes of the cgroups and processes of pods to the server, and check
+//! its callers.
 //!
 //! The programs use raw tracepoints (see docs/decisions/kernel-programs.md). The server reads the offsets of fields and
 //! the types of arguments from the running kernel's BTF, and stores them in read-only globals (`kernel`). So the
@@ -12,16 +13,17 @@ mod events;
 mod kernel;
 mod maps;
 mod path;
+mod processes;
 
 use aya_ebpf::helpers::bpf_get_current_pid_tgid;
 use aya_ebpf::macros::raw_tracepoint;
 use aya_ebpf::programs::RawTracePointContext;
 use aya_log_ebpf::debug;
-use pods_api_common::{EventKind, ProcessEntry};
+use pods_api_common::{EventKind, PeerState};
 
 use crate::events::{count, report, report_path};
 use crate::kernel::{Cgroup, Task, current_tracked_cgroup};
-use crate::maps::{CGROUPS, PROCESSES, TRACKED};
+use crate::maps::{CGROUPS, FIRSTS, PROCESSES, TRACKED};
 
 /// `cgroup_mkdir(struct cgroup *cgrp, const char *path)`
 ///
@@ -84,16 +86,32 @@ fn pods_attach(ctx: RawTracePointContext) -> Option<()> {
     let cgroup = Cgroup::of_cgroup2(ctx.arg(0))?;
     let id = cgroup.id()?;
     let pid = Task(ctx.arg(2)).tgid()?;
+    if ctx.arg::<u8>(3) == 0 {
+        return None;
+    }
     if kernel::is_tracked(id) {
-        remember(pid, id);
-    } else if ctx.arg::<u8>(3) != 0 {
+        processes::remember(pid, id);
+    } else {
         // Without an entry, the process was not in a pod, and there is nothing to report.
         PROCESSES.remove(pid).ok()?;
-    } else {
-        return None;
     }
     report(EventKind::ProcessAttached, id, pid, 0);
     debug!(&ctx, "process {} attached to cgroup {}", pid, id);
+    Some(())
+}
+
+/// `sched_process_fork(struct task_struct *parent, struct task_struct *child)`
+///
+/// Fires for threads, too, and before the child runs. The child can start in another cgroup than its parent
+/// (`CLONE_INTO_CGROUP`).
+#[raw_tracepoint(tracepoint = "sched_process_fork")]
+fn pods_fork(ctx: RawTracePointContext) -> Option<()> {
+    let child = Task(ctx.arg(1));
+    let pid = child.tid()?;
+    processes::forget(pid);
+    if child.tgid()? == pid {
+        processes::remember(pid, child.cgroup()?.tracked_id()?);
+    }
     Some(())
 }
 
@@ -104,7 +122,10 @@ fn pods_attach(ctx: RawTracePointContext) -> Option<()> {
 fn pods_exec(ctx: RawTracePointContext) -> Option<()> {
     let id = current_tracked_cgroup()?;
     let pid = current_tgid();
-    remember(pid, id);
+    // The map may have been full at the fork.
+    if processes::cgroup_of(pid).is_none() {
+        processes::remember(pid, id);
+    }
     report(EventKind::ProcessExecuted, id, pid, 0);
     debug!(&ctx, "process {} executed in cgroup {}", pid, id);
     Some(())
@@ -116,16 +137,20 @@ fn pods_exec(ctx: RawTracePointContext) -> Option<()> {
 #[raw_tracepoint(tracepoint = "sched_process_exit")]
 fn pods_exit(ctx: RawTracePointContext) -> Option<()> {
     let pid = current_tgid();
-    // SAFETY: the entry is copied immediately. If the process is moved to another cgroup at the same time, the copy has
-    // the old or the new ID, and both are correct.
-    let known = unsafe { PROCESSES.get(pid) }.map(|entry| entry.cgroup_id);
-    // A process that has executed no program since its fork has no entry.
+    let known = processes::cgroup_of(pid);
+    // The map can be full.
     let Some(id) = known.or_else(current_tracked_cgroup) else { return None };
     if !kernel::is_group_dead(&ctx)? {
         return None;
     }
+    let wait_status = Task(ctx.arg(0)).wait_status()?;
+    // The server adds a first process and then reads its slot. This is the opposite order, so one side finds the exit.
+    processes::record_end(pid, id, wait_status);
     // If the last two threads exit at the same time on two CPUs, both can find no live thread. Only the one that
-    // removes the entry reports the exit.
+    // removes an entry reports the exit.
+    if FIRSTS.remove(pid).is_ok() {
+        report(EventKind::FirstProcessExited, id, pid, wait_status);
+    }
     if known.is_some() {
         PROCESSES.remove(pid).ok()?;
     }
@@ -143,11 +168,21 @@ fn pods_oom(ctx: RawTracePointContext) -> Option<()> {
     Some(())
 }
 
-/// Adds a process to the map, or changes its cgroup.
-fn remember(pid: u32, cgroup_id: u64) {
-    if PROCESSES.insert(pid, ProcessEntry { cgroup_id }, 0).is_err() {
-        count(|counters| &mut counters.processes_full);
-    }
+/// Checks the process that connected a UNIX socket, and returns a [`PeerState`]. The arguments are the server's
+/// descriptor of the socket, and the ID of the cgroup in which the server expects the process.
+///
+/// This program is not attached. The server runs it on its own thread (`BPF_PROG_RUN`). The attribute `raw_tracepoint`
+/// would drop the result.
+#[unsafe(no_mangle)]
+#[unsafe(link_section = "raw_tp")]
+fn pods_peer(ctx: *mut core::ffi::c_void) -> u32 {
+    let ctx = RawTracePointContext::new(ctx);
+    let state = match Task::current().peer_of(ctx.arg(0)) {
+        Some(peer) if peer.cgroup().and_then(Cgroup::id) == Some(ctx.arg(1)) => PeerState::InCgroup,
+        Some(_) => PeerState::Elsewhere,
+        None => PeerState::Unknown,
+    };
+    state as u32
 }
 
 #[inline(always)]

@@ -1,12 +1,14 @@
 //! The maps of the programs. Their types are in the object's BTF, so `bpftool map dump` shows the names of the fields.
 //!
-//! All maps are preallocated and use four megabytes in total. Before Linux 6.1, the kernel logs a warning when a
+//! All maps are preallocated and use five megabytes in total. Before Linux 6.1, the kernel logs a warning when a
 //! tracing program uses a map that allocates memory as it fills. This would also affect other programs that read
 //! `pods_cgroups`.
 
-use aya_ebpf::btf_maps::{HashMap, PerCpuArray, RingBuf};
+use aya_ebpf::btf_maps::{Array, HashMap, PerCpuArray, RingBuf};
 use aya_ebpf::macros::btf_map;
-use pods_api_common::{CgroupEntry, Counters, EventHeader, PathEvent, ProcessEntry};
+use pods_api_common::{
+    CgroupEntry, Counters, ENDED_SLOTS, EndedProcess, EventHeader, PathEvent, ProcessEntry,
+};
 
 /// The ring buffer with the events. The loader can change its size.
 #[btf_map(name = "pods_events")]
@@ -21,9 +23,18 @@ pub static COUNTERS: PerCpuArray<Counters, 1> = PerCpuArray::new();
 #[btf_map(name = "pods_tracked")]
 pub static TRACKED: HashMap<u64, u32, 8192> = HashMap::new();
 
-/// The processes that were moved into tracked cgroups or have executed a program there, by thread group ID.
+/// The processes in tracked cgroups, from their fork to their exit, by thread group ID.
 #[btf_map(name = "pods_processes")]
 pub static PROCESSES: HashMap<u32, ProcessEntry, 16384> = HashMap::new();
+
+/// The processes of pods that have ended. A new process or thread with the same ID empties the slot.
+#[btf_map(name = "pods_ended")]
+pub static ENDED: Array<EndedProcess, { ENDED_SLOTS as usize }> = Array::new();
+
+/// The first processes of containers, by thread group ID. The server adds those that the container runtime names.
+/// `pods_exit` removes them. The value is always 1.
+#[btf_map(name = "pods_firsts")]
+pub static FIRSTS: HashMap<u32, u32, 4096> = HashMap::new();
 
 /// The pod of each cgroup. The server writes the entries, for other programs to read. `pods_rmdir` removes them.
 #[btf_map(name = "pods_cgroups")]

@@ -14,6 +14,18 @@ pub trait Identify: std::fmt::Debug + Send + Sync {
     ///
     /// Workers call this for each connection that they accept, so it must not block.
     fn identify(&self, pid: Pid, pidfd: BorrowedFd<'_>) -> Identity;
+
+    /// Identifies the process that connected a UNIX socket and had the ID `pid`, without `/proc`. An answer is certainly
+    /// about that process. `None` says nothing about it.
+    fn identify_in_kernel(&self, _socket: BorrowedFd<'_>, _pid: Pid) -> Option<Identity> {
+        None
+    }
+
+    /// Whether the process that connected a UNIX socket certainly still has its ID. If so, everything that was read by
+    /// this ID until now is about that process.
+    fn has_peer_its_pid(&self, _socket: BorrowedFd<'_>) -> bool {
+        false
+    }
 }
 
 /// Where a process runs.

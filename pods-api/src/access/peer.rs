@@ -2,8 +2,8 @@
 //!
 //! The worker reads a process once, when it accepts the connection. The credentials stay those of the process that
 //! connected, even if it passes its socket to another process (PID-2). The kernel can reuse a process ID. So what is
-//! read by process ID is read while we hold a pidfd of the peer (SO_PEERPIDFD), and discarded if the process has ended
-//! by then (PID-1).
+//! read by process ID counts only if the peer still has its ID afterwards (PID-1). An eBPF program proves that, or a
+//! pidfd of the peer (SO_PEERPIDFD).
 //!
 //! Unsafe: rustix reads credentials into a type whose process ID cannot be 0, but the kernel reports 0 for a process of
 //! another PID namespace. And rustix supports neither SO_PEERPIDFD nor SO_PEERGROUPS. So this module reads the socket
@@ -21,7 +21,7 @@ use smallvec::SmallVec;
 
 use super::identity::{Identify, Identity};
 use super::policy::Policy;
-use super::process::{Process, ProcessInfo};
+use super::process::{Process, ProcessInfo, executable};
 use crate::pod::{Pid, PodUid};
 
 /// The overflow user and group, which own nothing. Used for a socket without credentials.
@@ -85,13 +85,15 @@ impl Peer {
         let mut peer = Self::unknown(uid, gid);
         peer.groups = read_groups(socket, policy);
         peer.pid = Pid::new(pid.cast_signed());
-        if let Some(pid) = peer.pid
-            && let Some(process) = find_process(socket, pid)
-            && let Some(info) = process.read(identify)
-        {
-            return peer.with_process(info);
+        let Some(pid) = peer.pid else { return peer };
+        if let Some(identity) = identify.identify_in_kernel(socket, pid) {
+            let executable = executable(pid).filter(|_| identify.has_peer_its_pid(socket));
+            return Self { identity, executable, ..peer };
         }
-        peer
+        match find_process(socket, pid, identify).and_then(|process| process.read(identify)) {
+            Some(info) => peer.with_process(info),
+            None => peer,
+        }
     }
 
     /// Adds what the server has read about the process that connected.
@@ -147,8 +149,8 @@ impl Peer {
         self.identity != Identity::Unknown
     }
 
-    /// Whether the server has found a process with the caller's ID, but the kernel is too old to prove that it is the
-    /// one that connected.
+    /// Whether the server has found a process with the caller's ID, but cannot prove that it is the one that
+    /// connected. Before Linux 6.5, only eBPF can.
     pub fn needs_newer_kernel(&self) -> bool {
         !self.is_known() && self.charged.is_some()
     }
@@ -197,12 +199,12 @@ impl fmt::Display for Peer {
     }
 }
 
-/// Finds the process that connected. Without SO_PEERPIDFD (before Linux 6.5), this is certain only for a process that
-/// is older than this server: it had its process ID before any client could connect.
-fn find_process(socket: BorrowedFd<'_>, pid: Pid) -> Option<Process> {
+/// Finds the process that connected. Without SO_PEERPIDFD (before Linux 6.5) and without eBPF, this is certain only for
+/// a process that is older than this server: it had its process ID before any client could connect.
+fn find_process(socket: BorrowedFd<'_>, pid: Pid, identify: &dyn Identify) -> Option<Process> {
     match read_pidfd(socket) {
         Ok(pidfd) => Some(Process::new(pid, pidfd)),
-        Err(Errno::NOPROTOOPT) => Process::find(pid),
+        Err(Errno::NOPROTOOPT) => Process::find(pid, || identify.has_peer_its_pid(socket)),
         // Already gone and waited for, or we are out of descriptors.
         Err(_) => None,
     }

@@ -39,16 +39,16 @@ impl Process {
         Self { pid, pidfd, is_certain: true }
     }
 
-    /// Finds the process that has this ID now. If it is older than this server, it is certainly the process that had
-    /// the ID when it connected.
-    pub(super) fn find(pid: Pid) -> Option<Self> {
-        Self::find_for_server(pid, "self")
+    /// Finds the process that has this ID now. It is certainly the process that had the ID when it connected if
+    /// `has_peer_its_pid` returns `true` afterwards, or if it is older than this server.
+    pub(super) fn find(pid: Pid, has_peer_its_pid: impl FnOnce() -> bool) -> Option<Self> {
+        Self::find_for_server(pid, has_peer_its_pid, "self")
     }
 
     /// `server` is the process ID of the server. Only tests pass another one than `self`.
-    fn find_for_server(pid: Pid, server: &str) -> Option<Self> {
+    fn find_for_server(pid: Pid, has_peer_its_pid: impl FnOnce() -> bool, server: &str) -> Option<Self> {
         let pidfd = pidfd_open(rustix::process::Pid::from_raw(pid.as_raw())?, PidfdFlags::empty()).ok()?;
-        let is_certain = start_ticks(&pid.to_string())? < start_ticks(server)?;
+        let is_certain = has_peer_its_pid() || start_ticks(&pid.to_string())? < start_ticks(server)?;
         Some(Self { pid, pidfd, is_certain })
     }
 
@@ -81,7 +81,7 @@ pub(crate) fn has_proc_of_this_namespace() -> bool {
     this.is_ok_and(|number| number.to_bytes() == std::process::id().to_string().as_bytes())
 }
 
-fn executable(pid: Pid) -> Option<Arc<str>> {
+pub(super) fn executable(pid: Pid) -> Option<Arc<str>> {
     let link = rustix::fs::readlink(format!("/proc/{pid}/exe"), Vec::new()).ok()?;
     Some(OsStr::from_bytes(link.as_bytes()).to_string_lossy().into())
 }
@@ -206,11 +206,12 @@ mod tests {
         };
         let [old_pid, new_pid] = [&old, &new].map(Sleeper::pid);
         let is_certain = |pid, server: Pid| {
-            Process::find_for_server(pid, &server.to_string()).map(|process| process.is_certain)
+            Process::find_for_server(pid, || false, &server.to_string()).map(|process| process.is_certain)
         };
         assert_eq!(is_certain(old_pid, new_pid), Some(true));
         assert_eq!(is_certain(new_pid, old_pid), Some(false));
-        assert!(!Process::find(new_pid).unwrap().is_certain);
+        assert!(!Process::find(new_pid, || false).unwrap().is_certain);
+        assert!(Process::find(new_pid, || true).unwrap().is_certain);
         drop(old);
         assert_eq!(is_certain(old_pid, new_pid), None);
     }

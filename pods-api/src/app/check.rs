@@ -7,17 +7,18 @@ use std::process::ExitCode;
 use super::fail;
 use crate::access::lacks_peer_pidfd;
 use crate::config::{self, Config, ConfigError, EXIT_USAGE};
-use crate::kernel::is_cgroup_missing;
+use crate::kernel::{EbpfMode, is_built_with_ebpf, is_cgroup_missing};
 use crate::privileges::may_set_group;
 use crate::transport::SocketGroup;
 
 /// Describes settings that do not work as they seem to, anywhere or with this kernel.
 pub(super) fn remarks(config: &Config) -> Vec<String> {
     let mut remarks = config.remarks();
-    if config.policy.is_about_pods() && lacks_peer_pidfd() {
+    let is_without_ebpf = config.ebpf.mode == EbpfMode::Off || !is_built_with_ebpf();
+    if config.policy.is_about_pods() && is_without_ebpf && lacks_peer_pidfd() {
         remarks.push(
-            "before Linux 6.5, an --allow rule about pods refuses every caller on a UNIX socket that starts after the \
-             server; admit these callers by uid= or gid=, before that rule"
+            "before Linux 6.5 and without eBPF, an --allow rule about pods refuses every caller on a UNIX socket that \
+             starts after the server; use eBPF, or admit these callers by uid= or gid=, before that rule"
                 .to_owned(),
         );
     }

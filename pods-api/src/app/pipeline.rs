@@ -8,8 +8,8 @@ use super::node::LocalNode;
 use super::sources::RunningSources;
 use crate::config::Config;
 use crate::http::PodTimeline;
-use crate::kernel::{CgroupMap, Feed, KernelConfig, KernelPrograms, KernelThread};
-use crate::pod::{ArcCell, ByteMeter, PodStore, StoreConfig, StoreThread};
+use crate::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView};
+use crate::pod::{ArcCell, ByteMeter, PodStore, StoreConfig, StoreThread, WatchExits};
 use crate::state::RevisionMark;
 use crate::watch::Hub;
 
@@ -52,17 +52,24 @@ impl Pipeline {
         let (timeline, recorder) = timeline.unzip();
         let (store, store_thread) = PodStore::spawn(&store_config, snapshots, meter, (publisher, recorder))
             .map_err(AppError::start("the store thread"))?;
-        let sources = RunningSources::start(config, node, &store)?;
-        let feed_and_map = |programs: KernelPrograms| -> (Box<dyn Feed>, Box<dyn CgroupMap>) {
-            (Box::new(programs.ring), Box::new(programs.map))
+        let view = KernelView::new(programs.as_ref().map(|programs| programs.processes.clone()))
+            .map_err(AppError::start("the kernel thread"))?;
+        let exit_watcher = view.can_watch_exits().then(|| view.clone() as Arc<dyn WatchExits>);
+        let sources = RunningSources::start(config, node, &store, exit_watcher)?;
+        let (feed, map, exits) = match programs {
+            Some(KernelPrograms { ring, map, exits, .. }) => {
+                (Some(Box::new(ring) as _), Some(Box::new(map) as _), Some(exits))
+            }
+            None => (None, None, None),
         };
-        let (feed, map) = programs.map(feed_and_map).unzip();
         let runtime_hints = sources.container_runtime.as_ref().map(|source| source.hints.clone());
         let kernel = KernelThread::spawn(KernelConfig {
             root: config.cgroup_root.clone(),
             keep: config.tombstone_ttl,
             feed,
             map,
+            exits,
+            view,
             hint: Box::new(move |hint| {
                 if let Some(runtime) = &runtime_hints {
                     runtime.send(hint);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::AppError;
 use super::node::LocalNode;
 use crate::config::Config;
-use crate::pod::{ArcCell, NodeName, PodStore, SourceId, SourcePod, Update};
+use crate::pod::{ArcCell, NodeName, PodStore, SourceId, SourcePod, Update, WatchExits};
 use crate::runtime::{RuntimeConfig, RuntimeSource, RuntimeStatus};
 use crate::source::SourceHandle;
 use crate::source::apiserver::{self, ApiServerConfig, ApiServerReport};
@@ -46,7 +46,12 @@ pub(super) struct SourceReports {
 
 impl RunningSources {
     /// Starts one thread for each source.
-    pub(super) fn start(config: &Config, node: LocalNode, store: &PodStore) -> Result<Self, AppError> {
+    pub(super) fn start(
+        config: &Config,
+        node: LocalNode,
+        store: &PodStore,
+        exit_watcher: Option<Arc<dyn WatchExits>>,
+    ) -> Result<Self, AppError> {
         let updates = store.updates();
         // Sending fails only after the store has stopped, and the sources stop before it.
         let to_store = move |update: Update| drop(updates.send(update));
@@ -57,6 +62,7 @@ impl RunningSources {
             let runtime_config = RuntimeConfig {
                 follow_events: config.runtime_events,
                 max_start_delay: config.require.is_none().then_some(MAX_START_DELAY),
+                exit_watcher,
                 ..RuntimeConfig::new(sockets.clone())
             };
             RuntimeSource::spawn(runtime_config, to_store.clone())

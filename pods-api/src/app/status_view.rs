@@ -66,9 +66,16 @@ impl StatusView {
             report if report.missing_root().is_some() => CheckState::Degraded,
             _ => CheckState::Ok,
         };
-        let ebpf = match &self.ebpf {
-            Ok(status) => status.summary(),
-            Err(reason) => format!("not used: {reason}"),
+        let runtime = self.sources.container_runtime.as_ref().filter(|_| self.kernel.can_watch_exits());
+        let ebpf = match (&self.ebpf, runtime) {
+            (Ok(status), Some(runtime)) => format!(
+                "{}; watching {} containers; {}",
+                status.summary(),
+                self.kernel.report().first_processes,
+                runtime.report().kernel_exits.summary()
+            ),
+            (Ok(status), None) => status.summary(),
+            (Err(reason), _) => format!("not used: {reason}"),
         };
         let mut checks = self.sources();
         checks.extend(self.sources.save.as_ref().map(|report| {

@@ -170,7 +170,7 @@ pub struct ServeArgs {
           action = ArgAction::Set,
           value_parser = clap::builder::PossibleValuesParser::new(["text", "json"]).map(|format| format == "json"))]
     pub(super) log_json: bool,
-    /// eBPF programs that report new and ended containers immediately: `auto` uses them if the kernel allows it,
+    /// eBPF programs that report exits and identify callers: `auto` uses them if the kernel allows it,
     /// `require` does not start without them
     #[arg(long, env = "PODS_API_EBPF", default_value = "auto", value_name = "MODE", help_heading = OPERATION)]
     pub(super) ebpf: EbpfMode,

@@ -1,7 +1,7 @@
 //! `Lookup`: translates its request and its response, and answers most calls.
 //!
 //! The worker answers a lookup if the pod is known. The service [`NodeService`](super::node::NodeService) on the control
-//! thread continues the others: those that wait, those that fail, and those for a process.
+//! thread continues the others: those that wait, those that fail, and those for a process that only `/proc` shows.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -82,10 +82,6 @@ pub(super) fn answer_at_once(
     let LookupRequest { key, wait } = LookupRequest::decode(message).ok()?;
     let key = key_of(key).ok()?;
     wait_of(wait).ok()?;
-    // The worker must not read /proc/PID/cgroup: before Linux 6.8, that waits while a container starts.
-    if key.is_process() {
-        return None;
-    }
     // The search can look at every pod.
     budget.spend(WorkBudget::ROUND);
     let fields = metadata.fields(reader, last_mask).ok()?;

@@ -15,6 +15,8 @@ pub const MAX_PATH_BYTES: usize = 4096;
 
 /// The prefixes that runtimes put before a container's ID.
 const CONTAINER_PREFIXES: [&str; 4] = ["cri-containerd-", "crio-", "docker-", "libpod-"];
+/// The prefix that Kata puts before the ID of a sandbox. Its containers have no cgroups on the host.
+const KATA_PREFIX: &str = "kata_";
 /// The prefix of the cgroup of CRI-O's monitor, which is not a container.
 const MONITOR_PREFIX: &str = "crio-conmon-";
 /// The suffixes of systemd units. A name with such a suffix is a container only if it has the prefix of a runtime.
@@ -250,7 +252,7 @@ fn container_of(part: &str) -> Option<&str> {
     if name.starts_with(MONITOR_PREFIX) {
         return None;
     }
-    let id = CONTAINER_PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix));
+    let id = CONTAINER_PREFIXES.iter().chain([&KATA_PREFIX]).find_map(|prefix| name.strip_prefix(prefix));
     match id {
         Some(id) => is_container_id(id).then_some(id),
         // Without a prefix, the whole name is the ID, unless it is a systemd unit.

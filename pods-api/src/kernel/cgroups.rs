@@ -5,13 +5,13 @@
 //! limit, so that a container cannot displace the cgroups of other containers.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use imbl::{OrdMap, OrdSet};
 
 use super::cgroup_path::{CgroupRoot, PodPath};
-use crate::pod::{CgroupId, ContainerId, Pid};
+use crate::pod::{CgroupId, ContainerId};
 
 /// The maximum number of cgroups that the runtime created for pods and containers. Above the limit, new ones are
 /// ignored.
@@ -21,6 +21,9 @@ const MAX_NESTED: usize = 16_384;
 /// The maximum number of removed cgroups in the table. Above the limit, the oldest is dropped.
 const MAX_RELEASED: usize = 8_192;
 
+/// The cgroup below that of a container in which crun runs the processes.
+const CRUN_CGROUP: &str = "/container";
+
 /// A cgroup of a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PodCgroup {
@@ -28,14 +31,14 @@ pub(super) struct PodCgroup {
     pub(super) path: Arc<str>,
     /// The container or sandbox that it belongs to. `None` for the pod's own cgroup.
     pub(super) container: Option<ContainerId>,
-    /// Whether the container created this cgroup below its own.
+    /// Whether this cgroup is below that of the container.
     pub(super) is_nested: bool,
+    /// Whether the runtime has created this cgroup, as far as its path shows. Only these are in the kernel's map.
+    pub(super) is_of_runtime: bool,
     pub(super) is_populated: bool,
-    /// Whether an event reported the creation of the cgroup. If so, the first process that executes a program in it is
-    /// the first process of the container.
-    pub(super) is_seen_from_start: bool,
-    /// The first process of the container. The container ends when this process exits.
-    pub(super) init: Option<Pid>,
+    /// Whether another user than the node's can have created the cgroup of the pod. The first reader that needs this
+    /// sets it.
+    pub(super) is_forgeable: OnceLock<bool>,
     /// When it was removed. `None` while it exists.
     pub(super) released: Option<Instant>,
 }
@@ -48,9 +51,9 @@ impl PodCgroup {
             path: path.into(),
             container: pod.container.map(ContainerId::from),
             is_nested: pod.depth > 0,
+            is_of_runtime: pod.depth == 0 || (pod.depth == 1 && path.ends_with(CRUN_CGROUP)),
             is_populated: false,
-            is_seen_from_start: false,
-            init: None,
+            is_forgeable: OnceLock::new(),
             released: None,
         })
     }

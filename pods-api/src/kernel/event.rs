@@ -32,6 +32,9 @@ pub enum KernelEvent {
     ProcessExecuted(CgroupId, Pid),
     /// The last thread of a process exited. This was its last cgroup.
     ProcessExited(CgroupId, Pid),
+    /// The first process of a container exited, in this cgroup and with this wait status. Its
+    /// [`KernelEvent::ProcessExited`] follows.
+    FirstProcessExited(CgroupId, Pid, u32),
     /// The OOM killer chose a process in this cgroup.
     OomKilled(CgroupId, Pid),
     /// Events were lost, this many as far as it is known. A scan must find what they would have reported.
@@ -40,7 +43,7 @@ pub enum KernelEvent {
 
 /// A source of events with a file descriptor to wait on.
 pub trait Feed: Send {
-    /// The descriptor, which is readable when there are events.
+    /// The descriptor, which becomes readable for each event that is urgent. Events of ordinary processes are not.
     fn fd(&self) -> BorrowedFd<'_>;
 
     /// Calls `apply` with the pending events, in order. Never waits.

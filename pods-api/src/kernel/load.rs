@@ -5,12 +5,13 @@
 
 use std::error::Error;
 use std::io;
+use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
-use aya::maps::{Map, MapError};
+use aya::maps::{Map, MapData, MapError};
 use aya::programs::{ProgramError, RawTracePoint};
 use aya::{Ebpf, EbpfLoader};
 use pods_api_common::map;
@@ -19,12 +20,15 @@ use tracing::{debug, info, warn};
 
 use super::cgroup_path::CgroupRoot;
 use super::ebpf_maps::EbpfMaps;
+use super::exits::ExitWatcher;
 use super::node_user::NodeUser;
-use super::object::{EbpfProgram, PROGRAMS};
+use super::object::{EbpfProgram, PEER_PROGRAM, PROGRAMS};
 use super::offsets::{self, Globals};
 use super::pins::{Pins, PinsError};
+use super::processes::ProcessMaps;
 use super::ring::EventRing;
 use super::status::{EbpfState, EbpfStatus};
+use super::thread::is_in_initial_pid_namespace;
 use super::unavailable::{self, EbpfUnavailable};
 use super::{logger, object, seed};
 
@@ -55,14 +59,16 @@ pub struct EbpfConfig {
 /// The default size of the ring buffer. It holds the events of 10,000 executions, or of 1,200 new cgroups.
 pub const DEFAULT_RING_BYTES: u32 = 512 << 10;
 
-/// The attached programs, and the maps that the server uses.
+/// The attached programs, and the maps that the server uses. Dropping all parts detaches the programs.
 pub struct KernelPrograms {
-    /// The events of the programs. Dropping this detaches the programs.
+    /// The events of the programs.
     pub ring: EventRing,
     /// The map that other programs can read.
     pub map: EbpfMaps,
     /// The status for metrics and readiness.
     pub status: Arc<EbpfStatus>,
+    pub(crate) processes: Arc<ProcessMaps>,
+    pub(crate) exits: ExitWatcher,
 }
 
 /// Loads and attaches the programs. If that fails, logs the reason, or returns it if the configuration requires the
@@ -79,7 +85,7 @@ pub(crate) fn load_as_configured(
     if matches!(error, EbpfUnavailable::Off | EbpfUnavailable::NotBuilt) {
         info!(reason = %error, "eBPF is not used");
     } else {
-        warn!(reason = %error, "eBPF is not used; changes of cgroups are detected later");
+        warn!(reason = %error, "eBPF is not used; exits come only from the runtime, and callers are identified by /proc");
     }
     Ok((Err(error), None))
 }
@@ -112,8 +118,8 @@ fn load_programs(config: &EbpfConfig) -> Result<KernelPrograms, EbpfUnavailable>
     }
     let (mut ebpf, ring_bytes) = created?;
     let logger = logger::take(&mut ebpf);
-    for program in &PROGRAMS {
-        load_program(&mut ebpf, program)?;
+    for name in PROGRAMS.iter().map(|program| program.name).chain([PEER_PROGRAM]) {
+        load_program(&mut ebpf, name)?;
     }
     for program in &PROGRAMS {
         attach_program(&mut ebpf, program)?;
@@ -125,8 +131,10 @@ fn load_programs(config: &EbpfConfig) -> Result<KernelPrograms, EbpfUnavailable>
     }
     // Take the maps only after pinning, which needs all of them in `ebpf`.
     let (events, counters) = (take_map(&mut ebpf, map::EVENTS)?, take_map(&mut ebpf, map::COUNTERS)?);
+    let running = share_map(&ebpf, map::PROCESSES)?;
     let (mut processes, mut tracked) =
         (take_map(&mut ebpf, map::PROCESSES)?, take_map(&mut ebpf, map::TRACKED)?);
+    let (ended, firsts) = (take_map(&mut ebpf, map::ENDED)?, take_map(&mut ebpf, map::FIRSTS)?);
     let mut cgroups = take_map(&mut ebpf, map::CGROUPS)?;
     let (seeded_cgroups, seeded_processes) = seed::fill(&hierarchy, node_user, &mut tracked, &mut processes);
     seed::remove_old_entries(&mut cgroups, &tracked);
@@ -145,13 +153,17 @@ fn load_programs(config: &EbpfConfig) -> Result<KernelPrograms, EbpfUnavailable>
         milliseconds = started.elapsed().as_millis() as u64,
         "attached the eBPF programs"
     );
+    let (programs, has_initial_pids) = (Arc::new(ebpf), is_in_initial_pid_namespace());
+    let readers = Arc::new(ProcessMaps { running, ended, programs: programs.clone(), has_initial_pids });
     Ok(KernelPrograms {
+        exits: ExitWatcher::new(firsts, readers.clone()),
+        processes: readers,
         ring: EventRing {
             events,
             logger,
             status: status.clone(),
             reported_lost: 0,
-            _programs: ebpf,
+            _programs: programs,
             _pins: pins.ok().flatten(),
         },
         map: EbpfMaps { cgroups, tracked, processes, status: status.clone(), is_failing: false },
@@ -197,11 +209,11 @@ fn create_maps(
     }
 }
 
-fn load_program(ebpf: &mut Ebpf, program: &EbpfProgram) -> Result<(), EbpfUnavailable> {
+fn load_program(ebpf: &mut Ebpf, program: &'static str) -> Result<(), EbpfUnavailable> {
     let raw = raw_tracepoint(ebpf, program)?;
     raw.load().map_err(|error| {
-        debug!(program = program.name, %error, "verifier");
-        forbidden_or(&error, EbpfUnavailable::Program { program: program.name, reason: verdict(&error) })
+        debug!(program, %error, "verifier");
+        forbidden_or(&error, EbpfUnavailable::Program { program, reason: verdict(&error) })
     })
 }
 
@@ -221,7 +233,7 @@ fn verdict(error: &ProgramError) -> String {
 }
 
 fn attach_program(ebpf: &mut Ebpf, program: &EbpfProgram) -> Result<(), EbpfUnavailable> {
-    let raw = raw_tracepoint(ebpf, program)?;
+    let raw = raw_tracepoint(ebpf, program.name)?;
     raw.attach(program.tracepoint).map(drop).map_err(|error| {
         let reason = unavailable::one_line(&error);
         forbidden_or(&error, EbpfUnavailable::Attach { program: program.name, reason })
@@ -233,13 +245,9 @@ fn forbidden_or(error: &(dyn Error + 'static), reason: EbpfUnavailable) -> EbpfU
     if unavailable::is_errno(error, Errno::PERM) { EbpfUnavailable::Forbidden } else { reason }
 }
 
-fn raw_tracepoint<'a>(
-    ebpf: &'a mut Ebpf,
-    program: &EbpfProgram,
-) -> Result<&'a mut RawTracePoint, EbpfUnavailable> {
-    let found = ebpf.program_mut(program.name);
-    let found =
-        found.ok_or_else(|| EbpfUnavailable::Other(format!("the object has no program {}", program.name)))?;
+fn raw_tracepoint<'a>(ebpf: &'a mut Ebpf, name: &str) -> Result<&'a mut RawTracePoint, EbpfUnavailable> {
+    let found = ebpf.program_mut(name);
+    let found = found.ok_or_else(|| EbpfUnavailable::Other(format!("the object has no program {name}")))?;
     found.try_into().map_err(other)
 }
 
@@ -247,6 +255,15 @@ fn take_map<T: TryFrom<Map, Error = MapError>>(ebpf: &mut Ebpf, name: &str) -> R
     let map = ebpf.take_map(name);
     let map = map.ok_or_else(|| EbpfUnavailable::Other(format!("the object has no map {name}")))?;
     map.try_into().map_err(other)
+}
+
+/// Returns a second descriptor of a hash map.
+fn share_map<T: TryFrom<Map, Error = MapError>>(ebpf: &Ebpf, name: &str) -> Result<T, EbpfUnavailable> {
+    let Some(Map::HashMap(map)) = ebpf.map(name) else {
+        return Err(EbpfUnavailable::Other(format!("the object has no hash map {name}")));
+    };
+    let descriptor = map.fd().as_fd().try_clone_to_owned().map_err(other)?;
+    Map::HashMap(MapData::from_fd(descriptor).map_err(other)?).try_into().map_err(other)
 }
 
 /// Takes the directory for pins. Also returns the path of the map that other programs read.

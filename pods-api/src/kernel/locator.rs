@@ -1,5 +1,7 @@
-//! Finds the pods of processes, cgroups and containers, with `/proc` and the tables of the `kernel` thread. Every
-//! thread can use it.
+//! Finds the pods of processes, cgroups and containers, with the maps of the eBPF programs, the tables of the `kernel`
+//! thread, and `/proc`. Every thread can use it.
+//!
+//! The maps can only show that a process is in a pod. That it is in none always comes from `/proc`.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt as _;
@@ -113,13 +115,18 @@ impl Locator {
             .then(|| Membership::of(&text, &self.root, &self.namespace, pods, |path| self.is_forgeable(path)))
     }
 
-    /// Finds the pod of a process that has exited, if events have reported the process. Else returns `reason`.
-    fn locate_exited(&self, pid: Pid, pods: &Snapshot, reason: String) -> Located {
+    /// Finds the pod of a cgroup that the eBPF programs have named. Applies the same rules as [`Membership::of`].
+    fn locate_tracked(&self, id: CgroupId, pods: &Snapshot) -> Option<PodLocation> {
         let tables = self.view.tables();
-        match tables.processes.get(&pid).and_then(|process| tables.cgroups.get(process.cgroup)) {
-            Some(cgroup) => self.cgroup_path(&cgroup.path, pods),
-            None => Located::Never(reason),
-        }
+        let cgroup = tables.cgroups.get(id).filter(|_| tables.is_v2)?;
+        let pod = PodPath::parse(&cgroup.path, &self.root)?;
+        let is_forgeable = *cgroup.is_forgeable.get_or_init(|| self.is_forgeable(pod.parent));
+        locate(&pod, pods).filter(|_| !is_forgeable)
+    }
+
+    /// Finds the pod of a process that has exited, if the eBPF programs have recorded it. Else returns `reason`.
+    fn locate_exited(&self, pid: Pid, pods: &Snapshot, reason: String) -> Located {
+        self.recorded_process(pid, pods).map_or(Located::Never(reason), Located::Found)
     }
 }
 
@@ -131,9 +138,28 @@ impl Identify for Locator {
             Some(Membership::Unsure(_)) | None => Identity::Unknown,
         }
     }
+
+    fn identify_in_kernel(&self, socket: BorrowedFd<'_>, pid: Pid) -> Option<Identity> {
+        let processes = self.view.processes.as_ref()?;
+        let cgroup =
+            processes.cgroup_of_running(pid).filter(|cgroup| processes.is_peer_in(socket, *cgroup))?;
+        let PodLocation { pod, container } = self.locate_tracked(cgroup, &self.store.load())?;
+        Some(Identity::Pod { uid: pod, container })
+    }
+
+    fn has_peer_its_pid(&self, socket: BorrowedFd<'_>) -> bool {
+        self.view.processes.as_ref().is_some_and(|processes| processes.has_peer_its_pid(socket))
+    }
 }
 
 impl Locate for Locator {
+    fn recorded_process(&self, pid: Pid, pods: &Snapshot) -> Option<PodLocation> {
+        let processes = self.view.processes.as_ref()?;
+        // A process fills its slot before it leaves the map, so this order cannot miss it.
+        let cgroup = processes.cgroup_of_running(pid).or_else(|| processes.cgroup_of_ended(pid))?;
+        self.locate_tracked(cgroup, pods)
+    }
+
     fn process(&self, pid: Pid, pods: &Snapshot) -> Located {
         if !has_proc_of_this_namespace() {
             return Located::Never(

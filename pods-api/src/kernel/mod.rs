@@ -1,13 +1,15 @@
 //! Watches the cgroups and processes of pods, and finds the pod of a process, cgroup or container.
 //!
 //! `load` loads the eBPF programs once, before the server starts its threads. The `kernel` thread then handles their
-//! events, or those of inotify. Other threads use `locator`, which reads `/proc` and the tables of the `kernel` thread.
+//! events, or those of inotify. Other threads use `locator`, which reads the maps of the programs, the tables of the
+//! `kernel` thread, and `/proc`.
 
 pub mod btf;
 mod cgroup_path;
 mod cgroups;
 mod ebpf_maps;
 mod event;
+mod exits;
 mod hierarchy;
 mod inotify;
 mod load;

@@ -9,14 +9,18 @@ pub(super) struct EbpfProgram {
     pub(super) tracepoint: &'static str,
 }
 
-/// All programs, in the order in which they are attached. Programs that remove map entries are attached before those
-/// that add them, so that no entry remains if its cgroup or process ends in between.
-pub(super) const PROGRAMS: [EbpfProgram; 7] = [
+/// The program that checks the peer of a socket. It is loaded, but not attached.
+pub(super) const PEER_PROGRAM: &str = "pods_peer";
+
+/// The other programs, in the order in which they are attached. Programs that remove map entries are attached before
+/// those that add them, so that no entry remains if its cgroup or process ends in between.
+pub(super) const PROGRAMS: [EbpfProgram; 8] = [
     EbpfProgram { name: "pods_rmdir", tracepoint: "cgroup_rmdir" },
     EbpfProgram { name: "pods_exit", tracepoint: "sched_process_exit" },
     EbpfProgram { name: "pods_mkdir", tracepoint: "cgroup_mkdir" },
     EbpfProgram { name: "pods_populated", tracepoint: "cgroup_notify_populated" },
     EbpfProgram { name: "pods_attach", tracepoint: "cgroup_attach_task" },
+    EbpfProgram { name: "pods_fork", tracepoint: "sched_process_fork" },
     EbpfProgram { name: "pods_exec", tracepoint: "sched_process_exec" },
     EbpfProgram { name: "pods_oom", tracepoint: "mark_victim" },
 ];

@@ -14,27 +14,42 @@ pub(super) const BTF_PATH: &str = "/sys/kernel/btf/vmlinux";
 pub(super) type Globals = Vec<(&'static str, u32)>;
 
 /// The globals for offsets. Each has the offset of a field in a structure.
-const FIELDS: [(&str, &str, &str); 9] = [
+const FIELDS: [(&str, &str, &str); 23] = [
     ("CGROUP_KN", "cgroup", "kn"),
     ("CGROUP_ROOT", "cgroup", "root"),
     ("ROOT_HIERARCHY", "cgroup_root", "hierarchy_id"),
     ("KN_ID", "kernfs_node", "id"),
+    ("TASK_PID", "task_struct", "pid"),
     ("TASK_TGID", "task_struct", "tgid"),
+    ("TASK_LEADER", "task_struct", "group_leader"),
+    ("TASK_EXIT_CODE", "task_struct", "exit_code"),
+    ("TASK_FILES", "task_struct", "files"),
+    ("TASK_PID_LINKS", "task_struct", "pid_links"),
     ("TASK_SIGNAL", "task_struct", "signal"),
     ("TASK_CGROUPS", "task_struct", "cgroups"),
     ("CSS_DFL_CGRP", "css_set", "dfl_cgrp"),
     ("SIGNAL_LIVE", "signal_struct", "live"),
+    ("SIGNAL_FLAGS", "signal_struct", "flags"),
+    ("SIGNAL_EXIT_CODE", "signal_struct", "group_exit_code"),
+    ("FILES_TABLE", "files_struct", "fdt"),
+    ("TABLE_LENGTH", "fdtable", "max_fds"),
+    ("TABLE_FILES", "fdtable", "fd"),
+    ("FILE_PRIVATE", "file", "private_data"),
+    ("SOCKET_SOCK", "socket", "sk"),
+    ("SOCK_PEER_PID", "sock", "sk_peer_pid"),
+    ("PID_TASKS", "pid", "tasks"),
 ];
 
 const CGROUP: Argument<'_> = Argument::Structure("cgroup");
 const TASK: Argument<'_> = Argument::Structure("task_struct");
 
 /// The expected types of the first arguments of each tracepoint. If they differ, the programs are not loaded.
-const TRACEPOINTS: [(&str, &[Argument<'_>]); 6] = [
+const TRACEPOINTS: [(&str, &[Argument<'_>]); 7] = [
     ("cgroup_mkdir", &[CGROUP, Argument::Pointer]),
     ("cgroup_rmdir", &[CGROUP]),
     ("cgroup_notify_populated", &[CGROUP, Argument::Pointer, Argument::Value]),
     ("cgroup_attach_task", &[CGROUP, Argument::Pointer, TASK]),
+    ("sched_process_fork", &[TASK, TASK]),
     ("sched_process_exec", &[TASK]),
     ("sched_process_exit", &[TASK]),
 ];

@@ -22,15 +22,15 @@ use crate::pod::{CgroupId, Pid};
 /// The number of events that one [`Feed::drain`] reads, so that the thread can do other work in between.
 const BATCH: usize = 4096;
 
-/// The ring buffer and the attached programs. Dropping this detaches the programs and removes their pins.
+/// The ring buffer and the attached programs. Dropping this removes their pins. The programs are detached when the
+/// maps of processes are dropped, too.
 pub struct EventRing {
     pub(super) events: RingBuf<MapData>,
     pub(super) logger: Option<EbpfLogger<ToTracing>>,
     pub(super) status: Arc<EbpfStatus>,
     /// The number of lost events that were reported.
     pub(super) reported_lost: u64,
-    // Dropped before the pins, so that no program is attached when these are removed.
-    pub(super) _programs: Ebpf,
+    pub(super) _programs: Arc<Ebpf>,
     pub(super) _pins: Option<Pins>,
 }
 
@@ -90,6 +90,7 @@ fn parse(bytes: &[u8]) -> Option<(EventKind, KernelEvent)> {
         EventKind::ProcessAttached => KernelEvent::ProcessAttached(id, pid()?),
         EventKind::ProcessExecuted => KernelEvent::ProcessExecuted(id, pid()?),
         EventKind::ProcessExited => KernelEvent::ProcessExited(id, pid()?),
+        EventKind::FirstProcessExited => KernelEvent::FirstProcessExited(id, pid()?, header.value),
         EventKind::OomKilled => KernelEvent::OomKilled(id, pid()?),
     };
     Some((kind, event))

@@ -15,6 +15,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::cgroup_path::{CgroupRoot, PodPath};
 use super::event::{CgroupMap, Feed, KernelEvent};
+use super::exits::ExitWatcher;
 use super::hierarchy::Hierarchy;
 use super::inotify::InotifyFeed;
 use super::scan::{Scan, scan};
@@ -34,11 +35,11 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(300);
 const SCAN_INTERVAL_WITH_SHORTAGE: Duration = Duration::from_secs(30);
 /// The time between scans if there are no events.
 const SCAN_INTERVAL_WITHOUT_EVENTS: Duration = Duration::from_secs(5);
-/// The pause after reading events, so that the thread reads several events at a time. During the pause, the thread does
-/// not poll the ring buffer. Being woken for each event would cost much more than the event itself.
-const BATCH_DELAY: Duration = Duration::from_millis(4);
 /// The initial PID namespace. The events of the eBPF programs have PIDs of this namespace.
 const INITIAL_PID_NAMESPACE: &str = "pid:[4026531836]";
+/// The server cannot see which of the two cases applies.
+const OTHER_PID_NAMESPACE: &str = "this server is not in the machine's first PID namespace, so exits come only from \
+    the runtime; this is normal if the node itself runs in a container, as in kind; on other nodes, set hostPID: true";
 
 /// The configuration of the `kernel` thread.
 pub(crate) struct KernelConfig {
@@ -50,6 +51,10 @@ pub(crate) struct KernelConfig {
     pub feed: Option<Box<dyn Feed>>,
     /// The kernel's map of cgroups. `None` without eBPF.
     pub map: Option<Box<dyn CgroupMap>>,
+    /// Watches the first processes of containers. `None` without eBPF.
+    pub exits: Option<ExitWatcher>,
+    /// Receives the tables and the report.
+    pub view: Arc<KernelView>,
     /// Receives the hints for the container runtime. Must not block.
     pub hint: Box<dyn FnMut(RuntimeHint) + Send>,
     /// The known pods.
@@ -68,7 +73,7 @@ impl KernelThread {
     /// Starts the `kernel` thread.
     ///
     /// # Errors
-    /// The thread or its eventfd cannot be created. If no cgroups can be watched, this is not an error, and the report
+    /// The thread cannot be created. If no cgroups can be watched, this is not an error, and the report
     /// shows the problem.
     pub(crate) fn spawn(config: KernelConfig) -> io::Result<Self> {
         Self::spawn_over(config, Hierarchy::mounted)
@@ -78,17 +83,18 @@ impl KernelThread {
         config: KernelConfig,
         mounted: impl Fn() -> io::Result<Vec<Hierarchy>> + Send + 'static,
     ) -> io::Result<Self> {
-        let view = KernelView::new()?;
+        let view = config.view;
         let tracker = Tracker::new(config.root.clone(), config.keep, config.map, config.hint, view.clone());
         let mut state = KernelLoop {
             root: config.root,
             tracker,
             feed: config.feed,
+            exits: config.exits,
             inotify: None,
             store: config.store,
             view: view.clone(),
             mounted: Box::new(mounted),
-            has_initial_pids: is_in_initial_pid_namespace(),
+            has_initial_pids: view.processes.as_ref().is_none_or(|maps| maps.has_initial_pids),
             scan_duration: Duration::ZERO,
             next_scan: Instant::now(),
         };
@@ -113,28 +119,19 @@ impl Drop for KernelThread {
     }
 }
 
-/// The result of reading the events of the eBPF programs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum DrainResult {
-    /// There were no events.
-    Idle,
-    /// All pending events were read.
-    Busy,
-    /// More events are pending.
-    Partly,
-}
-
 /// The state of the thread.
 struct KernelLoop {
     root: CgroupRoot,
     tracker: Tracker<Box<dyn FnMut(RuntimeHint) + Send>>,
     /// The events of the eBPF programs.
     feed: Option<Box<dyn Feed>>,
+    exits: Option<ExitWatcher>,
     inotify: Option<InotifyFeed>,
     store: PodStore,
     view: Arc<KernelView>,
     mounted: Box<dyn Fn() -> io::Result<Vec<Hierarchy>> + Send>,
-    /// Whether the server is in the initial PID namespace, whose PIDs the events of the eBPF programs contain.
+    /// Whether the server is in the initial PID namespace. If not, the node may run in a container. The events of the
+    /// eBPF programs then have other PIDs and paths than the server sees, and include those of other nodes.
     has_initial_pids: bool,
     scan_duration: Duration,
     next_scan: Instant,
@@ -143,7 +140,7 @@ struct KernelLoop {
 impl KernelLoop {
     fn run(&mut self) {
         while !self.view.is_stopping() {
-            let mut drained = self.drain();
+            let mut is_drained = self.drain();
             if self.view.take_scan_request() | self.tracker.take_scan_request() {
                 let pause = MIN_SCAN_INTERVAL.max(self.scan_duration * MIN_SCAN_PAUSE_FACTOR);
                 let earliest = self.view.report().last_scan.map_or_else(Instant::now, |last| last + pause);
@@ -151,52 +148,73 @@ impl KernelLoop {
             }
             // Scan only after all pending events were applied. Otherwise, an old event could revert the result of the
             // scan.
-            if drained != DrainResult::Partly && self.next_scan <= Instant::now() {
+            if is_drained && self.next_scan <= Instant::now() {
                 self.scan();
-                drained = drained.max(self.drain());
+                is_drained = self.drain();
+            }
+            if is_drained {
+                self.watch_first_processes();
             }
             self.tracker.advance(Instant::now(), &self.store.load());
-            if drained != DrainResult::Partly {
-                self.wait(drained == DrainResult::Busy);
+            if is_drained {
+                self.wait();
             }
         }
     }
 
     /// Passes the pending events to the tracker. Reads only a limited number of events of the eBPF programs at a time.
-    fn drain(&mut self) -> DrainResult {
+    /// Returns whether it has read all.
+    fn drain(&mut self) -> bool {
         let (pods, now) = (self.store.load(), Instant::now());
-        let (mut is_busy, mut is_all) = (false, true);
-        let Self { root, tracker, feed, inotify, view, has_initial_pids, .. } = self;
+        let (mut count, mut is_all) = (0, true);
+        let Self { root, tracker, feed, exits, inotify, view, has_initial_pids, .. } = self;
         if let Some(feed) = feed {
-            is_all = feed.drain(&mut |event| {
-                is_busy = true;
-                let is_of_processes = matches!(
-                    event,
-                    KernelEvent::ProcessAttached(..)
-                        | KernelEvent::ProcessExecuted(..)
-                        | KernelEvent::ProcessExited(..)
-                );
-                // In cgroup v1, only lost events matter. In another PID namespace, the PIDs in events are wrong.
-                let is_usable = tracker.is_v2 && (*has_initial_pids || !is_of_processes);
-                if is_usable || matches!(event, KernelEvent::EventsLost(..)) {
+            is_all = feed.drain(&mut |event| match event {
+                _ if !*has_initial_pids => {}
+                KernelEvent::FirstProcessExited(cgroup, pid, wait_status) => {
+                    count += 1;
+                    let exit = exits.as_mut().and_then(|exits| exits.take(pid, cgroup, wait_status));
+                    exit.into_iter().for_each(|exit| tracker.exit(exit));
+                }
+                KernelEvent::EventsLost(..) => {
+                    count += 1;
+                    exits
+                        .iter_mut()
+                        .flat_map(|exits| exits.sweep(|_| true))
+                        .for_each(|exit| tracker.exit(exit));
                     tracker.apply(event, now, &pods);
-                } else if let KernelEvent::CgroupCreated { path, .. } = event
-                    && PodPath::parse(&path, root).is_some()
-                {
-                    // If both versions are mounted, a runtime creates a pod's cgroups in v1 first. The last scan ran
-                    // before this cgroup existed, so it chose v1. Scan again to choose cgroup2.
+                }
+                _ if tracker.is_v2 => {
+                    count += 1;
+                    tracker.apply(event, now, &pods);
+                }
+                // If both versions are mounted, a runtime creates a pod's cgroups in v1 first. The last scan ran before
+                // this cgroup existed, so it chose v1. Scan again to choose cgroup2.
+                KernelEvent::CgroupCreated { path, .. } if PodPath::parse(&path, root).is_some() => {
                     view.request_scan();
                 }
+                _ => {}
             });
         }
         if let Some(inotify) = inotify {
-            inotify.drain(&mut |event| tracker.apply(event, now, &pods));
+            inotify.drain(&mut |event| {
+                count += 1;
+                tracker.apply(event, now, &pods);
+            });
         }
-        match (is_all, is_busy) {
-            (false, _) => DrainResult::Partly,
-            (true, true) => DrainResult::Busy,
-            (true, false) => DrainResult::Idle,
+        view.edit_report(|report| report.events_total += count);
+        is_all
+    }
+
+    /// Watches the first processes that the runtime has named since the last call.
+    fn watch_first_processes(&mut self) {
+        let Some(exits) = &mut self.exits else { return };
+        for (container, pid) in self.view.take_first_processes() {
+            if let Some(exit) = exits.watch(container, pid) {
+                self.tracker.exit(exit);
+            }
         }
+        self.view.edit_report(|report| report.first_processes = exits.count());
     }
 
     /// Scans the hierarchy that contains the pods, and updates its watches.
@@ -211,24 +229,21 @@ impl KernelLoop {
             }
             self.watch_with_inotify(hierarchy, scan, &mut problems);
         }
-        if self.feed.is_some() {
-            if self.has_initial_pids {
-                self.tracker.sweep(now, |pid: Pid| Path::new(&format!("/proc/{pid}")).exists());
-            } else {
-                problems.push(
-                    "this server runs in another PID namespace than the node, so it ignores events of \
-                     processes; set hostPID: true"
-                        .to_owned(),
-                );
+        if self.has_initial_pids {
+            self.tracker.sweep(is_alive);
+            for exit in self.exits.iter_mut().flat_map(|exits| exits.sweep(is_alive)) {
+                self.tracker.exit(exit);
             }
+        } else {
+            problems.push(OTHER_PID_NAMESPACE.to_owned());
         }
         let (events, interval) = match (&self.inotify, &self.feed) {
             (Some(inotify), _) if inotify.shortage.is_some() => {
                 (Some("inotify"), SCAN_INTERVAL_WITH_SHORTAGE)
             }
             (Some(_), _) => (Some("inotify"), SCAN_INTERVAL),
-            (None, Some(_)) => (Some("eBPF"), SCAN_INTERVAL),
-            (None, None) => (None, SCAN_INTERVAL_WITHOUT_EVENTS),
+            (None, Some(_)) if self.has_initial_pids => (Some("eBPF"), SCAN_INTERVAL),
+            (None, _) => (None, SCAN_INTERVAL_WITHOUT_EVENTS),
         };
         self.next_scan = now + interval;
         self.scan_duration = now.elapsed();
@@ -279,7 +294,7 @@ impl KernelLoop {
 
     /// Watches a hierarchy with inotify, unless the eBPF programs report its events.
     fn watch_with_inotify(&mut self, hierarchy: &Hierarchy, scan: &Scan, problems: &mut Vec<String>) {
-        if hierarchy.is_v2 && self.feed.is_some() {
+        if hierarchy.is_v2 && self.feed.is_some() && self.has_initial_pids {
             self.inotify = None;
             return;
         }
@@ -301,21 +316,22 @@ impl KernelLoop {
         }
     }
 
-    /// Waits for an event, a wakeup by another thread or a deadline. If `is_busy`, ignores events of the eBPF programs
-    /// and waits at most [`BATCH_DELAY`].
-    fn wait(&self, is_busy: bool) {
+    /// Waits for an event, a wakeup by another thread or a deadline.
+    fn wait(&self) {
         let due = self.tracker.next_due().map_or(self.next_scan, |due| due.min(self.next_scan));
         let time = due.saturating_duration_since(Instant::now());
-        let time = if is_busy { time.min(BATCH_DELAY) } else { time };
         let mut fds = vec![PollFd::new(&self.view.wakeup, PollFlags::IN)];
-        let feed = self.feed.iter().filter(|_| !is_busy);
-        fds.extend(feed.map(|feed| PollFd::from_borrowed_fd(feed.fd(), PollFlags::IN)));
+        fds.extend(self.feed.iter().map(|feed| PollFd::from_borrowed_fd(feed.fd(), PollFlags::IN)));
         fds.extend(self.inotify.iter().map(|inotify| PollFd::from_borrowed_fd(inotify.fd(), PollFlags::IN)));
         let timeout = Timespec::try_from(time).ok();
         // Ignore the results, because the loop checks everything after each wait.
         let _ = poll(&mut fds, timeout.as_ref());
         let _ = rustix::io::read(self.view.wakeup.as_fd(), &mut [0; 8]);
     }
+}
+
+fn is_alive(process: Pid) -> bool {
+    Path::new(&format!("/proc/{process}")).exists()
 }
 
 /// Whether this process is in the initial PID namespace.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::cgroup_path::{CgroupRoot, PodPath};
 use super::cgroups::{CgroupTable, PodCgroup};
 use super::event::{CgroupMap, CgroupOwner, KernelEvent};
-use super::processes::ProcessTable;
+use super::exits::FirstExit;
 use super::resolve::resolve;
 use super::scan::Scan;
 use super::view::{KernelTables, KernelView};
@@ -40,7 +40,6 @@ pub(super) struct Tracker<H> {
     root: CgroupRoot,
     keep: Duration,
     cgroups: CgroupTable,
-    processes: ProcessTable,
     /// The new cgroups without a complete entry in the kernel's map, because their pod is unknown or the map is full.
     pending: BTreeMap<CgroupId, PendingCgroup>,
     /// The cgroups that still have no complete entry after the hints. They are retried together, because there can be
@@ -74,7 +73,6 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
             root,
             keep,
             cgroups: CgroupTable::default(),
-            processes: ProcessTable::default(),
             pending: BTreeMap::new(),
             late: BTreeSet::new(),
             late_retry: None,
@@ -91,14 +89,15 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
 
     /// Applies an event.
     pub(super) fn apply(&mut self, event: KernelEvent, now: Instant, pods: &Snapshot) {
-        self.view.edit_report(|report| report.events_total += 1);
         match event {
             KernelEvent::CgroupCreated { id, path } => self.create(id, &path, true, now, pods),
             KernelEvent::CgroupPopulated { id, is_populated } => self.populate(id, is_populated),
             KernelEvent::CgroupReleased(id) => self.release(id, now),
-            KernelEvent::ProcessAttached(cgroup, pid) => self.attach(cgroup, pid),
-            KernelEvent::ProcessExecuted(cgroup, pid) => self.execute(cgroup, pid),
-            KernelEvent::ProcessExited(cgroup, pid) => self.exit(cgroup, pid, now),
+            // The eBPF programs keep the maps of processes. Exits of containers arrive by `Self::exit`.
+            KernelEvent::ProcessAttached(..)
+            | KernelEvent::ProcessExecuted(..)
+            | KernelEvent::ProcessExited(..)
+            | KernelEvent::FirstProcessExited(..) => {}
             KernelEvent::OomKilled(cgroup, _) => {
                 let cgroup = self.cgroups.get(cgroup);
                 if let Some(container) = cgroup.and_then(|cgroup| cgroup.container.clone()) {
@@ -134,19 +133,25 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         }
     }
 
-    /// Marks processes as exited if `is_alive` returns `false`, because the events of their exit may have been lost.
-    pub(super) fn sweep(&mut self, now: Instant, is_alive: impl Fn(Pid) -> bool) {
+    /// Reports the exit of a container's first process, if that process ran in the container's cgroup. Otherwise it was
+    /// something else, such as a virtual machine, and its exit code is not that of the container.
+    pub(super) fn exit(&mut self, FirstExit { container, cgroup, code }: FirstExit) {
+        let cgroup = self.cgroups.get(cgroup).filter(|_| self.is_v2);
+        if cgroup.is_some_and(|cgroup| cgroup.container.as_ref() == Some(&container)) {
+            (self.hint)(RuntimeHint::Exited(container, code));
+        }
+    }
+
+    /// Removes processes from the kernel's map if `is_alive` returns `false`, because the programs can miss an exit.
+    pub(super) fn sweep(&mut self, is_alive: impl Fn(Pid) -> bool) {
         if let Some(map) = &mut self.map {
             map.sweep_processes(&is_alive);
         }
-        self.processes.sweep(now, is_alive);
-        self.is_changed = true;
     }
 
     /// Handles deadlines, and publishes the tables if they have changed.
     pub(super) fn advance(&mut self, now: Instant, pods: &Snapshot) {
         self.is_changed |= self.cgroups.expire(now, self.keep);
-        self.is_changed |= self.processes.expire(now);
         let due: Vec<_> =
             self.pending.iter().filter(|(_, pending)| pending.next <= now).map(|(id, _)| *id).collect();
         for id in due {
@@ -163,11 +168,7 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
             (self.hint)(RuntimeHint::Everything);
         }
         if std::mem::take(&mut self.is_changed) {
-            self.view.publish(KernelTables {
-                cgroups: self.cgroups.cgroups().clone(),
-                processes: self.processes.processes().clone(),
-                is_v2: self.is_v2,
-            });
+            self.view.publish(KernelTables { cgroups: self.cgroups.cgroups().clone(), is_v2: self.is_v2 });
         }
     }
 
@@ -177,7 +178,7 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         let retry = self.pending.values().map(|pending| pending.next).min();
         let everything = self.next_everything().filter(|_| self.is_everything_due);
         let late_retry = self.late_retry.filter(|_| !self.late.is_empty());
-        [expiry, self.processes.next_expiry(), retry, late_retry, everything].into_iter().flatten().min()
+        [expiry, retry, late_retry, everything].into_iter().flatten().min()
     }
 
     /// The earliest time for the next [`RuntimeHint::Everything`]. `None` if there was none before.
@@ -192,7 +193,6 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
 
     fn create(&mut self, id: CgroupId, path: &str, is_seen_from_start: bool, now: Instant, pods: &Snapshot) {
         let Some(mut cgroup) = PodCgroup::of(path, &self.root) else { return };
-        cgroup.is_seen_from_start = is_seen_from_start;
         // A cgroup that a scan has found probably has processes. If not, its removal only causes an unnecessary hint.
         cgroup.is_populated = !is_seen_from_start;
         let container = cgroup.own_container().cloned();
@@ -237,37 +237,6 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         }
     }
 
-    fn execute(&mut self, id: CgroupId, pid: Pid) {
-        let Some(cgroup) = self.cgroups.get(id) else { return };
-        // The runtime first moves processes of its own into the cgroup to prepare the container. These exit without
-        // executing a program. So the first process that executes a program is the first process of the container.
-        if cgroup.own_container().is_some() && cgroup.is_seen_from_start && cgroup.init.is_none() {
-            self.cgroups.edit(id, |cgroup| cgroup.init = Some(pid));
-        }
-        self.is_changed |= self.processes.insert(pid, id);
-    }
-
-    fn attach(&mut self, id: CgroupId, pid: Pid) {
-        self.is_changed |= match self.cgroups.get(id) {
-            Some(_) => self.processes.insert(pid, id),
-            // The process moved out of its pod, so stop tracking it.
-            None => self.processes.remove(pid),
-        };
-    }
-
-    fn exit(&mut self, id: CgroupId, pid: Pid, now: Instant) {
-        let cgroup = self.cgroups.get(id);
-        if cgroup.is_some() {
-            // If the process never executed a program, this is its first event.
-            self.is_changed |= self.processes.insert(pid, id);
-        }
-        self.is_changed |= self.processes.record_exit(pid, now);
-        let of_first_process = cgroup.filter(|cgroup| cgroup.init == Some(pid));
-        if let Some(container) = of_first_process.and_then(|cgroup| cgroup.own_container()) {
-            (self.hint)(RuntimeHint::Ended(container.clone()));
-        }
-    }
-
     /// Tries again to find the pod of a new cgroup, and to complete its entry in the kernel's map.
     fn retry(&mut self, id: CgroupId, now: Instant, pods: &Snapshot) {
         let Some(mut pending) = self.pending.remove(&id).filter(|_| !self.write_entry(id, pods)) else {
@@ -303,7 +272,7 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
     /// Writes the entry of a cgroup to the kernel's map, which contains only cgroups of cgroup2. Returns whether the
     /// entry is complete or the cgroup needs none. Until a source reports the pod, the entry lacks the pod's name.
     fn write_entry(&mut self, id: CgroupId, pods: &Snapshot) -> bool {
-        let cgroup = self.cgroups.get(id).filter(|cgroup| !cgroup.is_nested);
+        let cgroup = self.cgroups.get(id).filter(|cgroup| cgroup.is_of_runtime);
         let Some(cgroup) = cgroup else { return true };
         let container = cgroup.container.clone();
         let Some(pod) = self.pod_of(&cgroup.path, pods) else { return false };

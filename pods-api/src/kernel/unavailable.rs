@@ -102,8 +102,9 @@ pub(super) fn check_system() -> Result<Hierarchy, EbpfUnavailable> {
     if version < FIRST_KERNEL {
         return Err(EbpfUnavailable::OldKernel(release));
     }
-    // The file does not exist if securityfs is not mounted.
-    if std::fs::read_to_string("/sys/kernel/security/lockdown").is_ok_and(|modes| is_confidential(&modes)) {
+    // A container has no securityfs. There, the kernel's command line can show the mode.
+    let modes = std::fs::read_to_string("/sys/kernel/security/lockdown");
+    if modes.or_else(|_| std::fs::read_to_string("/proc/cmdline")).is_ok_and(|text| is_confidential(&text)) {
         return Err(EbpfUnavailable::Lockdown);
     }
     if let Some(missing) = capabilities(None).ok().and_then(|own| missing_capabilities(own.effective)) {
@@ -133,7 +134,7 @@ fn version(release: &str) -> (u32, u32) {
 
 /// Whether the lockdown mode, which is in brackets, is `confidentiality`.
 fn is_confidential(modes: &str) -> bool {
-    modes.contains("[confidentiality]")
+    modes.split_whitespace().any(|word| matches!(word, "[confidentiality]" | "lockdown=confidentiality"))
 }
 
 /// Returns the missing capabilities that are required to load programs (capabilities(7)), followed by "is" or "are".

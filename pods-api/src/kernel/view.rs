@@ -11,15 +11,17 @@ use std::time::Instant;
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::cgroups::PodCgroups;
-use super::processes::Processes;
+use super::processes::ProcessMaps;
 use crate::durations::format_age;
-use crate::pod::{ArcCell, ArcCellGuard};
+use crate::pod::{ArcCell, ArcCellGuard, ContainerId, Pid, WatchExits};
 
-/// The known cgroups and processes at one moment.
+/// The most first processes that can wait for the `kernel` thread. The exits of further ones come from the runtime.
+const MAX_NEW_FIRST_PROCESSES: usize = 4096;
+
+/// The known cgroups at one moment.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KernelTables {
     pub(crate) cgroups: PodCgroups,
-    pub(crate) processes: Processes,
     /// Whether the cgroups are in cgroup2.
     pub(crate) is_v2: bool,
 }
@@ -39,6 +41,8 @@ pub(crate) struct KernelReport {
     pub last_scan: Option<Instant>,
     /// Whether the thread has panicked.
     pub has_failed: bool,
+    /// The running containers whose exit the kernel will report with its code.
+    pub first_processes: usize,
     /// The events since the start.
     pub events_total: u64,
     /// The lost events since the start.
@@ -60,6 +64,10 @@ impl KernelReport {
 #[derive(Debug)]
 pub(crate) struct KernelView {
     tables: ArcCell<KernelTables>,
+    /// `None` without eBPF.
+    pub(crate) processes: Option<Arc<ProcessMaps>>,
+    /// The `runtime` thread adds the first processes of containers, and the `kernel` thread takes them.
+    new_first_processes: Mutex<Vec<(ContainerId, Pid)>>,
     /// Written by the `kernel` thread, read by scrapes. Locked only for a copy.
     report: Mutex<KernelReport>,
     /// Woken after each publication. The lock is held meanwhile, because waking never blocks.
@@ -74,9 +82,11 @@ pub(crate) struct KernelView {
 }
 
 impl KernelView {
-    pub(super) fn new() -> io::Result<Arc<Self>> {
+    pub(crate) fn new(processes: Option<Arc<ProcessMaps>>) -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self {
             tables: ArcCell::default(),
+            processes,
+            new_first_processes: Mutex::default(),
             report: Mutex::default(),
             wakers: Mutex::default(),
             is_scan_requested: AtomicBool::new(false),
@@ -123,7 +133,17 @@ impl KernelView {
         text
     }
 
-    /// The known cgroups and processes.
+    /// Whether the `kernel` thread can report the exits of first processes.
+    pub(crate) fn can_watch_exits(&self) -> bool {
+        self.processes.as_ref().is_some_and(|processes| processes.has_initial_pids)
+    }
+
+    /// Returns the first processes that were added since the last call.
+    pub(super) fn take_first_processes(&self) -> Vec<(ContainerId, Pid)> {
+        std::mem::take(&mut self.new_first_processes.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The known cgroups.
     pub(crate) fn tables(&self) -> ArcCellGuard<KernelTables> {
         self.tables.load()
     }
@@ -153,7 +173,7 @@ impl KernelView {
     }
 
     /// Wakes the `kernel` thread.
-    pub(super) fn wake_thread(&self) {
+    pub(crate) fn wake_thread(&self) {
         // This fails only if the counter is full. Then the thread has been woken already.
         let _ = rustix::io::write(&self.wakeup, &1_u64.to_ne_bytes());
     }
@@ -167,5 +187,16 @@ impl KernelView {
         for waker in self.wakers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             waker.wake_by_ref();
         }
+    }
+}
+
+impl WatchExits for KernelView {
+    fn watch(&self, container: ContainerId, first_process: Pid) {
+        let mut new = self.new_first_processes.lock().unwrap_or_else(PoisonError::into_inner);
+        if new.len() < MAX_NEW_FIRST_PROCESSES {
+            new.push((container, first_process));
+        }
+        drop(new);
+        self.wake_thread();
     }
 }

@@ -7,6 +7,8 @@ use crate::kernel::{EbpfState, EbpfStatus, EbpfUnavailable, KernelView};
 
 /// The known cgroups and processes of pods.
 pub(crate) fn kernel(scrape: &mut Scrape<'_>, view: &KernelView) -> fmt::Result {
+    // Events of ordinary processes do not wake the thread. This way, the next scrape counts them.
+    view.wake_thread();
     let (report, tables) = (view.report(), view.tables());
     let known = [("all", tables.cgroups.len()), ("containers", tables.cgroups.container_count())];
     scrape.gauges(
@@ -16,8 +18,13 @@ pub(crate) fn kernel(scrape: &mut Scrape<'_>, view: &KernelView) -> fmt::Result 
     )?;
     scrape.gauge(
         "pods_api_kernel_processes",
-        "Processes of pods that events reported, including recently ended ones",
-        tables.processes.len(),
+        "Processes of pods in the map of the eBPF programs",
+        view.processes.as_ref().map_or(0, |processes| processes.count()),
+    )?;
+    scrape.gauge(
+        "pods_api_kernel_first_processes",
+        "Running containers whose exit the kernel will report with its code",
+        report.first_processes,
     )?;
     for (name, help, value) in [
         ("pods_api_kernel_events", "Processed events of cgroups and processes", report.events_total),

@@ -92,6 +92,17 @@ pub(crate) fn runtime(scrape: &mut Scrape<'_>, status: &RuntimeStatus) -> fmt::R
     ] {
         scrape.counter(name, help, value)?;
     }
+    let exits = &report.kernel_exits;
+    scrape.counters(
+        "pods_api_kernel_exits",
+        "Exits of containers that the kernel reported with their code, by the runtime's later answer",
+        [
+            ("confirmed", exits.confirmed),
+            ("other_code", exits.other_code),
+            ("still_running", exits.still_running),
+        ]
+        .map(|(answer, count)| ([("answer", answer)], count)),
+    )?;
     scrape.counter(
         "pods_api_status_comparisons",
         "Times that the kubelet's status of a pod was compared with the one derived from the runtime",

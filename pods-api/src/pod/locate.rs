@@ -33,6 +33,11 @@ pub trait Locate: Debug + Send + Sync {
     /// `pods` shows which UID is meant.
     fn process(&self, pid: Pid, pods: &Snapshot) -> Located;
 
+    /// Like [`Locate::process`], but never reads `/proc`. `None` if the kernel's maps do not have the answer.
+    fn recorded_process(&self, _pid: Pid, _pods: &Snapshot) -> Option<PodLocation> {
+        None
+    }
+
     /// Finds the pod of a cgroup.
     fn cgroup(&self, id: CgroupId, pods: &Snapshot) -> Located;
 

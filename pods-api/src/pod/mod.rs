@@ -34,7 +34,7 @@ pub use byte_meter::{ByteMeter, Charge};
 pub use change::{ChangeKind, PodChange};
 pub use container::ContainerRef;
 pub use field_selector::{FieldSelector, FieldSelectorError};
-pub use hint::RuntimeHint;
+pub use hint::{RuntimeHint, WatchExits};
 pub use id::{CgroupId, ContainerId, Namespace, NodeName, Pid, PodName, PodUid, Revision, SandboxId};
 pub use kubelet_identity::{IdentityRank, KubeletIdentity};
 pub use live::{LiveInputs, LiveStatus};

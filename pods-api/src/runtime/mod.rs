@@ -17,5 +17,5 @@ mod status;
 pub use cri::{RuntimeVersion, default_sockets};
 pub use events::EventSource;
 pub use hints::RuntimeHints;
-pub use report::{RuntimeCounts, RuntimeReport, RuntimeStatus};
+pub use report::{KernelExitReport, RuntimeCounts, RuntimeReport, RuntimeStatus};
 pub use source::{RuntimeConfig, RuntimeSource};

@@ -7,6 +7,7 @@
 mod ends;
 mod events;
 mod expected;
+mod kernel_exits;
 mod lists;
 mod tracked_pod;
 
@@ -15,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use super::cri::ListedPod;
 use super::queue::ReadQueue;
+use super::report::KernelExitReport;
 use super::status::{Exit, RunState, RuntimePod};
 use crate::pod::{ContainerId, PodUid};
 use expected::{ExpectedChange, ExpectedChanges, MAX_STATUS_LAG};
@@ -54,11 +56,20 @@ pub(super) struct PodTracker {
     queue: ReadQueue<PodUid>,
     /// Containers and sandboxes whose pod is unknown.
     lookups: ReadQueue<ContainerId>,
+    /// Whether the kernel can report the exits of first processes.
+    asks_for_first_processes: bool,
+    /// Running containers whose first process is unknown.
+    first_requests: ReadQueue<ContainerId>,
+    kernel_exits: KernelExitReport,
     is_list_requested: bool,
     initial_reads: InitialReads,
 }
 
 impl PodTracker {
+    pub(super) fn new(asks_for_first_processes: bool) -> Self {
+        Self { asks_for_first_processes, ..Self::default() }
+    }
+
     /// Applies the result of a read. Returns the pod if it has changed.
     pub(super) fn apply_read(
         &mut self,
@@ -96,6 +107,7 @@ impl PodTracker {
         let is_reported = std::mem::take(&mut tracked.needs_report) || has_changed;
         let report = is_reported.then(|| (uid.clone(), Some(pod.clone())));
         tracked.pod = Some(pod);
+        self.settle_first_processes(uid);
         self.drop_visible_changes();
         report
     }
@@ -170,6 +182,7 @@ impl PodTracker {
     pub(super) fn start_over(&mut self) {
         self.queue.clear();
         self.lookups.clear();
+        self.cancel_first_requests();
         self.pods
             .values_mut()
             .for_each(|tracked| (tracked.needs_read, tracked.has_newer_change) = (true, false));

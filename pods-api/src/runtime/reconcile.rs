@@ -18,7 +18,7 @@ use super::report::RuntimeStatus;
 use super::session::{MAX_RETRY_DELAY, RuntimeSession, TaskResult, retry_delays};
 use super::source::RuntimeConfig;
 use crate::causes::with_causes;
-use crate::pod::{RuntimeHint, SourceId, Update};
+use crate::pod::{ContainerId, RuntimeHint, SourceId, Update};
 
 /// Connects to the runtime, and sends the store every change of a pod.
 pub(super) struct Reconciler<S> {
@@ -47,9 +47,9 @@ impl<S: FnMut(Update)> Reconciler<S> {
     ) -> Self {
         let live = LiveContext { runtime_name: String::new(), status: status.clone(), hints: hint_sender };
         Self {
+            pods: PodTracker::new(config.exit_watcher.is_some()),
             config,
             status,
-            pods: PodTracker::default(),
             hints,
             live: Arc::new(live),
             dropped_hints: 0,
@@ -136,7 +136,12 @@ impl<S: FnMut(Update)> Reconciler<S> {
                 output = &mut future => return output,
                 Some(hint) = self.hints.recv() => match hint {
                     RuntimeHint::Ended(id) => {
-                        self.pods.record_end(&id, Instant::now(), SystemTime::now());
+                        self.pods.record_end(&id, None, Instant::now(), SystemTime::now());
+                        let change = self.pods.show_ends_in_pod_of(&id);
+                        self.send(change);
+                    }
+                    RuntimeHint::Exited(id, code) => {
+                        self.apply_kernel_exit(&id, code);
                         let change = self.pods.show_ends_in_pod_of(&id);
                         self.send(change);
                     }
@@ -206,6 +211,10 @@ impl<S: FnMut(Update)> Reconciler<S> {
         while let Some(id) = self.pods.next_lookup() {
             session.start_lookup(id);
         }
+        while let Some((id, sandbox)) = self.pods.next_first_process() {
+            session.ask_for_first_process(id, sandbox);
+        }
+        self.status.update(|report| report.kernel_exits.clone_from(self.pods.kernel_exits()));
         self.send_all_when_read(session);
     }
 
@@ -265,6 +274,15 @@ impl<S: FnMut(Update)> Reconciler<S> {
                 self.pods.fail_lookup(&id);
                 return Err(error);
             }
+            TaskResult::FirstProcess(id, Ok(first)) => {
+                if let Some(first) = self.pods.apply_first_process(&id, first)
+                    && let Some(watcher) = &self.config.exit_watcher
+                {
+                    watcher.watch(id, first.pid);
+                }
+            }
+            // The container may be gone. If the runtime is in trouble, lists and reads report that.
+            TaskResult::FirstProcess(id, Err(_)) => self.pods.fail_first_process(&id),
             TaskResult::Stream(source, status) => {
                 session.record_ended_stream(source, &status);
                 self.status.update(|report| {
@@ -283,7 +301,11 @@ impl<S: FnMut(Update)> Reconciler<S> {
             // With an event stream, no list is needed: the runtime reports a new pod when it is visible.
             RuntimeHint::Appeared(pod, id) => self.pods.expect_container(&pod, &id, !session.has_events()),
             RuntimeHint::Ended(id) => {
-                self.pods.record_end(&id, Instant::now(), SystemTime::now());
+                self.pods.record_end(&id, None, Instant::now(), SystemTime::now());
+                self.pods.expect_end(id, session.has_exit_events(), Instant::now());
+            }
+            RuntimeHint::Exited(id, code) => {
+                self.apply_kernel_exit(&id, code);
                 self.pods.expect_end(id, session.has_exit_events(), Instant::now());
             }
             RuntimeHint::OutOfMemory(id) => {
@@ -292,6 +314,11 @@ impl<S: FnMut(Update)> Reconciler<S> {
             RuntimeHint::Everything => self.pods.request_list(),
             RuntimeHint::UnknownContainer(uid) => self.pods.force_report(&uid),
         }
+    }
+
+    fn apply_kernel_exit(&mut self, id: &ContainerId, code: i32) {
+        let change = self.pods.apply_kernel_exit(id, code, Instant::now(), SystemTime::now());
+        self.send(change);
     }
 
     /// Sends changed pods to the store. Drops them before [`Self::send_all_when_read`] has sent all pods.

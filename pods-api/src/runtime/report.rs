@@ -1,8 +1,8 @@
 //! The state of the connection to the container runtime, for /readyz, /metrics and `pods-api doctor`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::cri::RuntimeVersion;
@@ -35,6 +35,8 @@ pub struct RuntimeReport {
     /// How often each field of the kubelet's status of a pod differed from the one derived from the runtime. Empty
     /// before the first comparison.
     pub differences: BTreeMap<&'static str, u64>,
+    /// What the runtime has answered to the exits that the kernel has reported.
+    pub kernel_exits: KernelExitReport,
 }
 
 impl RuntimeReport {
@@ -85,6 +87,35 @@ pub struct RuntimeCounts {
     pub sessions: u64,
     /// Comparisons of the kubelet's status of a pod with the one derived from the runtime.
     pub comparisons: u64,
+}
+
+/// What the runtime has answered to the exits that the kernel has reported with their code.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KernelExitReport {
+    /// The runtime has reported the same code.
+    pub confirmed: u64,
+    /// The runtime has reported another code.
+    pub other_code: u64,
+    /// The runtime has still shown the container as running after five seconds.
+    pub still_running: u64,
+    /// The runtime handlers for which the kernel's codes no longer count, because one was wrong.
+    pub ignored_handlers: BTreeSet<Arc<str>>,
+}
+
+impl KernelExitReport {
+    /// Describes the answers in one line.
+    pub fn summary(&self) -> String {
+        let Self { confirmed, other_code, still_running, ignored_handlers } = self;
+        let text =
+            format!("exits: the runtime confirmed {confirmed}, contradicted {}", other_code + still_running);
+        if ignored_handlers.is_empty() {
+            return text;
+        }
+        format!(
+            "{text}; until pods-api restarts, exits with the runtime handlers {ignored_handlers:?} come only from the \
+             runtime"
+        )
+    }
 }
 
 /// The report, which several threads read and change. The lock is held only to copy the report or to set fields.

@@ -9,12 +9,12 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::cri::{CriClient, CriError, ListedPod, Listing};
+use super::cri::{CriClient, CriError, FirstProcess, ListedPod, Listing};
 use super::events::{self, EventSource, StreamMessage};
 use super::source::RuntimeConfig;
 use super::status::RuntimePod;
 use crate::dial;
-use crate::pod::{ContainerId, PodUid};
+use crate::pod::{ContainerId, PodUid, SandboxId};
 
 /// Stream messages that can be queued. When the queue is full, events wait in the runtime.
 const STREAM_QUEUE_LENGTH: usize = 256;
@@ -39,6 +39,7 @@ pub(super) enum TaskResult {
     List(Result<Listing, CriError>),
     Read(PodUid, Result<(ListedPod, RuntimePod), CriError>),
     Lookup(ContainerId, Result<Option<PodUid>, CriError>),
+    FirstProcess(ContainerId, Result<Option<FirstProcess>, CriError>),
     /// The event stream ended, or the runtime refused it.
     Stream(EventSource, Status),
 }
@@ -172,6 +173,15 @@ impl RuntimeSession {
         self.tasks.spawn(async move {
             let owner = client.find_pod_of(&id).await;
             TaskResult::Lookup(id, owner)
+        });
+    }
+
+    /// Asks for the first process of a container.
+    pub(super) fn ask_for_first_process(&mut self, id: ContainerId, sandbox: SandboxId) {
+        let client = self.client.clone();
+        self.tasks.spawn(async move {
+            let first = client.first_process(&id, &sandbox).await;
+            TaskResult::FirstProcess(id, first)
         });
     }
 

@@ -9,7 +9,7 @@ use super::hints::RuntimeHints;
 use super::reconcile::Reconciler;
 use super::report::RuntimeStatus;
 use crate::lifecycle::AsyncThread;
-use crate::pod::Update;
+use crate::pod::{Update, WatchExits};
 
 /// How to follow the container runtime.
 #[derive(Debug, Clone)]
@@ -30,6 +30,8 @@ pub struct RuntimeConfig {
     /// How long clients wait for the runtime's first answer, if other sources know the status of pods. `None` for no
     /// limit.
     pub max_start_delay: Option<Duration>,
+    /// Gets the first process of each running container. `None` if the kernel cannot report exits.
+    pub exit_watcher: Option<Arc<dyn WatchExits>>,
 }
 
 impl RuntimeConfig {
@@ -43,6 +45,7 @@ impl RuntimeConfig {
             list_interval_with_events: Duration::from_secs(30),
             second_list: Duration::from_secs(2),
             max_start_delay: None,
+            exit_watcher: None,
         }
     }
 }

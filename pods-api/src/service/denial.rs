@@ -33,8 +33,9 @@ impl Denial {
                 grant.rule
             ),
             Self::Undecided(grant) if peer.needs_newer_kernel() => format!(
-                "before Linux 6.5, the server cannot identify a caller that has started after it, and --allow {:?} \
-                 depends on the caller's pod; put a rule for its user or group before that rule",
+                "before Linux 6.5, the server can identify a caller that has started after it only with eBPF and while the \
+                 process that connected runs, and --allow {:?} depends on the caller's pod; check the line ebpf of \
+                 pods-api doctor, or put a rule for its user or group before that rule",
                 grant.rule
             ),
             Self::Undecided(grant) if !peer.is_known() => format!(

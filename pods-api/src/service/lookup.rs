@@ -93,6 +93,16 @@ impl Search<'_> {
         }
     }
 
+    /// Like [`Search::find`], but never reads `/proc`: before Linux 6.8, that waits while a container starts.
+    pub(super) fn find_at_once(&self, key: &LookupKey) -> Option<FoundPod> {
+        match key {
+            LookupKey::Process(pid) => {
+                self.find_location(key, &self.locate.recorded_process(*pid, self.pods)?).ok()
+            }
+            _ => self.find(key).ok(),
+        }
+    }
+
     /// Finds a pod by its UID or name. Prefers pods that exist, then those that do not terminate, then the newest.
     fn find_by_field<'a>(
         &self,

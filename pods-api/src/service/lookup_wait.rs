@@ -22,7 +22,7 @@ const MAX_NAME_WAIT: Duration = Duration::from_secs(1);
 /// How often a waiting lookup searches for a process again. Without eBPF, the server gets no event when a process moves
 /// or ends. Each search opens files in `/proc`, so publications do not cause further searches.
 const PROCESS_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a waiting lookup searches for a process that does not exist: the events of a new process may not have
+/// How long a waiting lookup searches for a process that does not exist: the event of its new cgroup may not have
 /// arrived.
 const PROCESS_GRACE: Duration = Duration::from_millis(200);
 /// The same for a lookup that does not wait.
@@ -43,11 +43,12 @@ impl Wake for Lookups {
 
 impl PodReader<'_> {
     /// Finds a pod, as [`Lookups::find`] does, but does not wait. `None` if there is no such pod yet, if only the kernel
-    /// shows the container, or if the lookup fails.
+    /// shows the container, if only `/proc` shows the process, or if the lookup fails.
     #[must_use]
     pub fn find_at_once(&self, key: &LookupKey, fields: &VisibleFields) -> Option<FoundPod> {
         self.grant.require_visible(key.fields()).ok()?;
-        self.search(key, fields, !key.is_reused()).ok().filter(|found| found.unreported_id.is_none())
+        let found = self.with_search(fields, !key.is_reused(), |search| search.find_at_once(key));
+        found.filter(|found| found.unreported_id.is_none())
     }
 
     fn search(
@@ -56,6 +57,16 @@ impl PodReader<'_> {
         fields: &VisibleFields,
         finds_ended: bool,
     ) -> Result<FoundPod, LookupError> {
+        self.with_search(fields, finds_ended, |search| search.find(key))
+    }
+
+    /// Calls `find` with a search in the current snapshot.
+    fn with_search<T>(
+        &self,
+        fields: &VisibleFields,
+        finds_ended: bool,
+        find: impl FnOnce(&Search<'_>) -> T,
+    ) -> T {
         let Service { store, locate, has_sandboxes, .. } = self.service;
         let search = Search {
             pods: &store.load_full(),
@@ -66,7 +77,7 @@ impl PodReader<'_> {
             finds_ended,
             released_for: store.tombstones_kept_for(),
         };
-        search.find(key)
+        find(&search)
     }
 }
 

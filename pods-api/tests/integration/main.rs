@@ -24,3 +24,4 @@ mod resume;
 mod runtime;
 mod shares;
 mod sockets;
+mod threads;

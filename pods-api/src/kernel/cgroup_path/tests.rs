@@ -32,6 +32,12 @@ fn pod(uid: &str, container: Option<&str>) -> Option<Parsed> {
 }
 
 #[test]
+fn cgroup_of_kata_has_the_id_of_the_sandbox() {
+    let path = PodPath::parse("/kubepods/podx/kata_ab12", &CgroupRoot::default()).unwrap();
+    assert_eq!(path.container, Some("ab12"));
+}
+
+#[test]
 fn paths_of_both_cgroup_drivers_are_parsed() {
     for (path, expected) in [
         (

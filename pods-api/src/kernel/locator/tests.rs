@@ -1,7 +1,6 @@
 use std::process::{Child, Command, Stdio};
 
 use super::super::cgroups::{CgroupTable, PodCgroup};
-use super::super::processes::ProcessTable;
 use super::super::view::KernelTables;
 use super::*;
 use crate::pod::testing::{PodSketch, snapshot_of};
@@ -89,7 +88,7 @@ impl Fixture {
         let (store, thread) =
             PodStore::spawn(&StoreConfig::default(), published, ByteMeter::default(), ()).unwrap();
         thread.stop().unwrap();
-        let view = KernelView::new().unwrap();
+        let view = KernelView::new(None).unwrap();
         Self { locator: Locator::new(CgroupRoot::default(), view.clone(), store), view }
     }
 
@@ -126,22 +125,18 @@ fn thread_leads_to_its_process() {
 }
 
 #[test]
-fn exited_process_is_found_if_events_reported_it() {
+fn without_ebpf_cgroups_are_found_and_exited_processes_are_not() {
     let fixture = Fixture::new();
     let mut child = KilledOnDrop(Command::new("true").stdin(Stdio::null()).spawn().unwrap());
     child.0.wait().unwrap();
     let number = child.0.id();
     let Located::Never(reason) = fixture.process(number) else { panic!("the process has ended") };
     assert!(reason.starts_with(&format!("there is no process {number} ")), "{reason}");
-    let pid = Pid::new(number.cast_signed()).unwrap();
-    let (mut cgroups, mut processes) = (CgroupTable::default(), ProcessTable::default());
+    let mut cgroups = CgroupTable::default();
     let path = format!("/kubepods/pod{UID}/c1");
     cgroups.insert(CgroupId(3), PodCgroup::of(&path, &CgroupRoot::default()).unwrap());
-    processes.insert(pid, CgroupId(3));
-    let (cgroups, processes) = (cgroups.cgroups().clone(), processes.processes().clone());
-    fixture.view.publish(KernelTables { cgroups, processes, is_v2: true });
+    fixture.view.publish(KernelTables { cgroups: cgroups.cgroups().clone(), is_v2: true });
     let location = PodLocation { pod: UID.into(), container: Some("c1".into()) };
-    assert_eq!(fixture.process(number), Located::Found(location.clone()));
     assert_eq!(fixture.locator.cgroup(CgroupId(3), &Snapshot::default()), Located::Found(location));
     assert!(matches!(fixture.locator.cgroup(CgroupId(4), &Snapshot::default()), Located::NotYet(_)));
     assert!(fixture.view.take_scan_request(), "an unknown cgroup causes a scan");

@@ -1,6 +1,5 @@
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -46,6 +45,8 @@ impl Fixture {
             keep: Duration::from_secs(60),
             feed,
             map: None,
+            exits: None,
+            view: KernelView::new(None).unwrap(),
             hint: {
                 let hints = hints.clone();
                 Box::new(move |hint| hints.lock().unwrap().push(hint))
@@ -74,8 +75,6 @@ struct Script {
     /// An eventfd that is readable when there are events.
     wakeup: OwnedFd,
     events: Mutex<Vec<KernelEvent>>,
-    /// The number of [`Feed::drain`] calls that found events.
-    reads: AtomicU64,
     /// The maximum number of events that one call reads.
     batch: usize,
 }
@@ -90,7 +89,6 @@ impl Feed for ScriptFeed {
     fn drain(&mut self, apply: &mut dyn FnMut(KernelEvent)) -> bool {
         let _ = rustix::io::read(&self.0.wakeup, &mut [0; 8]);
         let mut events = self.0.events.lock().unwrap();
-        self.0.reads.fetch_add(u64::from(!events.is_empty()), Ordering::Relaxed);
         let count = self.0.batch.min(events.len());
         events.drain(..count).for_each(apply);
         events.is_empty()
@@ -103,7 +101,7 @@ fn script() -> (Arc<Script>, Option<Box<dyn Feed>>) {
 
 fn script_in_batches(batch: usize) -> (Arc<Script>, Option<Box<dyn Feed>>) {
     let wakeup = eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC).unwrap();
-    let script = Arc::new(Script { wakeup, events: Mutex::default(), reads: AtomicU64::new(0), batch });
+    let script = Arc::new(Script { wakeup, events: Mutex::default(), batch });
     (script.clone(), Some(Box::new(ScriptFeed(script))))
 }
 
@@ -156,21 +154,6 @@ fn feed_replaces_inotify_and_lost_events_cause_a_scan() {
 }
 
 #[test]
-fn events_in_quick_succession_are_read_together() {
-    let (script, feed) = script();
-    let fixture = Fixture::scanned(feed);
-    let start = Instant::now();
-    for _ in 0..100 {
-        send(&script, KernelEvent::CgroupReleased(CgroupId(1)));
-        thread::sleep(BATCH_DELAY / 10);
-    }
-    eventually("all events are read", || fixture.thread.view.report().events_total == 100);
-    let reads = script.reads.load(Ordering::Relaxed);
-    let limit = start.elapsed().as_nanos() / BATCH_DELAY.as_nanos() + 2;
-    assert!(u128::from(reads) <= limit, "{reads} reads, at most {limit}");
-}
-
-#[test]
 fn scan_waits_until_all_pending_events_are_read() {
     let (script, feed) = script_in_batches(2);
     let fixture = Fixture::scanned(feed);
@@ -193,16 +176,13 @@ fn scan_waits_until_all_pending_events_are_read() {
 }
 
 #[test]
-fn batches_are_read_without_a_pause() {
+fn all_batches_are_read_after_one_wakeup() {
     let (script, feed) = script_in_batches(1);
     let fixture = Fixture::scanned(feed);
     let count = 5_000;
     script.events.lock().unwrap().extend((0..count).map(|id| KernelEvent::CgroupReleased(CgroupId(id))));
-    let start = Instant::now();
     fixture.thread.view.wake_thread();
     eventually("all events are read", || fixture.thread.view.report().events_total == count);
-    let with_pauses = BATCH_DELAY * count as u32;
-    assert!(start.elapsed() < with_pauses, "{:?}, with pauses {with_pauses:?}", start.elapsed());
 }
 
 #[test]

@@ -52,7 +52,7 @@ struct Fixture {
 impl Fixture {
     fn new(pods: &[PodSketch]) -> Self {
         let (hints, map) = (Hints::default(), SharedContents::default());
-        let view = KernelView::new().unwrap();
+        let view = KernelView::new(None).unwrap();
         let hint = {
             let hints = hints.clone();
             Box::new(move |hint| hints.lock().unwrap().push(hint)) as Box<dyn FnMut(RuntimeHint)>
@@ -135,25 +135,24 @@ fn start_and_end_of_a_container_cause_hints() {
 }
 
 #[test]
-fn container_ends_with_its_first_process() {
+fn exit_counts_only_in_the_cgroups_of_its_container() {
     let mut fixture = Fixture::new(&[PodSketch::new(POD)]);
-    let attached = |number| KernelEvent::ProcessAttached(CgroupId(3), pid(number));
-    let executed = |number| KernelEvent::ProcessExecuted(CgroupId(3), pid(number));
-    let exited = |number| KernelEvent::ProcessExited(CgroupId(3), pid(number));
-    // The runtime's process prepares the container and exits.
-    fixture.apply([created(3, C1), attached(6), populated(3, true)]);
-    assert_eq!(fixture.apply([exited(6), executed(7), executed(8), exited(8)]), []);
-    // A process that a user starts in the container.
-    assert_eq!(fixture.apply([attached(9), executed(9), exited(9)]), []);
-    assert_eq!(fixture.apply([exited(7)]), [ended()]);
-    let tables = fixture.view.tables();
-    assert_eq!(tables.processes.get(&pid(9)).unwrap().cgroup, CgroupId(3));
+    fixture.apply([
+        created(3, C1),
+        created(4, &format!("{C1}/container")),
+        created(5, &C1.replace("c1", "c2")),
+    ]);
+    for (cgroup, counts) in [(3, true), (4, true), (5, false), (6, false)] {
+        fixture.tracker.exit(FirstExit { container: "c1".into(), cgroup: CgroupId(cgroup), code: 7 });
+        let expected = Vec::from_iter(counts.then(|| RuntimeHint::Exited("c1".into(), 7)));
+        assert_eq!(fixture.advance(Duration::ZERO), expected, "{cgroup}");
+    }
 }
 
 #[test]
-fn first_process_of_an_older_container_is_unknown() {
+fn exit_of_another_process_than_the_first_causes_no_hint() {
     let mut fixture = Fixture::new(&[PodSketch::new(POD)]);
-    assert_eq!(fixture.scan(&[(3, C1)], true), [appeared()]);
+    fixture.apply([created(3, C1), populated(3, true)]);
     let executed = KernelEvent::ProcessExecuted(CgroupId(3), pid(7));
     assert_eq!(fixture.apply([executed, KernelEvent::ProcessExited(CgroupId(3), pid(7))]), []);
 }
@@ -262,6 +261,16 @@ fn nested_cgroup_of_a_container_has_no_entry() {
 }
 
 #[test]
+fn cgroup_in_which_crun_runs_a_container_has_an_entry() {
+    let mut fixture = Fixture::new(&[PodSketch::new(POD)]);
+    fixture.apply([created(3, C1)]);
+    let inner = [created(4, &format!("{C1}/container")), created(5, &format!("{C1}/container/container"))];
+    assert_eq!(fixture.apply(inner), []);
+    assert!(fixture.entry(4).is_some() && fixture.entry(4) == fixture.entry(3));
+    assert_eq!(fixture.entry(5), None);
+}
+
+#[test]
 fn cgroups_of_v1_are_never_in_the_kernels_map() {
     let mut fixture = Fixture::new(&[PodSketch::new(POD)]);
     assert_eq!(fixture.scan(&[(3, C1)], false), [appeared()]);
@@ -330,18 +339,8 @@ fn incomplete_scan_removes_no_cgroups() {
 }
 
 #[test]
-fn process_that_leaves_its_pod_is_removed() {
-    let mut fixture = Fixture::new(&[PodSketch::new(POD)]);
-    let attached = |cgroup, number| KernelEvent::ProcessAttached(CgroupId(cgroup), pid(number));
-    fixture.apply([created(3, C1), attached(3, 7), attached(3, 8)]);
-    fixture.apply([attached(1, 7)]);
-    let tables = fixture.view.tables();
-    assert!(tables.processes.get(&pid(7)).is_none() && tables.processes.get(&pid(8)).is_some());
-}
-
-#[test]
 fn sweep_includes_the_kernels_map() {
     let mut fixture = Fixture::new(&[]);
-    fixture.tracker.sweep(fixture.now, |pid| pid.as_raw() != 7);
+    fixture.tracker.sweep(|pid| pid.as_raw() != 7);
     assert_eq!(fixture.map.lock().unwrap().swept, [7]);
 }

@@ -7,6 +7,7 @@ mod connect;
 mod convert;
 mod denial;
 mod error;
+mod first_process;
 mod message;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use super::status::{Container, RuntimePod, Sandbox};
 use crate::pod::{ContainerId, PodUid, SandboxId};
 pub use connect::default_sockets;
 pub(super) use error::CriError;
+pub(super) use first_process::FirstProcess;
 
 /// A list of 3,000 sandboxes with long annotations is larger than gRPC's default limit of 4 MiB.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;

@@ -1,6 +1,7 @@
 //! Ends of containers that only the kernel has reported.
 //!
-//! The kernel does not report how a container has ended. So such an end is shown only if the runtime does not answer.
+//! An end with a code is shown at once (`kernel_exits`). One without a code is shown only if the runtime does not
+//! answer.
 
 use std::time::{Instant, SystemTime};
 
@@ -12,20 +13,28 @@ use crate::runtime::status::{Exit, RunState, RuntimePod, UnixNanos};
 /// The end of a container that the runtime still shows as running.
 #[derive(Debug)]
 pub(super) struct KernelEnd {
-    id: ContainerId,
+    pub(super) id: ContainerId,
     exit: Exit,
     reported_at: Instant,
 }
 
 impl PodTracker {
-    /// Keeps the end of a running container until the runtime confirms or contradicts it.
+    /// Keeps the end of a running container until the runtime confirms or contradicts it. An end with a code replaces
+    /// one without.
     ///
     /// Ignores other containers: while the runtime prepares one, its own processes exit in the container's cgroup.
-    pub(in crate::runtime) fn record_end(&mut self, id: &ContainerId, now: Instant, time: SystemTime) {
+    pub(in crate::runtime) fn record_end(
+        &mut self,
+        id: &ContainerId,
+        code: Option<i32>,
+        now: Instant,
+        time: SystemTime,
+    ) {
         let Some(tracked) = self.owners.get(id).and_then(|uid| self.pods.get_mut(uid)) else { return };
+        tracked.ends.retain(|end| end.id != *id || code.is_none());
         let is_new = tracked.ends.iter().all(|end| end.id != *id);
         if is_new && tracked.pod.as_ref().is_some_and(|pod| is_running(pod, id)) {
-            let exit = Exit { code: None, at: UnixNanos::from_system(time) };
+            let exit = Exit { code, at: UnixNanos::from_system(time) };
             tracked.ends.push(KernelEnd { id: id.clone(), exit, reported_at: now });
         }
     }
@@ -38,9 +47,19 @@ impl PodTracker {
 
     /// Adds the kept ends to a pod. Returns the pod if it has changed.
     pub(in crate::runtime) fn show_ends(&mut self, uid: &PodUid) -> Option<ChangedPod> {
+        self.show_chosen_ends(uid, |_| true)
+    }
+
+    /// Adds some of the kept ends to a pod. Returns the pod if it has changed.
+    pub(super) fn show_chosen_ends(
+        &mut self,
+        uid: &PodUid,
+        is_chosen: impl Fn(&KernelEnd) -> bool,
+    ) -> Option<ChangedPod> {
         let tracked = self.pods.get_mut(uid)?;
         let pod = tracked.pod.as_mut()?;
-        let shown = tracked.ends.iter().filter(|end| pod.record_exit(&end.id, end.exit)).count();
+        let shown =
+            tracked.ends.iter().filter(|end| is_chosen(end) && pod.record_exit(&end.id, end.exit)).count();
         (shown > 0).then(|| (uid.clone(), Some(pod.clone())))
     }
 

@@ -37,6 +37,10 @@ impl PodTracker {
     }
 
     fn apply_exit(&mut self, id: ContainerId, exit: Exit, now: Instant) -> Option<ChangedPod> {
+        // The runtime's exit replaces that of the kernel.
+        if let Some(tracked) = self.owners.get(&id).and_then(|uid| self.pods.get_mut(uid)) {
+            tracked.ends.retain(|end| end.id != id);
+        }
         if self.exits.len() < MAX_EXPECTED {
             self.exits.insert(id.clone(), (exit, now));
         }

@@ -2,6 +2,7 @@
 
 mod ends;
 mod events;
+mod kernel_exits;
 
 use super::expected::{EXIT_LAG, MAX_EXPECTED};
 use super::lists::REFRESH_SHARE;

@@ -1,10 +1,12 @@
 //! One pod of the runtime, and why it has to be read again.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::backoff;
 use super::ends::KernelEnd;
-use crate::pod::PodUid;
+use super::kernel_exits::FirstState;
+use crate::pod::{ContainerId, PodUid};
 use crate::runtime::cri::ListedPod;
 use crate::runtime::queue::ReadQueue;
 use crate::runtime::status::{RunState, RuntimePod};
@@ -32,6 +34,8 @@ pub(super) struct TrackedPod {
     pub(super) needs_report: bool,
     /// The ends of containers that only the kernel has reported.
     pub(super) ends: Vec<KernelEnd>,
+    /// The first processes of the containers that were seen running.
+    pub(super) firsts: BTreeMap<ContainerId, FirstState>,
     /// Consecutive reads that failed.
     pub(super) failures: u32,
     /// Consecutive reads with an unsettled container: one that has not started, or whose state is unknown.

@@ -69,7 +69,7 @@ pub(crate) enum RunState {
 /// The exit of a container's first process, as an event reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Exit {
-    /// `None` if only the kernel has reported the exit.
+    /// `None` if only the kernel has reported the exit, and cannot know its code.
     pub code: Option<i32>,
     pub at: Option<UnixNanos>,
 }
@@ -188,7 +188,7 @@ impl RuntimePod {
         self.sandboxes.iter().any(|sandbox| sandbox.is_ready) || self.containers.iter().any(may_run)
     }
 
-    /// Records an exit that an event has reported. An exit with a code replaces one without.
+    /// Records an exit that an event has reported. An exit with a code replaces one with another code, or without one.
     ///
     /// Returns false, and changes nothing, if the container's exit is known already, if its state is unknown, or if
     /// it is not the newest container with its name.
@@ -200,7 +200,7 @@ impl RuntimePod {
         let container = &mut rest[0];
         let is_new = newer.iter().all(|newer| newer.name != container.name)
             && matches!(container.state, RunState::Created | RunState::Running)
-            && container.unconfirmed_exit.is_none_or(|known| known.code.is_none() && exit.code.is_some());
+            && container.unconfirmed_exit.is_none_or(|known| exit.code.is_some() && known.code != exit.code);
         if is_new {
             container.unconfirmed_exit = Some(exit);
         }

@@ -19,12 +19,12 @@ use crate::raw::{Answer, RawClient};
 pub(super) type RequestFields<'a> = &'a [(&'a str, &'a str)];
 
 /// The code and the message of the gRPC status of a failed call.
-pub(super) type CallError = (Code, String);
+pub(crate) type CallError = (Code, String);
 
 /// The names of both services. ListPods and GetPod have the same messages in both.
 pub(super) const CONTRACTS: [&str; 2] = ["v1alpha1.Pods", "Pods"];
 
-pub(super) struct CallClient {
+pub(crate) struct CallClient {
     raw: RawClient,
     streams: HashMap<u32, Answer>,
 }
@@ -37,7 +37,7 @@ pub(super) struct Event {
 }
 
 impl CallClient {
-    pub(super) fn connect(socket: &Path) -> Self {
+    pub(crate) fn connect(socket: &Path) -> Self {
         Self::over(UnixStream::connect(socket).unwrap())
     }
 
@@ -77,7 +77,7 @@ impl CallClient {
         Ok(Pod::decode(&*GetPodResponse::decode(&*bytes).unwrap().pod).unwrap())
     }
 
-    pub(super) fn lookup(&mut self, key: Key) -> Result<LookupResponse, CallError> {
+    pub(crate) fn lookup(&mut self, key: Key) -> Result<LookupResponse, CallError> {
         let request = LookupRequest { key: Some(key), wait: None }.encode_to_vec();
         let bytes = self.unary("/podsapi.v1.Node/Lookup", &request, &[])?;
         Ok(LookupResponse::decode(&*bytes).unwrap())

@@ -41,7 +41,7 @@ pub(crate) fn connect_if_asked() -> bool {
 
 /// Creates a connection that one process opens and another one uses: a child in the cgroup connects the socket, and
 /// this process keeps it. If `stays`, the child keeps running.
-pub(super) fn connected_by(
+pub(crate) fn connected_by(
     test: &str,
     server: &Server,
     cgroup: &Path,

@@ -8,7 +8,9 @@ mod pid_namespace;
 mod privileges;
 mod rules;
 
-pub(crate) use connect::connect_if_asked;
+pub(crate) use calls::CallClient;
+pub(crate) use connect::{connect_if_asked, connected_by};
+pub(crate) use peers::{SuspendedServer, ask};
 
 /// A static pod with a secret in its environment, and an annotation that tests change.
 fn manifest(uid: &str, namespace: &str, secret: &str, note: &str) -> String {

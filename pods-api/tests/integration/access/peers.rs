@@ -28,15 +28,15 @@ fn who_am_i(command: &mut Command) -> serde_json::Value {
     serde_json::from_str(&succeed(command)).unwrap()
 }
 
-pub(super) fn ask(connection: UnixStream) -> WhoAmIResponse {
+pub(crate) fn ask(connection: UnixStream) -> WhoAmIResponse {
     CallClient::over(connection).who_am_i()
 }
 
 /// Suspends the server until this is dropped, so that it does not accept connections.
-pub(super) struct SuspendedServer(Pid);
+pub(crate) struct SuspendedServer(Pid);
 
 impl SuspendedServer {
-    pub(super) fn new(server: &Server) -> Self {
+    pub(crate) fn new(server: &Server) -> Self {
         let pid = Pid::from_raw(server.pid().cast_signed()).unwrap();
         kill_process(pid, Signal::STOP).unwrap();
         let stat = format!("/proc/{}/stat", server.pid());

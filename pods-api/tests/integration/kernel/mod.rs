@@ -1,8 +1,11 @@
 //! Tests of the eBPF programs with real cgroups and processes. They need root. `cargo xtask vm` runs them on other
 //! kernels.
 
+mod callers;
 mod events;
+mod lookups;
 mod maps;
+mod nested_node;
 mod pins;
 mod pod;
 mod storm;
@@ -11,11 +14,12 @@ mod users;
 
 use pods_api::kernel::{CgroupRoot, EbpfConfig, EbpfMode, Feed as _, KernelEvent, KernelPrograms};
 
+pub(crate) use self::pins::MountNamespace;
 use crate::harness::{cannot_run, eventually};
 
 /// Whether this machine can load the programs. If not, reports the reason.
 #[track_caller]
-fn can_load() -> bool {
+pub(crate) fn can_load() -> bool {
     let problem = if !rustix::process::geteuid().is_root() {
         "not root"
     } else if !pods_api::kernel::is_built_with_ebpf() {

@@ -4,20 +4,40 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use aya::Pod;
+use aya::maps::{HashMap, Map, MapData};
+
 use super::can_load;
 use super::pod::{CONTAINER_ID, POD_UID, PodCgroups};
 use crate::harness::{Server, Setup, TIMEOUT, cannot_run, eventually, succeed};
 
-const MAPS: [&str; 6] =
-    ["pods_cgroups", "pods_counters", "pods_events", "pods_processes", "pods_scratch", "pods_tracked"];
-const PROGRAMS: [&str; 7] =
-    ["pods_attach", "pods_exec", "pods_exit", "pods_mkdir", "pods_oom", "pods_populated", "pods_rmdir"];
+const MAPS: [&str; 8] = [
+    "pods_cgroups",
+    "pods_counters",
+    "pods_ended",
+    "pods_events",
+    "pods_firsts",
+    "pods_processes",
+    "pods_scratch",
+    "pods_tracked",
+];
+const PROGRAMS: [&str; 9] = [
+    "pods_attach",
+    "pods_exec",
+    "pods_exit",
+    "pods_fork",
+    "pods_mkdir",
+    "pods_oom",
+    "pods_peer",
+    "pods_populated",
+    "pods_rmdir",
+];
 
 /// A mount namespace with a new bpf file system, which several servers can share. Its pins are removed with it.
-pub(super) struct MountNamespace(std::process::Child);
+pub(crate) struct MountNamespace(std::process::Child);
 
 impl MountNamespace {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let script = "mount -t bpf bpf /sys/fs/bpf && echo ready && read line";
         let mut child = Command::new("unshare")
             .args(["--mount", "--propagation", "private", "sh", "-c", script])
@@ -45,13 +65,18 @@ impl MountNamespace {
         names
     }
 
+    /// Opens a pinned hash map.
+    pub(super) fn map<K: Pod, V: Pod>(&self, name: &str) -> HashMap<MapData, K, V> {
+        HashMap::try_from(Map::HashMap(MapData::from_pin(self.pins().join(name)).unwrap())).unwrap()
+    }
+
     /// Starts a server in the namespace.
     fn server(&self) -> Server {
         self.setup().start()
     }
 
     /// Prepares a server that runs in the namespace.
-    pub(super) fn setup(&self) -> Setup {
+    pub(crate) fn setup(&self) -> Setup {
         Setup::new().within(&["nsenter", &self.namespace(), "--"]).argument("--ebpf=require")
     }
 
@@ -155,6 +180,8 @@ fn bpftool_shows_the_pod_of_a_cgroup() {
     assert!(text.contains("\"version\": 1"), "{text}");
     let list = mounts.run(bpftool, &["prog", "list"]);
     assert!(PROGRAMS.iter().all(|name| list.contains(name)), "{list}");
+    let list = mounts.run(bpftool, &["map", "list"]);
+    assert!(MAPS.iter().all(|name| list.contains(name)), "{list}");
     drop(child.stdin.take());
     child.wait().unwrap();
     cgroups.remove();
@@ -166,7 +193,6 @@ fn bpftool_shows_the_pod_of_a_cgroup() {
 
 #[test]
 fn documented_reader_finds_pods_also_after_a_restart() {
-    use aya::maps::{HashMap, Map, MapData};
     use pods_api_common::{CgroupEntry, FLAG_CONTAINER};
 
     if !can_load() {

@@ -83,6 +83,7 @@ pub(super) fn cgroup_of(event: &KernelEvent) -> Option<CgroupId> {
         KernelEvent::ProcessAttached(cgroup, _)
         | KernelEvent::ProcessExecuted(cgroup, _)
         | KernelEvent::ProcessExited(cgroup, _)
+        | KernelEvent::FirstProcessExited(cgroup, ..)
         | KernelEvent::OomKilled(cgroup, _) => Some(*cgroup),
         KernelEvent::EventsLost(..) => None,
     }

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use aya::maps::{HashMap, Map, MapData};
 use pods_api::kernel::{DEFAULT_RING_BYTES, Feed as _, KernelEvent};
 use pods_api_common::{CgroupEntry, Counters};
 use rustix::process::{Pid, Signal};
@@ -130,8 +129,7 @@ fn server_scans_the_cgroups_after_lost_events() {
     let unseen = cgroups.pod().join("beef".repeat(16));
     std::fs::create_dir(&unseen).unwrap();
     let unseen_id = super::pod::id(&unseen).0;
-    let map = Map::HashMap(MapData::from_pin(mounts.pins().join("pods_cgroups")).unwrap());
-    let map: HashMap<_, u64, CgroupEntry> = HashMap::try_from(map).unwrap();
+    let map = mounts.map::<u64, CgroupEntry>("pods_cgroups");
     stop(Signal::CONT).unwrap();
     eventually("a scan to find the cgroup", TIMEOUT, || {
         let known = map.get(&unseen_id, 0).is_ok();

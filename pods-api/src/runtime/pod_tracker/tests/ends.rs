@@ -8,7 +8,7 @@ use super::*;
 fn after_outage() -> Fixture {
     let mut fixture = Fixture::new();
     fixture.track("p", &running());
-    fixture.tracker.record_end(&"a0".into(), fixture.now, SystemTime::now());
+    fixture.tracker.record_end(&"a0".into(), None, fixture.now, SystemTime::now());
     assert_eq!(fixture.tracker.show_all_ends().len(), 1);
     assert!(fixture.tracker.show_all_ends().is_empty(), "the pod has not changed again");
     fixture.wait(REFRESH);
@@ -20,7 +20,7 @@ fn end_is_dropped_if_the_runtime_still_contradicts_it_after_a_while() {
     for (delay, shown) in [(MS, 1), (MAX_STATUS_LAG, 0)] {
         let mut fixture = Fixture::new();
         fixture.track("p", &running());
-        fixture.tracker.record_end(&"a0".into(), fixture.now, SystemTime::now());
+        fixture.tracker.record_end(&"a0".into(), None, fixture.now, SystemTime::now());
         let now = fixture.wait(delay).now;
         assert!(fixture.read("p", &running(), now).is_none());
         assert_eq!(fixture.tracker.show_all_ends().len(), shown, "{delay:?}");
@@ -32,7 +32,7 @@ fn outdated_read_does_not_drop_an_end() {
     let mut fixture = Fixture::new();
     let before = fixture.now;
     fixture.wait(MS).track("p", &running());
-    fixture.tracker.record_end(&"a0".into(), fixture.now, SystemTime::now());
+    fixture.tracker.record_end(&"a0".into(), None, fixture.now, SystemTime::now());
     assert!(fixture.read("p", &view().ready("s").created("a", "a0"), before).is_none());
     assert!(fixture.tracker.show_ends_in_pod_of(&"a0".into()).is_some());
 }
@@ -41,7 +41,7 @@ fn outdated_read_does_not_drop_an_end() {
 fn exit_of_a_process_that_prepares_a_container_is_no_end() {
     let mut fixture = Fixture::new();
     fixture.track("p", &view().ready("s").created("a", "a0"));
-    fixture.tracker.record_end(&"a0".into(), fixture.now, SystemTime::now());
+    fixture.tracker.record_end(&"a0".into(), None, fixture.now, SystemTime::now());
     assert!(fixture.tracker.show_all_ends().is_empty());
 }
 

@@ -25,12 +25,14 @@ pub(crate) struct ContainerOptions<'a> {
     pub(crate) attempt: u32,
     pub(crate) command: &'a [&'a str],
     pub(crate) memory_limit: i64,
+    /// Files of this machine that the container has at the same paths.
+    pub(crate) files: &'a [PathBuf],
 }
 
 impl<'a> ContainerOptions<'a> {
     /// A container that runs a command.
     pub(crate) fn new(name: &'a str, command: &'a [&'a str]) -> Self {
-        Self { name, attempt: 0, command, memory_limit: 0 }
+        Self { name, attempt: 0, command, memory_limit: 0, files: &[] }
     }
 }
 
@@ -38,6 +40,8 @@ impl<'a> ContainerOptions<'a> {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct SandboxOptions<'a> {
     pub(crate) is_host_network: bool,
+    /// Whether the containers share one PID namespace.
+    pub(crate) shares_processes: bool,
     pub(crate) annotations: &'a [(&'a str, &'a str)],
 }
 
@@ -93,6 +97,9 @@ impl Kubelet {
         let annotations =
             options.annotations.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let mode = if options.is_host_network { cri::NamespaceMode::Node } else { cri::NamespaceMode::Pod };
+        // If the containers share a PID namespace, the shim runs runc before it reports an exit, which takes 15 ms.
+        let pid =
+            if options.shares_processes { cri::NamespaceMode::Pod } else { cri::NamespaceMode::Container };
         let logs = self.directory.join("logs").join(uid);
         let config = cri::PodSandboxConfig {
             metadata: Some(cri::PodSandboxMetadata {
@@ -109,9 +116,7 @@ impl Kubelet {
                 security_context: Some(cri::LinuxSandboxSecurityContext {
                     namespace_options: Some(cri::NamespaceOption {
                         network: mode as i32,
-                        // Like the kubelet. If the containers share a PID namespace, the shim runs runc before it
-                        // reports an exit, which takes 15 ms.
-                        pid: cri::NamespaceMode::Container as i32,
+                        pid: pid as i32,
                         ..Default::default()
                     }),
                     ..Default::default()
@@ -145,6 +150,13 @@ impl Kubelet {
             ("terminationMessagePolicy", "File".to_owned()),
             ("hash", "1234abcd".to_owned()),
         ];
+        let mount = |inside: &Path, outside: &Path| cri::Mount {
+            container_path: inside.to_str().unwrap().to_owned(),
+            host_path: outside.to_str().unwrap().to_owned(),
+            ..Default::default()
+        };
+        let mut mounts = vec![mount("/dev/termination-log".as_ref(), &message_file)];
+        mounts.extend(options.files.iter().map(|file| cri::Mount { readonly: true, ..mount(file, file) }));
         let config = cri::ContainerConfig {
             metadata: Some(cri::ContainerMetadata {
                 name: options.name.to_owned(),
@@ -152,11 +164,7 @@ impl Kubelet {
             }),
             image: Some(cri::ImageSpec { image: IMAGE.to_owned(), ..Default::default() }),
             command: options.command.iter().map(|part| (*part).to_owned()).collect(),
-            mounts: vec![cri::Mount {
-                container_path: "/dev/termination-log".to_owned(),
-                host_path: message_file.to_str().unwrap().to_owned(),
-                ..Default::default()
-            }],
+            mounts,
             labels,
             annotations: annotations
                 .map(|(key, value)| (format!("io.kubernetes.container.{key}"), value))

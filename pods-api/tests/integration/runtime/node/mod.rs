@@ -117,6 +117,12 @@ impl Node {
         id
     }
 
+    /// The ID of a container's first process, which containerd's shim stores in a file.
+    pub(crate) fn first_process(&self, container: &str) -> i32 {
+        let tasks = self.node.path("/run/containerd/io.containerd.runtime.v2.task/k8s.io");
+        std::fs::read_to_string(tasks.join(container).join("init.pid")).unwrap().trim().parse().unwrap()
+    }
+
     /// Kills a container.
     pub(crate) fn kill_container(&mut self, container: &str) {
         self.kubelet().kill_container(container).unwrap();

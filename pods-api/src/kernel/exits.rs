@@ -1,0 +1,101 @@
+//! Watches the first processes of containers, whose exits are the exits of the containers. Used on the `kernel` thread.
+//!
+//! Only the container runtime knows which process is the first: hooks, exec probes and the runtime's own helpers run in
+//! the same cgroup. [`ExitWatcher`] adds the process that the runtime names to a map, and the eBPF programs then send an
+//! event with its wait status. They also keep that status in an array. So an exit is found even if it came before the
+//! entry, or if its event was lost.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use aya::maps::MapData;
+
+use super::processes::ProcessMaps;
+use crate::pod::{CgroupId, ContainerId, Pid};
+
+/// The exit of the process that the runtime has named as the first one of a container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct FirstExit {
+    pub(super) container: ContainerId,
+    /// The last cgroup of the process.
+    pub(super) cgroup: CgroupId,
+    /// The exit code, as runtimes report it.
+    pub(super) code: i32,
+}
+
+/// The first processes that have not ended yet.
+pub(crate) struct ExitWatcher {
+    /// The map `pods_firsts`. Its size limits that of `containers`.
+    firsts: aya::maps::HashMap<MapData, u32, u32>,
+    processes: Arc<ProcessMaps>,
+    containers: HashMap<Pid, ContainerId>,
+}
+
+impl ExitWatcher {
+    pub(super) fn new(firsts: aya::maps::HashMap<MapData, u32, u32>, processes: Arc<ProcessMaps>) -> Self {
+        Self { firsts, processes, containers: HashMap::new() }
+    }
+
+    /// Watches the first process of a container. Returns its exit if it has ended already.
+    ///
+    /// If the map is full, the container's end is noticed when its cgroup is empty.
+    pub(super) fn watch(&mut self, container: ContainerId, pid: Pid) -> Option<FirstExit> {
+        self.firsts.insert(pid.as_raw().cast_unsigned(), 1, 0).ok()?;
+        self.containers.insert(pid, container);
+        self.take_if_ended(pid)
+    }
+
+    /// The number of watched processes.
+    pub(super) fn count(&self) -> usize {
+        self.containers.len()
+    }
+
+    /// Stops watching a process that has ended. `None` if its exit was returned before.
+    pub(super) fn take(&mut self, pid: Pid, cgroup: CgroupId, wait_status: u32) -> Option<FirstExit> {
+        Some(FirstExit { container: self.containers.remove(&pid)?, cgroup, code: exit_code(wait_status) })
+    }
+
+    /// Returns the exits whose events were lost. Also stops watching the other processes for which `is_alive` returns
+    /// `false`: they ran outside of pods, or their slots were reused.
+    pub(super) fn sweep(&mut self, is_alive: impl Fn(Pid) -> bool) -> Vec<FirstExit> {
+        let mut exits = Vec::new();
+        for pid in self.containers.keys().copied().collect::<Vec<_>>() {
+            // First, because a process fills its slot before it disappears.
+            let is_gone = !is_alive(pid);
+            exits.extend(self.take_if_ended(pid));
+            if is_gone && self.containers.remove(&pid).is_some() {
+                self.remove_entry(pid);
+            }
+        }
+        exits
+    }
+
+    fn take_if_ended(&mut self, pid: Pid) -> Option<FirstExit> {
+        let end = self.processes.end_of(pid)?;
+        self.remove_entry(pid);
+        self.take(pid, CgroupId(end.cgroup_id), end.wait_status)
+    }
+
+    fn remove_entry(&mut self, pid: Pid) {
+        // This fails if the programs have removed it.
+        let _ = self.firsts.remove(&pid.as_raw().cast_unsigned());
+    }
+}
+
+/// Converts a wait status. A signal gives 128 plus its number, as in a shell.
+fn exit_code(wait_status: u32) -> i32 {
+    let status = wait_status.cast_signed();
+    if libc::WIFSIGNALED(status) { 128 + libc::WTERMSIG(status) } else { libc::WEXITSTATUS(status) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wait_status_becomes_the_code_that_runtimes_report() {
+        const CORE_DUMP: u32 = 0x80;
+        let codes = [0, 1 << 8, 255 << 8, 9, 15, 11 | CORE_DUMP, 64].map(exit_code);
+        assert_eq!(codes, [0, 1, 255, 137, 143, 139, 192]);
+    }
+}
