@@ -51,9 +51,10 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         // features of the dependencies as the tests below, so that cargo does not build these twice.
         let models = ["test", "--workspace", "--features", "pods-api/loom", "--lib", "loom"];
         all_passed &= status(testing_cargo().args(models))?.success();
-        // The oldest and the newest kernel. `cargo xtask vm` also tests those in between.
-        let kernels = [Kernel::V5_10, Kernel::Newest].map(MachineTest::Programs);
-        let machines = [&kernels[..], &[MachineTest::Node, MachineTest::Package]].concat();
+        // Both kernels without SO_PEERPIDFD, and the newest. `cargo xtask vm` also tests the one in between.
+        let kernels = [Kernel::V5_10, Kernel::V6_1, Kernel::Newest].map(MachineTest::Programs);
+        let machines =
+            [&kernels[..], &[MachineTest::Node, MachineTest::CrunNode, MachineTest::Package]].concat();
         all_passed &= vm::check(&machines).unwrap_or_else(|error| {
             say(format_args!("cannot run the tests in virtual machines: {error:#}"));
             false

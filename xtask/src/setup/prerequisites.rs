@@ -169,7 +169,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Debian(&["qemu-system-x86", "busybox-static"]),
     },
     Prerequisite {
-        description: "mmdebstrap, which creates a Debian system for the test of the package",
+        description: "mmdebstrap, which creates Debian systems for virtual machines",
         purposes: &[Purpose::Test, Purpose::Vm],
         is_present: || has_program("mmdebstrap"),
         seconds: 5,

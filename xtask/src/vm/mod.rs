@@ -1,11 +1,13 @@
 //! `cargo xtask vm`: runs tests in virtual machines, with kernels and cgroup hierarchies that this machine does not
 //! have.
 
+mod crun;
 mod kernel;
 mod machine;
 mod node;
 mod package;
 mod programs;
+mod system;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -24,7 +26,7 @@ pub(crate) struct Arguments {
     /// Run the tests of the eBPF programs on these kernels [default: all].
     #[arg(long = "kernel", value_enum)]
     kernels: Vec<Kernel>,
-    /// Run the server on a Kubernetes node with cgroup v2 instead.
+    /// Run the server on two Kubernetes nodes with cgroup v2 instead: one with runc, and one with systemd and crun.
     #[arg(long, conflicts_with = "kernels")]
     node: bool,
     /// Install the Debian package in a Debian system instead.
@@ -39,6 +41,8 @@ pub(crate) enum MachineTest {
     Programs(Kernel),
     /// Runs the server on a Kubernetes node with cgroup v2.
     Node,
+    /// Runs the server on such a node with systemd and crun.
+    CrunNode,
     /// Installs the Debian package in a Debian system.
     Package,
 }
@@ -46,7 +50,7 @@ pub(crate) enum MachineTest {
 /// Runs `cargo xtask vm`.
 pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let tests = match (arguments.node, arguments.package, &arguments.kernels[..]) {
-        (true, ..) => vec![MachineTest::Node],
+        (true, ..) => vec![MachineTest::Node, MachineTest::CrunNode],
         (_, true, _) => vec![MachineTest::Package],
         (_, _, []) => Kernel::ALL.map(MachineTest::Programs).to_vec(),
         (_, _, kernels) => kernels.iter().copied().map(MachineTest::Programs).collect(),
@@ -57,7 +61,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
 /// Runs tests, each in its own machine. Returns whether all passed.
 pub(crate) fn check(tests: &[MachineTest]) -> Result<bool> {
     setup::ensure(Purpose::Vm)?;
-    if tests.iter().any(|test| matches!(test, MachineTest::Node)) {
+    if tests.iter().any(|test| matches!(test, MachineTest::Node | MachineTest::CrunNode)) {
         setup::ensure(Purpose::Node)?;
     }
     let binaries = Binaries::build()?;
@@ -79,8 +83,9 @@ impl MachineTest {
         let (kernel, files, purpose) = match self {
             Self::Programs(kernel) => (kernel, programs::files(binaries)?, "run the eBPF programs"),
             Self::Node => (node::KERNEL, node::files(binaries)?, "serve a Kubernetes node with cgroup v2"),
+            Self::CrunNode => (system::KERNEL, crun::files(binaries)?, "serve a node with systemd and crun"),
             Self::Package => (
-                package::KERNEL,
+                system::KERNEL,
                 package::files(binaries)?,
                 "install, use, upgrade and remove the Debian package",
             ),

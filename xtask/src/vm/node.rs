@@ -59,7 +59,7 @@ pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
 
 /// Creates a container image that contains only busybox. The pod uses it, and so does its sandbox, which runs the entry
 /// point.
-fn image() -> Result<Vec<u8>> {
+pub(super) fn image() -> Result<Vec<u8>> {
     let archive = tempfile::NamedTempFile::new().context("creating a file")?;
     let mut image = Image::new("localhost/busybox:1", &["/bin/busybox", "sleep", "1000000"]);
     image.program("/bin/busybox".as_ref(), "/bin/busybox".as_ref())?;

@@ -8,7 +8,7 @@ use super::{Binaries, machine};
 
 /// Tests whose result can depend on the kernel: events, losses, pins, callers, and the memory limit of old kernels.
 const TESTS: &str = "kernel::events:: kernel::storm:: kernel::users:: kernel::maps:: kernel::pins::pins_are \
-    kernel::unavailable::small_memory access::kernels::";
+    kernel::unavailable::small_memory kernel::callers:: kernel::lookups:: access::kernels::";
 
 /// Returns the files of a machine that runs the tests.
 pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {

@@ -1,18 +1,6 @@
-#!/bin/sh
-# Installs the package, uses the service, upgrades and removes the package. The first command that fails ends the script
-# and the machine.
-exec >/dev/console 2>&1
-echo "xtask-vm: Linux $(uname -r)"
-trap 'echo "xtask-vm: ended with $?"; systemctl --force --force poweroff' EXIT
-set -eux
+# shellcheck shell=sh
+# Installs the package, uses the service, upgrades and removes the package. Follows system/start.sh.
 
-# Repeats a command until it succeeds. Fails after eight minutes, before xtask kills the machine.
-eventually() {
-    until "$@"; do
-        [ "$(cut -d. -f1 /proc/uptime)" -lt 480 ]
-        sleep 1
-    done
-}
 serves_pod() { pods-api get pods -A | grep web-vm; }
 pid() { systemctl show --property=MainPID --value pods-api; }
 in_service() { nsenter --target "$(pid)" --mount -- "$@"; }
