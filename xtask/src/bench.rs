@@ -10,6 +10,7 @@ use std::time::{Instant, SystemTime};
 use anyhow::{Context as _, Result};
 use clap::Args;
 
+use crate::release;
 use crate::setup::{self, Purpose};
 use crate::shell::{cargo, exit_code, in_root, root, run, say, status, target};
 
@@ -61,6 +62,8 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         setup::ensure(Purpose::Cluster)?;
     }
     run(cargo().args(["build", "--release", "--package", "pods-api", "--package", "pods-bench"]))?;
+    let needs_release = is_root && (is_wanted("detect") || is_wanted("kernel"));
+    let release = needs_release.then(release::program).transpose()?;
     let (started, mut failed) = (SystemTime::now(), None);
     for (name, needs_root) in EXPERIMENTS.into_iter().filter(|(name, _)| is_wanted(name)) {
         if needs_root && !is_root {
@@ -74,6 +77,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
             _ => command.arg(name),
         };
         command.arg("--ours").arg(target().join("release/pods-api")).args(["--results", RESULTS]);
+        if let Some(release) = &release {
+            command.arg("--release").arg(release);
+        }
         if arguments.quick {
             command.arg("--quick");
             if name == "quota" {

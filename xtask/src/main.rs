@@ -14,6 +14,7 @@ mod debian;
 mod files;
 mod fuzz;
 mod package;
+mod release;
 mod run;
 mod setup;
 mod shell;

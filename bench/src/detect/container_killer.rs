@@ -1,7 +1,7 @@
 //! Runs containers beside a server, kills them, and collects what a watch reports.
 
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -14,7 +14,6 @@ use crate::generate::Random;
 use crate::launch::{self, NODE_NAME, RunningServer};
 use crate::load::EventWatch;
 use crate::measure::ServerCgroups;
-use crate::setup::ExperimentSetup;
 
 /// The number of pods. Each has one container at a time.
 const PODS: usize = 10;
@@ -45,7 +44,7 @@ struct BenchPod {
 
 impl ContainerKiller {
     /// Creates the pods, and starts the server with these additional arguments.
-    pub(super) fn new(mut node: Node, setup: &ExperimentSetup, arguments: &[&str]) -> anyhow::Result<Self> {
+    pub(super) fn new(mut node: Node, program: &Path, arguments: &[&str]) -> anyhow::Result<Self> {
         let directory =
             tempfile::Builder::new().prefix(&format!("pods-bench-{}-", std::process::id())).tempdir()?;
         let manifests = directory.path().join("manifests");
@@ -61,7 +60,7 @@ impl ContainerKiller {
             let sandbox = node.run_sandbox(&uid, &format!("{uid}-{NODE_NAME}"), 0, SandboxOptions::default());
             pods.push(BenchPod { sandbox, attempt: 0, last: None });
         }
-        let server = start_server(setup, arguments, &node, directory.path(), &manifests)?;
+        let server = start_server(program, arguments, &node, directory.path(), &manifests)?;
         let watch = EventWatch::open(&server.target, read_event)?;
         Ok(Self {
             watch,
@@ -139,26 +138,23 @@ impl ContainerKiller {
         Ok(())
     }
 
-    /// Opens a pidfd of a container's first process. containerd's shim stores the process ID in a file.
+    /// Opens a pidfd of a container's first process.
     fn process_of(&self, container: &str) -> anyhow::Result<OwnedFd> {
-        let state = self.node.socket().with_file_name("io.containerd.runtime.v2.task/k8s.io");
-        let file: PathBuf = state.join(container).join("init.pid");
-        let text = std::fs::read_to_string(&file).with_context(|| format!("reading {}", file.display()))?;
-        let pid = text.trim().parse().ok().and_then(Pid::from_raw);
-        let pid = pid.with_context(|| format!("{} contains no process ID: {text:?}", file.display()))?;
+        let pid =
+            Pid::from_raw(self.node.first_process(container)).context("the container has no process")?;
         pidfd_open(pid, PidfdFlags::empty()).with_context(|| format!("opening process {pid:?}"))
     }
 }
 
 fn start_server(
-    setup: &ExperimentSetup,
+    program: &Path,
     arguments: &[&str],
     node: &Node,
     directory: &Path,
     manifests: &Path,
 ) -> anyhow::Result<RunningServer> {
     let socket = directory.join("pods.sock");
-    let mut command = launch::pods_api_command(setup.pods_api()?, None, &socket, manifests);
+    let mut command = launch::pods_api_command(program, None, &socket, manifests);
     command.args(["--sources", "manifest,cri", "--cri-socket"]).arg(node.socket()).args(arguments);
     let mut server = RunningServer::spawn("pods-api", command, socket, ServerCgroups::create(None)?)?;
     server.wait_for_pods(PODS)?;

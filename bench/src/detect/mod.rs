@@ -15,6 +15,9 @@ mod container_killer;
 mod node;
 mod reports;
 
+use std::collections::HashMap;
+use std::path::Path;
+
 use anyhow::bail;
 
 use crate::report::{Experiment, Figures, Plot, PlotAxis, PlotLine, Unit};
@@ -32,10 +35,15 @@ struct Detection {
     kills: usize,
 }
 
-const DETECTIONS: [Detection; 4] = [
+const EBPF_ALONE: &[&str] = &["--ebpf=require", "--runtime-events=off"];
+/// The way that uses the released program.
+const RELEASE: &str = "eBPF of the release";
+
+const DETECTIONS: [Detection; 6] = [
+    Detection { name: "default", arguments: &[], kills: 120 },
+    Detection { name: "eBPF", arguments: EBPF_ALONE, kills: 120 },
     Detection { name: "events", arguments: &["--ebpf=off"], kills: 120 },
-    // After an event of eBPF or inotify, the server asks the container runtime.
-    Detection { name: "eBPF", arguments: &["--ebpf=require", "--runtime-events=off"], kills: 30 },
+    // After an event of inotify, the server asks the container runtime.
     Detection { name: "inotify", arguments: &["--ebpf=off", "--runtime-events=off"], kills: 30 },
     Detection {
         name: "lists",
@@ -43,9 +51,10 @@ const DETECTIONS: [Detection; 4] = [
         arguments: &["--ebpf=off", "--runtime-events=off", "--cgroup-root=/pods-bench-none"],
         kills: 30,
     },
+    Detection { name: RELEASE, arguments: EBPF_ALONE, kills: 30 },
 ];
-/// The ways that `--quick` measures: those in bench/budgets.toml.
-const BUDGETED: [&str; 2] = ["events", "lists"];
+/// The ways whose medians are compared.
+const RATIOS: [(&str, &str); 3] = [("eBPF", "events"), ("eBPF", "inotify"), ("default", "eBPF")];
 
 /// Measures each way. If one is not available, a note says why.
 pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
@@ -53,17 +62,21 @@ pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     let title = "From the end of a container to the event at a watch";
     let mut experiment = Experiment::new("detect", title.to_owned());
     let (mut figures, mut lines) = (Figures::new("Noticed by"), Vec::new());
+    let mut medians = HashMap::new();
     for Detection { name, arguments, kills } in DETECTIONS {
-        if setup.is_quick && !BUDGETED.contains(&name) {
-            continue;
-        }
+        let program = match (name, &setup.release) {
+            (RELEASE, Some(release)) if !setup.is_quick => release,
+            (RELEASE, _) => continue,
+            _ => setup.pods_api()?,
+        };
         let kills = if setup.is_quick { kills / 3 } else { kills };
-        let result = measure(name, arguments, kills, setup);
+        let result = measure(name, program, arguments, kills, setup);
         setup.check_for_signal()?;
         match result {
             Ok(reports) => {
                 let ((missing, latency), false_reports) = (reports.outcome(), &reports.false_reports);
                 figures.add(name, "containers", Unit::Count, kills as f64);
+                medians.insert(name, latency.p50 as f64);
                 figures.add_latency(name, &latency);
                 figures.add(name, "not reported", Unit::Count, missing as f64);
                 figures.add(name, "false reports", Unit::Count, false_reports.len() as f64);
@@ -74,7 +87,13 @@ pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
             Err(error) => experiment.notes.push(format!("{name} was not measured: {error:#}")),
         }
     }
-    experiment.tables.push(figures);
+    let mut ratios = Figures::new("Medians compared");
+    for (way, other) in RATIOS {
+        if let Some((median, other_median)) = medians.get(way).zip(medians.get(other)) {
+            ratios.add(&format!("{way} over {other}"), "ratio", Unit::Factor, median / other_median);
+        }
+    }
+    experiment.tables = vec![figures, ratios];
     let title = "Latency by percentile".to_owned();
     experiment.plots.push(Plot { title, x: PlotAxis::Percentile, unit: Unit::Micros, lines });
     Ok(experiment)
@@ -82,6 +101,7 @@ pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
 
 fn measure(
     name: &str,
+    program: &Path,
     arguments: &[&str],
     kills: usize,
     setup: &ExperimentSetup,
@@ -91,7 +111,7 @@ fn measure(
     if let Some(missing) = node::missing() {
         bail!("this machine cannot run containers: {missing}");
     }
-    let mut run = ContainerKiller::new(Node::start(), setup, arguments)?;
+    let mut run = ContainerKiller::new(Node::start(), program, arguments)?;
     let mut killed = 0;
     while killed < kills {
         setup.step(&format!("{name}: {killed} of {kills} containers killed"))?;

@@ -24,16 +24,18 @@ impl Drop for Process {
     }
 }
 
-/// Measures a server once. Each kind of call adds to its own row.
+/// Measures a server once. Each kind of call adds to its own row. Returns the CPU time of a lookup by process over
+/// that of a GetPod.
 pub(super) fn look_up(
     figures: &mut Figures,
     server: &RunningServer,
     uid: &str,
     cgroup: &SandboxCgroup,
     seconds: f64,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<f64> {
     let process = command_in(Some(cgroup), "sleep".as_ref()).arg("infinity").stdin(Stdio::null()).spawn()?;
     let process = Process(process);
+    let mut costs = Vec::new();
     for (row, call) in [
         ("by process", EncodedCall::lookup(Key::Pid(process.0.id().cast_signed()))),
         ("by container", EncodedCall::lookup(Key::ContainerId(cgroup.container_id()))),
@@ -47,6 +49,7 @@ pub(super) fn look_up(
         figures.add(row, "p50", Unit::Micros, latency.p50 as f64 / 1e3);
         figures.add(row, "p99", Unit::Micros, latency.p99 as f64 / 1e3);
         figures.add(row, "CPU of the server for each", Unit::Micros, sample.cpu_micros);
+        costs.push(sample.cpu_micros);
     }
-    Ok(())
+    Ok(costs[0] / costs[costs.len() - 1])
 }

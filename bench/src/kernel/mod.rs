@@ -1,5 +1,6 @@
 //! Measures the CPU time that pods-api needs to identify callers, with eBPF and with procfs, the latency of lookups, and
-//! the CPU time of the eBPF programs while processes start as fast as possible.
+//! the CPU time of the eBPF programs while processes start as fast as possible. Compares with the release, if the
+//! command line names it.
 
 mod lookups;
 mod programs;
@@ -12,7 +13,7 @@ use anyhow::{Context as _, ensure};
 use pods_api_testnode::cgroups;
 
 use crate::generate::{PodPlan, uid_of};
-use crate::launch::RunningServer;
+use crate::launch::{RunningServer, ServerProgram};
 use crate::load;
 use crate::measure::Usage;
 use crate::report::{Experiment, Figures, Sample, Unit};
@@ -21,47 +22,60 @@ use lookups::look_up;
 use programs::{ProgramStatistics, RunTime};
 use sandbox::SandboxCgroup;
 
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 const PODS: PodPlan = PodPlan { pods: 50, pod_bytes: 6_000 };
+
+/// A place of processes, and its cgroup.
+type Place<'a> = (&'static str, Option<&'a SandboxCgroup>);
 
 /// Runs all measurements.
 pub(crate) fn kernel(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
+    const EBPF: &[&str] = &["--ebpf=require"];
     let node = setup.simulated_node(PODS, None)?;
-    let start = |name, arguments: &'static [&'static str]| {
-        setup.step(&format!("starting pods-api {}", arguments[0]))?;
-        node.start(&setup.program(name, arguments)?)
-    };
-    let servers = [start("eBPF", &["--ebpf=require"])?, start("procfs", &["--ebpf=off"])?];
-    let [with_ebpf, _] = &servers;
-    let pods = load::list_pods(&with_ebpf.target)?;
+    setup.step("starting the servers")?;
+    let ours = node.start(&setup.program("eBPF", EBPF)?)?;
+    let procfs = node.start(&setup.program("procfs", &["--ebpf=off"])?)?;
+    let release =
+        setup.release.clone().map(|path| ServerProgram { name: "release", pods_api: Some((path, EBPF)) });
+    let release = release.map(|program| node.start(&program)).transpose()?;
+    let pods = load::list_pods(&ours.target)?;
     let uid = uid_of(pods.first().context("the server has no pods")?)?;
     let cgroup = SandboxCgroup::create(&uid)?;
     let places = [("on the host", None), ("in a pod", Some(&cgroup))];
+    let seconds = if setup.is_quick { 0.3 } else { 1.0 };
 
     let mut callers = Figures::new("CPU of the server for a connection with one GetPod");
+    let mut lookups = Figures::new("Lookups");
+    let mut processes = Figures::new("Processes that start and end");
+    let mut ratios = Figures::new("CPU compared");
     for round in 1..=ROUNDS {
-        for server in &servers {
-            for (place, cgroup) in places {
-                setup.step(&format!("callers {place}, with {}, round {round}", server.name))?;
-                let sample = connect(server, cgroup)?;
-                let column = format!("identified with {}", server.name);
-                callers.add(&format!("client {place}"), &column, Unit::Micros, sample.cpu_micros);
+        for (place, cgroup) in places {
+            setup.step(&format!("callers {place}, round {round}"))?;
+            let mut cost_of = |server: &RunningServer| {
+                let cost = connect(server, cgroup)?.cpu_micros;
+                callers.add(&format!("client {place}"), server.name, Unit::Micros, cost);
+                anyhow::Ok(cost)
+            };
+            let cost = cost_of(&ours)?;
+            for other in [&procfs].into_iter().chain(&release) {
+                let row = format!("connection {place}, over {}", other.name);
+                ratios.add(&row, "ratio", Unit::Factor, cost / cost_of(other)?);
+            }
+        }
+        setup.step(&format!("lookups, round {round}"))?;
+        let ratio = look_up(&mut lookups, &ours, &uid, &cgroup, seconds)?;
+        ratios.add("lookup by process, over GetPod", "ratio", Unit::Factor, ratio);
+        for place in places {
+            setup.step(&format!("starting processes {}, round {round}", place.0))?;
+            let servers: Vec<_> = [&ours].into_iter().chain(&release).collect();
+            if let [cost, of_release] = start_processes(&mut processes, place, &servers, seconds)?[..] {
+                let row = format!("processes {}, over release", place.0);
+                ratios.add(&row, "ratio", Unit::Factor, cost / of_release);
             }
         }
     }
-    let seconds = if setup.is_quick { 1.0 } else { 3.0 };
-    let mut lookups = Figures::new("Lookups");
-    for round in 1..=ROUNDS {
-        setup.step(&format!("lookups, round {round}"))?;
-        look_up(&mut lookups, with_ebpf, &uid, &cgroup, seconds / 3.0)?;
-    }
-    let mut processes = Figures::new("Processes that start and end");
-    for (place, cgroup) in places {
-        setup.step(&format!("starting processes {place}"))?;
-        start_processes(&mut processes, place, with_ebpf, cgroup, seconds)?;
-    }
     let mut experiment = Experiment::new("kernel", "Following processes in the kernel".to_owned());
-    experiment.tables = vec![callers, lookups, processes];
+    experiment.tables = vec![callers, lookups, processes, ratios];
     Ok(experiment)
 }
 
@@ -74,38 +88,44 @@ fn connect(server: &RunningServer, cgroup: Option<&SandboxCgroup>) -> anyhow::Re
     serde_json::from_slice(&output.stdout).context("decoding the client's result")
 }
 
-/// Starts processes as fast as possible, one after the other. Adds a row with the CPU time that the eBPF programs and
-/// the server use meanwhile.
+/// Starts processes as fast as possible, one after the other. All servers see the same processes. Adds a row for each
+/// server, and returns the share of a CPU that it and its eBPF programs have used.
 fn start_processes(
     figures: &mut Figures,
-    place: &str,
-    server: &RunningServer,
-    cgroup: Option<&SandboxCgroup>,
+    (place, cgroup): Place<'_>,
+    servers: &[&RunningServer],
     seconds: f64,
-) -> anyhow::Result<()> {
-    let pid = server.target.pid;
+) -> anyhow::Result<Vec<f64>> {
     let statistics = ProgramStatistics::enable()?;
-    let before = (RunTime::of(pid)?, Usage::of(pid)?);
+    let read = |server: &&RunningServer| {
+        anyhow::Ok((RunTime::of(server.target.pid)?, Usage::of(server.target.pid)?))
+    };
+    let read_all = || servers.iter().map(read).collect::<anyhow::Result<Vec<_>>>();
+    let before = read_all()?;
     // Prints an empty line for each process.
     let mut starts = command_in(cgroup, Path::new("timeout"));
     let output =
         starts.arg(seconds.to_string()).args(["sh", "-c", "while /bin/true; do echo; done"]).output()?;
-    let after = (RunTime::of(pid)?, Usage::of(pid)?);
+    let after = read_all()?;
     drop(statistics);
     let processes = output.stdout.len() as f64;
     ensure!(processes > 0.0, "no process was started: {}", String::from_utf8_lossy(&output.stderr));
-    let (programs, server) = (after.0.since(&before.0), after.1.since(&before.1));
-    let share = programs.nanos as f64 / server.elapsed().as_nanos() as f64;
-    for (column, unit, value) in [
-        ("processes a second", Unit::Count, processes / seconds),
-        ("eBPF programs for each", Unit::Factor, programs.count as f64 / processes),
-        ("eBPF time for each", Unit::Micros, programs.nanos as f64 / 1e3 / processes),
-        ("CPU use of eBPF", Unit::Percent, share * 1e2),
-        ("CPU use of the server", Unit::Percent, server.utilisation() * 1e2),
-    ] {
-        figures.add(place, column, unit, value);
+    let mut costs = Vec::new();
+    for (server, (before, after)) in servers.iter().zip(before.iter().zip(&after)) {
+        let (programs, usage) = (after.0.since(&before.0), after.1.since(&before.1));
+        let share = programs.nanos as f64 / usage.elapsed().as_nanos() as f64;
+        for (column, unit, value) in [
+            ("processes a second", Unit::Count, processes / seconds),
+            ("eBPF programs for each", Unit::Factor, programs.count as f64 / processes),
+            ("eBPF time for each", Unit::Micros, programs.nanos as f64 / 1e3 / processes),
+            ("CPU use of eBPF", Unit::Percent, share * 1e2),
+            ("CPU use of the server", Unit::Percent, usage.utilisation() * 1e2),
+        ] {
+            figures.add(&format!("{place}, {}", server.name), column, unit, value);
+        }
+        costs.push(share + usage.utilisation());
     }
-    Ok(())
+    Ok(costs)
 }
 
 /// Returns a command that runs `program` in a cgroup, if there is one.

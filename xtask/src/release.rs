@@ -1,0 +1,33 @@
+//! Builds the released version of pods-api from its commit, to compare with it.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result};
+
+use crate::cache;
+use crate::shell::{in_root, run, say, target, testing_cargo};
+
+/// The commit of the release.
+const COMMIT: &str = "90467359";
+
+/// Returns the optimized program of the release. Builds it if it is missing.
+pub(crate) fn program() -> Result<PathBuf> {
+    let kept = target().join("releases").join(COMMIT);
+    if !kept.is_dir() {
+        say(format_args!("building the release {COMMIT}, which takes about ten minutes, once"));
+        cache::keep(&kept, |scratch, files| {
+            let (archive, source) = (scratch.join("source.tar"), scratch.join("source"));
+            run(in_root("git").args(["archive", "--prefix=source/", "--output"]).arg(&archive).arg(COMMIT))
+                .context("the repository lacks the commit of the release; run `git fetch --unshallow`")?;
+            run(in_root("tar").arg("-xf").arg(&archive).arg("-C").arg(scratch))?;
+            // Cargo could take the files of one version for those of the other, so the builds share no directory.
+            let built = scratch.join("target");
+            let mut build = testing_cargo();
+            build.current_dir(source).env("CARGO_TARGET_DIR", &built).env("CARGO_BUILD_BUILD_DIR", &built);
+            run(build.args(["build", "--release", "--locked", "--package", "pods-api"]))?;
+            fs::rename(built.join("release/pods-api"), files.join("pods-api")).context("keeping the program")
+        })?;
+    }
+    Ok(kept.join("pods-api"))
+}
