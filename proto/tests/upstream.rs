@@ -54,6 +54,30 @@ const NEWER_THAN_K8S_PB: &[&str] = &[
     "VolumeStatus.image",
 ];
 
+/// Fields that are newer than the Kubernetes version of k8s-openapi, and therefore also than that of k8s-pb.
+const NEWER_THAN_K8S_OPENAPI: &[&str] = &[
+    "CgroupOptions.mountMode",
+    "Container.hostCgroupNamespace",
+    "EphemeralContainerCommon.hostCgroupNamespace",
+    "ExtraNodeAllocatableResource.containerName",
+    "ExtraNodeAllocatableResource.limits",
+    "ExtraNodeAllocatableResource.requests",
+    "PodSpec.podNetwork",
+    "PodStatus.extraNodeAllocatableResources",
+    "PodStatus.volumeStatuses",
+    "PodVolumeStatus.healthStatus",
+    "PodVolumeStatus.hostPhase",
+    "PodVolumeStatus.name",
+    "SeccompProfile.oci",
+    "SecurityContext.cgroupOptions",
+    "SecurityProfileOCI.baseProfile",
+    "SecurityProfileOCI.ref",
+    "SecurityProfileOCIBase.localhostProfile",
+    "SecurityProfileOCIBase.type",
+    "VolumeHealthStatus.healthConditions",
+    "VolumeHealthStatus.lastTransitionTime",
+];
+
 /// Messages that JSON writes as a scalar.
 const LEAVES: [&str; 4] = ["Time", "Quantity", "IntOrString", "FieldsV1"];
 
@@ -185,10 +209,10 @@ fn numbers_types_and_cardinalities_are_those_of_k8s_pb() {
         // k8s-pb has ignored the field, or one of the messages around it. Otherwise the field differs.
         let is_known = (0..=path.len()).all(|len| written != wrap(&path[..len], Vec::new()));
         assert!(!is_known, "{} differs: {written:?}", field.full_name());
-        newer.insert(format!("{}.{}", field.parent_message().name(), field.name()));
+        newer.insert(short_name(&field));
     }
-    let expected: BTreeSet<String> = NEWER_THAN_K8S_PB.iter().map(|name| (*name).to_owned()).collect();
-    assert_eq!(newer, expected);
+    let expected = NEWER_THAN_K8S_PB.iter().chain(NEWER_THAN_K8S_OPENAPI);
+    assert_eq!(newer, expected.map(|name| (*name).to_owned()).collect());
 }
 
 #[test]
@@ -212,10 +236,15 @@ fn json_names_are_those_of_k8s_openapi() {
             serde_json::from_value(json.clone()).unwrap_or_else(|error| panic!("{field:?}: {error}"));
         let written = serde_json::to_value(&read).unwrap();
         if !covers(&written, &json) {
-            missing.push(field.full_name().to_owned());
+            missing.push(short_name(&field));
         }
     }
-    assert_eq!(missing, [""; 0]);
+    missing.sort_unstable();
+    assert_eq!(missing, NEWER_THAN_K8S_OPENAPI);
+}
+
+fn short_name(field: &FieldDescriptor) -> String {
+    format!("{}.{}", field.parent_message().name(), field.name())
 }
 
 fn probe(field: &FieldDescriptor) -> Value {

@@ -220,6 +220,8 @@ fn field_type(field: &FieldDescriptor, found: &mut Vec<MessageDescriptor>) -> Fi
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn message(name: &str) -> &'static MessageSchema {
@@ -228,11 +230,71 @@ mod tests {
 
     #[test]
     fn schema_has_every_message_and_field_of_a_pod() {
-        assert_eq!(MESSAGES.len(), 142);
-        assert_eq!(MESSAGES.iter().map(|message| message.fields.len()).sum::<usize>(), 640);
+        assert_eq!(MESSAGES.len(), 148);
+        assert_eq!(MESSAGES.iter().map(|message| message.fields.len()).sum::<usize>(), 660);
         assert_eq!(&*pod().name, "Pod");
         assert_eq!(&*pod().by_number(3).unwrap().name, "status");
         assert!(pod().by_number(0).is_none() && pod().by_number(4).is_none());
+    }
+
+    /// Encodes a string or a message.
+    fn field(number: u32, parts: &[&[u8]]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        prost::encoding::bytes::encode(number, &parts.concat(), &mut bytes);
+        bytes
+    }
+
+    // The numbers and names are those of k8s.io/api v0.38.0. No crate has them yet.
+    #[test]
+    fn json_has_the_fields_that_kubernetes_1_38_adds_and_those_that_it_removes() {
+        let text = |number, text: &str| field(number, &[text.as_bytes()]);
+        let base_profile = field(2, &[&text(1, "Localhost"), &text(2, "a.json")]);
+        let seccomp = field(11, &[&field(3, &[&text(1, "example/profile"), &base_profile])]);
+        let security = field(15, &[&seccomp, &field(13, &[&text(1, "ReadWrite")])]);
+        // Field 26 with the value false.
+        let own_cgroup_namespace = [0xd0, 0x01, 0];
+        let spec = field(
+            2,
+            &[
+                &field(2, &[&security, &own_cgroup_namespace]),
+                &field(34, &[&field(1, &[&own_cgroup_namespace])]),
+                &text(45, "Isolated"),
+            ],
+        );
+        let health = field(2, &[&field(1, &[&text(1, "Healthy")]), &field(2, &[&[0x08, 60]])]);
+        let memory = |number, amount| field(number, &[&text(1, "memory"), &field(2, &[&text(1, amount)])]);
+        let status = field(
+            3,
+            &[
+                &field(21, &[&text(1, "claim")]),
+                &field(22, &[&text(1, "old")]),
+                &field(23, &[&text(1, "new"), &health, &text(3, "HostMounted")]),
+                &field(24, &[&text(1, ""), &memory(2, "1Gi"), &memory(3, "2Gi")]),
+            ],
+        );
+        let pod = crate::wire::pod_to_json(&[spec, status].concat()).unwrap();
+
+        let base_profile = json!({"type": "Localhost", "localhostProfile": "a.json"});
+        let security = json!({
+            "seccompProfile": {"oci": {"ref": "example/profile", "baseProfile": base_profile}},
+            "cgroupOptions": {"mountMode": "ReadWrite"},
+        });
+        assert_eq!(pod["spec"]["containers"][0]["securityContext"], security);
+        assert_eq!(pod["spec"]["containers"][0]["hostCgroupNamespace"], false);
+        assert_eq!(pod["spec"]["ephemeralContainers"][0]["hostCgroupNamespace"], false);
+        assert_eq!(pod["spec"]["podNetwork"], "Isolated");
+        let status = &pod["status"];
+        assert_eq!(status["nodeAllocatableResourceClaimStatuses"][0]["resourceClaimName"], "claim");
+        assert_eq!(status["volumeHealth"][0]["name"], "old");
+        let health = json!({"healthConditions": [{"status": "Healthy"}], "lastTransitionTime": "1970-01-01T00:01:00Z"});
+        assert_eq!(
+            status["volumeStatuses"],
+            json!([{"name": "new", "healthStatus": health, "hostPhase": "HostMounted"}])
+        );
+        assert_eq!(
+            status["extraNodeAllocatableResources"],
+            json!([{"containerName": "", "requests": {"memory": "1Gi"}, "limits": {"memory": "2Gi"}}])
+        );
     }
 
     #[test]

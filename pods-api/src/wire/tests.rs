@@ -149,7 +149,7 @@ proptest! {
     fn k8s_openapi_parses_the_json_as_the_same_pod(entropy in entropy()) {
         let json = pod_to_json(&testing::pod_bytes(&mut Choices::new(&entropy))).unwrap();
         let theirs: k8s_openapi::api::core::v1::Pod = serde_json::from_value(json.clone()).unwrap();
-        assert_contains(&serde_json::to_value(&theirs).unwrap(), &json, "", &|_| false);
+        assert_contains(&serde_json::to_value(&theirs).unwrap(), &without_newest(json), "", &|_| false);
     }
 
     #[test]
@@ -157,7 +157,7 @@ proptest! {
         let bytes = testing::pod_bytes(&mut Choices::new(&entropy));
         let theirs = k8s_pb::api::core::v1::Pod::decode(&*bytes).unwrap();
         let theirs = pod_to_json(&theirs.encode_to_vec()).unwrap();
-        let is_newer = |field: &str| NEWER_THAN_K8S_PB.contains(&field);
+        let is_newer = |field: &str| NEWER_THAN_K8S_PB.contains(&field) || NEWEST.contains(&field);
         assert_contains(&pod_to_json(&bytes).unwrap(), &theirs, "", &is_newer);
     }
 
@@ -248,3 +248,24 @@ const NEWER_THAN_K8S_PB: &[&str] = &[
     "volumeHealth",
     "volumeStatus",
 ];
+
+/// Fields of Kubernetes 1.38, which neither k8s-pb nor k8s-openapi has. `schema::tests` checks them.
+const NEWEST: &[&str] = &[
+    "cgroupOptions",
+    "extraNodeAllocatableResources",
+    "hostCgroupNamespace",
+    "oci",
+    "podNetwork",
+    "volumeStatuses",
+];
+
+fn without_newest(value: Value) -> Value {
+    match value {
+        Value::Object(object) => {
+            let older = object.into_iter().filter(|(key, _)| !NEWEST.contains(&key.as_str()));
+            older.map(|(key, value)| (key, without_newest(value))).collect()
+        }
+        Value::Array(items) => items.into_iter().map(without_newest).collect(),
+        scalar => scalar,
+    }
+}

@@ -23,9 +23,9 @@ pub(super) const ZERO_IS_KEPT: &[(&str, &str)] = &[
     ("OwnerReference", "controller blockOwnerDeletion"),
     ("PodSpec", "terminationGracePeriodSeconds activeDeadlineSeconds automountServiceAccountToken \
         shareProcessNamespace priority runtimeClassName enableServiceLinks preemptionPolicy setHostnameAsFQDN \
-        hostUsers hostnameOverride"),
-    ("Container", "restartPolicy"),
-    ("EphemeralContainerCommon", "restartPolicy"),
+        hostUsers hostnameOverride podNetwork"),
+    ("Container", "restartPolicy hostCgroupNamespace"),
+    ("EphemeralContainerCommon", "restartPolicy hostCgroupNamespace"),
     ("ContainerPort", "containerPort"),
     ("PodSecurityContext", "runAsUser runAsGroup runAsNonRoot supplementalGroupsPolicy fsGroup \
         fsGroupChangePolicy seLinuxChangePolicy"),
@@ -33,6 +33,8 @@ pub(super) const ZERO_IS_KEPT: &[(&str, &str)] = &[
         allowPrivilegeEscalation procMount"),
     ("WindowsSecurityContextOptions", "gmsaCredentialSpecName gmsaCredentialSpec runAsUserName hostProcess"),
     ("SeccompProfile", "localhostProfile"),
+    ("SecurityProfileOCIBase", "localhostProfile"),
+    ("CgroupOptions", "mountMode"),
     ("AppArmorProfile", "localhostProfile"),
     ("Sysctl", "value"),
     ("Toleration", "tolerationSeconds"),
@@ -47,6 +49,7 @@ pub(super) const ZERO_IS_KEPT: &[(&str, &str)] = &[
     ("ContainerStateTerminated", "exitCode"),
     ("LinuxContainerUser", "uid gid"),
     ("PodResourceClaimStatus", "resourceClaimName"),
+    ("ExtraNodeAllocatableResource", "containerName"),
     ("ResourceHealth", "message"),
     ("VolumeMount", "recursiveReadOnly mountPropagation"),
     ("VolumeMountStatus", "recursiveReadOnly"),
