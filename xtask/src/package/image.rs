@@ -5,28 +5,35 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use pods_api_testnode::Image;
-use tempfile::NamedTempFile;
 
-use super::{Platform, VERSION, file_name, licences};
+use super::{Program, VERSION, file_name, licences};
 
 /// The path of the program in the image.
 const PROGRAM: &str = "/usr/local/bin/pods-api";
 
-/// Writes an archive with the program and the libraries that it needs. The manifests in `deploy/kubernetes` use the
-/// name of this image.
-pub(super) fn create(platform: &Platform, program: &NamedTempFile, output: &Path) -> Result<PathBuf> {
-    let archive = output.join(file_name(platform, "tar"));
+/// Writes one archive with an image for each program.
+pub(super) fn create(programs: &[Program], output: &Path) -> Result<PathBuf> {
+    let architectures: Vec<_> = programs.iter().map(|program| program.platform.name()).collect();
+    let archive = output.join(file_name(&architectures.join("-"), "tar"));
+    let licences = licences::collect()?;
+    let images = programs.iter().map(|program| image(program, &licences)).collect::<Result<_>>()?;
+    Image::write_all(images, &archive)?;
+    Ok(archive)
+}
+
+/// Creates an image with the program and the libraries that it needs. The manifests and the chart in `deploy/` use its
+/// name.
+fn image(Program { platform, file }: &Program, licences: &str) -> Result<Image> {
     let mut image = Image::new(&format!("localhost/pods-api:{VERSION}"), &[PROGRAM])
         .for_architecture(platform.name())
         // Probes need the admin listener, also with another socket. If the DaemonSet set this variable, `kubectl apply`
         // would undo `kubectl set env`.
         .with_variable("PODS_API_ADMIN", "127.0.0.1:9477");
-    let program = program.path();
+    let program = file.path();
     for (path, source) in platform.libraries(program)?.into_iter().chain([(PROGRAM.into(), program.into())]) {
         let contents = fs::read(&source).with_context(|| format!("reading {}", source.display()))?;
         image.file(&path, &contents)?;
     }
-    image.file(licences::PATH.as_ref(), licences::collect()?.as_bytes())?;
-    image.write(&archive)?;
-    Ok(archive)
+    image.file(licences::PATH.as_ref(), licences.as_bytes())?;
+    Ok(image)
 }

@@ -5,12 +5,14 @@ mod image;
 mod licences;
 mod platform;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
+use pods_api_testnode::architecture;
 use tempfile::NamedTempFile;
 
 pub(crate) use self::platform::{ARM64_TARGET, Platform};
@@ -22,47 +24,87 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The arguments of `cargo xtask image` and `cargo xtask deb`.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Create the files for this architecture [default: that of this machine].
-    #[arg(long, value_parser = ["amd64", "arm64"])]
-    arch: Option<String>,
-    /// Package this pods-api binary instead of building one with optimisation.
+    /// Create the files for this architecture [default: that of this machine]. With amd64,arm64, one image has both.
+    #[arg(long, value_parser = ["amd64", "arm64"], value_delimiter = ',')]
+    arch: Vec<String>,
+    /// Package this pods-api binary instead of building one with optimisation. Give one for each architecture, in the
+    /// same order.
     #[arg(long, value_name = "PATH")]
-    binary: Option<PathBuf>,
+    binary: Vec<PathBuf>,
     /// Write the files into this directory [default: target/packages].
     #[arg(long, value_name = "DIRECTORY")]
     output: Option<PathBuf>,
 }
 
+/// The program for one architecture, without its debug symbols.
+struct Program {
+    platform: Platform,
+    file: NamedTempFile,
+}
+
+impl Arguments {
+    /// Returns each architecture with its binary, sorted by name. Without a binary, the program must be built.
+    fn targets(&self) -> Result<BTreeMap<&str, Option<&PathBuf>>> {
+        let mut names: Vec<&str> = self.arch.iter().map(String::as_str).collect();
+        if names.is_empty() {
+            names.push(architecture());
+        }
+        ensure!(
+            self.binary.is_empty() || self.binary.len() == names.len(),
+            "give one --binary for each architecture ({}), or none",
+            names.join(", ")
+        );
+        let mut targets = BTreeMap::new();
+        for (index, name) in names.into_iter().enumerate() {
+            ensure!(targets.insert(name, self.binary.get(index)).is_none(), "--arch names {name} twice");
+        }
+        Ok(targets)
+    }
+}
+
 /// Runs `cargo xtask image`.
 pub(crate) fn execute_image(arguments: &Arguments) -> Result<ExitCode> {
-    execute(arguments, image::create)
+    let (programs, output) = prepare(arguments)?;
+    report(&image::create(&programs, &output)?)?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Runs `cargo xtask deb`.
 pub(crate) fn execute_deb(arguments: &Arguments) -> Result<ExitCode> {
-    execute(arguments, |platform, program, output| deb::create(platform, program, output, "xz"))
+    let (programs, output) = prepare(arguments)?;
+    for program in programs {
+        report(&deb::create(&program.platform, &program.file, &output, "xz")?)?;
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
-/// Builds the program unless the arguments name one. Writes its debug symbols and the file that `create` makes into the
-/// directory for the files.
-fn execute(
-    arguments: &Arguments,
-    create: fn(&Platform, &NamedTempFile, &Path) -> Result<PathBuf>,
-) -> Result<ExitCode> {
-    let platform = Platform::prepare(arguments.arch.as_deref())?;
-    let binary = match &arguments.binary {
-        Some(path) => path.canonicalize().with_context(|| format!("finding {}", path.display()))?,
-        None => platform.build()?,
-    };
+/// Builds the programs unless the arguments name them. Returns them and the directory for the files, into which it
+/// writes their debug symbols.
+fn prepare(arguments: &Arguments) -> Result<(Vec<Program>, PathBuf)> {
+    // A missing tool must not be noticed only after the first build.
+    let platforms =
+        arguments.targets()?.into_iter().map(|(name, binary)| Ok((Platform::prepare(name)?, binary)));
+    let platforms: Vec<_> = platforms.collect::<Result<_>>()?;
     let output = arguments.output.clone().unwrap_or_else(|| target().join("packages"));
     fs::create_dir_all(&output).with_context(|| format!("creating {}", output.display()))?;
     let output = output.canonicalize()?;
-    let symbols = output.join(file_name(&platform, "debug"));
-    run(platform.objcopy().arg("--only-keep-debug").arg(&binary).arg(&symbols))?;
-    let file = create(&platform, &strip(&platform, &binary, Some(&symbols))?, &output)?;
-    let megabytes = fs::metadata(&file)?.len() as f64 / 1e6;
+    let mut programs = Vec::new();
+    for (platform, binary) in platforms {
+        let binary = match binary {
+            Some(path) => path.canonicalize().with_context(|| format!("finding {}", path.display()))?,
+            None => platform.build()?,
+        };
+        let symbols = output.join(file_name(platform.name(), "debug"));
+        run(platform.objcopy().arg("--only-keep-debug").arg(&binary).arg(&symbols))?;
+        programs.push(Program { file: strip(&platform, &binary, Some(&symbols))?, platform });
+    }
+    Ok((programs, output))
+}
+
+fn report(file: &Path) -> Result<()> {
+    let megabytes = fs::metadata(file)?.len() as f64 / 1e6;
     say(format_args!("created {} ({megabytes:.1} MB)", file.display()));
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Copies a program without its debug symbols, which are nine tenths of the file. Debuggers find them in `symbols`.
@@ -77,6 +119,30 @@ pub(crate) fn strip(platform: &Platform, binary: &Path, symbols: Option<&Path>) 
     Ok(stripped)
 }
 
-fn file_name(platform: &Platform, extension: &str) -> String {
-    format!("pods-api-{VERSION}-{}.{extension}", platform.name())
+fn file_name(architectures: &str, extension: &str) -> String {
+    format!("pods-api-{VERSION}-{architectures}.{extension}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn targets(arch: &[&str], binary: &[&str]) -> Result<String, String> {
+        let arguments = Arguments {
+            arch: arch.iter().map(|name| (*name).to_owned()).collect(),
+            binary: binary.iter().map(PathBuf::from).collect(),
+            output: None,
+        };
+        arguments.targets().map(|targets| format!("{targets:?}")).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn each_architecture_gets_its_own_binary() {
+        assert_eq!(targets(&[], &[]).unwrap(), format!("{{{:?}: None}}", architecture()));
+        let both = ["arm64", "amd64"];
+        assert_eq!(targets(&both, &["a", "b"]).unwrap(), r#"{"amd64": Some("b"), "arm64": Some("a")}"#);
+        let error = targets(&both, &["a"]).unwrap_err();
+        assert_eq!(error, "give one --binary for each architecture (arm64, amd64), or none");
+        assert_eq!(targets(&["arm64", "arm64"], &[]).unwrap_err(), "--arch names arm64 twice");
+    }
 }

@@ -26,14 +26,12 @@ pub(crate) enum Platform {
 }
 
 impl Platform {
-    /// Finds the platform with Debian's name for its architecture, and installs what it needs. The default is that of
-    /// this machine.
-    pub(super) fn prepare(name: Option<&str>) -> Result<Self> {
+    /// Finds the platform with Debian's name for its architecture, and installs what it needs.
+    pub(super) fn prepare(name: &str) -> Result<Self> {
         setup::ensure(Purpose::Package)?;
         match name {
-            None => Ok(Self::Native),
-            Some(name) if name == architecture() => Ok(Self::Native),
-            Some("arm64") => {
+            _ if name == architecture() => Ok(Self::Native),
+            "arm64" => {
                 setup::ensure(Purpose::Arm64)?;
                 let root = TempDir::new().context("creating a directory for the libraries")?;
                 let lists = TempDir::new().context("creating a directory for the package lists")?;
@@ -41,7 +39,7 @@ impl Platform {
                 release.unpack(&["libc6", "libgcc-s1"], root.path())?;
                 Ok(Self::Arm64(root))
             }
-            Some(name) => {
+            _ => {
                 bail!("this machine can build for {} and arm64, but not for {name}", architecture())
             }
         }

@@ -108,16 +108,25 @@ impl Image {
     ///
     /// The archive cannot be written.
     pub fn write(self, archive: &Path) -> Result<(), NodeError> {
-        self.write_to(archive).map_err(NodeError::at("writing", archive))
+        Self::write_all(vec![self], archive)
     }
 
-    fn write_to(self, archive: &Path) -> io::Result<()> {
+    /// Writes images for different architectures to one archive, under the name of the first. A container runtime takes
+    /// the image for its machine.
+    ///
+    /// # Errors
+    ///
+    /// There is no image, or the archive cannot be written.
+    pub fn write_all(images: Vec<Self>, archive: &Path) -> Result<(), NodeError> {
+        write_archive(images, archive).map_err(NodeError::at("writing", archive))
+    }
+
+    /// Writes the blobs of the image, and returns the descriptor of its manifest.
+    fn add_to(self, layout: &mut Layout) -> io::Result<Value> {
         let layer = self.layer.into_inner()?;
         let mut compressed = GzEncoder::new(Vec::new(), Compression::fast());
         io::copy(&mut &layer[..], &mut compressed)?;
 
-        let mut layout = Layout(Builder::new(BufWriter::new(File::create(archive)?)));
-        layout.file("oci-layout", &to_bytes(&json!({"imageLayoutVersion": "1.0.0"})))?;
         let platform = json!({"architecture": self.architecture, "os": "linux"});
         let configuration = json!({
             "architecture": platform["architecture"],
@@ -131,19 +140,36 @@ impl Image {
             "config": layout.blob("config.v1+json", &to_bytes(&configuration))?,
             "layers": [layout.blob("layer.v1.tar+gzip", &compressed.finish()?)?],
         });
-        let mut entry = layout.blob("manifest.v1+json", &to_bytes(&manifest))?;
-        entry["platform"] = platform;
-        // containerd reads the first name. Other programs read the second one.
-        entry["annotations"] = json!({
-            "io.containerd.image.name": self.reference,
-            "org.opencontainers.image.ref.name": self.reference,
-        });
-        let index = json!({"schemaVersion": 2, "manifests": [entry]});
-        layout.file("index.json", &to_bytes(&index))?;
-        // Unlike a drop, this reports errors.
-        layout.0.into_inner()?.into_inner()?;
-        Ok(())
+        let mut descriptor = layout.blob("manifest.v1+json", &to_bytes(&manifest))?;
+        descriptor["platform"] = platform;
+        Ok(descriptor)
     }
+}
+
+fn write_archive(images: Vec<Image>, archive: &Path) -> io::Result<()> {
+    let reference = images.first().ok_or_else(|| io::Error::other("there is no image"))?.reference.clone();
+    let mut layout = Layout(Builder::new(BufWriter::new(File::create(archive)?)));
+    layout.file("oci-layout", &to_bytes(&json!({"imageLayoutVersion": "1.0.0"})))?;
+    let manifests: Vec<_> =
+        images.into_iter().map(|image| image.add_to(&mut layout)).collect::<io::Result<_>>()?;
+    // A name stands for one entry of index.json. So several manifests need an index of their own.
+    let mut entry = match <[Value; 1]>::try_from(manifests) {
+        Ok([manifest]) => manifest,
+        Err(manifests) => {
+            let kind = "index.v1+json";
+            let index = json!({"schemaVersion": 2, "mediaType": media_type(kind), "manifests": manifests});
+            layout.blob(kind, &to_bytes(&index))?
+        }
+    };
+    // containerd reads the first name. Other programs read the second one.
+    entry["annotations"] = json!({
+        "io.containerd.image.name": reference,
+        "org.opencontainers.image.ref.name": reference,
+    });
+    layout.file("index.json", &to_bytes(&json!({"schemaVersion": 2, "manifests": [entry]})))?;
+    // Unlike a drop, this reports errors.
+    layout.0.into_inner()?.into_inner()?;
+    Ok(())
 }
 
 /// The archive of an image: an index, and blobs that are named by their digests.
@@ -222,4 +248,58 @@ pub(crate) fn busybox(reference: &str, command: &[&str]) -> Result<Image, NodeEr
         image.link(&Path::new("/bin").join(name), "busybox")?;
     }
     Ok(image)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::io::Read;
+
+    use flate2::read::GzDecoder;
+
+    use super::*;
+
+    fn unpack(archive: impl Read) -> BTreeMap<PathBuf, Vec<u8>> {
+        let mut files = BTreeMap::new();
+        for entry in tar::Archive::new(archive).entries().unwrap() {
+            let (mut entry, mut contents) = (entry.unwrap(), Vec::new());
+            entry.read_to_end(&mut contents).unwrap();
+            files.insert(entry.path().unwrap().into_owned(), contents);
+        }
+        files
+    }
+
+    #[test]
+    fn one_name_leads_to_the_files_of_each_architecture() {
+        let architectures = ["amd64", "arm64"];
+        let images = architectures.map(|architecture| {
+            let mut image = Image::new("localhost/a:1", &["/bin/a"]).for_architecture(architecture);
+            image.file("/bin/a".as_ref(), architecture.as_bytes()).unwrap();
+            image
+        });
+        let archive = tempfile::NamedTempFile::new().unwrap();
+        Image::write_all(images.into(), archive.path()).unwrap();
+
+        let files = unpack(archive);
+        let blob = |descriptor: &Value| {
+            let name = descriptor["digest"].as_str().unwrap();
+            let contents = &files[&Path::new("blobs").join(name.replace(':', "/"))];
+            assert_eq!((&*digest(contents), &json!(contents.len())), (name, &descriptor["size"]));
+            contents
+        };
+        let parse = |contents: &Vec<u8>| serde_json::from_slice::<Value>(contents).unwrap();
+        let top = parse(&files[Path::new("index.json")]);
+        let [entry] = &top["manifests"].as_array().unwrap()[..] else { panic!("{top}") };
+        assert_eq!(entry["mediaType"], "application/vnd.oci.image.index.v1+json");
+        assert_eq!(entry["annotations"]["io.containerd.image.name"], "localhost/a:1");
+        let index = parse(blob(entry));
+        assert_eq!(index["manifests"].as_array().unwrap().len(), architectures.len());
+        for (descriptor, architecture) in index["manifests"].as_array().unwrap().iter().zip(architectures) {
+            assert_eq!(descriptor["platform"], json!({"architecture": architecture, "os": "linux"}));
+            let manifest = parse(blob(descriptor));
+            assert_eq!(parse(blob(&manifest["config"]))["architecture"], architecture);
+            let layer = unpack(GzDecoder::new(&blob(&manifest["layers"][0])[..]));
+            assert_eq!(layer[Path::new("bin/a")], architecture.as_bytes());
+        }
+    }
 }
