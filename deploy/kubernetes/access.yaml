@@ -19,6 +19,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get]
+  # The API server decides about the token of an agent if the cluster's keys cannot, or if the server cannot read them.
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

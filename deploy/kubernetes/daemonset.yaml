@@ -2,7 +2,8 @@
 #
 #   kubectl apply -f deploy/kubernetes
 #
-# docs/operation.md explains how to get the image onto the nodes.
+# docs/operation.md explains how to get the image onto the nodes. These manifests are the defaults of the chart in
+# deploy/helm, and a test keeps them equal.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -20,8 +21,22 @@ spec:
   template:
     metadata:
       labels: *labels
+      # The default AppArmor profile would hide the executables of callers and refuse mounts. A node without AppArmor
+      # ignores this. Kubernetes 1.30 and later warn that the field appArmorProfile replaces it, but 1.29 refuses that.
+      annotations:
+        container.apparmor.security.beta.kubernetes.io/pods-api: unconfined
     spec:
       priorityClassName: system-node-critical
+      # The pod would never start on Windows, Fargate and virtual nodes, and every rollout would wait for it.
+      nodeSelector:
+        kubernetes.io/os: linux
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
+                  - {key: type, operator: NotIn, values: [virtual-kubelet]}
       tolerations:
         - operator: Exists
       serviceAccountName: pods-api
@@ -93,13 +108,12 @@ spec:
             # needs more CPU time. deploy/seccomp has a profile that allows io_uring.
             seccompProfile:
               type: RuntimeDefault
-            # The default AppArmor profile would hide the executables of callers and refuse mounts. A node without
-            # AppArmor ignores this. Kubernetes before 1.30 has the pod annotation
-            # container.apparmor.security.beta.kubernetes.io/pods-api: unconfined instead.
-            appArmorProfile:
-              type: Unconfined
+            # SELinux keeps other containers from the node's sockets and files. A node without SELinux ignores this.
+            seLinuxOptions:
+              type: spc_t
           volumeMounts:
-            # Static pods come from their manifests, so their changes do not depend on the API server.
+            # Static pods come from their manifests, so their changes do not depend on the API server. k3s and RKE2 keep
+            # them in another directory; without that, the server knows static pods only by their mirror pods.
             - name: manifests
               mountPath: /etc/kubernetes/manifests
               readOnly: true
@@ -112,8 +126,8 @@ spec:
             # The path of the kubelet's own Pods API. The server reads it, and serves it while no kubelet does.
             - name: kubelet-socket
               mountPath: /var/lib/kubelet/pods-api
-            # The container runtime: containerd, CRI-O, or the containerd of k3s and RKE2. For k0s mount /run/k0s, for
-            # MicroK8s /var/snap/microk8s/common/run.
+            # The container runtime: containerd, CRI-O, or that of k3s, RKE2 or k0s. Docker and MicroK8s need another
+            # mount (docs/platforms.md).
             - name: containerd
               mountPath: /run/containerd
               readOnly: true
@@ -121,7 +135,10 @@ spec:
               mountPath: /run/crio
               readOnly: true
             - name: k3s
-              mountPath: /run/k3s/containerd
+              mountPath: /run/k3s
+              readOnly: true
+            - name: k0s
+              mountPath: /run/k0s
               readOnly: true
             # The cgroups of all pods. A container's own /sys/fs/cgroup shows only its own.
             - name: cgroups
@@ -130,7 +147,6 @@ spec:
             # Other programs of the node find the map from cgroups to pods here (docs/bpf-map.md).
             - name: bpf
               mountPath: /sys/fs/bpf
-              mountPropagation: HostToContainer
       # A missing directory is created, empty. So the same file works with each of these runtimes.
       volumes:
         - name: manifests
@@ -160,7 +176,11 @@ spec:
             type: DirectoryOrCreate
         - name: k3s
           hostPath:
-            path: /run/k3s/containerd
+            path: /run/k3s
+            type: DirectoryOrCreate
+        - name: k0s
+          hostPath:
+            path: /run/k0s
             type: DirectoryOrCreate
         - name: cgroups
           hostPath:

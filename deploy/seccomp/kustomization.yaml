@@ -2,7 +2,8 @@
 #
 #   kubectl apply -k deploy/seccomp
 #
-# First copy pods-api.json to /var/lib/kubelet/seccomp on every node. Without it, the containers do not start.
+# First copy pods-api.json to the directory `seccomp` below the kubelet's root directory on every node, which is usually
+# /var/lib/kubelet/seccomp. Without it, the containers do not start.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

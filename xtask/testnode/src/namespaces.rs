@@ -20,12 +20,13 @@ pub(crate) const NODE_ADDRESS: &str = "192.0.2.1";
 pub(crate) const SERVICE_ADDRESS: &str = "10.0.0.1";
 
 /// The directories that the node does not share with the machine.
-const DIRECTORIES: [&str; 15] = [
+const DIRECTORIES: [&str; 16] = [
     "/etc/cni/net.d",
     "/etc/containerd",
     "/etc/kubernetes",
     "/run/containerd",
     "/run/crio",
+    "/run/k0s",
     "/run/k3s",
     "/run/netns",
     "/run/pods-api",

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use pods_api_testnode::TestNode;
+use serde_json::json;
 
 use super::agent::KUBECTL_TIMEOUT;
 use crate::harness::{BINARY, root, succeed};
@@ -47,6 +48,21 @@ pub(super) fn wait_until_ready(node: &TestNode) {
 /// Returns the log of the server.
 pub(super) fn log(node: &TestNode) -> String {
     node.kubectl(&["logs", "--namespace=kube-system", "--tail=-1", SELECTOR]).unwrap_or_default()
+}
+
+/// Checks that the API server reviews a token for the service account of the server.
+#[track_caller]
+pub(super) fn expect_token_reviews(node: &TestNode) {
+    let review = tempfile::NamedTempFile::new().unwrap();
+    let token = node.kubectl(&["create", "token", "default"]).unwrap();
+    let spec = json!({"token": token.trim()});
+    let object = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": spec});
+    serde_json::to_writer(&review, &object).unwrap();
+    let account = "--as=system:serviceaccount:kube-system:pods-api";
+    let url = "--raw=/apis/authentication.k8s.io/v1/tokenreviews";
+    let answer =
+        node.kubectl(&["create", account, url, "--filename", review.path().to_str().unwrap()]).unwrap();
+    assert!(answer.contains("system:serviceaccount:default:default"), "{answer}");
 }
 
 /// Checks that the server reports these parts as working.
