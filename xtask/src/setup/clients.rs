@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 
+use crate::setup::conda;
 use crate::shell::{cargo, in_root, root, run, target};
 
 /// The packages of one client program.
@@ -171,8 +172,5 @@ pub(super) fn prometheus() -> PathBuf {
 
 /// Installs Prometheus from conda-forge, because Debian's cannot discover pods.
 pub(super) fn install_prometheus() -> Result<()> {
-    run(in_root("micromamba")
-        .args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"])
-        .arg(target().join("clients/prometheus"))
-        .arg("prometheus=2.34.0"))
+    conda::create_environment(&["prometheus=2.34.0".to_owned()], &target().join("clients/prometheus"))
 }

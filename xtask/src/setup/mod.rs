@@ -6,6 +6,7 @@
 mod apt;
 mod bpf_linker;
 mod clients;
+mod conda;
 mod prerequisites;
 mod wheels;
 

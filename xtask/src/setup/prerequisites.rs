@@ -8,7 +8,7 @@ use pods_api_testnode::programs;
 
 use crate::package::ARM64_TARGET;
 use crate::setup::clients::Packages;
-use crate::setup::{Purpose, bpf_linker, clients};
+use crate::setup::{Purpose, bpf_linker, clients, conda};
 use crate::shell::{cargo, has_program, in_root, read_output, say, succeeds};
 use crate::tools::{self, Tool};
 
@@ -175,6 +175,28 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         seconds: 5,
         installation: Installation::Debian(&["mmdebstrap"]),
     },
+    // These three come first, so that a machine without micromamba fails before the long builds.
+    Prerequisite {
+        description: "the oldest supported version of Kubernetes, for a second kind of node",
+        purposes: &[Purpose::Test],
+        is_present: programs::is_oldest_installed,
+        seconds: 20,
+        installation: Installation::Other(conda::install_oldest_kubernetes),
+    },
+    Prerequisite {
+        description: "Helm, for the tests of the chart",
+        purposes: &[Purpose::Test],
+        is_present: || programs::helm().is_file(),
+        seconds: 10,
+        installation: Installation::Other(conda::install_helm),
+    },
+    Prerequisite {
+        description: "Prometheus, to discover pods",
+        purposes: &[Purpose::Test],
+        is_present: || clients::prometheus().is_file(),
+        seconds: 10,
+        installation: Installation::Other(clients::install_prometheus),
+    },
     Prerequisite {
         description: "rustfmt",
         purposes: &[Purpose::Lints, Purpose::Check],
@@ -265,14 +287,6 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         is_present: || clients::grpcurl().is_file(),
         seconds: 60,
         installation: Installation::Other(clients::install_grpcurl),
-    },
-    Prerequisite {
-        description: "Prometheus, to discover pods",
-        purposes: &[Purpose::Test],
-        // Its test is skipped on machines without micromamba.
-        is_present: || !has_program("micromamba") || clients::prometheus().is_file(),
-        seconds: 10,
-        installation: Installation::Other(clients::install_prometheus),
     },
     Prerequisite {
         description: "the Python packages of the client tests",

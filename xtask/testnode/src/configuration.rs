@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::namespaces::outside;
 use crate::node::SANDBOX_IMAGE;
-use crate::{NodeError, Options};
+use crate::{NodeError, Options, Version};
 
 /// Writes all configuration files without credentials.
 pub(crate) fn write(state: &Path, options: Options) -> Result<(), NodeError> {
@@ -58,6 +58,13 @@ fn network() -> String {
 /// The settings of kubeadm that are not the default, and settings for development machines: the kubelet must also run
 /// with cgroup v1, swap and a full disk.
 fn kubelet(options: Options) -> String {
+    // A kubelet does not start with a feature gate that it does not know.
+    let of_version = match options.version {
+        Version::Newest => {
+            format!("featureGates: {{PodsAPI: {}}}\nfailCgroupV1: false", options.kubelet_pods_api)
+        }
+        Version::Oldest => String::new(),
+    };
     format!(
         "apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
@@ -71,14 +78,13 @@ authentication:
   webhook: {{enabled: true}}
   x509: {{clientCAFile: /etc/kubernetes/pki/ca.crt}}
 authorization: {{mode: Webhook}}
-featureGates: {{PodsAPI: {}}}
-failCgroupV1: false
+{of_version}
 failSwapOn: false
 enforceNodeAllocatable: []
 localStorageCapacityIsolation: {}
 volumeStatsAggPeriod: 5s
 evictionHard: {{nodefs.available: 1%, imagefs.available: 1%}}
 ",
-        options.kubelet_pods_api, options.local_storage_limits
+        options.local_storage_limits
     )
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::Component;
+use crate::programs::OLDEST_VERSION;
 
 /// Why a test node, or something on it, does not work.
 #[derive(Debug, thiserror::Error)]
@@ -16,6 +17,9 @@ pub enum NodeError {
         /// What is missing.
         missing: String,
     },
+    /// The oldest version of Kubernetes is not installed.
+    #[error("Kubernetes {OLDEST_VERSION} is missing; run: cargo xtask setup")]
+    OldestMissing,
     /// Only root can create namespaces and cgroups.
     #[error("a test node needs root")]
     NotRoot,

@@ -33,5 +33,5 @@ pub use component::Component;
 pub use error::NodeError;
 pub use image::{Image, architecture, library_paths, shared_libraries};
 pub use lock::NodeLock;
-pub use node::{NODE_NAME, Options, TEST_IMAGE, TestNode};
+pub use node::{NODE_NAME, Options, TEST_IMAGE, TestNode, Version};
 pub use requirements::check_machine;

@@ -23,10 +23,21 @@ pub(crate) const SANDBOX_IMAGE: &str = "localhost/pause:1";
 /// The directory with all files of the node. There is only one node at a time.
 const STATE: &str = "/var/lib/pods-api-testnode";
 
+/// A version of Kubernetes that the node can have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Version {
+    /// [`programs::VERSION`].
+    Newest,
+    /// [`programs::OLDEST_VERSION`], whose kubelet has no Pods API. Only the tests install it.
+    Oldest,
+}
+
 /// Choices for [`TestNode::start_with`].
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// Whether the kubelet serves its own Pods API, as it does by default.
+    /// The version of the control plane, the kubelet and kubectl.
+    pub version: Version,
+    /// Whether the kubelet serves its own Pods API if it has one, as it does by default.
     pub kubelet_pods_api: bool,
     /// Whether the kubelet evicts pods whose volumes are too large, as it does by default. It then measures them.
     pub local_storage_limits: bool,
@@ -34,7 +45,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { kubelet_pods_api: true, local_storage_limits: false }
+        Self { version: Version::Newest, kubelet_pods_api: true, local_storage_limits: false }
     }
 }
 
@@ -71,8 +82,8 @@ impl TestNode {
     /// See [`TestNode::start`].
     pub fn start_with(options: Options) -> Result<Self, NodeError> {
         requirements::check_machine()?;
-        requirements::check_kubernetes()?;
-        let mut node = Self::create()?;
+        requirements::check_kubernetes(options.version)?;
+        let mut node = Self::create(options.version)?;
         configuration::write(&node.state, options)?;
         node.launch(Component::Etcd)?;
         node.launch(Component::Containerd)?;
@@ -102,7 +113,7 @@ impl TestNode {
     /// See [`TestNode::start`].
     pub fn start_containerd(programs: Option<&Path>) -> Result<Self, NodeError> {
         requirements::check_machine()?;
-        let mut node = Self::create()?;
+        let mut node = Self::create(Version::Newest)?;
         configuration::write(&node.state, Options::default())?;
         if let Some(programs) = programs {
             let entries = fs::read_dir(programs).map_err(NodeError::at("reading", programs))?;
@@ -116,7 +127,7 @@ impl TestNode {
     }
 
     /// Creates the namespaces and directories of the node. Waits for other nodes on this machine first.
-    fn create() -> Result<Self, NodeError> {
+    fn create(version: Version) -> Result<Self, NodeError> {
         let state = PathBuf::from(STATE);
         let lock = NodeLock::acquire()?;
         // If the machine was restarted, the running pods do not belong to the old node whose directory is removed
@@ -131,7 +142,7 @@ impl TestNode {
         for directory in ["bin", "log"].map(|name| state.join(name)) {
             fs::create_dir_all(&directory).map_err(NodeError::at("creating", &directory))?;
         }
-        programs::install_clients(&state.join("bin"))?;
+        programs::install(&state.join("bin"), version)?;
         // From here on, the janitor removes everything if this fails. It also holds the lock.
         let janitor = Janitor::start(&state, &lock)?;
         let keeper = namespaces::create(&state)?;

@@ -1,20 +1,27 @@
-//! Builds the programs of Kubernetes, etcd and crictl from their Go modules.
+//! Builds the programs of Kubernetes, etcd and crictl from their Go modules, and finds those that `cargo xtask setup`
+//! installs ready built.
 //!
 //! The build compiles more than 3000 packages, which takes about ten minutes on two cores. So the programs are kept in the
 //! user's cache and not in `target/`, and all checkouts share them.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::NodeError;
+use crate::{NodeError, Version};
 
 /// The version of Kubernetes. `kubernetes/go.mod` names the same one: change both, and its `replace` lines.
 pub const VERSION: &str = "1.37.2";
 
-const KUBERNETES: [&str; 5] =
+/// The oldest version of Kubernetes that pods-api supports. The README, docs/platforms.md and the chart name it, too.
+pub const OLDEST_VERSION: &str = "1.29.4";
+/// The version of Helm.
+pub const HELM_VERSION: &str = "4.2.0";
+
+/// The programs that each version of Kubernetes has.
+pub const KUBERNETES: [&str; 5] =
     ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "kubelet"];
 const ETCD: &str = "etcd";
 const CRICTL: &str = "crictl";
@@ -45,17 +52,46 @@ pub fn directory() -> PathBuf {
     cache_directory().join("kubernetes").join(VERSION)
 }
 
-/// Creates in `bin` a `kubectl` that has the administrator's rights on the node, and a `crictl` that finds the container
-/// runtime, also in a shell.
-pub(crate) fn install_clients(bin: &Path) -> Result<(), NodeError> {
+/// The directory with the programs of [`OLDEST_VERSION`].
+pub fn oldest_directory() -> PathBuf {
+    cache_directory().join("kubernetes").join(OLDEST_VERSION)
+}
+
+/// Whether [`oldest_directory`] has all programs.
+pub fn is_oldest_installed() -> bool {
+    KUBERNETES.iter().all(|program| oldest_directory().join(program).is_file())
+}
+
+/// The path of Helm.
+pub fn helm() -> PathBuf {
+    cache_directory().join("tools").join(format!("helm-{HELM_VERSION}")).join("helm")
+}
+
+/// Creates in `bin` a `kubectl` and a `helm` that have the administrator's rights on the node, and a `crictl` that finds
+/// the container runtime, also in a shell. Also links the other programs of this version of Kubernetes.
+pub(crate) fn install(bin: &Path, version: Version) -> Result<(), NodeError> {
+    let kubernetes = match version {
+        Version::Newest => directory(),
+        Version::Oldest => oldest_directory(),
+    };
+    for name in KUBERNETES.into_iter().filter(|name| *name != "kubectl") {
+        let link = bin.join(name);
+        symlink(kubernetes.join(name), &link).map_err(NodeError::at("creating", &link))?;
+    }
     let configuration = bin.join("crictl.yaml");
     fs::write(&configuration, "runtime-endpoint: unix:///run/containerd/containerd.sock\n")
         .map_err(NodeError::at("writing", &configuration))?;
-    for (name, variable, value) in [
-        ("kubectl", "KUBECONFIG", Path::new("/etc/kubernetes/admin.conf")),
-        (CRICTL, "CRI_CONFIG_FILE", &configuration),
+    let administrator = Path::new("/etc/kubernetes/admin.conf");
+    for (name, program, variable, value) in [
+        ("kubectl", kubernetes.join("kubectl"), "KUBECONFIG", administrator),
+        ("helm", helm(), "KUBECONFIG", administrator),
+        (CRICTL, directory().join(CRICTL), "CRI_CONFIG_FILE", &configuration),
     ] {
-        let (path, program) = (bin.join(name), directory().join(name));
+        // `cargo xtask cluster` does not install Helm. That of the machine can then be used.
+        if !program.exists() {
+            continue;
+        }
+        let path = bin.join(name);
         let script = format!(
             "#!/bin/sh\n{variable}=\"${{{variable}:-{}}}\" exec '{}' \"$@\"\n",
             value.display(),

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::process::geteuid;
 
-use crate::{NodeError, programs};
+use crate::{NodeError, Version, programs};
 
 const PROGRAMS: [&str; 7] = ["containerd", "ctr", "runc", "ip", "nsenter", "unshare", "openssl"];
 const FILES: [&str; 2] = ["/bin/busybox", "/usr/lib/cni/bridge"];
@@ -28,10 +28,13 @@ pub fn check_machine() -> Result<(), NodeError> {
     }
 }
 
-/// Checks whether Kubernetes has been built.
-pub(crate) fn check_kubernetes() -> Result<(), NodeError> {
-    if programs::are_built() {
-        return Ok(());
+/// Checks whether the programs of Kubernetes are there. The oldest version uses etcd and crictl of the build.
+pub(crate) fn check_kubernetes(version: Version) -> Result<(), NodeError> {
+    if !programs::are_built() {
+        return Err(NodeError::Missing { missing: "the build of Kubernetes is missing".to_owned() });
     }
-    Err(NodeError::Missing { missing: "the build of Kubernetes is missing".to_owned() })
+    if version == Version::Oldest && !programs::is_oldest_installed() {
+        return Err(NodeError::OldestMissing);
+    }
+    Ok(())
 }

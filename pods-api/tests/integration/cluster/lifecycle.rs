@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 
-use pods_api_testnode::{NODE_NAME, Options, TEST_IMAGE};
+use pods_api_testnode::{NODE_NAME, Options, TEST_IMAGE, Version};
 
 use super::served::{KUBELET_SOCKET, ServedNode, TIMEOUT};
 use crate::harness::{ChildGuard, eventually, succeed};
@@ -114,7 +114,16 @@ spec:
 
 #[test]
 fn pods_look_the_same_as_in_kubectl_all_their_lives() {
-    let Some(served) = ServedNode::start(Options::default()) else { return };
+    compare_lives(Version::Newest);
+}
+
+#[test]
+fn pods_look_the_same_as_in_kubectl_on_the_oldest_kubernetes() {
+    compare_lives(Version::Oldest);
+}
+
+fn compare_lives(version: Version) {
+    let Some(served) = ServedNode::start(Options { version, ..Options::default() }) else { return };
 
     served.apply(CONTROLLERS);
     served.both_show("deployment created", "web-", &["1/1 Running"]);
@@ -138,7 +147,8 @@ fn pods_look_the_same_as_in_kubectl_all_their_lives() {
     served.both_show("job that completes", "completes-", &["0/1 Completed"]);
     served.both_show("job that fails twice", "fails-", &["0/1 Error"; 2]);
     // The kubelet 1.37 reports CrashLoopBackOff from its next sync on, which it plans for the end of that wait.
-    served.both_show("container that always fails", "crashes", &["0/1 Error"]);
+    let crashes = if version == Version::Oldest { "0/1 CrashLoopBackOff" } else { "0/1 Error" };
+    served.both_show("container that always fails", "crashes", &[crashes]);
     served.both_show("image that must not be pulled", "no-image", &["0/1 ErrImageNeverPull"]);
     served.both_show("image that cannot be pulled", "pull-fails", &["0/1 ImagePullBackOff"]);
     served.both_show("init container that fails", "init-fails", &["0/1 Init:Error"]);

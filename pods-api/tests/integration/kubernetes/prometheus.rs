@@ -72,7 +72,7 @@ impl Prometheus {
 fn program() -> Option<PathBuf> {
     let program = installed().join("prometheus/bin/prometheus");
     if !program.exists() {
-        cannot_run("Prometheus is missing, and so is micromamba, which installs it");
+        cannot_run("Prometheus is missing");
         return None;
     }
     Some(program)
