@@ -4,6 +4,7 @@
 
 mod access;
 mod cgroups;
+mod chart;
 mod checkout;
 mod cli;
 mod clients;

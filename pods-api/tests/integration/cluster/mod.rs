@@ -9,11 +9,13 @@ mod daemonset;
 mod deployed;
 mod events;
 mod follower;
+mod helm;
 mod kubelet;
 mod kubernetes_api;
 mod lifecycle;
 mod node;
 mod outages;
+mod platforms;
 mod printed;
 mod restarts;
 mod served;
@@ -40,7 +42,12 @@ spec:
 fn start(options: Options) -> Option<TestNode> {
     match TestNode::start_with(options) {
         Ok(node) => Some(node),
-        Err(error @ (NodeError::Missing { .. } | NodeError::NotRoot | NodeError::OtherPods { .. })) => {
+        Err(
+            error @ (NodeError::Missing { .. }
+            | NodeError::OldestMissing
+            | NodeError::NotRoot
+            | NodeError::OtherPods { .. }),
+        ) => {
             cannot_run(&error.to_string());
             None
         }

@@ -1,0 +1,64 @@
+{{- /*
+A node has one server, so a cluster has one release. Its objects have the same names and the same selector as those in
+deploy/kubernetes, whatever the name of the release is.
+*/}}
+{{- define "pods-api.selector" -}}
+app.kubernetes.io/name: pods-api
+{{- end }}
+
+{{- define "pods-api.labels" -}}
+{{ include "pods-api.selector" . }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | quote }}
+{{- end }}
+
+{{- define "pods-api.image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- with .Values.image.digest }}@{{ . }}{{ end }}
+{{- end }}
+
+{{- /* The address and port of the admin listener. */}}
+{{- define "pods-api.admin" -}}
+{{- $isScraped := .Values.podMonitor.enabled | default false }}
+{{- $address := .Values.metrics.address | default (ternary "0.0.0.0" "127.0.0.1" $isScraped) }}
+{{- if and $isScraped (eq $address "127.0.0.1") }}
+{{- fail "Prometheus cannot reach 127.0.0.1 of a node; remove metrics.address, or turn off podMonitor.enabled" }}
+{{- end }}
+{{- $address }}:{{ .Values.metrics.port }}
+{{- end }}
+
+{{- /*
+The directories of the node that the pod mounts, as `directories`. Each has a `name` and a `path` on the node. It can
+have another `mountPath` in the pod, `isWritable`, and `mustExist`; otherwise a missing directory is created.
+deploy/kubernetes/daemonset.yaml explains those of the defaults.
+*/}}
+{{- define "pods-api.directories" -}}
+{{- $kubelet := clean .Values.kubelet.rootDirectory -}}
+directories:
+  {{- /* The UID of a static pod depends on the path of its manifest, so the pod has the same path as the node. */}}
+  - {name: manifests, path: {{ clean .Values.kubelet.manifestsDirectory | quote }}}
+  - {name: socket, path: /run/pods-api, isWritable: true}
+  - {name: state, path: /var/lib/pods-api, isWritable: true}
+  - name: kubelet-socket
+    path: {{ print $kubelet "/pods-api" | quote }}
+    mountPath: /var/lib/kubelet/pods-api
+    isWritable: true
+  {{- with .Values.runtime.socket }}
+  {{- /* The runtime creates a new socket at each start, so a mount of the socket itself would lead nowhere. */}}
+  - {name: runtime, path: {{ dir . | quote }}, mountPath: {{ print "/host" (dir .) | quote }}, mustExist: true}
+  {{- else }}
+  - {name: containerd, path: /run/containerd}
+  - {name: crio, path: /run/crio}
+  - {name: k3s, path: /run/k3s}
+  - {name: k0s, path: /run/k0s}
+  {{- end }}
+  - {name: cgroups, path: /sys/fs/cgroup, mountPath: /host/sys/fs/cgroup, mustExist: true}
+  - {name: bpf, path: /sys/fs/bpf, isWritable: true, mustExist: true}
+  {{- if .Values.terminationMessages.enabled }}
+  {{- /* The runtime names the files of a container by their paths on the node. */}}
+  - {name: pods, path: {{ print $kubelet "/pods" | quote }}, mustExist: true}
+  - {name: logs, path: /var/log/pods}
+  {{- end }}
+{{- end }}

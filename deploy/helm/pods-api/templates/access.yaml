@@ -1,0 +1,40 @@
+{{- /* deploy/kubernetes/access.yaml has the reason for each right. */ -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: pods-api
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "pods-api.labels" . | nindent 4 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: pods-api
+  labels:
+    {{- include "pods-api.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get]
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: pods-api
+  labels:
+    {{- include "pods-api.labels" . | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: pods-api
+subjects:
+  - kind: ServiceAccount
+    name: pods-api
+    namespace: {{ .Release.Namespace | quote }}

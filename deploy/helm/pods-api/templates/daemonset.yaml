@@ -1,0 +1,179 @@
+{{- /* deploy/kubernetes/daemonset.yaml has the reasons for the settings that no value changes. */ -}}
+{{- $directories := (include "pods-api.directories" . | fromYaml).directories }}
+{{- $api := .Values.kubernetesApi }}
+{{- if and $api.caSecret (not $api.enabled) }}
+{{- fail "kubernetesApi.caSecret has no effect without the listener; set kubernetesApi.enabled" }}
+{{- end -}}
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: pods-api
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "pods-api.labels" . | nindent 4 }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "pods-api.selector" . | nindent 6 }}
+  {{- with .Values.updateStrategy }}
+  updateStrategy:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  template:
+    metadata:
+      labels:
+        {{- merge (include "pods-api.selector" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      annotations:
+        {{- /* Also with a newer API server: a kubelet before 1.30 does not know the field appArmorProfile. */}}
+        container.apparmor.security.beta.kubernetes.io/pods-api: unconfined
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      {{- range $key := list "priorityClassName" "nodeSelector" "affinity" "tolerations" "imagePullSecrets" }}
+      {{- with get $.Values $key }}
+      {{- dict $key . | toYaml | nindent 6 }}
+      {{- end }}
+      {{- end }}
+      serviceAccountName: pods-api
+      hostPID: true
+      hostNetwork: true
+      containers:
+        - name: pods-api
+          image: {{ include "pods-api.image" . | quote }}
+          {{- with .Values.image.pullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
+          args: {{ prepend (.Values.extraArgs | default list) "serve" | toJson }}
+          env:
+            - name: PODS_API_NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+            - name: HOST_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.hostIP
+            {{- with .Values.access.rules }}
+            - name: PODS_API_ALLOW
+              value: {{ join ";" . | quote }}
+            {{- end }}
+            {{- with .Values.access.socketMode }}
+            - name: PODS_API_SOCKET_MODE
+              value: {{ quote . }}
+            {{- end }}
+            {{- if not (kindIs "invalid" .Values.access.socketGroup) }}
+            - name: PODS_API_SOCKET_GROUP
+              value: {{ int64 .Values.access.socketGroup | quote }}
+            {{- end }}
+            {{- if $api.enabled }}
+            - name: PODS_API_KUBERNETES_LISTEN
+              value: "$(HOST_IP):{{ $api.port }}"
+            {{- end }}
+            {{- if $api.caSecret }}
+            - name: PODS_API_TLS_CA
+              value: /etc/pods-api/ca
+            {{- end }}
+            {{- with .Values.runtime.socket }}
+            - name: PODS_API_CRI_SOCKET
+              value: {{ print "/host" . | quote }}
+            {{- end }}
+            {{- $manifests := clean .Values.kubelet.manifestsDirectory }}
+            {{- if ne $manifests "/etc/kubernetes/manifests" }}
+            - name: PODS_API_MANIFESTS
+              value: {{ quote $manifests }}
+            {{- end }}
+            {{- $admin := include "pods-api.admin" . }}
+            {{- /* The image sets the default. */}}
+            {{- if ne $admin "127.0.0.1:9477" }}
+            - name: PODS_API_ADMIN
+              value: {{ quote $admin }}
+            {{- end }}
+            {{- if .Values.apiServer.host }}
+            - name: KUBERNETES_SERVICE_HOST
+              value: {{ quote .Values.apiServer.host }}
+            - name: KUBERNETES_SERVICE_PORT
+              value: {{ quote .Values.apiServer.port }}
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          ports:
+            - name: admin
+              containerPort: {{ .Values.metrics.port }}
+          startupProbe:
+            httpGet:
+              host: 127.0.0.1
+              path: /healthz
+              port: admin
+            initialDelaySeconds: 2
+            periodSeconds: 2
+            failureThreshold: 15
+          readinessProbe:
+            httpGet:
+              host: 127.0.0.1
+              path: /readyz
+              port: admin
+          livenessProbe:
+            httpGet:
+              host: 127.0.0.1
+              path: /healthz
+              port: admin
+          {{- with .Values.resources }}
+          resources:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          securityContext:
+            runAsUser: 0
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
+              {{- $capabilities := list "SYS_PTRACE" "BPF" "PERFMON" "CHOWN" }}
+              add: {{ concat $capabilities (.Values.extraCapabilities | default list) | toJson }}
+            seccompProfile:
+              {{- with .Values.seccomp.localhostProfile }}
+              type: Localhost
+              localhostProfile: {{ quote . }}
+              {{- else }}
+              type: RuntimeDefault
+              {{- end }}
+            {{- with .Values.seLinux.type }}
+            seLinuxOptions:
+              type: {{ quote . }}
+            {{- end }}
+            {{- if semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
+            appArmorProfile:
+              type: Unconfined
+            {{- end }}
+          volumeMounts:
+            {{- range $directories }}
+            - name: {{ .name }}
+              mountPath: {{ .mountPath | default .path | quote }}
+              {{- if not .isWritable }}
+              readOnly: true
+              {{- end }}
+            {{- end }}
+            {{- if $api.caSecret }}
+            - name: ca
+              mountPath: /etc/pods-api/ca
+              readOnly: true
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        {{- range $directories }}
+        - name: {{ .name }}
+          hostPath:
+            path: {{ quote .path }}
+            type: {{ if .mustExist }}Directory{{ else }}DirectoryOrCreate{{ end }}
+        {{- end }}
+        {{- with $api.caSecret }}
+        - name: ca
+          secret:
+            secretName: {{ quote . }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}

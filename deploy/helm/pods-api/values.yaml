@@ -1,0 +1,117 @@
+# docs/platforms.md has the values that each kind of node needs.
+
+image:
+  # `cargo xtask image` creates an image with this name.
+  repository: localhost/pods-api
+  # The default is the chart's appVersion.
+  tag: ""
+  # For example, sha256:0123…. If set, it decides which image runs.
+  digest: ""
+  # Always, IfNotPresent or Never. Without a value, Kubernetes chooses.
+  pullPolicy: ""
+# For example, [{name: registry}].
+imagePullSecrets: []
+
+# The server uses about 40 MB with 110 pods, and 70 MB with 500. Slow clients can use up to twice --max-pinned-bytes
+# more; lower that before you lower the limit.
+resources:
+  requests:
+    cpu: 10m
+    memory: 64Mi
+  limits:
+    memory: 512Mi
+
+# Who may call, and what they see (docs/access.md).
+access:
+  # The rules of --allow, in order. Without rules, only root may call. With rules, only these count. For example:
+  #   - serviceaccount=monitoring/agent,profile=no-env
+  #   - uid=0
+  rules: []
+  # Which users can connect to the sockets. Use quotes: "0666" lets every user connect, and the rules decide.
+  socketMode: ""
+  # The number of a group whose members can connect.
+  socketGroup: null
+
+# The Kubernetes API over TLS at the address of each node, for agents with service account tokens (docs/agents.md).
+kubernetesApi:
+  enabled: false
+  port: 10270
+  # A Secret of the type kubernetes.io/tls with a certificate authority for all nodes. Without it, each server creates
+  # its own.
+  caSecret: ""
+
+runtime:
+  # The CRI socket on the nodes, such as /run/cri-dockerd.sock. The pod mounts its directory. Without a value, the server
+  # finds containerd, CRI-O and the runtimes of k3s, RKE2 and k0s.
+  socket: ""
+
+kubelet:
+  # The kubelet's --root-dir.
+  rootDirectory: /var/lib/kubelet
+  # The directory that is the kubelet's staticPodPath.
+  manifestsDirectory: /etc/kubernetes/manifests
+
+# With this, an exit has its termination message at once, also while the API server is away. Otherwise the message
+# follows when the kubelet reports it. The pod then mounts the logs and the volumes of all pods, including their Secrets.
+terminationMessages:
+  enabled: false
+
+# The address of the API server. Without a host, the server uses the Service `kubernetes`. Set it if a CNI agent provides
+# the addresses of Services and also waits for pods-api: on a new node, each would wait for the other.
+apiServer:
+  host: ""
+  port: 6443
+
+seLinux:
+  # SELinux keeps other containers from the node's sockets and files. A node without SELinux ignores this. With "", the
+  # container runtime chooses the type.
+  type: spc_t
+
+seccomp:
+  # Recent container runtimes refuse io_uring in their default profile, and the server then needs more CPU time. Copy
+  # deploy/seccomp/pods-api.json to the directory `seccomp` below kubelet.rootDirectory on every node, and set this to
+  # pods-api.json. On a node without the file, the container does not start.
+  localhostProfile: ""
+
+# The admin listener, in the network of the node. It has the metrics and the probes, and shows no pods.
+metrics:
+  port: 9477
+  # 127.0.0.1, or for all addresses 0.0.0.0 or "[::]". The default is 0.0.0.0 with a PodMonitor, and otherwise 127.0.0.1.
+  address: ""
+
+# For the Prometheus Operator. The job is named pods-api, as deploy/prometheus/alerts.yaml expects.
+podMonitor:
+  enabled: false
+  # For example, 30s. The default is that of Prometheus.
+  interval: ""
+  # The labels by which your Prometheus selects its PodMonitors.
+  labels: {}
+
+# More flags and variables of `pods-api serve` (docs/operation.md), such as [--log-format=json].
+extraArgs: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+# Linux before 5.11 needs [SYS_RESOURCE] for the eBPF programs.
+extraCapabilities: []
+
+podLabels: {}
+podAnnotations: {}
+priorityClassName: system-node-critical
+updateStrategy:
+  type: RollingUpdate
+  rollingUpdate:
+    maxUnavailable: 10%
+
+# The pod would never start on Windows, Fargate and virtual nodes, and every rollout would wait for it.
+nodeSelector:
+  kubernetes.io/os: linux
+affinity:
+  nodeAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution:
+      nodeSelectorTerms:
+        - matchExpressions:
+            - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
+            - {key: type, operator: NotIn, values: [virtual-kubelet]}
+tolerations:
+  - operator: Exists

@@ -1,0 +1,226 @@
+//! What the Helm chart in `deploy/helm` makes of its values. `cluster::helm` installs it.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use pods_api_testnode::programs::{self, OLDEST_VERSION, VERSION};
+use serde_json::{Value, json};
+
+use crate::documents::code_blocks;
+use crate::harness::{cannot_run, root, succeed};
+
+const CONTAINER: &str = "/spec/template/spec/containers/0";
+/// The labels that only objects of Helm have.
+const HELM_LABELS: [&str; 4] = [
+    "app.kubernetes.io/instance",
+    "app.kubernetes.io/managed-by",
+    "app.kubernetes.io/version",
+    "helm.sh/chart",
+];
+
+pub(crate) fn path() -> PathBuf {
+    root().join("deploy/helm/pods-api")
+}
+
+/// Whether Helm is installed. If not, reports that the test cannot run.
+pub(crate) fn has_helm() -> bool {
+    let is_installed = programs::helm().is_file();
+    if !is_installed {
+        cannot_run("Helm is missing");
+    }
+    is_installed
+}
+
+/// Returns the objects for a version of Kubernetes and a file of values, or the message of Helm.
+fn render(kubernetes: &str, values: &str) -> Result<Vec<Value>, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, values).unwrap();
+    let mut helm = Command::new(programs::helm());
+    helm.args(["template", "any-name", "--namespace=kube-system", "--kube-version", kubernetes]);
+    let output = helm.arg("--values").arg(file.path()).arg(path()).output().unwrap();
+    if !output.status.success() {
+        return Err(String::from_utf8(output.stderr).unwrap());
+    }
+    Ok(serde_saphyr::from_multiple(&String::from_utf8(output.stdout).unwrap()).unwrap())
+}
+
+#[track_caller]
+fn object(kind: &str, values: &str) -> Value {
+    render(VERSION, values).unwrap().into_iter().find(|object| object["kind"] == kind).unwrap()
+}
+
+/// Returns the element of a list that has this name, or null.
+fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
+    list.as_array().unwrap().iter().find(|item| item["name"] == name).unwrap_or(&Value::Null)
+}
+
+#[test]
+fn manifests_are_the_defaults_of_the_chart() {
+    if !has_helm() {
+        return;
+    }
+    let mut manifests: Vec<Value> = Vec::new();
+    for file in fs::read_dir(root().join("deploy/kubernetes")).unwrap().map(|file| file.unwrap().path()) {
+        if file.extension().is_some() {
+            manifests
+                .extend(serde_saphyr::from_multiple::<Value>(&fs::read_to_string(file).unwrap()).unwrap());
+        }
+    }
+    let comparable = |mut objects: Vec<Value>| {
+        objects.sort_by_key(|object| object["kind"].to_string());
+        for object in &mut objects {
+            let labels = &mut object["metadata"]["labels"];
+            labels["app.kubernetes.io/name"] = "pods-api".into();
+            labels.as_object_mut().unwrap().retain(|name, _| !HELM_LABELS.contains(&name.as_str()));
+        }
+        objects
+    };
+    let mut manifests = comparable(manifests);
+    assert_eq!(comparable(render(OLDEST_VERSION, "").unwrap()), manifests);
+
+    // The manifests must work with every version, so they cannot have this field.
+    let daemonset = manifests.iter_mut().find(|object| object["kind"] == "DaemonSet").unwrap();
+    let container = daemonset.pointer_mut(CONTAINER).unwrap();
+    container["securityContext"]["appArmorProfile"] = json!({"type": "Unconfined"});
+    assert_eq!(container["image"], concat!("localhost/pods-api:", env!("CARGO_PKG_VERSION")));
+    for version in ["1.30.0-eks-7f9249a", VERSION] {
+        assert_eq!(comparable(render(version, "").unwrap()), manifests, "{version}");
+    }
+    succeed(Command::new(programs::helm()).args(["lint", "--strict"]).arg(path()));
+}
+
+#[test]
+fn values_reach_the_pod() {
+    if !has_helm() {
+        return;
+    }
+    let digest = format!("sha256:{}", "0".repeat(64));
+    let values = json!({
+        "image": {"repository": "registry.example/pods-api", "tag": "7", "digest": digest, "pullPolicy": "Never"},
+        "imagePullSecrets": [{"name": "registry"}],
+        "resources": {"limits": {"memory": "1Gi"}, "requests": null},
+        "access": {"rules": ["gid=990,fields=metadata", "uid=0"], "socketGroup": 1_000_680_000},
+        "kubernetesApi": {"enabled": true, "port": 443, "caSecret": "authority"},
+        "runtime": {"socket": "/run/cri-dockerd.sock"},
+        "kubelet": {"rootDirectory": "/data/kubelet/", "manifestsDirectory": "/data/static: pods"},
+        "terminationMessages": {"enabled": true},
+        "apiServer": {"host": "api.example"},
+        "seLinux": {"type": ""},
+        "metrics": {"port": 9000},
+        "extraArgs": ["--log-format=json"],
+        "extraEnv": [{"name": "PODS_API_WORKERS", "value": "1"}],
+        "extraVolumes": [{"name": "extra", "emptyDir": {}}],
+        "extraVolumeMounts": [{"name": "extra", "mountPath": "/extra"}],
+        "extraCapabilities": ["SYS_RESOURCE"],
+        "podLabels": {"team": "nodes", "app.kubernetes.io/name": "other"},
+        "podAnnotations": {"note": "true"},
+        "nodeSelector": {"pool": "a"},
+    });
+    let daemonset = object("DaemonSet", &values.to_string());
+    let (template, container) = (&daemonset["spec"]["template"], daemonset.pointer(CONTAINER).unwrap());
+    assert_eq!(container["image"], format!("registry.example/pods-api:7@{digest}"));
+    assert_eq!(container["imagePullPolicy"], "Never");
+    assert_eq!(container["resources"], json!({"limits": {"memory": "1Gi"}}));
+    assert_eq!(container["args"], json!(["serve", "--log-format=json"]));
+    assert_eq!(container["ports"][0]["containerPort"], 9000);
+    assert_eq!(container["securityContext"]["seLinuxOptions"], Value::Null);
+    assert_eq!(container["securityContext"]["capabilities"]["add"][4], "SYS_RESOURCE");
+    for (name, value) in [
+        ("PODS_API_ALLOW", "gid=990,fields=metadata;uid=0"),
+        ("PODS_API_SOCKET_GROUP", "1000680000"),
+        ("PODS_API_KUBERNETES_LISTEN", "$(HOST_IP):443"),
+        ("PODS_API_TLS_CA", "/etc/pods-api/ca"),
+        ("PODS_API_CRI_SOCKET", "/host/run/cri-dockerd.sock"),
+        ("PODS_API_MANIFESTS", "/data/static: pods"),
+        ("PODS_API_ADMIN", "127.0.0.1:9000"),
+        ("PODS_API_WORKERS", "1"),
+        ("KUBERNETES_SERVICE_HOST", "api.example"),
+        ("KUBERNETES_SERVICE_PORT", "6443"),
+    ] {
+        assert_eq!(named(&container["env"], name)["value"], value, "{name}");
+    }
+    for (name, source, value, in_pod) in [
+        ("runtime", "/hostPath/path", json!("/run"), "/host/run"),
+        ("manifests", "/hostPath/path", json!("/data/static: pods"), "/data/static: pods"),
+        ("kubelet-socket", "/hostPath/path", json!("/data/kubelet/pods-api"), "/var/lib/kubelet/pods-api"),
+        ("pods", "/hostPath/path", json!("/data/kubelet/pods"), "/data/kubelet/pods"),
+        ("ca", "/secret/secretName", json!("authority"), "/etc/pods-api/ca"),
+        ("extra", "/emptyDir", json!({}), "/extra"),
+    ] {
+        assert_eq!(named(&template["spec"]["volumes"], name).pointer(source), Some(&value), "{name}");
+        assert_eq!(named(&container["volumeMounts"], name)["mountPath"], in_pod, "{name}");
+    }
+    assert_eq!(*named(&template["spec"]["volumes"], "containerd"), Value::Null);
+    assert_eq!(template["spec"]["imagePullSecrets"], values["imagePullSecrets"]);
+    assert_eq!(template["spec"]["nodeSelector"], json!({"kubernetes.io/os": "linux", "pool": "a"}));
+    assert_eq!(
+        template["metadata"]["labels"],
+        json!({"app.kubernetes.io/name": "pods-api", "team": "nodes"})
+    );
+    assert_eq!(template["metadata"]["annotations"]["note"], "true");
+}
+
+#[test]
+fn pod_monitor_selects_a_port_that_prometheus_can_reach() {
+    if !has_helm() {
+        return;
+    }
+    let values = "podMonitor: {enabled: true, interval: 30s, labels: {release: prometheus}}";
+    let (monitor, daemonset) = (object("PodMonitor", values), object("DaemonSet", values));
+    let container = daemonset.pointer(CONTAINER).unwrap();
+    let labels = &daemonset["spec"]["template"]["metadata"]["labels"];
+    assert_eq!(monitor["metadata"]["labels"]["release"], "prometheus");
+    assert_eq!(monitor["spec"]["selector"]["matchLabels"], *labels);
+    // The alerts expect this name of the job.
+    assert_eq!(labels[monitor["spec"]["jobLabel"].as_str().unwrap()], "pods-api");
+    let endpoint = &monitor["spec"]["podMetricsEndpoints"][0];
+    assert_eq!(endpoint["interval"], "30s");
+    assert_eq!(named(&container["ports"], endpoint["port"].as_str().unwrap())["containerPort"], 9477);
+    assert_eq!(named(&container["env"], "PODS_API_ADMIN")["value"], "0.0.0.0:9477");
+}
+
+#[test]
+fn wrong_values_are_refused_by_name() {
+    if !has_helm() {
+        return;
+    }
+    for (values, name) in [
+        ("kubernetesAPI: {enabled: true}", "kubernetesAPI"),
+        ("kubernetesApi: {port: 70000}", "kubernetesApi/port"),
+        ("kubernetesApi: {caSecret: authority}", "kubernetesApi.enabled"),
+        // Without quotes, this is the number 438.
+        ("access: {socketMode: 0666}", "access/socketMode"),
+        // YAML and --set split a rule at its commas. The first part alone would admit the caller to everything.
+        ("access: {rules: [gid=990,profile=no-env]}", "access/rules/1"),
+        ("runtime: {socket: 'unix:///run/crio/crio.sock'}", "runtime/socket"),
+        ("kubelet: {rootDirectory: var/lib/kubelet}", "kubelet/rootDirectory"),
+        ("seccomp: {localhostProfile: /var/lib/kubelet/seccomp/pods-api.json}", "seccomp/localhostProfile"),
+        ("{podMonitor: {enabled: true}, metrics: {address: 127.0.0.1}}", "metrics.address"),
+    ] {
+        let error = render(VERSION, values).unwrap_err();
+        assert!(error.contains(name), "{values}: {error}");
+    }
+    assert!(render("1.28.15", "").unwrap_err().contains(">=1.29.0"));
+}
+
+#[test]
+fn documented_values_are_valid() {
+    if !has_helm() {
+        return;
+    }
+    let defaults: Value =
+        serde_saphyr::from_str(&fs::read_to_string(path().join("values.yaml")).unwrap()).unwrap();
+    let page = fs::read_to_string(root().join("docs/platforms.md")).unwrap();
+    let settings = page.split('`').skip(1).step_by(2).filter_map(|code| code.split_once('='));
+    let settings = settings.filter(|(name, _)| name.starts_with(char::is_lowercase) && !name.contains(' '));
+    let mut count = 0;
+    for (name, value) in settings {
+        assert!(defaults.pointer(&format!("/{}", name.replace('.', "/"))).is_some(), "no value {name}");
+        let mut helm = Command::new(programs::helm());
+        succeed(helm.args(["template", "--set", &format!("{name}={value}")]).arg(path()));
+        count += 1;
+    }
+    assert!(count >= 8, "{count} values");
+    render(VERSION, &code_blocks("docs/operation.md", "### With Helm", "yaml")[0]).unwrap();
+}
