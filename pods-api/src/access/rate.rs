@@ -21,20 +21,33 @@ pub enum RateClass {
     Lookups,
     /// WatchPods. Opening a watch costs as much as a list.
     Watches,
-    /// All other calls.
+    /// All other gRPC calls.
     Others,
+    /// Lists of the Kubernetes API.
+    HttpLists,
+    /// All requests of the Kubernetes API but lists and watches.
+    HttpGets,
+    /// The calls that need no rule, if no rule admits the caller. Its share can also be that of admitted processes,
+    /// such as those of another user in the same pod.
+    Unadmitted,
 }
 
 /// How many lookups a caller may make at once. A security agent looks up every process of the node when it starts. Each
 /// of these lookups reads `/proc`, and takes up to 0.4 ms.
 const LOOKUPS_AT_ONCE: NonZeroU32 = NonZeroU32::new(1000).unwrap();
 
+/// The least limits of the Kubernetes API: requests a second, and in a burst. The API server has no limit for a client,
+/// so many clients do not retry. A log shipper gets the pod of each log file when it starts, and SPIRE lists all pods
+/// twice a second for each pod that starts.
+const HTTP_LISTS: [NonZeroU32; 2] = [NonZeroU32::new(250).unwrap(), NonZeroU32::new(1000).unwrap()];
+const HTTP_GETS: [NonZeroU32; 2] = [NonZeroU32::new(1000).unwrap(), NonZeroU32::new(2000).unwrap()];
+
 /// The configuration of the rate limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RateConfig {
     /// Whether each caller has its own bucket for [`RateClass::Pods`]. For the other classes it always has.
     pub scope: Scope,
-    /// Tokens that are added to each bucket per second.
+    /// Tokens that are added to each bucket per second. Those of the Kubernetes API can get more.
     pub per_second: NonZeroU32,
     /// Tokens in a full bucket for [`RateClass::Pods`].
     pub burst: NonZeroU32,
@@ -64,13 +77,15 @@ pub(super) struct RateLimits {
 /// The buckets of one caller.
 #[derive(Debug)]
 pub(super) struct CallerBuckets {
-    /// Tokens that are added to each bucket per second.
-    per_second: NonZeroU32,
     /// By [`RateClass`].
-    buckets: [Bucket; 4],
+    buckets: [Bucket; 7],
 }
 
-type Bucket = Arc<DefaultDirectRateLimiter>;
+#[derive(Debug, Clone)]
+struct Bucket {
+    per_second: NonZeroU32,
+    tokens: Arc<DefaultDirectRateLimiter>,
+}
 
 impl RateClass {
     /// The calls, for messages to callers.
@@ -79,7 +94,9 @@ impl RateClass {
             Self::Pods => "lists and gets",
             Self::Lookups => "lookups",
             Self::Watches => "new watches",
-            Self::Others => "other calls",
+            Self::Others | Self::Unadmitted => "other calls",
+            Self::HttpLists => "lists",
+            Self::HttpGets => "gets",
         }
     }
 }
@@ -105,6 +122,9 @@ impl RateLimits {
     /// Creates full buckets for a caller.
     pub(super) fn of_caller(&self) -> CallerBuckets {
         let RateConfig { scope, per_second, burst } = self.config;
+        let at_least = |[rate, at_once]: [NonZeroU32; 2]| bucket(rate.max(per_second), at_once.max(burst));
+        // A client of the reflection service requests a dozen files at once.
+        let others = || bucket(per_second, per_second.max(burst));
         let buckets = [
             match scope {
                 Scope::Peer => bucket(per_second, burst),
@@ -112,28 +132,31 @@ impl RateLimits {
             },
             bucket(per_second, LOOKUPS_AT_ONCE.max(burst)),
             bucket(per_second, self.watches.max(burst)),
-            // A client of the reflection service requests a dozen files at once.
-            bucket(per_second, per_second.max(burst)),
+            others(),
+            at_least(HTTP_LISTS),
+            at_least(HTTP_GETS),
+            others(),
         ];
-        CallerBuckets { per_second, buckets }
+        CallerBuckets { buckets }
     }
 }
 
 impl CallerBuckets {
     /// Takes a token.
     pub(super) fn take(&self, class: RateClass) -> Result<(), RateLimited> {
-        let bucket = &self.buckets[class as usize];
-        bucket.check().map_err(|not_until| RateLimited {
+        let Bucket { per_second, tokens } = &self.buckets[class as usize];
+        tokens.check().map_err(|not_until| RateLimited {
             class,
-            per_second: self.per_second,
+            per_second: *per_second,
             burst: not_until.quota().burst_size(),
-            retry_after: not_until.wait_time_from(bucket.clock().now()),
+            retry_after: not_until.wait_time_from(tokens.clock().now()),
         })
     }
 }
 
 fn bucket(per_second: NonZeroU32, burst: NonZeroU32) -> Bucket {
-    Arc::new(RateLimiter::direct(Quota::per_second(per_second).allow_burst(burst)))
+    let tokens = Arc::new(RateLimiter::direct(Quota::per_second(per_second).allow_burst(burst)));
+    Bucket { per_second, tokens }
 }
 
 #[cfg(test)]
@@ -197,5 +220,20 @@ mod tests {
         assert_eq!(drain(&share, RateClass::Others), 3);
         assert_eq!(drain(&share, RateClass::Watches), 1024, "as many as a caller may have open");
         assert_eq!(drain(&share, RateClass::Lookups), 1000, "one for each process of a node");
+    }
+
+    #[test]
+    fn kubernetes_api_has_higher_limits_of_its_own() {
+        let share = shares(Scope::Server, 1, 3).of(&peer(1));
+        for (class, limit) in [
+            (RateClass::HttpLists, "250 lists a second, and 1000 in a burst"),
+            (RateClass::HttpGets, "1000 gets a second, and 2000 in a burst"),
+        ] {
+            let limited = (0..1_000_000).find_map(|_| share.take_token(class).err()).unwrap();
+            assert!(limited.to_string().ends_with(limit), "{limited}");
+        }
+        assert_eq!(drain(&share, RateClass::Pods), 3);
+        let raised = shares(Scope::Peer, 1, 10_000).of(&peer(1));
+        assert_eq!(drain(&raised, RateClass::HttpLists), 10_000, "the flags can raise them");
     }
 }

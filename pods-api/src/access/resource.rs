@@ -5,7 +5,7 @@ use std::fmt;
 /// A resource that callers use and the server limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource {
-    /// Connections.
+    /// Connections of callers that a rule admits.
     Connections,
     /// Connections beyond the caller's share. They stay open for a moment, so that the client can read the reason.
     Rejections,
@@ -18,12 +18,24 @@ pub enum Resource {
     Lookups,
     /// Memory for unfinished requests and for answers that the client has not read, in bytes.
     Bytes,
+    /// Connections of callers that no rule admits, or not yet. They can ask why, and check the server's health.
+    UnadmittedConnections,
+    /// As [`Resource::Bytes`], for these connections.
+    UnadmittedBytes,
 }
 
 impl Resource {
     /// Every resource.
-    pub const ALL: [Self; 6] =
-        [Self::Connections, Self::Rejections, Self::Watches, Self::Masks, Self::Lookups, Self::Bytes];
+    pub const ALL: [Self; 8] = [
+        Self::Connections,
+        Self::Rejections,
+        Self::Watches,
+        Self::Masks,
+        Self::Lookups,
+        Self::Bytes,
+        Self::UnadmittedConnections,
+        Self::UnadmittedBytes,
+    ];
 
     /// The name in metrics.
     pub fn as_str(self) -> &'static str {
@@ -34,6 +46,8 @@ impl Resource {
             Self::Masks => "field_masks",
             Self::Lookups => "waiting_lookups",
             Self::Bytes => "bytes",
+            Self::UnadmittedConnections => "unadmitted_connections",
+            Self::UnadmittedBytes => "unadmitted_bytes",
         }
     }
 
@@ -46,6 +60,8 @@ impl Resource {
             Self::Masks => "different field masks of watches",
             Self::Lookups => "waiting lookups",
             Self::Bytes => "KiB of unfinished requests and unread answers",
+            Self::UnadmittedConnections => "connections without an access rule",
+            Self::UnadmittedBytes => "KiB of unfinished requests and unread answers without an access rule",
         }
     }
 }
@@ -72,7 +88,8 @@ pub struct Exhausted {
 
 impl fmt::Display for Exhausted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let limit = if self.resource == Resource::Bytes { self.limit >> 10 } else { self.limit };
+        let is_memory = matches!(self.resource, Resource::Bytes | Resource::UnadmittedBytes);
+        let limit = if is_memory { self.limit >> 10 } else { self.limit };
         let things = self.resource.description();
         match self.scope {
             Scope::Peer => {
@@ -107,6 +124,15 @@ impl Default for ResourceLimits {
 }
 
 impl ResourceLimits {
+    /// The most [`Resource::UnadmittedConnections`].
+    pub(crate) const MAX_UNADMITTED_CONNECTIONS: usize = 64;
+
+    /// How many connections can be open: those of admitted callers, and those of refused ones.
+    pub(crate) fn open_connections(&self) -> usize {
+        let refused = self.of_server(Resource::UnadmittedConnections) + self.of_server(Resource::Rejections);
+        self.connections.saturating_add(refused)
+    }
+
     /// What all callers together may use.
     pub(super) fn of_server(&self, resource: Resource) -> usize {
         match resource {
@@ -115,6 +141,8 @@ impl ResourceLimits {
             Resource::Watches => self.watches,
             Resource::Masks | Resource::Lookups => 256,
             Resource::Bytes => self.bytes,
+            Resource::UnadmittedConnections => self.connections.min(Self::MAX_UNADMITTED_CONNECTIONS),
+            Resource::UnadmittedBytes => self.bytes.min(16 << 20),
         }
     }
 

@@ -74,7 +74,7 @@ impl ClientServer {
         let reactor_config = ReactorConfig {
             workers: config.workers.get(),
             transport: config.transport,
-            max_connections: limits.connections,
+            max_connections: limits.open_connections(),
             ..ReactorConfig::default()
         };
         let reactor = Reactor::spawn(listener, server.clone(), reactor_config)?;

@@ -160,7 +160,8 @@ impl StatusView {
             metrics::kubernetes_requests(scrape, kubernetes.server.requests())?;
         }
         metrics::refusals(scrape, refusals)?;
-        metrics::shares(scrape, shares)?;
+        let closed_at_once = self.reactor.status().workers.iter().map(|worker| worker.counters.refused).sum();
+        metrics::shares(scrape, shares, closed_at_once)?;
         metrics::watch(scrape, hub)?;
         metrics::store(scrape, store)?;
         let SourceReports { api_server, upstream, manifests, container_runtime, .. } = &self.sources;

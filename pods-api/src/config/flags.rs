@@ -128,7 +128,8 @@ pub struct ServeArgs {
           value_parser = parse_cgroup_root)]
     pub(super) cgroup_root: CgroupRoot,
 
-    /// ListPods and GetPod calls per second of each caller. Also the limit for Lookup, and for each other kind of call
+    /// ListPods and GetPod calls per second of each caller. Also the limit for Lookup, and for each other kind of call.
+    /// The Kubernetes API allows at least 250 lists and 1000 gets
     #[arg(long, env = "PODS_API_RATE_LIMIT_QPS", default_value = "100", value_name = "N", help_heading = LIMITS)]
     pub(super) rate_limit_qps: NonZeroU32,
     /// ListPods and GetPod calls that a caller can make in a burst before the rate limit applies
@@ -142,7 +143,7 @@ pub struct ServeArgs {
     #[arg(long, env = "PODS_API_WATCH_BUFFER", default_value = "1024", value_name = "EVENTS", help_heading = LIMITS,
           value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     pub(super) watch_buffer: u32,
-    /// Maximum number of client connections
+    /// Maximum number of connections of callers that a rule admits
     #[arg(long, env = "PODS_API_MAX_CONNECTIONS", default_value = "1024", value_name = "N", help_heading = LIMITS)]
     pub(super) max_connections: NonZeroUsize,
     /// Maximum number of watches

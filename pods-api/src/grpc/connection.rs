@@ -46,7 +46,7 @@ impl GrpcConnection {
     /// Starts a connection of `caller`. If the caller has too many connections, this one rejects all calls with the
     /// reason. If the caller also has too many rejected connections, this one closes at once.
     pub(super) fn new(server: Arc<GrpcServer>, caller: Caller, waker: Waker, now: Instant) -> Self {
-        let (share, caller) = (ConnectionShare::new(&caller.share), Arc::new(caller));
+        let (share, caller) = (server.service.open_connection(&caller), Arc::new(caller));
         let config = if share.is_rejected() { &REJECTED_HTTP2_CONFIG } else { &HTTP2_CONFIG };
         let mut http2 = http2::Connection::server(Arc::clone(config), now);
         if share.must_close() {
@@ -95,8 +95,10 @@ impl GrpcConnection {
 
     /// Starts a call when its header section has arrived.
     fn start_call(&mut self, stream: StreamId, head: &RequestHead, budget: &mut WorkBudget, now: Instant) {
+        let was_rejected = self.share.is_rejected();
+        self.server.service.update_connection(&self.caller, &mut self.share);
         // A connection beyond the caller's share closes after its first request, even if that is not a valid call.
-        if self.share.is_rejected() {
+        if was_rejected || self.share.is_rejected() {
             self.http2.shutdown(now);
         }
         let call = match CallHead::read(head.method(), head.path(), head.fields()) {

@@ -78,6 +78,10 @@ impl Default for Node {
 
 impl Node {
     pub(crate) fn with(shares: Shares) -> Self {
+        Self::with_policy(shares, Policy::for_root_and(1))
+    }
+
+    pub(crate) fn with_policy(shares: Shares, policy: Policy) -> Self {
         let (snapshots, meter) = (Arc::new(ArcCell::default()), ByteMeter::default());
         let (hub, publisher) = Hub::new(snapshots.clone(), meter.clone(), usize::MAX);
         let (store, writer, _) =
@@ -85,7 +89,7 @@ impl Node {
         let service = Service {
             store,
             hub,
-            policy: Policy::for_root_and(1),
+            policy,
             identify: Arc::new(NoProcesses),
             locate: Arc::new(NoProcesses),
             has_sandboxes: false,
@@ -106,7 +110,13 @@ impl Node {
     /// Checks that the server uses no resources for calls.
     pub(crate) fn assert_unused(&self) {
         let Service { store, hub, shares, .. } = self.service();
-        for resource in [Resource::Watches, Resource::Masks, Resource::Lookups, Resource::Bytes] {
+        for resource in [
+            Resource::Watches,
+            Resource::Masks,
+            Resource::Lookups,
+            Resource::Bytes,
+            Resource::UnadmittedBytes,
+        ] {
             assert_eq!(shares.held(resource), 0, "{resource:?}");
         }
         assert_eq!((hub.watcher_count(), hub.view_count()), (0, 0));
@@ -146,8 +156,12 @@ impl Node {
 
     /// Connects as a user, and completes the handshake.
     pub(crate) fn connect(&self, uid: u32) -> Client {
+        self.connect_as(Peer { identity: Identity::Host, ..Peer::unknown(uid, uid) })
+    }
+
+    /// Connects as any peer, and completes the handshake.
+    pub(crate) fn connect_as(&self, peer: Peer) -> Client {
         let now = Instant::now();
-        let peer = Peer { identity: Identity::Host, ..Peer::unknown(uid, uid) };
         let caller = self.service().caller(peer);
         let connection = self.server.connect(caller, Waker::noop(), now);
         let mut client = Client {

@@ -75,12 +75,18 @@ pub(crate) fn refusals(scrape: &mut Scrape<'_>, refusals: &RefusalLog) -> fmt::R
     )
 }
 
-/// The resources that callers use, and how often they reached a limit.
-pub(crate) fn shares(scrape: &mut Scrape<'_>, shares: &Shares) -> fmt::Result {
+/// The resources that callers use, and how often they reached a limit. `closed_at_once` is the number of connections
+/// that the transport has refused before any share could count them.
+pub(crate) fn shares(scrape: &mut Scrape<'_>, shares: &Shares, closed_at_once: u64) -> fmt::Result {
     scrape.gauges(
         "pods_api_held",
         "Resources that callers use now; bytes are those of unfinished requests and unread responses",
         Resource::ALL.map(|resource| ([("resource", resource.as_str())], shares.held(resource))),
+    )?;
+    scrape.counter(
+        "pods_api_connections_refused",
+        "Client connections refused because of --max-connections",
+        shares.times_exhausted(Resource::Connections, Scope::Server) + closed_at_once,
     )?;
     let refused = Resource::ALL.into_iter().flat_map(|resource| {
         [(Scope::Peer, "caller"), (Scope::Server, "server")].map(|(scope, name)| {

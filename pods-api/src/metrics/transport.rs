@@ -29,11 +29,6 @@ pub(crate) fn transport(scrape: &mut Scrape<'_>, status: &ReactorStatus) -> fmt:
     };
     sum("pods_api_connections_accepted", "Client connections accepted", |counters| counters.accepted)?;
     sum(
-        "pods_api_connections_refused",
-        "Client connections closed at once because of --max-connections",
-        |counters| counters.refused,
-    )?;
-    sum(
         "pods_api_accept_pauses",
         "Times that accepting paused because file descriptors or memory ran out",
         |counters| counters.accept_pauses,

@@ -95,12 +95,41 @@ impl Service {
         Caller::new(peer, share)
     }
 
+    /// Whether a rule admits the caller. If not, one still can when the server has received the caller's pod.
+    #[must_use]
+    pub fn is_admitted(&self, caller: &Caller) -> bool {
+        caller.grant(&self.policy, &self.store).is_ok()
+    }
+
+    /// Counts a new connection. One of a caller that no rule admits takes nothing that admitted callers can use.
+    #[must_use]
+    pub fn open_connection(&self, caller: &Caller) -> ConnectionShare {
+        let connection = ConnectionShare::take(&caller.share, self.is_admitted(caller));
+        if connection.must_close() {
+            // The client gets no reason, so only the log has it.
+            let _ = self.check_share(caller, &connection);
+        }
+        connection
+    }
+
+    /// Counts a connection as an admitted one if a rule admits its caller by now. Call this before each call.
+    pub fn update_connection(&self, caller: &Caller, connection: &mut ConnectionShare) {
+        if !connection.is_admitted() && self.is_admitted(caller) {
+            connection.admit();
+        }
+    }
+
     /// Checks whether a connection may use more of its caller's share.
     ///
     /// # Errors
-    /// The caller, or all callers together, have reached a limit.
+    /// The caller, or all callers together, have reached a limit. If it is that of connections without an access rule,
+    /// the error says why no rule admits the caller.
     pub fn check_share(&self, caller: &Caller, connection: &ConnectionShare) -> Result<(), Refusal> {
-        connection.check().map_err(|exhausted| self.limit(caller, RefusalReason::Share, exhausted.into()))
+        let Err(exhausted) = connection.check() else { return Ok(()) };
+        if exhausted.resource == Resource::UnadmittedConnections {
+            self.grant(caller)?;
+        }
+        Err(self.limit(caller, RefusalReason::Share, exhausted.into()))
     }
 
     /// Checks whether the caller may receive another answer. Its calls may have waited for their messages since
@@ -135,13 +164,33 @@ impl Service {
     /// # Errors
     /// The policy refuses the call, or the caller calls too often.
     pub fn admit(&self, caller: &Caller, kind: CallKind) -> Result<(), Refusal> {
+        self.admit_as(caller, kind, kind.rate_class())
+    }
+
+    /// As [`Service::admit`], with the rate limits of the Kubernetes API.
+    ///
+    /// # Errors
+    /// The policy refuses the request, or the caller sends too many.
+    pub fn admit_http(&self, caller: &Caller, kind: CallKind) -> Result<(), Refusal> {
+        let class = match kind {
+            CallKind::List => RateClass::HttpLists,
+            CallKind::Watch => RateClass::Watches,
+            _ => RateClass::HttpGets,
+        };
+        self.admit_as(caller, kind, class)
+    }
+
+    #[inline]
+    fn admit_as(&self, caller: &Caller, kind: CallKind, mut class: RateClass) -> Result<(), Refusal> {
         if kind != CallKind::Other {
             let grant = self.grant(caller)?;
             if let Some(operation) = kind.operation().filter(|operation| !grant.allows(*operation)) {
                 return Err(self.deny(caller, &Denial::Operation(grant.clone(), operation)));
             }
+        } else if !self.is_admitted(caller) {
+            class = RateClass::Unadmitted;
         }
-        let admitted = caller.share.take_token(kind.rate_class());
+        let admitted = caller.share.take_token(class);
         admitted.map_err(|limited| self.limit(caller, RefusalReason::RateLimit, limited.into()))
     }
 

@@ -16,18 +16,45 @@ pub struct ConnectionShare {
     /// Set if the caller has too many connections.
     rejection: Option<Exhausted>,
     bytes: Taken,
+    /// Whether the connection counts as one of a caller that a rule admits. Others have limits of their own.
+    is_admitted: bool,
 }
 
 impl ConnectionShare {
-    /// Takes a connection from the share. If the caller has too many, takes a rejected connection, which stays open
-    /// until the client has read the reason.
+    /// Takes a connection from the share of an admitted caller. If the caller has too many, takes a rejected
+    /// connection, which stays open until the client has read the reason.
     #[must_use]
     pub fn new(share: &Arc<Share>) -> Self {
-        let (connection, rejection) = match share.take(Resource::Connections) {
+        Self::take(share, true)
+    }
+
+    /// As [`ConnectionShare::new`], for any caller.
+    pub(super) fn take(share: &Arc<Share>, is_admitted: bool) -> Self {
+        let (connections, bytes) = if is_admitted {
+            (Resource::Connections, Resource::Bytes)
+        } else {
+            (Resource::UnadmittedConnections, Resource::UnadmittedBytes)
+        };
+        let (connection, rejection) = match share.take(connections) {
             Ok(connection) => (Some(connection), None),
             Err(reason) => (share.take(Resource::Rejections).ok(), Some(reason)),
         };
-        Self { connection, rejection, bytes: share.take_none(Resource::Bytes) }
+        Self { connection, rejection, bytes: share.take_none(bytes), is_admitted }
+    }
+
+    /// Moves the connection to the limits of admitted callers. Rejects it if the caller has too many there.
+    pub(super) fn admit(&mut self) {
+        let mut admitted = Self::new(self.bytes.share());
+        admitted.bytes.set(self.bytes.amount());
+        // The connection stays open until it has sent the reason, so something must count it.
+        admitted.connection = admitted.connection.or(self.connection.take());
+        *self = admitted;
+    }
+
+    /// Whether the connection counts as one of a caller that a rule admits.
+    #[must_use]
+    pub fn is_admitted(&self) -> bool {
+        self.is_admitted
     }
 
     /// Whether the caller has too many connections. All calls of this one fail, and it closes after the first.

@@ -1,5 +1,6 @@
 //! Counts and logs refused calls, and watches that end because their client is too slow.
-//! Each caller is logged at most once a minute, so that callers cannot flood the log.
+//! Each caller is logged at most once a minute, so that callers cannot flood the log. A reason can contain text that a
+//! caller has chosen, such as the name of its program. So it is logged as a string, which the log quotes and escapes.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -12,13 +13,16 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 
 use crate::access::{Peer, PeerKey};
-use crate::pod::PodStore;
+use crate::pod::{PodStore, PodUid};
 
 /// How long a caller is not logged again.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How many callers are logged within [`LOG_INTERVAL`]. The refused calls of others are only counted.
 const MAX_LOGGED: usize = 64;
+
+/// How many characters of a reason are logged.
+const MAX_REASON_CHARS: usize = 1024;
 
 /// Why a call was refused before it counted as a request (rule E.3.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,11 +35,13 @@ pub enum RefusalReason {
     Share,
     /// The client does not trust the server's TLS certificate.
     Certificate,
+    /// A request over TLS has no token, or one that the server cannot accept.
+    Token,
 }
 
 impl RefusalReason {
     /// Every reason.
-    pub const ALL: [Self; 4] = [Self::Policy, Self::RateLimit, Self::Share, Self::Certificate];
+    pub const ALL: [Self; 5] = [Self::Policy, Self::RateLimit, Self::Share, Self::Certificate, Self::Token];
 
     /// The reason in metrics.
     #[must_use]
@@ -45,6 +51,7 @@ impl RefusalReason {
             Self::RateLimit => "rate_limit",
             Self::Share => "share",
             Self::Certificate => "certificate",
+            Self::Token => "token",
         }
     }
 }
@@ -54,8 +61,11 @@ impl RefusalReason {
 pub struct RefusalLog {
     counts: [AtomicU64; RefusalReason::ALL.len()],
     callers: LoggedCallers<PeerKey>,
-    /// Clients without a token have their own table, so that they cannot keep callers out of the log.
+    /// Clients without a valid token have their own tables, so that they cannot keep callers out of the log.
     addresses: LoggedCallers<IpAddr>,
+    evicted: LoggedCallers<IpAddr>,
+    /// Pods in the host's network have the same address. The pod that a token names distinguishes them.
+    tokens: LoggedCallers<(IpAddr, Option<PodUid>)>,
 }
 
 /// The callers that were logged within the last minute. Locked for one lookup per refused call.
@@ -94,7 +104,7 @@ impl RefusalLog {
             executable = peer.executable.as_deref(),
             pod = pod.map(tracing::field::display),
             address = peer.address.map(tracing::field::display),
-            %reason,
+            reason = shortened(reason),
             more_since_last = (more > 0).then_some(more),
             "{event}"
         );
@@ -107,8 +117,41 @@ impl RefusalLog {
         warn!(
             %address,
             more_since_last = (more > 0).then_some(more),
-            "a client does not trust the server's certificate; it needs the current ca.crt and the address of \
-             --kubernetes-listen. If the certificate authority has changed, restart the client"
+            "a client does not trust the server's certificate; it needs the current ca.crt, and the address of \
+             --kubernetes-listen or the name of the node. If the certificate authority has changed, restart the client"
+        );
+    }
+
+    /// Counts a request whose token the server does not accept, and logs it at most once a minute. `claimed` is the pod
+    /// that the token names.
+    pub(crate) fn report_token(
+        &self,
+        address: IpAddr,
+        claimed: Option<&PodUid>,
+        pods: &PodStore,
+        reason: &str,
+    ) {
+        self.count(RefusalReason::Token);
+        // Only pods of this node count, because a client can invent any number of others.
+        let pod = claimed.and_then(|uid| pods.load().get(uid.as_str()).cloned());
+        let client = (address, pod.as_ref().map(|pod| pod.uid().clone()));
+        let Some(more) = self.tokens.register(client, Instant::now()) else { return };
+        warn!(
+            %address,
+            claimed_pod = pod.map(|pod| format!("{}/{}", pod.namespace(), pod.name())),
+            reason = shortened(&reason),
+            more_since_last = (more > 0).then_some(more),
+            "request refused because of its token"
+        );
+    }
+
+    /// Logs a connection that was closed before its client had identified itself, at most once a minute.
+    pub(crate) fn report_evicted(&self, address: IpAddr) {
+        let Some(more) = self.evicted.register(address, Instant::now()) else { return };
+        warn!(
+            %address,
+            more_since_last = (more > 0).then_some(more),
+            "closed a connection, because too many are open that have not sent a valid token"
         );
     }
 }
@@ -140,6 +183,15 @@ impl<K: Eq + Hash> LoggedCallers<K> {
             0
         })
     }
+}
+
+/// The text of a reason, without what exceeds [`MAX_REASON_CHARS`].
+fn shortened(reason: &dyn Display) -> String {
+    let mut text = reason.to_string();
+    if let Some((end, _)) = text.char_indices().nth(MAX_REASON_CHARS) {
+        text.replace_range(end.., "...");
+    }
+    text
 }
 
 #[cfg(test)]
