@@ -59,6 +59,10 @@ impl AcceptedTokens {
         let token = AcceptedToken::new(token, pod);
         let save = move || {
             let directory = self.state_directory.lock().unwrap_or_else(PoisonError::into_inner);
+            // Several requests can send a new token at the same time.
+            if self.tokens.load().contains(&token) {
+                return Ok(());
+            }
             let mut tokens = VecDeque::clone(&self.tokens.load());
             push_evicting(&mut tokens, token);
             let text = serde_json::to_vec(&tokens)?;
@@ -79,10 +83,6 @@ impl AcceptedToken {
 
 /// Appends a token. Evicts the oldest one of its pod, or the oldest of all, if there are too many.
 fn push_evicting(tokens: &mut VecDeque<AcceptedToken>, new: AcceptedToken) {
-    // Several requests can send a new token at the same time.
-    if tokens.contains(&new) {
-        return;
-    }
     let mut of_pod = (0..tokens.len()).filter(|index| tokens[*index].pod_uid == new.pod_uid);
     if let Some(oldest) = of_pod.nth_back(MAX_TOKENS_PER_POD - 1) {
         tokens.remove(oldest);
@@ -108,6 +108,8 @@ mod tests {
         let accepted = AcceptedTokens::read(directory.path().to_owned());
         let pods: Vec<_> = (0..50).map(|number| PodUid::from(&*format!("u-{number}"))).collect();
         join_all(pods.iter().map(|pod| accepted.clone().insert("secret", pod))).await;
+        join_all(pods.iter().map(|pod| accepted.clone().insert("secret", pod))).await;
+        assert_eq!(accepted.tokens.load().len(), pods.len(), "each is saved once");
         let restarted = AcceptedTokens::read(directory.path().to_owned());
         assert!(pods.iter().all(|pod| restarted.contains("secret", pod)));
         assert!(!restarted.contains("another token", &pods[0]));
@@ -118,7 +120,6 @@ mod tests {
     fn pod_with_many_tokens_evicts_only_its_own() {
         let mut tokens = VecDeque::from([token(0, "quiet")]);
         for number in 0..MAX_TOKENS {
-            push_evicting(&mut tokens, token(number, "busy"));
             push_evicting(&mut tokens, token(number, "busy"));
         }
         let newest = (MAX_TOKENS - MAX_TOKENS_PER_POD..MAX_TOKENS).map(|number| token(number, "busy"));

@@ -5,16 +5,17 @@
 
 use std::io::{self, Write as _};
 use std::net::IpAddr;
-use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use http::Request;
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
+use k8s_openapi::api::authorization::v1::{
+    ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec,
+};
 use kube_client::core::params::PostParams;
 use kube_client::{Api, Client};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -23,6 +24,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::accepted::AcceptedTokens;
 use super::cluster_keys::{ClusterKeys, KeySet};
+use super::reviews::Reviews;
+use super::rights::{MissingRights, Right};
 use super::token::{ServiceAccountToken, TokenError, TokenOrigin, digest_of};
 use crate::causes::with_causes;
 use crate::pod::ArcCell;
@@ -40,12 +43,6 @@ const KEYS_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// How long the API server may take for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How often the API server is asked about tokens from one address: once a second, after a burst of 20.
-const REVIEWS: Quota = Quota::per_second(NonZeroU32::MIN).allow_burst(NonZeroU32::new(20).expect("not zero"));
-
-/// From this number of addresses on, those that have not sent a token for a while are forgotten.
-const MAX_ADDRESSES: usize = 1024;
 
 /// A connection to the API server.
 pub struct ApiServerConnection {
@@ -68,7 +65,8 @@ pub struct Authenticator {
     /// When the keys were requested last. Locked during the request, so that there is only one.
     pub(super) keys_requested: tokio::sync::Mutex<Option<Instant>>,
     accepted: Arc<AcceptedTokens>,
-    reviews: DefaultKeyedRateLimiter<IpAddr>,
+    reviews: Reviews,
+    missing_rights: Arc<MissingRights>,
 }
 
 impl Authenticator {
@@ -88,7 +86,8 @@ impl Authenticator {
             state_directory,
             keys: ArcCell::new(keys),
             keys_requested: tokio::sync::Mutex::default(),
-            reviews: RateLimiter::keyed(REVIEWS),
+            reviews: Reviews::default(),
+            missing_rights: Arc::default(),
         })
     }
 
@@ -124,7 +123,9 @@ impl Authenticator {
             result = self.keys.load().verify(token);
         }
         let Err(TokenError::Undecided(doubt)) = result else { return result };
-        self.review(token, &doubt, address).await?;
+        let limited = || undecided(&doubt, "its sender has sent too many such tokens");
+        let pod = is_pod_on_node.then_some(&token.pod);
+        self.reviews.decide(token.text, (address, pod), self.review(token, &doubt), limited).await?;
         if is_pod_on_node {
             self.accepted.clone().insert(token.text, &token.pod).await;
         }
@@ -137,6 +138,38 @@ impl Authenticator {
             let is_current = self.refresh_keys().await;
             sleep(if is_current { KEYS_LIFETIME } else { KEYS_INTERVAL }).await;
         }
+    }
+
+    /// The rights that the server lacks at the API server, as far as it knows.
+    pub(crate) fn missing_rights(&self) -> Arc<MissingRights> {
+        self.missing_rights.clone()
+    }
+
+    /// Asks whether the server may create TokenReviews: immediately, and again every hour, or every minute while it may
+    /// not. A server that has the keys needs the right only when the cluster changes them, which can be months after
+    /// its installation. Never returns.
+    pub(crate) async fn keep_rights_current(&self) {
+        loop {
+            let is_allowed = self.check_right_to_review().await;
+            sleep(if is_allowed == Some(true) { KEYS_LIFETIME } else { KEYS_INTERVAL }).await;
+        }
+    }
+
+    /// Asks whether the server may create TokenReviews. Every user may ask this. `None` if there is no answer.
+    pub(super) async fn check_right_to_review(&self) -> Option<bool> {
+        let resource_attributes = Some(ResourceAttributes {
+            verb: Some("create".to_owned()),
+            group: Some("authentication.k8s.io".to_owned()),
+            resource: Some("tokenreviews".to_owned()),
+            ..ResourceAttributes::default()
+        });
+        let spec = SelfSubjectAccessReviewSpec { resource_attributes, non_resource_attributes: None };
+        let question = SelfSubjectAccessReview { spec, ..SelfSubjectAccessReview::default() };
+        let questions = Api::all(self.connect().await.ok()?.client);
+        let answer = timeout(ANSWER_TIMEOUT, questions.create(&PostParams::default(), &question)).await;
+        let is_allowed = answer.ok()?.ok()?.status?.allowed;
+        self.missing_rights.record(Right::CreateReviews, is_allowed);
+        Some(is_allowed)
     }
 
     /// Reads the keys from the API server, unless it was asked less than a minute ago. Returns `false` if this failed.
@@ -167,7 +200,7 @@ impl Authenticator {
         let api_server = self.connect().await?;
         let Some(origin) = api_server.token.as_deref().and_then(TokenOrigin::of) else { return Ok(None) };
         let request = Request::get("/openid/v1/jwks").body(Vec::new()).expect("the path is valid");
-        let KeySet { keys } = answer(api_server.client.request(request)).await?;
+        let KeySet { keys } = self.answer(Right::ReadKeys, api_server.client.request(request)).await?;
         Ok(Some(ClusterKeys { origin, keys }))
     }
 
@@ -183,23 +216,10 @@ impl Authenticator {
     }
 
     /// Asks the API server about a token that the keys cannot verify. `doubt` says why they cannot.
-    async fn review(
-        &self,
-        token: &ServiceAccountToken<'_>,
-        doubt: &str,
-        address: IpAddr,
-    ) -> Result<(), TokenError> {
-        let undecided = |reason: &str| {
-            TokenError::Undecided(format!("cannot verify the token: {doubt}, and {reason}; try again later"))
-        };
-        if self.reviews.len() > MAX_ADDRESSES {
-            self.reviews.retain_recent();
-        }
-        if self.reviews.check_key(&address).is_err() {
-            return Err(undecided("this address has sent too many such tokens"));
-        }
+    async fn review(&self, token: &ServiceAccountToken<'_>, doubt: &str) -> Result<(), TokenError> {
         let review = self.request_review(token.text).await;
-        let review = review.map_err(|error| undecided(&format!("the API server does not help: {error}")))?;
+        let review =
+            review.map_err(|error| undecided(doubt, &format!("the API server does not help: {error}")))?;
         let status = review.status.unwrap_or_default();
         if status.authenticated != Some(true) {
             let reason = status.error.unwrap_or_else(|| doubt.to_owned());
@@ -218,7 +238,30 @@ impl Authenticator {
         let api_server = self.connect().await?;
         let spec = TokenReviewSpec { token: token.to_owned(), ..TokenReviewSpec::default() };
         let review = TokenReview { spec, ..TokenReview::default() };
-        answer(Api::all(api_server.client).create(&PostParams::default(), &review)).await
+        self.answer(Right::CreateReviews, Api::all(api_server.client).create(&PostParams::default(), &review))
+            .await
+    }
+
+    /// Waits for the answer to a request that needs `right`.
+    async fn answer<T>(
+        &self,
+        right: Right,
+        request: impl Future<Output = Result<T, kube_client::Error>>,
+    ) -> Result<T, String> {
+        match timeout(ANSWER_TIMEOUT, request).await {
+            Ok(Ok(answer)) => {
+                self.missing_rights.record(right, true);
+                Ok(answer)
+            }
+            Ok(Err(kube_client::Error::Api(status))) => {
+                if status.code == 403 {
+                    self.missing_rights.record(right, false);
+                }
+                Err(status.message.clone())
+            }
+            Ok(Err(error)) => Err(with_causes(&error)),
+            Err(_) => Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())),
+        }
     }
 
     async fn connect(&self) -> Result<ApiServerConnection, String> {
@@ -238,14 +281,9 @@ impl std::fmt::Debug for Authenticator {
     }
 }
 
-/// Waits for an answer of the API server.
-async fn answer<T>(request: impl Future<Output = Result<T, kube_client::Error>>) -> Result<T, String> {
-    match timeout(ANSWER_TIMEOUT, request).await {
-        Ok(Ok(answer)) => Ok(answer),
-        Ok(Err(kube_client::Error::Api(status))) => Err(status.message.clone()),
-        Ok(Err(error)) => Err(with_causes(&error)),
-        Err(_) => Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())),
-    }
+/// The error for a token that the keys cannot verify because of `doubt`, and the API server not because of `reason`.
+fn undecided(doubt: &str, reason: &str) -> TokenError {
+    TokenError::Undecided(format!("cannot verify the token: {doubt}, and {reason}; try again later"))
 }
 
 fn read_or_create_host_token(directory: &Path) -> io::Result<String> {

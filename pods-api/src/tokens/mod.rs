@@ -7,6 +7,8 @@
 mod accepted;
 mod authenticator;
 mod cluster_keys;
+mod reviews;
+mod rights;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -14,4 +16,5 @@ mod token;
 
 pub use authenticator::{ApiServerConnection, Authenticator, ConnectApiServer};
 pub use cluster_keys::ClusterKeys;
+pub(crate) use rights::MissingRights;
 pub use token::{ServiceAccountToken, TokenError};

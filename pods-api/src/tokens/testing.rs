@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 use axum::Router;
 use axum::extract::{Json, State};
+use axum::http::StatusCode;
 use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -44,6 +45,8 @@ struct Answers {
     accepted: HashMap<String, String>,
     key_requests: usize,
     reviews: usize,
+    /// Whether its clients may neither read the keys nor create TokenReviews.
+    is_forbidden: bool,
 }
 
 impl TokenIssuer {
@@ -111,6 +114,7 @@ impl TokenApiServer {
         let router = Router::new()
             .route("/openid/v1/jwks", get(keys))
             .route("/apis/authentication.k8s.io/v1/tokenreviews", post(review))
+            .route("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", post(access_review))
             .with_state(answers.clone());
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
@@ -140,6 +144,11 @@ impl TokenApiServer {
         lock(&self.answers).accepted.insert(token.to_owned(), pod.to_owned());
     }
 
+    /// Grants or withdraws the rights to read the keys and to create TokenReviews.
+    pub fn grant_rights(&self, are_granted: bool) {
+        lock(&self.answers).is_forbidden = !are_granted;
+    }
+
     /// How often the keys were requested.
     pub fn key_requests(&self) -> usize {
         lock(&self.answers).key_requests
@@ -164,13 +173,37 @@ fn lock(answers: &Mutex<Answers>) -> std::sync::MutexGuard<'_, Answers> {
     answers.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn keys(State(answers): State<Arc<Mutex<Answers>>>) -> Json<Value> {
+async fn keys(State(answers): State<Arc<Mutex<Answers>>>) -> (StatusCode, Json<Value>) {
     let mut answers = lock(&answers);
     answers.key_requests += 1;
-    Json(json!({"keys": answers.keys}))
+    if_allowed(&answers, json!({"keys": answers.keys}))
 }
 
-async fn review(State(answers): State<Arc<Mutex<Answers>>>, Json(mut review): Json<Value>) -> Json<Value> {
+async fn access_review(
+    State(answers): State<Arc<Mutex<Answers>>>,
+    Json(mut review): Json<Value>,
+) -> Json<Value> {
+    let right = json!({"verb": "create", "group": "authentication.k8s.io", "resource": "tokenreviews"});
+    let is_allowed = review["spec"]["resourceAttributes"] == right && !lock(&answers).is_forbidden;
+    review["status"] = json!({"allowed": is_allowed});
+    Json(review)
+}
+
+fn if_allowed(answers: &Answers, answer: Value) -> (StatusCode, Json<Value>) {
+    if !answers.is_forbidden {
+        return (StatusCode::OK, Json(answer));
+    }
+    let status = json!({
+        "kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "Forbidden", "code": 403,
+        "message": "forbidden",
+    });
+    (StatusCode::FORBIDDEN, Json(status))
+}
+
+async fn review(
+    State(answers): State<Arc<Mutex<Answers>>>,
+    Json(mut review): Json<Value>,
+) -> (StatusCode, Json<Value>) {
     let mut answers = lock(&answers);
     answers.reviews += 1;
     let token = review["spec"]["token"].as_str().unwrap_or_default();
@@ -181,5 +214,5 @@ async fn review(State(answers): State<Arc<Mutex<Answers>>>, Json(mut review): Js
             json!({"authenticated": true, "user": {"username": "system:serviceaccount:shop:web", "extra": extra}})
         }
     };
-    Json(review)
+    if_allowed(&answers, review)
 }

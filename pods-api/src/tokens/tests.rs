@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use futures_util::future::join_all;
 use kube_client::{Client, Config};
 use serde_json::{Value, json};
 
@@ -207,6 +208,58 @@ async fn one_address_cannot_make_the_server_ask_without_limit() {
     assert!(outcomes.iter().filter(is_limited).count() > 100);
     let other = IpAddr::from([10, 0, 0, 7]);
     assert_eq!(authenticator.verify(&read(&good).unwrap(), other, true).await, Ok(()));
+}
+
+#[tokio::test]
+async fn invalid_tokens_use_up_nothing_of_valid_ones_from_the_same_address() {
+    let (issuer, directory) = (TokenIssuer::new("k1"), tempfile::tempdir().unwrap());
+    let server = TokenApiServer::start(&[]);
+    let authenticator = authenticator(directory.path(), &server, None);
+    let withdrawn = issuer.token("u-1");
+    for _ in 0..100 {
+        assert!(invalid(verify(&authenticator, &withdrawn).await).contains("the API server rejects"));
+        // Each signature is different.
+        assert!(verify(&authenticator, &issuer.token("u-2")).await.is_err());
+    }
+    for _ in 0..5 {
+        let renewed = issuer.token("u-1");
+        server.accept(&renewed, "u-1");
+        assert_eq!(verify(&authenticator, &renewed).await, Ok(()));
+    }
+}
+
+#[tokio::test]
+async fn concurrent_requests_with_a_new_token_need_one_review() {
+    let (issuer, directory) = (TokenIssuer::new("k1"), tempfile::tempdir().unwrap());
+    let server = TokenApiServer::start(&[]);
+    let authenticator = authenticator(directory.path(), &server, None);
+    // Requests wait one after the other while the keys are requested, so let that be over.
+    invalid(verify(&authenticator, &issuer.token("u-2")).await);
+    let token = issuer.token("u-1");
+    server.accept(&token, "u-1");
+    let outcomes = join_all((0..60).map(|_| verify(&authenticator, &token))).await;
+    assert_eq!((outcomes, server.reviews()), (vec![Ok(()); 60], 2));
+}
+
+#[tokio::test]
+async fn missing_rights_are_reported_until_they_are_granted() {
+    let (issuer, directory) = (TokenIssuer::new("k1"), tempfile::tempdir().unwrap());
+    let server = TokenApiServer::start(&[&issuer]);
+    let authenticator = authenticator(directory.path(), &server, Some(issuer.token("own")));
+    let missing = || authenticator.missing_rights().descriptions().collect::<Vec<_>>().concat();
+    server.grant_rights(false);
+    assert!(matches!(verify(&authenticator, &issuer.token("u-1")).await, Err(TokenError::Undecided(_))));
+    assert!(
+        missing().contains("create TokenReviews") && missing().contains("/openid/v1/jwks"),
+        "{}",
+        missing()
+    );
+
+    server.grant_rights(true);
+    assert_eq!(authenticator.check_right_to_review().await, Some(true));
+    *authenticator.keys_requested.lock().await = None;
+    assert_eq!(verify(&authenticator, &issuer.token("u-1")).await, Ok(()));
+    assert_eq!(missing(), "");
 }
 
 #[test]

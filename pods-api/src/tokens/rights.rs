@@ -1,0 +1,51 @@
+//! The rights that the server needs at the API server to verify tokens, and which of them it lacks.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// A right at the API server.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Right {
+    CreateReviews,
+    ReadKeys,
+}
+
+/// Whether each [`Right`] is missing. The thread `http` writes it, and the threads that report the status read it. The
+/// values are independent of other memory, so all accesses are relaxed.
+#[derive(Debug, Default)]
+pub(crate) struct MissingRights([AtomicBool; Right::ALL.len()]);
+
+impl Right {
+    const ALL: [Self; 2] = [Self::CreateReviews, Self::ReadKeys];
+
+    /// What fails without the right, and what to do.
+    fn description(self) -> &'static str {
+        match self {
+            Self::CreateReviews => {
+                "this server may not create TokenReviews, so it refuses tokens that it cannot verify with the keys of \
+                 the cluster; grant it the verb create on tokenreviews.authentication.k8s.io, as \
+                 deploy/kubernetes/access.yaml does"
+            }
+            Self::ReadKeys => {
+                "this server may not read the keys of tokens at /openid/v1/jwks, so new tokens can fail while the API \
+                 server is away; bind its service account to the ClusterRole system:service-account-issuer-discovery"
+            }
+        }
+    }
+}
+
+impl MissingRights {
+    /// Records an answer of the API server, and logs each change.
+    pub(super) fn record(&self, right: Right, is_granted: bool) {
+        match (self.0[right as usize].swap(!is_granted, Ordering::Relaxed), is_granted) {
+            (false, false) => tracing::warn!("{}", right.description()),
+            (true, true) => tracing::info!(?right, "the API server grants a right that was missing"),
+            _ => {}
+        }
+    }
+
+    /// Describes each missing right.
+    pub(crate) fn descriptions(&self) -> impl Iterator<Item = &'static str> {
+        let is_missing = |right: &Right| self.0[*right as usize].load(Ordering::Relaxed);
+        Right::ALL.into_iter().filter(is_missing).map(Right::description)
+    }
+}
