@@ -111,7 +111,7 @@ async fn run(config: &Config) -> Result<(), AppError> {
         .map(|address| admin::Port::bind(address).map_err(|source| AppError::Admin { address, source }));
     let admin_port = admin_port.transpose()?;
     let node = LocalNode::discover(config)?;
-    let kubernetes_addresses = kubernetes::addresses(config)?;
+    let kubernetes_addresses = kubernetes::addresses(config, &node.name)?;
     let (node_name, manifests) = (node.name.clone(), node.manifests.clone());
     let (ebpf, programs) = kernel::load_as_configured(&config.ebpf).map_err(AppError::Ebpf)?;
     // Threads keep the capabilities with which they start, so no thread starts before this.

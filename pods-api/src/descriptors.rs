@@ -3,11 +3,12 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::access::ResourceLimits;
 use crate::admin;
+use crate::http::max_new_connections;
 
-/// File descriptors for the server itself, which uses about 60, for 64 connections that it is about to reject, and for
-/// 128 TCP connections whose clients have not identified themselves yet.
-const OWN: u64 = 256;
+/// File descriptors for the server itself, which uses about 60, and for 64 connections that it is about to reject.
+const OWN: u64 = 128;
 
 /// Raises the limit as far as possible. Returns `connections`, or a lower number if the limit is too low for that many.
 pub(crate) fn make_room_for(connections: usize) -> usize {
@@ -27,9 +28,11 @@ pub(crate) fn make_room_for(connections: usize) -> usize {
 
 /// Returns the number of connections that a limit allows. `None` means that there is no limit.
 fn room(limit: Option<u64>) -> usize {
-    let reserved = OWN + admin::MAX_CONNECTIONS as u64;
-    let room = limit.map_or(u64::MAX, |limit| limit.saturating_sub(reserved).max(1));
-    usize::try_from(room).unwrap_or(usize::MAX)
+    let Some(limit) = limit else { return usize::MAX };
+    let reserved = OWN + (admin::MAX_CONNECTIONS + max_new_connections(Some(limit))) as u64;
+    let free = usize::try_from(limit.saturating_sub(reserved)).unwrap_or(usize::MAX);
+    // Callers without a rule can have as many connections as the others, up to their own limit.
+    (free - free.div_ceil(2).min(ResourceLimits::MAX_UNADMITTED_CONNECTIONS)).max(1)
 }
 
 #[cfg(test)]
@@ -38,7 +41,9 @@ mod tests {
 
     #[test]
     fn some_descriptors_are_reserved_for_the_server() {
-        assert_eq!(room(Some(1024)), 1024 - 256 - 128);
+        assert_eq!(room(Some(1024)), 1024 - 3 * 128 - 64);
+        assert_eq!(room(Some(8192)), 8192 - 2 * 128 - 512 - 64);
+        assert_eq!(room(Some(400)), 8);
         assert_eq!(room(Some(100)), 1);
         assert_eq!(room(None), usize::MAX);
     }

@@ -9,6 +9,7 @@ use super::own_socket::OwnSocket;
 use crate::causes::with_causes;
 use crate::config::{Config, KubernetesTls};
 use crate::http::{CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline};
+use crate::pod::NodeName;
 use crate::service::{CheckState, ReadinessCheck, Service};
 use crate::tokens::{ApiServerConnection, Authenticator, ConnectApiServer};
 use crate::transport::Listener;
@@ -25,10 +26,10 @@ pub(super) struct KubernetesEndpoint {
 
 /// Prepares the TCP addresses. Reads keys and credentials that can belong to other users, so this runs before the
 /// process drops its capabilities.
-pub(super) fn addresses(config: &Config) -> Result<Vec<NetworkAddress>, AppError> {
+pub(super) fn addresses(config: &Config, node: &NodeName) -> Result<Vec<NetworkAddress>, AppError> {
     let mut addresses = Vec::new();
     if let (Some(socket), Some(tls)) = (&config.kubernetes_socket, &config.kubernetes_tls) {
-        addresses.push(tls_address(tls, socket, connect_api_server(ApiServerAccess::find(config)?))?);
+        addresses.push(tls_address(tls, socket, node, connect_api_server(ApiServerAccess::find(config)?))?);
     }
     addresses.extend(config.kubernetes_http.map(NetworkAddress::without_tls));
     Ok(addresses)
@@ -37,6 +38,7 @@ pub(super) fn addresses(config: &Config) -> Result<Vec<NetworkAddress>, AppError
 fn tls_address(
     tls: &KubernetesTls,
     socket: &Path,
+    node: &NodeName,
     connect: ConnectApiServer,
 ) -> Result<NetworkAddress, AppError> {
     let state = &tls.state_directory;
@@ -47,7 +49,8 @@ fn tls_address(
             CertificateAuthority::read_or_create(&directory)
                 .map_err(|source| AppError::OwnAuthority { directory, source })
         }
-    }?;
+    }?
+    .for_node(node);
     let authenticator = Authenticator::new(state.clone(), connect)
         .map_err(|source| AppError::HostToken { directory: state.clone(), source })?;
     let files = ClientFiles::new(socket, state.clone());
@@ -90,6 +93,10 @@ impl KubernetesEndpoint {
                 problem
             });
             detail = format!("{detail}; {summary}");
+        }
+        for right in self.server.addresses().iter().flat_map(|address| address.missing_rights()) {
+            state = if state == CheckState::Ok { CheckState::Degraded } else { state };
+            detail = format!("{detail}\n    {right}");
         }
         ReadinessCheck { name: "kubernetes".to_owned(), state, detail }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::IntoResponse as _;
-use futures_util::stream::{self, StreamExt as _};
+use futures_util::stream;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use serde_json::Value;
 
@@ -17,6 +17,7 @@ use super::format::PodFormat;
 use super::list::PodList;
 use super::open_watch::{OpenWatch, WatchDescription};
 use super::options::{IncludeObject, ListOptions, WatchParameters};
+use super::protobuf;
 use super::publications::WatchNotifier;
 use super::request::{ApiRequest, Document};
 use super::status::KubernetesStatus;
@@ -29,6 +30,8 @@ use crate::wire::Mask;
 
 /// When a client should repeat a request that the server cannot answer yet.
 const RETRY_SOON: Duration = Duration::from_secs(1);
+
+const JSON: &str = "application/json";
 
 /// What requests are answered from. All connections share it.
 #[derive(Debug)]
@@ -44,12 +47,24 @@ impl KubernetesApi {
     pub(super) fn answer<B>(&self, caller: &Caller, request: &Request<B>) -> Response<Body> {
         let parsed = ApiRequest::parse(request.method(), request.uri());
         let kind = parsed.as_ref().map_or(RequestKind::Other, ApiRequest::kind);
-        let admitted = self.service.admit(caller, kind.call_kind()).map_err(KubernetesStatus::from);
+        let admitted = self.service.admit_http(caller, kind.call_kind()).map_err(KubernetesStatus::from);
         let response = admitted
             .and_then(|()| self.try_answer(caller, parsed?, request.headers()))
             .unwrap_or_else(|status| error_response(&status));
         self.requests.count(kind, response.status().as_u16());
         response
+    }
+
+    /// Answers a request that needs no token. `None` for all others.
+    pub(super) fn answer_public<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
+        let Ok(ApiRequest::Document(document @ (Document::Version | Document::Health | Document::Readiness))) =
+            ApiRequest::parse(request.method(), request.uri())
+        else {
+            return None;
+        };
+        let response = self.document(document);
+        self.requests.count(RequestKind::Other, response.status().as_u16());
+        Some(response)
     }
 
     fn try_answer(
@@ -79,9 +94,9 @@ impl KubernetesApi {
 
     fn document(&self, document: Document) -> Response<Body> {
         let text = |status: StatusCode, text: String| {
-            (status, [(header::CONTENT_TYPE, "text/plain")], text).into_response()
+            (status, [(header::CONTENT_TYPE, "text/plain; charset=utf-8")], text).into_response()
         };
-        let json = |value: Value| json_response(value.to_string().into());
+        let json = |value: Value| json_response(format!("{value}\n").into());
         match document {
             Document::CoreVersions => json(discovery::core_versions()),
             Document::CoreResources => json(discovery::core_resources()),
@@ -105,6 +120,7 @@ impl KubernetesApi {
         let format =
             PodFormat { include_object: options.include_object, ..format(&reader, negotiate(headers)?) };
         let selection = reader.selection(options.selector)?;
+        let media_type = media_type(format.form, options.watch.is_some());
         let body = match options.watch {
             Some(_) if asks_for_web_socket(headers) => Body::empty(),
             Some(parameters) => self.watch(caller, parameters, selection, format)?,
@@ -113,7 +129,7 @@ impl KubernetesApi {
                 Body::from_stream(stream::iter(list))
             }
         };
-        Ok(json_response(body))
+        Ok(response(media_type, body))
     }
 
     fn watch(
@@ -134,11 +150,11 @@ impl KubernetesApi {
         let open = OpenWatch::new(&self.service.hub, self.requests.clone(), taken, description);
         let publications = self.notifier.subscribe();
         let watch = PodWatch::new(self.timeline.clone(), publications, parameters, selection, format, open);
-        let lines = stream::unfold(watch, async |mut watch| {
-            let line = watch.next().await?;
-            Some((stream::iter(line.map(Ok::<_, Infallible>)), watch))
+        let events = stream::unfold(watch, async |mut watch| {
+            let event = watch.next().await?;
+            Some((Ok::<_, Infallible>(event), watch))
         });
-        Ok(Body::from_stream(lines.flatten()))
+        Ok(Body::from_stream(events))
     }
 
     fn pod(
@@ -157,8 +173,8 @@ impl KubernetesApi {
         let timeline = self.timeline.load();
         let pod = timeline.newest().pods.get(key).filter(|pod| selection.selects(&pod.record));
         match pod {
-            Some(pod) => Ok(json_response(format.object(pod, true).into())),
-            None => Err(KubernetesStatus::not_found(format!("pods {:?} not found", key.name))),
+            Some(pod) => Ok(response(media_type(format.form, false), format.body(pod).into())),
+            None => Err(KubernetesStatus::pod_not_found(&key.name)),
         }
     }
 }
@@ -210,7 +226,7 @@ impl From<NotInHistory> for KubernetesStatus {
 
 fn negotiate(headers: &HeaderMap) -> Result<Form, KubernetesStatus> {
     // A value that is not text names no form.
-    Form::negotiate(headers.get_all(header::ACCEPT).iter().map(|value| value.to_str().unwrap_or_default()))
+    Form::negotiate(headers.get_all(header::ACCEPT).iter().map(|value| value.to_str().unwrap_or("?")))
 }
 
 fn format(reader: &PodReader<'_>, form: Form) -> PodFormat {
@@ -218,8 +234,20 @@ fn format(reader: &PodReader<'_>, form: Form) -> PodFormat {
     PodFormat { form, include_object: IncludeObject::Metadata, visible }
 }
 
+fn media_type(form: Form, is_watch: bool) -> &'static str {
+    match form {
+        Form::Protobuf if is_watch => protobuf::WATCH_MEDIA_TYPE,
+        Form::Protobuf => protobuf::MEDIA_TYPE,
+        _ => JSON,
+    }
+}
+
 fn json_response(body: Body) -> Response<Body> {
-    let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-cache, private")];
+    response(JSON, body)
+}
+
+fn response(media_type: &'static str, body: Body) -> Response<Body> {
+    let headers = [(header::CONTENT_TYPE, media_type), (header::CACHE_CONTROL, "no-cache, private")];
     (headers, body).into_response()
 }
 
@@ -228,5 +256,5 @@ pub(super) fn error_response(status: &KubernetesStatus) -> Response<Body> {
     let code = StatusCode::from_u16(status.code).expect("each status has the code of an HTTP error");
     let retry_after =
         status.retry_after_seconds().map(|seconds| [(header::RETRY_AFTER, seconds.to_string())]);
-    (code, retry_after, json_response(status.to_json().to_string().into())).into_response()
+    (code, retry_after, json_response(format!("{}\n", status.to_json()).into())).into_response()
 }

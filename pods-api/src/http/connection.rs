@@ -1,7 +1,7 @@
 //! Serves one connection with HTTP/1.1.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -16,7 +16,7 @@ use tokio_io_timeout::TimeoutStream;
 
 use super::answer::{KubernetesApi, error_response};
 use super::status::KubernetesStatus;
-use crate::service::{Caller, ConnectionShare};
+use crate::service::Caller;
 
 /// The longest request line with all headers. Selectors can be long.
 const MAX_HEAD_BYTES: usize = 32 << 10;
@@ -24,31 +24,38 @@ const MAX_HEAD_BYTES: usize = 32 << 10;
 /// How long a connection can stay without a complete request. Clients close unused connections after 90 s.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long a connection beyond its caller's share can stay without a complete request.
+/// How long a connection beyond its caller's share, or without an access rule, can stay without a complete request.
 const REJECTED_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a client can read nothing of a response.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Serves a connection on which all requests have the same caller.
+/// Serves a connection on which all requests have the same caller. If no rule admits the caller, or it has too many
+/// connections, answers only one request.
 pub(super) async fn serve(
     api: Arc<KubernetesApi>,
     socket: impl AsyncRead + AsyncWrite + Send + 'static,
     caller: Arc<Caller>,
     stopped: impl Future<Output = ()>,
 ) {
-    let share = ConnectionShare::new(&caller.share);
+    let share = api.service.open_connection(&caller);
     if share.must_close() {
         return;
     }
+    let stays_open = share.is_admitted() && !share.is_rejected();
+    // Nobody waits for the lock, because HTTP/1.1 has one request at a time.
+    let share = Mutex::new(share);
     let answer = |request: Request<Incoming>| {
+        let mut share = share.lock().unwrap_or_else(PoisonError::into_inner);
+        api.service.update_connection(&caller, &mut share);
         let response = match api.service.check_share(&caller, &share) {
-            Ok(()) => api.answer(&caller, &request),
+            Ok(()) if stays_open => api.answer(&caller, &request),
+            Ok(()) => closing(api.answer(&caller, &request)),
             Err(refusal) => closing(error_response(&KubernetesStatus::from(refusal))),
         };
         std::future::ready(response)
     };
-    let idle = if share.is_rejected() { REJECTED_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+    let idle = if stays_open { IDLE_TIMEOUT } else { REJECTED_IDLE_TIMEOUT };
     serve_requests(socket, idle, answer, stopped).await;
 }
 

@@ -3,9 +3,10 @@
 //! The header lists the forms that the client can read, the best first, such as
 //! `application/json;as=Table;v=v1;g=meta.k8s.io,application/json`.
 
+use super::protobuf;
 use super::status::KubernetesStatus;
 
-/// The form in which pods are sent. Always JSON.
+/// The form in which pods are sent. All but one are JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
     /// Whole objects.
@@ -16,19 +17,24 @@ pub(super) enum Form {
     Table,
     /// Whole objects as the kubelet has them. Only its own list has this form.
     KubeletPod,
+    /// Whole objects as protobuf.
+    Protobuf,
 }
 
 impl Form {
-    /// Returns the first form in `accept` that this server has. Without the header, this is whole objects.
+    /// Returns the first form in `accept` that this server has. Without a value, this is whole objects.
+    /// Protobuf comes last, because clients share the JSON of a pod.
     ///
     /// # Errors
     /// The server has none of them.
     pub(super) fn negotiate<'a>(accept: impl IntoIterator<Item = &'a str>) -> Result<Self, KubernetesStatus> {
-        let mut clauses = accept.into_iter().flat_map(|header| header.split(',')).peekable();
+        let headers = accept.into_iter().filter(|header| !header.is_empty());
+        let mut clauses = headers.flat_map(|header| header.split(',')).peekable();
         if clauses.peek().is_none() {
             return Ok(Self::Pod);
         }
-        clauses.find_map(Self::of_clause).ok_or_else(KubernetesStatus::not_acceptable)
+        let best = clauses.filter_map(Self::of_clause).min_by_key(|form| *form == Self::Protobuf);
+        best.ok_or_else(KubernetesStatus::not_acceptable)
     }
 
     /// The form that one clause names. `None` for an encoding or a type that this server does not have.
@@ -48,6 +54,7 @@ impl Form {
         }
         let is_meta_v1 = (group, version) == ("meta.k8s.io", "v1");
         match kind {
+            "" if media_type.eq_ignore_ascii_case(protobuf::MEDIA_TYPE) => Some(Self::Protobuf),
             _ if !is_json => None,
             "" => Some(Self::Pod),
             "Table" if is_meta_v1 => Some(Self::Table),
@@ -75,6 +82,7 @@ mod tests {
                 "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json",
                 Form::Pod,
             ),
+            ("application/vnd.kubernetes.protobuf", Form::Protobuf),
             // kubectl get
             (
                 "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json",
@@ -94,8 +102,12 @@ mod tests {
             assert_eq!(Form::negotiate([accept]), Ok(form), "{accept}");
         }
         assert_eq!(Form::negotiate([]), Ok(Form::Pod));
+        assert_eq!(Form::negotiate([""]), Ok(Form::Pod));
         assert_eq!(Form::negotiate(["text/html", "application/json"]), Ok(Form::Pod));
-        for accept in ["application/vnd.kubernetes.protobuf", "application/json;as=Pod;v=v1;g=", ""] {
+        for accept in [
+            "application/vnd.kubernetes.protobuf;as=Table;v=v1;g=meta.k8s.io",
+            "application/json;as=Pod;v=v1;g=",
+        ] {
             assert_eq!(Form::negotiate([accept]).unwrap_err().code, 406, "{accept}");
         }
     }

@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 use super::form::Form;
 use super::options::IncludeObject;
 use super::pod_json::{Dialect, PodJson};
+use super::protobuf;
 use super::served_pod::ServedPod;
+use super::status::KubernetesStatus;
 use crate::columns::{COLUMNS, PodRow, Shown, creation_time};
 use crate::pod::{Now, Revision};
 use crate::wire::Mask;
@@ -25,17 +27,35 @@ pub(super) struct PodFormat {
 }
 
 impl PodFormat {
-    /// The text before the items of a list.
-    pub(super) fn list_start(&self, revision: Revision) -> String {
+    /// The bytes before the items of a list. Only protobuf needs `items`, for their length.
+    pub(super) fn list_start<'a>(
+        &self,
+        revision: Revision,
+        items: impl Iterator<Item = &'a ServedPod>,
+    ) -> Vec<u8> {
         let metadata = json!({"resourceVersion": revision.to_string()});
-        match self.form {
+        let text = match self.form {
+            Form::Protobuf => {
+                let length = |pod| {
+                    let mut item = Vec::new();
+                    self.put_item(pod, &mut item);
+                    item.len()
+                };
+                return protobuf::list_start(revision, items.map(length).sum());
+            }
             Form::Pod => format!(r#"{{"kind":"PodList","apiVersion":"v1","metadata":{metadata},"items":["#),
             Form::Metadata => format!(
                 r#"{{"kind":"PartialObjectMetadataList","apiVersion":"meta.k8s.io/v1","metadata":{metadata},"items":["#
             ),
             Form::Table => table_start(&metadata, true),
             Form::KubeletPod => r#"{"kind":"PodList","apiVersion":"v1","metadata":{},"items":["#.to_owned(),
-        }
+        };
+        text.into_bytes()
+    }
+
+    /// The bytes between two items of a list, and after the last one.
+    pub(super) fn list_separator_and_end(&self) -> (&'static [u8], &'static [u8]) {
+        if self.form == Form::Protobuf { (b"", b"") } else { (b",", b"]}\n") }
     }
 
     /// Appends an item of a list.
@@ -47,6 +67,7 @@ impl PodFormat {
             }
             Form::Metadata => self.put_metadata(pod, out),
             Form::Table => self.put_row(pod, out),
+            Form::Protobuf => protobuf::put_item(&protobuf::pod(pod, &self.visible), out),
         }
     }
 
@@ -55,6 +76,7 @@ impl PodFormat {
         let mut text = Vec::new();
         match self.form {
             Form::Pod | Form::KubeletPod => return self.json(pod).object().clone(),
+            Form::Protobuf => return protobuf::pod_object(&protobuf::pod(pod, &self.visible)),
             Form::Metadata => self.put_metadata(pod, &mut text),
             Form::Table => {
                 let metadata = json!({"resourceVersion": pod.revision.to_string()});
@@ -66,14 +88,46 @@ impl PodFormat {
         text.into()
     }
 
-    /// The object of a bookmark: the client has received every event up to `revision`.
-    pub(super) fn bookmark(&self, revision: Revision, ends_initial_events: bool) -> Value {
+    /// The body of a response with one pod.
+    pub(super) fn body(&self, pod: &ServedPod) -> Bytes {
+        let object = self.object(pod, true);
+        if self.form == Form::Protobuf { object } else { [&object, &b"\n"[..]].concat().into() }
+    }
+
+    /// An event of a watch. In JSON, it is one line.
+    pub(super) fn event(&self, kind: &str, object: &[u8]) -> Bytes {
+        if self.form == Form::Protobuf {
+            return protobuf::event(kind, object);
+        }
+        [br#"{"type":""#, kind.as_bytes(), br#"","object":"#, object, b"}\n"].concat().into()
+    }
+
+    /// The event that ends a watch with an error.
+    pub(super) fn error_event(&self, status: &KubernetesStatus) -> Bytes {
+        let object = match self.form {
+            Form::Protobuf => protobuf::status(status),
+            _ => status.to_json().to_string().into(),
+        };
+        self.event("ERROR", &object)
+    }
+
+    /// The event that says that the client has received every event up to `revision`.
+    pub(super) fn bookmark_event(&self, revision: Revision, ends_initial_events: bool) -> Bytes {
+        let mut object = Bytes::from(self.bookmark(revision, ends_initial_events).to_string());
+        if self.form == Form::Protobuf {
+            object = protobuf::pod_object(&protobuf::from_json(&object));
+        }
+        self.event("BOOKMARK", &object)
+    }
+
+    /// The object of a bookmark.
+    fn bookmark(&self, revision: Revision, ends_initial_events: bool) -> Value {
         let mut metadata = json!({"resourceVersion": revision.to_string()});
         if ends_initial_events {
             metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
         }
         match self.form {
-            Form::Pod | Form::KubeletPod => json!({
+            Form::Pod | Form::KubeletPod | Form::Protobuf => json!({
                 "kind": "Pod", "apiVersion": "v1", "metadata": metadata, "spec": {"containers": []}, "status": {},
             }),
             Form::Metadata => partial_metadata(&metadata),
@@ -179,7 +233,7 @@ mod tests {
     }
 
     fn list(format: &PodFormat) -> Value {
-        let mut text = format.list_start(Revision(9)).into_bytes();
+        let mut text = format.list_start(Revision(9), std::iter::empty());
         format.put_item(&pod(), &mut text);
         text.extend_from_slice(b"]}");
         serde_json::from_slice(&text).unwrap()

@@ -13,7 +13,7 @@ use crate::service::Selection;
 /// A part of the body ends at the first pod after this many bytes.
 const PART_BYTES: usize = 64 << 10;
 
-/// Writes the selected pods of one revision, as parts of a JSON text.
+/// Writes the selected pods of one revision, in parts.
 #[derive(Debug)]
 pub(super) struct PodList {
     timeline: PodTimeline,
@@ -54,17 +54,20 @@ impl PodList {
         let step = timeline.at(self.revision)?;
         let mut text = Vec::new();
         if self.progress == ListProgress::Start {
-            text.extend_from_slice(self.format.list_start(self.revision).as_bytes());
+            let items =
+                step.pods.values().map(|pod| &**pod).filter(|pod| self.selection.selects(&pod.record));
+            text = self.format.list_start(self.revision, items);
             self.progress = ListProgress::FirstItem;
         }
+        let (separator, end) = self.format.list_separator_and_end();
         while text.len() < PART_BYTES {
             let Some(pod) = step.next_pod(&mut self.last, |record| self.selection.selects(record)) else {
-                text.extend_from_slice(b"]}");
+                text.extend_from_slice(end);
                 self.progress = ListProgress::End;
                 break;
             };
             if self.progress == ListProgress::LaterItems {
-                text.push(b',');
+                text.extend_from_slice(separator);
             }
             self.progress = ListProgress::LaterItems;
             self.format.put_item(pod, &mut text);

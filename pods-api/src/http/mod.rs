@@ -17,6 +17,7 @@ mod network;
 mod open_watch;
 mod options;
 mod pod_json;
+mod protobuf;
 mod publications;
 mod request;
 mod served_pod;
@@ -26,6 +27,7 @@ mod timeline;
 mod watch;
 
 pub use counters::{KubernetesRequestCounters, RequestKind};
+pub(crate) use network::max_new_connections;
 pub use network::{AddressStatus, CertificateAuthority, CertificateError, ClientFiles, NetworkAddress};
 pub use server::KubernetesServer;
 pub use timeline::{PodTimeline, Recorder};

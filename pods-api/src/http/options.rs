@@ -173,7 +173,7 @@ impl Parameters {
         }
         let timeout = match self.text("timeoutSeconds") {
             "" => None,
-            text => Some(text.parse::<u32>().map_err(|_| {
+            text => Some(text.parse::<u64>().map_err(|_| {
                 KubernetesStatus::bad_request(format!("timeoutSeconds: {text:?} is not a number of seconds"))
             })?),
         };
@@ -186,9 +186,7 @@ impl Parameters {
                 (None, None) => StartAt::AllPods { marks_end: false },
             },
             has_bookmarks,
-            timeout: timeout
-                .filter(|seconds| *seconds > 0)
-                .map(|seconds| Duration::from_secs(seconds.into())),
+            timeout: timeout.filter(|seconds| *seconds > 0).map(Duration::from_secs),
         })
     }
 }

@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 use crate::columns::creation_time;
 use crate::pod::{Record, Revision};
 use crate::wire::annotations::{CONFIG_SEEN, CONFIG_SOURCE};
-use crate::wire::{Mask, format_rfc3339, pod_to_json};
+use crate::wire::{Mask, complete_pod_json, format_rfc3339, pod_to_json};
 
 /// Where the text after the type begins.
 const TYPE: &str = r#"{"kind":"Pod","apiVersion":"v1","#;
@@ -42,17 +42,17 @@ impl PodJson {
     /// needs.
     pub(super) fn new(record: &Record, revision: Revision, visible: &Mask, dialect: Dialect) -> Self {
         let mut object = fields(record, visible);
+        complete_pod_json(&mut object);
         let mut member = |name: &str| match object.remove(name) {
             Some(Value::Object(member)) => member,
-            // The API server writes all three, also if they are empty.
             _ => Map::new(),
         };
         let mut metadata = member("metadata");
         metadata.insert("resourceVersion".to_owned(), revision.to_string().into());
         adapt_metadata(&mut metadata, record, visible, dialect);
-        let mut text = format!("{TYPE}\"metadata\":{}", Value::Object(metadata));
+        let mut text = format!("{TYPE}\"metadata\":{}", text_of(metadata));
         let metadata_end = text.len();
-        let (spec, status) = (Value::Object(member("spec")), Value::Object(member("status")));
+        let (spec, status) = (text_of(member("spec")), text_of(member("status")));
         text.push_str(&format!(",\"spec\":{spec},\"status\":{status}}}"));
         Self { text: text.into(), metadata_end }
     }
@@ -71,6 +71,13 @@ impl PodJson {
     pub(super) fn metadata(&self) -> &[u8] {
         &self.text[TYPE.len()..self.metadata_end]
     }
+}
+
+/// Writes an object. Escapes the line separators of Unicode as the API server does, because some clients split the
+/// events of a watch at them.
+fn text_of(object: Map<String, Value>) -> String {
+    let text = Value::Object(object).to_string();
+    if text.is_ascii() { text } else { text.replace('\u{2028}', r"\u2028").replace('\u{2029}', r"\u2029") }
 }
 
 /// The visible fields of a pod.
@@ -172,11 +179,18 @@ mod tests {
     }
 
     #[test]
+    fn line_separators_are_escaped() {
+        let pod = json!({"metadata": {"name": "web", "annotations": {"a": "é\u{2028}\u{2029}"}}});
+        let json = PodJson::new(&record(&pod), Revision(7), &Mask::All, Dialect::ApiServer);
+        assert!(str::from_utf8(json.object()).unwrap().contains(r#""é\u2028\u2029""#));
+    }
+
+    #[test]
     fn hidden_fields_are_left_out() {
         let seen = "2026-01-02T03:04:05Z";
         let pod = json!({"metadata": {"name": "web", "annotations": {CONFIG_SEEN: seen}}, "spec": {"nodeName": "n1"}});
         let json = json_of(&pod, &Mask::parse("metadata.name,status").unwrap(), Dialect::ApiServer);
         assert_eq!(json["metadata"], json!({"name": "web", "resourceVersion": "7"}));
-        assert_eq!(json["spec"], json!({}));
+        assert_eq!(json["spec"], json!({"containers": []}));
     }
 }

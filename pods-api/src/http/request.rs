@@ -92,13 +92,15 @@ impl ApiRequest {
             ["api", "v1"] => Document::CoreResources,
             ["apis"] => Document::Groups,
             ["version"] => Document::Version,
-            ["healthz" | "livez"] => Document::Health,
+            ["healthz" | "livez"] | ["healthz" | "livez" | "readyz", "ping"] => Document::Health,
             ["readyz"] => Document::Readiness,
             segments if *method != Method::GET => return Err(refuse_write(segments)),
             ["pods"] => return Ok(Self::KubeletPods),
             ["api", "v1", "pods"] => return of_pods(None, None, false),
             ["api", "v1", "namespaces", namespace, "pods"] => return of_pods(Some(namespace), None, false),
-            ["api", "v1", "namespaces", namespace, "pods", name] => {
+            // The subresource `status` is the whole pod.
+            ["api", "v1", "namespaces", namespace, "pods", name]
+            | ["api", "v1", "namespaces", namespace, "pods", name, "status"] => {
                 return Ok(Self::Pod(PodKey { namespace: (*namespace).into(), name: (*name).into() }));
             }
             // The old paths of watches.

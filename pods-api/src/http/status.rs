@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::pod::PodName;
+
 /// An error response. Clients decide by `code` and `reason` whether to retry, list again or give up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct KubernetesStatus {
@@ -12,11 +14,13 @@ pub(super) struct KubernetesStatus {
     pub(super) message: String,
     /// When the same request can succeed.
     pub(super) retry_after: Option<Duration>,
+    /// The pod that does not exist.
+    missing_pod: Option<PodName>,
 }
 
 impl KubernetesStatus {
     fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
-        Self { code, reason, message: message.into(), retry_after: None }
+        Self { code, reason, message: message.into(), retry_after: None, missing_pod: None }
     }
 
     pub(super) fn bad_request(message: impl Into<String>) -> Self {
@@ -36,13 +40,22 @@ impl KubernetesStatus {
         Self::new(404, "NotFound", message)
     }
 
+    /// Clients distinguish this from an unknown path by the details.
+    pub(super) fn pod_not_found(name: &PodName) -> Self {
+        Self { missing_pod: Some(name.clone()), ..Self::not_found(format!("pods {name:?} not found")) }
+    }
+
     pub(super) fn method_not_allowed() -> Self {
         let message = "this server is read-only: pods can be listed, read and watched";
         Self::new(405, "MethodNotAllowed", message)
     }
 
     pub(super) fn not_acceptable() -> Self {
-        Self::new(406, "NotAcceptable", "this server answers in application/json only")
+        Self::new(
+            406,
+            "NotAcceptable",
+            "this server answers in application/json, and with whole pods also in protobuf",
+        )
     }
 
     /// The client must list again: its resource version is not in the history.
@@ -80,6 +93,9 @@ impl KubernetesStatus {
         });
         if let Some(seconds) = self.retry_after_seconds() {
             status["details"] = json!({"retryAfterSeconds": seconds});
+        }
+        if let Some(name) = &self.missing_pod {
+            status["details"] = json!({"name": name.as_str(), "kind": "pods"});
         }
         status
     }

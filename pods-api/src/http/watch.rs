@@ -1,4 +1,4 @@
-//! A watch: one JSON object per line, for each event.
+//! A watch. Each event is one chunk of HTTP/1.1, as from the API server, because some clients parse each chunk.
 //!
 //! A watch is a position in the timeline. It takes the next event when the client has read the last one, so it keeps no
 //! events in memory. If the timeline no longer has the position, the client gets the error `Expired` and lists again.
@@ -53,9 +53,6 @@ enum WatchProgress {
     Ended,
 }
 
-/// One line of the response, in parts that are sent without being joined.
-pub(super) type EventLine = [Bytes; 3];
-
 impl PodWatch {
     pub(super) fn new(
         timeline: PodTimeline,
@@ -89,22 +86,22 @@ impl PodWatch {
     }
 
     /// Waits for the next event. Returns `None` at the end of the watch.
-    pub(super) async fn next(&mut self) -> Option<EventLine> {
-        let line = self.wait_for_next().await?;
-        self.open.count_sent(line.iter().map(Bytes::len).sum());
-        Some(line)
+    pub(super) async fn next(&mut self) -> Option<Bytes> {
+        let bytes = self.wait_for_next().await?;
+        self.open.count_sent(bytes.len());
+        Some(bytes)
     }
 
-    async fn wait_for_next(&mut self) -> Option<EventLine> {
+    async fn wait_for_next(&mut self) -> Option<Bytes> {
         loop {
             match self.take_next() {
-                Ok(Some(line)) => return Some(line),
+                Ok(Some(bytes)) => return Some(bytes),
                 Ok(None) if matches!(self.progress, WatchProgress::Ended) => return None,
                 Ok(None) => {}
                 Err(expired) => {
                     self.progress = WatchProgress::Ended;
                     self.open.count_expired();
-                    return Some(line("ERROR", KubernetesStatus::from(expired).to_json().to_string()));
+                    return Some(self.format.error_event(&KubernetesStatus::from(expired)));
                 }
             }
             let wake_at = if self.has_bookmarks { self.next_bookmark.min(self.end) } else { self.end };
@@ -128,7 +125,7 @@ impl PodWatch {
     }
 
     /// Returns the next event that the timeline has for this client.
-    fn take_next(&mut self) -> Result<Option<EventLine>, NotInHistory> {
+    fn take_next(&mut self) -> Result<Option<Bytes>, NotInHistory> {
         let timeline = self.timeline.load();
         if let WatchProgress::InitialPods { last, marks_end } = &mut self.progress {
             let step = timeline.at(self.revision)?;
@@ -156,19 +153,15 @@ impl PodWatch {
         Ok(None)
     }
 
-    fn event(&mut self, kind: ChangeKind, pod: &ServedPod) -> EventLine {
+    fn event(&mut self, kind: ChangeKind, pod: &ServedPod) -> Bytes {
         let is_first = !std::mem::replace(&mut self.has_sent, true);
-        line(kind.as_str(), self.format.object(pod, is_first))
+        self.format.event(kind.as_str(), &self.format.object(pod, is_first))
     }
 
-    fn bookmark(&mut self, ends_initial_events: bool) -> EventLine {
+    fn bookmark(&mut self, ends_initial_events: bool) -> Bytes {
         self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
-        line("BOOKMARK", self.format.bookmark(self.revision, ends_initial_events).to_string())
+        self.format.bookmark_event(self.revision, ends_initial_events)
     }
-}
-
-fn line(kind: &str, object: impl Into<Bytes>) -> EventLine {
-    [format!(r#"{{"type":"{kind}","object":"#).into(), object.into(), Bytes::from_static(b"}\n")]
 }
 
 #[cfg(test)]
@@ -210,8 +203,8 @@ mod tests {
             assert!(watch.next_bookmark <= Instant::now() + Duration::from_secs(60));
             // Let the minute be over.
             watch.next_bookmark = Instant::now();
-            let line = watch.next().await.unwrap().concat();
-            let event: Value = serde_json::from_slice(&line).unwrap();
+            let bytes = watch.next().await.unwrap();
+            let event: Value = serde_json::from_slice(&bytes).unwrap();
             assert_eq!(
                 (&event["type"], &event["object"]["metadata"]["resourceVersion"]),
                 (&"BOOKMARK".into(), &"7".into())

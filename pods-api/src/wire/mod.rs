@@ -2,6 +2,7 @@
 
 pub(crate) mod annotations;
 mod canonical;
+mod complete;
 mod encode;
 mod json;
 mod json_parse;
@@ -27,6 +28,7 @@ mod yaml_parse;
 mod yaml_write;
 
 pub use canonical::canonical_pod;
+pub(crate) use complete::complete_pod_json;
 pub use encode::encode_pod;
 pub(crate) use encode::{FieldError, PathSegment};
 pub use json::pod_to_json;

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -13,7 +14,7 @@ use tokio_rustls::TlsAcceptor;
 use super::certificates::{CertificateAuthority, CertificateError};
 use super::client_files::ClientFiles;
 use super::handshake::{is_plain_http, reject_plain_http, rejects_certificate};
-use super::new_connections::{Identified, NewConnections};
+use super::new_connections::{Identified, NewConnections, max_new_connections};
 use super::status::AddressStatus;
 use super::tls::TlsSession;
 use crate::access::Peer;
@@ -57,13 +58,14 @@ impl NetworkAddress {
         authenticator: Authenticator,
         files: ClientFiles,
     ) -> Result<Self, CertificateError> {
+        let missing_rights = authenticator.missing_rights();
         let tls = TlsSecurity {
             acceptor: TlsAcceptor::from(authority.server_config(address.ip())?),
             authenticator,
             authority: authority.certificate().to_owned(),
             files,
         };
-        let status = Arc::new(AddressStatus::new(format!("https://{address}")));
+        let status = Arc::new(AddressStatus::new(format!("https://{address}"), missing_rights));
         Ok(Self { address, tls: Some(Arc::new(tls)), status })
     }
 
@@ -71,7 +73,7 @@ impl NetworkAddress {
     #[must_use]
     pub fn without_tls(port: u16) -> Self {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let status = Arc::new(AddressStatus::new(format!("http://{address}")));
+        let status = Arc::new(AddressStatus::new(format!("http://{address}"), Arc::default()));
         Self { address, tls: None, status }
     }
 
@@ -86,15 +88,17 @@ impl NetworkAddress {
         tokio::select! {
             () = stopped(sockets.clone()) => {}
             () = self.accept(&api, &sockets, &mut connections) => {}
-            () = self.keep_keys_current() => {}
+            () = self.keep_authenticator_current() => {}
         }
         while connections.join_next().await.is_some() {}
     }
 
-    /// Reads the keys of tokens from time to time. Never returns.
-    async fn keep_keys_current(&self) {
+    /// Reads the keys of tokens, and checks the server's rights, from time to time. Never returns.
+    async fn keep_authenticator_current(&self) {
         match &self.tls {
-            Some(tls) => tls.authenticator.keep_keys_current().await,
+            Some(tls) => {
+                tokio::join!(tls.authenticator.keep_keys_current(), tls.authenticator.keep_rights_current());
+            }
             None => std::future::pending().await,
         }
     }
@@ -102,7 +106,7 @@ impl NetworkAddress {
     /// Serves each connection in a task. Never returns.
     async fn accept(&self, api: &Arc<KubernetesApi>, sockets: &Sockets, connections: &mut JoinSet<()>) {
         let listener = self.bind().await;
-        let mut new = NewConnections::default();
+        let mut new = NewConnections::new(max_new_connections(getrlimit(Resource::Nofile).current));
         loop {
             let (socket, client) = match listener.accept().await {
                 Ok(accepted) => accepted,
@@ -119,7 +123,9 @@ impl NetworkAddress {
                     let identified = Identified::default();
                     let serve =
                         tls.clone().serve(api.clone(), socket, client, identified.clone(), sockets.clone());
-                    new.add(connections.spawn(serve), identified);
+                    if let Some(evicted) = new.add(connections.spawn(serve), client.ip(), identified) {
+                        api.service.refusals.report_evicted(evicted);
+                    }
                 }
                 None => {
                     let caller =

@@ -3,6 +3,7 @@
 //! The server creates its certificate at each start. The CA survives restarts, because clients have it in their
 //! configuration. It is the server's own, or one for the whole cluster that the user provides.
 
+use std::collections::HashSet;
 use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -11,16 +12,18 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType, date_time_ymd,
+    KeyUsagePurpose, date_time_ymd,
 };
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{self, ServerConfig};
-use x509_parser::prelude::{ASN1Time, FromDer as _, X509Certificate};
+use x509_parser::prelude::{ASN1Time, FromDer as _, ParsedExtension, X509Certificate};
 
 use super::authority_key::AuthorityKey;
+use super::server_names::server_names;
+use crate::pod::NodeName;
 use crate::state::replace_file;
 
 /// The files of a CA, named as in a Secret of the type `kubernetes.io/tls`.
@@ -34,6 +37,8 @@ pub struct CertificateAuthority {
     /// The certificates in this file. An intermediate CA is followed by the CAs above it.
     chain: Vec<CertificateDer<'static>>,
     issuer: Issuer<'static, AuthorityKey>,
+    /// The node whose name the certificate of the server has.
+    node: Option<NodeName>,
 }
 
 /// Why there is no certificate.
@@ -103,7 +108,18 @@ impl CertificateAuthority {
         let key = AuthorityKey::new(&*key, &certificate.public_key().subject_public_key.data)
             .ok_or(rcgen::Error::UnsupportedSignatureAlgorithm)?;
         let issuer = Issuer::from_ca_cert_der(&chain[0], key)?;
-        Ok(Self { pem, chain, issuer })
+        if let Some(flaw) = flaw(&certificate) {
+            tracing::warn!(
+                file = %directory.join(CERTIFICATE).display(),
+                "{flaw}; create another one with the command in docs/agents.md"
+            );
+        }
+        Ok(Self { pem, chain, issuer, node: None })
+    }
+
+    /// Makes the certificate of the server valid for the name of this node, too.
+    pub(crate) fn for_node(self, node: &NodeName) -> Self {
+        Self { node: Some(node.clone()), ..self }
     }
 
     /// The certificate that clients must trust, as PEM.
@@ -130,7 +146,7 @@ impl CertificateAuthority {
     ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), CertificateError> {
         let key = KeyPair::generate()?;
         let mut params = parameters("pods-api server");
-        params.subject_alt_names = vec![SanType::IpAddress(address)];
+        params.subject_alt_names = server_names(address, self.node.as_ref(), &self.chain);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
@@ -168,6 +184,26 @@ fn check(certificate: &X509Certificate<'_>) -> Result<(), String> {
         return Err(format!("expired on {expiry}; renew it"));
     }
     Ok(())
+}
+
+/// Says why some clients reject a CA that can sign certificates.
+fn flaw(certificate: &X509Certificate<'_>) -> Option<&'static str> {
+    // rcgen keeps one value of each attribute when it names the issuer.
+    let mut attributes = HashSet::new();
+    if !certificate.subject().iter_attributes().all(|attribute| attributes.insert(attribute.attr_type())) {
+        return Some(
+            "clients reject the server's certificate, because the name of the certificate authority repeats an attribute, such as DC or OU",
+        );
+    }
+    // RFC 5280, sections 4.2.1.2, 4.2.1.3 and 4.2.1.9. OpenSSL checks this with `X509_STRICT`.
+    let mut extensions = certificate.iter_extensions();
+    let conforms = certificate.key_usage().is_ok_and(|usage| usage.is_some())
+        && certificate.basic_constraints().is_ok_and(|found| found.is_some_and(|found| found.critical))
+        && extensions.any(|it| matches!(it.parsed_extension(), ParsedExtension::SubjectKeyIdentifier(_)));
+    (!conforms).then_some(
+        "strict clients, such as those in Python 3.13, reject this certificate authority, because it lacks keyUsage, \
+         subjectKeyIdentifier or critical basicConstraints",
+    )
 }
 
 /// The parameters of the server's own CA.

@@ -1,7 +1,7 @@
 //! Serves the Kubernetes API at TCP addresses, for clients that cannot connect to a UNIX socket.
 //!
-//! Everyone who can reach an address can connect. So with TLS, clients must identify themselves soon. Until then, no
-//! caller's share counts the connection, and there can only be a few such connections; see [`new_connections`].
+//! Everyone who can reach an address can connect. So with TLS, clients must identify themselves soon. Until a rule has
+//! admitted a client, no share counts its connection, and such connections are limited; see [`new_connections`].
 
 mod address;
 mod authority_key;
@@ -9,10 +9,12 @@ mod certificates;
 mod client_files;
 mod handshake;
 mod new_connections;
+mod server_names;
 mod status;
 mod tls;
 
 pub use address::NetworkAddress;
 pub use certificates::{CertificateAuthority, CertificateError};
 pub use client_files::ClientFiles;
+pub(crate) use new_connections::max_new_connections;
 pub use status::AddressStatus;

@@ -1,35 +1,73 @@
-//! The connections whose clients have not identified themselves yet.
+//! The connections that no caller's share counts yet, because their clients have not sent the token of an admitted
+//! caller.
 //!
 //! If there are too many, the server closes the oldest one, which has had the most time. So idle connections do not
-//! keep other clients out.
+//! keep other clients out. If one address has more than a quarter of them, the server closes the oldest one of that
+//! address. So a client that connects without a pause closes only its own connections.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::task::AbortHandle;
 
-/// The most such connections. The module `descriptors` reserves file descriptors for them.
-const MAX_CONNECTIONS: usize = 128;
+/// The connections.
+#[derive(Debug)]
+pub(super) struct NewConnections {
+    /// The oldest is first.
+    connections: VecDeque<NewConnection>,
+    capacity: usize,
+}
 
-/// The connections, oldest first.
-#[derive(Debug, Default)]
-pub(super) struct NewConnections(VecDeque<(AbortHandle, Identified)>);
-
-/// Whether the client of a connection has identified itself. The connection's task sets it.
+/// Whether a caller's share counts a connection. The connection's task sets it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Identified(Arc<AtomicBool>);
 
+#[derive(Debug)]
+struct NewConnection {
+    task: AbortHandle,
+    address: IpAddr,
+    identified: Identified,
+}
+
+/// The most such connections with this limit of open files. The module `descriptors` reserves file descriptors for them.
+///
+/// An agent opens a connection for each of its concurrent requests. 512 are enough for two agents that open their whole
+/// share at once.
+pub(crate) fn max_new_connections(open_files: Option<u64>) -> usize {
+    (open_files.unwrap_or(u64::MAX) / 8).clamp(128, 512) as usize
+}
+
 impl NewConnections {
-    /// Adds a connection that `task` serves. Closes the oldest one if there are too many.
-    pub(super) fn add(&mut self, task: AbortHandle, identified: Identified) {
-        self.0.retain(|(task, identified)| !task.is_finished() && !identified.get());
-        if self.0.len() >= MAX_CONNECTIONS
-            && let Some((oldest, _)) = self.0.pop_front()
-        {
-            oldest.abort();
+    pub(super) fn new(capacity: usize) -> Self {
+        Self { connections: VecDeque::new(), capacity }
+    }
+
+    /// Adds a connection that `task` serves. If there are too many, closes one and returns its address.
+    pub(super) fn add(
+        &mut self,
+        task: AbortHandle,
+        address: IpAddr,
+        identified: Identified,
+    ) -> Option<IpAddr> {
+        self.connections.retain(|known| !known.task.is_finished() && !known.identified.get());
+        let evicted = if self.connections.len() >= self.capacity { self.evict() } else { None };
+        self.connections.push_back(NewConnection { task, address, identified });
+        evicted
+    }
+
+    fn evict(&mut self) -> Option<IpAddr> {
+        let mut counts = HashMap::<_, usize>::new();
+        for connection in &self.connections {
+            *counts.entry(connection.address).or_default() += 1;
         }
-        self.0.push_back((task, identified));
+        let (busiest, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+        let is_greedy = count > self.capacity / 4;
+        let oldest = self.connections.iter().position(|known| !is_greedy || known.address == busiest)?;
+        let evicted = self.connections.remove(oldest)?;
+        evicted.task.abort();
+        Some(evicted.address)
     }
 }
 
@@ -49,23 +87,36 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn oldest_connection_without_a_caller_is_closed() {
-        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
-            let (mut new, mut tasks) = (NewConnections::default(), JoinSet::new());
-            let mut connect = || {
-                let identified = Identified::default();
-                let task = tasks.spawn(std::future::pending::<()>());
-                new.add(task.clone(), identified.clone());
-                (task, identified)
-            };
-            let (first, identified) = connect();
-            identified.set();
-            let others: Vec<_> = (0..=MAX_CONNECTIONS).map(|_| connect().0).collect();
-            while !others[0].is_finished() {
-                tokio::task::yield_now().await;
-            }
-            assert!(!first.is_finished() && others[1..].iter().all(|task| !task.is_finished()));
+    const CAPACITY: u8 = 16;
+
+    fn address(host: u8) -> IpAddr {
+        IpAddr::from([10, 0, 0, host])
+    }
+
+    #[tokio::test]
+    async fn oldest_connection_without_a_caller_is_closed() {
+        let (mut new, mut tasks) = (NewConnections::new(CAPACITY.into()), JoinSet::new());
+        let mut connect = |host| {
+            let identified = Identified::default();
+            let task = tasks.spawn(std::future::pending::<()>());
+            new.add(task.clone(), address(host), identified.clone());
+            (task, identified)
+        };
+        let (first, identified) = connect(0);
+        identified.set();
+        let others: Vec<_> = (0..=CAPACITY).map(|host| connect(host).0).collect();
+        while !others[0].is_finished() {
+            tokio::task::yield_now().await;
+        }
+        assert!(!first.is_finished() && others[1..].iter().all(|task| !task.is_finished()));
+    }
+
+    #[tokio::test]
+    async fn address_with_many_connections_loses_only_its_own() {
+        let (mut new, mut tasks) = (NewConnections::new(CAPACITY.into()), JoinSet::new());
+        let evicted = [1, 1, 2].into_iter().chain([3; 100]).filter_map(|host| {
+            new.add(tasks.spawn(std::future::pending::<()>()), address(host), Identified::default())
         });
+        assert_eq!(evicted.collect::<Vec<_>>(), vec![address(3); 103 - usize::from(CAPACITY)]);
     }
 }

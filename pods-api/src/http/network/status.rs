@@ -1,6 +1,8 @@
 //! Whether clients can connect to a TCP address. `/readyz` and the log show it.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::tokens::MissingRights;
 
 /// The state of an address.
 #[derive(Debug)]
@@ -8,11 +10,17 @@ pub struct AddressStatus {
     url: String,
     /// Why the server does not listen. The `http` thread writes it, and the admin thread reads it.
     problem: Mutex<Option<String>>,
+    missing_rights: Arc<MissingRights>,
 }
 
 impl AddressStatus {
-    pub(super) fn new(url: String) -> Self {
-        Self { url, problem: Mutex::new(Some("not started yet".to_owned())) }
+    pub(super) fn new(url: String, missing_rights: Arc<MissingRights>) -> Self {
+        Self { url, problem: Mutex::new(Some("not started yet".to_owned())), missing_rights }
+    }
+
+    /// Describes each right that the server lacks at the API server to verify tokens, and what to do.
+    pub(crate) fn missing_rights(&self) -> impl Iterator<Item = &'static str> {
+        self.missing_rights.descriptions()
     }
 
     /// Describes the state in one line. The error says why clients cannot connect.

@@ -35,7 +35,7 @@ func main() {
 	socket := flag.String("socket", "", "UNIX socket of the server")
 	kubeconfig := flag.String("kubeconfig", "", "configuration of the server, in place of a socket")
 	node := flag.String("node", "", "name of the node whose pods are watched")
-	kind := flag.String("informer", "pods", "kind of informer: pods, metadata or controller-runtime")
+	kind := flag.String("informer", "pods", "kind of informer: pods, protobuf (accepts no JSON), metadata or controller-runtime")
 	flag.Parse()
 	config, err := connection(*socket, *kubeconfig)
 	exitOn(err)
@@ -77,6 +77,10 @@ func start(ctx context.Context, kind string, config *rest.Config, selector field
 		}
 		go func() { exitOn(objects.Start(ctx)) }()
 		return objects.GetInformer(ctx, &corev1.Pod{})
+	}
+	if kind == "protobuf" {
+		config.ContentType = "application/vnd.kubernetes.protobuf"
+		config.AcceptContentTypes = config.ContentType
 	}
 	selectNode := func(options *metav1.ListOptions) { options.FieldSelector = selector.String() }
 	var informer cache.SharedIndexInformer

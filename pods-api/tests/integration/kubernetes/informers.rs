@@ -115,6 +115,8 @@ impl Informers {
         let mut all = vec![
             of_go("client-go 0.37", &newest, true, "pods"),
             of_go("client-go 0.37, starting with a list", &newest, false, "pods"),
+            of_go("only protobuf", &newest, true, "protobuf"),
+            of_go("only protobuf, starting with a list", &newest, false, "protobuf"),
             of_go("metadata informer", &newest, true, "metadata"),
             of_go("metadata informer, starting with a list", &newest, false, "metadata"),
             of_go("controller-runtime 0.25", &newest, true, "controller-runtime"),

@@ -1,11 +1,13 @@
 //! The Kubernetes API as its clients see it, at the UNIX socket and at TCP addresses.
 
 pub(crate) mod client;
+mod compatibility;
 pub(crate) mod informers;
 mod kube_rs;
 mod kubectl;
 mod limits;
 mod prometheus;
+mod refused;
 mod requests;
 mod rules;
 mod tls;

@@ -32,7 +32,10 @@ fn hidden_fields_are_in_no_answer() {
     let pod = get(&socket, "/api/v1/namespaces/shop/pods/web-node-1").json();
     let version = pod["metadata"]["resourceVersion"].clone();
     let metadata = json!({"name": "web-node-1", "namespace": "shop", "uid": WEB, "resourceVersion": version});
-    assert_eq!((&pod["metadata"], &pod["spec"], &pod["status"]), (&metadata, &json!({}), &json!({})));
+    assert_eq!(
+        (&pod["metadata"], &pod["spec"], &pod["status"]),
+        (&metadata, &json!({"containers": []}), &json!({}))
+    );
     assert_eq!(get(&socket, "/api/v1/pods").json()["items"][0]["metadata"], metadata);
     assert_eq!(get(&socket, "/pods").json()["items"][0]["metadata"], metadata);
     let mut watch = get(&socket, "/api/v1/pods?watch=1&fieldSelector=spec.nodeName%3Dnode-1");

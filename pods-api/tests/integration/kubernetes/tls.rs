@@ -25,16 +25,16 @@ use crate::harness::{Server, TIMEOUT, binary, eventually, stderr, succeed};
 use crate::runtime::node::executor;
 
 /// A cluster whose API server has the keys of tokens, and a pods-api that serves agents over TLS.
-struct TlsServer {
-    server: Server,
-    issuer: TokenIssuer,
+pub(super) struct TlsServer {
+    pub(super) server: Server,
+    pub(super) issuer: TokenIssuer,
     /// `None` while it is away.
-    api_server: Option<TokenApiServer>,
+    pub(super) api_server: Option<TokenApiServer>,
     files: TempDir,
 }
 
 impl TlsServer {
-    fn start(arguments: &[&str]) -> Self {
+    pub(super) fn start(arguments: &[&str]) -> Self {
         let (issuer, files) = (TokenIssuer::new("k1"), tempfile::tempdir().unwrap());
         let api_server = TokenApiServer::start(&[&issuer]);
         let path = |name: &str| files.path().join(name);
@@ -59,7 +59,7 @@ impl TlsServer {
     }
 
     /// A file of the directory that agents mount.
-    fn agent_file(&self, name: &str) -> PathBuf {
+    pub(super) fn agent_file(&self, name: &str) -> PathBuf {
         self.server.kubernetes_socket().with_file_name("agent").join(name)
     }
 
@@ -73,14 +73,14 @@ impl TlsServer {
         Kubeconfig::from_yaml(&text.replace(place, file.to_str().unwrap())).unwrap()
     }
 
-    fn address(&self) -> SocketAddr {
+    pub(super) fn address(&self) -> SocketAddr {
         let config = self.kubeconfig("");
         let server = config.clusters[0].cluster.as_ref().unwrap().server.clone().unwrap();
         server.strip_prefix("https://").unwrap().parse().unwrap()
     }
 
     /// Opens a connection that trusts the server's authority.
-    fn connect(&self) -> StreamOwned<ClientConnection, TcpStream> {
+    pub(super) fn connect(&self) -> StreamOwned<ClientConnection, TcpStream> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.agent_file("ca.crt")).unwrap()).unwrap();
         #[expect(deprecated, reason = "it lacks post-quantum algorithms, which a test can do without")]
@@ -97,14 +97,14 @@ impl TlsServer {
         StreamOwned::new(connection, stream)
     }
 
-    fn get(&self, token: &str, target: &str) -> Response {
+    pub(super) fn get(&self, token: &str, target: &str) -> Response {
         let head = format!("GET {target} HTTP/1.0\r\nAuthorization: Bearer {token}\r\n\r\n");
         exchange(self.connect(), &head)
     }
 
     /// The message of the refusal that a token gets.
     #[track_caller]
-    fn refusal(&self, token: &str) -> String {
+    pub(super) fn refusal(&self, token: &str) -> String {
         let response = self.get(token, "/api/v1/pods");
         assert!(response.headers.iter().any(|header| header == "www-authenticate: bearer"));
         let status = response.json();

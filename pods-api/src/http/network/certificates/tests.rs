@@ -116,3 +116,53 @@ fn unusable_authority_is_reported_with_the_file_and_the_reason() {
         assert!(error.starts_with(path) && error.contains(expected), "{expected}: {error}");
     }
 }
+
+/// Whether a client accepts the server's certificate for a name.
+fn is_valid_for(authority: &CertificateAuthority, name: &str) -> bool {
+    let (chain, _) = authority.certify("10.0.0.7".parse().unwrap()).unwrap();
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(authority.chain[0].clone()).unwrap();
+    let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider()).build().unwrap();
+    verifier
+        .verify_server_cert(&chain[0], &chain[1..], &name.try_into().unwrap(), &[], UnixTime::now())
+        .is_ok()
+}
+
+/// Creates an authority with further arguments of `openssl req`.
+fn authority_of_openssl(arguments: &str) -> CertificateAuthority {
+    let directory = tempfile::tempdir().unwrap();
+    let arguments = format!("req -x509 -newkey ed25519 -noenc -keyout tls.key -out tls.crt {arguments}");
+    let output = Command::new("openssl").current_dir(&directory).args(arguments.split(' ')).output().unwrap();
+    assert!(output.status.success(), "openssl {arguments}: {output:?}");
+    CertificateAuthority::read(directory.path()).unwrap()
+}
+
+#[test]
+fn certificate_has_only_names_that_the_authority_may_certify() {
+    let node = NodeName::from("n1.nodes.example");
+    for (constraints, expected) in [
+        ("permitted;IP:10.0.0.0/255.0.0.0", [true, true]),
+        ("permitted;DNS:nodes.example", [true, false]),
+        ("permitted;DNS:odes.example", [false, false]),
+        ("excluded;DNS:example", [false, true]),
+    ] {
+        let authority = authority_of_openssl(&format!("-subj /CN=ca -addext nameConstraints={constraints}"));
+        let authority = authority.for_node(&node);
+        assert!(is_valid_for(&authority, "10.0.0.7"), "{constraints}");
+        let found = [node.as_str(), "kubernetes.default.svc"].map(|name| is_valid_for(&authority, name));
+        assert_eq!(found, expected, "{constraints}");
+        assert!(!is_valid_for(&authority, "n2.nodes.example"));
+    }
+}
+
+#[test]
+fn authority_that_clients_reject_is_reported() {
+    let flaw_of =
+        |authority: &CertificateAuthority| flaw(&X509Certificate::from_der(&authority.chain[0]).unwrap().1);
+    let directory = tempfile::tempdir().unwrap();
+    assert_eq!(flaw_of(&CertificateAuthority::read_or_create(directory.path()).unwrap()), None);
+    assert!(flaw_of(&authority_of_openssl("-subj /CN=ca")).unwrap().contains("lacks keyUsage"));
+    let repeated = authority_of_openssl("-subj /DC=org/DC=example/CN=ca -addext keyUsage=keyCertSign");
+    assert!(!is_valid_for(&repeated, "10.0.0.7"));
+    assert!(flaw_of(&repeated).unwrap().contains("repeats an attribute"));
+}

@@ -1,0 +1,64 @@
+//! The names for which the certificate of the server is valid.
+//!
+//! A client that has read pods from the kubelet or the API server must be able to keep the name that it verifies.
+
+use std::net::IpAddr;
+
+use rcgen::SanType;
+use rustls_pki_types::{CertificateDer, DnsName};
+use x509_parser::prelude::{FromDer as _, GeneralName, GeneralSubtree, X509Certificate};
+
+use crate::pod::NodeName;
+
+/// The names of the API server inside a cluster. Some clients verify one of them whatever address they connect to.
+const API_SERVER: [&str; 4] =
+    ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
+
+/// Returns the address of the server, and its names: those of the node, of the host and of the API server.
+///
+/// Leaves out names that one of the `authorities` must not certify. Clients would reject the whole certificate.
+pub(super) fn server_names(
+    address: IpAddr,
+    node: Option<&NodeName>,
+    authorities: &[CertificateDer<'_>],
+) -> Vec<SanType> {
+    // In a container, the host name can differ from that of the node.
+    let host = rustix::system::uname().nodename().to_string_lossy().to_lowercase();
+    let own = [node.map(NodeName::as_str), Some(&*host), address.is_loopback().then_some("localhost")];
+    let mut names = vec![SanType::IpAddress(address)];
+    for name in own.into_iter().flatten().chain(API_SERVER) {
+        if DnsName::try_from(name).is_ok()
+            && authorities.iter().all(|authority| may_certify(authority, name))
+            && let Ok(name) = name.try_into().map(SanType::DnsName)
+            && !names.contains(&name)
+        {
+            names.push(name);
+        }
+    }
+    names
+}
+
+/// Whether the name constraints of an authority allow a name (RFC 5280, section 4.2.1.10).
+fn may_certify(authority: &CertificateDer<'_>, name: &str) -> bool {
+    let Ok((_, authority)) = X509Certificate::from_der(authority) else { return false };
+    let Ok(constraints) = authority.name_constraints() else { return false };
+    let Some(constraints) = constraints else { return true };
+    // For each domain of a list, whether it contains the name.
+    let matches = |subtrees: &Option<Vec<GeneralSubtree<'_>>>| -> Vec<bool> {
+        let contains = |subtree: &GeneralSubtree<'_>| match subtree.base {
+            GeneralName::DNSName(domain) => Some(is_in_domain(name, &domain.to_lowercase())),
+            _ => None,
+        };
+        subtrees.iter().flatten().filter_map(contains).collect()
+    };
+    let permitted = matches(&constraints.value.permitted_subtrees);
+    (permitted.is_empty() || permitted.contains(&true))
+        && !matches(&constraints.value.excluded_subtrees).contains(&true)
+}
+
+/// An empty domain contains all names. One that begins with a dot does not contain itself.
+fn is_in_domain(name: &str, domain: &str) -> bool {
+    name.strip_suffix(domain).is_some_and(|start| {
+        start.is_empty() || start.ends_with('.') || domain.is_empty() || domain.starts_with('.')
+    })
+}
