@@ -75,6 +75,12 @@ pub(super) async fn wait_until_ready(channel: &Channel) -> Result<(), ClientErro
     {
         Ok(answer) => Ok(answer.status() != ServingStatus::NotServing),
         Err(error @ ClientError::Silent(_)) => Err(error),
+        // The server closes a connection beyond a limit after its first call, so only this call gets the reason.
+        Err(ClientError::Call(status))
+            if matches!(status.code(), Code::ResourceExhausted | Code::PermissionDenied) =>
+        {
+            Err(ClientError::Call(status))
+        }
         Err(_) => Ok(true),
     };
     wait_until(is_ready, RESTART, "pods-api to read its sources").await

@@ -9,12 +9,13 @@ use std::process::Command;
 use pods_api::tokens::testing::TokenIssuer;
 use rustix::process::geteuid;
 use serde_json::json;
+use tonic::Code;
 
 use super::client::get;
 use super::tls::TlsServer;
 use super::{OTHER, WEB, manifest, setup};
 use crate::harness::{BINARY, Server, TIMEOUT, command_without_flags, eventually, stderr, succeed};
-use crate::raw::RawClient;
+use crate::raw::{LIST, RawClient};
 
 /// Waits for a line of the log that has all these parts.
 #[track_caller]
@@ -24,6 +25,14 @@ fn logged(server: &Server, parts: &[&str]) -> String {
         let mut lines = log.split_inclusive('\n').filter(|line| line.ends_with('\n'));
         lines.find(|line| parts.iter().all(|part| line.contains(part))).map(str::to_owned)
     })
+}
+
+/// Opens a gRPC connection, and lists the pods with this result.
+#[track_caller]
+fn connection_after_list(server: &Server, expected: Code) -> RawClient {
+    let mut client = RawClient::connect(&server.socket());
+    assert_eq!(client.run(LIST, &[], &[]).code(), expected);
+    client
 }
 
 /// Adds a pod, and waits until the server accepts its tokens.
@@ -63,10 +72,8 @@ fn callers_without_a_rule_hold_no_connections_of_the_sockets() {
     // The rule is about a group, and this program is the same caller with and without the group.
     let server =
         setup().arguments(&["--allow=gid=4242", "--max-connections=2", "--caller-share=100"]).start();
-    let _grpc = [(); 2].map(|()| RawClient::connect(&server.socket()));
-    eventually("the connections to be counted", TIMEOUT, || {
-        (server.metric(r#"pods_api_held{resource="unadmitted_connections"}"#) == Some(2.0)).then_some(())
-    });
+    let _grpc = [(); 2].map(|()| connection_after_list(&server, Code::PermissionDenied));
+    assert_eq!(server.metric(r#"pods_api_held{resource="unadmitted_connections"}"#), Some(2.0));
     let _http = [(); 2].map(|()| UnixStream::connect(server.kubernetes_socket()).unwrap());
     assert_eq!(get(&server.kubernetes_socket(), "/api/v1/pods").code, 403);
     assert_eq!(server.metric(r#"pods_api_held{resource="connections"}"#), Some(0.0));
@@ -79,10 +86,7 @@ fn callers_without_a_rule_hold_no_connections_of_the_sockets() {
 #[test]
 fn connection_beyond_the_limit_of_the_server_gets_the_reason_and_is_counted() {
     let server = setup().arguments(&["--max-connections=2", "--caller-share=100"]).start();
-    let _open = [(); 2].map(|()| RawClient::connect(&server.socket()));
-    eventually("the connections to be counted", TIMEOUT, || {
-        (server.metric(r#"pods_api_held{resource="connections"}"#) == Some(2.0)).then_some(())
-    });
+    let _open = [(); 2].map(|()| connection_after_list(&server, Code::Ok));
     let refusal = stderr(&server.client(&["get", "pods", "-A"]));
     assert!(refusal.contains("the limit of 2 connections"), "{refusal}");
     assert!(server.metric("pods_api_connections_refused_total") >= Some(1.0));
@@ -113,6 +117,7 @@ fn refused_token_is_logged_once_for_each_pod_and_stays_text() {
     let key = format!("\n\u{1b}[31mFORGED{}", "x".repeat(10_000));
     let forged = tls.issuer.sign(&json!({"alg": "ES256", "kid": key}), &claims);
     let wrongly_signed = TokenIssuer::new("k1").token(WEB);
+    assert_eq!(tls.get(&tls.issuer.token(WEB), "/api/v1/pods").code, 200, "the server has the keys");
     // Without its rights, the server gives the key's name as the reason.
     tls.api_server.as_ref().unwrap().grant_rights(false);
     for _ in 0..3 {
