@@ -5,7 +5,7 @@ use super::entry::{self, ContainerProgress, bare_id};
 use super::facts::{Role, SpecContainer};
 use super::forgotten::is_later;
 use super::view::{Container, RunState};
-use super::{Context, exit, probes, resources, v1};
+use super::{Context, exit, messages, probes, resources, v1};
 
 const LOST_WHEN_TERMINATED: &str = "The container could not be located when the pod was terminated";
 // The kubelet writes two spaces.
@@ -142,7 +142,7 @@ fn from_runtime(
         RunState::Created => not_started_state(last),
         RunState::Running => convert::running_state(newest),
         RunState::Exited => v1::ContainerState {
-            terminated: Some(convert::terminated(newest, runtime_name)),
+            terminated: Some(messages::terminated(context, newest)),
             ..Default::default()
         },
         RunState::Unknown => match last.and_then(|last| lost_exit(last, newest)) {
@@ -166,6 +166,7 @@ fn from_runtime(
     };
     let is_running = state.running.is_some();
     let probes = probes::started_and_ready(context, spec, newest, &state);
+    let granted = resources::granted(context, spec);
     v1::ContainerStatus {
         name: Some(spec.name.to_owned()),
         last_state: Some(v1::ContainerState { terminated: last_state, ..Default::default() }),
@@ -176,8 +177,8 @@ fn from_runtime(
         image_id: convert::non_empty(&newest.image_ref),
         container_id: Some(convert::container_id(runtime_name, newest)),
         started: probes.is_started,
-        allocated_resources: resources::allocated(spec),
-        resources: resources::effective(spec, newest, is_running, last),
+        resources: resources::effective(&granted, newest, is_running, last),
+        allocated_resources: granted.allocated,
         volume_mounts: convert::volume_mounts(spec, &newest.mounts, last),
         user: newest.user.as_ref().map(convert::user),
         allocated_resources_status: last
@@ -196,7 +197,7 @@ fn last_terminated(
     let second =
         context.inputs.runtime.named(spec.name).nth(1).filter(|second| second.state == RunState::Exited);
     if let Some(second) = second {
-        return Some(convert::terminated(second, context.inputs.runtime_name));
+        return Some(messages::terminated(context, second));
     }
     let last = last?;
     // `last` may be about a container that the runtime has removed. Its exit counts only if it ran before this one.

@@ -1,9 +1,35 @@
-//! Limits the size of termination messages, so that a pod's status does not grow with what its containers write.
+//! Termination messages: keeps those that were shown, and limits their size, so that a pod's status does not grow with
+//! what its containers write.
 
-use super::{entry, v1};
+use super::view::Container;
+use super::{Context, convert, entry, v1};
 
 /// The limit for all termination messages of a pod together.
 const MAX_POD_BYTES: usize = 12 * 1024;
+
+/// Returns how a container ended, with the message that is known for it.
+///
+/// The message is in files of the kubelet, which this server cannot read in a DaemonSet, and which are removed some
+/// time. So the kubelet's message comes first, and one that was shown does not get shorter.
+pub(super) fn terminated(context: &Context<'_>, container: &Container) -> v1::ContainerStateTerminated {
+    let mut terminated = convert::terminated(container, context.inputs.runtime_name);
+    let shown =
+        || message_in(context.inputs.previous, container).filter(|it| it.starts_with(&*container.message));
+    if let Some(message) = message_in(context.inputs.last_base, container).or_else(shown) {
+        terminated.message = Some(message.to_owned());
+    }
+    terminated
+}
+
+/// The message that a status has for the exit of this container. That of an unknown exit is only a placeholder.
+fn message_in<'a>(status: Option<&'a v1::PodStatus>, container: &Container) -> Option<&'a str> {
+    let entry = entry::find(status, &container.name)?;
+    let exits = [entry::terminated(entry), entry::last_terminated(entry)].into_iter().flatten();
+    exits
+        .filter(|exit| entry::bare_id(exit.container_id()) == container.id.as_str())
+        .find(|exit| exit.reason() != convert::UNKNOWN && !exit.message().is_empty())
+        .map(|exit| exit.message())
+}
 
 /// Truncates every termination message of the pod to an equal share of the limit.
 pub(super) fn limit(status: &mut v1::PodStatus) {

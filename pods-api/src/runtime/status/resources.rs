@@ -5,7 +5,7 @@ use pods_api_proto::runtime::v1::LinuxContainerResources;
 use super::entry;
 use super::facts::{Role, SpecContainer};
 use super::view::Container;
-use super::{ApiQuantity, ResourceList, v1};
+use super::{ApiQuantity, Context, ResourceList, v1};
 use crate::wire::Quantity;
 
 /// The smallest CPU limit that a cgroup can express, in thousandths of a CPU.
@@ -14,22 +14,47 @@ const MIN_CPU_LIMIT_MILLI: i128 = 10;
 const MIN_CPU_SHARES: i128 = 2;
 const SHARES_PER_CPU: i128 = 1024;
 
-/// `allocatedResources`: the requests in the spec.
-pub(super) fn allocated(container: &SpecContainer<'_>) -> ResourceList {
-    match container.role {
-        Role::Ephemeral => ResourceList::new(),
-        _ => container.resources.map(|resources| resources.requests.clone()).unwrap_or_default(),
-    }
+/// The resources that the kubelet has granted to a container.
+#[derive(Debug, Default)]
+pub(super) struct Granted<'a> {
+    /// `allocatedResources`.
+    pub(super) allocated: ResourceList,
+    pub(super) resources: Option<&'a v1::ResourceRequirements>,
 }
 
-/// `resources`: those in the spec. For a running container, the runtime's values replace them where they differ.
+/// Finds what the kubelet has granted. After a resize, the spec has only what the user wants. So the spec counts only
+/// until the kubelet has reported the container.
+pub(super) fn granted<'a>(context: &Context<'a>, container: &SpecContainer<'a>) -> Granted<'a> {
+    if let Some(base) = context.inputs.last_base {
+        let shows_resources =
+            |entry: &&v1::ContainerStatus| entry.resources.is_some() || !entry.allocated_resources.is_empty();
+        // A kubelet that cannot resize containers reports them without resources.
+        let reported = entry::find(Some(base), container.name)
+            .filter(|entry| shows_resources(entry) || !entry.container_id().is_empty());
+        let shown = || entry::find(context.inputs.previous, container.name).filter(shows_resources);
+        if let Some(entry) = reported.or_else(shown) {
+            return Granted {
+                allocated: entry.allocated_resources.clone(),
+                resources: entry.resources.as_ref(),
+            };
+        }
+        if base.conditions.iter().any(|condition| condition.r#type() == "PodResizePending") {
+            return Granted::default();
+        }
+    }
+    let requests =
+        container.resources.filter(|_| container.role != Role::Ephemeral).map(|it| it.requests.clone());
+    Granted { allocated: requests.unwrap_or_default(), resources: container.resources }
+}
+
+/// `resources`: the granted ones. For a running container, the runtime's values replace them where they differ.
 pub(super) fn effective(
-    container: &SpecContainer<'_>,
+    granted: &Granted<'_>,
     newest: &Container,
     is_running: bool,
     last: Option<&v1::ContainerStatus>,
 ) -> Option<v1::ResourceRequirements> {
-    let spec = container.resources?;
+    let spec = granted.resources?;
     let mut resources = spec.clone();
     if !is_running {
         return Some(resources);
