@@ -18,8 +18,11 @@ fn main() -> anyhow::Result<()> {
     println!("cargo::rerun-if-changed=k8s.io");
     let mut schemas = generate(SCHEMAS, "schemas.rs")?;
     declare_pods(&mut schemas);
-    generate(RUNTIME_SCHEMAS, "runtime_schemas.rs")?;
+    let mut runtime_schemas = generate(RUNTIME_SCHEMAS, "runtime_schemas.rs")?;
+    runtime_schemas.file.iter_mut().for_each(|file| file.source_code_info = None);
     let out = std::path::PathBuf::from(std::env::var_os("OUT_DIR").context("OUT_DIR is not set")?);
+    std::fs::write(out.join("runtime_descriptors.bin"), runtime_schemas.encode_to_vec())
+        .context("writing the descriptor set of the runtimes")?;
     std::fs::write(out.join("descriptors.bin"), schemas.encode_to_vec()).context("writing the descriptor set")
 }
 

@@ -5,6 +5,7 @@
 
 mod check;
 mod clients;
+mod decoding;
 mod error;
 mod health;
 mod kubelet_socket;

@@ -30,3 +30,7 @@ pub mod documented {
 
 /// An encoded `google.protobuf.FileDescriptorSet` with the services of this server and all their messages.
 pub static DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
+/// An encoded `google.protobuf.FileDescriptorSet` with the services of container runtimes.
+pub static RUNTIME_DESCRIPTOR_SET: &[u8] =
+    include_bytes!(concat!(env!("OUT_DIR"), "/runtime_descriptors.bin"));

@@ -64,7 +64,9 @@ impl RunningSources {
         let container_runtime = runtime.transpose().map_err(AppError::start("the runtime thread"))?;
 
         let upstream = config.upstream.as_ref().map(|socket| {
-            upstream::spawn(UpstreamConfig::new(socket.clone()), upstream_hints.clone(), to_store.clone())
+            let undecodable = store.stats().undecodable_kubelet_pods.clone();
+            let upstream_config = UpstreamConfig { undecodable, ..UpstreamConfig::new(socket.clone()) };
+            upstream::spawn(upstream_config, upstream_hints.clone(), to_store.clone())
         });
         let upstream = upstream.transpose().map_err(AppError::start("the upstream thread"))?;
 
@@ -88,7 +90,9 @@ impl RunningSources {
         let api_server = node.api_server.map(|mut access| {
             let address = Arc::clone(&api_server_address);
             let state_directory = config.state_directory.clone();
-            let api_config = ApiServerConfig { state_directory, ..ApiServerConfig::new(node.name.clone()) };
+            let undecodable = store.stats().undecodable_api_pods.clone();
+            let api_config =
+                ApiServerConfig { state_directory, undecodable, ..ApiServerConfig::new(node.name.clone()) };
             let connect = move || {
                 let client = access.client();
                 address.store(Arc::new(access.address()));

@@ -7,6 +7,7 @@ use std::time::Instant;
 use prometheus_client::registry::Registry;
 
 use super::clients::ClientServer;
+use super::decoding;
 use super::kubelet_socket::KubeletSocket;
 use super::kubernetes::KubernetesEndpoint;
 use super::own_socket::OwnSocket;
@@ -15,7 +16,7 @@ use super::sources::SourceReports;
 use crate::grpc::GrpcServer;
 use crate::kernel::{EbpfState, KernelView};
 use crate::metrics;
-use crate::pod::SourceId;
+use crate::pod::{SourceId, shows_running_container};
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
 use crate::source::upstream::UpstreamLink;
 use crate::transport::{ReactorMonitor, ReactorStatus};
@@ -71,6 +72,7 @@ impl StatusView {
             Err(reason) => format!("not used: {reason}"),
         };
         let mut checks = self.sources();
+        checks.extend(decoding::check(self.service.store.stats(), self.sources.container_runtime.as_deref()));
         checks.extend(self.sources.save.as_ref().map(|report| {
             let report = report.load();
             let state = if report.problem.is_none() { CheckState::Ok } else { CheckState::Degraded };
@@ -130,7 +132,18 @@ impl StatusView {
             checks.push(source(SourceId::Manifest, works, detail));
         }
         if let Some(report) = self.sources.container_runtime.as_ref().map(|source| source.report()) {
-            checks.push(source(SourceId::Cri, report.is_answering(), report.summary(now)));
+            let store = &self.service.store;
+            let lacks_pods = report.is_answering()
+                && !waiting.contains(&SourceId::Cri.as_str())
+                && !store.stats().is_runtime_confirmed()
+                && store.load().iter().any(|pod| shows_running_container(pod.pod_bytes()));
+            let mut detail = report.summary(now);
+            if lacks_pods {
+                detail += "\n    it has none of the pods that the kubelet reports as running, so their status is the \
+                           kubelet's: give the socket of the kubelet's runtime with --cri-socket; if pods-api runs in \
+                           a container, mount the socket's directory";
+            }
+            checks.push(source(SourceId::Cri, report.is_answering() && !lacks_pods, detail));
         }
         checks
     }
@@ -162,7 +175,11 @@ impl StatusView {
         metrics::refusals(scrape, refusals)?;
         metrics::shares(scrape, shares)?;
         metrics::watch(scrape, hub)?;
-        metrics::store(scrape, store)?;
+        metrics::store(
+            scrape,
+            store,
+            decoding::total(store.stats(), self.sources.container_runtime.as_deref()),
+        )?;
         let SourceReports { api_server, upstream, manifests, container_runtime, .. } = &self.sources;
         let ages = [
             (SourceId::ApiServer, api_server.as_ref().and_then(|it| it.load().last_response)),

@@ -15,7 +15,6 @@ use pods_api_proto::podsapi::v1::WhoAmIRequest;
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
 use pods_api_proto::v1alpha1::{GetPodRequest, ListPodsRequest, WatchPodsEvent, WatchPodsRequest};
-use prost::Message as _;
 use serde_json::Value;
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
@@ -116,12 +115,12 @@ impl PodClient {
 
     /// Whether a pod is selected.
     pub(super) fn selects(&self, pod: &Bytes) -> Result<bool, ClientError> {
-        Ok(self.selection.matches(&Pod::decode(pod.clone())?, pod))
+        Ok(self.selection.matches(&wire::decode_pod(pod)?, pod))
     }
 
     /// Decodes a pod and removes fields that were not requested.
     pub(super) fn decode(&self, bytes: Bytes) -> Result<ShownPod, ClientError> {
-        let pod = Pod::decode(bytes.clone())?;
+        let pod = wire::decode_pod(&bytes)?;
         let mut shown = ShownPod::new(bytes, pod, &self.visible);
         if !self.fields.is_all() {
             let mut cut = Vec::new();

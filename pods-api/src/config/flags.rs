@@ -91,7 +91,7 @@ pub struct ServeArgs {
     /// begin with a dot, as for the kubelet]
     #[arg(long, env = "PODS_API_MANIFEST_EXTENSIONS", value_delimiter = ',', value_name = "LIST", help_heading = SOURCES)]
     pub(super) manifest_extensions: Vec<String>,
-    /// Socket of the container runtime. `auto` is the first that answers of those of containerd, CRI-O, cri-dockerd,
+    /// Socket of the container runtime. `auto` is the one with pods among those of containerd, CRI-O, cri-dockerd,
     /// k3s, RKE2, k0s and MicroK8s; `none` is for a machine without a container runtime
     #[arg(long, env = "PODS_API_CRI_SOCKET", default_value = "auto", value_name = "PATH", help_heading = SOURCES)]
     pub(super) cri_socket: String,

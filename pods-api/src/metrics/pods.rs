@@ -38,8 +38,8 @@ pub(crate) fn watch(scrape: &mut Scrape<'_>, hub: &Hub) -> fmt::Result {
     )
 }
 
-/// The served pods and the store's work.
-pub(crate) fn store(scrape: &mut Scrape<'_>, store: &PodStore) -> fmt::Result {
+/// The served pods and the store's work. `undecodable` counts the failures of the store and of all sources.
+pub(crate) fn store(scrape: &mut Scrape<'_>, store: &PodStore, undecodable: u64) -> fmt::Result {
     let (stats, snapshot) = (store.stats(), store.load());
     scrape.gauge(
         "pods_api_ready",
@@ -64,7 +64,7 @@ pub(crate) fn store(scrape: &mut Scrape<'_>, store: &PodStore) -> fmt::Result {
         "Events published, by type",
         ChangeKind::ALL.map(|kind| ([("type", kind.as_str())], stats.events(kind))),
     )?;
-    scrape.counter("pods_api_pods_rejected", "Pods from sources that did not decode", stats.rejected())?;
+    scrape.counter("pods_api_pods_rejected", "Pods from sources that did not decode", undecodable)?;
     let publish = stats.publish_histogram();
     scrape.histogram(
         "pods_api_publish_seconds",

@@ -4,6 +4,9 @@
 //! source or the runtime reports a change, the trait object derives the pod's status from the newest state of both. A
 //! pod that has left its source stays until its containers have ended.
 //!
+//! A node can have several runtimes, and the server may have reached the wrong one. So until the runtime has had one of
+//! the sources' pods, it does not contradict the kubelet's containers.
+//!
 //! The store's thread owns this state.
 
 use std::collections::HashMap;
@@ -17,7 +20,7 @@ use super::container::ContainerRef;
 use super::id::PodUid;
 use super::kubelet_identity::KubeletIdentity;
 use super::record::Record;
-use super::reported::{ReportedStatus, shows_running_container, status_of};
+use super::reported::{ReportedStatus, names_container, shows_running_container, status_of};
 use super::update::SourcePod;
 use super::writer::Now;
 use crate::wire::varint::last_field;
@@ -75,6 +78,8 @@ pub struct LiveInputs<'a> {
 pub(super) struct LivePods {
     /// Whether clients wait for the first complete list of the runtime.
     is_awaited: bool,
+    /// Whether the runtime has had one of the sources' pods.
+    is_confirmed: bool,
     statuses: HashMap<PodUid, Arc<dyn LiveStatus>>,
     /// The state of every other pod. `None` until the runtime has been read completely.
     absent: Option<Arc<dyn LiveStatus>>,
@@ -95,6 +100,15 @@ impl LivePods {
     /// Stops waiting for the first list of the runtime, if other sources know the status of pods. Returns whether it did.
     pub(super) fn stop_waiting(&mut self) -> bool {
         !self.reported.is_empty() && std::mem::take(&mut self.is_awaited)
+    }
+
+    /// Records whether the runtime has one of these pods of the sources. Returns whether it does for the first time.
+    pub(super) fn confirm<'a>(&mut self, mut pods: impl Iterator<Item = &'a SourcePod>) -> bool {
+        let is_present = |live: &Arc<dyn LiveStatus>| live.is_running() || !live.containers().is_empty();
+        let is_first =
+            !self.is_confirmed && pods.any(|pod| self.statuses.get(&pod.uid).is_some_and(is_present));
+        self.is_confirmed |= is_first;
+        is_first
     }
 
     /// Updates the state of some pods. Returns their UIDs.
@@ -188,7 +202,9 @@ impl LivePods {
             node_addresses: &self.node_addresses,
             now,
         };
-        match live.status(&inputs) {
+        // Derive the status in any case, because that requests a read of containers that the runtime has not shown.
+        let counts = self.is_confirmed || !base.is_some_and(|base| names_container(&base.pod));
+        match live.status(&inputs).filter(|_| counts) {
             Some(status) => pod.with_status(&status),
             None => with_status_of(pod, base),
         }
@@ -218,10 +234,15 @@ fn with_deletion_timestamp(pod: &Bytes, now: Now) -> Result<Bytes, DecodeError> 
     if view.deletion_timestamp.is_some() {
         return Ok(pod.clone());
     }
-    let grace = last_field(view.spec, number::SPEC_TERMINATION_GRACE_PERIOD).and_then(|field| field.varint());
-    // Negative values mean 0.
-    let grace = grace.map_or(DEFAULT_GRACE_PERIOD_SECONDS, |seconds| seconds.cast_signed().max(0));
-    PodEdit::new(pod).deletion_timestamp(now.unix_seconds.saturating_add(grace)).finish()
+    PodEdit::new(pod)
+        .deletion_timestamp(now.unix_seconds.saturating_add(grace_period_seconds(&view)))
+        .finish()
+}
+
+/// `terminationGracePeriodSeconds`, or its default. Negative values mean 0.
+pub(super) fn grace_period_seconds(pod: &PodView<'_>) -> i64 {
+    let grace = last_field(pod.spec, number::SPEC_TERMINATION_GRACE_PERIOD).and_then(|field| field.varint());
+    grace.map_or(DEFAULT_GRACE_PERIOD_SECONDS, |seconds| seconds.cast_signed().max(0))
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@
 //!
 //! - **A pod of the API server** exists as long as the API server has it, and its metadata and spec come from there. The
 //!   kubelet may list a pod that the API server has not reported yet. While the API server is not connected, a pod that
-//!   leaves the kubelet's list is gone.
+//!   leaves the kubelet's list is gone. A pod that one of the two has dropped returns if that one reports it again. The
+//!   API server has the last word, see [`SourcePods::settle`].
 //! - **A static pod** is published by [`StaticPods`](super::static_pods::StaticPods) as a pod of the manifests. Here the
 //!   API server's mirror and the kubelet's list only provide its status.
 //! - **The status that the kubelet reported** comes from the kubelet. After the kubelet was disconnected, a status that
@@ -12,8 +13,10 @@
 //!
 //! Pure: the store's thread calls it and applies the result.
 
+mod dropped;
+
 use std::collections::{BTreeSet, HashMap};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
@@ -21,6 +24,10 @@ use super::id::PodUid;
 use super::reported::{ReportedStatus, has_kubelet_status, shows_running_container, start_time, status_of};
 use super::update::{SourceId, SourcePod};
 use crate::wire::PodView;
+use dropped::DroppedPods;
+
+/// How long the API server may take to send the changes that a new watch has missed, or that the kubelet has shown.
+const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 
 /// The pods of every source.
 #[derive(Debug, Default)]
@@ -31,6 +38,10 @@ pub(super) struct SourcePods {
     are_saved: bool,
     api_server: SourceConnection,
     kubelet: SourceConnection,
+    /// The pods that one source has dropped, and that the other one has not reported yet.
+    dropped: DroppedPods,
+    /// When [`SourcePods::settle`] is due.
+    settle_at: Option<Instant>,
 }
 
 /// The connection of a source.
@@ -51,8 +62,8 @@ struct KnownPod {
     pod: SourcePod,
     /// Whether it comes from the kubelet's own configuration.
     is_static: bool,
-    /// Whether the API server has deleted the pod. The kubelet lists it for a little longer.
-    is_deleted: bool,
+    /// Whether the other one of API server and kubelet has dropped the pod, so that this source seems to be behind.
+    is_dropped: bool,
     /// The last status that the kubelet reported through this source.
     status: Option<ReportedStatus>,
     /// If this static pod was deleted and created again with the same UID, its encoded start time before. A late status
@@ -95,42 +106,85 @@ impl SourcePods {
                 changed.insert(uid);
             }
         }
-        let known = &mut self.pods[source as usize];
         for pod in pods {
             let uid = pod.uid.clone();
-            let old = known.get(&uid);
+            let old = self.known(source, &uid);
             if old.is_none_or(|old| old.pod != pod) {
-                let new = KnownPod::new(source, pod, old, now);
-                known.insert(uid.clone(), new);
+                let is_new = old.is_none();
+                let mut new = KnownPod::new(source, pod, old, now);
+                if is_new && !new.is_static {
+                    new.is_dropped = self.record_arrival(source, &uid, now);
+                }
+                self.pods[source as usize].insert(uid.clone(), new);
                 changed.insert(uid);
             }
         }
         self.affected(changed)
     }
 
+    /// Records that a source has a pod that it did not have. Returns whether the other source has dropped that pod.
+    fn record_arrival(&mut self, source: SourceId, uid: &PodUid, now: Instant) -> bool {
+        let Some(other) = other_source(source) else { return false };
+        if let Some(known) = self.pods[other as usize].get_mut(uid) {
+            known.is_dropped = false;
+        }
+        let is_dropped = self.dropped.take(uid) == Some(other);
+        if is_dropped && source == SourceId::ApiServer {
+            self.settle_at = Some(now + CATCH_UP_TIME);
+        }
+        is_dropped
+    }
+
     fn remove(&mut self, source: SourceId, uid: &PodUid) -> bool {
         let Some(removed) = self.pods[source as usize].remove(uid) else { return false };
-        match source {
-            _ if removed.is_static => {}
-            SourceId::ApiServer => {
-                if let Some(listed) = self.pods[SourceId::Upstream as usize].get_mut(uid) {
-                    listed.is_deleted = true;
-                }
-            }
-            SourceId::Upstream if self.api_server != SourceConnection::Connected => {
-                self.pods[SourceId::ApiServer as usize].remove(uid);
-            }
-            _ => {}
+        let Some(other) = other_source(source).filter(|_| !removed.is_static) else { return true };
+        let decides = source == SourceId::ApiServer || self.api_server != SourceConnection::Connected;
+        match self.pods[other as usize].get_mut(uid) {
+            Some(known) => known.is_dropped = decides,
+            // If both have dropped the pod, neither is behind.
+            None if removed.is_dropped => {}
+            None => self.dropped.insert(uid.clone(), source),
         }
         true
     }
 
+    /// When [`SourcePods::settle`] has something to do.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.settle_at
+    }
+
+    /// Lets the API server decide once it has had time to catch up.
+    ///
+    /// A pod that it still has exists, although the kubelet dropped it: a kubelet that has just started lists too few
+    /// pods, and a watch that continues does not send them again. A pod that only a disconnected kubelet has is gone.
+    pub(super) fn settle(&mut self, now: Instant) -> AffectedPods {
+        if self.settle_at.take_if(|at| *at <= now).is_none() || self.api_server != SourceConnection::Connected
+        {
+            return AffectedPods::new();
+        }
+        // `pods` has the order of `SourceId`.
+        let [api_pods, listed, ..] = &mut self.pods;
+        let mut changed = BTreeSet::new();
+        for (uid, known) in api_pods.iter_mut().filter(|(_, known)| known.is_dropped) {
+            known.is_dropped = false;
+            changed.insert(uid.clone());
+        }
+        if matches!(self.kubelet, SourceConnection::Failed { .. }) {
+            let is_gone = |uid: &PodUid, known: &mut KnownPod| {
+                !known.is_static && !known.is_dropped && !api_pods.contains_key(uid)
+            };
+            changed.extend(listed.extract_if(is_gone).map(|(uid, _)| uid));
+        }
+        self.affected(changed)
+    }
+
     /// Records that a source is connected and up to date.
-    pub(super) fn connect(&mut self, source: SourceId) -> AffectedPods {
+    pub(super) fn connect(&mut self, source: SourceId, now: Instant) -> AffectedPods {
         match source {
             SourceId::ApiServer => {
                 self.api_server = SourceConnection::Connected;
                 self.are_saved = false;
+                self.settle_at = Some(now + CATCH_UP_TIME);
                 AffectedPods::new()
             }
             SourceId::Upstream => {
@@ -154,7 +208,10 @@ impl SourcePods {
     pub(super) fn disconnect(&mut self, source: SourceId, now: Instant) {
         match source {
             SourceId::ApiServer => self.api_server = SourceConnection::Failed { since: now },
-            SourceId::Upstream => self.kubelet = SourceConnection::Failed { since: now },
+            SourceId::Upstream => {
+                self.kubelet = SourceConnection::Failed { since: now };
+                self.settle_at.get_or_insert(now + CATCH_UP_TIME);
+            }
             SourceId::Manifest | SourceId::Cri => {}
         }
     }
@@ -182,11 +239,6 @@ impl SourcePods {
     pub(super) fn served(&self, uid: &PodUid) -> Option<SourcePod> {
         let known = self.api_pod(uid).or_else(|| self.known(SourceId::Manifest, uid));
         known.map(|known| known.pod.clone())
-    }
-
-    /// Whether the pod with this UID is one of the API server.
-    pub(super) fn is_api_pod(&self, uid: &PodUid) -> bool {
-        self.api_pod(uid).is_some()
     }
 
     /// The UIDs of all pods of all sources.
@@ -251,10 +303,8 @@ impl SourcePods {
     }
 
     fn api_pod(&self, uid: &PodUid) -> Option<&KnownPod> {
-        match self.known(SourceId::ApiServer, uid) {
-            Some(known) if !known.is_static => Some(known),
-            _ => self.known(SourceId::Upstream, uid).filter(|known| !known.is_static && !known.is_deleted),
-        }
+        let of = |source| self.known(source, uid).filter(|known| !known.is_static && !known.is_dropped);
+        of(SourceId::ApiServer).or_else(|| of(SourceId::Upstream))
     }
 
     /// Returns the current pods with these UIDs.
@@ -274,7 +324,7 @@ impl SourcePods {
 impl KnownPod {
     fn new(source: SourceId, pod: SourcePod, old: Option<&Self>, now: Instant) -> Self {
         if source == SourceId::Manifest {
-            return Self { pod, is_static: false, is_deleted: false, status: None, deleted_start_time: None };
+            return Self { pod, is_static: false, is_dropped: false, status: None, deleted_start_time: None };
         }
         let deleted_start_time = old.and_then(|old| old.deleted_start_time.as_ref());
         let deleted_start_time = deleted_start_time
@@ -292,11 +342,20 @@ impl KnownPod {
         };
         Self {
             is_static: is_static(&pod.pod),
-            is_deleted: old.is_some_and(|old| old.is_deleted),
+            is_dropped: old.is_some_and(|old| old.is_dropped),
             status,
             deleted_start_time,
             pod,
         }
+    }
+}
+
+/// The other source that has the pods of the API server.
+fn other_source(source: SourceId) -> Option<SourceId> {
+    match source {
+        SourceId::ApiServer => Some(SourceId::Upstream),
+        SourceId::Upstream => Some(SourceId::ApiServer),
+        SourceId::Manifest | SourceId::Cri => None,
     }
 }
 

@@ -26,6 +26,7 @@ mod table;
 #[doc(hidden)]
 pub mod testing;
 mod tombstone;
+mod undecodable;
 mod update;
 mod writer;
 
@@ -52,5 +53,6 @@ pub use writer::{EventSink, Now, StoreWriter};
 
 pub(crate) use mask_cache::MaskCache;
 pub(crate) use record::put_message_prefix;
-pub(crate) use reported::{has_kubelet_status, status_of};
+pub(crate) use reported::{has_kubelet_status, shows_running_container, status_of};
 pub(crate) use snapshot::SnapshotCursor;
+pub(crate) use undecodable::Undecodable;

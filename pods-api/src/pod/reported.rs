@@ -63,10 +63,16 @@ pub(super) fn start_time(pod: &[u8]) -> &[u8] {
 }
 
 /// Whether the pod's status has a running container.
-pub(super) fn shows_running_container(pod: &[u8]) -> bool {
+pub(crate) fn shows_running_container(pod: &[u8]) -> bool {
     container_statuses(status_of(pod).unwrap_or_default())
         .flat_map(|container| values_of(container, number::CONTAINER_STATE))
         .any(|state| last_field(state, number::STATE_RUNNING).is_some())
+}
+
+/// Whether the pod's status has the ID of a container, so that the kubelet's runtime has had the pod.
+pub(super) fn names_container(pod: &[u8]) -> bool {
+    container_statuses(status_of(pod).unwrap_or_default())
+        .any(|container| !text_of(container, number::CONTAINER_ID).is_empty())
 }
 
 /// Returns the kubelet's pod with the conditions that other programs have set in the API server. `None` if it has them

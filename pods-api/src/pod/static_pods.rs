@@ -10,8 +10,10 @@
 //!
 //! No I/O and no clock. The store's thread passes in updates and times.
 
+mod edit;
 mod entry;
 mod evidence;
+mod removed;
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -21,9 +23,9 @@ use smallvec::SmallVec;
 
 use super::id::{Namespace, PodName, PodUid};
 use super::update::SourcePod;
-use crate::wire::PodView;
-use crate::wire::annotations::CONFIG_SEEN;
-use entry::StaticPod;
+use edit::{Edit, EditAge};
+use entry::{RuntimeEvidence, StaticPod};
+use removed::RemovedPods;
 
 /// The kubelet starts an edited pod only 10 to 15 seconds after it began to stop the old one, so an edited manifest
 /// waits this many times longer for its UID.
@@ -50,16 +52,15 @@ pub(super) struct StaticPods {
     published: HashMap<PodUid, StaticPodKey>,
     /// Manifests that wait for their UID, and until when. `None` if the kubelet did not list the pod in that time.
     waiting: HashMap<StaticPodKey, Option<Instant>>,
-    /// The pods whose manifests were removed before a restart, each with the time at which the kubelet first saw it. The
-    /// kubelet and the mirror show such a pod for a while. If its manifest returns, the pod has a new time.
-    removed: HashMap<PodUid, String>,
+    /// The edits that the kubelet may not have applied yet.
+    edits: HashMap<StaticPodKey, Edit>,
+    removed: RemovedPods,
     /// The names whose pod may have changed. A name can occur twice.
     dirty: Vec<StaticPodKey>,
     first_set: FirstSet,
     /// Whether the kubelet is connected and has listed its pods.
     has_kubelet_list: bool,
-    /// Whether the container runtime has been read in full.
-    has_runtime: bool,
+    runtime: RuntimeEvidence,
 }
 
 /// Whether the first complete set of manifests has been published.
@@ -87,8 +88,8 @@ impl StaticPods {
     }
 
     /// Records the pods that were terminating before a restart.
-    pub(super) fn set_removed(&mut self, pods: &[SourcePod]) {
-        self.removed = pods.iter().filter_map(|pod| Some((pod.uid.clone(), first_seen(pod)?))).collect();
+    pub(super) fn set_removed(&mut self, pods: &[SourcePod], now: Instant) {
+        self.removed = RemovedPods::new(pods, now);
     }
 
     /// Replaces all manifests.
@@ -108,6 +109,7 @@ impl StaticPods {
             if let Some(entry) = self.pods.get_mut(&key).filter(|entry| entry.has_manifest(&uid)) {
                 entry.remove_manifest();
                 self.waiting.remove(&key);
+                self.edits.remove(&key);
                 self.dirty.push(key);
             }
         }
@@ -126,7 +128,8 @@ impl StaticPods {
         if let Some(old) = self.manifests.insert(pod.uid.clone(), key.clone())
             && let Some(entry) = self.pods.get_mut(&old)
         {
-            entry.manifest = None;
+            (entry.manifest, entry.edit_age) = (None, EditAge::New);
+            self.edits.remove(&old);
             self.dirty.push(old);
         }
         let entry = self.pods.entry(key.clone()).or_default();
@@ -138,6 +141,9 @@ impl StaticPods {
                 FirstSet::Missing | FirstSet::Published => now + wait,
             };
             self.waiting.insert(key.clone(), Some(until));
+            if !entry.versions.is_empty() {
+                self.edits.insert(key.clone(), Edit::new(now, entry.grace_period));
+            }
         } else {
             self.waiting.remove(key);
             // Another manifest may have this UID from a sandbox. It belongs to the one that states it.
@@ -153,7 +159,13 @@ impl StaticPods {
             FirstSet::Missing | FirstSet::Published => None,
         };
         let waits = self.waiting.values().flatten().filter(|_| !self.has_kubelet_list);
-        waits.copied().chain(first_set).min()
+        let edits = self.edits.values().map(Edit::next_due);
+        waits.copied().chain(first_set).chain(edits).chain(self.removed.next_due()).min()
+    }
+
+    /// Whether an update may have changed a pod since the last call of [`StaticPods::take_changes`].
+    pub(super) fn has_changes(&self) -> bool {
+        !self.dirty.is_empty()
     }
 
     /// Returns the changes since the last call, also those of manifests that have waited long enough for their UID.
@@ -162,6 +174,8 @@ impl StaticPods {
         if !self.has_kubelet_list && !self.waiting.is_empty() {
             self.end_waits(now);
         }
+        self.age_edits(now);
+        self.dirty.extend(self.removed.advance(now));
         let mut changes = StaticChanges::default();
         while let Some(key) = self.dirty.pop() {
             self.publish(&key, &mut changes);
@@ -183,6 +197,18 @@ impl StaticPods {
         if let Some(manifest) = entry.and_then(|entry| entry.manifest.as_mut()).filter(|it| it.pod == *pod) {
             manifest.pod = pod.clone();
         }
+    }
+
+    fn age_edits(&mut self, now: Instant) {
+        let (pods, dirty) = (&mut self.pods, &mut self.dirty);
+        self.edits.retain(|key, edit| {
+            let Some(entry) = pods.get_mut(key) else { return false };
+            if let Some(age) = edit.advance(now) {
+                entry.edit_age = age;
+                dirty.push(key.clone());
+            }
+            entry.edit_age < EditAge::Applied
+        });
     }
 
     fn end_waits(&mut self, now: Instant) {
@@ -212,12 +238,11 @@ impl StaticPods {
         if entry.has_kubelet_uid() {
             self.waiting.remove(key);
         }
-        let pod = entry.pod(self.waiting.contains_key(key), self.has_runtime).filter(|pod| {
+        let pod = entry.pod(self.waiting.contains_key(key), self.runtime).filter(|pod| {
             // A mirror with the UID of another static pod is not the kubelet's.
             let is_own = published.get(&pod.uid).is_none_or(|owner| owner == key);
-            let is_removed =
-                self.removed.get(&pod.uid).is_some_and(|seen| first_seen(pod).as_ref() == Some(seen));
-            entry.manifest.is_some() || (is_own && !is_removed)
+            entry.manifest.is_some()
+                || (is_own && !self.removed.hides(pod, entry.has_ready_sandbox(&pod.uid)))
         });
         if entry.published.as_ref() != pod.as_ref().map(|pod| &pod.uid) {
             if let Some(old) = entry.published.take() {
@@ -240,11 +265,6 @@ impl StaticPods {
             None => {}
         }
     }
-}
-
-/// When the kubelet first saw a pod, as it writes that time.
-fn first_seen(pod: &SourcePod) -> Option<String> {
-    Some(PodView::parse(&pod.pod).ok()?.annotation(CONFIG_SEEN)?.into_owned())
 }
 
 #[cfg(test)]

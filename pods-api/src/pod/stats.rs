@@ -1,9 +1,11 @@
 //! The store's counters, for metrics. The store's thread writes them, and any thread reads them.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::change::ChangeKind;
+use super::undecodable::Undecodable;
 
 /// The upper bounds of the buckets of [`PublishHistogram`], in seconds. One more bucket has no upper bound.
 pub const PUBLISH_SECONDS: [f64; 8] = [0.000_01, 0.000_05, 0.000_1, 0.000_5, 0.001, 0.005, 0.025, 0.1];
@@ -12,7 +14,12 @@ pub const PUBLISH_SECONDS: [f64; 8] = [0.000_01, 0.000_05, 0.000_1, 0.000_5, 0.0
 #[derive(Debug, Default)]
 pub struct StoreStats {
     events: [AtomicU64; 3],
-    rejected: AtomicU64,
+    /// The pods that the store has rejected.
+    pub(crate) rejected: Undecodable,
+    /// The pods that these two sources have skipped. Their threads record them.
+    pub(crate) undecodable_api_pods: Arc<Undecodable>,
+    pub(crate) undecodable_kubelet_pods: Arc<Undecodable>,
+    is_runtime_confirmed: AtomicBool,
     publish_buckets: [AtomicU64; PUBLISH_SECONDS.len() + 1],
     publish_nanoseconds: AtomicU64,
 }
@@ -34,7 +41,12 @@ impl StoreStats {
 
     /// The pods of sources that were rejected because they cannot be decoded.
     pub fn rejected(&self) -> u64 {
-        self.rejected.load(Ordering::Relaxed)
+        self.rejected.total()
+    }
+
+    /// Whether the container runtime has had one of the served pods. If not, it may not be the kubelet's runtime.
+    pub fn is_runtime_confirmed(&self) -> bool {
+        self.is_runtime_confirmed.load(Ordering::Relaxed)
     }
 
     /// The durations of publications, from the first update of a batch until all watches are notified.
@@ -49,8 +61,8 @@ impl StoreStats {
         self.events[kind as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn count_rejected(&self) {
-        self.rejected.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn confirm_runtime(&self) {
+        self.is_runtime_confirmed.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn count_publication(&self, took: Duration) {

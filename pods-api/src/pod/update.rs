@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::id::{Namespace, PodName, PodUid};
 use super::live::LiveStatus;
-use crate::wire::PodEdit;
+use crate::wire::{PodEdit, canonical_pod};
 
 /// A configured origin of pods. Its text is the name used by `--sources`, `--require`, `/readyz` and metrics. If
 /// several sources have a pod, the first one in this order provides its metadata and spec.
@@ -58,6 +58,15 @@ impl SourcePod {
     /// buffer, which would otherwise stay in memory.
     pub(crate) fn new(uid: PodUid, namespace: Namespace, name: PodName, pod: &[u8]) -> Self {
         Self { uid, namespace, name, is_uid_provisional: false, pod: Bytes::copy_from_slice(pod) }
+    }
+
+    /// Brings a saved pod into canonical form. An earlier version of this server saved text that is not UTF-8.
+    pub(super) fn canonical(self) -> Self {
+        match canonical_pod(&self.pod) {
+            Ok(pod) => Self { pod, ..self },
+            // The store rejects and reports malformed pods.
+            Err(_) => self,
+        }
     }
 
     /// Replaces the status. `status` is an encoded PodStatus.

@@ -82,6 +82,8 @@ pub struct StoreWriter<S> {
     static_pods: StaticPods,
     live: LivePods,
     table: PodTable,
+    /// How many more pods than names the table has. Usually none, and then a change needs no search by name.
+    namesakes: usize,
     tombstones: Tombstones,
     tombstones_kept_for: Duration,
     revision: Revision,
@@ -110,6 +112,7 @@ impl<S: EventSink> StoreWriter<S> {
             static_pods: StaticPods::new(config.static_uid_wait),
             live: LivePods::new(config.required.contains(&SourceId::Cri)),
             table: PodTable::default(),
+            namesakes: 0,
             tombstones: Tombstones::default(),
             tombstones_kept_for: config.tombstones_kept_for,
             revision,
@@ -132,7 +135,9 @@ impl<S: EventSink> StoreWriter<S> {
             self.update_table(affected, now);
             self.apply_static_pods(now);
         }
-        // Do this also without an update, because a static pod may have waited long enough for its UID.
+        // Do this also without an update, because both wait for a certain time.
+        let affected = self.sources.settle(now.instant);
+        self.update_table(affected, now);
         self.apply_static_pods(now);
         let expired = self.tombstones.expire(now.instant, self.tombstones_kept_for);
         if expired || std::mem::take(&mut self.is_reindexed) || !self.changes.is_empty() {
@@ -150,20 +155,25 @@ impl<S: EventSink> StoreWriter<S> {
         }
         let affected = self.sources.change(SourceId::Manifest, pods, gone, now.instant);
         self.update_table(affected, now);
+        // These pods may have confirmed the runtime, which affects other static pods.
+        if self.static_pods.has_changes() {
+            self.apply_static_pods(now);
+        }
     }
 
-    /// When to call [`StoreWriter::apply`] without an update: a tombstone expires, or a static pod no longer waits
-    /// for its UID.
+    /// When to call [`StoreWriter::apply`] without an update: a tombstone expires, a static pod no longer waits
+    /// for its UID, or the API server has had time to confirm what the kubelet reported.
     pub fn next_due(&self) -> Option<Instant> {
         let expiry = self.tombstones.oldest().map(|left| left + self.tombstones_kept_for);
-        expiry.into_iter().chain(self.static_pods.next_due()).min()
+        expiry.into_iter().chain(self.static_pods.next_due()).chain(self.sources.next_due()).min()
     }
 
     /// Deletes, adds and modifies pods, in this order. So if a new pod has the name of an old one, DELETED comes
     /// before ADDED.
     fn update_table(&mut self, affected: AffectedPods, now: Now) {
         let (mut added, mut modified) = (Vec::new(), Vec::new());
-        for (uid, pod) in affected {
+        for (uid, pod) in self.confirm_runtime(affected) {
+            self.stats.rejected.resolve(uid.as_str());
             let served = self.table.get(uid.as_str()).cloned();
             let last = served.clone().or_else(|| self.deleted_while_starting(&uid));
             let pod = self.live.keep_while_running(&uid, pod, last.as_deref(), now);
@@ -177,9 +187,6 @@ impl<S: EventSink> StoreWriter<S> {
                     self.delete(&uid, now);
                     added.push((pod, None));
                 }
-                // A deleted pod of the API server never returns. This source has not removed it yet.
-                (None, Some(_))
-                    if self.tombstones.get(uid.as_str()).is_some() && self.sources.is_api_pod(&uid) => {}
                 (None, Some(pod)) => added.push((pod, None)),
                 (None, None) => {}
             }
@@ -189,6 +196,19 @@ impl<S: EventSink> StoreWriter<S> {
             let pod = self.live.with_live_status(pod, base.as_ref(), served.as_deref(), now);
             self.upsert(&pod, served.as_deref(), now);
         }
+    }
+
+    /// Notices when the runtime has one of the sources' pods for the first time. From then on, it also counts where it
+    /// lacks a pod, so this returns all pods in place of the affected ones.
+    fn confirm_runtime(&mut self, affected: AffectedPods) -> AffectedPods {
+        if !self.live.confirm(affected.iter().filter_map(|(_, pod)| pod.as_ref())) {
+            return affected;
+        }
+        self.stats.confirm_runtime();
+        self.static_pods.confirm_runtime();
+        let mut uids = self.sources.uids();
+        uids.extend(affected.into_iter().map(|(uid, _)| uid));
+        self.sources.affected(uids)
     }
 
     /// The last state of a pod that has left before it had a container. If someone deletes a pod by force while the
@@ -210,10 +230,9 @@ impl<S: EventSink> StoreWriter<S> {
             }
             return;
         }
-        // When a pod replaces another one of its name, clients of the Kubernetes API get two events. The deletion of
-        // the old pod has the revision in between.
-        let replaces = served.is_none() && self.table.by_name(&pod.namespace, &pod.name).next().is_some();
-        let revision = Revision(self.revision.0 + 1 + u64::from(replaces));
+        let shares_name = (served.is_none() || self.namesakes > 0)
+            && self.table.by_name(&pod.namespace, &pod.name).any(|other| *other.uid() != pod.uid);
+        let revision = self.next_revision(shares_name);
         // A static pod can return with its UID.
         let left = || {
             let left = &self.tombstones.get(pod.uid.as_str())?.record;
@@ -223,12 +242,13 @@ impl<S: EventSink> StoreWriter<S> {
         let record = match Record::new(pod, &containers, old, revision, &self.meter) {
             Ok(record) => Arc::new(record),
             Err(error) => {
-                self.stats.count_rejected();
+                self.stats.rejected.record(pod.uid.as_str(), &error);
                 tracing::warn!(uid = %pod.uid, namespace = %pod.namespace, name = %pod.name, %error, "rejected a pod that does not decode");
                 return;
             }
         };
         self.revision = revision;
+        self.namesakes += usize::from(served.is_none() && shares_name);
         let shared = record.pod();
         self.sources.share(record.uid(), &shared);
         self.static_pods.share(record.namespace(), record.name(), &shared);
@@ -238,6 +258,14 @@ impl<S: EventSink> StoreWriter<S> {
             None => PodChange::added(record, now.unix_seconds),
         };
         self.record_change(change);
+    }
+
+    /// The revision of the next change. `shares_name` is whether another pod has the name of the changed one.
+    ///
+    /// Clients of the Kubernetes API see one pod of a name. If there are several, a change can replace that pod with
+    /// another one, which takes two events. So this leaves out one revision for the first of them.
+    fn next_revision(&self, shares_name: bool) -> Revision {
+        Revision(self.revision.0 + 1 + u64::from(shares_name))
     }
 
     /// Adds containers and sandboxes to the index that the pod's status does not have, such as a new sandbox. The pod
@@ -251,7 +279,10 @@ impl<S: EventSink> StoreWriter<S> {
 
     fn delete(&mut self, uid: &PodUid, now: Now) {
         let Some(old) = self.table.remove(uid.as_str()) else { return };
-        self.revision.0 += 1;
+        let shares_name =
+            self.namesakes > 0 && self.table.by_name(old.namespace(), old.name()).next().is_some();
+        self.namesakes -= usize::from(shares_name);
+        self.revision = self.next_revision(shares_name);
         self.sources.record_deletion(uid);
         self.tombstones.insert(Tombstone { record: old.clone(), deleted: self.revision, left: now.instant });
         self.record_change(PodChange::deleted(old, self.revision, now.unix_seconds));

@@ -17,7 +17,7 @@ use prost::Message as _;
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
-use super::cri::{CriClient, RuntimeVersion};
+use super::cri::{CriClient, RuntimeVersion, subscribe};
 use super::status::{Exit, UnixNanos};
 use crate::pod::ContainerId;
 
@@ -110,9 +110,8 @@ pub(super) async fn follow(
             forward(source, service.subscribe(request), containerd_event, &messages).await
         }
         EventSource::Cri => {
-            let mut service = client.service;
-            let request = cri::GetEventsRequest {};
-            forward(source, service.get_container_events(request), cri_event, &messages).await
+            let subscription = subscribe(&client.channel, "GetContainerEvents", cri::GetEventsRequest {});
+            forward(source, subscription, cri_event, &messages).await
         }
         EventSource::None => Ok(()),
     };

@@ -54,11 +54,13 @@ impl LivePod {
 
 impl LiveStatus for LivePod {
     fn status(&self, inputs: &LiveInputs<'_>) -> Option<Bytes> {
-        let pod = v1::Pod::decode(inputs.pod)
-            .inspect_err(|error| tracing::debug!(%error, "cannot decode a pod; it keeps its status"))
-            .ok()?;
+        // A status without the kubelet's part would be wrong, so the pod then keeps the status of its source.
+        let decoded = v1::Pod::decode(inputs.pod).and_then(|pod| {
+            let base = inputs.base.and_then(|base| status_of(&base.pod));
+            Ok((pod, base.map(v1::PodStatus::decode).transpose()?))
+        });
+        let (pod, base) = self.context.status.undecodable_pods.check(inputs.pod, decoded).ok()?;
         let decode = |pod: &[u8]| v1::PodStatus::decode(status_of(pod)?).ok();
-        let base = inputs.base.and_then(|base| decode(&base.pod));
         let last_base = inputs.last_base.filter(|_| base.is_none()).and_then(|last| decode(&last.pod));
         let previous = inputs.previous.and_then(decode);
         let base_bytes = inputs.base.filter(|_| base.is_some()).and_then(|base| status_of(&base.pod));
@@ -229,6 +231,9 @@ mod tests {
     fn invalid_pod_has_no_status() {
         let live = live(running());
         assert_eq!(live.status(&inputs(&[0x0a, 0xff])), None);
+        let base = ReportedStatus { pod: Bytes::from_static(b"\x1a\x02\x0a\xff"), received: Instant::now() };
+        assert_eq!(live.status(&LiveInputs { base: Some(&base), ..inputs(&[]) }), None);
+        assert_eq!(live.context.status.undecodable_pods.total(), 2);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! The `runtime` thread runs everything here except `status`, which is pure, and `live`, which the store calls.
 
+mod choice;
 mod cri;
 mod events;
 mod hints;

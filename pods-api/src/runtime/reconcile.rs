@@ -9,6 +9,7 @@ use std::time::{Instant, SystemTime};
 
 use tokio::sync::mpsc;
 
+use super::choice;
 use super::cri::{CriClient, CriError};
 use super::events::{EventSource, RuntimeEvent, StreamMessage};
 use super::hints::RuntimeHints;
@@ -59,12 +60,23 @@ impl<S: FnMut(Update)> Reconciler<S> {
         }
     }
 
-    /// Connects and reconnects to the runtime until the future is dropped.
+    /// Follows the runtime with the node's pods until the future is dropped.
     pub(super) async fn run(mut self) {
+        let (config, status) = (self.config.clone(), self.status.clone());
+        loop {
+            tokio::select! {
+                () = self.stay_connected() => {}
+                socket = choice::wait_for_better(&config, &status) => self.config.sockets = vec![socket],
+            }
+        }
+    }
+
+    /// Connects and reconnects to the runtime until the future is dropped.
+    async fn stay_connected(&mut self) {
         let mut delays = retry_delays();
         loop {
             let RuntimeConfig { sockets, call_timeout, .. } = self.config.clone();
-            let error = match self.wait_disconnected(CriClient::connect(&sockets, call_timeout)).await {
+            let error = match self.wait_disconnected(choice::connect(&sockets, call_timeout)).await {
                 Ok(client) => {
                     delays = retry_delays();
                     self.report_connected(&client);
@@ -88,7 +100,11 @@ impl<S: FnMut(Update)> Reconciler<S> {
         }
     }
 
-    fn report_connected(&self, client: &CriClient) {
+    fn report_connected(&mut self, client: &CriClient) {
+        if self.status.report().socket.is_some_and(|last| last != client.socket) {
+            // The store must get the pods of another runtime at once. Those that are not read yet would count as absent.
+            (self.pods, self.has_sent_all) = (PodTracker::default(), false);
+        }
         let version = &client.version;
         tracing::info!(
             socket = %client.socket.display(),
@@ -100,6 +116,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
             report.counts.sessions += 1;
             report.runtime = Some(version.clone());
             report.socket = Some(client.socket.clone());
+            report.events = EventSource::None;
             report.error = None;
         });
     }
@@ -226,11 +243,12 @@ impl<S: FnMut(Update)> Reconciler<S> {
 
     fn apply_result(&mut self, session: &mut RuntimeSession, result: TaskResult) -> Result<(), CriError> {
         let now = Instant::now();
+        self.status.record_result(&result);
         match result {
             TaskResult::List(Ok(list)) => {
                 session.record_list();
                 if !list.pods.is_empty() {
-                    // This runtime runs the node's pods, so later reconnects do not try the other sockets.
+                    // This runtime has pods, so an empty one must not take its place while it is away.
                     self.config.sockets = vec![session.client.socket.clone()];
                 }
                 let removed = self.pods.apply_list(&list, session.refresh_interval());

@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::choice::RuntimeUse;
 use super::cri::RuntimeVersion;
 use super::events::EventSource;
+use super::session::TaskResult;
+use crate::causes::with_causes;
 use crate::durations::{describe_next_attempt, format_age};
+use crate::pod::Undecodable;
 
 /// The state of the connection to the runtime.
 #[derive(Debug, Clone, Default)]
@@ -55,7 +59,12 @@ impl RuntimeReport {
                     EventSource::None if self.expects_events => "connecting",
                     source => source.as_str(),
                 };
-                format!("{name} {version}, events: {events}, {age}{error}")
+                let socket = self.socket.clone().unwrap_or_default();
+                format!(
+                    "{name} {version}, events: {events}, {} pods at {}, {age}{error}",
+                    self.pods,
+                    socket.display()
+                )
             }
             None => {
                 format!("no runtime answers, {age}, {}{error}", describe_next_attempt(self.next_attempt, now))
@@ -89,7 +98,15 @@ pub struct RuntimeCounts {
 
 /// The report, which several threads read and change. The lock is held only to copy the report or to set fields.
 #[derive(Debug, Default)]
-pub struct RuntimeStatus(Mutex<RuntimeReport>);
+pub struct RuntimeStatus {
+    report: Mutex<RuntimeReport>,
+    /// The most that any chosen runtime has shown. Only the `runtime` thread uses it.
+    usage: Mutex<RuntimeUse>,
+    /// The responses that the `runtime` thread cannot decode.
+    pub(crate) undecodable_responses: Undecodable,
+    /// The pods whose status the store's thread cannot derive, because it cannot decode them.
+    pub(crate) undecodable_pods: Undecodable,
+}
 
 impl RuntimeStatus {
     /// A copy of the current report.
@@ -98,6 +115,31 @@ impl RuntimeStatus {
     }
 
     pub(super) fn update<T>(&self, update: impl FnOnce(&mut RuntimeReport) -> T) -> T {
-        update(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        update(&mut self.report.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn usage(&self) -> MutexGuard<'_, RuntimeUse> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records what the result of a call shows of the runtime's use, and whether it could be decoded.
+    pub(super) fn record_result(&self, result: &TaskResult) {
+        let responses = &self.undecodable_responses;
+        match result {
+            TaskResult::List(Ok(list)) => {
+                let mut usage = self.usage();
+                *usage = RuntimeUse::of(list).max(*usage);
+                responses.retain(|uid| list.pods.contains_key(uid));
+                self.undecodable_pods.retain(|uid| list.pods.contains_key(uid));
+            }
+            TaskResult::Read(uid, Ok(_)) => responses.resolve(uid.as_str()),
+            TaskResult::Read(uid, Err(error)) if error.is_undecodable() => {
+                responses.record(uid.as_str(), &with_causes(error));
+            }
+            TaskResult::List(Err(error)) | TaskResult::Lookup(_, Err(error)) if error.is_undecodable() => {
+                responses.record("", &with_causes(error));
+            }
+            _ => {}
+        }
     }
 }

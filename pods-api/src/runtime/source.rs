@@ -14,7 +14,8 @@ use crate::pod::Update;
 /// How to follow the container runtime.
 #[derive(Debug, Clone)]
 pub struct RuntimeConfig {
-    /// The sockets to try, in order. The server follows the first runtime that answers.
+    /// The sockets to try, in order. The server follows the first runtime that runs pods. Until one does, it follows
+    /// another one that answers.
     pub sockets: Vec<PathBuf>,
     /// How long to wait for the response to a call.
     pub call_timeout: Duration,

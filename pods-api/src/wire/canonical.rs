@@ -7,13 +7,17 @@
 //! - Fields are sorted by number, map entries by key.
 //! - Singular fields and map keys occur once.
 //! - Numbers are unpacked and take as few bytes as possible.
+//! - Text is UTF-8, see [`repair_text`].
 //!
 //! Fields that are not in the schema are kept and sorted, too. Zero values are kept.
+
+use std::borrow::Cow;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::schema::{self, Cardinality, FieldSchema, FieldType, MessageSchema};
+use super::text::repair_text;
 use super::varint::{
     DecodeError, Field, FieldValue, Fields, put_length_field, put_nested, put_varint, put_varint_field,
 };
@@ -76,6 +80,18 @@ fn put_value(out: &mut Vec<u8>, number: u32, value: FieldValue<'_>) {
     }
 }
 
+/// Writes one value of a field that is not a message.
+fn put_scalar(out: &mut Vec<u8>, field: &FieldSchema, value: FieldValue<'_>) {
+    match (field.field_type, value) {
+        (FieldType::String, FieldValue::Length(text)) => put_text(out, field.number, text),
+        _ => put_value(out, field.number, value),
+    }
+}
+
+fn put_text(out: &mut Vec<u8>, number: u32, text: &[u8]) {
+    put_length_field(out, number, repair_text(text).as_bytes());
+}
+
 /// Writes a singular field. If it occurs several times, the last value of a scalar counts; a message consists of all
 /// its parts.
 fn put_singular(
@@ -96,7 +112,7 @@ fn put_singular(
                 each_scalar(field, occurrence, |value| last = Some(value))?;
             }
             if let Some(value) = last {
-                put_value(out, field.number, value);
+                put_scalar(out, field, value);
             }
             Ok(())
         }
@@ -114,7 +130,7 @@ fn put_repeated(
                 let part = content(field, occurrence)?;
                 put_nested(out, field.number, |out| put_message(out, id.get(), &[part]))?;
             }
-            _ => each_scalar(field, occurrence, |value| put_value(out, field.number, value))?,
+            _ => each_scalar(field, occurrence, |value| put_scalar(out, field, value))?,
         }
     }
     Ok(())
@@ -123,7 +139,7 @@ fn put_repeated(
 /// Writes the entries of a map. Of several equal keys the last one counts. Like the API server, this writes key and
 /// value even if they are empty.
 fn put_map(out: &mut Vec<u8>, field: &FieldSchema, occurrences: &[Field<'_>]) -> Result<(), DecodeError> {
-    let mut entries: SmallVec<[(&[u8], Parts<'_>); 12]> = SmallVec::new();
+    let mut entries: SmallVec<[(Cow<'_, str>, Parts<'_>); 12]> = SmallVec::new();
     for occurrence in occurrences {
         let (mut key, mut values) = (&[][..], Parts::new());
         for part in Fields::new(content(field, occurrence)?) {
@@ -134,18 +150,18 @@ fn put_map(out: &mut Vec<u8>, field: &FieldSchema, occurrences: &[Field<'_>]) ->
                 _ => {}
             }
         }
-        entries.push((key, values));
+        entries.push((repair_text(key), values));
     }
     // The sort is stable, so entries with the same key keep their order.
-    entries.sort_by_key(|(key, _)| *key);
+    entries.sort_by(|(a, _), (b, _)| a.cmp(b));
     for same_key in entries.chunk_by(|(a, _), (b, _)| a == b) {
         let Some((key, values)) = same_key.last() else { continue };
         put_nested(out, field.number, |out| {
-            put_length_field(out, 1, key);
+            put_length_field(out, 1, key.as_bytes());
             match field.message() {
                 Some(value) => put_nested(out, 2, |out| put_message(out, value, values)),
                 None => {
-                    put_length_field(out, 2, values.last().copied().unwrap_or_default());
+                    put_text(out, 2, values.last().copied().unwrap_or_default());
                     Ok(())
                 }
             }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::text::repair_text;
 use super::tree::{MAX_DEPTH, ObjectMember, TextError, TreeNode, Value};
 
 /// The longest text that [`parse_json`] accepts. It is also the kubelet's limit for a manifest.
@@ -25,7 +26,7 @@ pub fn parse_json(text: &[u8]) -> Result<TreeNode, TextError> {
     if text.len() > MAX_TEXT_BYTES {
         return Err(TextError::new(1, 1, format!("the text is longer than {MAX_TEXT_BYTES} bytes")));
     }
-    let text = &*String::from_utf8_lossy(text);
+    let text = &*repair_text(text);
     let line_ends = text.match_indices('\n').map(|(offset, _)| offset).collect();
     let mut parser = JsonParser { text, line_ends, values: 0 };
     let root = parser.parse(text)?;

@@ -18,6 +18,7 @@ pub(crate) mod splice;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod text;
 mod time;
 mod tree;
 mod unknown_fields;
@@ -36,6 +37,7 @@ pub use mask_parse::MAX_MASK_BYTES;
 pub(crate) use mask_parse::split_unquoted;
 pub use quantity::Quantity;
 pub use splice::PodEdit;
+pub(crate) use text::{decode_pod, repair_message, repair_text};
 pub(crate) use time::format_rfc3339;
 pub(crate) use tree::{ObjectMember, TextError};
 pub use tree::{TreeNode, Value};

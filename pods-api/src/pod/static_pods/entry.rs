@@ -2,13 +2,16 @@
 
 use std::cell::LazyCell;
 use std::collections::HashMap;
+use std::time::Duration;
 
 use jiff::SignedDuration;
 use pods_api_proto::k8s::io::api::core::v1;
 use prost::Message as _;
 
+use super::edit::{EditAge, grace_period};
 use crate::pod::id::PodUid;
 use crate::pod::kubelet_identity::{KubeletIdentity, with_identity};
+use crate::pod::reported::names_container;
 use crate::pod::update::SourcePod;
 use crate::wire::annotations::CONFIG_SEEN;
 use crate::wire::{PodEdit, pod_to_json};
@@ -17,6 +20,17 @@ use crate::wire::{PodEdit, pod_to_json};
 /// follows within 20 s.
 const MAX_KUBELET_LEAD: SignedDuration = SignedDuration::from_secs(25);
 
+/// What it means that the container runtime has no sandbox of a pod.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum RuntimeEvidence {
+    /// Nothing, because no runtime has been read in full.
+    #[default]
+    Missing,
+    /// Little: the runtime has had none of the served pods, so it may not be the kubelet's.
+    Unconfirmed,
+    Confirmed,
+}
+
 /// What the sources report about the static pod with one name.
 #[derive(Debug, Default)]
 pub(super) struct StaticPod {
@@ -24,6 +38,8 @@ pub(super) struct StaticPod {
     /// The pod that the kubelet made from the manifest.
     kubelet_pod: Option<KubeletPod>,
     pub(super) listed: Option<Listed>,
+    /// Pods of this name that `listed` has replaced, and that have not left the kubelet's list yet.
+    pub(super) replaced: Vec<Listed>,
     pub(super) mirror: Option<Mirror>,
     /// Identities from the container runtime.
     pub(super) sandboxes: Vec<KubeletIdentity>,
@@ -35,6 +51,10 @@ pub(super) struct StaticPod {
     /// listed pod of another version counts if the kubelet saw it at about the time of the edit, or later. If it is
     /// equal to the manifest, its version is corrected. Otherwise it counts only while it is listed.
     pub(super) versions: HashMap<PodUid, PodUid>,
+    /// How long ago the manifest replaced an earlier version. [`EditAge::New`] without a manifest.
+    pub(super) edit_age: EditAge,
+    /// The longest grace period of the earlier versions of the manifest that the kubelet has run.
+    pub(super) grace_period: Duration,
     /// The UID of the published pod.
     pub(super) published: Option<PodUid>,
 }
@@ -77,6 +97,10 @@ impl StaticPod {
 
     /// Removes the manifest. Copies the published pod first, so that it does not change if it stays after an edit.
     pub(super) fn remove_manifest(&mut self) {
+        self.edit_age = EditAge::New;
+        if let Some(manifest) = self.manifest.as_ref().filter(|_| !self.versions.is_empty()) {
+            self.grace_period = self.grace_period.max(grace_period(manifest));
+        }
         if let (Some(manifest), Some(KubeletPod { identity, pod })) =
             (self.manifest.take(), &mut self.kubelet_pod)
         {
@@ -101,6 +125,10 @@ impl StaticPod {
 
     pub(super) fn has_sandbox(&self, uid: &PodUid) -> bool {
         self.sandboxes.iter().any(|identity| identity.uid == *uid)
+    }
+
+    pub(super) fn has_ready_sandbox(&self, uid: &PodUid) -> bool {
+        self.sandboxes.iter().any(|identity| identity.uid == *uid && identity.rank.has_ready_sandbox)
     }
 
     /// Drops a deleted mirror once its pod has left the container runtime, too.
@@ -180,6 +208,13 @@ impl StaticPod {
         let is_of_manifest = |identity: &KubeletIdentity| {
             self.versions.get(&identity.uid).is_none_or(|version| *version == manifest.uid)
         };
+        // The pod was recorded for another version, but the kubelet started it at about the time of the edit or later,
+        // and has not stopped it.
+        let outlasts_edit = |identity: &KubeletIdentity| {
+            self.edit_age == EditAge::Applied
+                && identity.rank.has_ready_sandbox
+                && identity.is_seen_since(&metadata, MAX_KUBELET_LEAD)
+        };
         let mut candidates = self.identities().filter(|identity| {
             // A pod that is gone returns only if the kubelet has started it again.
             let is_published = self.published.as_ref() == Some(&identity.uid);
@@ -188,14 +223,19 @@ impl StaticPod {
                 && match listed(&identity.uid) {
                     // A listed pod has its own metadata and spec, so it need not match.
                     Some(listed) => {
-                        is_of_manifest(identity) || listed.identity.is_seen_since(&metadata, lead)
+                        is_of_manifest(identity)
+                            || listed.identity.is_seen_since(&metadata, lead)
+                            || (self.edit_age >= EditAge::Read && (has_kubelet_list || is_published))
                     }
-                    None => is_of_manifest(identity) && identity.is_made_from(&metadata),
+                    None => {
+                        (is_of_manifest(identity) || outlasts_edit(identity))
+                            && identity.is_made_from(&metadata)
+                    }
                 }
         });
         let mut identity = candidates.next()?;
         // The kubelet may have started the new version after its last list.
-        if !has_kubelet_list && !is_of_manifest(identity) {
+        if !has_kubelet_list && !is_of_manifest(identity) && !outlasts_edit(identity) {
             identity = candidates.find(|other| is_of_manifest(other)).unwrap_or(identity);
         }
         let old = self.kubelet_pod.as_ref().filter(|old| old.identity.uid == identity.uid);
@@ -214,7 +254,10 @@ impl StaticPod {
     }
 
     /// The pod to publish for this name.
-    pub(super) fn pod(&self, is_waiting: bool, has_runtime: bool) -> Option<SourcePod> {
+    pub(super) fn pod(&self, is_waiting: bool, runtime: RuntimeEvidence) -> Option<SourcePod> {
+        if let Some(mirror) = self.outlasting_mirror() {
+            return Some(mirror.clone());
+        }
         match (&self.manifest, &self.kubelet_pod) {
             (Some(_), Some(KubeletPod { pod: Some(pod), identity })) => {
                 Some(self.with_first_seen(pod.clone(), identity))
@@ -224,8 +267,19 @@ impl StaticPod {
             }
             (Some(_), None) if is_waiting => None,
             (Some(manifest), None) => Some(manifest.clone()),
-            (None, _) => self.pod_without_manifest(has_runtime).cloned(),
+            (None, _) => self.pod_without_manifest(runtime).cloned(),
         }
+    }
+
+    /// The mirror of a pod that continues to run after an edit, for example because the edit changed only fields that
+    /// the kubelet does not know. `None` if the kubelet lists or runs the manifest's own pod.
+    fn outlasting_mirror(&self) -> Option<&SourcePod> {
+        let mirror = self.mirror.as_ref().filter(|_| self.edit_age == EditAge::Applied)?;
+        let is_alive = |uid: &PodUid| {
+            self.has_ready_sandbox(uid) || self.listed.as_ref().is_some_and(|it| it.pod.uid == *uid)
+        };
+        let has_own_pod = self.kubelet_pod.as_ref().is_some_and(|own| is_alive(&own.identity.uid));
+        (!has_own_pod && self.has_ready_sandbox(&mirror.pod.uid)).then_some(&mirror.pod)
     }
 
     /// Returns the pod with the time at which the kubelet first saw it. A restarted kubelet writes a new time to the pod,
@@ -246,15 +300,22 @@ impl StaticPod {
 
     /// The pod of a manifest that this server cannot read.
     ///
-    /// Anyone who may create pods can create a mirror, so it needs a sandbox in the runtime, if there is a runtime.
-    fn pod_without_manifest(&self, has_runtime: bool) -> Option<&SourcePod> {
+    /// Anyone who may create pods can create a mirror, so it needs a sandbox in the runtime, if there is a runtime. If
+    /// that may be the wrong runtime, a container in its status is enough, which only the kubelet writes.
+    fn pod_without_manifest(&self, runtime: RuntimeEvidence) -> Option<&SourcePod> {
         let listed = self.listed.as_ref().map(|listed| &listed.pod);
         let has_sandbox = |mirror: &&Mirror| {
             self.sandboxes.iter().any(|identity| {
                 identity.uid == mirror.pod.uid && (identity.rank.has_ready_sandbox || !mirror.is_deleted)
             })
         };
-        let mirror = self.mirror.as_ref().filter(|mirror| !has_runtime || has_sandbox(mirror));
+        let mirror = self.mirror.as_ref().filter(|mirror| match runtime {
+            RuntimeEvidence::Missing => true,
+            RuntimeEvidence::Unconfirmed => {
+                has_sandbox(mirror) || (!mirror.is_deleted && names_container(&mirror.pod.pod))
+            }
+            RuntimeEvidence::Confirmed => has_sandbox(mirror),
+        });
         let pod = listed.or_else(|| mirror.map(|mirror| &mirror.pod))?;
         // After a manifest has gone, the kubelet and the API server show its pod for a while.
         (!self.versions.contains_key(&pod.uid)).then_some(pod)

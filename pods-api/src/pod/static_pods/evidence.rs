@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use super::entry::{Listed, Mirror};
+use super::edit::EditAge;
+use super::entry::{Listed, Mirror, RuntimeEvidence};
 use super::{StaticPodKey, StaticPods};
 use crate::pod::id::PodUid;
 use crate::pod::kubelet_identity::KubeletIdentity;
 use crate::pod::update::SourcePod;
+use crate::wire::PodView;
 
 /// An encoded PodStatus whose phase is `Pending`.
 const PENDING: &[u8] = b"\x0a\x07Pending";
@@ -20,6 +22,9 @@ impl StaticPods {
             self.waiting.insert(key.clone(), None);
             self.dirty.push(key.clone());
         }
+        // A pod that the kubelet still lists long after an edit counts only now that the list is current.
+        let edited = self.pods.iter().filter(|(_, entry)| entry.edit_age >= EditAge::Read);
+        self.dirty.extend(edited.map(|(key, _)| key.clone()));
     }
 
     /// Records that the kubelet no longer answers. It may still start pods, so its last list says nothing about new
@@ -37,10 +42,12 @@ impl StaticPods {
             Some(pod) => self.listed.insert(uid.clone(), key_of(pod)),
             None => self.listed.remove(uid),
         };
-        let is_known = old.is_some();
         if let Some(old) = old.filter(|old| pod.is_none_or(|pod| *old != key_of(pod))) {
             if let Some(entry) = self.pods.get_mut(&old) {
-                entry.listed.take_if(|listed| listed.identity.uid == *uid);
+                entry.replaced.retain(|listed| listed.identity.uid != *uid);
+                if entry.listed.as_ref().is_some_and(|listed| listed.identity.uid == *uid) {
+                    entry.listed = entry.replaced.pop();
+                }
             }
             self.dirty.push(old);
         }
@@ -49,10 +56,12 @@ impl StaticPods {
         let pod = pod.clone().with_status(PENDING);
         let entry = self.pods.entry(key_of(&pod)).or_default();
         // After an edit, the kubelet still sends events of the old pod. They must not replace the new one.
-        let is_replaced = is_known && entry.listed.as_ref().is_some_and(|listed| listed.pod.uid != *uid);
-        if !is_replaced && entry.listed.as_ref().is_none_or(|listed| listed.pod != pod) {
+        if let Some(replaced) = entry.replaced.iter_mut().find(|listed| listed.pod.uid == *uid) {
+            *replaced = Listed { identity: KubeletIdentity::of(&pod), pod };
+        } else if entry.listed.as_ref().is_none_or(|listed| listed.pod != pod) {
             self.dirty.push(key_of(&pod));
-            entry.listed = Some(Listed { identity: KubeletIdentity::of(&pod), pod });
+            let old = entry.listed.replace(Listed { identity: KubeletIdentity::of(&pod), pod });
+            entry.replaced.extend(old.filter(|old| old.pod.uid != *uid));
         }
     }
 
@@ -76,8 +85,13 @@ impl StaticPods {
             }
             self.dirty.push(old);
         }
-        self.pods.entry(key.clone()).or_default().mirror =
-            Some(Mirror { identity: KubeletIdentity::of(pod), pod: pod.clone(), is_deleted: false });
+        let mirror = &mut self.pods.entry(key.clone()).or_default().mirror;
+        // Saved pods can have the old version of an edited pod beside the new one. Only they have a deletion timestamp.
+        let is_terminating = PodView::parse(&pod.pod).is_ok_and(|pod| pod.deletion_timestamp.is_some());
+        if is_terminating && mirror.as_ref().is_some_and(|other| other.pod.uid != *uid) {
+            return;
+        }
+        *mirror = Some(Mirror { identity: KubeletIdentity::of(pod), pod: pod.clone(), is_deleted: false });
         self.dirty.push(key);
     }
 
@@ -120,7 +134,17 @@ impl StaticPods {
         for uid in gone {
             self.set_sandbox(&uid, None);
         }
-        if !std::mem::replace(&mut self.has_runtime, true) {
+        self.raise_runtime_evidence(RuntimeEvidence::Unconfirmed);
+    }
+
+    /// Records that the container runtime has had one of the served pods.
+    pub(in crate::pod) fn confirm_runtime(&mut self) {
+        self.raise_runtime_evidence(RuntimeEvidence::Confirmed);
+    }
+
+    fn raise_runtime_evidence(&mut self, evidence: RuntimeEvidence) {
+        if evidence > self.runtime {
+            self.runtime = evidence;
             self.dirty.extend(self.mirrors.values().cloned());
         }
     }

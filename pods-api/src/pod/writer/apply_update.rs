@@ -2,7 +2,7 @@
 
 use super::{EventSink, Now, StoreWriter};
 use crate::pod::merge::AffectedPods;
-use crate::pod::update::{SourceId, Update};
+use crate::pod::update::{SourceId, SourcePod, Update};
 
 impl<S: EventSink> StoreWriter<S> {
     /// Applies an update. Returns the pods for [`StoreWriter::update_table`].
@@ -24,13 +24,14 @@ impl<S: EventSink> StoreWriter<S> {
             }
             Update::Saved { pods } => {
                 self.delivered.push(SourceId::ApiServer);
+                let pods = pods.into_iter().map(SourcePod::canonical).collect();
                 let affected = self.sources.restore(pods, self.started);
                 self.update_static_pods(SourceId::ApiServer, &affected);
                 affected
             }
             Update::Terminating(pods) => {
-                self.static_pods.set_removed(&pods);
-                self.live.saved_terminating = pods;
+                self.static_pods.set_removed(&pods, now.instant);
+                self.live.saved_terminating = pods.into_iter().map(SourcePod::canonical).collect();
                 AffectedPods::new()
             }
             Update::Changes { source, pods, gone } => {
@@ -39,7 +40,7 @@ impl<S: EventSink> StoreWriter<S> {
                 affected
             }
             Update::Connected(source) => {
-                let affected = self.sources.connect(source);
+                let affected = self.sources.connect(source, now.instant);
                 if source == SourceId::Upstream {
                     self.static_pods.complete_kubelet_list();
                     self.accept_kubelet_list();

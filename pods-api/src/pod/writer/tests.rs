@@ -1,5 +1,6 @@
 mod arrival;
 mod kubelet;
+mod saved_text;
 
 use std::sync::Mutex;
 

@@ -10,9 +10,11 @@ use super::CriError;
 use crate::dial;
 
 /// The sockets of Kubernetes distributions come first, because a containerd at the usual path may belong to Docker.
-const DEFAULT_SOCKETS: [&str; 6] = [
+const DEFAULT_SOCKETS: [&str; 7] = [
     // k3s and RKE2
     "/run/k3s/containerd/containerd.sock",
+    // k3s with `--docker`
+    "/run/k3s/cri-dockerd/cri-dockerd.sock",
     "/run/k0s/containerd.sock",
     // MicroK8s
     "/var/snap/microk8s/common/run/containerd.sock",

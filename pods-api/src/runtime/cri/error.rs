@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
+use super::codec;
 use super::denial::SocketDenial;
 
 /// Why a call to the runtime failed, or the connection to it.
@@ -91,7 +92,7 @@ impl CriError {
 
     /// Selects the error to report after all sockets failed: that of the first socket that exists. It most likely
     /// belongs to the node's runtime.
-    pub(super) fn most_relevant(errors: Vec<Self>) -> Self {
+    pub(in crate::runtime) fn most_relevant(errors: Vec<Self>) -> Self {
         let mut missing = Vec::new();
         for error in errors {
             match error {
@@ -120,8 +121,16 @@ impl CriError {
         }
     }
 
+    /// Whether the runtime does not have the sandbox or container. cri-dockerd passes on Docker's message, without a code.
     pub(super) fn is_not_found(&self) -> bool {
-        matches!(self, Self::Call { source, .. } if source.code() == Code::NotFound)
+        let Self::Call { source, .. } = self else { return false };
+        source.code() == Code::NotFound
+            || (source.code() == Code::Unknown && source.message().contains("No such container"))
+    }
+
+    /// Whether the runtime has answered, but its response cannot be decoded.
+    pub(in crate::runtime) fn is_undecodable(&self) -> bool {
+        matches!(self, Self::Call { source, .. } if codec::is_undecodable(source))
     }
 }
 
@@ -132,6 +141,15 @@ fn list(sockets: &[PathBuf]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn removed_container_is_recognized_with_and_without_a_code() {
+        let is_not_found =
+            |status| CriError::Call { call: "ContainerStatus", source: Box::new(status) }.is_not_found();
+        assert!(is_not_found(Status::not_found("a0")));
+        assert!(is_not_found(Status::unknown("Error response from daemon: No such container: a0")));
+        assert!(!is_not_found(Status::unknown("Cannot connect to the Docker daemon")));
+    }
 
     #[test]
     fn error_is_about_the_first_existing_socket_or_names_all() {

@@ -13,6 +13,8 @@ use std::time::Duration;
 use pods_api_proto::runtime::v1 as cri;
 use rustix::fs::OFlags;
 
+use crate::wire::repair_text;
+
 const PATH_ANNOTATION: &str = "io.kubernetes.container.terminationMessagePath";
 const POLICY_ANNOTATION: &str = "io.kubernetes.container.terminationMessagePolicy";
 const FALLBACK_POLICY: &str = "FallbackToLogsOnError";
@@ -38,7 +40,7 @@ pub(super) async fn termination_message(status: &cri::ContainerStatus, timeout: 
     let reading = tokio::task::spawn_blocking(move || {
         let message = file.and_then(|file| tail(&file, MAX_MESSAGE_BYTES).ok()).unwrap_or_default();
         if !message.is_empty() {
-            return String::from_utf8_lossy(&message).into_owned();
+            return repair_text(&message).into_owned();
         }
         let log = log.and_then(|log| tail(&log, MAX_RAW_LOG_BYTES).ok()).unwrap_or_default();
         last_lines(&log)
@@ -81,19 +83,20 @@ fn tail(path: &Path, max: u64) -> io::Result<Vec<u8>> {
 
 /// The last lines of a log, without the runtime's prefixes (`TIME STREAM TAG CONTENT`).
 fn last_lines(log: &[u8]) -> String {
-    let log = String::from_utf8_lossy(log);
-    let lines: Vec<&str> = log.lines().collect();
-    let mut text = String::new();
+    let lines: Vec<_> = log.strip_suffix(b"\n").unwrap_or(log).split(|byte| *byte == b'\n').collect();
+    let mut bytes = Vec::new();
     for line in &lines[lines.len().saturating_sub(MAX_LOG_LINES)..] {
-        let mut parts = line.splitn(4, ' ');
-        let is_partial = parts.nth(2).is_some_and(|tag| tag.starts_with('P'));
+        let mut parts = line.splitn(4, |byte| *byte == b' ');
+        let is_partial = parts.nth(2).is_some_and(|tag| tag.starts_with(b"P"));
         // The first line may be cut off, and is then too short.
         let Some(content) = parts.next() else { continue };
-        text.push_str(content);
+        bytes.extend_from_slice(content);
         if !is_partial {
-            text.push('\n');
+            bytes.push(b'\n');
         }
     }
+    // Only now, because the runtime can split a long line within a letter.
+    let mut text = repair_text(&bytes).into_owned();
     let start = text.ceil_char_boundary(text.len().saturating_sub(MAX_LOG_BYTES));
     text.split_off(start)
 }
@@ -179,5 +182,6 @@ mod tests {
         let long = last_lines(line(&"ä".repeat(5_000)).as_bytes());
         assert!(long.len() <= MAX_LOG_BYTES && long.starts_with('ä'));
         assert_eq!(last_lines(b"cut off"), "");
+        assert_eq!(last_lines(b"T stdout P \xc3\nT stdout F \xa4\xff\n"), "ä\u{fffd}\n");
     }
 }

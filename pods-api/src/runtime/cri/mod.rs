@@ -3,6 +3,7 @@
 //! A [`CriClient`] is one connection and does not reconnect. After a reconnect everything has to be read again, so the
 //! caller must notice that the connection ended. Runs on the `runtime` thread.
 
+mod codec;
 mod connect;
 mod convert;
 mod denial;
@@ -14,17 +15,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use pods_api_proto::runtime::v1 as cri;
-use pods_api_proto::runtime::v1::runtime_service_client::RuntimeServiceClient;
-use tonic::Status;
+use prost::Message;
 use tonic::transport::Channel;
 
 use super::status::{Container, RuntimePod, Sandbox};
 use crate::pod::{ContainerId, PodUid, SandboxId};
+pub(super) use codec::subscribe;
 pub use connect::default_sockets;
 pub(super) use error::CriError;
 
-/// A list of 3,000 sandboxes with long annotations is larger than gRPC's default limit of 4 MiB.
-const MAX_MESSAGE_BYTES: usize = 16 << 20;
 /// The label with the pod's UID. The kubelet sets it on every sandbox and container.
 const UID_LABEL: &str = "io.kubernetes.pod.uid";
 
@@ -70,35 +69,23 @@ pub(super) struct Listing {
 /// One connection to a runtime. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct CriClient {
-    /// The connection, for clients of the runtime's other services.
+    /// The connection, also for event streams.
     pub(super) channel: Channel,
-    pub(super) service: RuntimeServiceClient<Channel>,
     pub(super) socket: PathBuf,
     pub(super) version: RuntimeVersion,
     timeout: Duration,
 }
 
 impl CriClient {
-    /// Connects to the first of the sockets on which a runtime answers.
-    pub(super) async fn connect(sockets: &[PathBuf], timeout: Duration) -> Result<Self, CriError> {
-        let mut errors = Vec::new();
-        for socket in sockets {
-            match Self::connect_to(socket, timeout).await {
-                Ok(client) => return Ok(client),
-                Err(error) => errors.push(error),
-            }
-        }
-        Err(CriError::most_relevant(errors))
-    }
-
-    async fn connect_to(socket: &Path, timeout: Duration) -> Result<Self, CriError> {
+    /// Connects to the runtime on a socket.
+    pub(super) async fn connect(socket: &Path, timeout: Duration) -> Result<Self, CriError> {
         let channel = connect::open_channel(socket, timeout).await?;
-        let service = RuntimeServiceClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let request = cri::VersionRequest { version: "v1".to_owned() };
-        let response = with_timeout(timeout, "Version", service.clone().version(request)).await;
-        let response = response.map_err(|error| CriError::from_first_call(socket, error))?;
+        let response = call(&channel, timeout, "Version", request).await;
+        let response: cri::VersionResponse =
+            response.map_err(|error| CriError::from_first_call(socket, error))?;
         let version = RuntimeVersion { name: response.runtime_name, version: response.runtime_version };
-        Ok(Self { channel, service, socket: socket.to_owned(), version, timeout })
+        Ok(Self { channel, socket: socket.to_owned(), version, timeout })
     }
 
     /// Lists the sandboxes and containers of all pods.
@@ -135,12 +122,19 @@ impl CriClient {
         sandboxes: Option<cri::PodSandboxFilter>,
         containers: Option<cri::ContainerFilter>,
     ) -> Result<BTreeMap<PodUid, ListedPod>, CriError> {
-        let (mut service, mut other_service) = (self.service.clone(), self.service.clone());
-        let sandboxes = service.list_pod_sandbox(cri::ListPodSandboxRequest { filter: sandboxes });
-        let containers = other_service.list_containers(cri::ListContainersRequest { filter: containers });
-        let (sandboxes, containers) = tokio::try_join!(
-            with_timeout(self.timeout, "ListPodSandbox", sandboxes),
-            with_timeout(self.timeout, "ListContainers", containers),
+        let (sandboxes, containers): (cri::ListPodSandboxResponse, cri::ListContainersResponse) = tokio::try_join!(
+            call(
+                &self.channel,
+                self.timeout,
+                "ListPodSandbox",
+                cri::ListPodSandboxRequest { filter: sandboxes }
+            ),
+            call(
+                &self.channel,
+                self.timeout,
+                "ListContainers",
+                cri::ListContainersRequest { filter: containers }
+            ),
         )?;
         let mut pods = BTreeMap::<PodUid, ListedPod>::new();
         for sandbox in sandboxes.items {
@@ -175,11 +169,11 @@ impl CriClient {
     }
 
     async fn read_sandboxes(&self, listed: &ListedPod) -> Result<Vec<Sandbox>, CriError> {
-        let (mut service, mut sandboxes) = (self.service.clone(), Vec::new());
+        let mut sandboxes = Vec::new();
         for id in listed.sandboxes.keys() {
             let request = cri::PodSandboxStatusRequest { pod_sandbox_id: id.to_string(), verbose: false };
-            let response = service.pod_sandbox_status(request);
-            let response = with_timeout(self.timeout, "PodSandboxStatus", response).await;
+            let response: Result<cri::PodSandboxStatusResponse, _> =
+                call(&self.channel, self.timeout, "PodSandboxStatus", request).await;
             let status = if_found(response)?.and_then(|response| response.status);
             sandboxes.extend(status.map(convert::sandbox));
         }
@@ -187,11 +181,11 @@ impl CriClient {
     }
 
     async fn read_containers(&self, listed: &ListedPod) -> Result<Vec<Container>, CriError> {
-        let (mut service, mut containers) = (self.service.clone(), Vec::new());
+        let mut containers = Vec::new();
         for (id, (sandbox, _)) in &listed.containers {
             let request = cri::ContainerStatusRequest { container_id: id.to_string(), verbose: false };
-            let response = service.container_status(request);
-            let response = with_timeout(self.timeout, "ContainerStatus", response).await;
+            let response: Result<cri::ContainerStatusResponse, _> =
+                call(&self.channel, self.timeout, "ContainerStatus", request).await;
             let Some(status) = if_found(response)?.and_then(|response| response.status) else { continue };
             let message = message::termination_message(&status, self.timeout).await;
             containers.push(convert::container(status, sandbox.clone(), message));
@@ -200,20 +194,21 @@ impl CriClient {
     }
 }
 
-/// Waits for the response to a call, but not longer than `timeout`.
-async fn with_timeout<T>(
+/// Calls a method, and waits for its response, but not longer than `timeout`.
+async fn call<T: Message + Default + 'static>(
+    channel: &Channel,
     timeout: Duration,
     call: &'static str,
-    response: impl Future<Output = Result<tonic::Response<T>, Status>>,
+    request: impl Message + 'static,
 ) -> Result<T, CriError> {
-    match tokio::time::timeout(timeout, response).await {
+    match tokio::time::timeout(timeout, codec::call(channel, call, request)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(CriError::Call { call, source: Box::new(status) }),
         Err(_) => Err(CriError::Timeout { call, timeout }),
     }
 }
 
-/// Turns a NOT_FOUND error into `None`.
+/// Returns `None` if the runtime does not have the sandbox or container.
 fn if_found<T>(response: Result<T, CriError>) -> Result<Option<T>, CriError> {
     match response {
         Ok(response) => Ok(Some(response)),

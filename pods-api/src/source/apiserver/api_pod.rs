@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::protobuf;
 use super::response::{MalformedResponse, ResourceVersion};
-use crate::pod::{Namespace, PodName, PodUid, SourcePod, has_kubelet_status};
+use crate::pod::{Namespace, PodName, PodUid, SourcePod, Undecodable, has_kubelet_status};
 use crate::source::kubelet_annotations;
 use crate::wire::annotations::{CONFIG_MIRROR, CONFIG_SOURCE};
 use crate::wire::{PodEdit, PodView, canonical_pod};
@@ -39,8 +39,11 @@ pub(super) struct ApiPod {
 }
 
 /// Reads a pod. Logs an error and returns `None` if the pod is invalid, so that it does not affect the others.
-pub(super) fn read_or_skip(pod: &Bytes) -> Option<ApiPod> {
-    ApiPod::read(pod).inspect_err(|error| tracing::warn!(%error, "skipped a pod of the API server")).ok()
+pub(super) fn read_or_skip(pod: &Bytes, undecodable: &Undecodable) -> Option<ApiPod> {
+    undecodable
+        .check(pod, ApiPod::read(pod))
+        .inspect_err(|error| tracing::warn!(%error, "skipped a pod of the API server"))
+        .ok()
 }
 
 impl ApiPod {

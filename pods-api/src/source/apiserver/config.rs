@@ -1,9 +1,10 @@
 //! The configuration of the API server source.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::pod::NodeName;
+use crate::pod::{NodeName, Undecodable};
 
 /// Which pods the source watches, and how long it waits.
 #[derive(Debug, Clone)]
@@ -33,6 +34,8 @@ pub(crate) struct ApiServerConfig {
     pub first_response_timeout: Duration,
     /// Where an earlier process saved its pods, if anywhere.
     pub state_directory: Option<PathBuf>,
+    /// Where the source records the pods that it skips.
+    pub undecodable: Arc<Undecodable>,
 }
 
 impl ApiServerConfig {
@@ -49,6 +52,7 @@ impl ApiServerConfig {
             page_size: 500,
             first_response_timeout: Duration::from_secs(1),
             state_directory: None,
+            undecodable: Arc::default(),
         }
     }
 }

@@ -78,10 +78,11 @@ pub(super) async fn list(
     };
     let mut budget = MAX_LIST_BYTES;
     let mut page = request_page(api, &format!("{path}&{query}"), &mut budget).await?;
+    config.undecodable.clear();
     // All pages have the version of the first one.
     let mut state = CompleteState { version: page.version, pods: Vec::new() };
     loop {
-        state.pods.extend(page.pods.iter().filter_map(read_or_skip));
+        state.pods.extend(page.pods.iter().filter_map(|pod| read_or_skip(pod, &config.undecodable)));
         if page.next.is_empty() {
             return Ok(state);
         }
@@ -126,7 +127,7 @@ pub(super) async fn streaming_list(
     let query = format!("sendInitialEvents=true&resourceVersionMatch=NotOlderThan{version}");
     let mut watch = open(api, config, &query).await?;
     // An old server ignores `sendInitialEvents`, so it never sends the bookmark that ends the initial events.
-    let state = tokio::time::timeout(config.response_timeout, watch.read_initial_events())
+    let state = tokio::time::timeout(config.response_timeout, watch.read_initial_events(config))
         .await
         .unwrap_or(Err(ApiServerError::EndlessList))?;
     Ok((state, watch))
@@ -167,7 +168,11 @@ impl ApiServerWatch {
     }
 
     /// Reads all events up to the bookmark that ends the initial ones. They can include changes and deletions.
-    async fn read_initial_events(&mut self) -> Result<CompleteState, ApiServerError> {
+    async fn read_initial_events(
+        &mut self,
+        config: &ApiServerConfig,
+    ) -> Result<CompleteState, ApiServerError> {
+        config.undecodable.clear();
         let mut pods = HashMap::new();
         let mut bytes = 0;
         loop {
@@ -179,10 +184,12 @@ impl ApiServerWatch {
                             MalformedResponse::new(format!("more than {MAX_LIST_BYTES} bytes of pods"));
                         return Err(error.into());
                     }
-                    pods.extend(read_or_skip(&pod).map(|pod| (pod.object.uid.clone(), pod)));
+                    pods.extend(
+                        read_or_skip(&pod, &config.undecodable).map(|pod| (pod.object.uid.clone(), pod)),
+                    );
                 }
                 PodEvent::Deleted(pod) => {
-                    read_or_skip(&pod).and_then(|pod| pods.remove(&pod.object.uid));
+                    read_or_skip(&pod, &config.undecodable).and_then(|pod| pods.remove(&pod.object.uid));
                 }
                 PodEvent::Bookmark { version, ends_initial_events: true } => {
                     return Ok(CompleteState { version, pods: pods.into_values().collect() });

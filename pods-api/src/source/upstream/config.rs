@@ -1,7 +1,10 @@
 //! The configuration of the source.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
+
+use crate::pod::Undecodable;
 
 /// The socket of the kubelet, and the timeouts.
 #[derive(Debug, Clone)]
@@ -19,6 +22,8 @@ pub(crate) struct UpstreamConfig {
     pub min_list_interval: Duration,
     /// The interval between lists while nothing changes.
     pub max_list_interval: Duration,
+    /// Where the source records the pods that it skips.
+    pub undecodable: Arc<Undecodable>,
 }
 
 impl UpstreamConfig {
@@ -31,6 +36,7 @@ impl UpstreamConfig {
             call_timeout: Duration::from_secs(30),
             min_list_interval: Duration::from_secs(1),
             max_list_interval: Duration::from_secs(30),
+            undecodable: Arc::default(),
         }
     }
 }

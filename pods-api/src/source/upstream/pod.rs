@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::pod::{Namespace, PodName, PodUid, SourcePod};
+use crate::pod::{Namespace, PodName, PodUid, SourcePod, Undecodable};
 use crate::source::kubelet_annotations;
 use crate::wire::annotations::CONFIG_SEEN;
 use crate::wire::{DecodeError, PodEdit, PodView, canonical_pod};
@@ -20,8 +20,11 @@ pub(super) struct KubeletPod {
 }
 
 /// Reads a pod. Logs an error and returns `None` if the pod is invalid, so that it does not affect the others.
-pub(super) fn read_or_skip(pod: &Bytes) -> Option<KubeletPod> {
-    KubeletPod::read(pod).inspect_err(|error| tracing::warn!(%error, "skipped a pod of the kubelet")).ok()
+pub(super) fn read_or_skip(pod: &Bytes, undecodable: &Undecodable) -> Option<KubeletPod> {
+    undecodable
+        .check(pod, KubeletPod::read(pod))
+        .inspect_err(|error| tracing::warn!(%error, "skipped a pod of the kubelet"))
+        .ok()
 }
 
 impl KubeletPod {

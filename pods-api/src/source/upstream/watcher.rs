@@ -138,7 +138,7 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
     ) {
         let is_added = event.r#type() == EventType::Added;
         if is_added || event.r#type() == EventType::Modified {
-            let Some(pod) = read_or_skip(&event.pod) else { return };
+            let Some(pod) = read_or_skip(&event.pod, &self.config.undecodable) else { return };
             if self.sent.is_proven(&pod, is_added) {
                 let update = self.sent.change(&pod);
                 newer.insert(pod.uid);
@@ -151,7 +151,9 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
     }
 
     fn apply_list(&mut self, pods: &[Bytes], newer: &HashSet<PodUid>) {
-        let pods: Vec<KubeletPod> = pods.iter().filter_map(read_or_skip).collect();
+        self.config.undecodable.clear();
+        let pods: Vec<KubeletPod> =
+            pods.iter().filter_map(|pod| read_or_skip(pod, &self.config.undecodable)).collect();
         let update = self.sent.replace(&pods, newer);
         self.report.lists += 1;
         self.report.last_list = Some(Instant::now());

@@ -1,0 +1,67 @@
+//! The check that shows what the server could not decode.
+
+use crate::pod::{StoreStats, Undecodable};
+use crate::runtime::RuntimeStatus;
+use crate::service::{CheckState, ReadinessCheck};
+
+/// Returns the check, which is degraded while pods are affected. `None` if nothing has failed since the start.
+pub(super) fn check(store: &StoreStats, runtime: Option<&RuntimeStatus>) -> Option<ReadinessCheck> {
+    let parts = parts(store, runtime);
+    let total = Some(total(store, runtime)).filter(|total| *total > 0)?;
+    let problem = |(name, part): (&str, &Undecodable)| Some(format!("\n    {name}: {}", part.problem()?));
+    let problems: String = parts.filter_map(problem).collect();
+    let (state, outcome) = if problems.is_empty() {
+        (CheckState::Ok, "no pod is affected any more")
+    } else {
+        (CheckState::Degraded, "these pods are missing or out of date; upgrade pods-api, or report the error")
+    };
+    let detail = format!("messages that could not be decoded: {total}; {outcome}{problems}");
+    Some(ReadinessCheck { name: "decoding".to_owned(), state, detail })
+}
+
+/// The number of failures in all parts.
+pub(super) fn total(store: &StoreStats, runtime: Option<&RuntimeStatus>) -> u64 {
+    parts(store, runtime).map(|(_, part)| part.total()).sum()
+}
+
+fn parts<'a>(
+    store: &'a StoreStats,
+    runtime: Option<&'a RuntimeStatus>,
+) -> impl Iterator<Item = (&'static str, &'a Undecodable)> {
+    let pods = [
+        ("from the API server", &*store.undecodable_api_pods),
+        ("from the kubelet", &*store.undecodable_kubelet_pods),
+        ("in the store", &store.rejected),
+    ];
+    let states = runtime.into_iter().flat_map(|runtime| {
+        [
+            ("from the container runtime", &runtime.undecodable_responses),
+            ("for their status", &runtime.undecodable_pods),
+        ]
+    });
+    pods.into_iter().chain(states)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn check_is_degraded_while_a_pod_is_affected() {
+        let (store, runtime) = (StoreStats::default(), RuntimeStatus::default());
+        assert!(check(&store, Some(&runtime)).is_none());
+        store.undecodable_api_pods.record("u-1", &"malformed protobuf");
+        runtime.undecodable_responses.record("u-2", &"truncated");
+        let degraded = check(&store, Some(&runtime)).unwrap();
+        assert_eq!(degraded.state, CheckState::Degraded);
+        for text in
+            ["decoded: 2;", "from the API server", "u-1", "malformed protobuf", "container runtime", "u-2"]
+        {
+            assert!(degraded.detail.contains(text), "{}", degraded.detail);
+        }
+        store.undecodable_api_pods.clear();
+        runtime.undecodable_responses.resolve("u-2");
+        let resolved = check(&store, Some(&runtime)).unwrap();
+        assert!(resolved.state == CheckState::Ok && resolved.detail.contains("decoded: 2;"));
+    }
+}
