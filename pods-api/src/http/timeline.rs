@@ -1,8 +1,8 @@
 //! The pods of this node as clients of the Kubernetes API know them, and their last changes.
 //!
 //! These clients identify a pod by namespace and name. When a manifest is edited, the old and the new pod exist side by
-//! side for a while. So this timeline contains only the new one: the old one is deleted when the new one appears, and
-//! its later changes are left out.
+//! side for a while. So this timeline contains one pod for each name in the store, see [`Namesakes`]. When another pod
+//! takes its place, it is deleted, and its changes are left out until it is the pod of that name again.
 //!
 //! The timeline is a list of steps. Each has one event, and the state of all pods after this event. The steps share
 //! nearly all memory. A list or a watch stores only a revision, and looks up the step with this revision for each pod
@@ -11,6 +11,7 @@
 //!
 //! The store's thread appends steps, see [`Recorder`]. All other threads read them without waiting.
 
+mod namesakes;
 mod step;
 mod steps;
 #[cfg(test)]
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use crate::pod::{ArcCell, EventSink, PodChange, Revision, Snapshot};
+use namesakes::Namesakes;
 pub(super) use step::PodKey;
 pub(super) use steps::{NotInHistory, Steps};
 
@@ -34,7 +36,10 @@ pub struct PodTimeline {
 
 /// Appends the store's changes to the timeline. The store's thread owns it.
 #[derive(Debug)]
-pub struct Recorder(PodTimeline);
+pub struct Recorder {
+    timeline: PodTimeline,
+    namesakes: Namesakes,
+}
 
 impl PodTimeline {
     /// Creates a timeline without pods, and the recorder that appends to it. `start` is the revision before the first
@@ -43,7 +48,7 @@ impl PodTimeline {
     pub fn new(start: Revision) -> (Self, Recorder) {
         let newest = Arc::new(ArcCell::new(Steps::new(start)));
         let timeline = Self { newest, publication: Arc::default() };
-        (timeline.clone(), Recorder(timeline))
+        (timeline.clone(), Recorder { timeline, namesakes: Namesakes::default() })
     }
 
     /// The newest steps. Keep them only for a moment, because they keep their pods in memory.
@@ -62,9 +67,9 @@ impl EventSink for Recorder {
         if changes.is_empty() {
             return;
         }
-        let mut steps = Steps::clone(&self.0.load());
-        changes.iter().for_each(|change| steps.apply(change));
-        self.0.newest.store(Arc::new(steps));
-        self.0.publication.notify_one();
+        let mut steps = Steps::clone(&self.timeline.load());
+        changes.iter().for_each(|change| steps.apply(change, &mut self.namesakes));
+        self.timeline.newest.store(Arc::new(steps));
+        self.timeline.publication.notify_one();
     }
 }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use imbl::Vector;
 
 use super::super::served_pod::ServedPod;
+use super::namesakes::Namesakes;
 use super::step::{PodKey, PodsByName, Step};
-use crate::pod::{ChangeKind, PodChange, Record, Revision};
+use crate::pod::{PodChange, Record, Revision};
 
 /// The limits of the timeline. The history in `watch` has the same limits, so that both keep the same pods. The bytes
 /// count encoded pods that have been replaced. If a client has asked for their JSON, it takes about twice as much
@@ -64,21 +65,22 @@ impl Steps {
         if index == 0 || revision > self.newest().revision { Err(NotInHistory(revision)) } else { Ok(index) }
     }
 
-    /// Appends the steps of a change. There is none if a newer pod has the same name.
-    pub(super) fn apply(&mut self, change: &PodChange) {
+    /// Appends the steps of a change. There is none if clients see another pod of that name, and two if they see
+    /// another pod than before.
+    pub(super) fn apply(&mut self, change: &PodChange, namesakes: &mut Namesakes) {
         let record = change.record();
         let key = PodKey { namespace: record.namespace().clone(), name: record.name().clone() };
-        match self.newest().pods.get(&key).map(|pod| pod.record.clone()) {
-            Some(known) if known.uid() == record.uid() => {}
-            // Clients have received DELETED for this pod when another one replaced it.
-            _ if change.kind() != ChangeKind::Added => return,
-            // After a restart of this server, the older pod can come last.
-            Some(newer) if is_terminating(record) && !is_terminating(&newer) => return,
-            // The store leaves out this revision before it adds a second pod of the same name.
-            Some(_) => self.push(Revision(change.revision().0 - 1), key.clone(), None),
-            None => {}
+        let shown = self.newest().pods.get(&key).map(|pod| pod.record.clone());
+        let next = namesakes.apply(&key, shown.as_ref(), change);
+        match (&shown, &next) {
+            // The store leaves out this revision before each change of a pod that shares its name.
+            (Some(shown), Some(next)) if shown.uid() != next.uid() => {
+                self.push(Revision(change.revision().0 - 1), key.clone(), None);
+            }
+            (Some(shown), _) if shown.uid() != record.uid() => return,
+            _ => {}
         }
-        self.push(change.revision(), key, change.new_state().cloned());
+        self.push(change.revision(), key, next);
     }
 
     /// Appends a step in which the pod `key` changes to `new`, and evicts old steps.
@@ -100,8 +102,4 @@ impl Steps {
             self.replaced_bytes -= evicted.replaced_bytes();
         }
     }
-}
-
-fn is_terminating(record: &Record) -> bool {
-    record.view().deletion_timestamp.is_some()
 }

@@ -1,5 +1,9 @@
 //! Appends changes like the store, and reads them like clients.
 
+mod both_apis;
+mod node;
+mod server;
+
 use super::super::pod_json::Dialect;
 use super::steps::MAX_REPLACED_BYTES;
 use super::*;
@@ -102,7 +106,7 @@ fn pods_are_sorted_by_name_and_found_at_each_revision() {
 }
 
 #[test]
-fn new_pod_of_a_name_replaces_the_old_one_for_good() {
+fn new_pod_of_a_name_replaces_the_old_one_as_long_as_it_exists() {
     let mut store = Store::new();
     let old = store.add(&pod("old", "etcd"));
     // The store leaves out one revision.
@@ -111,12 +115,21 @@ fn new_pod_of_a_name_replaces_the_old_one_for_good() {
     let old = store.modify(&old, &pod("old", "etcd").generation(2));
     let new = store.modify(&new, &pod("new", "etcd").generation(2));
     assert_eq!(store.uids(), ["new"]);
+    store.revision += 1;
     store.delete(&new);
     let old = store.modify(&old, &pod("old", "etcd").generation(3));
     store.delete(&old);
     assert_eq!(
         store.events_after(101, |_| true),
-        ["DELETED old @102", "ADDED new @103", "MODIFIED new @105", "DELETED new @106"]
+        [
+            "DELETED old @102",
+            "ADDED new @103",
+            "MODIFIED new @105",
+            "DELETED new @106",
+            "ADDED old @107",
+            "MODIFIED old @108",
+            "DELETED old @109"
+        ]
     );
 }
 

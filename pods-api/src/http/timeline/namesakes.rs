@@ -1,0 +1,52 @@
+//! Chooses which pod clients see while the store has several of one name.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::step::PodKey;
+use crate::pod::{PodChange, Record};
+use crate::wire::number::META_CREATION_TIMESTAMP;
+use crate::wire::varint::{last_field, values_of};
+
+/// The pods of each name that more than one pod has, in the order in which the store added them.
+#[derive(Debug, Default)]
+pub(super) struct Namesakes(BTreeMap<PodKey, Vec<Arc<Record>>>);
+
+impl Namesakes {
+    /// Applies a change of a pod named `key`. `shown` is the pod that clients see under this name. Returns the one that
+    /// they see next.
+    pub(super) fn apply(
+        &mut self,
+        key: &PodKey,
+        shown: Option<&Arc<Record>>,
+        change: &PodChange,
+    ) -> Option<Arc<Record>> {
+        let uid = change.record().uid();
+        let mut pods = match (self.0.remove(key), shown) {
+            (Some(pods), _) => pods,
+            (None, Some(other)) if other.uid() != uid => vec![other.clone()],
+            (None, _) => return change.new_state().cloned(),
+        };
+        match (pods.iter().position(|pod| pod.uid() == uid), change.new_state()) {
+            (Some(index), Some(new)) => pods[index] = new.clone(),
+            (Some(index), None) => drop(pods.remove(index)),
+            (None, new) => pods.extend(new.cloned()),
+        }
+        // Of equal pods, this is the last one.
+        let next = pods.iter().max_by_key(|pod| rank(pod)).cloned();
+        if pods.len() > 1 {
+            self.0.insert(key.clone(), pods);
+        }
+        next
+    }
+}
+
+/// Prefers a pod that does not terminate, and then the one that was created later. The order of arrival is not enough:
+/// after a restart, or from a source that is behind, the older pod can come last.
+fn rank(record: &Record) -> (bool, Option<i64>) {
+    let view = record.view();
+    let created = values_of(view.metadata, META_CREATION_TIMESTAMP).last();
+    // `Time {seconds = 1}`
+    let seconds = created.and_then(|time| last_field(time, 1)?.varint());
+    (view.deletion_timestamp.is_none(), seconds.map(u64::cast_signed))
+}
