@@ -19,6 +19,7 @@ pub(crate) mod splice;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod text;
 mod time;
 mod tree;
 mod unknown_fields;
@@ -38,6 +39,7 @@ pub use mask_parse::MAX_MASK_BYTES;
 pub(crate) use mask_parse::split_unquoted;
 pub use quantity::Quantity;
 pub use splice::PodEdit;
+pub(crate) use text::{decode_pod, repair_message, repair_text};
 pub(crate) use time::format_rfc3339;
 pub(crate) use tree::{ObjectMember, TextError};
 pub use tree::{TreeNode, Value};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use pods_api_proto::runtime::v1 as cri;
 use serde::Deserialize;
 
-use super::{CriClient, CriError, with_timeout};
+use super::{CriClient, CriError, call};
 use crate::pod::{ContainerId, Pid, SandboxId};
 
 /// The runtime handlers that are known to run a container's processes on the host's kernel. The empty one is the
@@ -42,12 +42,11 @@ impl CriClient {
         id: &ContainerId,
         sandbox: &SandboxId,
     ) -> Result<Option<FirstProcess>, CriError> {
-        let (mut service, mut other_service) = (self.service.clone(), self.service.clone());
         let container = cri::ContainerStatusRequest { container_id: id.to_string(), verbose: true };
         let sandbox = cri::PodSandboxStatusRequest { pod_sandbox_id: sandbox.to_string(), verbose: false };
-        let (container, sandbox) = tokio::try_join!(
-            with_timeout(self.timeout, "ContainerStatus", service.container_status(container)),
-            with_timeout(self.timeout, "PodSandboxStatus", other_service.pod_sandbox_status(sandbox)),
+        let (container, sandbox): (cri::ContainerStatusResponse, cri::PodSandboxStatusResponse) = tokio::try_join!(
+            call(&self.channel, self.timeout, "ContainerStatus", container),
+            call(&self.channel, self.timeout, "PodSandboxStatus", sandbox),
         )?;
         let answers = container.info.get("info").zip(sandbox.status);
         Ok(answers.and_then(|(info, sandbox)| parse(info, &sandbox.runtime_handler)))
