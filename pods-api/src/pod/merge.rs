@@ -12,6 +12,8 @@
 //!
 //! Pure: the store's thread calls it and applies the result.
 
+mod kubelet_list;
+
 use std::collections::{BTreeSet, HashMap};
 use std::time::Instant;
 
@@ -29,6 +31,8 @@ pub(super) struct SourcePods {
     pods: [HashMap<PodUid, KnownPod>; SourceId::ALL.len()],
     /// Whether the pods of the API server are saved ones.
     are_saved: bool,
+    /// The pods that stay in the kubelet's list although it has restarted without them. See [`kubelet_list`].
+    unreceived: Vec<PodUid>,
     api_server: SourceConnection,
     kubelet: SourceConnection,
 }
@@ -67,18 +71,28 @@ impl SourcePods {
     /// Replaces all pods of a source. If a UID occurs twice, the last pod counts.
     pub(super) fn set(&mut self, source: SourceId, pods: Vec<SourcePod>, now: Instant) -> AffectedPods {
         let new: BTreeSet<_> = pods.iter().map(|pod| &pod.uid).collect();
-        let gone: Vec<_> = self.pods_of(source).keys().filter(|uid| !new.contains(uid)).cloned().collect();
-        self.change(source, pods, gone, now)
+        let mut gone: Vec<_> =
+            self.pods_of(source).keys().filter(|uid| !new.contains(uid)).cloned().collect();
+        if source != SourceId::Upstream {
+            self.are_saved &= source != SourceId::ApiServer;
+            return self.change(source, pods, gone, now);
+        }
+        self.keep_unreceived(&pods, &mut gone);
+        let mut affected = self.change(source, pods, gone, now);
+        let unlisted = self.drop_unlisted_saved_pods();
+        affected.extend(self.affected(unlisted));
+        affected
     }
 
     /// Uses saved pods in place of the API server's. Drops those that the kubelet no longer lists, because its list is
     /// newer.
     pub(super) fn restore(&mut self, mut pods: Vec<SourcePod>, started: Instant) -> AffectedPods {
-        self.are_saved = true;
-        if self.kubelet == SourceConnection::Connected {
+        if self.kubelet_has_api_pods() {
             pods.retain(|pod| is_static(&pod.pod) || self.pods_of(SourceId::Upstream).contains_key(&pod.uid));
         }
-        self.set(SourceId::ApiServer, pods, started)
+        let affected = self.set(SourceId::ApiServer, pods, started);
+        self.are_saved = true;
+        affected
     }
 
     /// Adds, replaces and removes single pods of a source. The cost does not depend on the number of other pods.
@@ -131,7 +145,7 @@ impl SourcePods {
             SourceId::ApiServer => {
                 self.api_server = SourceConnection::Connected;
                 self.are_saved = false;
-                AffectedPods::new()
+                self.drop_unreceived()
             }
             SourceId::Upstream => {
                 // From now on, the kubelet's status replaces that of the API server, and its list replaces saved pods. Other
@@ -139,11 +153,7 @@ impl SourcePods {
                 let listed = self.pods_of(source).keys();
                 let uids = if self.are_saved { self.uids() } else { listed.cloned().collect() };
                 self.kubelet = SourceConnection::Connected;
-                if self.are_saved {
-                    // `pods` has the order of `SourceId`.
-                    let [saved, listed, ..] = &mut self.pods;
-                    saved.retain(|uid, known| known.is_static || listed.contains_key(uid));
-                }
+                self.drop_unlisted_saved_pods();
                 self.affected(uids)
             }
             SourceId::Manifest | SourceId::Cri => AffectedPods::new(),
@@ -161,8 +171,7 @@ impl SourcePods {
 
     /// Whether the kubelet's list replaces that of the API server, because the API server cannot be reached.
     pub(super) fn kubelet_replaces_api_server(&self) -> bool {
-        self.kubelet == SourceConnection::Connected
-            && matches!(self.api_server, SourceConnection::Failed { .. })
+        matches!(self.api_server, SourceConnection::Failed { .. }) && self.kubelet_has_api_pods()
     }
 
     /// Replaces copies of `pod` with this one, so that each pod is in memory once.

@@ -19,6 +19,7 @@ impl<S: EventSink> StoreWriter<S> {
             Update::Set { source, pods } => {
                 self.delivered.push(source);
                 let affected = self.sources.set(source, pods, now.instant);
+                self.accept_kubelet_list();
                 self.update_static_pods(source, &affected);
                 affected
             }

@@ -1,5 +1,6 @@
 mod arrival;
 mod kubelet;
+mod kubelet_restart;
 
 use std::sync::Mutex;
 
