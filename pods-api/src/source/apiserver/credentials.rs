@@ -3,34 +3,44 @@
 //! [`Credentials::find`] runs before the process drops its capabilities, because the kubeconfig can belong to another
 //! user. Then the thread of the source owns the [`Credentials`].
 
+mod client;
 mod configuration;
 mod discovery;
+mod kubeconfig;
 mod node_name;
+mod plugin;
+mod proxy;
 #[cfg(test)]
 mod tests;
+mod tls;
 
+pub(super) use client::RejectedCredentials;
 pub(crate) use discovery::Discovery;
-pub(crate) use node_name::{NodeNameError, node_name};
+pub(crate) use node_name::{NodeNameError, ask_node_name, host_name, node_name};
 
-use std::time::{Duration, SystemTime};
+use std::sync::Arc;
 
 use kube_client::Client;
 use tracing::warn;
 
-use crate::pod::NodeName;
+use crate::pod::{ArcCell, NodeName};
 use configuration::Configuration;
 use discovery::Candidate;
-
-/// A client is replaced this long before its certificate expires.
-const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
+use proxy::ProxyVariables;
+use tls::ClientIdentity;
 
 /// The address of the API server and the credentials for it. Reads their files again when they change.
 pub(crate) struct Credentials {
     chosen: Candidate,
     /// Why the candidates before the chosen one cannot be used.
     rejected: Vec<CredentialsError>,
-    configuration: Configuration,
-    client: Option<Client>,
+    proxies: ProxyVariables,
+    configuration: Arc<Configuration>,
+    /// Where the configuration is from, and why it is outdated, if it is. Clients read it for their errors.
+    origin: Arc<ArcCell<String>>,
+    /// The last client, with the certificate of its connections.
+    client: Option<(Client, Option<ClientIdentity>)>,
+    token: Option<String>,
 }
 
 /// Why there are no credentials, or why no client can be created with them.
@@ -56,9 +66,14 @@ impl Credentials {
     pub(crate) fn find(discovery: &Discovery) -> Result<Self, CredentialsError> {
         let mut rejected = Vec::new();
         for candidate in discovery.candidates() {
-            match Configuration::read(&candidate.files) {
+            match Configuration::read(&candidate.files, &discovery.proxies) {
                 Ok(configuration) => {
-                    return Ok(Self { chosen: candidate, rejected, configuration, client: None });
+                    return Ok(Self::new(
+                        candidate,
+                        rejected,
+                        discovery.proxies.clone(),
+                        configuration.into(),
+                    ));
                 }
                 Err(error) if candidate.is_named_by_user => return Err(candidate.unusable(&error)),
                 Err(error) => rejected.push(candidate.unusable(&error)),
@@ -67,10 +82,25 @@ impl Credentials {
         Err(CredentialsError::NotFound { searched: discovery.searched(&rejected) })
     }
 
+    fn new(
+        chosen: Candidate,
+        rejected: Vec<CredentialsError>,
+        proxies: ProxyVariables,
+        configuration: Arc<Configuration>,
+    ) -> Self {
+        let origin = Arc::new(ArcCell::new(chosen.origin.clone()));
+        Self { chosen, rejected, proxies, configuration, origin, client: None, token: None }
+    }
+
+    /// Returns the same credentials for another runtime. The copy shares the result of a plugin, but no client.
+    pub(crate) fn without_client(&self) -> Self {
+        Self::new(self.chosen.clone(), Vec::new(), self.proxies.clone(), self.configuration.clone())
+    }
+
     /// Returns a client with the current credentials. Call this before each connection, because certificates and tokens
     /// expire.
     ///
-    /// Returns the same client until a file changes or the certificate expires. If a changed file cannot be read, logs
+    /// Returns the same client until a file or the certificate changes. If a changed file cannot be read, logs
     /// a warning and continues to use the old credentials.
     ///
     /// Requires a tokio runtime, which then drives the connections. If the kubeconfig specifies a plugin, creating a
@@ -81,47 +111,56 @@ impl Credentials {
     /// next call tries again.
     pub(crate) fn client(&mut self) -> Result<Client, CredentialsError> {
         if self.configuration.has_changed() {
-            match Configuration::read(&self.chosen.files) {
-                Ok(configuration) => {
-                    self.configuration = configuration;
-                    self.client = None;
-                }
-                Err(error) => warn!(%error, "cannot read the new credentials, using the old ones"),
-            }
+            self.read_again();
         }
-        let is_valid = |client: &&Client| {
-            let expiry = client.valid_until().map(SystemTime::from);
-            expiry.is_none_or(|expiry| SystemTime::now() + EXPIRY_MARGIN < expiry)
-        };
-        if let Some(client) = self.client.as_ref().filter(is_valid) {
+        let (token, identity) = self.configuration.current().map_err(|error| self.chosen.unusable(&error))?;
+        self.token = token;
+        if let Some((client, _)) = self.client.as_ref().filter(|(_, used)| *used == identity) {
             return Ok(client.clone());
         }
-        let client = Client::try_from(self.configuration.client_config.clone());
+        let client = client::create(&self.configuration, identity.clone(), self.origin.clone());
         let client = client.map_err(|error| self.chosen.unusable(&error))?;
-        self.client = Some(client.clone());
+        self.client = Some((client.clone(), identity));
         Ok(client)
     }
 
-    /// The token with which clients authenticate, if it comes from a token file, as for a service account.
+    fn read_again(&mut self) {
+        let mut origin = self.chosen.origin.clone();
+        match Configuration::read(&self.chosen.files, &self.proxies) {
+            Ok(configuration) => (self.configuration, self.client) = (configuration.into(), None),
+            Err(error) => {
+                origin += &format!(" (outdated, because the server cannot read {error})");
+                if origin != *self.origin.load_full() {
+                    warn!(%error, "cannot read the new credentials, using the old ones");
+                }
+            }
+        }
+        self.origin.store(Arc::new(origin));
+    }
+
+    /// The token with which the last client authenticates, whether it is from the kubeconfig, a file or a plugin.
     pub(crate) fn token(&self) -> Option<&str> {
-        self.configuration.token.as_deref()
+        self.token.as_deref()
     }
 
     /// The address of the API server.
     pub(crate) fn address(&self) -> String {
-        self.configuration.client_config.cluster_url.to_string()
+        self.configuration.server.to_string()
     }
 
     /// Describes the address of the API server, the chosen credentials and the rejected ones in one line.
     pub(crate) fn description(&self) -> String {
         let mut text = format!("{} with {}", self.address(), self.chosen.origin);
+        if let Some(proxy) = &self.configuration.proxy {
+            text += &format!(", through {proxy}");
+        }
         for error in &self.rejected {
             text += &format!("; {error}");
         }
         text
     }
 
-    /// The node name in a kubelet's credentials. `None` for credentials of users and service accounts.
+    /// The node name in a kubelet's certificate. `None` for other credentials.
     pub(crate) fn node_name(&self) -> Option<&NodeName> {
         self.configuration.node_name.as_ref()
     }

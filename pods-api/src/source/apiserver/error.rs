@@ -1,7 +1,6 @@
 //! The reasons why a connection to the API server ends. The messages say how to fix the problem.
 
 use std::error::Error;
-use std::io;
 use std::time::Duration;
 
 use super::response::{ApiStatus, MalformedResponse, ResourceVersion};
@@ -27,10 +26,11 @@ pub(super) enum ApiServerError {
     #[error("the watch was silent for {} s", .0.as_secs())]
     Silent(Duration),
     #[error(
-        "the API server rejects the credentials: {}; check that they are for this cluster and have not expired",
-        .0.message
+        "the API server rejects the credentials: {}; check that they are for this cluster and have not expired{}",
+        .status.message,
+        .origin.as_ref().map(|origin| format!(": {origin}")).unwrap_or_default()
     )]
-    Unauthorized(ApiStatus),
+    Unauthorized { status: ApiStatus, origin: Option<String> },
     #[error("not allowed to {action}: {}; {}", .status.message, advice(.status))]
     Forbidden { action: &'static str, status: ApiStatus },
     /// The API server no longer has the requested version, or does not have it yet.
@@ -66,7 +66,7 @@ impl ApiServerError {
     pub(super) fn reason(&self) -> RestartReason {
         match self {
             Self::Credentials(_)
-            | Self::Unauthorized(_)
+            | Self::Unauthorized { .. }
             | Self::Forbidden { .. }
             | Self::UnknownNode { .. } => RestartReason::Denied,
             Self::Unreachable(_) | Self::Timeout(_) | Self::Incomplete => RestartReason::Unreachable,
@@ -115,11 +115,5 @@ fn suggestion(similar: &[String]) -> String {
 
 /// Returns the message of the innermost cause. The outer errors only name internal parts of the HTTP client.
 fn first_cause(error: &(dyn Error + 'static)) -> String {
-    let cause = causes::chain(error).last().unwrap_or(error);
-    match cause.downcast_ref::<io::Error>() {
-        Some(error) if error.kind() == io::ErrorKind::TimedOut => {
-            "no response to the attempt to connect".to_owned()
-        }
-        _ => cause.to_string(),
-    }
+    causes::chain(error).last().unwrap_or(error).to_string()
 }

@@ -6,11 +6,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt as _;
 use http::header::{ACCEPT, CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderMap, Request, StatusCode};
+use http::response::Parts;
+use http::{Request, StatusCode};
 use http_body_util::{BodyDataStream, BodyExt as _, Limited};
 use kube_client::Client;
 use kube_client::client::Body;
 
+use super::credentials::RejectedCredentials;
 use super::error::ApiServerError;
 use super::response::{ApiStatus, MalformedResponse, MediaType, read_status};
 
@@ -91,7 +93,7 @@ impl ApiRequests {
             }
             None => None,
         };
-        Err(response_error(head.status, status.unwrap_or_default(), action, &head.headers))
+        Err(response_error(&head, status.unwrap_or_default(), action))
     }
 }
 
@@ -124,12 +126,8 @@ async fn within<T>(timeout: Duration, work: impl Future<Output = T>) -> Result<T
     tokio::time::timeout(timeout, work).await.map_err(|_| ApiServerError::Timeout(timeout))
 }
 
-fn response_error(
-    code: StatusCode,
-    mut status: ApiStatus,
-    action: &'static str,
-    headers: &HeaderMap,
-) -> ApiServerError {
+fn response_error(head: &Parts, mut status: ApiStatus, action: &'static str) -> ApiServerError {
+    let (code, headers) = (head.status, &head.headers);
     status.code = code.as_u16();
     if status.message.is_empty() {
         code.canonical_reason().unwrap_or("no reason given").clone_into(&mut status.message);
@@ -138,7 +136,10 @@ fn response_error(
         return ApiServerError::Gone(status.message);
     }
     match code {
-        StatusCode::UNAUTHORIZED => ApiServerError::Unauthorized(status),
+        StatusCode::UNAUTHORIZED => {
+            let origin = head.extensions.get().map(|RejectedCredentials(origin)| origin.clone());
+            ApiServerError::Unauthorized { status, origin }
+        }
         StatusCode::FORBIDDEN => ApiServerError::Forbidden { action, status },
         _ => {
             let retry_after = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());

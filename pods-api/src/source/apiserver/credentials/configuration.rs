@@ -1,29 +1,26 @@
 //! Reads the client configuration from its files and detects changes of the files.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use kube_client::Config;
-use kube_client::config::{
-    AuthInfo, Cluster, Context, Kubeconfig, KubeconfigError, LoadDataError, NamedAuthInfo, NamedCluster,
-    NamedContext,
-};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
+use http::Uri;
+use kube_client::config::{AuthInfo, Cluster, ExecAuthCluster};
+use secrecy::ExposeSecret as _;
 
+use super::kubeconfig;
+use super::node_name::node_of_user;
+use super::plugin::Plugin;
+use super::proxy::{Proxy, ProxyVariables};
+use super::tls::{ClientIdentity, Pem, ServerTrust};
 use crate::pod::NodeName;
 use crate::source::file_version::FileVersion;
-
-/// The timeout for connecting, including the TLS handshake. There is no read timeout, because a watch can be silent.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The files of one configuration.
 #[derive(Debug, Clone)]
 pub(super) enum ConfigurationFiles {
-    /// Kubeconfig files, at least one. The first file that sets a value wins.
+    /// Kubeconfig files, at least one.
     Kubeconfig(Vec<PathBuf>),
     /// The service account of a pod.
     ServiceAccount {
@@ -36,9 +33,19 @@ pub(super) enum ConfigurationFiles {
 
 /// The content of the files.
 pub(super) struct Configuration {
-    pub(super) client_config: Config,
-    /// The token, if it comes from a token file, as for a service account.
+    pub(super) server: Uri,
+    /// The name in the server's certificate, if it is not that in its URL.
+    pub(super) server_name: Option<String>,
+    pub(super) trust: ServerTrust,
+    pub(super) proxy: Option<Proxy>,
+    identity: Option<ClientIdentity>,
     pub(super) token: Option<String>,
+    /// The file that `token` is from.
+    pub(super) token_file: Option<String>,
+    /// `None` if there are other credentials, which precede it.
+    pub(super) plugin: Option<Plugin>,
+    /// What the client library applies: a password, an `auth-provider` and impersonation.
+    pub(super) other_settings: AuthInfo,
     /// From the common name of the client certificate.
     pub(super) node_name: Option<NodeName>,
     /// The version of each file. `None` if it was missing or not accessible.
@@ -54,114 +61,160 @@ pub(super) struct FileError {
 }
 
 impl Configuration {
-    /// Reads all files.
-    ///
-    /// Replaces paths in the configuration with the contents of the files. The client library would open the files
-    /// later, when the process can no longer read the files of other users.
-    pub(super) fn read(files: &ConfigurationFiles) -> Result<Self, FileError> {
+    /// Reads all files now, because later the process can no longer read those of other users.
+    pub(super) fn read(files: &ConfigurationFiles, proxies: &ProxyVariables) -> Result<Self, FileError> {
         // Get the version before the content, so that `has_changed` detects a change in between.
         let mut versions = Vec::new();
         let mut record_version = |path: &Path| versions.push((path.to_owned(), FileVersion::of(path).ok()));
-        let (main, kubeconfig) = match files {
+        let (main, (cluster, mut user)) = match files {
             ConfigurationFiles::Kubeconfig(paths) => {
                 paths.iter().for_each(|path| record_version(path));
-                (&paths[0], read_kubeconfig(paths)?)
+                (&paths[0], kubeconfig::read(paths)?)
             }
             ConfigurationFiles::ServiceAccount { server, directory } => {
                 (directory, service_account(server, directory))
             }
         };
-        named_files(&kubeconfig).for_each(|path| record_version(Path::new(path)));
+        let named =
+            [&cluster.certificate_authority, &user.client_certificate, &user.client_key, &user.token_file];
+        named.into_iter().flatten().for_each(|path| record_version(Path::new(path)));
 
-        let mut client_config = Config::try_from(kubeconfig).map_err(|error| FileError::new(main, error))?;
-        client_config.connect_timeout = Some(CONNECT_TIMEOUT);
-        // The source reports failures and retries itself.
-        client_config.default_retry = false;
+        let data = cluster.certificate_authority_data.as_deref();
+        let authority =
+            read_pem(main, "certificate-authority", data, cluster.certificate_authority.as_deref())?;
+        let identity = read_identity(main, &user)?;
+        let (token, token_file) = read_token(&user)?;
 
-        let user = &mut client_config.auth_info;
-        if let (None, Some(path)) = (&user.client_certificate_data, &user.client_certificate) {
-            user.client_certificate_data = Some(BASE64.encode(read_file(path)?));
-        }
-        if let (None, Some(path)) = (&user.client_key_data, &user.client_key) {
-            user.client_key_data = Some(BASE64.encode(read_file(path)?).into());
-        }
-        let mut token = None;
-        if let (None, Some(path)) = (&user.token, &user.token_file) {
-            // Many token files end with a line break, which the client library would send.
-            let text = String::from_utf8_lossy(&read_file(path)?).trim().to_owned();
-            user.token = Some(text.clone().into());
-            token = Some(text);
-        }
-        let node_name = user.client_certificate_data.as_deref().and_then(node_of);
-        Ok(Self { client_config, token, node_name, versions })
+        let is_insecure = cluster.insecure_skip_tls_verify == Some(true);
+        let server = server_url(&cluster, is_insecure || authority.is_some() || identity.is_some());
+        let server = server.map_err(|reason| FileError::new(main, reason))?;
+        let proxy = proxies.choose(&server, cluster.proxy_url.as_deref());
+        let proxy = proxy.map_err(|reason| FileError::new(main, reason))?;
+
+        let has_credentials = token.is_some() || identity.is_some() || user.username.is_some();
+        let plugin = user.exec.take().filter(|_| !has_credentials).map(|mut config| {
+            config.cluster = config.provide_cluster_info.then(|| for_plugin(&cluster, authority.as_ref()));
+            Plugin::new(config)
+        });
+        let uses_tls = |url: &Uri| url.scheme_str() == Some("https");
+        let needs_trust = uses_tls(&server) || proxy.as_ref().is_some_and(|proxy| uses_tls(&proxy.address));
+        let trust = match authority {
+            _ if is_insecure || !needs_trust => ServerTrust::Any,
+            Some(authority) => ServerTrust::Authorities(authority),
+            None => ServerTrust::System,
+        };
+        Ok(Self {
+            node_name: identity.as_ref().and_then(node_of),
+            other_settings: AuthInfo { token: None, token_file: None, ..user },
+            server_name: cluster.tls_server_name,
+            server,
+            trust,
+            proxy,
+            identity,
+            token,
+            token_file,
+            plugin,
+            versions,
+        })
     }
 
     /// Whether a file has changed since it was read.
     pub(super) fn has_changed(&self) -> bool {
         self.versions.iter().any(|(path, version)| FileVersion::of(path).ok() != *version)
     }
+
+    /// Returns the token and the client certificate. Blocks if a plugin has to run.
+    pub(super) fn current(&self) -> Result<(Option<String>, Option<ClientIdentity>), String> {
+        match &self.plugin {
+            Some(plugin) => plugin.credential().map(|credential| (credential.token, credential.identity)),
+            None => Ok((self.token.clone(), self.identity.clone())),
+        }
+    }
 }
 
 impl FileError {
-    fn new(path: &Path, error: KubeconfigError) -> Self {
-        let (path, reason) = match error {
-            KubeconfigError::ReadConfig(error, path)
-            | KubeconfigError::LoadCertificateAuthority(LoadDataError::ReadFile(error, path)) => {
-                (path, error.to_string())
-            }
-            // The snippet around the error can contain a key or a token.
-            KubeconfigError::Parse(error) => (path.to_owned(), error.without_snippet().to_string()),
-            error => (path.to_owned(), error.to_string()),
-        };
-        Self { path, reason }
+    pub(super) fn new(path: impl AsRef<Path>, reason: impl Display) -> Self {
+        Self { path: path.as_ref().to_owned(), reason: reason.to_string() }
+    }
+}
+
+/// Returns the settings for the service account of a pod.
+fn service_account(server: &str, directory: &Path) -> (Cluster, AuthInfo) {
+    let file = |name| Some(directory.join(name).to_string_lossy().into_owned());
+    let cluster =
+        Cluster { server: Some(server.into()), certificate_authority: file("ca.crt"), ..Cluster::default() };
+    (cluster, AuthInfo { token_file: file("token"), ..AuthInfo::default() })
+}
+
+/// Parses the address of the server. Without a scheme, it is `https` if the kubeconfig has settings for TLS.
+fn server_url(cluster: &Cluster, has_tls_settings: bool) -> Result<Uri, String> {
+    let server = cluster.server.as_deref().ok_or("the cluster has no server")?;
+    let url = match (server.contains("://"), has_tls_settings) {
+        (true, _) => server.parse::<Uri>(),
+        (false, true) => format!("https://{server}").parse(),
+        (false, false) => format!("http://{server}").parse(),
+    };
+    let url = url.ok().filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
+    url.ok_or_else(|| format!("the server {server:?} is not a URL such as https://HOST:6443"))
+}
+
+/// Reads the field `{field}-data` of the kubeconfig `main`, or else the file that `field` names.
+fn read_pem(
+    main: &Path,
+    field: &str,
+    data: Option<&str>,
+    file: Option<&str>,
+) -> Result<Option<Pem>, FileError> {
+    let data: String = data.unwrap_or_default().split_whitespace().collect();
+    if !data.is_empty() {
+        let origin = format!("{field}-data");
+        let text =
+            BASE64.decode(data).map_err(|_| FileError::new(main, format!("{origin} is not in base64")))?;
+        return Ok(Some(Pem { origin, text }));
+    }
+    file.map(|path| Ok(Pem { origin: path.to_owned(), text: read_file(path)? })).transpose()
+}
+
+fn read_identity(main: &Path, user: &AuthInfo) -> Result<Option<ClientIdentity>, FileError> {
+    let (data, file) = (user.client_certificate_data.as_deref(), user.client_certificate.as_deref());
+    let Some(certificate) = read_pem(main, "client-certificate", data, file)? else { return Ok(None) };
+    let data = user.client_key_data.as_ref().map(|data| data.expose_secret());
+    let key = read_pem(main, "client-key", data, user.client_key.as_deref())?;
+    let key =
+        key.ok_or_else(|| FileError::new(main, "the user has a client-certificate, but no client-key"))?;
+    Ok(Some(ClientIdentity { certificate, key }))
+}
+
+/// Returns the token, and its file. The file precedes a token in the kubeconfig, because it can be renewed.
+fn read_token(user: &AuthInfo) -> Result<(Option<String>, Option<String>), FileError> {
+    let token = |text: &str| Some(text.trim().to_owned()).filter(|token| !token.is_empty());
+    let inline = user.token.as_ref().and_then(|text| token(text.expose_secret()));
+    let Some(path) = &user.token_file else { return Ok((inline, None)) };
+    let in_file = read_file(path).and_then(|text| {
+        token(&String::from_utf8_lossy(&text)).ok_or_else(|| FileError::new(path, "the file is empty"))
+    });
+    match in_file {
+        Ok(token) => Ok((Some(token), Some(path.clone()))),
+        Err(_) if inline.is_some() => Ok((inline, None)),
+        Err(error) => Err(error),
     }
 }
 
 fn read_file(path: &str) -> Result<Vec<u8>, FileError> {
-    std::fs::read(path).map_err(|error| FileError { path: path.into(), reason: error.to_string() })
+    std::fs::read(path).map_err(|error| FileError::new(path, error))
 }
 
-fn read_kubeconfig(paths: &[PathBuf]) -> Result<Kubeconfig, FileError> {
-    let mut merged = Kubeconfig::default();
-    for path in paths {
-        let next = Kubeconfig::read_from(path).and_then(|next| merged.merge(next));
-        merged = next.map_err(|error| FileError::new(path, error))?;
-    }
-    Ok(merged)
+/// Describes the cluster for a plugin with `provideClusterInfo`.
+fn for_plugin(cluster: &Cluster, authority: Option<&Pem>) -> ExecAuthCluster {
+    // Without an authority, the conversion reads no file and cannot fail.
+    let rest = Cluster { certificate_authority: None, certificate_authority_data: None, ..cluster.clone() };
+    let certificate_authority_data = authority.map(|pem| pem.text.clone());
+    ExecAuthCluster { certificate_authority_data, ..ExecAuthCluster::try_from(&rest).unwrap_or_default() }
 }
 
-/// Creates a kubeconfig for the service account of a pod.
-fn service_account(server: &str, directory: &Path) -> Kubeconfig {
-    let file = |name| Some(directory.join(name).to_string_lossy().into_owned());
-    let name = || String::from("pod");
-    let cluster =
-        Cluster { server: Some(server.into()), certificate_authority: file("ca.crt"), ..Cluster::default() };
-    let user = AuthInfo { token_file: file("token"), ..AuthInfo::default() };
-    let context = Context { cluster: name(), user: Some(name()), ..Context::default() };
-    Kubeconfig {
-        clusters: vec![NamedCluster { name: name(), cluster: Some(cluster), ..NamedCluster::default() }],
-        auth_infos: vec![NamedAuthInfo { name: name(), auth_info: Some(user), ..NamedAuthInfo::default() }],
-        contexts: vec![NamedContext { name: name(), context: Some(context), ..NamedContext::default() }],
-        current_context: Some(name()),
-        ..Kubeconfig::default()
-    }
-}
-
-/// Returns the files that a kubeconfig refers to. Includes files of unused contexts, whose changes only cause an
-/// unnecessary new client.
-fn named_files(kubeconfig: &Kubeconfig) -> impl Iterator<Item = &String> {
-    let clusters = kubeconfig.clusters.iter().filter_map(|named| named.cluster.as_ref());
-    let users = kubeconfig.auth_infos.iter().filter_map(|named| named.auth_info.as_ref());
-    clusters.filter_map(|cluster| cluster.certificate_authority.as_ref()).chain(
-        users.flat_map(|user| [&user.client_certificate, &user.client_key, &user.token_file]).flatten(),
-    )
-}
-
-/// Returns the node name in a kubelet's client certificate, which is PEM in base64.
-fn node_of(certificate: &str) -> Option<NodeName> {
-    let pem = BASE64.decode(certificate).ok()?;
-    let der = CertificateDer::from_pem_slice(&pem).ok()?;
-    let (_, certificate) = X509Certificate::from_der(&der).ok()?;
-    let common_name = certificate.subject().iter_common_name().next()?.as_str().ok()?;
-    common_name.strip_prefix("system:node:").map(NodeName::from)
+/// Returns the node name in a kubelet's client certificate.
+fn node_of(identity: &ClientIdentity) -> Option<NodeName> {
+    let certificate = &identity.certificate;
+    certificate
+        .inspect(|certificate| node_of_user(certificate.subject().iter_common_name().next()?.as_str().ok()?))
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::CredentialsError;
 use super::configuration::ConfigurationFiles;
+use super::proxy::ProxyVariables;
 
 /// The paths of the kubelet's kubeconfig in each distribution, in the order of preference.
 ///
@@ -37,6 +38,8 @@ pub(crate) struct Discovery {
     pub kubeconfig_variable: Option<OsString>,
     /// `KUBERNETES_SERVICE_HOST` and `KUBERNETES_SERVICE_PORT`, which Kubernetes sets in each container.
     pub service: Option<(String, String)>,
+    /// The environment variables that name a proxy.
+    pub proxies: ProxyVariables,
     /// The root directory. Tests use another one than `/`.
     pub root: PathBuf,
 }
@@ -59,11 +62,12 @@ impl Candidate {
 impl Discovery {
     /// Uses the environment of this process.
     pub(crate) fn new(kubeconfig: Option<PathBuf>) -> Self {
-        let variable = |name| std::env::var(name).ok();
+        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         Self {
             kubeconfig,
             kubeconfig_variable: std::env::var_os("KUBECONFIG"),
             service: variable("KUBERNETES_SERVICE_HOST").zip(variable("KUBERNETES_SERVICE_PORT")),
+            proxies: ProxyVariables::from_environment(),
             root: "/".into(),
         }
     }

@@ -1,7 +1,21 @@
 //! Determines the name of this node.
 
+use std::time::Duration;
+
+use http::Request;
+use http::header::CONTENT_TYPE;
+use http_body_util::{BodyExt as _, Limited};
+use kube_client::Client;
+use serde_json::Value;
+
+use super::Credentials;
+use crate::causes::with_causes;
 use crate::pod::NodeName;
 use crate::wire::names::is_dns_subdomain;
+
+/// How long the API server may take to tell the name. The start of the server can wait this long.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_ANSWER_BYTES: usize = 1 << 20;
 
 /// Why the name of this node is unknown.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,8 +35,63 @@ pub(crate) fn node_name(
     given: Option<&str>,
     in_credentials: Option<&NodeName>,
 ) -> Result<NodeName, NodeNameError> {
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    choose(given, in_credentials, &host)
+    choose(given, in_credentials, &host_name())
+}
+
+/// The name of this machine.
+pub(crate) fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// Asks the API server which node the client's credentials belong to. A token does not show it, as on EKS. Returns
+/// `None` if they are not a kubelet's, or if the API server has no `SelfSubjectReview`, as before Kubernetes 1.28.
+///
+/// # Errors
+/// There is no answer, but another attempt may get one.
+pub(crate) async fn ask_node_name(client: &Client) -> Result<Option<NodeName>, String> {
+    const REVIEW: &str = r#"{"apiVersion":"authentication.k8s.io/v1","kind":"SelfSubjectReview"}"#;
+    let request = Request::post("/apis/authentication.k8s.io/v1/selfsubjectreviews")
+        .header(CONTENT_TYPE, "application/json")
+        .body(REVIEW.as_bytes().to_vec().into())
+        .expect("the path and the header are valid");
+    let ask = async {
+        let response = client.send(request).await.map_err(|error| with_causes(&error))?;
+        match response.status().as_u16() {
+            200 | 201 => {}
+            403..=405 => return Ok(None),
+            status => return Err(format!("HTTP status {status}")),
+        }
+        let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect().await;
+        let body = body.map_err(|error| error.to_string())?.to_bytes();
+        let review: Value = serde_json::from_slice(&body).map_err(|_| "the answer is not JSON")?;
+        Ok(review["status"]["userInfo"]["username"].as_str().and_then(node_of_user))
+    };
+    tokio::time::timeout(ANSWER_TIMEOUT, ask).await.map_err(|_| "no answer in time")?
+}
+
+impl Credentials {
+    /// As [`ask_node_name`], for the start of the server. Also limits the time for a plugin. Starts threads.
+    pub(crate) async fn ask_node_name(&self) -> Result<Option<NodeName>, String> {
+        let mut credentials = self.without_client();
+        let (created, client) = tokio::sync::oneshot::channel();
+        let runtime = tokio::runtime::Handle::current();
+        // Not a blocking task, because the runtime would wait for its end.
+        let thread = std::thread::Builder::new().name("credentials".to_owned()).spawn(move || {
+            let _runtime = runtime.enter();
+            drop(created.send(credentials.client()));
+        });
+        thread.map_err(|error| error.to_string())?;
+        let ask = async {
+            let client = client.await.map_err(|error| error.to_string())?;
+            ask_node_name(&client.map_err(|error| error.to_string())?).await
+        };
+        tokio::time::timeout(ANSWER_TIMEOUT, ask).await.map_err(|_| "no answer in time")?
+    }
+}
+
+/// Returns the node of a kubelet's user name.
+pub(super) fn node_of_user(user: &str) -> Option<NodeName> {
+    user.strip_prefix("system:node:").filter(|name| is_dns_subdomain(name)).map(NodeName::from)
 }
 
 fn choose(

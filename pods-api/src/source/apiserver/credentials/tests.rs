@@ -1,6 +1,7 @@
 //! Tests all forms of credentials with a server that responds with the credentials it received.
 
 mod api_server;
+mod kubectl;
 
 use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -16,7 +17,13 @@ use api_server::{ApiServer, ClientCertificate};
 
 /// Uses a temporary directory as root, and no environment variables.
 fn discovery(root: &TempDir) -> Discovery {
-    Discovery { kubeconfig: None, kubeconfig_variable: None, service: None, root: root.path().into() }
+    Discovery {
+        kubeconfig: None,
+        kubeconfig_variable: None,
+        service: None,
+        proxies: ProxyVariables::default(),
+        root: root.path().into(),
+    }
 }
 
 fn write(root: &TempDir, path: &str, content: impl AsRef<[u8]>) {

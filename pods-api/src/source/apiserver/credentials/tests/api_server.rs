@@ -32,9 +32,14 @@ pub(super) struct ClientCertificate {
 
 impl ApiServer {
     pub(super) async fn start(ip: IpAddr) -> io::Result<Self> {
+        Self::with_certificate(ip, false).await
+    }
+
+    /// With `is_own_authority`, the server presents the certificate of its authority.
+    pub(super) async fn with_certificate(ip: IpAddr, is_own_authority: bool) -> io::Result<Self> {
         let listener = TcpListener::bind((ip, 0)).await?;
         let address = listener.local_addr()?;
-        let mut params = CertificateParams::default();
+        let mut params = CertificateParams::new([ip.to_string()]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
 
@@ -50,11 +55,16 @@ impl ApiServer {
         let key = KeyPair::generate().unwrap();
         let certificate =
             CertificateParams::new([ip.to_string()]).unwrap().signed_by(&key, &authority).unwrap();
+        let (certificate, key) = if is_own_authority {
+            (authority.der(), KeyPair::from_pem(&authority.key().serialize_pem()).unwrap())
+        } else {
+            (certificate.der(), key)
+        };
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_client_cert_verifier(verifier)
-            .with_single_cert(vec![certificate.der().clone()], key.into())
+            .with_single_cert(vec![certificate.clone()], key.into())
             .unwrap();
 
         let acceptor = TlsAcceptor::from(Arc::new(config));
@@ -90,7 +100,8 @@ impl Drop for ApiServer {
     }
 }
 
-/// Responds with the number of the connection, the common name of the client certificate and the token.
+/// Responds with the number of the connection, the common name of the client certificate and the token. Rejects the
+/// token `revoked`.
 async fn respond(stream: TlsStream<TcpStream>, connection: u32) -> io::Result<()> {
     let user = match stream.get_ref().1.peer_certificates() {
         Some([certificate, ..]) => {
@@ -114,7 +125,8 @@ async fn respond(stream: TlsStream<TcpStream>, connection: u32) -> io::Result<()
             }
         }
         let body = format!("connection {connection}: user {user}, token {token}");
-        let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", body.len());
+        let status = if token == "revoked" { "401 Unauthorized" } else { "200 OK" };
+        let head = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n", body.len());
         stream.write_all((head + &body).as_bytes()).await?;
         stream.flush().await?;
     }

@@ -1,0 +1,68 @@
+//! Reads kubeconfig files like kubectl, and selects the cluster and the user of the current context.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use kube_client::config::{AuthInfo, Cluster, Kubeconfig, KubeconfigError};
+
+use super::configuration::FileError;
+
+/// Merges the files, of which there is at least one. The first file that sets a value wins. Skips missing files,
+/// unless all are missing.
+pub(super) fn read(paths: &[PathBuf]) -> Result<(Cluster, AuthInfo), FileError> {
+    let (mut merged, mut missing) = (Kubeconfig::default(), Vec::new());
+    for path in paths {
+        let mut next = match Kubeconfig::read_from(path) {
+            Ok(next) => next,
+            Err(KubeconfigError::ReadConfig(error, _)) if error.kind() == ErrorKind::NotFound => {
+                missing.push(FileError::new(path, error));
+                continue;
+            }
+            Err(KubeconfigError::ReadConfig(error, _)) => return Err(FileError::new(path, error)),
+            // The snippet around the error can contain a key or a token.
+            Err(KubeconfigError::Parse(error)) => return Err(FileError::new(path, error.without_snippet())),
+            Err(error) => return Err(FileError::new(path, error)),
+        };
+        // kubectl writes an empty name into a file without a current context.
+        next.current_context.take_if(|name| name.is_empty());
+        merged = merged.merge(next).map_err(|error| FileError::new(path, error))?;
+    }
+    if missing.len() == paths.len() {
+        return Err(missing.swap_remove(0));
+    }
+    select(merged).map_err(|reason| FileError::new(&paths[0], reason))
+}
+
+fn select(kubeconfig: Kubeconfig) -> Result<(Cluster, AuthInfo), String> {
+    let Kubeconfig { clusters, auth_infos, contexts, current_context, .. } = kubeconfig;
+    let name = current_context.ok_or("failed to determine current context")?;
+    let context = contexts.into_iter().find(|context| context.name == name).and_then(|named| named.context);
+    let context = context.ok_or_else(|| format!("the current context {name:?} is not defined"))?;
+    let cluster =
+        clusters.into_iter().find(|named| named.name == context.cluster).and_then(|named| named.cluster);
+    let mut cluster = cluster.ok_or_else(|| format!("the cluster {:?} is not defined", context.cluster))?;
+    let user = auth_infos.into_iter().find(|named| Some(&named.name) == context.user.as_ref());
+    let mut user = user.and_then(|named| named.auth_info).unwrap_or_default();
+
+    // An empty field is the same as none.
+    for text in [
+        &mut cluster.server,
+        &mut cluster.proxy_url,
+        &mut cluster.tls_server_name,
+        &mut user.username,
+        &mut user.impersonate,
+        &mut user.impersonate_uid,
+    ] {
+        text.take_if(|text| text.is_empty());
+    }
+    // The library has appended each relative path to the directory of its file.
+    for path in [
+        &mut cluster.certificate_authority,
+        &mut user.client_certificate,
+        &mut user.client_key,
+        &mut user.token_file,
+    ] {
+        path.take_if(|path| path.is_empty() || path.ends_with('/'));
+    }
+    Ok((cluster, user))
+}

@@ -1,0 +1,164 @@
+//! The TLS configuration for the API server. It accepts the certificates that kubectl accepts, also where the TLS
+//! library is stricter by default. No I/O, except for the certificate authorities of the system.
+
+use std::sync::Arc;
+
+use kube_client::Config;
+use kube_client::client::ConfigExt as _;
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::client::{WebPkiServerVerifier, verify_server_name};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{self, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+/// Certificates or a key in PEM format.
+#[derive(Clone, PartialEq)]
+pub(super) struct Pem {
+    /// The file or the field that has them, for messages.
+    pub(super) origin: String,
+    pub(super) text: Vec<u8>,
+}
+
+/// A client certificate and its key.
+#[derive(Clone, PartialEq)]
+pub(super) struct ClientIdentity {
+    pub(super) certificate: Pem,
+    pub(super) key: Pem,
+}
+
+/// Which certificates the API server may have.
+#[derive(Clone)]
+pub(super) enum ServerTrust {
+    Authorities(Pem),
+    /// Those that the authorities of the system have signed.
+    System,
+    /// `insecure-skip-tls-verify`.
+    Any,
+}
+
+/// Also accepts a server whose own certificate is among the authorities. The library rejects it if it is marked as
+/// that of an authority, which `openssl req -x509` does.
+#[derive(Debug)]
+struct AuthorityVerifier {
+    authorities: Vec<CertificateDer<'static>>,
+    standard: Arc<WebPkiServerVerifier>,
+}
+
+impl Pem {
+    /// Skips other and malformed sections.
+    fn certificates(&self) -> Vec<CertificateDer<'static>> {
+        CertificateDer::pem_slice_iter(&self.text).flatten().collect()
+    }
+
+    /// Reads something from the first certificate.
+    pub(super) fn inspect<T>(&self, read: impl FnOnce(&X509Certificate<'_>) -> Option<T>) -> Option<T> {
+        read(&X509Certificate::from_der(self.certificates().first()?).ok()?.1)
+    }
+}
+
+/// Creates the configuration. The error names the file that is wrong.
+pub(super) fn client_config(
+    trust: &ServerTrust,
+    identity: Option<&ClientIdentity>,
+) -> Result<ClientConfig, String> {
+    let mut base = Config::new(http::Uri::default());
+    base.accept_invalid_certs = matches!(trust, ServerTrust::Any);
+    // Without a list, the library reads the authorities of the system, and fails if there are none.
+    base.root_cert = (!matches!(trust, ServerTrust::System)).then(Vec::new);
+    let mut config = base.rustls_client_config().map_err(|error| {
+        format!("cannot read the certificate authorities of the system: {error}; set certificate-authority")
+    })?;
+    if let ServerTrust::Authorities(pem) = trust {
+        let verifier = AuthorityVerifier::new(pem, &config)?;
+        config.dangerous().set_certificate_verifier(Arc::new(verifier));
+    }
+    if let Some(identity) = identity {
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity.load(&config)?));
+    }
+    Ok(config)
+}
+
+impl ClientIdentity {
+    /// Compares the key with the certificate here, because the library can do so only for version 3 of X.509.
+    fn load(&self, config: &ClientConfig) -> Result<CertifiedKey, String> {
+        let Self { certificate, key } = self;
+        let public_key = certificate.inspect(|certificate| Some(certificate.public_key().raw.to_vec()));
+        let public_key =
+            public_key.ok_or_else(|| format!("{}: not a certificate in PEM format", certificate.origin))?;
+        let der = PrivateKeyDer::from_pem_slice(&key.text)
+            .map_err(|_| format!("{}: not an unencrypted private key in PEM format", key.origin))?;
+        let signer = config.crypto_provider().key_provider.load_private_key(der).map_err(|_| {
+            format!(
+                "{}: unsupported key; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519",
+                key.origin
+            )
+        })?;
+        if signer.public_key().is_some_and(|own| *own != *public_key) {
+            return Err(format!("{}: not the key of the certificate in {}", key.origin, certificate.origin));
+        }
+        Ok(CertifiedKey::new(certificate.certificates(), signer))
+    }
+}
+
+impl AuthorityVerifier {
+    fn new(pem: &Pem, config: &ClientConfig) -> Result<Self, String> {
+        let (authorities, mut roots) = (pem.certificates(), RootCertStore::empty());
+        roots.add_parsable_certificates(authorities.iter().cloned());
+        let standard =
+            WebPkiServerVerifier::builder_with_provider(roots.into(), config.crypto_provider().clone())
+                .build()
+                .map_err(|_| format!("{}: not a certificate in PEM format", pem.origin))?;
+        Ok(Self { authorities, standard })
+    }
+
+    fn is_valid_authority(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
+        self.authorities.iter().any(|authority| **authority == **certificate)
+            && X509Certificate::from_der(certificate).is_ok_and(|(_, certificate)| {
+                let validity = certificate.validity();
+                let seconds = validity.not_before.timestamp()..=validity.not_after.timestamp();
+                i64::try_from(now.as_secs()).is_ok_and(|now| seconds.contains(&now))
+            })
+    }
+}
+
+impl ServerCertVerifier for AuthorityVerifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        if self.is_valid_authority(certificate, now) {
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+            return Ok(ServerCertVerified::assertion());
+        }
+        self.standard.verify_server_cert(certificate, intermediates, name, ocsp_response, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.standard.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.standard.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.standard.supported_verify_schemes()
+    }
+}
