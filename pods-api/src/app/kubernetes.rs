@@ -40,17 +40,27 @@ fn tls_address(
     connect: ConnectApiServer,
 ) -> Result<NetworkAddress, AppError> {
     let state = &tls.state_directory;
+    let mut caveat = None;
     let authority = match &tls.authority {
         Some(directory) => CertificateAuthority::read(directory).map_err(AppError::ProvidedAuthority),
         None => {
             let directory = state.join(AUTHORITY);
-            CertificateAuthority::read_or_create(&directory)
-                .map_err(|source| AppError::OwnAuthority { directory, source })
+            CertificateAuthority::read_or_create(&directory).or_else(|error| {
+                let text = format!(
+                    "the certificate authority changes with each start: {}; make {} writable, or delete it if it is \
+                     damaged, and restart the server",
+                    with_causes(&error),
+                    directory.display()
+                );
+                tracing::warn!("{text}");
+                caveat = Some(text);
+                Ok(CertificateAuthority::temporary()?)
+            })
         }
     }?;
     let authenticator = Authenticator::new(state.clone(), connect)
         .map_err(|source| AppError::HostToken { directory: state.clone(), source })?;
-    let files = ClientFiles::new(socket, state.clone());
+    let files = ClientFiles::new(socket, state.clone()).with_caveat(caveat);
     Ok(NetworkAddress::with_tls(tls.address, &authority, authenticator, files)?)
 }
 
@@ -90,6 +100,10 @@ impl KubernetesEndpoint {
                 problem
             });
             detail = format!("{detail}; {summary}");
+            if let Some(problem) = address.files_problem() {
+                state = if state == CheckState::Ok { CheckState::Degraded } else { state };
+                detail = format!("{detail}; {problem}");
+            }
         }
         ReadinessCheck { name: "kubernetes".to_owned(), state, detail }
     }

@@ -75,7 +75,7 @@ impl Authenticator {
     /// Reads the keys and the host token that an earlier process has saved. Creates the host token if there is none.
     ///
     /// # Errors
-    /// The host token cannot be read or written.
+    /// The kernel has no random numbers for the host token.
     pub fn new(state_directory: PathBuf, connect: ConnectApiServer) -> io::Result<Self> {
         // Damaged keys are read again from the API server.
         let keys = std::fs::read(state_directory.join(KEYS)).ok();
@@ -249,16 +249,21 @@ async fn answer<T>(request: impl Future<Output = Result<T, kube_client::Error>>)
 }
 
 fn read_or_create_host_token(directory: &Path) -> io::Result<String> {
-    match std::fs::read_to_string(directory.join(HOST_TOKEN)) {
+    let is_missing = match std::fs::read_to_string(directory.join(HOST_TOKEN)) {
         Ok(text) if !text.trim().is_empty() => return Ok(text.trim().to_owned()),
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    };
     let mut secret = [0; 32];
     SystemRandom::new()
         .fill(&mut secret)
         .map_err(|_| io::Error::other("the kernel has no random numbers"))?;
     let token = URL_SAFE_NO_PAD.encode(secret);
-    replace_file(directory, HOST_TOKEN, |file| file.write_all(token.as_bytes()))?;
+    if let Err(error) =
+        is_missing.and_then(|()| replace_file(directory, HOST_TOKEN, |file| file.write_all(token.as_bytes())))
+    {
+        let file = directory.join(HOST_TOKEN);
+        tracing::warn!(file = %file.display(), %error, "cannot keep the token for root, so it changes with each start");
+    }
     Ok(token)
 }

@@ -155,7 +155,8 @@ impl NetworkAddress {
     async fn try_bind(&self) -> io::Result<TcpListener> {
         let listener = TcpListener::bind(self.address).await?;
         if let Some(tls) = &self.tls {
-            tls.files.write(listener.local_addr()?, &tls.authority, tls.authenticator.host_token())?;
+            let (address, token) = (listener.local_addr()?, tls.authenticator.host_token());
+            self.status.files.write_until_done(&tls.files, address, &tls.authority, token);
         }
         Ok(listener)
     }

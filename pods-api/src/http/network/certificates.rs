@@ -63,14 +63,25 @@ impl CertificateAuthority {
             Err(CertificateError::File(_, error)) if error.kind() == io::ErrorKind::NotFound => {}
             read => return read,
         }
-        let key = KeyPair::generate()?;
-        let certificate = authority_parameters().self_signed(&key)?.pem();
+        let (certificate, key) = Self::generate()?;
         // The certificate comes last. If it is missing after a crash, the next start creates both again.
-        for (name, text) in [(KEY, &key.serialize_pem()), (CERTIFICATE, &certificate)] {
+        for (name, text) in [(KEY, &key), (CERTIFICATE, &certificate)] {
             replace_file(directory, name, |file| file.write_all(text.as_bytes()))
                 .map_err(|error| CertificateError::File(directory.join(name), error))?;
         }
         Self::read(directory)
+    }
+
+    /// Creates a CA that ends with this process.
+    pub(crate) fn temporary() -> Result<Self, CertificateError> {
+        let (certificate, key) = Self::generate()?;
+        Self::parse(Path::new(""), certificate, &key)
+    }
+
+    /// Returns the certificate and the key of a new CA, as PEM.
+    fn generate() -> Result<(String, String), CertificateError> {
+        let key = KeyPair::generate()?;
+        Ok((authority_parameters().self_signed(&key)?.pem(), key.serialize_pem()))
     }
 
     /// Reads the CA from a directory.
@@ -82,8 +93,11 @@ impl CertificateAuthority {
             let path = directory.join(name);
             std::fs::read_to_string(&path).map_err(|error| CertificateError::File(path, error))
         };
+        Self::parse(directory, read(CERTIFICATE)?, &read(KEY)?)
+    }
+
+    fn parse(directory: &Path, pem: String, key: &str) -> Result<Self, CertificateError> {
         let wrong = |name, reason: &str| CertificateError::Content(directory.join(name), reason.to_owned());
-        let (pem, key) = (read(CERTIFICATE)?, read(KEY)?);
         let chain = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
         let chain = chain.unwrap_or_default();
         let certificate = chain.first().and_then(|der| Some(X509Certificate::from_der(der).ok()?.1));

@@ -9,10 +9,13 @@ use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use crate::pod::ArcCell;
 use crate::state::replace_file;
 
 const KUBECONFIG: &str = "kubeconfig";
@@ -21,19 +24,33 @@ const AUTHORITY: &str = "ca.crt";
 /// Where Kubernetes mounts the token of a pod.
 const POD_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 
+/// The pause after the files could not be written.
+const WRITE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Why the files are missing or outdated. The `http` thread writes it, and the admin thread reads it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct FilesProblem(Arc<ArcCell<Option<String>>>);
+
 /// The directories of the files.
 #[derive(Debug, Clone)]
 pub struct ClientFiles {
     /// Pods mount it.
     agents: PathBuf,
     state: PathBuf,
+    /// What is wrong with the files even if they are written.
+    caveat: Option<String>,
 }
 
 impl ClientFiles {
     /// The files of the server whose Kubernetes API has this UNIX socket, and whose state directory is `state`.
     #[must_use]
     pub fn new(socket: &Path, state: PathBuf) -> Self {
-        Self { agents: socket.with_file_name("agent"), state }
+        Self { agents: socket.with_file_name("agent"), state, caveat: None }
+    }
+
+    /// Sets what `doctor` shows about the files even if they are written.
+    pub(crate) fn with_caveat(self, caveat: Option<String>) -> Self {
+        Self { caveat, ..self }
     }
 
     /// The kubeconfig for the user of the server, by its state directory.
@@ -42,21 +59,80 @@ impl ClientFiles {
         state.join(KUBECONFIG)
     }
 
-    /// Writes all files for a server at this address.
-    pub(super) fn write(&self, server: SocketAddr, authority: &str, host_token: &str) -> io::Result<()> {
+    /// Writes the files for a server at this address, except those that are current. So a full disk is no error after
+    /// a restart. After an error, writes the other files.
+    fn write(&self, server: SocketAddr, authority: &str, host_token: &str) -> io::Result<()> {
+        let for_pods = kubeconfig(server, authority, &format!("tokenFile: {POD_TOKEN}"));
+        let for_host = kubeconfig(server, authority, &format!("token: {host_token}"));
+        let results = [
+            self.create_directory().map_err(|error| in_file(&self.agents, &error)),
+            update(&self.agents, AUTHORITY, authority, 0o644),
+            update(&self.agents, KUBECONFIG, &for_pods, 0o644),
+            update(&self.state, KUBECONFIG, &for_host, 0o600),
+        ];
+        results.into_iter().collect()
+    }
+
+    fn create_directory(&self) -> io::Result<()> {
+        if has_mode(&self.agents, 0o755) {
+            return Ok(());
+        }
         DirBuilder::new().recursive(true).mode(0o755).create(&self.agents)?;
         // A strict umask must not keep the users of pods out.
-        fs::set_permissions(&self.agents, Permissions::from_mode(0o755))?;
-        let for_pods = kubeconfig(server, authority, &format!("tokenFile: {POD_TOKEN}"));
-        for (name, text) in [(AUTHORITY, authority), (KUBECONFIG, &for_pods)] {
-            replace_file(&self.agents, name, |file| {
-                file.get_ref().set_permissions(Permissions::from_mode(0o644))?;
-                file.write_all(text.as_bytes())
-            })?;
-        }
-        let for_host = kubeconfig(server, authority, &format!("token: {host_token}"));
-        replace_file(&self.state, KUBECONFIG, |file| file.write_all(for_host.as_bytes()))
+        fs::set_permissions(&self.agents, Permissions::from_mode(0o755))
     }
+}
+
+impl FilesProblem {
+    pub(super) fn get(&self) -> Option<String> {
+        Option::clone(&self.0.load_full())
+    }
+
+    /// Writes the files. If that fails, a task retries until it succeeds.
+    pub(super) fn write_until_done(
+        &self,
+        files: &ClientFiles,
+        server: SocketAddr,
+        authority: &str,
+        host_token: &str,
+    ) {
+        let (shared, files) = (self.clone(), files.clone());
+        let (authority, host_token) = (authority.to_owned(), host_token.to_owned());
+        let attempt = move || {
+            let problem =
+                files.write(server, &authority, &host_token).err().map(|error| format!("{error}; retrying"));
+            shared.0.store(Arc::new(problem.clone().or_else(|| files.caveat.clone())));
+            problem
+        };
+        let Some(problem) = attempt() else { return };
+        tracing::warn!(problem, "the files with which clients connect over TLS are missing or outdated");
+        tokio::spawn(async move {
+            while attempt().is_some() {
+                tokio::time::sleep(WRITE_INTERVAL).await;
+            }
+            tracing::info!("wrote the files with which clients connect over TLS");
+        });
+    }
+}
+
+fn update(directory: &Path, name: &str, text: &str, mode: u32) -> io::Result<()> {
+    let path = directory.join(name);
+    if has_mode(&path, mode) && fs::read(&path).is_ok_and(|old| old == text.as_bytes()) {
+        return Ok(());
+    }
+    let written = replace_file(directory, name, |file| {
+        file.get_ref().set_permissions(Permissions::from_mode(mode))?;
+        file.write_all(text.as_bytes())
+    });
+    written.map_err(|error| in_file(&path, &error))
+}
+
+fn has_mode(path: &Path, mode: u32) -> bool {
+    fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o777 == mode)
+}
+
+fn in_file(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()))
 }
 
 fn kubeconfig(server: SocketAddr, authority: &str, credential: &str) -> String {

@@ -2,17 +2,20 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use super::client_files::FilesProblem;
+
 /// The state of an address.
 #[derive(Debug)]
 pub struct AddressStatus {
     url: String,
+    pub(super) files: FilesProblem,
     /// Why the server does not listen. The `http` thread writes it, and the admin thread reads it.
     problem: Mutex<Option<String>>,
 }
 
 impl AddressStatus {
     pub(super) fn new(url: String) -> Self {
-        Self { url, problem: Mutex::new(Some("not started yet".to_owned())) }
+        Self { url, files: FilesProblem::default(), problem: Mutex::new(Some("not started yet".to_owned())) }
     }
 
     /// Describes the state in one line. The error says why clients cannot connect.
@@ -24,6 +27,11 @@ impl AddressStatus {
             None => Ok(format!("also at {}", self.url)),
             Some(problem) => Err(format!("not at {}: {problem}; retrying", self.url)),
         }
+    }
+
+    /// Why the files for clients are missing or outdated. The server listens nevertheless.
+    pub(crate) fn files_problem(&self) -> Option<String> {
+        self.files.get()
     }
 
     /// Changes the state, and logs each change.
