@@ -20,8 +20,8 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    /// Listens on the address, unless another process has the port. Fails if the machine does not have the address, or
-    /// if the server may not use the port.
+    /// Listens on the address, unless another process has the port or the machine does not have the address yet.
+    /// Fails if the server may not use the port.
     pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
         match std::net::TcpListener::bind(address) {
             Ok(listener) => Ok(Self { address: listener.local_addr()?, listener: Some(listener) }),
@@ -30,6 +30,10 @@ impl Port {
                     %address,
                     "another process has the port of --admin; retrying until it is free, or choose another with --admin"
                 );
+                Ok(Self { address, listener: None })
+            }
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+                tracing::warn!(%address, "this machine does not have the address of --admin; retrying until it has");
                 Ok(Self { address, listener: None })
             }
             Err(error) => Err(error),
@@ -62,6 +66,11 @@ impl Port {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn address_that_the_machine_lacks_does_not_stop_the_server() {
+        Port::bind("192.0.2.1:9477".parse().unwrap()).unwrap();
+    }
 
     #[test]
     fn port_of_another_process_is_used_once_it_is_free() {
