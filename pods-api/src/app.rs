@@ -12,6 +12,7 @@ mod kubernetes;
 #[cfg(target_env = "gnu")]
 mod malloc;
 mod node;
+mod node_name;
 mod own_socket;
 mod pipeline;
 mod sources;
@@ -19,7 +20,7 @@ mod status_view;
 
 use std::error::Error;
 use std::io::{self, Write as _};
-use std::panic::catch_unwind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,7 @@ use std::time::Duration;
 use clients::ClientServer;
 use error::{AppError, EXIT_INTERNAL};
 use node::LocalNode;
+use node_name::CorrectedName;
 use pipeline::Pipeline;
 use status_view::StatusView;
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -40,7 +42,7 @@ use crate::descriptors;
 use crate::kernel;
 use crate::lifecycle::StopSignals;
 use crate::privileges;
-use crate::telemetry;
+use crate::telemetry::{self, LogOutput};
 use crate::transport::Listener;
 
 /// How often the server checks its sockets and threads.
@@ -60,25 +62,31 @@ pub fn serve(args: ServeArgs) -> ExitCode {
     if only_checks {
         return check::report(&config);
     }
-    match catch_unwind(|| start(&config)) {
+    #[cfg(target_env = "gnu")]
+    malloc::return_large_allocations();
+    let mut log = telemetry::init(&config.log, config.log_json);
+    let code = match catch_unwind(AssertUnwindSafe(|| start(&config, &log))) {
         Ok(Ok(())) => ExitCode::SUCCESS,
-        Ok(Err(error)) => fail(&error, error.exit_code()),
-        // The panic hook has printed the reason.
+        Ok(Err(error)) => {
+            // Not an event, so that no filter hides it.
+            let _ = log.write_all(format!("error: {}\n", with_causes(&error)).as_bytes());
+            ExitCode::from(error.exit_code())
+        }
+        // The panic hook has logged the reason.
         Err(_) => ExitCode::from(EXIT_INTERNAL),
-    }
+    };
+    log.finish();
+    code
 }
 
-/// Prints an error to stderr, because the log may not have started yet.
+/// Prints an error to stderr, before the log has started.
 fn fail(error: &(dyn Error + 'static), code: u8) -> ExitCode {
     let _ = writeln!(io::stderr(), "error: {}", with_causes(error));
     ExitCode::from(code)
 }
 
-/// Starts the log and the runtime of the control thread, and serves.
-fn start(config: &Config) -> Result<(), AppError> {
-    #[cfg(target_env = "gnu")]
-    malloc::return_large_allocations();
-    telemetry::init(&config.log, config.log_json);
+/// Starts the runtime of the control thread, and serves.
+fn start(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     for remark in check::remarks(config) {
         warn!("{remark}");
     }
@@ -96,10 +104,10 @@ fn start(config: &Config) -> Result<(), AppError> {
         );
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(AppError::start("the control thread's runtime"))?.block_on(run(config))
+    runtime.map_err(AppError::start("the control thread's runtime"))?.block_on(run(config, log))
 }
 
-async fn run(config: &Config) -> Result<(), AppError> {
+async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     // First, so that a signal during the start is not lost.
     let signals = StopSignals::new().map_err(AppError::start("signal handling"))?;
     // Before all other work, so that a second server fails immediately and changes nothing.
@@ -110,12 +118,14 @@ async fn run(config: &Config) -> Result<(), AppError> {
         .admin
         .map(|address| admin::Port::bind(address).map_err(|source| AppError::Admin { address, source }));
     let admin_port = admin_port.transpose()?;
-    let node = LocalNode::discover(config)?;
+    let mut node = LocalNode::discover(config)?;
     let kubernetes_addresses = kubernetes::addresses(config)?;
-    let (node_name, manifests) = (node.name.clone(), node.manifests.clone());
     let (ebpf, programs) = kernel::load_as_configured(&config.ebpf).map_err(AppError::Ebpf)?;
     // Threads keep the capabilities with which they start, so no thread starts before this.
     drop_capabilities(config, programs.is_some())?;
+    log.start().map_err(AppError::start("the log thread"))?;
+    let corrected_name = node.complete(config).await;
+    let (node_name, manifests) = (node.name.clone(), node.manifests.clone());
 
     let connections = descriptors::make_room_for(config.limits.connections);
     let limits = ResourceLimits { connections, ..config.limits };
@@ -123,7 +133,7 @@ async fn run(config: &Config) -> Result<(), AppError> {
     let kubernetes = kubernetes.map(|listener| (listener, kubernetes_addresses));
     let clients = ClientServer::start(config, limits, &pipeline, listener, kubernetes).await?;
     let admin_address = admin_port.as_ref().map(admin::Port::address);
-    let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf));
+    let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf, log.clone()));
     clients.service.reporter.get_or_init(|| Arc::<StatusView>::downgrade(&view));
     if let Some(port) = admin_port {
         admin::start(port, view.clone().registry(), view.clone())
@@ -139,7 +149,7 @@ async fn run(config: &Config) -> Result<(), AppError> {
     );
     clients.health.report_listening();
 
-    let outcome = supervise(signals, &mut pipeline, &clients).await;
+    let outcome = supervise(signals, &mut pipeline, &clients, &corrected_name).await;
     stop(pipeline, clients).await;
     outcome
 }
@@ -154,11 +164,12 @@ fn drop_capabilities(config: &Config, has_ebpf: bool) -> Result<(), AppError> {
 }
 
 /// Reports when the server is ready, and checks sockets and threads. Returns after a stop signal, or with an error when
-/// a thread has panicked.
+/// a thread has panicked or the node's name was wrong.
 async fn supervise(
     signals: StopSignals,
     pipeline: &mut Pipeline,
     clients: &ClientServer,
+    corrected_name: &CorrectedName,
 ) -> Result<(), AppError> {
     let (mut checks, mut readiness) = (every(CHECK_INTERVAL), every(READINESS_INTERVAL));
     let mut is_ready = false;
@@ -179,6 +190,9 @@ async fn supervise(
             _ = checks.tick() => {
                 clients.check_sockets();
                 pipeline.save_revision();
+                if let Some(name) = corrected_name.get() {
+                    return Err(AppError::OtherNodeName(name.clone()));
+                }
                 let panicked = pipeline.panicked_thread().or(clients.panicked_thread());
                 if let Some(thread) = panicked {
                     let error = AppError::Panicked(thread);

@@ -1,22 +1,68 @@
 //! Logs to standard error.
+//!
+//! Whatever code logs an event, it does not wait for the reader of the log (`output`), and the event is one line
+//! without control characters (`escape`).
 
-use std::io::IsTerminal;
+mod escape;
+mod output;
 
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io::{self, IsTerminal as _};
+
+use tracing::Subscriber;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
-use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{Layer as _, fmt};
+
+use escape::{EscapedFields, EscapedJson};
+pub(crate) use output::LogOutput;
 
 /// Starts logging. The configuration has validated `filter`.
-pub(crate) fn init(filter: &str, json: bool) {
-    // The Kubernetes client logs every failed attempt as an error. The source logs each problem once, with the fix.
-    let filter = format!("kube_client=off,{filter}");
-    let filter: Targets = filter.parse().unwrap_or_else(|_| Targets::new());
-    let registry = tracing_subscriber::registry().with(filter);
-    let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
-    // Tests call this more than once, and keep the first subscriber.
-    let _ = if json {
-        registry.with(layer.json().flatten_event(true)).try_init()
-    } else {
-        registry.with(layer.with_ansi(std::io::stderr().is_terminal())).try_init()
-    };
+pub(crate) fn init(filter: &str, json: bool) -> LogOutput {
+    let output = LogOutput::stderr();
+    let subscriber = subscriber(filter, json, io::stderr().is_terminal(), output.clone());
+    // This fails if a program that embeds the server has a subscriber of its own.
+    if tracing::subscriber::set_global_default(subscriber).is_ok() {
+        log_panics();
+    }
+    output
 }
+
+fn subscriber(
+    filter: &str,
+    json: bool,
+    has_colors: bool,
+    output: LogOutput,
+) -> impl Subscriber + Send + Sync {
+    // The Kubernetes client logs every failed attempt as an error. The source logs each problem once, with the fix.
+    let filter = format!("kube_client=off,panic=error,{filter}");
+    let filter: Targets = filter.parse().unwrap_or_else(|_| Targets::new());
+    let layer = if json {
+        fmt::layer().json().flatten_event(true).with_writer(move || EscapedJson(output.clone())).boxed()
+    } else {
+        fmt::layer()
+            .with_ansi(has_colors)
+            .fmt_fields(EscapedFields)
+            .with_writer(move || output.clone())
+            .boxed()
+    };
+    tracing_subscriber::registry().with(filter).with(layer)
+}
+
+/// Replaces the default hook, which waits for standard error. A thread that waits there does not end, so the server
+/// would not notice its panic.
+fn log_panics() {
+    std::panic::set_hook(Box::new(|panic| {
+        let thread = std::thread::current();
+        tracing::error!(target: "panic", thread = thread.name(), "{panic}");
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            for frame in backtrace.to_string().lines() {
+                tracing::error!(target: "panic", "{frame}");
+            }
+        }
+    }));
+}
+
+#[cfg(test)]
+mod tests;

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use crate::config::EXIT_USAGE;
 use crate::http::CertificateError;
 use crate::kernel::EbpfUnavailable;
+use crate::pod::NodeName;
 use crate::privileges::PrivilegesError;
 use crate::source::apiserver::credentials::{CredentialsError, NodeNameError};
 use crate::transport::{BindError, StartError};
@@ -38,21 +39,18 @@ pub(super) enum AppError {
     /// There is no certificate for the Kubernetes API over TLS.
     #[error("--kubernetes-listen: no certificate")]
     Certificate(#[from] CertificateError),
-    /// The server cannot use its own certificate authority.
-    #[error(
-        "--kubernetes-listen: cannot read or create a certificate authority; if its files are damaged, delete {}",
-        .directory.display()
-    )]
-    OwnAuthority { directory: PathBuf, source: CertificateError },
     /// The server cannot use the certificate authority that the user provides.
     #[error("--tls-ca: give a directory with tls.crt and tls.key of a certificate authority")]
     ProvidedAuthority(#[source] CertificateError),
-    /// The state directory has no token, and none can be written.
-    #[error("--kubernetes-listen: cannot read or create a token in {}", .directory.display())]
+    /// The state directory has no token, and none can be created.
+    #[error("--kubernetes-listen: cannot create a token for {}", .directory.display())]
     HostToken { directory: PathBuf, source: io::Error },
     /// This node has no valid name.
     #[error(transparent)]
     NodeName(#[from] NodeNameError),
+    /// The server has assumed a wrong name for this node, and has saved the right one.
+    #[error("the credentials belong to the node {0}; the next start uses this name")]
+    OtherNodeName(NodeName),
     /// The process cannot drop its capabilities.
     #[error("cannot drop capabilities")]
     Privileges(#[from] PrivilegesError),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::AppError;
 use super::node::LocalNode;
 use crate::config::Config;
-use crate::pod::{ArcCell, NodeName, PodStore, SourceId, SourcePod, Update};
+use crate::pod::{ArcCell, PodStore, SourceId, SourcePod, Update};
 use crate::runtime::{RuntimeConfig, RuntimeSource, RuntimeStatus};
 use crate::source::SourceHandle;
 use crate::source::apiserver::{self, ApiServerConfig, ApiServerReport};
@@ -53,7 +53,7 @@ impl RunningSources {
         let upstream_hints = UpstreamHints::default();
 
         let runtime = config.cri.as_ref().map(|sockets| {
-            to_store(Update::Terminating(saved_terminating_pods(config, &node.name)));
+            to_store(Update::Terminating(terminating_pods(node.saved_pods.as_ref())));
             let runtime_config = RuntimeConfig {
                 follow_events: config.runtime_events,
                 max_start_delay: config.require.is_none().then_some(MAX_START_DELAY),
@@ -87,8 +87,8 @@ impl RunningSources {
         let api_server_address = ApiServerAddress::default();
         let api_server = node.api_server.map(|mut access| {
             let address = Arc::clone(&api_server_address);
-            let state_directory = config.state_directory.clone();
-            let api_config = ApiServerConfig { state_directory, ..ApiServerConfig::new(node.name.clone()) };
+            let api_config =
+                ApiServerConfig { saved_pods: node.saved_pods, ..ApiServerConfig::new(node.name.clone()) };
             let connect = move || {
                 let client = access.client();
                 address.store(Arc::new(access.address()));
@@ -101,8 +101,10 @@ impl RunningSources {
         // All other sources are on this node and can be read again after a restart, so only pods of the API server are
         // worth saving.
         let saver = config.state_directory.clone().zip(api_server.as_ref()).map(|(directory, source)| {
-            let status = source.status.clone();
-            StateSaver::spawn(directory, node.name, store.clone(), move || status.load().is_synced())
+            let (status, served) = (source.status.clone(), store.clone());
+            // The source reports its pods before the store has published them.
+            let is_complete = move || status.load().is_synced() && served.readiness().is_ready();
+            StateSaver::spawn(directory, node.name, store.clone(), is_complete)
         });
         let saver = saver.transpose().map_err(AppError::start("the state thread"))?;
         Ok(Self { saver, manifests, container_runtime, api_server, api_server_address, upstream })
@@ -132,11 +134,10 @@ impl RunningSources {
     }
 }
 
-/// The pods that were terminating when the last process stopped. Returns none if the saved pods cannot be read.
-fn saved_terminating_pods(config: &Config, node: &NodeName) -> Vec<SourcePod> {
-    let saved =
-        config.state_directory.as_ref().and_then(|directory| SavedPods::load(directory, node).ok()?);
-    let mut pods = saved.map(|saved| saved.pods).unwrap_or_default();
-    pods.retain(|pod| PodView::parse(&pod.pod).is_ok_and(|pod| pod.deletion_timestamp.is_some()));
-    pods
+/// The pods that were terminating when the last process stopped.
+fn terminating_pods(saved: Option<&SavedPods>) -> Vec<SourcePod> {
+    let pods = saved.into_iter().flat_map(|saved| &saved.pods);
+    pods.filter(|pod| PodView::parse(&pod.pod).is_ok_and(|pod| pod.deletion_timestamp.is_some()))
+        .cloned()
+        .collect()
 }

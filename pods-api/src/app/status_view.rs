@@ -18,6 +18,7 @@ use crate::metrics;
 use crate::pod::SourceId;
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
 use crate::source::upstream::UpstreamLink;
+use crate::telemetry::LogOutput;
 use crate::transport::{ReactorMonitor, ReactorStatus};
 
 /// The reports of all modules.
@@ -32,11 +33,12 @@ pub(super) struct StatusView {
     kubelet_socket: Arc<KubeletSocket>,
     /// Weak, because the server stops when its last strong reference is dropped.
     kubernetes: Option<Weak<KubernetesEndpoint>>,
+    log: LogOutput,
     started: Instant,
 }
 
 impl StatusView {
-    pub(super) fn new(pipeline: &Pipeline, clients: &ClientServer, ebpf: EbpfState) -> Self {
+    pub(super) fn new(pipeline: &Pipeline, clients: &ClientServer, ebpf: EbpfState, log: LogOutput) -> Self {
         Self {
             service: clients.service.clone(),
             server: clients.server.clone(),
@@ -47,6 +49,7 @@ impl StatusView {
             main_socket: clients.main_socket.clone(),
             kubelet_socket: clients.kubelet_socket.clone(),
             kubernetes: clients.kubernetes.as_ref().map(Arc::downgrade),
+            log,
             started: Instant::now(),
         }
     }
@@ -84,6 +87,7 @@ impl StatusView {
             transport(&status),
         ]);
         checks.extend(self.kubernetes.as_ref().and_then(Weak::upgrade).map(|kubernetes| kubernetes.status()));
+        checks.extend(self.log.problem().map(|problem| check("log", CheckState::Degraded, problem)));
         checks
     }
 
@@ -152,6 +156,7 @@ impl StatusView {
 
     fn metrics(&self, scrape: &mut metrics::Scrape<'_>) -> std::fmt::Result {
         metrics::process(scrape, self.started)?;
+        metrics::log(scrape, self.log.dropped_lines())?;
         let checks = self.checks();
         metrics::checks(scrape, checks.iter().map(|check| (&*check.name, check.state == CheckState::Ok)))?;
         let Service { store, hub, shares, refusals, .. } = &*self.service;

@@ -79,8 +79,8 @@ pub struct ServeArgs {
     /// own]
     #[arg(long, env = "PODS_API_KUBECONFIG", value_name = "PATH", help_heading = SOURCES)]
     pub(super) kubeconfig: Option<PathBuf>,
-    /// Name of this node in Kubernetes [default: the one in the kubelet's credentials, else the host name in lower
-    /// case]
+    /// Name of this node in Kubernetes [default: the one that the kubelet's credentials belong to, else the host name
+    /// in lower case]
     #[arg(long, env = "PODS_API_NODE_NAME", value_name = "NAME", help_heading = SOURCES)]
     pub(super) node_name: Option<String>,
     /// Directory of static pod manifests, or one manifest [default: staticPodPath in the kubelet's configuration, else

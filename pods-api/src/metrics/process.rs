@@ -21,6 +21,12 @@ pub(crate) fn checks<'a>(
     )
 }
 
+/// The lines that the log has lost.
+pub(crate) fn log(scrape: &mut Scrape<'_>, dropped_lines: u64) -> fmt::Result {
+    let help = "Lines of the log that were dropped because standard error did not take them";
+    scrape.counter("pods_api_log_lines_dropped", help, dropped_lines)
+}
+
 /// Version, uptime and resource usage of this process.
 pub(crate) fn process(scrape: &mut Scrape<'_>, started: Instant) -> fmt::Result {
     let version = [([("version", env!("CARGO_PKG_VERSION"))], 1)];

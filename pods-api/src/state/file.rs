@@ -76,6 +76,11 @@ pub(crate) fn replace_file(
 }
 
 impl SavedPods {
+    /// Whether the directory has a file of saved pods.
+    pub(crate) fn exist(directory: &Path) -> bool {
+        directory.join(FILE).exists()
+    }
+
     /// Reads the saved pods of this node. Returns `None` if there are none.
     ///
     /// # Errors

@@ -1,17 +1,20 @@
 //! The state directory, which keeps data for the next start of the server:
 //!
 //! - The pods that were served last. [`StateSaver`] writes them while the server runs. At the next start, the API server
-//!   source reads them if the API server does not respond. The store always gets those that were terminating.
+//!   source sends them if the API server does not list pods. The store always gets those that were terminating.
+//! - The node's name, if it is not the host name.
 //! - A revision that is greater than all that were used ([`RevisionMark`]).
 //!
 //! Other modules save their own files here with [`replace_file`].
 
 mod file;
+mod node_name;
 mod revision;
 mod saver;
 
 #[cfg(test)]
 pub(crate) use file::save;
 pub(crate) use file::{SavedPods, replace_file};
+pub(crate) use node_name::{load_node_name, save_node_name};
 pub(crate) use revision::RevisionMark;
 pub(crate) use saver::{SaveReport, StateSaver};

@@ -1,9 +1,9 @@
 //! The configuration of the API server source.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::pod::NodeName;
+use crate::state::SavedPods;
 
 /// Which pods the source watches, and how long it waits.
 #[derive(Debug, Clone)]
@@ -29,10 +29,10 @@ pub(crate) struct ApiServerConfig {
     pub ping_timeout: Duration,
     /// The page size of lists from servers without streaming lists.
     pub page_size: u32,
-    /// How long to wait for the first response before serving the pods in [`ApiServerConfig::state_directory`].
-    pub first_response_timeout: Duration,
-    /// Where an earlier process saved its pods, if anywhere.
-    pub state_directory: Option<PathBuf>,
+    /// How long to wait for the first list before serving [`ApiServerConfig::saved_pods`].
+    pub first_list_timeout: Duration,
+    /// The pods that an earlier process saved.
+    pub saved_pods: Option<SavedPods>,
 }
 
 impl ApiServerConfig {
@@ -47,8 +47,8 @@ impl ApiServerConfig {
             ping_interval: Duration::from_secs(30),
             ping_timeout: Duration::from_secs(15),
             page_size: 500,
-            first_response_timeout: Duration::from_secs(1),
-            state_directory: None,
+            first_list_timeout: Duration::from_secs(1),
+            saved_pods: None,
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The source lists the pods of this node and then watches them. It gets the Node object first, because the API server
 //! answers a list for an unknown node with an empty list instead of an error. While the API server is unreachable, the
-//! source removes no pods.
+//! source removes no pods. If the first list fails or is late, for any reason, it sends the saved pods.
 //!
 //! The source runs on the thread `apiserver`. Other threads receive its updates and read its status.
 

@@ -29,7 +29,9 @@ enum NextRequest {
 }
 
 pub(super) struct Reflector<C, S> {
-    config: ApiServerConfig,
+    config: Arc<ApiServerConfig>,
+    /// The pods of an earlier process, and when to send them. `None` after the first pods were sent.
+    saved: Option<(SavedPods, Instant)>,
     /// Creates a client. A blocking thread holds the lock during the call.
     connect: Arc<Mutex<C>>,
     sink: S,
@@ -52,14 +54,15 @@ where
     S: FnMut(Update),
 {
     pub(super) fn new(
-        config: ApiServerConfig,
+        mut config: ApiServerConfig,
         connect: C,
         sink: S,
         status: Arc<ArcCell<ApiServerReport>>,
     ) -> Self {
         Self {
             retry_delay: RetryDelay::new(&config),
-            config,
+            saved: config.saved_pods.take().map(|saved| (saved, Instant::now() + config.first_list_timeout)),
+            config: Arc::new(config),
             connect: Arc::new(Mutex::new(connect)),
             sink,
             report: (*status.load_full()).clone(),
@@ -74,10 +77,9 @@ where
 
     /// Runs until the future is dropped.
     pub(super) async fn run(mut self) {
-        let mut connection = self.connect_or_use_saved_pods().await;
         loop {
             self.watch_opened = None;
-            let Err(error) = self.watch(connection.take()).await;
+            let Err(error) = self.watch().await;
             let open_for = self.watch_opened.map_or(Duration::ZERO, |opened| opened.elapsed());
             self.end(&error);
             let delay = self.retry_delay.next(error.reason(), error.retry_after(), open_for);
@@ -88,13 +90,10 @@ where
         }
     }
 
-    /// Watches the pods over `connection` or a new one. Returns the reason why the connection ended. That can be
+    /// Connects and watches the pods. Returns the reason why the connection ended. That can be
     /// normal: the API server closes each watch after some minutes.
-    async fn watch(&mut self, connection: Option<ApiRequests>) -> Result<Infallible, ApiServerError> {
-        let api = match connection {
-            Some(api) => api,
-            None => self.connect().await?,
-        };
+    async fn watch(&mut self) -> Result<Infallible, ApiServerError> {
+        let api = self.connect().await?;
         let mut watch = match self.next_request {
             NextRequest::Watch(version) => pods::watch(&api, &self.config, version).await?,
             NextRequest::List(freshness) => self.list(&api, freshness).await?,
@@ -112,31 +111,25 @@ where
         }
     }
 
-    /// Connects for the first time. If the API server does not respond in time, sends the pods that an earlier process
-    /// saved.
-    async fn connect_or_use_saved_pods(&mut self) -> Option<ApiRequests> {
-        let directory = self.config.state_directory.clone()?;
-        let timeout = self.config.first_response_timeout;
-        let problem = match tokio::time::timeout(timeout, self.connect()).await {
-            Ok(Ok(api)) => return Some(api),
-            // The API server works. It has no pods for an unknown node, so saved pods would be wrong.
-            Ok(Err(ApiServerError::UnknownNode { .. })) => return None,
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no response within {timeout:?}"),
-        };
-        match SavedPods::load(&directory, &self.config.node_name) {
-            Ok(Some(saved)) => self.use_saved_pods(saved, problem),
-            Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "cannot use the saved pods"),
+    /// Waits for a step towards a list. Sends the saved pods meanwhile, if they become due.
+    async fn wait_for<T>(&mut self, step: impl Future<Output = T>) -> T {
+        let mut step = std::pin::pin!(step);
+        if let Some((_, due)) = self.saved {
+            match tokio::time::timeout_at(due.into(), &mut step).await {
+                Ok(result) => return result,
+                Err(_) => self.use_saved_pods(format!("no list within {:?}", self.config.first_list_timeout)),
+            }
         }
-        None
+        step.await
     }
 
-    fn use_saved_pods(&mut self, SavedPods { saved_at, pods }: SavedPods, problem: String) {
+    /// Sends the saved pods, unless the store has pods of this source already.
+    fn use_saved_pods(&mut self, problem: String) {
+        let Some((SavedPods { saved_at, pods }, _)) = self.saved.take() else { return };
         tracing::warn!(
             pods = pods.len(),
             saved_seconds_ago = saved_at.elapsed().unwrap_or_default().as_secs(),
-            "serving saved pods until the API server responds: {problem}"
+            "serving saved pods until the API server lists them: {problem}"
         );
         (self.sink)(self.sent.restore(pods));
         self.report.pods = self.sent.len();
@@ -161,13 +154,16 @@ where
             let mut connect = connect.lock().unwrap_or_else(PoisonError::into_inner);
             connect()
         });
-        call.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+        self.wait_for(call).await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
 
     /// Sends the node's addresses if they have changed.
     async fn update_addresses(&mut self, api: &ApiRequests) -> Result<(), ApiServerError> {
         self.report.restriction = None;
-        match node::addresses(api, &self.config.node_name).await {
+        let name = self.config.node_name.clone();
+        // Pods were listed for this name before, so an empty list would not mean that it is wrong.
+        let is_name_known = self.report.is_synced() || self.saved.is_some();
+        match self.wait_for(node::addresses(api, &name)).await {
             Ok(addresses) if addresses != self.addresses => {
                 self.addresses.clone_from(&addresses);
                 (self.sink)(Update::NodeAddresses(addresses));
@@ -180,7 +176,17 @@ where
                 Ok(())
             }
             // The node existed before, so it was deleted. The list shows which of its pods remain.
-            Err(ApiServerError::UnknownNode { .. }) if self.report.is_synced() => Ok(()),
+            Err(ApiServerError::UnknownNode { .. }) if is_name_known => {
+                self.report.restriction = Some(format!("the cluster no longer has the node {name}"));
+                Ok(())
+            }
+            // The pods do not depend on the addresses.
+            Err(error @ (ApiServerError::Refused { .. } | ApiServerError::Malformed(_)))
+                if is_name_known && error.retry_after().is_none() =>
+            {
+                tracing::debug!(%error, "cannot get the node's addresses");
+                Ok(())
+            }
             Err(error) => Err(error),
         }
     }
@@ -191,14 +197,15 @@ where
         api: &ApiRequests,
         freshness: Freshness,
     ) -> Result<ApiServerWatch, ApiServerError> {
-        match pods::streaming_list(api, &self.config, freshness).await {
+        let config = Arc::clone(&self.config);
+        match self.wait_for(pods::streaming_list(api, &config, freshness)).await {
             Ok((state, watch)) => {
                 self.replace(state, freshness)?;
                 Ok(watch)
             }
             Err(error) if error.suggests_ordinary_list() => {
                 tracing::debug!(%error, "no streaming list, requesting an ordinary one");
-                let state = pods::list(api, &self.config, freshness).await?;
+                let state = self.wait_for(pods::list(api, &config, freshness)).await?;
                 let version = state.version;
                 self.replace(state, freshness)?;
                 pods::watch(api, &self.config, version).await
@@ -217,7 +224,7 @@ where
         self.next_request = NextRequest::Watch(state.version);
         self.list_version = state.version;
         self.report.lists += 1;
-        self.report.saved_at = None;
+        (self.saved, self.report.saved_at) = (None, None);
         let update = self.sent.replace(state.pods);
         self.send(Some(update));
         Ok(())
@@ -277,6 +284,7 @@ where
 
     /// Reports why the connection ended, and chooses the first request of the next one.
     fn end(&mut self, error: &ApiServerError) {
+        self.use_saved_pods(error.to_string());
         let reason = error.reason();
         self.report.restarts[reason as usize] += 1;
         if matches!(reason, RestartReason::Closed | RestartReason::Silent | RestartReason::Expired) {

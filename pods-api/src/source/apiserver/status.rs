@@ -23,7 +23,7 @@ pub(crate) struct ApiServerReport {
     pub problem: Option<String>,
     /// When the next attempt to connect begins. `None` before the first one has failed.
     pub next_attempt: Option<Instant>,
-    /// The message to show if the server may not get the Node object.
+    /// The message to show if the server cannot get the Node object.
     pub restriction: Option<String>,
     /// The number of lists.
     pub lists: u64,
@@ -134,7 +134,7 @@ impl ApiServerReport {
             text = format!("{text}; {detail}");
         }
         if self.may_have_wrong_node_name() {
-            text += "; the node has no pods, so its name may be wrong: correct --node-name, or grant that permission";
+            text += "; the node has no pods, so its name may be wrong: check --node-name";
         }
         text
     }

@@ -24,8 +24,8 @@ fn prepare(cluster: &mut Cluster) {
 
 fn config(directory: &tempfile::TempDir) -> ApiServerConfig {
     ApiServerConfig {
-        state_directory: Some(directory.path().to_owned()),
-        first_response_timeout: TIMEOUT,
+        saved_pods: state::SavedPods::load(directory.path(), &NodeName::from(NODE)).unwrap(),
+        first_list_timeout: TIMEOUT,
         ..quick_config()
     }
 }
@@ -55,7 +55,7 @@ fn saved_pods_are_sent_while_the_api_server_is_unavailable() {
 #[test]
 fn saved_pods_are_sent_if_the_api_server_does_not_respond() {
     let directory = saved();
-    let config = ApiServerConfig { first_response_timeout: Duration::from_millis(10), ..config(&directory) };
+    let config = ApiServerConfig { first_list_timeout: Duration::from_millis(10), ..config(&directory) };
     let (listener, store) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), Arc::default());
     let address = listener.local_addr().unwrap();
     // The kernel accepts connections, but no program responds.
@@ -72,6 +72,40 @@ fn saved_pods_are_sent_if_the_api_server_does_not_respond() {
         assert!(Instant::now() < deadline, "the saved pods were not sent");
         std::thread::sleep(Duration::from_millis(1));
     }
+}
+
+#[test]
+fn saved_pods_are_sent_whatever_keeps_the_api_server_from_listing_pods() {
+    let directory = saved();
+    for (path, code) in
+        [("/pods", 429), ("/pods", 500), ("/pods", 403), ("/pods", 410), ("/", 401), ("/", 404)]
+    {
+        let fixture = Fixture::with_config(config(&directory), |cluster| {
+            (0..10_000).for_each(|_| cluster.refuse(path, code, "Refused"));
+        });
+        fixture.eventually("saved pods in the report", |fixture| fixture.report().saved_at.is_some());
+        assert_eq!(fixture.store().pods.keys().collect::<Vec<_>>(), ["a", "b", "static"], "{path}: {code}");
+    }
+}
+
+#[test]
+fn saved_pods_are_sent_while_the_first_list_does_not_end() {
+    let config = ApiServerConfig {
+        first_list_timeout: Duration::from_millis(200),
+        response_timeout: 2 * TIMEOUT,
+        ..config(&saved())
+    };
+    let fixture = Fixture::with_config(config, |cluster| cluster.drops_initial_bookmark = true);
+    fixture.eventually("the saved pods", |fixture| fixture.store().pods.len() == 3);
+}
+
+#[test]
+fn pods_of_a_known_node_are_listed_although_the_node_cannot_be_read() {
+    let fixture = Fixture::with_config(config(&saved()), |cluster| {
+        cluster.create("new");
+        (0..100_000).for_each(|_| cluster.refuse("/nodes/", 500, "InternalError"));
+    });
+    fixture.eventually_equal();
 }
 
 #[test]

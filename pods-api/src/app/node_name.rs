@@ -1,0 +1,87 @@
+//! Finds the name of this node without `--node-name`, and saves it for the next start.
+//!
+//! The name is that in the kubelet's certificate, else the saved one, else the one that the API server has for the
+//! credentials, else the host name. Static pods and saved pods depend on it, so it cannot change while the server
+//! runs. If it turns out to be wrong later, the server must restart.
+
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+
+use kube_client::Client;
+use tracing::{debug, warn};
+
+use crate::config::Config;
+use crate::pod::NodeName;
+use crate::source::apiserver::credentials::{Credentials, ask_node_name, host_name};
+use crate::state::{load_node_name, save_node_name};
+
+/// The node's real name, once the server should end so that systemd starts it again. Set by the source of the API
+/// server, and read by the control thread.
+pub(super) type CorrectedName = Arc<OnceLock<NodeName>>;
+
+/// Where the name is saved.
+#[derive(Debug, Clone)]
+pub(super) struct SavedName {
+    directory: Option<PathBuf>,
+    host: String,
+}
+
+/// Compares a name that is only assumed with the one that the credentials belong to.
+#[derive(Debug)]
+pub(super) struct NameCheck {
+    assumed: NodeName,
+    saved: SavedName,
+    corrected: CorrectedName,
+    /// Whether the API server has answered, and has no other name.
+    is_confirmed: bool,
+}
+
+impl SavedName {
+    pub(super) fn new(config: &Config) -> Self {
+        Self { directory: config.state_directory.clone(), host: host_name() }
+    }
+
+    pub(super) fn load(&self) -> Option<NodeName> {
+        load_node_name(self.directory.as_deref()?, &self.host)
+    }
+
+    /// Returns whether the next start will have the name.
+    pub(super) fn save(&self, name: &NodeName) -> bool {
+        let Some(directory) = &self.directory else { return false };
+        let saved = save_node_name(directory, &self.host, name);
+        saved
+            .inspect_err(
+                |error| warn!(directory = %directory.display(), %error, "cannot save the node's name"),
+            )
+            .is_ok()
+    }
+}
+
+impl NameCheck {
+    pub(super) fn new(assumed: NodeName, saved: SavedName, corrected: CorrectedName) -> Self {
+        Self { assumed, saved, corrected, is_confirmed: false }
+    }
+
+    /// Fails if the credentials belong to another node. Can ask the API server, so call this on a blocking thread of
+    /// the client's runtime.
+    pub(super) fn check(&mut self, credentials: &Credentials, client: &Client) -> Result<(), String> {
+        let real = credentials.node_name().cloned().or_else(|| self.ask(client));
+        let Some(real) = real.filter(|real| *real != self.assumed) else { return Ok(()) };
+        // Without the saved name, the next start could be wrong again. Without systemd, there might be none.
+        if self.saved.save(&real) && std::env::var_os("NOTIFY_SOCKET").is_some() {
+            self.corrected.get_or_init(|| real.clone());
+        }
+        let assumed = &self.assumed;
+        Err(format!("they belong to the node {real}, but this server uses the name {assumed}; restart it"))
+    }
+
+    fn ask(&mut self, client: &Client) -> Option<NodeName> {
+        if self.is_confirmed {
+            return None;
+        }
+        let answer = tokio::runtime::Handle::current().block_on(ask_node_name(client));
+        let name = answer.inspect_err(|error| debug!(error, "cannot ask for the node's name")).ok()?;
+        self.is_confirmed = name.as_ref().is_none_or(|name| *name == self.assumed);
+        name
+    }
+}

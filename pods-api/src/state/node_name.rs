@@ -1,0 +1,46 @@
+//! The name of this node, for a start at which neither the credentials nor the API server can tell it.
+//!
+//! The file has two lines: the host name and the node's name. It counts only for that host name, because the state
+//! directory can be part of a disk image from which other machines are created.
+
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use super::file::replace_file;
+use crate::pod::NodeName;
+use crate::wire::names::is_dns_subdomain;
+
+const FILE: &str = "node-name";
+
+/// Returns the name that was saved on this host. `None` if there is none, or the file is damaged.
+pub(crate) fn load_node_name(directory: &Path, host: &str) -> Option<NodeName> {
+    let text = std::fs::read_to_string(directory.join(FILE)).ok()?;
+    let name = text.strip_prefix(host)?.strip_prefix('\n')?.strip_suffix('\n')?;
+    is_dns_subdomain(name).then(|| name.into())
+}
+
+/// Saves the name. Writes nothing if the next start would use this name anyway.
+pub(crate) fn save_node_name(directory: &Path, host: &str, name: &NodeName) -> io::Result<()> {
+    if load_node_name(directory, host).as_ref().map_or(host, NodeName::as_str) == name.as_str() {
+        return Ok(());
+    }
+    replace_file(directory, FILE, |file| write!(file, "{host}\n{name}\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_counts_only_on_the_host_that_saved_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let (directory, name) = (directory.path(), NodeName::from("i-0abc"));
+        save_node_name(directory, "host-1", &name).unwrap();
+        assert_eq!(load_node_name(directory, "host-1"), Some(name));
+        for other in ["host", "host-10", "host-2"] {
+            assert_eq!(load_node_name(directory, other), None);
+        }
+        save_node_name(directory, "host-1", &"host-1".into()).unwrap();
+        assert_eq!(load_node_name(directory, "host-1"), Some("host-1".into()));
+    }
+}
