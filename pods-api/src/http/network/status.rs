@@ -4,10 +4,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::tokens::MissingRights;
 
+use super::client_files::FilesProblem;
+
 /// The state of an address.
 #[derive(Debug)]
 pub struct AddressStatus {
     url: String,
+    pub(super) files: FilesProblem,
     /// Why the server does not listen. The `http` thread writes it, and the admin thread reads it.
     problem: Mutex<Option<String>>,
     missing_rights: Arc<MissingRights>,
@@ -15,7 +18,8 @@ pub struct AddressStatus {
 
 impl AddressStatus {
     pub(super) fn new(url: String, missing_rights: Arc<MissingRights>) -> Self {
-        Self { url, problem: Mutex::new(Some("not started yet".to_owned())), missing_rights }
+        let problem = Mutex::new(Some("not started yet".to_owned()));
+        Self { url, files: FilesProblem::default(), problem, missing_rights }
     }
 
     /// Describes each right that the server lacks at the API server to verify tokens, and what to do.
@@ -32,6 +36,11 @@ impl AddressStatus {
             None => Ok(format!("also at {}", self.url)),
             Some(problem) => Err(format!("not at {}: {problem}; retrying", self.url)),
         }
+    }
+
+    /// Why the files for clients are missing or outdated. The server listens nevertheless.
+    pub(crate) fn files_problem(&self) -> Option<String> {
+        self.files.get()
     }
 
     /// Changes the state, and logs each change.

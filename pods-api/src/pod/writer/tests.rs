@@ -1,5 +1,6 @@
 mod arrival;
 mod kubelet;
+mod kubelet_restart;
 mod saved_text;
 
 use std::sync::Mutex;
