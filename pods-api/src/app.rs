@@ -3,21 +3,26 @@
 //! The main thread becomes the control thread. Its runtime drives the admin listener, the gRPC services other than
 //! Pods, and [`supervise`]. The other threads belong to the modules.
 
+mod admin;
 mod check;
 mod clients;
 mod decoding;
+mod descriptors;
 mod error;
 mod health;
 mod kubelet_socket;
 mod kubernetes;
 #[cfg(target_env = "gnu")]
 mod malloc;
+mod metrics;
 mod node;
 mod node_name;
 mod own_socket;
 mod pipeline;
+mod privileges;
 mod sources;
 mod status_view;
+mod telemetry;
 
 use std::error::Error;
 use std::io::{self, Write as _};
@@ -32,19 +37,16 @@ use node::LocalNode;
 use node_name::CorrectedName;
 use pipeline::Pipeline;
 use status_view::StatusView;
+use telemetry::LogOutput;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tracing::{error, info, warn};
 
 use crate::access::ResourceLimits;
-use crate::admin;
-use crate::causes::with_causes;
 use crate::config::{self, Config, EXIT_USAGE, ServeArgs};
-use crate::descriptors;
-use crate::kernel;
-use crate::lifecycle::StopSignals;
-use crate::privileges;
-use crate::telemetry::{self, LogOutput};
-use crate::transport::Listener;
+use crate::net::transport::Listener;
+use crate::source::kernel;
+use crate::util::causes::with_causes;
+use crate::util::lifecycle::StopSignals;
 
 /// How often the server checks its sockets and threads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -27,9 +27,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::access::{Decision, Peer, Policy, RateConfig, ResourceLimits, Rule, Subject};
-use crate::kernel::{CgroupRoot, EbpfConfig};
+use crate::net::transport::{ListenerConfig, SocketGroup, TransportMode};
 use crate::pod::{Snapshot, SourceId};
-use crate::transport::{ListenerConfig, SocketGroup, TransportMode};
+use crate::source::kernel::{CgroupRoot, EbpfConfig};
 
 /// The exit code of the program for an invalid command line or configuration.
 pub const EXIT_USAGE: u8 = 64;

@@ -1,51 +1,54 @@
-//! The library behind the program `pods-api`. `docs/architecture.md` describes the modules.
+//! The library behind the program `pods-api`, which serves the pods of one Kubernetes node. `docs/architecture.md` shows
+//! how a change and a request go through it.
 //!
-//! It has no stable interface. Items are `pub` if the program, its benchmarks, fuzz targets or integration tests use
-//! them.
+//! Items are `pub` if the program, its benchmarks, fuzz targets or integration tests use them.
 //!
-//! A module imports only modules in lines below its own:
+//! # Modules
 //!
-//! ```text
-//! app, cli
-//! config, descriptors, metrics
-//! admin, compare, grpc, http, kernel, runtime, source
-//! service
-//! tokens, watch
-//! access, state
-//! columns, pod
-//! http2
-//! causes, dial, durations, lifecycle, privileges, telemetry, transport, wire
-//! ```
+//! The number is the module's layer. A module imports only modules with a higher number. A test checks this.
+//!
+//! | | Module | |
+//! |---|---|---|
+//! | 1 | [`app`] | Starts and stops the server, and reports its health, metrics and log |
+//! | 1 | [`cli`] | The commands that ask a server: `get`, `lookup`, `doctor` and others |
+//! | 2 | [`config`] | Turns flags into the configuration of the other modules |
+//! | 3 | [`api`] | The protocols for clients: gRPC and the Kubernetes API |
+//! | 3 | [`source`] | Follows the API server, the kubelet, the manifests, the container runtime and the kernel |
+//! | 4 | [`service`] | Admits calls, and selects the pods and fields that a caller sees |
+//! | 5 | [`watch`] | Sends each change to each gRPC watch, once and in order |
+//! | 6 | [`access`] | Identifies callers, and has their rules, shares and rate limits |
+//! | 6 | [`state`] | Saves pods and the revision for the next start |
+//! | 7 | [`columns`] | The columns of `kubectl get pods` |
+//! | 7 | [`pod`] | The one writer: merges the sources, and publishes snapshots |
+//! | 8 | [`net`] | Sockets with io_uring or epoll, and HTTP/2 |
+//! | 9 | [`wire`] | Pods as protobuf, JSON and YAML, and field masks |
+//! | 9 | [`util`] | Threads, connections to other servers, and texts for errors and durations |
 
 #![deny(unsafe_code)]
+#![allow(rustdoc::private_intra_doc_links, reason = "the table has the private modules, too")]
 
 pub mod access;
-mod admin;
+pub mod api;
 pub mod app;
-mod causes;
 pub mod cli;
 mod columns;
-pub mod compare;
 pub mod config;
-mod descriptors;
-mod dial;
-mod durations;
-pub mod grpc;
-pub mod http;
-pub mod http2;
-pub mod kernel;
-mod lifecycle;
-mod metrics;
+pub mod net;
 pub mod pod;
-mod privileges;
-pub mod runtime;
 pub mod service;
 pub mod source;
 mod state;
-mod telemetry;
 #[cfg(test)]
 mod testing;
-pub mod tokens;
-pub mod transport;
+mod util;
 pub mod watch;
 pub mod wire;
+
+// The paths that these modules have in release 0.1.0.
+#[doc(hidden)]
+pub use {
+    api::{grpc, kubernetes as http, kubernetes::tokens},
+    cli::compare,
+    net::{http2, transport},
+    source::{cri as runtime, kernel},
+};

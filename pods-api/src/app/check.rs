@@ -6,10 +6,10 @@ use std::process::ExitCode;
 
 use super::fail;
 use crate::access::lacks_peer_pidfd;
+use crate::app::privileges::may_set_group;
 use crate::config::{self, Config, ConfigError, EXIT_USAGE};
-use crate::kernel::{EbpfMode, is_built_with_ebpf, is_cgroup_missing};
-use crate::privileges::may_set_group;
-use crate::transport::SocketGroup;
+use crate::net::transport::SocketGroup;
+use crate::source::kernel::{EbpfMode, is_built_with_ebpf, is_cgroup_missing};
 
 /// Describes settings that do not work as they seem to, anywhere or with this kernel.
 pub(super) fn remarks(config: &Config) -> Vec<String> {

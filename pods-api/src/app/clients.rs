@@ -13,12 +13,12 @@ use super::kubernetes::KubernetesEndpoint;
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
 use crate::access::{Policy, ResourceLimits, Shares};
+use crate::api::grpc::GrpcServer;
+use crate::api::kubernetes::NetworkAddress;
 use crate::config::Config;
-use crate::grpc::GrpcServer;
-use crate::http::NetworkAddress;
-use crate::kernel::Locator;
+use crate::net::transport::{Listener, Reactor, ReactorConfig, ShutdownOutcome};
 use crate::service::{RefusalLog, Service};
-use crate::transport::{Listener, Reactor, ReactorConfig, ShutdownOutcome};
+use crate::source::kernel::Locator;
 use crate::watch::Hub;
 
 /// How long calls may take to end after a stop signal.

@@ -1,8 +1,8 @@
 //! The check that shows what the server could not decode.
 
 use crate::pod::{StoreStats, Undecodable};
-use crate::runtime::RuntimeStatus;
 use crate::service::{CheckState, ReadinessCheck};
+use crate::source::cri::RuntimeStatus;
 
 /// Returns the check, which is degraded while pods are affected. `None` if nothing has failed since the start.
 pub(super) fn check(store: &StoreStats, runtime: Option<&RuntimeStatus>) -> Option<ReadinessCheck> {

@@ -4,13 +4,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use crate::api::kubernetes::CertificateError;
+use crate::app::privileges::PrivilegesError;
 use crate::config::EXIT_USAGE;
-use crate::http::CertificateError;
-use crate::kernel::EbpfUnavailable;
+use crate::net::transport::{BindError, StartError};
 use crate::pod::NodeName;
-use crate::privileges::PrivilegesError;
 use crate::source::apiserver::credentials::{CredentialsError, NodeNameError};
-use crate::transport::{BindError, StartError};
+use crate::source::kernel::EbpfUnavailable;
 
 /// The exit code for an internal failure.
 pub(super) const EXIT_INTERNAL: u8 = 70;

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 
-use crate::causes::with_causes;
-use crate::transport::{Listener, ListenerConfig, OtherServer, Reactor, SocketOwner};
+use crate::net::transport::{Listener, ListenerConfig, OtherServer, Reactor, SocketOwner};
+use crate::util::causes::with_causes;
 
 /// How long the path must be without another server before pods-api binds it. A kubelet restarts within seconds. After
 /// a failure to bind, the server retries after the same time.

@@ -6,13 +6,15 @@ use std::sync::Arc;
 use super::AppError;
 use super::node::ApiServerAccess;
 use super::own_socket::OwnSocket;
-use crate::causes::with_causes;
+use crate::api::kubernetes::tokens::{ApiServerConnection, Authenticator, ConnectApiServer};
+use crate::api::kubernetes::{
+    CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline,
+};
 use crate::config::{Config, KubernetesTls};
-use crate::http::{CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline};
+use crate::net::transport::Listener;
 use crate::pod::NodeName;
 use crate::service::{CheckState, ReadinessCheck, Service};
-use crate::tokens::{ApiServerConnection, Authenticator, ConnectApiServer};
-use crate::transport::Listener;
+use crate::util::causes::with_causes;
 
 /// Where the server keeps its own certificate authority, in the state directory.
 const AUTHORITY: &str = "ca";

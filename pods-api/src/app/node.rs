@@ -9,12 +9,12 @@ use tracing::{info, warn};
 use super::AppError;
 use super::node_name::{CorrectedName, NameCheck, SavedName};
 use crate::config::Config;
+use crate::net::transport::OtherServer;
 use crate::pod::{NodeName, SourceId};
 use crate::source::apiserver::ConnectError;
 use crate::source::apiserver::credentials::{Credentials, CredentialsError, Discovery, node_name};
 use crate::source::manifest::find_manifests;
 use crate::state::SavedPods;
-use crate::transport::OtherServer;
 
 /// The node that this server runs on.
 pub(super) struct LocalNode {

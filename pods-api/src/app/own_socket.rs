@@ -8,8 +8,8 @@ use std::sync::{Mutex, PoisonError};
 
 use tracing::{error, info, warn};
 
-use crate::causes::with_causes;
-use crate::transport::{BindError, Rebound};
+use crate::net::transport::{BindError, Rebound};
+use crate::util::causes::with_causes;
 
 /// The socket, and why clients cannot find it at the moment.
 #[derive(Debug)]

@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime};
 use super::AppError;
 use super::node::LocalNode;
 use super::sources::RunningSources;
+use crate::api::kubernetes::PodTimeline;
 use crate::config::Config;
-use crate::http::PodTimeline;
-use crate::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView};
 use crate::pod::{ArcCell, ByteMeter, PodStore, StoreConfig, StoreThread, WatchExits};
+use crate::source::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView};
 use crate::state::RevisionMark;
 use crate::watch::Hub;
 

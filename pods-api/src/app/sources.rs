@@ -7,11 +7,11 @@ use super::AppError;
 use super::node::LocalNode;
 use crate::config::Config;
 use crate::pod::{ArcCell, PodStore, SourceId, SourcePod, Update, WatchExits};
-use crate::runtime::{RuntimeConfig, RuntimeSource, RuntimeStatus};
 use crate::source::SourceHandle;
 use crate::source::apiserver::{self, ApiServerConfig, ApiServerReport};
+use crate::source::cri::{RuntimeConfig, RuntimeSource, RuntimeStatus};
+use crate::source::kubelet::{self, UpstreamConfig, UpstreamHints, UpstreamReport};
 use crate::source::manifest::{ManifestConfig, ManifestReport, ManifestSource};
-use crate::source::upstream::{self, UpstreamConfig, UpstreamHints, UpstreamReport};
 use crate::state::{SaveReport, SavedPods, StateSaver};
 use crate::wire::PodView;
 
@@ -72,7 +72,7 @@ impl RunningSources {
         let upstream = config.upstream.as_ref().map(|socket| {
             let undecodable = store.stats().undecodable_kubelet_pods.clone();
             let upstream_config = UpstreamConfig { undecodable, ..UpstreamConfig::new(socket.clone()) };
-            upstream::spawn(upstream_config, upstream_hints.clone(), to_store.clone())
+            kubelet::spawn(upstream_config, upstream_hints.clone(), to_store.clone())
         });
         let upstream = upstream.transpose().map_err(AppError::start("the upstream thread"))?;
 

@@ -13,14 +13,14 @@ use super::kubernetes::KubernetesEndpoint;
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
 use super::sources::SourceReports;
-use crate::grpc::GrpcServer;
-use crate::kernel::{EbpfState, KernelView};
-use crate::metrics;
+use crate::api::grpc::GrpcServer;
+use crate::app::metrics;
+use crate::app::telemetry::LogOutput;
+use crate::net::transport::{ReactorMonitor, ReactorStatus};
 use crate::pod::{SourceId, shows_running_container};
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
-use crate::source::upstream::UpstreamLink;
-use crate::telemetry::LogOutput;
-use crate::transport::{ReactorMonitor, ReactorStatus};
+use crate::source::kernel::{EbpfState, KernelView};
+use crate::source::kubelet::UpstreamLink;
 
 /// The reports of all modules.
 pub(super) struct StatusView {

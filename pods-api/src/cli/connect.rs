@@ -17,7 +17,7 @@ use super::ServerAddress;
 use super::error::ClientError;
 use super::output::print_note;
 use crate::config::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, KUBELET_SOCKET};
-use crate::dial;
+use crate::util::dial;
 
 /// The largest message that the client accepts. A list of 10,000 pods of 40 kB each has 400 MB.
 pub(super) const MESSAGE_LIMIT: usize = 512 << 20;

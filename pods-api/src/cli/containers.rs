@@ -11,8 +11,8 @@ use super::output::Printable;
 use super::pods::ShownPod;
 use super::processes::main_processes;
 use crate::columns::{HIDDEN, Shown, is_sidecar};
-use crate::durations::format_duration;
 use crate::pod::Now;
+use crate::util::durations::format_duration;
 use crate::wire::{Mask, format_rfc3339, without_scheme};
 
 /// Characters of a container ID in the table, as in crictl. `lookup` finds the container by these.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::compare::{ComparisonReport, compare};
+use super::compare::command::{ComparisonReport, compare};
 use super::error::ClientError;
 use super::output::ReportFormat;
 use super::status::StatusAddress;

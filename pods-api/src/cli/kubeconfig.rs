@@ -10,8 +10,8 @@ use clap::Args;
 
 use super::error::ClientError;
 use super::output::print_note;
+use crate::api::kubernetes::ClientFiles;
 use crate::config::DEFAULT_STATE_DIRECTORY;
-use crate::http::ClientFiles;
 
 /// How long to wait for the server's address.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use pods_api_proto::podsapi::v1::lookup_request::Key;
 use super::completion::{pod, pod_or_path};
 use super::network_namespace::NetworkNamespace;
 use super::selection::NamedPod;
-use crate::kernel::is_uid;
+use crate::source::kernel::is_uid;
 
 /// The number of characters of a container ID that Docker prints. crictl prints one more.
 const SHORTEST_ID: usize = 12;

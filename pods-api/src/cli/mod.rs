@@ -4,7 +4,7 @@
 
 mod arguments;
 mod changes;
-mod compare;
+pub mod compare;
 mod completion;
 mod connect;
 mod containers;
@@ -36,8 +36,8 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use crate::causes::with_causes;
 use crate::config::{EXIT_USAGE, socket_parser};
+use crate::util::causes::with_causes;
 pub use arguments::{advice_for_kubectl_command, advice_for_several_processes, arrange_arguments};
 pub use completion::complete;
 use error::ClientError;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::processes::{find_in_cgroups, processes};
-use crate::kernel::is_uid;
+use crate::source::kernel::is_uid;
 
 /// The directories in which container runtimes keep network namespaces. Usually they are the same directory.
 const DIRECTORIES: [&str; 2] = ["/run/netns", "/var/run/netns"];

@@ -273,7 +273,7 @@ mod tests {
         let selector = vec!["status.phase!=Failed"; 64].join(",");
         let field_selector = Some(FieldSelector::parse(&selector).unwrap());
         let selection = PodSelection { field_selector, ..Default::default() };
-        let channel = crate::dial::endpoint().connect_lazy();
+        let channel = crate::util::dial::endpoint().connect_lazy();
         let request = PodClient::new(channel, selection, column_fields(), Mask::All).request(());
         let fields = request.metadata().get("x-kubernetes-fieldmask").unwrap().to_str().unwrap();
         assert!(Mask::parse(fields).unwrap().contains("status.phase"), "{fields}");

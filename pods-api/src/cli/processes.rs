@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fs;
 
 use crate::access::start_ticks;
-use crate::kernel::{CgroupRoot, PodPath};
+use crate::source::kernel::{CgroupRoot, PodPath};
 
 /// Maps each container ID to the PID of the oldest process in that container.
 pub(super) fn main_processes() -> HashMap<String, i32> {

@@ -7,7 +7,7 @@ use clap::Args;
 use super::error::ClientError;
 use super::output::print_note;
 use super::status::StatusAddress;
-use crate::causes::with_causes;
+use crate::util::causes::with_causes;
 
 /// The arguments of `version`.
 #[derive(Debug, Args)]

@@ -11,7 +11,7 @@ use super::connect::quick_call;
 use super::error::ClientError;
 use super::output::Printable;
 use crate::columns::{HIDDEN, Shown};
-use crate::durations::format_duration;
+use crate::util::durations::format_duration;
 
 /// Asks the server for the open watches. A caller that is restricted by its access rule gets only its own.
 pub(super) async fn watches(channel: Channel) -> Result<Vec<Watcher>, ClientError> {

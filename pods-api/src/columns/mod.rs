@@ -10,7 +10,7 @@ use k8s::api::core::v1::{
 use k8s::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use pods_api_proto::k8s::io as k8s;
 
-use crate::durations::format_duration;
+use crate::util::durations::format_duration;
 use crate::wire::Mask;
 use crate::wire::annotations::CONFIG_SEEN;
 

@@ -12,8 +12,8 @@ use super::parse::{
     parse_rule, socket_parser,
 };
 use crate::access::{Rule, Scope};
-use crate::kernel::{CgroupRoot, EbpfMode};
-use crate::transport::{SocketGroup, TransportMode};
+use crate::net::transport::{SocketGroup, TransportMode};
+use crate::source::kernel::{CgroupRoot, EbpfMode};
 
 /// The default path of the server's own socket.
 pub(crate) const DEFAULT_SOCKET: &str = "/run/pods-api/pods-api.sock";

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
 use crate::access::Rule;
-use crate::kernel::CgroupRoot;
+use crate::source::kernel::CgroupRoot;
 
 /// Parses the path of a UNIX socket. Accepts an address like `unix:///run/...`, too, as crictl and gRPC clients do.
 pub(crate) fn socket_parser() -> impl TypedValueParser<Value = PathBuf> {

@@ -3,8 +3,8 @@
 use clap::Parser;
 
 use super::*;
-use crate::kernel::EbpfMode;
-use crate::runtime::default_sockets;
+use crate::source::cri::default_sockets;
+use crate::source::kernel::EbpfMode;
 
 #[derive(Debug, Parser)]
 struct Program {
@@ -33,7 +33,7 @@ fn defaults_are_those_documented() {
     assert_eq!(config.cri, Some(default_sockets()));
     assert_eq!(
         (config.ebpf.mode, config.ebpf.ring_bytes),
-        (EbpfMode::Auto, crate::kernel::DEFAULT_RING_BYTES)
+        (EbpfMode::Auto, crate::source::kernel::DEFAULT_RING_BYTES)
     );
 }
 

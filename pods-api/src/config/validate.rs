@@ -12,9 +12,9 @@ use super::{
     KUBELET_SOCKET, KubernetesTls, ServeArgs,
 };
 use crate::access::{Policy, RateConfig, ResourceLimits};
-use crate::kernel::EbpfConfig;
 use crate::pod::SourceId;
-use crate::runtime::default_sockets;
+use crate::source::cri::default_sockets;
+use crate::source::kernel::EbpfConfig;
 
 /// The most threads for client connections without `--workers`.
 const MAX_DEFAULT_WORKERS: NonZeroUsize = NonZeroUsize::new(2).expect("not zero");

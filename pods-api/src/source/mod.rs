@@ -1,17 +1,20 @@
-//! The sources of pods. Each one runs on a thread of its own and sends its pods to `pod/store` as updates.
+//! The sources of pods. Each one runs on a thread of its own, and sends updates to `pod/store`. Only `kernel` sends
+//! what it finds to `cri`.
 
 pub mod apiserver;
+pub mod cri;
 mod file_version;
+pub mod kernel;
+pub(crate) mod kubelet;
 mod kubelet_annotations;
 pub mod manifest;
 #[cfg(test)]
 mod testing;
-pub(crate) mod upstream;
 
 use std::sync::Arc;
 
-use crate::lifecycle::AsyncThread;
 use crate::pod::ArcCell;
+use crate::util::lifecycle::AsyncThread;
 
 /// A running source. Dropping this stops it.
 #[derive(Debug)]

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::{self, RecvTimeoutError, Sender};
 
 use super::file;
-use crate::durations::format_age;
 use crate::pod::{ArcCell, NodeName, PodStore, Revision};
+use crate::util::durations::format_age;
 
 /// How often the saver looks for changes.
 const INTERVAL: Duration = Duration::from_secs(1);

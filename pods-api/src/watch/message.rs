@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use pods_api_proto::v1alpha1::EventType;
 
 use super::view::Contract;
-use crate::http2::SharedFrame;
+use crate::net::http2::SharedFrame;
 use crate::pod::{Record, Revision, put_message_prefix};
 use crate::wire::varint::{
     length_field_len, put_length_field, put_length_head, put_varint_field, varint_len,

@@ -61,17 +61,13 @@ fn imports(source: &str) -> Vec<(usize, &str)> {
 
 #[test]
 fn modules_import_only_modules_of_lower_layers() {
-    let page = read("docs/architecture.md");
-    let (_, list) = page.split_once("```text\n").expect("the page has the list of layers");
-    let (list, _) = list.split_once("```").unwrap();
     let library = read("pods-api/src/lib.rs");
-    for line in list.lines() {
-        assert!(library.contains(&format!("//! {line}\n")), "lib.rs does not have the line {line:?}");
-    }
-    let layers: HashMap<&str, usize> = list
+    let layers: HashMap<&str, usize> = library
         .lines()
-        .enumerate()
-        .flat_map(|(layer, line)| line.split(", ").map(move |module| (module, layer)))
+        .filter_map(|line| {
+            let (layer, rest) = line.strip_prefix("//! | ")?.split_once(" | [`")?;
+            Some((rest.split_once('`')?.0, layer.parse().unwrap()))
+        })
         .collect();
 
     let sources = root().join("pods-api/src");
@@ -83,7 +79,7 @@ fn modules_import_only_modules_of_lower_layers() {
             continue;
         }
         let Some(layer) = layers.get(module) else {
-            problems.push(format!("{path}: docs/architecture.md has no layer for {module}"));
+            problems.push(format!("{path}: lib.rs has no layer for {module}"));
             continue;
         };
         for (line, imported) in imports(&std::fs::read_to_string(&file).unwrap()) {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::response::{ApiStatus, MalformedResponse, ResourceVersion};
 use super::status::RestartReason;
-use crate::causes::{self, with_causes};
 use crate::pod::NodeName;
+use crate::util::causes::{self, with_causes};
 
 /// The error of a function that creates a client for the API server.
 pub(crate) type ConnectError = Box<dyn Error + Send + Sync>;

@@ -34,8 +34,8 @@ use std::time::Instant;
 use kube_client::Client;
 
 use super::SourceHandle;
-use crate::lifecycle::AsyncThread;
 use crate::pod::{ArcCell, Update};
+use crate::util::lifecycle::AsyncThread;
 
 /// Starts the source.
 ///

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::config::ApiServerConfig;
 use super::status::RestartReason;
-use crate::dial::retry_delays;
+use crate::util::dial::retry_delays;
 
 /// After a watch that was open for this long, the delays begin at the first one again.
 const HEALTHY_AFTER: Duration = Duration::from_secs(120);

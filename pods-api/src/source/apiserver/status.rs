@@ -2,7 +2,7 @@
 
 use std::time::{Instant, SystemTime};
 
-use crate::durations::{describe_next_attempt, format_age};
+use crate::util::durations::{describe_next_attempt, format_age};
 
 /// The state of the source at one moment.
 #[derive(Debug, Clone, PartialEq)]

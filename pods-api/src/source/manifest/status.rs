@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::files::LoadedPod;
-use crate::durations::{describe_next_attempt, format_age};
 use crate::pod::Snapshot;
+use crate::util::durations::{describe_next_attempt, format_age};
 
 /// A report describes at most this number of invalid files, and as many ignored ones. It only counts further ones.
 pub(super) const MAX_DESCRIBED: usize = 32;

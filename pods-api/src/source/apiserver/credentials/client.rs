@@ -26,8 +26,8 @@ use x509_parser::prelude::ASN1Time;
 use super::configuration::Configuration;
 use super::proxy::Proxy;
 use super::tls::{self, ClientIdentity, ServerTrust};
-use crate::causes;
 use crate::pod::ArcCell;
+use crate::util::causes;
 
 /// The timeout for connecting, including the TLS handshake. There is no read timeout, because a watch can be silent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,8 +9,8 @@ use kube_client::Client;
 use serde_json::Value;
 
 use super::Credentials;
-use crate::causes::with_causes;
 use crate::pod::NodeName;
+use crate::util::causes::with_causes;
 use crate::wire::names::is_dns_subdomain;
 
 /// How long the API server may take to tell the name. The start of the server can wait this long.

@@ -1,0 +1,212 @@
+//! One client connection: joins the HTTP/2 state machine with the client's calls.
+//!
+//! Runs on the connection's worker thread. The connection admits or rejects a call when its header section arrives,
+//! before it stores any of the message. [`Calls`] serves the calls. When the caller's budget is spent, the rest of the
+//! work waits for the next turn of the connection.
+
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Instant;
+
+use bytes::Bytes;
+use tonic::Code;
+
+use super::calls::Calls;
+use super::head::{CallHead, Route};
+use super::limits::{
+    EVENT_COST, HEADER_BYTE_COST, HTTP2_CONFIG, LEAST_SENT, REJECTED_HTTP2_CONFIG, REJECTION_COST,
+};
+use super::response;
+use super::server::GrpcServer;
+use super::status::Status;
+use crate::net::http2::{self, ConnectionEvent, ErrorCode, RequestHead, StreamId};
+use crate::net::transport::{CallerId, Outgoing, Protocol, WorkBudget};
+use crate::service::{Caller, ConnectionShare};
+
+/// The state machine of one connection.
+///
+/// The fields that an event of a watch needs are side by side, here and in the structs inside, which `repr(C)` ensures.
+/// The worker serves hundreds of other connections between two events, so the processor's caches no longer contain this
+/// one. Loading its memory takes most of the server's time for an event.
+#[repr(C)]
+pub struct GrpcConnection {
+    server: Arc<GrpcServer>,
+    caller: Arc<Caller>,
+    /// What this connection uses of the caller's share.
+    share: ConnectionShare,
+    /// The bytes that wait for the socket to send them.
+    sending: usize,
+    /// Whether the next turn begins with the messages of open calls, not with new requests.
+    serves_calls_first: bool,
+    calls: Calls,
+    http2: http2::Connection,
+}
+
+impl GrpcConnection {
+    /// Starts a connection of `caller`. If the caller has too many connections, this one rejects all calls with the
+    /// reason. If the caller also has too many rejected connections, this one closes at once.
+    pub(super) fn new(server: Arc<GrpcServer>, caller: Caller, waker: Waker, now: Instant) -> Self {
+        let (share, caller) = (server.service.open_connection(&caller), Arc::new(caller));
+        let config = if share.is_rejected() { &REJECTED_HTTP2_CONFIG } else { &HTTP2_CONFIG };
+        let mut http2 = http2::Connection::server(Arc::clone(config), now);
+        if share.must_close() {
+            http2.receive_end(now);
+        }
+        let calls = Calls::new(server.clone(), caller.clone(), waker);
+        Self { server, caller, share, sending: 0, serves_calls_first: false, calls, http2 }
+    }
+
+    /// Handles HTTP/2 events until the budget is spent.
+    fn take_events(&mut self, budget: &mut WorkBudget, now: Instant) {
+        while !budget.is_spent()
+            && let Some(event) = self.http2.next_event()
+        {
+            budget.spend(EVENT_COST);
+            let Self { http2, calls, .. } = self;
+            match event {
+                // The client has cancelled the call while it waited.
+                ConnectionEvent::Request { stream, .. } if !http2.is_open(stream) => {}
+                ConnectionEvent::Request { stream, head, end_stream } => {
+                    budget.spend(head.size() * HEADER_BYTE_COST);
+                    self.start_call(stream, &head, budget, now);
+                    if end_stream {
+                        self.calls.receive_data(&mut self.http2, stream, &Bytes::new(), true, budget);
+                    }
+                }
+                ConnectionEvent::Data { stream, data, end_stream } => {
+                    http2.consume(stream, data.len());
+                    if end_stream {
+                        // The call may be answered now. Many can end in one turn.
+                        self.count_bytes();
+                    }
+                    self.calls.receive_data(&mut self.http2, stream, &data, end_stream, budget);
+                }
+                ConnectionEvent::Writable { stream } => calls.pump(http2, stream, budget),
+                ConnectionEvent::Reset { stream, code: ErrorCode::ENHANCE_YOUR_CALM } => {
+                    calls.remove_stalled(stream);
+                }
+                ConnectionEvent::Reset { stream, .. } => {
+                    calls.remove(stream, Code::Cancelled);
+                }
+                ConnectionEvent::ConnectionClosed { .. } => calls.remove_all(budget),
+            }
+        }
+    }
+
+    /// Starts a call when its header section has arrived.
+    fn start_call(&mut self, stream: StreamId, head: &RequestHead, budget: &mut WorkBudget, now: Instant) {
+        let was_rejected = self.share.is_rejected();
+        self.server.service.update_connection(&self.caller, &mut self.share);
+        // A connection beyond the caller's share closes after its first request, even if that is not a valid call.
+        if was_rejected || self.share.is_rejected() {
+            self.http2.shutdown(now);
+        }
+        let call = match CallHead::read(head.method(), head.path(), head.fields()) {
+            Ok(call) => call,
+            Err(error) => return response::send_http_error(&mut self.http2, stream, error, head.method()),
+        };
+        let admitted = call.route.and_then(|route| self.admit(route).map(|()| route));
+        let started = admitted.and_then(|route| self.calls.start(stream, route, call.metadata, head));
+        if let Err(status) = started {
+            budget.spend(REJECTION_COST);
+            return response::send_error(&mut self.http2, stream, &status);
+        }
+        if let Some(deadline) = call.timeout.and_then(|timeout| now.checked_add(timeout)) {
+            self.calls.set_deadline(&self.http2, stream, deadline);
+        }
+    }
+
+    /// Checks the caller's share, then its rights and its rate limit.
+    fn admit(&mut self, route: Route) -> Result<(), Status> {
+        self.count_bytes();
+        let service = &self.server.service;
+        service.check_share(&self.caller, &self.share)?;
+        service.admit(&self.caller, route.call_kind())?;
+        Ok(())
+    }
+
+    #[cfg(any(test, fuzzing))]
+    pub(super) fn open_streams(&self) -> usize {
+        self.http2.open_streams()
+    }
+
+    /// Updates how much memory of the caller's share this connection uses.
+    fn count_bytes(&mut self) {
+        self.share.set_bytes(self.http2.estimated_bytes() + self.sending + self.calls.request_bytes());
+    }
+}
+
+impl Protocol for GrpcConnection {
+    fn caller(&self) -> CallerId {
+        CallerId(Arc::as_ptr(&self.caller.share).addr())
+    }
+
+    fn accepts_bytes(&self) -> bool {
+        !self.http2.has_events()
+    }
+
+    fn receive(&mut self, bytes: &[u8], now: Instant) {
+        self.http2.receive(bytes, now);
+    }
+
+    fn receive_end(&mut self, now: Instant) {
+        self.http2.receive_end(now);
+    }
+
+    fn wake(&mut self) {
+        self.calls.wake();
+    }
+
+    fn wants_wake(&self) -> bool {
+        self.calls.want_wake()
+    }
+
+    fn process(&mut self, out: Option<&mut Outgoing>, budget: &mut WorkBudget, now: Instant) {
+        self.calls.expire(&mut self.http2, budget, now);
+        self.http2.timeout(now);
+        if self.serves_calls_first {
+            self.calls.pump_ready(&mut self.http2, budget);
+        }
+        self.take_events(budget, now);
+        self.calls.pump_ready(&mut self.http2, budget);
+        // New requests can use up the budget of every turn. If open calls still wait, the next turn begins with them.
+        self.serves_calls_first = !self.serves_calls_first && self.calls.are_ready();
+        if let Some(out) = out {
+            while self.http2.wants_write() && out.len() < budget.left().max(LEAST_SENT) {
+                let before = out.len();
+                self.http2.gather(out, budget.left().max(LEAST_SENT), now);
+                // A watch may have waited for the space that is free now.
+                self.take_events(budget, now);
+                if out.len() == before {
+                    break;
+                }
+            }
+            self.sending = out.len();
+        }
+        self.count_bytes();
+    }
+
+    fn is_behind(&self) -> bool {
+        self.http2.has_events() || self.calls.are_ready()
+    }
+
+    fn waits_for_socket(&self) -> bool {
+        self.http2.wants_write() || self.http2.is_done() || self.share.has_counted_bytes()
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        [self.calls.deadline(), self.http2.deadline()].into_iter().flatten().min()
+    }
+
+    fn record_stall(&mut self) {
+        self.calls.remove_all_stalled();
+    }
+
+    fn shutdown(&mut self, now: Instant) {
+        self.http2.shutdown(now);
+    }
+
+    fn is_done(&self) -> bool {
+        self.http2.is_done()
+    }
+}

@@ -1,0 +1,218 @@
+//! Accepts the connections of one TCP address.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::process::{Resource, getrlimit};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_rustls::TlsAcceptor;
+
+use super::certificates::{CertificateAuthority, CertificateError};
+use super::client_files::ClientFiles;
+use super::handshake::{is_plain_http, reject_plain_http, rejects_certificate};
+use super::new_connections::{Identified, NewConnections, max_new_connections};
+use super::status::AddressStatus;
+use super::tls::TlsSession;
+use crate::access::Peer;
+use crate::api::kubernetes::answer::KubernetesApi;
+use crate::api::kubernetes::connection;
+use crate::api::kubernetes::server::{ACCEPT_RETRY_DELAY, Sockets, stopped};
+use crate::api::kubernetes::tokens::Authenticator;
+
+/// How long a client can take to identify itself. Includes the TLS handshake, and questions to the API server.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The pause after the address could not be bound.
+const BIND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A TCP address at which the Kubernetes API is served.
+#[derive(Debug)]
+pub struct NetworkAddress {
+    address: SocketAddr,
+    /// `None` if callers are anonymous, and the traffic is not encrypted.
+    tls: Option<Arc<TlsSecurity>>,
+    status: Arc<AddressStatus>,
+}
+
+/// Encrypts the traffic, and identifies callers by their tokens.
+struct TlsSecurity {
+    acceptor: TlsAcceptor,
+    authenticator: Authenticator,
+    /// The certificate that clients must trust, as PEM.
+    authority: String,
+    files: ClientFiles,
+}
+
+impl NetworkAddress {
+    /// Serves clients that have a token, with a certificate of `authority` for this address.
+    ///
+    /// # Errors
+    /// The authority cannot sign such a certificate.
+    pub fn with_tls(
+        address: SocketAddr,
+        authority: &CertificateAuthority,
+        authenticator: Authenticator,
+        files: ClientFiles,
+    ) -> Result<Self, CertificateError> {
+        let missing_rights = authenticator.missing_rights();
+        let tls = TlsSecurity {
+            acceptor: TlsAcceptor::from(authority.server_config(address.ip())?),
+            authenticator,
+            authority: authority.certificate().to_owned(),
+            files,
+        };
+        let status = Arc::new(AddressStatus::new(format!("https://{address}"), missing_rights));
+        Ok(Self { address, tls: Some(Arc::new(tls)), status })
+    }
+
+    /// Serves every process of this machine at a port, without encryption. Access rules for unknown callers apply.
+    #[must_use]
+    pub fn without_tls(port: u16) -> Self {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let status = Arc::new(AddressStatus::new(format!("http://{address}"), Arc::default()));
+        Self { address, tls: None, status }
+    }
+
+    /// Whether clients can connect.
+    pub(in crate::api::kubernetes) fn status(&self) -> &Arc<AddressStatus> {
+        &self.status
+    }
+
+    /// Accepts connections until the server stops, and then waits for their end.
+    pub(in crate::api::kubernetes) async fn serve(self, api: Arc<KubernetesApi>, sockets: Sockets) {
+        let mut connections = JoinSet::new();
+        tokio::select! {
+            () = stopped(sockets.clone()) => {}
+            () = self.accept(&api, &sockets, &mut connections) => {}
+            () = self.keep_authenticator_current() => {}
+        }
+        while connections.join_next().await.is_some() {}
+    }
+
+    /// Reads the keys of tokens, and checks the server's rights, from time to time. Never returns.
+    async fn keep_authenticator_current(&self) {
+        match &self.tls {
+            Some(tls) => {
+                tokio::join!(tls.authenticator.keep_keys_current(), tls.authenticator.keep_rights_current());
+            }
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Serves each connection in a task. Never returns.
+    async fn accept(&self, api: &Arc<KubernetesApi>, sockets: &Sockets, connections: &mut JoinSet<()>) {
+        let listener = self.bind().await;
+        let mut new = NewConnections::new(max_new_connections(getrlimit(Resource::Nofile).current));
+        loop {
+            let (socket, client) = match listener.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::debug!(%error, "cannot accept a TCP connection of the Kubernetes API");
+                    sleep(ACCEPT_RETRY_DELAY).await;
+                    continue;
+                }
+            };
+            // Events are small, and clients wait for them.
+            let _ = socket.set_nodelay(true);
+            match &self.tls {
+                Some(tls) => {
+                    let identified = Identified::default();
+                    let serve =
+                        tls.clone().serve(api.clone(), socket, client, identified.clone(), sockets.clone());
+                    if let Some(evicted) = new.add(connections.spawn(serve), client.ip(), identified) {
+                        api.service.refusals.report_evicted(evicted);
+                    }
+                }
+                None => {
+                    let caller =
+                        Arc::new(api.service.caller(Peer { address: Some(client), ..Peer::anonymous() }));
+                    connections.spawn(connection::serve(
+                        api.clone(),
+                        socket,
+                        caller,
+                        stopped(sockets.clone()),
+                    ));
+                }
+            }
+            while connections.try_join_next().is_some() {}
+            // Let the new task answer a request that has already arrived, before the next connection is accepted.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Listens at the address. Retries while another process has the port, or the node does not have the address yet.
+    async fn bind(&self) -> TcpListener {
+        loop {
+            match self.try_bind().await {
+                Ok(listener) => {
+                    self.status.set_problem(None);
+                    return listener;
+                }
+                Err(error) => self.status.set_problem(Some(error.to_string())),
+            }
+            sleep(BIND_INTERVAL).await;
+        }
+    }
+
+    async fn try_bind(&self) -> io::Result<TcpListener> {
+        let listener = TcpListener::bind(self.address).await?;
+        if let Some(tls) = &self.tls {
+            let (address, token) = (listener.local_addr()?, tls.authenticator.host_token());
+            self.status.files.write_until_done(&tls.files, address, &tls.authority, token);
+        }
+        Ok(listener)
+    }
+}
+
+impl TlsSecurity {
+    /// Serves a connection. Closes it if the client does not identify itself in time. Reports a rejected
+    /// certificate. Ignores other errors of the connection, because only the client can cause them.
+    async fn serve(
+        self: Arc<Self>,
+        api: Arc<KubernetesApi>,
+        socket: TcpStream,
+        client: SocketAddr,
+        identified: Identified,
+        sockets: Sockets,
+    ) {
+        let session = TlsSession::new(&api, &self.authenticator, client, &identified);
+        let serve = async {
+            if is_plain_http(&socket).await {
+                let _ = reject_plain_http(socket).await;
+                return;
+            }
+            match self.acceptor.accept(socket).await {
+                Ok(socket) => {
+                    let answer = |request| session.answer(request);
+                    connection::serve_requests(socket, connection::IDLE_TIMEOUT, answer, stopped(sockets))
+                        .await;
+                }
+                Err(error) if rejects_certificate(&error) => {
+                    api.service.refusals.report_rejected_certificate(client.ip());
+                }
+                Err(_) => {}
+            }
+        };
+        let not_identified = async {
+            sleep(IDENTIFY_TIMEOUT).await;
+            if identified.get() {
+                std::future::pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            () = serve => {}
+            () = not_identified => {}
+        }
+    }
+}
+
+impl std::fmt::Debug for TlsSecurity {
+    /// Shows no secrets.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TlsSecurity").field("files", &self.files).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,307 @@
+//! Verifies tokens with the saved keys of the cluster, or asks the API server.
+//!
+//! Only a service account may read the keys. A server that uses the credentials of the kubelet asks the API server once
+//! about each token. All of this runs on the thread that serves the Kubernetes API.
+
+use std::io::{self, Write as _};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::Request;
+use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
+use k8s_openapi::api::authorization::v1::{
+    ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec,
+};
+use kube_client::core::params::PostParams;
+use kube_client::{Api, Client};
+use ring::rand::{SecureRandom as _, SystemRandom};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::accepted::AcceptedTokens;
+use super::cluster_keys::{ClusterKeys, KeySet};
+use super::reviews::Reviews;
+use super::rights::{MissingRights, Right};
+use super::token::{ServiceAccountToken, TokenError, TokenOrigin, digest_of};
+use crate::pod::ArcCell;
+use crate::state::replace_file;
+use crate::util::causes::with_causes;
+
+/// The files in the state directory.
+const KEYS: &str = "token-keys";
+const HOST_TOKEN: &str = "token";
+
+/// The shortest time between two requests for the keys.
+const KEYS_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How long a key is used after the cluster has withdrawn it.
+const KEYS_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// How long the API server may take for an answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A connection to the API server.
+pub struct ApiServerConnection {
+    /// The client, with the server's current credentials.
+    pub client: Client,
+    /// The server's own service account token, if the client uses one.
+    pub token: Option<String>,
+}
+
+/// Connects to the API server. May block, because it reads files. The error says why there is no connection.
+pub type ConnectApiServer = Box<dyn FnMut() -> Result<ApiServerConnection, String> + Send>;
+
+/// Verifies the tokens of callers.
+pub struct Authenticator {
+    /// Locked by the blocking task that connects.
+    connect: Arc<Mutex<ConnectApiServer>>,
+    state_directory: PathBuf,
+    host_token: String,
+    keys: ArcCell<ClusterKeys>,
+    /// When the keys were requested last. Locked during the request, so that there is only one.
+    pub(super) keys_requested: tokio::sync::Mutex<Option<Instant>>,
+    accepted: Arc<AcceptedTokens>,
+    reviews: Reviews,
+    missing_rights: Arc<MissingRights>,
+}
+
+impl Authenticator {
+    /// Reads the keys and the host token that an earlier process has saved. Creates the host token if there is none.
+    ///
+    /// # Errors
+    /// The kernel has no random numbers for the host token.
+    pub fn new(state_directory: PathBuf, connect: ConnectApiServer) -> io::Result<Self> {
+        // Damaged keys are read again from the API server.
+        let keys = std::fs::read(state_directory.join(KEYS)).ok();
+        let keys =
+            keys.and_then(|text| serde_json::from_slice::<ClusterKeys>(&text).ok()).unwrap_or_default();
+        Ok(Self {
+            connect: Arc::new(Mutex::new(connect)),
+            host_token: read_or_create_host_token(&state_directory)?,
+            accepted: AcceptedTokens::read(state_directory.clone()),
+            state_directory,
+            keys: ArcCell::new(keys),
+            keys_requested: tokio::sync::Mutex::default(),
+            reviews: Reviews::default(),
+            missing_rights: Arc::default(),
+        })
+    }
+
+    /// The token with which the user of this server identifies itself. Only this user can read the file of the token.
+    pub fn host_token(&self) -> &str {
+        &self.host_token
+    }
+
+    /// Whether this is the host token.
+    pub fn is_host_token(&self, text: &str) -> bool {
+        // The time that it takes to compare digests says nothing about the token.
+        digest_of(text) == digest_of(&self.host_token)
+    }
+
+    /// Verifies that the cluster has issued this token. `address` is the address of the sender.
+    ///
+    /// Saves the answer of the API server only if `is_pod_on_node`, so that pods of other nodes cannot evict tokens.
+    ///
+    /// # Errors
+    /// The cluster has not issued the token, or only the API server can verify it and does not respond.
+    pub async fn verify(
+        &self,
+        token: &ServiceAccountToken<'_>,
+        address: IpAddr,
+        is_pod_on_node: bool,
+    ) -> Result<(), TokenError> {
+        if self.accepted.contains(token.text, &token.pod) {
+            return Ok(());
+        }
+        let mut result = self.keys.load().verify(token);
+        if let Err(TokenError::Undecided(_)) = result {
+            self.refresh_keys().await;
+            result = self.keys.load().verify(token);
+        }
+        let Err(TokenError::Undecided(doubt)) = result else { return result };
+        let limited = || undecided(&doubt, "its sender has sent too many such tokens");
+        let pod = is_pod_on_node.then_some(&token.pod);
+        self.reviews.decide(token.text, (address, pod), self.review(token, &doubt), limited).await?;
+        if is_pod_on_node {
+            self.accepted.clone().insert(token.text, &token.pod).await;
+        }
+        Ok(())
+    }
+
+    /// Reads the keys immediately, and again every hour. Never returns.
+    pub async fn keep_keys_current(&self) {
+        loop {
+            let is_current = self.refresh_keys().await;
+            sleep(if is_current { KEYS_LIFETIME } else { KEYS_INTERVAL }).await;
+        }
+    }
+
+    /// The rights that the server lacks at the API server, as far as it knows.
+    pub(crate) fn missing_rights(&self) -> Arc<MissingRights> {
+        self.missing_rights.clone()
+    }
+
+    /// Asks whether the server may create TokenReviews: immediately, and again every hour, or every minute while it may
+    /// not. A server that has the keys needs the right only when the cluster changes them, which can be months after
+    /// its installation. Never returns.
+    pub(crate) async fn keep_rights_current(&self) {
+        loop {
+            let is_allowed = self.check_right_to_review().await;
+            sleep(if is_allowed == Some(true) { KEYS_LIFETIME } else { KEYS_INTERVAL }).await;
+        }
+    }
+
+    /// Asks whether the server may create TokenReviews. Every user may ask this. `None` if there is no answer.
+    pub(super) async fn check_right_to_review(&self) -> Option<bool> {
+        let resource_attributes = Some(ResourceAttributes {
+            verb: Some("create".to_owned()),
+            group: Some("authentication.k8s.io".to_owned()),
+            resource: Some("tokenreviews".to_owned()),
+            ..ResourceAttributes::default()
+        });
+        let spec = SelfSubjectAccessReviewSpec { resource_attributes, non_resource_attributes: None };
+        let question = SelfSubjectAccessReview { spec, ..SelfSubjectAccessReview::default() };
+        let questions = Api::all(self.connect().await.ok()?.client);
+        let answer = timeout(ANSWER_TIMEOUT, questions.create(&PostParams::default(), &question)).await;
+        let is_allowed = answer.ok()?.ok()?.status?.allowed;
+        self.missing_rights.record(Right::CreateReviews, is_allowed);
+        Some(is_allowed)
+    }
+
+    /// Reads the keys from the API server, unless it was asked less than a minute ago. Returns `false` if this failed.
+    async fn refresh_keys(&self) -> bool {
+        let mut requested = self.keys_requested.lock().await;
+        if requested.is_some_and(|requested| requested.elapsed() < KEYS_INTERVAL) {
+            return true;
+        }
+        *requested = Some(Instant::now());
+        match self.request_keys().await {
+            Ok(Some(keys)) if keys != *self.keys.load_full() => {
+                self.save_keys(keys.clone()).await;
+                self.keys.store(Arc::new(keys));
+                true
+            }
+            Ok(_) => true,
+            Err(error) => {
+                tracing::info!(error, "cannot read the keys of service account tokens; using the saved ones");
+                false
+            }
+        }
+    }
+
+    /// Requests the keys. Returns `None` if the server's credentials are not those of a service account.
+    ///
+    /// No request returns the issuer and the audience of the API server, so this reads them in the server's own token.
+    async fn request_keys(&self) -> Result<Option<ClusterKeys>, String> {
+        let api_server = self.connect().await?;
+        let Some(origin) = api_server.token.as_deref().and_then(TokenOrigin::of) else { return Ok(None) };
+        let request = Request::get("/openid/v1/jwks").body(Vec::new()).expect("the path is valid");
+        let KeySet { keys } = self.answer(Right::ReadKeys, api_server.client.request(request)).await?;
+        Ok(Some(ClusterKeys { origin, keys }))
+    }
+
+    async fn save_keys(&self, keys: ClusterKeys) {
+        let directory = self.state_directory.clone();
+        let save = move || {
+            let text = serde_json::to_vec(&keys)?;
+            replace_file(&directory, KEYS, |file| file.write_all(&text))
+        };
+        if let Ok(Err(error)) = spawn_blocking(save).await {
+            tracing::warn!(%error, "cannot save the keys of service account tokens");
+        }
+    }
+
+    /// Asks the API server about a token that the keys cannot verify. `doubt` says why they cannot.
+    async fn review(&self, token: &ServiceAccountToken<'_>, doubt: &str) -> Result<(), TokenError> {
+        let review = self.request_review(token.text).await;
+        let review =
+            review.map_err(|error| undecided(doubt, &format!("the API server does not help: {error}")))?;
+        let status = review.status.unwrap_or_default();
+        if status.authenticated != Some(true) {
+            let reason = status.error.unwrap_or_else(|| doubt.to_owned());
+            return Err(TokenError::Invalid(format!("the API server rejects the token: {reason}")));
+        }
+        // Tokens of other issuers can claim any pod. The API server sets this field only for tokens that it has issued.
+        let pods = status.user.and_then(|user| user.extra?.remove("authentication.kubernetes.io/pod-uid"));
+        if pods.is_some_and(|pods| pods == [token.pod.as_str()]) {
+            Ok(())
+        } else {
+            Err(TokenError::invalid("the API server accepts the token, but not as that of a pod"))
+        }
+    }
+
+    async fn request_review(&self, token: &str) -> Result<TokenReview, String> {
+        let api_server = self.connect().await?;
+        let spec = TokenReviewSpec { token: token.to_owned(), ..TokenReviewSpec::default() };
+        let review = TokenReview { spec, ..TokenReview::default() };
+        self.answer(Right::CreateReviews, Api::all(api_server.client).create(&PostParams::default(), &review))
+            .await
+    }
+
+    /// Waits for the answer to a request that needs `right`.
+    async fn answer<T>(
+        &self,
+        right: Right,
+        request: impl Future<Output = Result<T, kube_client::Error>>,
+    ) -> Result<T, String> {
+        match timeout(ANSWER_TIMEOUT, request).await {
+            Ok(Ok(answer)) => {
+                self.missing_rights.record(right, true);
+                Ok(answer)
+            }
+            Ok(Err(kube_client::Error::Api(status))) => {
+                if status.code == 403 {
+                    self.missing_rights.record(right, false);
+                }
+                Err(status.message.clone())
+            }
+            Ok(Err(error)) => Err(with_causes(&error)),
+            Err(_) => Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())),
+        }
+    }
+
+    async fn connect(&self) -> Result<ApiServerConnection, String> {
+        let connect = self.connect.clone();
+        let connected = spawn_blocking(move || {
+            let mut connect = connect.lock().unwrap_or_else(PoisonError::into_inner);
+            connect()
+        });
+        connected.await.unwrap_or_else(|error| Err(error.to_string()))
+    }
+}
+
+impl std::fmt::Debug for Authenticator {
+    /// Shows no secrets.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Authenticator").field("keys", &self.keys).finish_non_exhaustive()
+    }
+}
+
+/// The error for a token that the keys cannot verify because of `doubt`, and the API server not because of `reason`.
+fn undecided(doubt: &str, reason: &str) -> TokenError {
+    TokenError::Undecided(format!("cannot verify the token: {doubt}, and {reason}; try again later"))
+}
+
+fn read_or_create_host_token(directory: &Path) -> io::Result<String> {
+    let is_missing = match std::fs::read_to_string(directory.join(HOST_TOKEN)) {
+        Ok(text) if !text.trim().is_empty() => return Ok(text.trim().to_owned()),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    };
+    let mut secret = [0; 32];
+    SystemRandom::new()
+        .fill(&mut secret)
+        .map_err(|_| io::Error::other("the kernel has no random numbers"))?;
+    let token = URL_SAFE_NO_PAD.encode(secret);
+    if let Err(error) =
+        is_missing.and_then(|()| replace_file(directory, HOST_TOKEN, |file| file.write_all(token.as_bytes())))
+    {
+        let file = directory.join(HOST_TOKEN);
+        tracing::warn!(file = %file.display(), %error, "cannot keep the token for root, so it changes with each start");
+    }
+    Ok(token)
+}

@@ -1,0 +1,50 @@
+//! The limit of open files (RLIMIT_NOFILE). Clients must not use up the file descriptors that the server needs to read
+//! manifests and to connect to its sources.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::access::ResourceLimits;
+use crate::api::kubernetes::max_new_connections;
+use crate::app::admin;
+
+/// File descriptors for the server itself, which uses about 60, and for 64 connections that it is about to reject.
+const OWN: u64 = 128;
+
+/// Raises the limit as far as possible. Returns `connections`, or a lower number if the limit is too low for that many.
+pub(crate) fn make_room_for(connections: usize) -> usize {
+    let before = getrlimit(Resource::Nofile);
+    let raised = Rlimit { current: before.maximum, ..before };
+    let limit = if setrlimit(Resource::Nofile, raised).is_ok() { raised.current } else { before.current };
+    let room = room(limit);
+    if room < connections {
+        tracing::warn!(
+            limit,
+            max_connections = room,
+            "the limit of open files is too low for --max-connections={connections}; raise RLIMIT_NOFILE"
+        );
+    }
+    room.min(connections)
+}
+
+/// Returns the number of connections that a limit allows. `None` means that there is no limit.
+fn room(limit: Option<u64>) -> usize {
+    let Some(limit) = limit else { return usize::MAX };
+    let reserved = OWN + (admin::MAX_CONNECTIONS + max_new_connections(Some(limit))) as u64;
+    let free = usize::try_from(limit.saturating_sub(reserved)).unwrap_or(usize::MAX);
+    // Callers without a rule can have as many connections as the others, up to their own limit.
+    (free - free.div_ceil(2).min(ResourceLimits::MAX_UNADMITTED_CONNECTIONS)).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn some_descriptors_are_reserved_for_the_server() {
+        assert_eq!(room(Some(1024)), 1024 - 3 * 128 - 64);
+        assert_eq!(room(Some(8192)), 8192 - 2 * 128 - 512 - 64);
+        assert_eq!(room(Some(400)), 8);
+        assert_eq!(room(Some(100)), 1);
+        assert_eq!(room(None), usize::MAX);
+    }
+}

@@ -1,0 +1,102 @@
+//! Metrics of calls and callers.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::Scrape;
+use crate::access::{Resource, Scope, Shares};
+use crate::api::grpc::{Api, Method, RequestCounters};
+use crate::api::kubernetes::KubernetesRequestCounters;
+use crate::service::{RefusalLog, RefusalReason};
+
+/// Requests by status code: the kubelet's metrics, and ours for podsapi.v1.Node.
+pub(crate) fn requests(scrape: &mut Scrape<'_>, requests: &RequestCounters) -> fmt::Result {
+    // Sums the documented methods, or only `wanted`.
+    let count = |wanted: Option<Method>| {
+        let mut sums = BTreeMap::<(&str, &str), u64>::new();
+        for (api, method, code, count) in requests.iter() {
+            let is_documented = matches!(method, Method::List | Method::Get | Method::Watch);
+            if wanted.map_or(is_documented, |wanted| wanted == method) {
+                *sums.entry((api.as_str(), code)).or_default() += count;
+            }
+        }
+        sums.into_iter()
+            .map(|((api, code), count)| ([("server_api_version", api), ("status_code", code)], count))
+    };
+    scrape.counters(
+        "kubelet_pod_requests",
+        "[ALPHA] Cumulative number of pod requests that ended",
+        count(None),
+    )?;
+    scrape.counters(
+        "kubelet_pod_requests_list",
+        "[ALPHA] Cumulative number of ListPods requests that ended",
+        count(Some(Method::List)),
+    )?;
+    scrape.counters(
+        "kubelet_pod_requests_get",
+        "[ALPHA] Cumulative number of GetPod requests that ended",
+        count(Some(Method::Get)),
+    )?;
+    scrape.counters(
+        "kubelet_pod_requests_watch",
+        "[ALPHA] Cumulative number of WatchPods requests that ended",
+        count(Some(Method::Watch)),
+    )?;
+    let node = requests
+        .iter()
+        .filter(|(api, ..)| *api == Api::Node)
+        .map(|(_, method, code, count)| ([("method", method.as_str()), ("status_code", code)], count));
+    scrape.counters("pods_api_node_requests", "Calls of podsapi.v1.Node that ended", node)
+}
+
+/// Requests of the Kubernetes API.
+pub(crate) fn kubernetes_requests(
+    scrape: &mut Scrape<'_>,
+    requests: &KubernetesRequestCounters,
+) -> fmt::Result {
+    let answered = requests.answered().into_iter().map(|((kind, code), count)| {
+        ([("request", kind.as_str().to_owned()), ("code", code.to_string())], count)
+    });
+    scrape.counters(
+        "pods_api_kubernetes_requests",
+        "Answered requests of the Kubernetes API, by kind and HTTP status; a watch that expires counts again, as 410",
+        answered,
+    )
+}
+
+/// Calls that were refused before they counted as requests.
+pub(crate) fn refusals(scrape: &mut Scrape<'_>, refusals: &RefusalLog) -> fmt::Result {
+    scrape.counters(
+        "pods_api_requests_rejected",
+        "Calls rejected before they were counted as requests, by reason. With the reason certificate, a client \
+         did not trust the server",
+        RefusalReason::ALL.map(|reason| ([("reason", reason.as_str())], refusals.refused(reason))),
+    )
+}
+
+/// The resources that callers use, and how often they reached a limit. `closed_at_once` is the number of connections
+/// that the transport has refused before any share could count them.
+pub(crate) fn shares(scrape: &mut Scrape<'_>, shares: &Shares, closed_at_once: u64) -> fmt::Result {
+    scrape.gauges(
+        "pods_api_held",
+        "Resources that callers use now; bytes are those of unfinished requests and unread responses",
+        Resource::ALL.map(|resource| ([("resource", resource.as_str())], shares.held(resource))),
+    )?;
+    scrape.counter(
+        "pods_api_connections_refused",
+        "Client connections refused because of --max-connections",
+        shares.times_exhausted(Resource::Connections, Scope::Server) + closed_at_once,
+    )?;
+    let refused = Resource::ALL.into_iter().flat_map(|resource| {
+        [(Scope::Peer, "caller"), (Scope::Server, "server")].map(|(scope, name)| {
+            let labels = [("resource", resource.as_str()), ("limit", name)];
+            (labels, shares.times_exhausted(resource, scope))
+        })
+    });
+    scrape.counters(
+        "pods_api_limit_reached",
+        "Times that a caller reached a limit, by resource and by whether it was the caller's share or the server's limit",
+        refused,
+    )
+}

@@ -1,0 +1,4 @@
+//! Connections of clients: `transport` sends and receives bytes, and `http2` turns them into requests.
+
+pub mod http2;
+pub mod transport;

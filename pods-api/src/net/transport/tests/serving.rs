@@ -1,0 +1,243 @@
+//! Transfers, timers and limits.
+
+use std::net::Shutdown;
+use std::thread;
+
+use super::*;
+use crate::net::transport::send_buffers::MAX_LARGE;
+
+over_both_drivers! {
+    fn pieces_of_any_size_are_transferred_in_order(transport) {
+        let server = Server::start(transport);
+        let clients: Vec<_> = (0..8).map(|seed| {
+            let mut client = server.connect();
+            command(&mut client, ECHO, 0);
+            let sizes: Vec<usize> = (0..200).map(|step| 1 + (step * 7919 + seed * 104_729) % 20_011).collect();
+            let total: usize = sizes.iter().sum();
+            let mut reader = client.try_clone().unwrap();
+            let reading = thread::spawn(move || {
+                let mut received = vec![0; total];
+                reader.read_exact(&mut received).unwrap();
+                assert_pattern(&received, 0);
+            });
+            let writing = thread::spawn(move || {
+                let mut from = 0;
+                for size in sizes {
+                    client.write_all(&pattern(from, size)).unwrap();
+                    from += size;
+                }
+            });
+            [reading, writing]
+        }).collect();
+        for client in clients.into_iter().flatten() {
+            client.join().unwrap();
+        }
+        eventually("everything is counted", || {
+            let sent = server.total(|counters| counters.bytes_sent);
+            server.total(|counters| counters.bytes_received) == sent + (8 * COMMAND_BYTES) as u64
+        });
+    }
+
+    fn large_response_arrives_in_few_or_many_pieces(transport) {
+        let server = Server::start(transport);
+        for piece in [12 << 20, 64 << 10, 777] {
+            let mut client = server.connect();
+            command(&mut client, SET_PIECE, piece);
+            command(&mut client, SEND, 12 << 20);
+            command(&mut client, QUIT, 0);
+            assert_pattern_and_end(client, 12 << 20);
+        }
+    }
+
+    fn connection_with_nothing_more_to_send_is_not_served_after_a_send(transport) {
+        let server = Server::start(transport);
+        let mut client = server.connect();
+        let mut value = [0; 8];
+        command(&mut client, WATCH, 0);
+        client.read_exact(&mut value).unwrap();
+        // After this answer, the worker has done everything that the first command has caused.
+        assert_answers(&mut client);
+        let turns = || server.world.work.lock().unwrap().turns;
+        let before = turns();
+        for number in 1..=100_u64 {
+            server.world.publish(number);
+            client.read_exact(&mut value).unwrap();
+            assert_eq!(value, number.to_be_bytes());
+        }
+        assert_eq!(turns() - before, 100);
+    }
+
+    fn slow_reader_gets_everything(transport) {
+        let server = Server::start(transport);
+        let mut client = server.connect();
+        command(&mut client, SEND, 1 << 20);
+        let mut received = Vec::new();
+        let mut piece = [0; 1000];
+        while received.len() < 1 << 20 {
+            let length = client.read(&mut piece).unwrap();
+            received.extend_from_slice(&piece[..length]);
+            thread::yield_now();
+        }
+        assert_pattern(&received, 0);
+        assert_answers(&mut client);
+    }
+
+    fn half_closed_connection_gets_the_whole_response(transport) {
+        let server = Server::start(transport);
+        let mut client = server.connect();
+        command(&mut client, SEND, 3 << 20);
+        client.shutdown(Shutdown::Write).unwrap();
+        assert_pattern_and_end(client, 3 << 20);
+        eventually("the connection is finished", || server.closed_for(CloseReason::Finished) == 1);
+    }
+
+    fn peer_can_close_during_a_response(transport) {
+        let server = Server::start(transport);
+        let mut witness = server.connect();
+        for round in 0..20 {
+            let mut client = server.connect();
+            command(&mut client, SEND, 12 << 20);
+            let mut some = vec![0; round * 4096];
+            client.read_exact(&mut some).unwrap();
+            drop(client);
+            assert_answers(&mut witness);
+        }
+        eventually("all these connections are closed", || server.closed_for(CloseReason::PeerGone) == 20);
+        assert_eq!(server.status().connections, 1);
+    }
+
+    fn close_after_a_half_close_is_noticed(transport) {
+        let server = Server::start(transport);
+        let mut client = server.connect();
+        // After a half-close, the test protocol only sends what it has queued.
+        command(&mut client, SEND, 8 << 20);
+        client.shutdown(Shutdown::Write).unwrap();
+        let mut some = [0; 1000];
+        client.read_exact(&mut some).unwrap();
+        drop(client);
+        eventually("the connection is closed", || server.closed_for(CloseReason::PeerGone) == 1);
+    }
+
+    fn connection_closes_if_its_peer_reads_nothing_but_not_if_it_reads_slowly(transport) {
+        let send_stall = Duration::from_secs(1);
+        let server = Server::with(ReactorConfig { transport, send_stall, ..ReactorConfig::default() });
+        let mut slow = server.connect();
+        command(&mut slow, SEND, 8 << 20);
+        let mut stopped = server.connect();
+        command(&mut stopped, SEND, 8 << 20);
+        let mut received = 0;
+        let mut piece = vec![0; 32 << 10];
+        while server.closed_for(CloseReason::Stalled) == 0 {
+            let started = Instant::now();
+            slow.read_exact(&mut piece).unwrap();
+            received += piece.len();
+            assert!(received < 8 << 20, "the stopped peer is still there");
+            // The server notices progress every 400 KiB. So the client reads three times as much within the limit.
+            eventually("time passes", || started.elapsed() > send_stall / 40);
+        }
+        let mut rest = vec![0; (8 << 20) - received];
+        slow.read_exact(&mut rest).unwrap();
+        assert_answers(&mut slow);
+        assert_eq!((server.closed_for(CloseReason::Stalled), server.world.stalls.load(Ordering::Relaxed)), (1, 1));
+        let mut left = Vec::new();
+        stopped.read_to_end(&mut left).unwrap();
+        assert!(left.len() < 8 << 20);
+    }
+
+    fn deadline_expires_while_nothing_else_happens(transport) {
+        let server = Server::start(transport);
+        let mut client = server.connect();
+        let mut answer = [0];
+        for milliseconds in [30, 1, 0, 10] {
+            let started = Instant::now();
+            command(&mut client, SET_TIMER, milliseconds);
+            client.read_exact(&mut answer).unwrap();
+            assert_eq!(answer, *b"t");
+            assert!(started.elapsed() >= Duration::from_millis(milliseconds.into()));
+        }
+    }
+
+    fn deadline_can_move_to_an_earlier_time(transport) {
+        let server = Server::start(transport);
+        let mut client = server.connect();
+        command(&mut client, SET_TIMER, 3_600_000);
+        assert_answers(&mut client);
+        command(&mut client, SET_TIMER, 5);
+        let mut answer = [0];
+        client.read_exact(&mut answer).unwrap();
+        assert_eq!(answer, *b"t");
+    }
+
+    fn connections_over_the_limit_are_closed_and_counted(transport) {
+        let server = Server::with(ReactorConfig { transport, max_connections: 3, ..ReactorConfig::default() });
+        let mut clients: Vec<_> = (0..3).map(|_| server.connect()).collect();
+        clients.iter_mut().for_each(assert_answers);
+        let mut refused = server.connect();
+        assert_eq!(refused.read(&mut [0]).unwrap(), 0);
+        assert_eq!(server.total(|counters| counters.refused), 1);
+        assert!(server.status().accepting);
+        drop(clients.pop());
+        eventually("the connection is closed", || server.status().connections == 2);
+        let mut next = server.connect();
+        assert_answers(&mut next);
+        clients.iter_mut().for_each(assert_answers);
+    }
+
+    fn only_a_few_stalled_connections_use_much_memory(transport) {
+        let server = Server::with(ReactorConfig { transport, workers: 1, ..ReactorConfig::default() });
+        let sent = || server.total(|counters| counters.bytes_sent);
+        let mut clients = Vec::new();
+        let mut stall = |at_least: u64| {
+            let start = sent();
+            for _ in 0..MAX_LARGE {
+                let before = sent();
+                let mut client = server.connect();
+                command(&mut client, SEND, 4 << 20);
+                clients.push(client);
+                eventually("the send buffer is full", || sent() - before >= at_least);
+            }
+            sent() - start
+        };
+        // The bytes that stalled connections have taken. The first ones have a large buffer, the next ones a small one.
+        let large = stall(384 << 10);
+        let small = stall(24 << 10);
+        // A small buffer has 16 KiB, which the kernel doubles. The limit includes a tolerance of 1 KiB.
+        assert!(small <= 33 * 1024 * MAX_LARGE as u64, "{small} bytes in the small ones");
+        assert!(large > 8 * small, "{large} bytes in the large buffers, {small} in the small ones");
+    }
+
+    fn large_buffer_moves_to_a_connection_that_needs_it(transport) {
+        let server = Server::with(ReactorConfig { transport, workers: 1, ..ReactorConfig::default() });
+        let mut clients: Vec<_> = (0..2 * MAX_LARGE).map(|_| server.connect()).collect();
+        for client in &mut clients {
+            command(client, SEND, 1 << 20);
+            let mut received = vec![0; 1 << 20];
+            client.read_exact(&mut received).unwrap();
+            assert_pattern(&received, 0);
+        }
+        let before = server.total(|counters| counters.bytes_sent);
+        let mut next = server.connect();
+        command(&mut next, SEND, 4 << 20);
+        eventually("the server sends more than a small buffer holds", || {
+            server.total(|counters| counters.bytes_sent) - before > 64 * 1024
+        });
+    }
+}
+
+#[test]
+fn response_costs_two_system_calls_with_io_uring() {
+    let server = Server::with(ReactorConfig {
+        transport: TransportMode::IoUring,
+        workers: 1,
+        ..ReactorConfig::default()
+    });
+    let mut client = server.connect();
+    assert_answers(&mut client);
+    let before = server.total(|counters| counters.system_calls);
+    for _ in 0..1000 {
+        assert_answers(&mut client);
+    }
+    let calls = server.total(|counters| counters.system_calls) - before;
+    // One call sends the response and returns when that is complete. The other one waits for the next request.
+    assert!(calls <= 2010, "{calls} system calls for 1000 answers");
+}

@@ -1,0 +1,84 @@
+//! Chooses the runtime that runs the node's pods.
+//!
+//! Many nodes have a second runtime, such as the containerd of Docker. It answers, often before the right one has
+//! started, but has no pods, or only old ones. So a runtime is certain only once it has listed a ready sandbox. Until
+//! then, the `runtime` thread also looks at the others.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use pods_api_proto::runtime::v1::PodSandboxState;
+
+use super::client::{CriClient, CriError, Listing};
+use super::report::RuntimeStatus;
+use super::source::RuntimeConfig;
+
+/// How often to look at the other runtimes.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a runtime shows of the node's pods. The greatest is most likely the kubelet's runtime.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum RuntimeUse {
+    #[default]
+    Empty,
+    Stopped,
+    Running,
+}
+
+impl RuntimeUse {
+    pub(super) fn of(list: &Listing) -> Self {
+        let mut states = list.pods.values().flat_map(|pod| pod.sandboxes.values());
+        if states.any(|state| *state == PodSandboxState::SandboxReady as i32) {
+            Self::Running
+        } else if list.pods.is_empty() {
+            Self::Empty
+        } else {
+            Self::Stopped
+        }
+    }
+}
+
+/// Connects to the runtime that is most in use. Of several equal ones, this is the first.
+pub(super) async fn connect(sockets: &[PathBuf], timeout: Duration) -> Result<CriClient, CriError> {
+    let (mut best, mut errors) = (None::<(RuntimeUse, CriClient)>, Vec::new());
+    for socket in sockets {
+        match CriClient::connect(socket, timeout).await {
+            Ok(client) if sockets.len() == 1 => return Ok(client),
+            Ok(client) => match usage(&client).await {
+                RuntimeUse::Running => return Ok(client),
+                usage if best.as_ref().is_none_or(|(most, _)| usage > *most) => best = Some((usage, client)),
+                _ => {}
+            },
+            Err(error) => errors.push(error),
+        }
+    }
+    best.map(|(_, client)| client).ok_or_else(|| CriError::most_relevant(errors))
+}
+
+/// Waits until another runtime is more in use than the chosen one has ever been, and returns its socket. Never returns
+/// once the chosen one has had running pods.
+pub(super) async fn wait_for_better(config: &RuntimeConfig, status: &RuntimeStatus) -> PathBuf {
+    let chosen_use = || *status.usage();
+    while config.sockets.len() > 1 && chosen_use() < RuntimeUse::Running {
+        tokio::time::sleep(SEARCH_INTERVAL).await;
+        for socket in &config.sockets {
+            let is_other = || status.update(|report| report.socket.as_ref().is_some_and(|it| it != socket));
+            if is_other()
+                && chosen_use() < RuntimeUse::Running
+                && let Ok(client) = CriClient::connect(socket, config.call_timeout).await
+                && usage(&client).await > chosen_use()
+                // The reconciler may have connected to it during these calls.
+                && is_other()
+            {
+                tracing::info!(socket = %socket.display(), "another container runtime has the pods of this node");
+                return socket.clone();
+            }
+        }
+    }
+    std::future::pending().await
+}
+
+/// A runtime that does not list its pods counts as empty. [`wait_for_better`] asks it again.
+async fn usage(client: &CriClient) -> RuntimeUse {
+    client.list().await.map_or(RuntimeUse::Empty, |list| RuntimeUse::of(&list))
+}

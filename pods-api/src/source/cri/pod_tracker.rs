@@ -1,0 +1,278 @@
+//! The pods of the container runtime as last read, and the reads that are due.
+//!
+//! Does no I/O and has no clock: the reconciler calls the runtime and passes the results in. Each result has the time
+//! at which it was requested, and never replaces one that was requested later. Lists show which pods have changed.
+//! Events show it earlier.
+
+mod ends;
+mod events;
+mod expected;
+mod kernel_exits;
+mod lists;
+mod tracked_pod;
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::time::{Duration, Instant};
+
+use super::client::ListedPod;
+use super::queue::ReadQueue;
+use super::report::KernelExitReport;
+use super::status::{Exit, RunState, RuntimePod};
+use crate::pod::{ContainerId, PodUid};
+use expected::{ExpectedChange, ExpectedChanges, MAX_STATUS_LAG};
+use tracked_pod::TrackedPod;
+
+/// The delays before a pod is read again after the exit of a container. The runtime may report the reason OOMKilled late.
+const LATE_REASON_DELAYS: [Duration; 3] =
+    [Duration::from_millis(250), Duration::from_secs(1), Duration::from_secs(5)];
+/// The delay before a failed read is retried. It doubles with each failure.
+const FIRST_FAILURE_RETRY: Duration = Duration::from_millis(100);
+const MAX_RETRY: Duration = Duration::from_secs(10);
+
+/// A changed pod with its new state. The state is `None` if every read of the pod has failed.
+pub(super) type ChangedPod = (PodUid, Option<RuntimePod>);
+
+/// The progress of reading all pods of the first list. The store gets them in one update.
+#[derive(Debug, Default)]
+enum InitialReads {
+    #[default]
+    NotListed,
+    /// These pods have not been read yet.
+    Pending(HashSet<PodUid>),
+    Done,
+}
+
+/// All pods of the runtime.
+#[derive(Debug, Default)]
+pub(super) struct PodTracker {
+    pods: HashMap<PodUid, TrackedPod>,
+    /// The pod of each container and sandbox.
+    owners: HashMap<ContainerId, PodUid>,
+    /// Recent exits, and when they were reported.
+    exits: HashMap<ContainerId, (Exit, Instant)>,
+    expected: ExpectedChanges,
+    /// Reads that become due later.
+    timers: BTreeSet<(Instant, PodUid)>,
+    queue: ReadQueue<PodUid>,
+    /// Containers and sandboxes whose pod is unknown.
+    lookups: ReadQueue<ContainerId>,
+    /// Whether the kernel can report the exits of first processes.
+    asks_for_first_processes: bool,
+    /// Running containers whose first process is unknown.
+    first_requests: ReadQueue<ContainerId>,
+    kernel_exits: KernelExitReport,
+    is_list_requested: bool,
+    initial_reads: InitialReads,
+}
+
+impl PodTracker {
+    pub(super) fn new(asks_for_first_processes: bool) -> Self {
+        Self { asks_for_first_processes, ..Self::default() }
+    }
+
+    /// Applies the result of a read. Returns the pod if it has changed.
+    pub(super) fn apply_read(
+        &mut self,
+        uid: &PodUid,
+        (listed, mut pod): (ListedPod, RuntimePod),
+        now: Instant,
+    ) -> Option<ChangedPod> {
+        self.queue.finish(uid);
+        let is_initial = matches!(self.initial_reads, InitialReads::Pending(_));
+        self.finish_initial_read(uid);
+        let tracked = self.pods.entry(uid.clone()).or_default();
+        (tracked.failures, tracked.needs_read) = (0, false);
+        if tracked.requested_at().is_some_and(|newer| newer > pod.requested_at()) {
+            return None;
+        }
+        self.settle_ends(uid, &pod, now);
+        let tracked = self.pods.get_mut(uid)?;
+        apply_recent_exits(&mut self.exits, &mut pod, now);
+        for id in tracked.listed.ids().filter(|id| !listed.contains(id)) {
+            self.owners.remove(&id);
+            self.exits.remove(&id);
+        }
+        for id in listed.ids() {
+            self.owners.insert(id, uid.clone());
+        }
+        tracked.listed = listed;
+        // Exits before the initial read are old, and their reasons no longer change.
+        let has_only_old_exits = is_initial && tracked.pod.is_none();
+        if !has_only_old_exits && has_new_exit(tracked.pod.as_ref(), &pod) {
+            self.timers.extend(late_reason_reads(uid, now));
+        }
+        let retry = tracked.schedule_unsettled_retry(&pod, now);
+        self.timers.extend(retry.map(|at| (at, uid.clone())));
+        let has_changed = !tracked.pod.as_ref().is_some_and(|old| old.has_same_state(&pod));
+        let is_reported = std::mem::take(&mut tracked.needs_report) || has_changed;
+        let report = is_reported.then(|| (uid.clone(), Some(pod.clone())));
+        tracked.pod = Some(pod);
+        self.settle_first_processes(uid);
+        self.drop_visible_changes();
+        report
+    }
+
+    /// Keeps the pod as it was after a failed read, and schedules a retry. Returns the pod if this was its first read.
+    pub(super) fn fail_read(&mut self, uid: &PodUid, now: Instant) -> Option<ChangedPod> {
+        self.queue.fail(uid);
+        self.finish_initial_read(uid);
+        let tracked = self.pods.get_mut(uid)?;
+        self.timers.insert((now + backoff(FIRST_FAILURE_RETRY, tracked.failures), uid.clone()));
+        tracked.failures = tracked.failures.saturating_add(1);
+        // The pod was missing in an earlier list.
+        tracked.pod.take_if(|pod| pod.is_absent());
+        (tracked.pod.is_none() && tracked.failures == 1).then(|| (uid.clone(), None))
+    }
+
+    /// Requests a full list.
+    pub(super) fn request_list(&mut self) {
+        self.is_list_requested = true;
+    }
+
+    /// Returns whether a full list was requested since the last call.
+    pub(super) fn take_list_request(&mut self) -> bool {
+        std::mem::take(&mut self.is_list_requested)
+    }
+
+    /// Starts the next lookup of the pod of a container or sandbox, if there is one and a slot is free.
+    pub(super) fn next_lookup(&mut self) -> Option<ContainerId> {
+        self.lookups.next()
+    }
+
+    /// Applies the result of a lookup, and reads the pod. `None` means that the container belongs to no pod, or has
+    /// been removed.
+    pub(super) fn apply_lookup(&mut self, id: &ContainerId, owner: Option<PodUid>) {
+        self.lookups.finish(id);
+        let Some(uid) = owner else { return };
+        self.pods.entry(uid.clone()).or_default();
+        self.request_read(&uid);
+    }
+
+    /// Requests a full list in place of a failed lookup.
+    pub(super) fn fail_lookup(&mut self, id: &ContainerId) {
+        self.lookups.finish(id);
+        self.is_list_requested = true;
+    }
+
+    /// Reads a pod as soon as possible, and returns the result even if the pod has not changed.
+    pub(super) fn force_report(&mut self, uid: &PodUid) {
+        self.pods.entry(uid.clone()).or_default().needs_report = true;
+        self.request_read(uid);
+    }
+
+    /// Enqueues a read of a pod because of something that a list in progress may not show.
+    fn request_read(&mut self, uid: &PodUid) {
+        let Some(tracked) = self.pods.get_mut(uid) else { return };
+        (tracked.newer_listed, tracked.has_newer_change) = (None, true);
+        tracked.enqueue(uid, &mut self.queue);
+    }
+
+    /// Starts the next read, if there is one and a slot is free. Also returns the pod's entry in a full list and when
+    /// that list was requested, if the entry is new enough.
+    pub(super) fn next_read(&mut self) -> Option<(PodUid, Option<(Instant, ListedPod)>)> {
+        let uid = self.queue.next()?;
+        let listed = self.pods.get_mut(&uid).and_then(|tracked| {
+            tracked.has_newer_change = false;
+            tracked.newer_listed.take()
+        });
+        Some((uid, listed))
+    }
+
+    /// Starts over with a new connection: the next list causes a read of every pod, because another runtime may answer.
+    pub(super) fn start_over(&mut self) {
+        self.queue.clear();
+        self.lookups.clear();
+        self.cancel_first_requests();
+        self.pods
+            .values_mut()
+            .for_each(|tracked| (tracked.needs_read, tracked.has_newer_change) = (true, false));
+        self.expected.clear();
+        self.is_list_requested = true;
+    }
+
+    /// Enqueues the reads that have become due.
+    pub(super) fn advance(&mut self, now: Instant) {
+        while let Some((at, uid)) = self.timers.pop_first() {
+            if at > now {
+                self.timers.insert((at, uid));
+                break;
+            }
+            self.request_read(&uid);
+        }
+        self.exits.retain(|_, (_, reported_at)| now.duration_since(*reported_at) <= 2 * MAX_STATUS_LAG);
+        for id in self.expected.take_due(now) {
+            self.read_pod_of(&id);
+        }
+    }
+
+    /// When [`Self::advance`] has something to do.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        let timer = self.timers.first().map(|(at, _)| *at);
+        [timer, self.expected.next_due()].into_iter().flatten().min()
+    }
+
+    /// Returns all pods, once, as soon as every pod of the first list has been read or its read has failed.
+    pub(super) fn take_initial_pods(&mut self) -> Option<Vec<ChangedPod>> {
+        if !matches!(&self.initial_reads, InitialReads::Pending(uids) if uids.is_empty()) {
+            return None;
+        }
+        self.initial_reads = InitialReads::Done;
+        Some(self.pods.iter().map(|(uid, tracked)| (uid.clone(), tracked.pod.clone())).collect())
+    }
+
+    fn finish_initial_read(&mut self, uid: &PodUid) {
+        if let InitialReads::Pending(uids) = &mut self.initial_reads {
+            uids.remove(uid);
+        }
+    }
+
+    /// Stops expecting the changes that the pods now show.
+    fn drop_visible_changes(&mut self) {
+        let (owners, pods) = (&self.owners, &self.pods);
+        self.expected.retain(|id, change| match owners.get(id) {
+            Some(uid) => {
+                let pod = pods.get(uid).and_then(|tracked| tracked.pod.as_ref());
+                !pod.is_some_and(|pod| change.is_visible(pod, id))
+            }
+            // The runtime does not have this ID, or not yet.
+            None => change != ExpectedChange::Removed,
+        });
+    }
+}
+
+/// Adds recent exits to a pod whose status calls do not show them yet. Forgets an exit when the status calls show it, and
+/// after [`MAX_STATUS_LAG`].
+fn apply_recent_exits(exits: &mut HashMap<ContainerId, (Exit, Instant)>, pod: &mut RuntimePod, now: Instant) {
+    let containers = pod.containers().iter();
+    let recent = containers.filter_map(|it| Some((it.id.clone(), it.state, *exits.get(&it.id)?)));
+    for (id, state, (exit, reported_at)) in recent.collect::<Vec<_>>() {
+        if state == RunState::Exited || now.duration_since(reported_at) >= MAX_STATUS_LAG {
+            exits.remove(&id);
+        } else {
+            pod.record_exit(&id, exit);
+        }
+    }
+}
+
+/// Whether a container has exited since the last read, and may still get the reason OOMKilled.
+fn has_new_exit(last: Option<&RuntimePod>, pod: &RuntimePod) -> bool {
+    let old = last.map_or(&[][..], RuntimePod::containers);
+    pod.containers().iter().any(|container| {
+        container.state == RunState::Exited
+            && &*container.reason != "OOMKilled"
+            && !old.iter().any(|old| old.id == container.id && old.state == RunState::Exited)
+    })
+}
+
+/// The reads after an exit that find a late reason.
+fn late_reason_reads(uid: &PodUid, now: Instant) -> impl Iterator<Item = (Instant, PodUid)> {
+    LATE_REASON_DELAYS.into_iter().map(move |delay| (now + delay, uid.clone()))
+}
+
+/// A delay that doubles with each earlier attempt, up to [`MAX_RETRY`].
+fn backoff(first: Duration, earlier_attempts: u32) -> Duration {
+    first.saturating_mul(1 << earlier_attempts.min(10)).min(MAX_RETRY)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,140 @@
+//! Changes that an event reported and that the runtime's status calls do not show yet.
+//!
+//! The status calls lag behind the events by tens of milliseconds. So the pod is read again, with growing delays, until
+//! a read shows the change or the change expires.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::time::{Duration, Instant};
+
+use crate::pod::ContainerId;
+use crate::source::cri::status::{RunState, RuntimePod};
+
+/// How long the status calls may lag behind an event. If they still do not show its change after that, it is dropped.
+pub(super) const MAX_STATUS_LAG: Duration = Duration::from_secs(5);
+/// The delay before a pod is read after the exit of a container.
+///
+/// containerd reports the exit, cleans up for about 20 ms, and then reports the deletion of the task, which causes a
+/// read at once. An earlier read would not show the exit. This delay is for a runtime that stalls.
+pub(super) const EXIT_LAG: Duration = Duration::from_millis(50);
+const MIN_READ_INTERVAL: Duration = Duration::from_millis(5);
+pub(super) const MAX_READ_INTERVAL: Duration = Duration::from_millis(500);
+/// Expected changes that are kept. A storm of events causes more of them, and a full list then finds the changes.
+pub(super) const MAX_EXPECTED: usize = 4096;
+
+/// The changes of a container or sandbox, in the order in which they happen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ExpectedChange {
+    Created,
+    Started,
+    Ended,
+    Removed,
+}
+
+impl ExpectedChange {
+    /// The delay before the pod is read again if it does not show the change at once.
+    pub(super) fn first_delay(self) -> Duration {
+        match self {
+            // Creating a sandbox takes long, and other events follow before it is listed.
+            Self::Created => MIN_READ_INTERVAL * 4,
+            Self::Started | Self::Ended | Self::Removed => MIN_READ_INTERVAL,
+        }
+    }
+
+    /// Whether the pod shows this change of the container or sandbox `id`.
+    pub(super) fn is_visible(self, pod: &RuntimePod, id: &ContainerId) -> bool {
+        let container = pod.containers().iter().find(|container| container.id == *id);
+        let sandbox = pod.sandboxes().iter().find(|sandbox| sandbox.id.as_str() == id.as_str());
+        match self {
+            Self::Created => container.is_some() || sandbox.is_some(),
+            Self::Started => container.is_some_and(|it| it.state != RunState::Created) || sandbox.is_some(),
+            Self::Ended => {
+                container.is_some_and(|it| it.state == RunState::Exited)
+                    || sandbox.is_some_and(|it| !it.is_ready)
+            }
+            Self::Removed => container.is_none() && sandbox.is_none(),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Expectation {
+    change: ExpectedChange,
+    expires_at: Instant,
+    next_read: Instant,
+    delay: Duration,
+}
+
+/// The latest expected change of each container and sandbox.
+#[derive(Debug, Default)]
+pub(super) struct ExpectedChanges {
+    by_id: HashMap<ContainerId, Expectation>,
+}
+
+impl ExpectedChanges {
+    /// Expects a change, and schedules the next read after `delay`. Returns false if there are too many expected
+    /// changes.
+    ///
+    /// A late event does not replace a later change. If the end is expected twice, the earlier read stays scheduled.
+    pub(super) fn insert(
+        &mut self,
+        id: ContainerId,
+        change: ExpectedChange,
+        delay: Duration,
+        now: Instant,
+    ) -> bool {
+        let new = Expectation { change, expires_at: now + MAX_STATUS_LAG, next_read: now + delay, delay };
+        let is_full = self.by_id.len() >= MAX_EXPECTED;
+        match self.by_id.entry(id) {
+            Entry::Occupied(mut entry) => {
+                let old = entry.get_mut();
+                let is_sooner = old.change == ExpectedChange::Ended && old.next_read <= new.next_read;
+                if old.change > change || (old.change == change && is_sooner) {
+                    old.expires_at = new.expires_at;
+                } else {
+                    *old = new;
+                }
+            }
+            Entry::Vacant(_) if is_full => return false,
+            Entry::Vacant(entry) => {
+                entry.insert(new);
+            }
+        }
+        true
+    }
+
+    /// Returns the containers and sandboxes whose pods are due for a read, and drops the expired changes.
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<ContainerId> {
+        let mut due = Vec::new();
+        self.by_id.retain(|id, expected| {
+            // An expired change causes one last read.
+            let is_expired = expected.expires_at <= now;
+            if expected.next_read <= now || is_expired {
+                due.push(id.clone());
+                expected.delay = (expected.delay * 2).min(MAX_READ_INTERVAL);
+                expected.next_read = now + expected.delay;
+            }
+            !is_expired
+        });
+        due
+    }
+
+    /// When [`Self::take_due`] has something to return.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.by_id.values().map(|expected| expected.next_read.min(expected.expires_at)).min()
+    }
+
+    /// Keeps only the changes for which `is_pending` returns true.
+    pub(super) fn retain(&mut self, is_pending: impl Fn(&ContainerId, ExpectedChange) -> bool) {
+        self.by_id.retain(|id, expected| is_pending(id, expected.change));
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.by_id.clear();
+    }
+
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+}

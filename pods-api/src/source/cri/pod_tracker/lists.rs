@@ -1,0 +1,102 @@
+//! Applies full lists of the runtime: finds the pods that have to be read, and those that are gone.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use super::tracked_pod::TrackedPod;
+use super::{ChangedPod, InitialReads, PodTracker};
+use crate::pod::PodUid;
+use crate::source::cri::client::{ListedPod, Listing};
+use crate::source::cri::status::RuntimePod;
+
+/// Each list refreshes at most one in this many pods, so that the reads are spread over time.
+pub(super) const REFRESH_SHARE: usize = 10;
+
+impl PodTracker {
+    /// Applies a full list: enqueues reads of the pods that have changed, and returns the pods that are gone.
+    ///
+    /// Some changes, such as those of images and limits, do not appear in lists. So every pod is also read about once
+    /// per `refresh`, if there are at least [`REFRESH_SHARE`] lists in half that time.
+    pub(in crate::source::cri) fn apply_list(
+        &mut self,
+        list: &Listing,
+        refresh: Duration,
+    ) -> Vec<ChangedPod> {
+        self.enqueue_listed_pods(list, refresh);
+        match &mut self.initial_reads {
+            InitialReads::NotListed => {
+                self.initial_reads = InitialReads::Pending(list.pods.keys().cloned().collect());
+            }
+            // A pod that has been removed is not read any more.
+            InitialReads::Pending(uids) => uids.retain(|uid| list.pods.contains_key(uid)),
+            InitialReads::Done => {}
+        }
+        let removed = self.remove_missing_pods(list);
+        self.drop_visible_changes();
+        removed
+    }
+
+    fn enqueue_listed_pods(&mut self, list: &Listing, refresh: Duration) {
+        let requested_at = list.requested_at;
+        let mut unchanged = Vec::new();
+        for (uid, listed) in &list.pods {
+            let tracked = self.pods.entry(uid.clone()).or_default();
+            let last_read = tracked.requested_at();
+            if last_read.is_some_and(|read| read > requested_at) {
+                continue;
+            }
+            match last_read {
+                Some(read) if !tracked.needs_read && tracked.listed == *listed => {
+                    if requested_at.duration_since(read) >= refresh / 2 {
+                        unchanged.push((read, uid, listed));
+                    }
+                }
+                _ => tracked.enqueue_listed(uid, requested_at, listed, &mut self.queue),
+            }
+            for id in listed.ids() {
+                self.owners.insert(id, uid.clone());
+            }
+        }
+        unchanged.sort_unstable_by_key(|(read, uid, _)| (*read, *uid));
+        for (_, uid, listed) in unchanged.into_iter().take(list.pods.len().div_ceil(REFRESH_SHARE)) {
+            if let Some(tracked) = self.pods.get_mut(uid) {
+                tracked.enqueue_listed(uid, requested_at, listed, &mut self.queue);
+            }
+        }
+    }
+
+    fn remove_missing_pods(&mut self, list: &Listing) -> Vec<ChangedPod> {
+        let is_missing = |uid: &PodUid, tracked: &TrackedPod| {
+            !list.pods.contains_key(uid)
+                && tracked.requested_at().is_none_or(|read| read <= list.requested_at)
+        };
+        let missing = self.pods.iter().filter(|(uid, tracked)| is_missing(uid, tracked));
+        let missing: HashSet<_> = missing.map(|(uid, _)| uid.clone()).collect();
+        if !missing.is_empty() {
+            // Includes containers that were only listed, because every read of their pod failed.
+            for (id, _) in self.owners.extract_if(|_, uid| missing.contains(uid)) {
+                self.exits.remove(&id);
+            }
+        }
+        missing.into_iter().filter_map(|uid| self.remove(uid, list.requested_at)).collect()
+    }
+
+    /// Removes a pod that is not in a list.
+    ///
+    /// A read that is in progress may have started before that list. The pod therefore stays, without containers,
+    /// until a later list, so that the result of such a read is recognized as older.
+    fn remove(&mut self, uid: PodUid, requested_at: Instant) -> Option<ChangedPod> {
+        let tracked = self.pods.get_mut(&uid)?;
+        if tracked.pod.as_ref().is_some_and(RuntimePod::is_absent) && !tracked.needs_report {
+            if !self.queue.is_reading(&uid) {
+                self.pods.remove(&uid);
+            }
+            return None;
+        }
+        let absent = RuntimePod::absent(requested_at);
+        tracked.listed = ListedPod::default();
+        tracked.needs_report = false;
+        tracked.pod = Some(absent.clone());
+        Some((uid, Some(absent)))
+    }
+}

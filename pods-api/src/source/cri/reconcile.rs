@@ -1,0 +1,358 @@
+//! The loop that keeps the store up to date with the container runtime: lists, reads, events and hints.
+//!
+//! One task on the `runtime` thread owns all state. It lists everything once a second, or every 30 seconds while an
+//! event stream is open. While no runtime answers, all pods keep their last state, except that the ends of containers
+//! come from the kernel.
+
+use std::sync::Arc;
+use std::time::{Instant, SystemTime};
+
+use tokio::sync::mpsc;
+
+use super::choice;
+use super::client::{CriClient, CriError};
+use super::events::{EventSource, RuntimeEvent, StreamMessage};
+use super::hints::RuntimeHints;
+use super::live::LiveContext;
+use super::pod_tracker::{ChangedPod, PodTracker};
+use super::report::RuntimeStatus;
+use super::session::{MAX_RETRY_DELAY, RuntimeSession, TaskResult, retry_delays};
+use super::source::RuntimeConfig;
+use crate::pod::{ContainerId, RuntimeHint, SourceId, Update};
+use crate::util::causes::with_causes;
+
+/// Connects to the runtime, and sends the store every change of a pod.
+pub(super) struct Reconciler<S> {
+    config: RuntimeConfig,
+    status: Arc<RuntimeStatus>,
+    pods: PodTracker,
+    hints: mpsc::Receiver<RuntimeHint>,
+    /// The context of the current connection, or else of the last one.
+    live: Arc<LiveContext>,
+    /// The number of dropped hints at the last check. If it has grown, the reconciler lists everything.
+    dropped_hints: u64,
+    /// Sends updates to the store. Blocks while the store's queue is full.
+    sink: S,
+    /// Whether the store has all pods of the first list. Later updates contain only changed pods.
+    has_sent_all: bool,
+    started: Instant,
+}
+
+impl<S: FnMut(Update)> Reconciler<S> {
+    pub(super) fn new(
+        config: RuntimeConfig,
+        status: Arc<RuntimeStatus>,
+        hints: mpsc::Receiver<RuntimeHint>,
+        hint_sender: RuntimeHints,
+        sink: S,
+    ) -> Self {
+        let live = LiveContext { runtime_name: String::new(), status: status.clone(), hints: hint_sender };
+        Self {
+            pods: PodTracker::new(config.exit_watcher.is_some()),
+            config,
+            status,
+            hints,
+            live: Arc::new(live),
+            dropped_hints: 0,
+            sink,
+            has_sent_all: false,
+            started: Instant::now(),
+        }
+    }
+
+    /// Follows the runtime with the node's pods until the future is dropped.
+    pub(super) async fn run(mut self) {
+        let (config, status) = (self.config.clone(), self.status.clone());
+        loop {
+            tokio::select! {
+                () = self.stay_connected() => {}
+                socket = choice::wait_for_better(&config, &status) => self.config.sockets = vec![socket],
+            }
+        }
+    }
+
+    /// Connects and reconnects to the runtime until the future is dropped.
+    async fn stay_connected(&mut self) {
+        let mut delays = retry_delays();
+        loop {
+            let RuntimeConfig { sockets, call_timeout, .. } = self.config.clone();
+            let error = match self.wait_disconnected(choice::connect(&sockets, call_timeout)).await {
+                Ok(client) => {
+                    delays = retry_delays();
+                    self.report_connected(&client);
+                    let error = self.follow(client).await;
+                    tracing::warn!(
+                        error = with_causes(&error),
+                        "lost the container runtime; until it is back, only the ends of containers are noticed"
+                    );
+                    error
+                }
+                Err(error) => match (error, self.status.report().socket) {
+                    (CriError::NoSocket { .. }, Some(socket)) => CriError::Stopped { socket },
+                    (error, _) => error,
+                },
+            };
+            self.report_disconnected(&error);
+            self.limit_start_delay();
+            let next_attempt = Instant::now() + delays.next().unwrap_or(MAX_RETRY_DELAY);
+            self.status.update(|report| report.next_attempt = Some(next_attempt));
+            self.wait_disconnected(tokio::time::sleep_until(next_attempt.into())).await;
+        }
+    }
+
+    fn report_connected(&mut self, client: &CriClient) {
+        if self.status.report().socket.is_some_and(|last| last != client.socket) {
+            // The store must get the pods of another runtime at once. Those that are not read yet would count as absent.
+            (self.pods, self.has_sent_all) = (PodTracker::new(self.config.exit_watcher.is_some()), false);
+        }
+        let version = &client.version;
+        tracing::info!(
+            socket = %client.socket.display(),
+            runtime = version.name,
+            version = version.version,
+            "connected to the container runtime"
+        );
+        self.status.update(|report| {
+            report.counts.sessions += 1;
+            report.runtime = Some(version.clone());
+            report.socket = Some(client.socket.clone());
+            report.events = EventSource::None;
+            report.error = None;
+        });
+    }
+
+    fn report_disconnected(&self, error: &CriError) {
+        let text = with_causes(error);
+        self.status.update(|report| {
+            if report.runtime.is_none() && report.error.as_ref() != Some(&text) {
+                tracing::warn!(error = text, "no container runtime answers; retrying until one does");
+            }
+            report.runtime = None;
+            report.events = EventSource::None;
+            report.error = Some(text.clone());
+        });
+    }
+
+    /// If the first list of the runtime is late, makes the store publish pods without it. Call this after each failure,
+    /// because the store refuses until another source has reported the status of a pod.
+    fn limit_start_delay(&mut self) {
+        let is_late = self.config.max_start_delay.is_some_and(|delay| self.started.elapsed() >= delay);
+        if is_late && !self.has_sent_all {
+            (self.sink)(Update::Disconnected(SourceId::Cri));
+        }
+    }
+
+    /// Waits for `future` while there is no connection, and shows the ends of containers that the kernel reports.
+    /// Drops the other hints, because after a reconnect every known pod is read.
+    async fn wait_disconnected<T>(&mut self, future: impl Future<Output = T>) -> T {
+        let mut future = std::pin::pin!(future);
+        let ended = self.pods.show_all_ends();
+        self.send(ended);
+        loop {
+            tokio::select! {
+                output = &mut future => return output,
+                Some(hint) = self.hints.recv() => match hint {
+                    RuntimeHint::Ended(id) => {
+                        self.pods.record_end(&id, None, Instant::now(), SystemTime::now());
+                        let change = self.pods.show_ends_in_pod_of(&id);
+                        self.send(change);
+                    }
+                    RuntimeHint::Exited(id, code) => {
+                        self.apply_kernel_exit(&id, code);
+                        let change = self.pods.show_ends_in_pod_of(&id);
+                        self.send(change);
+                    }
+                    // The store waits for a report of this pod, even if the runtime no longer has it.
+                    RuntimeHint::UnknownContainer(uid) => self.pods.force_report(&uid),
+                    _ => {}
+                },
+            }
+        }
+    }
+
+    /// Follows the runtime until the connection is lost. Returns the error.
+    async fn follow(&mut self, client: CriClient) -> CriError {
+        self.live =
+            Arc::new(LiveContext { runtime_name: client.version.name.clone(), ..(*self.live).clone() });
+        let mut session = RuntimeSession::new(client, &self.config);
+        self.status.update(|report| report.expects_events = session.expects_events());
+        self.pods.start_over();
+        loop {
+            let now = Instant::now();
+            self.start_due_work(&mut session, now);
+            let next_due = [session.next_due(), self.pods.next_due()].into_iter().flatten().min();
+            tokio::select! {
+                // Applies the messages of a stream before its end, which is the result of a task.
+                biased;
+                Some(message) = session.stream_messages.recv() => {
+                    self.apply_stream_message(&mut session, message);
+                }
+                Some(result) = session.tasks.join_next() => {
+                    let Ok(result) = result else { return CriError::Panicked };
+                    if let Err(error) = self.apply_result(&mut session, result) {
+                        let text = with_causes(&error);
+                        let last_error = self.status.update(|report| {
+                            report.counts.failures += 1;
+                            report.error.replace(text.clone())
+                        });
+                        if error.is_connection_lost() {
+                            return error;
+                        }
+                        // A successful list clears the last error.
+                        if last_error.is_none() {
+                            tracing::warn!(error = text, "a call to the container runtime failed");
+                        }
+                        self.limit_start_delay();
+                    }
+                }
+                Some(hint) = self.hints.recv() => self.apply_hint(&session, hint),
+                () = tokio::time::sleep_until(next_due.unwrap_or(now).into()), if next_due.is_some() => {}
+            }
+        }
+    }
+
+    /// Starts the subscriptions, lists, reads and lookups that are due.
+    fn start_due_work(&mut self, session: &mut RuntimeSession, now: Instant) {
+        self.pods.advance(now);
+        session.subscribe_if_due(now);
+        let dropped_hints = self.status.update(|report| report.counts.hints_dropped);
+        let has_new_drops = std::mem::replace(&mut self.dropped_hints, dropped_hints) != dropped_hints;
+        if self.pods.take_list_request() || has_new_drops {
+            session.request_list(now);
+        }
+        session.list_if_due(now);
+        while let Some((uid, listed)) = self.pods.next_read() {
+            self.status.update(|report| report.counts.reads += 1);
+            session.start_read(uid, listed);
+        }
+        while let Some(id) = self.pods.next_lookup() {
+            session.start_lookup(id);
+        }
+        while let Some((id, sandbox)) = self.pods.next_first_process() {
+            session.ask_for_first_process(id, sandbox);
+        }
+        self.status.update(|report| report.kernel_exits.clone_from(self.pods.kernel_exits()));
+        self.send_all_when_read(session);
+    }
+
+    fn apply_stream_message(&mut self, session: &mut RuntimeSession, message: StreamMessage) {
+        match message {
+            StreamMessage::Subscribed(source) => {
+                tracing::info!(source = source.as_str(), "subscribed to events of the container runtime");
+                self.status.update(|report| report.events = source);
+                session.record_open_stream(source);
+            }
+            StreamMessage::Event(event) => {
+                self.status.update(|report| report.counts.events += 1);
+                let change = self.pods.apply_event(event, Instant::now());
+                self.send(change);
+            }
+        }
+    }
+
+    fn apply_result(&mut self, session: &mut RuntimeSession, result: TaskResult) -> Result<(), CriError> {
+        let now = Instant::now();
+        self.status.record_result(&result);
+        match result {
+            TaskResult::List(Ok(list)) => {
+                session.record_list();
+                if !list.pods.is_empty() {
+                    // This runtime has pods, so an empty one must not take its place while it is away.
+                    self.config.sockets = vec![session.client.socket.clone()];
+                }
+                let removed = self.pods.apply_list(&list, session.refresh_interval());
+                self.status.update(|report| {
+                    report.counts.lists += 1;
+                    report.last_list = Some(now);
+                    report.last_list_took = now.duration_since(list.requested_at);
+                    report.pods = list.pods.len();
+                    report.error = None;
+                });
+                self.send(removed);
+            }
+            TaskResult::List(Err(error)) => {
+                session.record_failed_list(now);
+                return Err(error);
+            }
+            TaskResult::Read(uid, Ok(read)) => {
+                let change = self.pods.apply_read(&uid, read, now);
+                self.send(change);
+            }
+            TaskResult::Read(uid, Err(error)) => {
+                let change = self.pods.fail_read(&uid, now);
+                self.send(change);
+                if matches!(error, CriError::Timeout { .. }) {
+                    let change = self.pods.show_ends(&uid);
+                    self.send(change);
+                }
+                return Err(error);
+            }
+            TaskResult::Lookup(id, Ok(owner)) => self.pods.apply_lookup(&id, owner),
+            TaskResult::Lookup(id, Err(error)) => {
+                self.pods.fail_lookup(&id);
+                return Err(error);
+            }
+            TaskResult::FirstProcess(id, Ok(first)) => {
+                if let Some(first) = self.pods.apply_first_process(&id, first)
+                    && let Some(watcher) = &self.config.exit_watcher
+                {
+                    watcher.watch(id, first.pid);
+                }
+            }
+            // The container may be gone. If the runtime is in trouble, lists and reads report that.
+            TaskResult::FirstProcess(id, Err(_)) => self.pods.fail_first_process(&id),
+            TaskResult::Stream(source, status) => {
+                session.record_ended_stream(source, &status);
+                self.status.update(|report| {
+                    report.counts.streams_lost += 1;
+                    report.events = EventSource::None;
+                    report.expects_events = session.expects_events();
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Requests the reads and lists that a hint makes necessary.
+    fn apply_hint(&mut self, session: &RuntimeSession, hint: RuntimeHint) {
+        match hint {
+            // With an event stream, no list is needed: the runtime reports a new pod when it is visible.
+            RuntimeHint::Appeared(pod, id) => self.pods.expect_container(&pod, &id, !session.has_events()),
+            RuntimeHint::Ended(id) => {
+                self.pods.record_end(&id, None, Instant::now(), SystemTime::now());
+                self.pods.expect_end(id, session.has_exit_events(), Instant::now());
+            }
+            RuntimeHint::Exited(id, code) => {
+                self.apply_kernel_exit(&id, code);
+                self.pods.expect_end(id, session.has_exit_events(), Instant::now());
+            }
+            RuntimeHint::OutOfMemory(id) => {
+                drop(self.pods.apply_event(RuntimeEvent::OutOfMemory(id), Instant::now()));
+            }
+            RuntimeHint::Everything => self.pods.request_list(),
+            RuntimeHint::UnknownContainer(uid) => self.pods.force_report(&uid),
+        }
+    }
+
+    fn apply_kernel_exit(&mut self, id: &ContainerId, code: i32) {
+        let change = self.pods.apply_kernel_exit(id, code, Instant::now(), SystemTime::now());
+        self.send(change);
+    }
+
+    /// Sends changed pods to the store. Drops them before [`Self::send_all_when_read`] has sent all pods.
+    fn send(&mut self, pods: impl IntoIterator<Item = ChangedPod>) {
+        let pods: Vec<_> = pods.into_iter().map(|(uid, pod)| (uid, self.live.wrap(pod))).collect();
+        if self.has_sent_all && !pods.is_empty() {
+            (self.sink)(Update::Live { pods });
+        }
+    }
+
+    /// Sends all pods to the store, once, as soon as every pod of the first list has been read.
+    fn send_all_when_read(&mut self, session: &RuntimeSession) {
+        let Some(pods) = self.pods.take_initial_pods() else { return };
+        self.has_sent_all = true;
+        tracing::info!(pods = pods.len(), "read every pod in the container runtime");
+        let pods = pods.into_iter().map(|(uid, pod)| (uid, self.live.wrap(pod))).collect();
+        (self.sink)(Update::LiveSet { pods, absent: self.live.wrap(Some(session.absent_pod())) });
+    }
+}

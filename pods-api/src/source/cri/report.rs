@@ -1,0 +1,176 @@
+//! The state of the connection to the container runtime, for /readyz, /metrics and `pods-api doctor`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::choice::RuntimeUse;
+use super::client::RuntimeVersion;
+use super::events::EventSource;
+use super::session::TaskResult;
+use crate::pod::Undecodable;
+use crate::util::causes::with_causes;
+use crate::util::durations::{describe_next_attempt, format_age};
+
+/// The state of the connection to the runtime.
+#[derive(Debug, Clone, Default)]
+pub struct RuntimeReport {
+    /// The connected runtime. `None` while there is no connection.
+    pub runtime: Option<RuntimeVersion>,
+    /// The runtime's socket.
+    pub socket: Option<PathBuf>,
+    /// Where events come from.
+    pub events: EventSource,
+    /// Whether the server subscribes to events until the runtime refuses every source.
+    pub expects_events: bool,
+    /// When the last full list arrived.
+    pub last_list: Option<Instant>,
+    /// How long the last full list took.
+    pub last_list_took: Duration,
+    /// The number of pods with sandboxes or containers in the runtime.
+    pub pods: usize,
+    /// The last error. Cleared by the next successful list.
+    pub error: Option<String>,
+    /// When the next attempt to connect begins. `None` before the first one has failed.
+    pub next_attempt: Option<Instant>,
+    /// What has happened since the start.
+    pub counts: RuntimeCounts,
+    /// How often each field of the kubelet's status of a pod differed from the one derived from the runtime. Empty
+    /// before the first comparison.
+    pub differences: BTreeMap<&'static str, u64>,
+    /// What the runtime has answered to the exits that the kernel has reported.
+    pub kernel_exits: KernelExitReport,
+}
+
+impl RuntimeReport {
+    /// Whether a runtime is connected, and the last calls have succeeded.
+    pub fn is_answering(&self) -> bool {
+        self.runtime.is_some() && self.error.is_none()
+    }
+
+    /// Describes the connection in one line.
+    pub fn summary(&self, now: Instant) -> String {
+        let error = self.error.as_deref().map_or(String::new(), |error| format!("; {error}"));
+        let age = self
+            .last_list
+            .map_or("never listed".to_owned(), |at| format!("listed {} ago", format_age(at, now)));
+        match &self.runtime {
+            Some(RuntimeVersion { name, version }) => {
+                let events = match self.events {
+                    EventSource::None if self.expects_events => "connecting",
+                    source => source.as_str(),
+                };
+                let socket = self.socket.clone().unwrap_or_default();
+                format!(
+                    "{name} {version}, events: {events}, {} pods at {}, {age}{error}",
+                    self.pods,
+                    socket.display()
+                )
+            }
+            None => {
+                format!("no runtime answers, {age}, {}{error}", describe_next_attempt(self.next_attempt, now))
+            }
+        }
+    }
+}
+
+/// Counters since the start.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RuntimeCounts {
+    /// Successful full lists.
+    pub lists: u64,
+    /// Reads of single pods.
+    pub reads: u64,
+    /// Failed lists, reads and lookups.
+    pub failures: u64,
+    /// Events from the runtime.
+    pub events: u64,
+    /// Event streams that ended or were refused.
+    pub streams_lost: u64,
+    /// Hints from other threads to read a pod or container.
+    pub hints: u64,
+    /// Hints that were dropped because the queue was full. A full list replaced them.
+    pub hints_dropped: u64,
+    /// Connections made to a runtime.
+    pub sessions: u64,
+    /// Comparisons of the kubelet's status of a pod with the one derived from the runtime.
+    pub comparisons: u64,
+}
+
+/// What the runtime has answered to the exits that the kernel has reported with their code.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KernelExitReport {
+    /// The runtime has reported the same code.
+    pub confirmed: u64,
+    /// The runtime has reported another code.
+    pub other_code: u64,
+    /// The runtime has still shown the container as running after five seconds.
+    pub still_running: u64,
+    /// The runtime handlers for which the kernel's codes no longer count, because one was wrong.
+    pub ignored_handlers: BTreeSet<Arc<str>>,
+}
+
+impl KernelExitReport {
+    /// Describes the answers in one line.
+    pub fn summary(&self) -> String {
+        let Self { confirmed, other_code, still_running, ignored_handlers } = self;
+        let text =
+            format!("exits: the runtime confirmed {confirmed}, contradicted {}", other_code + still_running);
+        if ignored_handlers.is_empty() {
+            return text;
+        }
+        format!(
+            "{text}; until pods-api restarts, exits with the runtime handlers {ignored_handlers:?} come only from the \
+             runtime"
+        )
+    }
+}
+
+/// The report, which several threads read and change. The lock is held only to copy the report or to set fields.
+#[derive(Debug, Default)]
+pub struct RuntimeStatus {
+    report: Mutex<RuntimeReport>,
+    /// The most that any chosen runtime has shown. Only the `runtime` thread uses it.
+    usage: Mutex<RuntimeUse>,
+    /// The responses that the `runtime` thread cannot decode.
+    pub(crate) undecodable_responses: Undecodable,
+    /// The pods whose status the store's thread cannot derive, because it cannot decode them.
+    pub(crate) undecodable_pods: Undecodable,
+}
+
+impl RuntimeStatus {
+    /// A copy of the current report.
+    pub fn report(&self) -> RuntimeReport {
+        self.update(|report| report.clone())
+    }
+
+    pub(super) fn update<T>(&self, update: impl FnOnce(&mut RuntimeReport) -> T) -> T {
+        update(&mut self.report.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn usage(&self) -> MutexGuard<'_, RuntimeUse> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records what the result of a call shows of the runtime's use, and whether it could be decoded.
+    pub(super) fn record_result(&self, result: &TaskResult) {
+        let responses = &self.undecodable_responses;
+        match result {
+            TaskResult::List(Ok(list)) => {
+                let mut usage = self.usage();
+                *usage = RuntimeUse::of(list).max(*usage);
+                responses.retain(|uid| list.pods.contains_key(uid));
+                self.undecodable_pods.retain(|uid| list.pods.contains_key(uid));
+            }
+            TaskResult::Read(uid, Ok(_)) => responses.resolve(uid.as_str()),
+            TaskResult::Read(uid, Err(error)) if error.is_undecodable() => {
+                responses.record(uid.as_str(), &with_causes(error));
+            }
+            TaskResult::List(Err(error)) | TaskResult::Lookup(_, Err(error)) if error.is_undecodable() => {
+                responses.record("", &with_causes(error));
+            }
+            _ => {}
+        }
+    }
+}

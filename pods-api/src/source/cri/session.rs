@@ -1,0 +1,260 @@
+//! The work on one connection to the runtime: the tasks that call it, its event stream, and when the next list is due.
+//!
+//! Each call is a separate task, so that one that hangs blocks no other. [`super::reconcile`] owns the session and
+//! receives the results.
+
+use std::time::{Duration, Instant};
+
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tonic::Status;
+
+use super::client::{CriClient, CriError, FirstProcess, ListedPod, Listing};
+use super::events::{self, EventSource, StreamMessage};
+use super::source::RuntimeConfig;
+use super::status::RuntimePod;
+use crate::pod::{ContainerId, PodUid, SandboxId};
+use crate::util::dial;
+
+/// Stream messages that can be queued. When the queue is full, events wait in the runtime.
+const STREAM_QUEUE_LENGTH: usize = 256;
+/// The minimum time between the starts of two lists.
+const MIN_LIST_INTERVAL: Duration = Duration::from_millis(2);
+/// The time until a failed list is retried.
+const FAILED_LIST_RETRY: Duration = Duration::from_secs(1);
+/// The minimum time between a failed list and the next one, even if an event or a hint requests it. Without this pause,
+/// they would put more load on a runtime that is in trouble.
+const FAILED_LIST_PAUSE: Duration = Duration::from_millis(200);
+/// An event stream that was open for this long works, so the delay before the next attempt starts at its minimum again.
+const STABLE_STREAM: Duration = Duration::from_secs(10);
+pub(super) const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// How often each pod is read even if no change is known.
+const REFRESH: Duration = Duration::from_secs(60);
+/// How often each pod is read while containerd sends events. These report changed limits, so only changes of images need
+/// the additional reads.
+const REFRESH_WITH_EVENTS: Duration = Duration::from_secs(600);
+
+/// The result of a task.
+pub(super) enum TaskResult {
+    List(Result<Listing, CriError>),
+    Read(PodUid, Result<(ListedPod, RuntimePod), CriError>),
+    Lookup(ContainerId, Result<Option<PodUid>, CriError>),
+    FirstProcess(ContainerId, Result<Option<FirstProcess>, CriError>),
+    /// The event stream ended, or the runtime refused it.
+    Stream(EventSource, Status),
+}
+
+/// The state of one connection. Dropping it cancels its tasks.
+pub(super) struct RuntimeSession {
+    pub(super) client: CriClient,
+    pub(super) tasks: JoinSet<TaskResult>,
+    pub(super) stream_messages: mpsc::Receiver<StreamMessage>,
+    stream_sender: mpsc::Sender<StreamMessage>,
+    /// The event sources that the runtime has not refused, in order of preference.
+    sources: &'static [EventSource],
+    stream: StreamState,
+    stream_delays: backon::ExponentialBackoff,
+    is_listing: bool,
+    /// When the last list started.
+    last_list: Instant,
+    next_list: Instant,
+    /// No list starts before this time, not even a requested one.
+    no_list_before: Instant,
+    config: RuntimeConfig,
+}
+
+enum StreamState {
+    /// The runtime has refused every source, or the configuration disables events.
+    Unavailable,
+    /// `subscribed_at` is `None` until the stream is open.
+    Active {
+        source: EventSource,
+        subscribed_at: Option<Instant>,
+    },
+    RetryAt(Instant),
+}
+
+/// The delays between attempts to connect or subscribe.
+pub(super) fn retry_delays() -> backon::ExponentialBackoff {
+    dial::retry_delays(Duration::from_millis(50), MAX_RETRY_DELAY)
+}
+
+impl RuntimeSession {
+    pub(super) fn new(client: CriClient, config: &RuntimeConfig) -> Self {
+        let (stream_sender, stream_messages) = mpsc::channel(STREAM_QUEUE_LENGTH);
+        let sources = if config.follow_events { events::sources(&client.version) } else { &[] };
+        let now = Instant::now();
+        Self {
+            client,
+            tasks: JoinSet::new(),
+            stream_messages,
+            stream_sender,
+            sources,
+            stream: StreamState::RetryAt(now),
+            stream_delays: retry_delays(),
+            is_listing: false,
+            last_list: now,
+            next_list: now,
+            no_list_before: now,
+            config: config.clone(),
+        }
+    }
+
+    /// When the next list or the next attempt to subscribe is due.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        let list = (!self.is_listing).then(|| self.next_list_start());
+        let stream = match self.stream {
+            StreamState::RetryAt(at) => Some(at),
+            _ => None,
+        };
+        [list, stream].into_iter().flatten().min()
+    }
+
+    /// The view of every pod that the runtime does not have.
+    pub(super) fn absent_pod(&self) -> RuntimePod {
+        RuntimePod::absent(self.last_list)
+    }
+
+    /// Schedules a full list as soon as one is allowed.
+    pub(super) fn request_list(&mut self, now: Instant) {
+        self.next_list = self.next_list.min(now);
+    }
+
+    fn next_list_start(&self) -> Instant {
+        self.next_list.max(self.no_list_before)
+    }
+
+    /// Starts a full list if one is due and none is in progress.
+    pub(super) fn list_if_due(&mut self, now: Instant) {
+        if self.is_listing || self.next_list_start() > now {
+            return;
+        }
+        self.is_listing = true;
+        self.last_list = now;
+        self.next_list = now + self.list_interval(now);
+        self.no_list_before = now + MIN_LIST_INTERVAL;
+        let client = self.client.clone();
+        self.tasks.spawn(async move { TaskResult::List(client.list().await) });
+    }
+
+    fn list_interval(&self, now: Instant) -> Duration {
+        let RuntimeConfig { list_interval, list_interval_with_events, second_list, .. } = self.config;
+        match self.subscribed_at() {
+            Some(at) if now.duration_since(at) < second_list => list_interval_with_events.min(second_list),
+            Some(_) => list_interval_with_events,
+            None => list_interval,
+        }
+    }
+
+    /// Records that the list in progress has succeeded.
+    pub(super) fn record_list(&mut self) {
+        self.is_listing = false;
+    }
+
+    /// Records that the list in progress has failed, and schedules a retry.
+    pub(super) fn record_failed_list(&mut self, now: Instant) {
+        self.is_listing = false;
+        self.next_list = self.next_list.min(now + FAILED_LIST_RETRY);
+        self.no_list_before = now + FAILED_LIST_PAUSE;
+    }
+
+    /// Starts a read of one pod. See [`CriClient::read`].
+    pub(super) fn start_read(&mut self, uid: PodUid, listed: Option<(Instant, ListedPod)>) {
+        let client = self.client.clone();
+        self.tasks.spawn(async move {
+            let result = client.read(&uid, listed).await;
+            TaskResult::Read(uid, result)
+        });
+    }
+
+    /// Starts a lookup of the pod of a container or sandbox.
+    pub(super) fn start_lookup(&mut self, id: ContainerId) {
+        let client = self.client.clone();
+        self.tasks.spawn(async move {
+            let owner = client.find_pod_of(&id).await;
+            TaskResult::Lookup(id, owner)
+        });
+    }
+
+    /// Asks for the first process of a container.
+    pub(super) fn ask_for_first_process(&mut self, id: ContainerId, sandbox: SandboxId) {
+        let client = self.client.clone();
+        self.tasks.spawn(async move {
+            let first = client.first_process(&id, &sandbox).await;
+            TaskResult::FirstProcess(id, first)
+        });
+    }
+
+    /// How often each pod has to be read even if no change is known.
+    pub(super) fn refresh_interval(&self) -> Duration {
+        if self.has_exit_events() { REFRESH_WITH_EVENTS } else { REFRESH }
+    }
+
+    /// When the open event stream was opened. `None` if none is open.
+    fn subscribed_at(&self) -> Option<Instant> {
+        match self.stream {
+            StreamState::Active { subscribed_at, .. } => subscribed_at,
+            StreamState::Unavailable | StreamState::RetryAt(_) => None,
+        }
+    }
+
+    /// Whether an event stream is open.
+    pub(super) fn has_events(&self) -> bool {
+        self.subscribed_at().is_some()
+    }
+
+    /// Whether the runtime may still send events.
+    pub(super) fn expects_events(&self) -> bool {
+        !self.sources.is_empty()
+    }
+
+    /// Whether the open event stream reports exits as soon as they happen. CRI's stream reports them only when the
+    /// status calls show them.
+    pub(super) fn has_exit_events(&self) -> bool {
+        matches!(self.stream, StreamState::Active { source: EventSource::Containerd, subscribed_at: Some(_) })
+    }
+
+    /// Subscribes to the preferred event source if an attempt is due.
+    pub(super) fn subscribe_if_due(&mut self, now: Instant) {
+        if !matches!(self.stream, StreamState::RetryAt(at) if at <= now) {
+            return;
+        }
+        let Some(source) = self.sources.first().copied() else {
+            self.stream = StreamState::Unavailable;
+            return;
+        };
+        self.stream = StreamState::Active { source, subscribed_at: None };
+        let stream = events::follow(self.client.clone(), source, self.stream_sender.clone());
+        self.tasks.spawn(async move { TaskResult::Stream(source, stream.await) });
+    }
+
+    /// Records that the stream is open, and requests a list, which finds the earlier changes.
+    pub(super) fn record_open_stream(&mut self, source: EventSource) {
+        let now = Instant::now();
+        self.stream = StreamState::Active { source, subscribed_at: Some(now) };
+        self.request_list(now);
+    }
+
+    /// Records that the stream has ended, and schedules the next attempt. A refused source is not tried again.
+    pub(super) fn record_ended_stream(&mut self, source: EventSource, status: &Status) {
+        let now = Instant::now();
+        let source = source.as_str();
+        if self.subscribed_at().is_some_and(|at| now.duration_since(at) >= STABLE_STREAM) {
+            self.stream_delays = retry_delays();
+        }
+        if events::is_refusal(status) {
+            tracing::info!(source, code = ?status.code(), "the container runtime refused its event stream");
+            self.sources = self.sources.get(1..).unwrap_or_default();
+            self.stream = StreamState::RetryAt(now);
+        } else {
+            tracing::warn!(
+                source,
+                error = status.message(),
+                "the event stream of the container runtime ended; retrying"
+            );
+            self.stream = StreamState::RetryAt(now + self.stream_delays.next().unwrap_or(MAX_RETRY_DELAY));
+        }
+        // A list finds the changes that the stream has not reported.
+        self.request_list(now);
+    }
+}

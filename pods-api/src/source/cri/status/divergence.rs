@@ -1,0 +1,75 @@
+//! Compares a derived status with the kubelet's. This shows on real nodes whether the status rules are right.
+
+use super::facts::PodFacts;
+use super::{Context, StatusInputs, conditions, entry, v1};
+
+/// The name of a field in metrics, and whether it differs.
+pub(in crate::source::cri) type ComparedField = (&'static str, bool);
+
+/// Compares the kubelet's status with the one derived from the runtime. A field of containers differs if it does in any
+/// of them.
+///
+/// Returns `None` if the two cannot be compared: there is no `base`, or either `base` or the runtime's view has a newer
+/// state of a container.
+pub(in crate::source::cri) fn divergence(inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12]> {
+    let base = inputs.base?;
+    let facts = PodFacts::new(inputs.pod);
+    if !shows_same_containers(base, inputs, &facts) {
+        return None;
+    }
+    // Takes the results of probes and the waiting reasons from `base`, and derives everything else from the runtime.
+    let inputs = StatusInputs { previous: None, ..*inputs };
+    let derived = Context { inputs, facts: &facts, keeps_base: false }.status();
+    let both = entry::all(&derived).filter_map(|entry| Some((entry, entry::find(Some(base), entry.name())?)));
+    let both: Vec<_> = both.collect();
+    let is_missing = both.len() < facts.containers.len();
+    let any_differs = |differs: fn(&v1::ContainerStatus, &v1::ContainerStatus) -> bool| {
+        both.iter().any(|(derived, base)| differs(derived, base))
+    };
+    // Compares the runtime's count, because the derived one is never below the kubelet's.
+    let restart_count_differs = both.iter().any(|(_, base)| {
+        let newest = inputs.runtime.named(base.name()).next();
+        newest.is_some_and(|newest| newest.restart_count != base.restart_count())
+    });
+    Some([
+        ("phase", derived.phase() != base.phase()),
+        ("podIPs", derived.pod_i_ps != base.pod_i_ps),
+        ("qosClass", super::qos::class(&facts) != base.qos_class() && !base.qos_class().is_empty()),
+        ("conditions", conditions(&derived) != conditions(base)),
+        ("state", is_missing || any_differs(|a, b| state(a.state.as_ref()) != state(b.state.as_ref()))),
+        ("lastState", any_differs(|a, b| state(a.last_state.as_ref()) != state(b.last_state.as_ref()))),
+        ("ready", any_differs(|a, b| a.ready() != b.ready())),
+        ("started", any_differs(|a, b| a.started() != b.started())),
+        ("restartCount", restart_count_differs),
+        ("containerID", any_differs(|a, b| a.container_id() != b.container_id())),
+        ("image", any_differs(|a, b| a.image() != b.image())),
+        ("imageID", any_differs(|a, b| a.image_id() != b.image_id())),
+    ])
+}
+
+/// Whether `base` and the runtime have the same newest container for each name, in the same state.
+fn shows_same_containers(base: &v1::PodStatus, inputs: &StatusInputs<'_>, facts: &PodFacts<'_>) -> bool {
+    !inputs.runtime.is_absent()
+        && facts.containers.iter().all(|container| {
+            let newest = inputs.runtime.named(container.name).next();
+            let entry = entry::find(Some(base), container.name);
+            match (newest, entry) {
+                (Some(newest), Some(entry)) => entry::shows_same_state(entry, newest),
+                (None, Some(entry)) => entry.container_id().is_empty(),
+                (newest, None) => newest.is_none(),
+            }
+        })
+}
+
+/// The status of each condition that this server derives.
+fn conditions(status: &v1::PodStatus) -> [Option<&str>; 5] {
+    conditions::DERIVED.map(|kind| conditions::find(&status.conditions, kind).map(|found| found.status()))
+}
+
+/// The parts of a container's state that are compared.
+fn state(state: Option<&v1::ContainerState>) -> (bool, bool, Option<(i32, &str, &str)>) {
+    let Some(state) = state else { return (false, false, None) };
+    let terminated = state.terminated.as_ref();
+    let ended = terminated.map(|ended| (ended.exit_code(), ended.reason(), ended.container_id()));
+    (state.waiting.is_some(), state.running.is_some(), ended)
+}

@@ -1,0 +1,169 @@
+//! Builds pods.
+
+use super::NOW;
+use crate::source::cri::status::{ApiQuantity, convert, v1};
+
+/// Builds a pod. Methods that describe a container apply to the one that was added last.
+#[derive(Debug, Clone, Default)]
+pub(in crate::source::cri) struct PodBuilder {
+    pod: v1::Pod,
+}
+
+pub(in crate::source::cri) fn pod() -> PodBuilder {
+    let mut builder = PodBuilder::default();
+    builder.spec().restart_policy = Some("Always".to_owned());
+    builder
+}
+
+impl PodBuilder {
+    fn spec(&mut self) -> &mut v1::PodSpec {
+        self.pod.spec.get_or_insert_default()
+    }
+
+    pub(in crate::source::cri) fn build(self) -> v1::Pod {
+        self.pod
+    }
+
+    pub(in crate::source::cri) fn regular(mut self, name: &str) -> Self {
+        self.spec().containers.push(container(name));
+        self
+    }
+
+    pub(in crate::source::cri) fn init(mut self, name: &str) -> Self {
+        self.spec().init_containers.push(container(name));
+        self
+    }
+
+    pub(in crate::source::cri) fn sidecar(mut self, name: &str) -> Self {
+        let sidecar = v1::Container { restart_policy: Some("Always".to_owned()), ..container(name) };
+        self.spec().init_containers.push(sidecar);
+        self
+    }
+
+    pub(in crate::source::cri) fn ephemeral(mut self, name: &str) -> Self {
+        let common = v1::EphemeralContainerCommon {
+            name: Some(name.to_owned()),
+            image: Some(format!("{name}:1")),
+            ..Default::default()
+        };
+        let ephemeral =
+            v1::EphemeralContainer { ephemeral_container_common: Some(common), ..Default::default() };
+        self.spec().ephemeral_containers.push(ephemeral);
+        self
+    }
+
+    /// Changes the last regular container, or the last init container if there is no regular one.
+    pub(in crate::source::cri) fn with(mut self, change: impl FnOnce(&mut v1::Container)) -> Self {
+        let spec = self.spec();
+        let last = match spec.containers.last_mut() {
+            Some(last) => last,
+            None => spec.init_containers.last_mut().unwrap(),
+        };
+        change(last);
+        self
+    }
+
+    pub(in crate::source::cri) fn resources(self, resources: &[(&str, &str)]) -> Self {
+        self.with(|container| container.resources = Some(requirements(resources)))
+    }
+
+    pub(in crate::source::cri) fn startup_probe(self) -> Self {
+        self.with(|container| container.startup_probe = Some(v1::Probe::default()))
+    }
+
+    pub(in crate::source::cri) fn readiness_probe(self) -> Self {
+        self.with(|container| container.readiness_probe = Some(v1::Probe::default()))
+    }
+
+    /// Gives the container a `postStart` hook.
+    pub(in crate::source::cri) fn start_hook(self) -> Self {
+        self.with(|container| {
+            container.lifecycle = Some(v1::Lifecycle {
+                post_start: Some(v1::LifecycleHandler::default()),
+                ..Default::default()
+            });
+        })
+    }
+
+    pub(in crate::source::cri) fn mount(self, path: &str, is_read_only: bool) -> Self {
+        self.with(|container| {
+            container.volume_mounts.push(v1::VolumeMount {
+                name: Some("volume".to_owned()),
+                mount_path: Some(path.to_owned()),
+                read_only: Some(is_read_only),
+                ..Default::default()
+            });
+        })
+    }
+
+    pub(in crate::source::cri) fn restart_rule(self, operator: &str, codes: &[i32]) -> Self {
+        self.with(|container| {
+            container.restart_policy_rules.push(v1::ContainerRestartRule {
+                action: Some("Restart".to_owned()),
+                exit_codes: Some(v1::ContainerRestartRuleOnExitCodes {
+                    operator: Some(operator.to_owned()),
+                    values: codes.to_vec(),
+                }),
+            });
+        })
+    }
+
+    pub(in crate::source::cri) fn restarts_all_after(self, code: i32) -> Self {
+        self.restart_rule("In", &[code]).with(|container| {
+            container.restart_policy_rules[0].action = Some("RestartAllContainers".to_owned());
+        })
+    }
+
+    pub(in crate::source::cri) fn container_policy(self, policy: &str) -> Self {
+        self.with(|container| container.restart_policy = Some(policy.to_owned()))
+    }
+
+    pub(in crate::source::cri) fn policy(mut self, policy: &str) -> Self {
+        self.spec().restart_policy = Some(policy.to_owned());
+        self
+    }
+
+    pub(in crate::source::cri) fn host_network(mut self) -> Self {
+        self.spec().host_network = Some(true);
+        self
+    }
+
+    pub(in crate::source::cri) fn gate(mut self, kind: &str) -> Self {
+        self.spec().readiness_gates.push(v1::PodReadinessGate { condition_type: Some(kind.to_owned()) });
+        self
+    }
+
+    pub(in crate::source::cri) fn deleted(mut self) -> Self {
+        self.pod.metadata.get_or_insert_default().deletion_timestamp = Some(convert::time_from_seconds(NOW));
+        self
+    }
+
+    pub(in crate::source::cri) fn static_pod(mut self) -> Self {
+        let annotations = &mut self.pod.metadata.get_or_insert_default().annotations;
+        annotations.insert("kubernetes.io/config.source".to_owned(), "file".to_owned());
+        self
+    }
+
+    pub(in crate::source::cri) fn generation(mut self, generation: i64) -> Self {
+        self.pod.metadata.get_or_insert_default().generation = Some(generation);
+        self
+    }
+}
+
+fn container(name: &str) -> v1::Container {
+    v1::Container { name: Some(name.to_owned()), image: Some(format!("{name}:1")), ..Default::default() }
+}
+
+/// Creates requirements from pairs of `l.NAME` (a limit) or `r.NAME` (a request) and a quantity.
+pub(in crate::source::cri) fn requirements(resources: &[(&str, &str)]) -> v1::ResourceRequirements {
+    let mut requirements = v1::ResourceRequirements::default();
+    for (name, quantity) in resources {
+        let quantity = ApiQuantity { string: Some((*quantity).to_owned()) };
+        let (list, name) = match name.split_once('.').unwrap() {
+            ("l", name) => (&mut requirements.limits, name),
+            (_, name) => (&mut requirements.requests, name),
+        };
+        list.insert(name.to_owned(), quantity);
+    }
+    requirements
+}

@@ -1,0 +1,202 @@
+//! The data that the `kernel` thread shares with other threads: its tables and its report.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Waker;
+use std::time::Instant;
+
+use rustix::event::{EventfdFlags, eventfd};
+
+use super::cgroups::PodCgroups;
+use super::processes::ProcessMaps;
+use crate::pod::{ArcCell, ArcCellGuard, ContainerId, Pid, WatchExits};
+use crate::util::durations::format_age;
+
+/// The most first processes that can wait for the `kernel` thread. The exits of further ones come from the runtime.
+const MAX_NEW_FIRST_PROCESSES: usize = 4096;
+
+/// The known cgroups at one moment.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct KernelTables {
+    pub(crate) cgroups: PodCgroups,
+    /// Whether the cgroups are in cgroup2.
+    pub(crate) is_v2: bool,
+}
+
+/// The state of the `kernel` thread.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct KernelReport {
+    /// The source of events, such as `inotify`. `None` if there is none.
+    pub events: Option<&'static str>,
+    /// Where the hierarchy with the pods is mounted. `None` if no hierarchy can be read.
+    pub hierarchy: Option<String>,
+    /// The directory of `--cgroup-root` in this hierarchy.
+    pub root: Option<PathBuf>,
+    /// What does not work, and how to fix it.
+    pub problem: Option<String>,
+    /// When the whole hierarchy was last scanned.
+    pub last_scan: Option<Instant>,
+    /// Whether the thread has panicked.
+    pub has_failed: bool,
+    /// The running containers whose exit the kernel will report with its code.
+    pub first_processes: usize,
+    /// The events since the start.
+    pub events_total: u64,
+    /// The lost events since the start.
+    pub lost_total: u64,
+    /// The scans of the whole hierarchy since the start.
+    pub scans_total: u64,
+    /// The containers whose pod no source has reported in time.
+    pub unknown_total: u64,
+}
+
+impl KernelReport {
+    /// The directory of `--cgroup-root`, if it does not exist now. The kubelet may create it after the server's start.
+    pub(crate) fn missing_root(&self) -> Option<&PathBuf> {
+        self.root.as_ref().filter(|root| matches!(root.try_exists(), Ok(false)))
+    }
+}
+
+/// The tables and the report. The `kernel` thread writes them, and requests and scrapes read them.
+#[derive(Debug)]
+pub(crate) struct KernelView {
+    tables: ArcCell<KernelTables>,
+    /// `None` without eBPF.
+    pub(crate) processes: Option<Arc<ProcessMaps>>,
+    /// The `runtime` thread adds the first processes of containers, and the `kernel` thread takes them.
+    new_first_processes: Mutex<Vec<(ContainerId, Pid)>>,
+    /// Written by the `kernel` thread, read by scrapes. Locked only for a copy.
+    report: Mutex<KernelReport>,
+    /// Woken after each publication. The lock is held meanwhile, because waking never blocks.
+    wakers: Mutex<Vec<Waker>>,
+    /// Set to request a scan, and cleared by the `kernel` thread. `Relaxed` is enough, because `wakeup` orders the
+    /// accesses.
+    is_scan_requested: AtomicBool,
+    /// Set to stop the `kernel` thread. `Relaxed` is enough here, too.
+    is_stopping: AtomicBool,
+    /// An eventfd that wakes the `kernel` thread.
+    pub(super) wakeup: OwnedFd,
+}
+
+impl KernelView {
+    pub(crate) fn new(processes: Option<Arc<ProcessMaps>>) -> io::Result<Arc<Self>> {
+        Ok(Arc::new(Self {
+            tables: ArcCell::default(),
+            processes,
+            new_first_processes: Mutex::default(),
+            report: Mutex::default(),
+            wakers: Mutex::default(),
+            is_scan_requested: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
+            wakeup: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+        }))
+    }
+
+    /// Returns the newest report.
+    pub(crate) fn report(&self) -> KernelReport {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Describes the state in one line, for `/readyz?verbose` and `doctor`.
+    pub(crate) fn summary(&self, now: Instant) -> String {
+        let report = self.report();
+        if report.has_failed {
+            return "the kernel thread has failed, so the end of containers is detected later; restart pods-api"
+                .to_owned();
+        }
+        let mut text = match &report.hierarchy {
+            Some(mount) => format!(
+                "{} cgroups of pods and containers below {mount}, events: {}",
+                self.tables().cgroups.iter().filter(|(_, cgroup)| cgroup.released.is_none()).count(),
+                report.events.unwrap_or("none")
+            ),
+            None => "no cgroup hierarchy".to_owned(),
+        };
+        if let Some(scan) = report.last_scan {
+            text = format!("{text}, last scan {} ago", format_age(scan, now));
+        }
+        if report.lost_total > 0 {
+            text = format!("{text}, {} events lost", report.lost_total);
+        }
+        if let Some(root) = report.missing_root() {
+            text = format!(
+                "{text}; {} does not exist, so no process is in a pod; correct --cgroup-root, or leave it out",
+                root.display()
+            );
+        }
+        if let Some(problem) = &report.problem {
+            text = format!("{text}; {problem}");
+        }
+        text
+    }
+
+    /// Whether the `kernel` thread can report the exits of first processes.
+    pub(crate) fn can_watch_exits(&self) -> bool {
+        self.processes.as_ref().is_some_and(|processes| processes.has_initial_pids)
+    }
+
+    /// Returns the first processes that were added since the last call.
+    pub(super) fn take_first_processes(&self) -> Vec<(ContainerId, Pid)> {
+        std::mem::take(&mut self.new_first_processes.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The known cgroups.
+    pub(crate) fn tables(&self) -> ArcCellGuard<KernelTables> {
+        self.tables.load()
+    }
+
+    pub(super) fn add_waker(&self, waker: &Waker) {
+        self.wakers.lock().unwrap_or_else(PoisonError::into_inner).push(waker.clone());
+    }
+
+    /// Requests a scan of the hierarchy.
+    pub(super) fn request_scan(&self) {
+        self.is_scan_requested.store(true, Ordering::Relaxed);
+        self.wake_thread();
+    }
+
+    /// Returns whether a scan was requested since the last call.
+    pub(super) fn take_scan_request(&self) -> bool {
+        self.is_scan_requested.swap(false, Ordering::Relaxed)
+    }
+
+    pub(super) fn stop_thread(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+        self.wake_thread();
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// Wakes the `kernel` thread.
+    pub(crate) fn wake_thread(&self) {
+        // This fails only if the counter is full. Then the thread has been woken already.
+        let _ = rustix::io::write(&self.wakeup, &1_u64.to_ne_bytes());
+    }
+
+    pub(super) fn edit_report(&self, edit: impl FnOnce(&mut KernelReport)) {
+        edit(&mut self.report.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+
+    pub(super) fn publish(&self, tables: KernelTables) {
+        self.tables.store(Arc::new(tables));
+        for waker in self.wakers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            waker.wake_by_ref();
+        }
+    }
+}
+
+impl WatchExits for KernelView {
+    fn watch(&self, container: ContainerId, first_process: Pid) {
+        let mut new = self.new_first_processes.lock().unwrap_or_else(PoisonError::into_inner);
+        if new.len() < MAX_NEW_FIRST_PROCESSES {
+            new.push((container, first_process));
+        }
+        drop(new);
+        self.wake_thread();
+    }
+}

@@ -1,0 +1,64 @@
+//! Pods from the kubelet's own Pods API, which exists since Kubernetes 1.36.
+//!
+//! The status that the kubelet reports appears here first, with probe results and waiting reasons.
+//!
+//! The kubelet's watch does not show which pods exist: it sends `DELETED` for finished pods that it still lists, and
+//! nothing when those leave the list. So the source also calls `ListPods`: soon after something may have changed, and
+//! otherwise at intervals of up to 30 s.
+//!
+//! pods-api serves the documented path itself while no kubelet does, so the source checks that the server at the socket
+//! is a kubelet. It detects a kubelet that starts later. While the kubelet is stopped, the source removes no pods.
+//!
+//! The source runs on the thread `upstream`. Other threads receive its updates, read its status and send it hints.
+
+mod config;
+mod connect;
+mod error;
+mod list_schedule;
+mod pod;
+mod sent;
+mod status;
+mod watch;
+mod watcher;
+
+pub(crate) use config::UpstreamConfig;
+pub(crate) use status::{UpstreamLink, UpstreamReport};
+
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+
+use tokio::sync::Notify;
+
+use super::SourceHandle;
+use crate::pod::{ArcCell, Update};
+use crate::util::lifecycle::AsyncThread;
+
+/// Notifies the source of changes that the kubelet's watch does not report.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct UpstreamHints(Arc<Notify>);
+
+impl UpstreamHints {
+    /// Makes the source list the pods soon, for example because a manifest changed.
+    pub(crate) fn list_soon(&self) {
+        self.0.notify_one();
+    }
+}
+
+/// Starts the source. It passes each update to `sink`, which may block.
+///
+/// # Errors
+/// The thread or its runtime cannot be created. A missing kubelet is not an error: the source retries.
+pub(crate) fn spawn(
+    config: UpstreamConfig,
+    hints: UpstreamHints,
+    sink: impl FnMut(Update) + Send + 'static,
+) -> io::Result<SourceHandle<UpstreamReport>> {
+    let status = Arc::new(ArcCell::new(UpstreamReport::new(Instant::now())));
+    let watcher = watcher::KubeletWatcher::new(config, hints.0, sink, Arc::clone(&status));
+    let thread = AsyncThread::spawn("upstream", || watcher.run())?;
+    Ok(SourceHandle { status, thread })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,208 @@
+//! The loop of the `upstream` thread: connects, reads all pods, then handles the events of the watch and repeats the
+//! list.
+
+use std::collections::HashSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use pods_api_proto::v1alpha1::pods_client::PodsClient;
+use pods_api_proto::v1alpha1::{EventType, WatchPodsEvent};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tonic::Code;
+use tonic::transport::Channel;
+
+use super::config::UpstreamConfig;
+use super::connect::{connect, socket_version};
+use super::error::UpstreamError;
+use super::list_schedule::ListSchedule;
+use super::pod::{KubeletPod, read_or_skip};
+use super::sent::SentKubeletPods;
+use super::status::{UpstreamLink, UpstreamReport};
+use super::watch::{self, KubeletWatch};
+use crate::pod::{ArcCell, PodUid, SourceId, Update};
+use crate::source::file_version::FileVersion;
+use crate::util::dial::retry_delays;
+
+/// A connection that lasted for this long resets the delay between attempts to connect.
+const HEALTHY_AFTER: Duration = Duration::from_secs(10);
+
+pub(super) struct KubeletWatcher<S> {
+    config: UpstreamConfig,
+    /// Notified by [`UpstreamHints`](super::UpstreamHints).
+    hints: Arc<Notify>,
+    sink: S,
+    status: Arc<ArcCell<UpstreamReport>>,
+    report: UpstreamReport,
+    sent: SentKubeletPods,
+    /// The socket of another pods-api. The thread does not connect to it again.
+    rejected_socket: Option<FileVersion>,
+    retry_delays: backon::ExponentialBackoff,
+}
+
+/// The latest call of `ListPods`.
+struct ListCall {
+    /// Empty after the call has ended.
+    task: JoinSet<Result<Vec<Bytes>, UpstreamError>>,
+    started: Instant,
+    /// The pods that had an event since the call started, so the list may be older.
+    newer: HashSet<PodUid>,
+}
+
+impl<S: FnMut(Update)> KubeletWatcher<S> {
+    pub(super) fn new(
+        config: UpstreamConfig,
+        hints: Arc<Notify>,
+        sink: S,
+        status: Arc<ArcCell<UpstreamReport>>,
+    ) -> Self {
+        Self {
+            retry_delays: retry_delays(config.first_delay, config.max_delay),
+            config,
+            hints,
+            sink,
+            report: (*status.load_full()).clone(),
+            status,
+            sent: SentKubeletPods::default(),
+            rejected_socket: None,
+        }
+    }
+
+    /// Runs until the future is dropped.
+    pub(super) async fn run(mut self) {
+        loop {
+            let Err(error) = self.watch().await;
+            self.end(&error);
+            let next_attempt = Instant::now() + self.retry_delays.next().unwrap_or(self.config.max_delay);
+            self.report.next_attempt = Some(next_attempt);
+            self.publish_report();
+            tokio::time::sleep_until(next_attempt.into()).await;
+        }
+    }
+
+    /// Connects and handles events until the connection ends. Returns the reason.
+    async fn watch(&mut self) -> Result<Infallible, UpstreamError> {
+        let timeout = self.config.call_timeout;
+        let mut client = self.connect().await?;
+        let (pods, mut watch) = KubeletWatch::open(&mut client, timeout).await?;
+        self.apply_list(&pods, &HashSet::new());
+        self.report_connected();
+        let mut schedule = ListSchedule::new(&self.config, Instant::now());
+        let mut list = ListCall { task: JoinSet::new(), started: Instant::now(), newer: HashSet::new() };
+        let hints = Arc::clone(&self.hints);
+        loop {
+            tokio::select! {
+                event = watch.next_event() => self.apply_event(&event?, &mut schedule, &mut list.newer),
+                () = hints.notified() => schedule.list_soon(Instant::now()),
+                () = tokio::time::sleep_until(schedule.next.into()), if list.task.is_empty() => {
+                    list.started = Instant::now();
+                    list.newer.clear();
+                    list.task.spawn(watch::list(client.clone(), timeout));
+                }
+                Some(result) = list.task.join_next() => {
+                    match result.expect("the task neither panics nor is aborted") {
+                        Ok(pods) => self.apply_list(&pods, &list.newer),
+                        // Other clients can exhaust the kubelet's rate limit.
+                        Err(UpstreamError::Call { status, .. }) if status.code() == Code::ResourceExhausted => {
+                            schedule.rejected(Instant::now());
+                            continue;
+                        }
+                        Err(error) => return Err(error),
+                    }
+                    schedule.listed(Instant::now(), list.started.elapsed());
+                }
+            }
+        }
+    }
+
+    async fn connect(&mut self) -> Result<PodsClient<Channel>, UpstreamError> {
+        let socket = &self.config.socket;
+        let version = socket_version(socket)?;
+        if self.rejected_socket == Some(version) {
+            return Err(UpstreamError::PodsApi(socket.clone()));
+        }
+        let client = connect(socket, self.config.call_timeout).await;
+        if let Err(UpstreamError::PodsApi(_)) = client {
+            self.rejected_socket = Some(version);
+        }
+        client
+    }
+
+    fn apply_event(
+        &mut self,
+        event: &WatchPodsEvent,
+        schedule: &mut ListSchedule,
+        newer: &mut HashSet<PodUid>,
+    ) {
+        let is_added = event.r#type() == EventType::Added;
+        if is_added || event.r#type() == EventType::Modified {
+            let Some(pod) = read_or_skip(&event.pod, &self.config.undecodable) else { return };
+            if self.sent.is_proven(&pod, is_added) {
+                let update = self.sent.change(&pod);
+                newer.insert(pod.uid);
+                return self.send(update);
+            }
+        }
+        // Only a list shows whether the pod exists. The kubelet may still list it after DELETED, for example the pod of a
+        // finished job.
+        schedule.list_soon(Instant::now());
+    }
+
+    fn apply_list(&mut self, pods: &[Bytes], newer: &HashSet<PodUid>) {
+        self.config.undecodable.clear();
+        let pods: Vec<KubeletPod> =
+            pods.iter().filter_map(|pod| read_or_skip(pod, &self.config.undecodable)).collect();
+        let update = self.sent.replace(&pods, newer);
+        self.report.lists += 1;
+        self.report.last_list = Some(Instant::now());
+        self.send(update);
+    }
+
+    fn send(&mut self, update: Update) {
+        (self.sink)(update);
+        self.report.pods = self.sent.len();
+        self.publish_report();
+    }
+
+    /// Reports that the watch is open and the store has the pods of its initial events.
+    fn report_connected(&mut self) {
+        (self.sink)(Update::Connected(SourceId::Upstream));
+        self.report.link = UpstreamLink::Connected(Instant::now());
+        self.report.problem = None;
+        self.report.watches += 1;
+        self.publish_report();
+        tracing::info!(socket = %self.config.socket.display(), pods = self.sent.len(), "connected to the kubelet's Pods API");
+    }
+
+    /// Reports that the connection ended, or could not be established.
+    fn end(&mut self, error: &UpstreamError) {
+        let had_kubelet = self.report.had_kubelet(Instant::now());
+        let error = if error.is_absence() && had_kubelet { &UpstreamError::Left } else { error };
+        let problem = error.to_string();
+        if let UpstreamLink::Connected(since) = self.report.link {
+            if since.elapsed() >= HEALTHY_AFTER {
+                self.retry_delays = retry_delays(self.config.first_delay, self.config.max_delay);
+            }
+            (self.sink)(Update::Disconnected(SourceId::Upstream));
+            tracing::info!("disconnected from the kubelet's Pods API: {problem}");
+        } else if self.report.problem.as_ref() != Some(&problem) {
+            if error.is_expected() {
+                tracing::debug!("no connection to the kubelet's Pods API: {problem}");
+            } else {
+                tracing::warn!("no connection to the kubelet's Pods API: {problem}");
+            }
+        }
+        self.report.link = match self.report.link {
+            _ if error.is_absence() => UpstreamLink::Absent,
+            UpstreamLink::Failing(since) => UpstreamLink::Failing(since),
+            UpstreamLink::Connected(_) | UpstreamLink::Absent => UpstreamLink::Failing(Instant::now()),
+        };
+        self.report.problem = Some(problem);
+    }
+
+    fn publish_report(&self) {
+        self.status.store(Arc::new(self.report.clone()));
+    }
+}

@@ -1,0 +1,6 @@
+//! Small parts that several modules use, and that know nothing of pods.
+
+pub(crate) mod causes;
+pub(crate) mod dial;
+pub(crate) mod durations;
+pub(crate) mod lifecycle;
