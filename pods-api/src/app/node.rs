@@ -20,7 +20,7 @@ use crate::state::SavedPods;
 pub(super) struct LocalNode {
     /// Its name in Kubernetes.
     pub(super) name: NodeName,
-    /// Whether `name` is the host name, because nothing has told another one.
+    /// Whether `name` is the host name, because no other one is known.
     is_host_name: bool,
     /// The pods that an earlier process saved. `None` until [`LocalNode::complete`].
     pub(super) saved_pods: Option<SavedPods>,

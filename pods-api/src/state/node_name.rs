@@ -1,4 +1,4 @@
-//! The name of this node, for a start at which neither the credentials nor the API server can tell it.
+//! The name of this node, for a start at which neither the credentials nor the API server have it.
 //!
 //! The file has two lines: the host name and the node's name. It counts only for that host name, because the state
 //! directory can be part of a disk image from which other machines are created.

@@ -13,7 +13,7 @@ use crate::pod::NodeName;
 use crate::util::causes::with_causes;
 use crate::wire::names::is_dns_subdomain;
 
-/// How long the API server may take to tell the name. The start of the server can wait this long.
+/// How long the API server may take to answer with the name. The start of the server can wait this long.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
