@@ -136,6 +136,12 @@ impl Toolchain {
         ] {
             build.env_remove(name);
         }
+        // The verifier accepts the programs only with the profile in their own manifest.
+        for (name, _) in
+            env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CARGO_PROFILE_"))
+        {
+            build.env_remove(name);
+        }
         let architecture = cargo_variable("CARGO_CFG_TARGET_ARCH")?;
         // The linker makes BTF from the debug information.
         let flags = [

@@ -36,6 +36,8 @@ pub(crate) fn shell(command: &str) -> Command {
     shell.env("CARGO_TARGET_DIR", in_target(""));
     // Share the compiled dependencies with other builds.
     shell.env("CARGO_BUILD_BUILD_DIR", target());
+    // These tests are about the commands. Optimizing the program would take longer than all other tests.
+    shell.envs([("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0"), ("CARGO_PROFILE_RELEASE_LTO", "off")]);
     // These variables describe the package of this test. With them, cargo would compile some dependencies again.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"]
