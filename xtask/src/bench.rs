@@ -1,6 +1,6 @@
 //! `cargo xtask bench`: runs the experiments of pods-bench, and checks the performance budgets.
 //!
-//! Results are stored in bench/results/ with a description of the machine. Compare only ratios within one run: absolute
+//! Results are stored in target/bench/ with a description of the machine. Compare only ratios within one run: absolute
 //! values depend on the machine.
 
 use std::path::PathBuf;
@@ -12,10 +12,9 @@ use clap::Args;
 
 use crate::release;
 use crate::setup::{self, Purpose};
-use crate::shell::{cargo, exit_code, in_root, root, run, say, status, target};
+use crate::shell::{cargo, exit_code, in_root, run, say, status, target};
 
 const DOCUMENT: &str = "docs/performance.md";
-const RESULTS: &str = "bench/results";
 
 /// The experiments, and whether each needs root: it creates cgroups or containers, or needs several callers that the
 /// server can distinguish.
@@ -76,7 +75,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
             "quota" => command.args(["compare", "--cpu-quota", "0.2", "--rounds", "3"]),
             _ => command.arg(name),
         };
-        command.arg("--ours").arg(target().join("release/pods-api")).args(["--results", RESULTS]);
+        command.arg("--ours").arg(target().join("release/pods-api")).arg("--results").arg(results());
         if let Some(release) = &release {
             command.arg("--release").arg(release);
         }
@@ -110,9 +109,14 @@ fn bench() -> Command {
     in_root(target().join("release/pods-bench"))
 }
 
+/// Returns the directory that has the results of all runs.
+fn results() -> PathBuf {
+    target().join("bench")
+}
+
 /// Returns the directory of the newest results. Fails if none were written since `started`.
 fn newest_results(started: SystemTime) -> Result<PathBuf> {
-    let entries = std::fs::read_dir(root().join(RESULTS)).context("reading the results")?;
+    let entries = std::fs::read_dir(results()).context("reading the results")?;
     let newest = entries.flatten().filter_map(|entry| {
         let written = std::fs::metadata(entry.path().join("run.json")).ok()?.modified().ok()?;
         Some((written, entry.path()))

@@ -2,7 +2,7 @@
 //!
 //! The document marks the place of each table: `<!-- bench EXPERIMENT: TITLE -->` before it, and `<!-- end -->` after
 //! it. The title is that of a table of the experiment, the ID of a workload, `costs` for the CPU time by workload and
-//! server, or `conditions` for the machine and the date.
+//! server, or `conditions` for the machine and its load.
 
 use anyhow::{Context as _, bail, ensure};
 
@@ -33,9 +33,8 @@ pub(crate) fn update_document(document: &str, run: &Run) -> anyhow::Result<Strin
 
 fn block(run: &Run, experiment: &Experiment, title: &str) -> anyhow::Result<String> {
     if title == "conditions" {
-        let date = experiment.conditions.started.get(..10).unwrap_or_default();
         let notes: String = experiment.all_notes().into_iter().map(|note| format!("; {note}")).collect();
-        return Ok(format!("\n{}. {date}, {}{notes}.\n\n", experiment.title, run.machine));
+        return Ok(format!("\n{}. {}{notes}.\n\n", experiment.title, run.machine));
     }
     let table = match title {
         "costs" => Some(experiment.cost_table()),
