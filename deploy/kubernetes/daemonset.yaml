@@ -2,7 +2,7 @@
 #
 #   kubectl apply -f deploy/kubernetes
 #
-# docs/operation.md explains how to get the image onto the nodes. These manifests are the defaults of the chart in
+# docs/install.md explains how to get the image onto the nodes. These manifests are the defaults of the chart in
 # deploy/helm, and a test keeps them equal.
 apiVersion: apps/v1
 kind: DaemonSet
@@ -56,7 +56,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
-            # For PODS_API_KUBERNETES_LISTEN (docs/agents.md).
+            # For PODS_API_KUBERNETES_LISTEN (docs/kubernetes-api.md).
             - name: HOST_IP
               valueFrom:
                 fieldRef:

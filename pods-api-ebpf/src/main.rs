@@ -1,7 +1,7 @@
 //! The eBPF programs of pods-api. They report changes of the cgroups and processes of pods to the server, and check
 //! its callers.
 //!
-//! The programs use raw tracepoints (see docs/decisions/kernel-programs.md). The server reads the offsets of fields and
+//! The programs use raw tracepoints (see docs/design.md). The server reads the offsets of fields and
 //! the types of arguments from the running kernel's BTF, and stores them in read-only globals (`kernel`). So the
 //! programs do not depend on a kernel version. Events of other cgroups are filtered out before anything is sent. If an
 //! event cannot be sent, it is counted (`events`).

@@ -32,7 +32,8 @@ access:
   # The number of a group whose members can connect.
   socketGroup: null
 
-# The Kubernetes API over TLS at the address of each node, for agents with service account tokens (docs/agents.md).
+# The Kubernetes API over TLS at the address of each node, for agents with service account tokens
+# (docs/kubernetes-api.md).
 kubernetesApi:
   enabled: false
   port: 10270

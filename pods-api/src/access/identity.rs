@@ -10,7 +10,7 @@ use crate::pod::{ContainerId, Pid, PodUid};
 /// Finds where a process runs. The module `kernel` implements it.
 pub trait Identify: std::fmt::Debug + Send + Sync {
     /// Identifies the process `pid`, to which `pidfd` refers. If that process is still alive afterwards, the answer is
-    /// not about another process that has got the same ID (PID-1).
+    /// not about another process that has got the same ID.
     ///
     /// Workers call this for each connection that they accept, so it must not block.
     fn identify(&self, pid: Pid, pidfd: BorrowedFd<'_>) -> Identity;

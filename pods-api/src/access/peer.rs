@@ -1,8 +1,8 @@
 //! The process that opened a connection, or the pod that has identified itself by a token.
 //!
 //! The worker reads a process once, when it accepts the connection. The credentials stay those of the process that
-//! connected, even if it passes its socket to another process (PID-2). The kernel can reuse a process ID. So what is
-//! read by process ID counts only if the peer still has its ID afterwards (PID-1). An eBPF program proves that, or a
+//! connected, even if it passes its socket to another process. The kernel can reuse a process ID. So what is
+//! read by process ID counts only if the peer still has its ID afterwards. An eBPF program proves that, or a
 //! pidfd of the peer (SO_PEERPIDFD).
 //!
 //! Unsafe: rustix reads credentials into a type whose process ID cannot be 0, but the kernel reports 0 for a process of
@@ -37,7 +37,7 @@ const MAX_GROUPS: usize = 65536;
 /// Who opened a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// The process ID at connect time. `None` for a process that this PID namespace does not show (PID-3).
+    /// The process ID at connect time. `None` for a process that this PID namespace does not show.
     pub pid: Option<Pid>,
     /// The effective user at connect time.
     pub uid: u32,
@@ -56,7 +56,7 @@ pub struct Peer {
     pub charged: Option<PeerKey>,
 }
 
-/// Identifies a caller: all connections with the same key use one share and one rate limit (SOCK-7).
+/// Identifies a caller: all connections with the same key use one share and one rate limit.
 ///
 /// No pod and no user can get more than one share and that of [`PeerKey::Unidentified`], however many programs they run
 /// and however many user IDs they have. Only root on the host has one share for each program.

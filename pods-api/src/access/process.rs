@@ -183,7 +183,6 @@ mod tests {
         }
     }
 
-    // PID-1
     #[test]
     fn data_is_discarded_if_the_process_ends_during_the_read() {
         let child = Command::new("sleep").arg("60").stdin(Stdio::null()).spawn().unwrap();

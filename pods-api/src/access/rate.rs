@@ -1,4 +1,4 @@
-//! Rate limits: how often each caller may call (rule E.3.1, SOCK-7).
+//! Rate limits: how often each caller may call.
 //!
 //! A caller has a token bucket for each class of calls, so that an agent that lists pods too often can still check the
 //! server's health. A call takes one token, which is one atomic operation.
@@ -182,7 +182,6 @@ mod tests {
 
     #[test]
     fn calls_beyond_the_burst_are_rejected_with_a_delay() {
-        // rule E.3.1
         let share = shares(Scope::Peer, 1, 10).of(&peer(1));
         assert_eq!(drain(&share, RateClass::Pods), 10);
         let limited = share.take_token(RateClass::Pods).unwrap_err();
@@ -194,7 +193,6 @@ mod tests {
 
     #[test]
     fn each_peer_has_its_own_bucket() {
-        // SOCK-7
         let shares = shares(Scope::Peer, 1, 3);
         assert_eq!(drain(&shares.of(&peer(1)), RateClass::Pods), 3);
         assert_eq!(

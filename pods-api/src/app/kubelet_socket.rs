@@ -1,4 +1,4 @@
-//! The second socket, at the path where a kubelet serves the Pods API (Kubernetes 1.37, rule E.2.1). Runs on the
+//! The second socket, at the path where a kubelet serves the Pods API (Kubernetes 1.37). Runs on the
 //! control thread, once a second.
 //!
 //! A kubelet has priority. It takes the path by renaming its socket over ours, and leaves its socket behind when it

@@ -158,7 +158,7 @@ impl Service {
         refusal
     }
 
-    /// Checks whether the caller may make a call: first the policy, then the rate limit (rule E.4.1). Protocols do this
+    /// Checks whether the caller may make a call: first the policy, then the rate limit. Protocols do this
     /// as soon as they know the method, before they store any of the request.
     ///
     /// # Errors
@@ -204,7 +204,7 @@ impl Service {
         Ok(PodReader { service: self, caller, grant })
     }
 
-    /// Checks that all required sources have been read (rule E.4.2).
+    /// Checks that all required sources have been read.
     ///
     /// # Errors
     /// Some have not.

@@ -24,7 +24,7 @@ const MAX_LOGGED: usize = 64;
 /// How many characters of a reason are logged.
 const MAX_REASON_CHARS: usize = 1024;
 
-/// Why a call was refused before it counted as a request (rule E.3.2).
+/// Why a call was refused before it counted as a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusalReason {
     /// The policy does not allow the call.

@@ -222,5 +222,5 @@ fn documented_values_are_valid() {
         count += 1;
     }
     assert!(count >= 8, "{count} values");
-    render(VERSION, &code_blocks("docs/operation.md", "### With Helm", "yaml")[0]).unwrap();
+    render(VERSION, &code_blocks("docs/install.md", "### With Helm", "yaml")[0]).unwrap();
 }

@@ -1,4 +1,5 @@
-//! Runs the commands of the README that compile the program, as printed. [`crate::cluster`] has those that need a node.
+//! Runs the commands of the README and `docs/install.md` that compile the program, as printed. [`crate::cluster`] has
+//! those that need a node.
 //!
 //! They write their results to `target/readme`, so that they do not replace programs that other tests run.
 
@@ -21,12 +22,13 @@ fn in_target(path: &str) -> PathBuf {
     target().join("readme").join(path)
 }
 
-/// Checks that the README has a command, after a prompt or as code in the text.
+/// Checks that the README or `docs/install.md` has a command, after a prompt or as code in the text.
 #[track_caller]
 fn assert_printed(command: &str) {
-    let readme = fs::read_to_string(root().join("README.md")).unwrap();
+    let pages =
+        ["README.md", "docs/install.md"].map(|page| fs::read_to_string(root().join(page)).unwrap()).concat();
     let forms = [format!("$ {command}\n"), format!("# {command}\n"), format!("`{command}`")];
-    assert!(forms.iter().any(|form| readme.contains(form)), "the README does not have `{command}`");
+    assert!(forms.iter().any(|form| pages.contains(form)), "neither page has `{command}`");
 }
 
 /// Returns a command that runs in the root of the repository.

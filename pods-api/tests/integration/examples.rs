@@ -187,7 +187,7 @@ fn has_lines(program: &str, quote: &str) -> bool {
 
 /// The pages that quote the programs and print commands.
 fn documentation() -> String {
-    let pages = ["README.md", "docs/clients.md"];
+    let pages = ["docs/cli.md", "docs/grpc.md"];
     pages.map(|page| fs::read_to_string(root().join(page)).unwrap()).concat()
 }
 

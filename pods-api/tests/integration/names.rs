@@ -24,12 +24,11 @@ struct Page {
 }
 
 impl Page {
-    /// Returns the README files and the pages in `docs/`. The records in `docs/decisions` can name what no longer
-    /// exists.
+    /// Returns the README files and the pages in `docs/`.
     fn all() -> Vec<Self> {
         let docs = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
         let readmes = ["README.md", "examples/clients/README.md"].map(|path| root().join(path));
-        let pages = docs.filter(|path| path.is_file()).chain(readmes);
+        let pages = docs.filter(|path| path.extension() == Some(OsStr::new("md"))).chain(readmes);
         pages.map(|path| Self { text: fs::read_to_string(&path).unwrap(), path }).collect()
     }
 

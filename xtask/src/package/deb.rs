@@ -94,7 +94,10 @@ fn add_documentation(files: &FileTree) -> Result<()> {
     for page in fs::read_dir(root().join("docs"))? {
         pages.push(Path::new("docs").join(page?.file_name()));
     }
-    for page in pages.iter().filter(|page| page.extension().is_some_and(|extension| extension == "md")) {
+    for page in pages
+        .iter()
+        .filter(|page| page.extension().is_some_and(|extension| extension == "md" || extension == "svg"))
+    {
         files.copy(page, Path::new(DOCUMENTATION).join(page), 0o644)?;
     }
     files.add(licences::PATH, licences::collect()?.as_bytes(), 0o644)

@@ -339,7 +339,7 @@ fn send_end(http2: &mut Connection, stream: StreamId, status: &Status, has_head:
 
 impl Drop for Calls {
     fn drop(&mut self) {
-        // The metrics also count calls that end with the connection (rule E.3.5).
+        // The metrics also count calls that end with the connection.
         self.remove_all(&mut WorkBudget::default());
     }
 }

@@ -80,7 +80,7 @@ impl Drop for WatchCall {
 
 fn end_status(reason: EndReason) -> Status {
     match reason {
-        // rule E.6.4
+        // The code and the start of the message are the kubelet's.
         EndReason::Lagged => {
             let message = "watch client channel closed: the client reads too slowly; open a new watch";
             Status::new(Code::ResourceExhausted, message)

@@ -57,7 +57,7 @@ fn is_name_byte(byte: u8) -> bool {
 mod tests {
     use super::*;
 
-    // GRPC-1, GRPC-2
+    // C-core sends the socket's path percent-encoded as the authority. Java and old Go send it raw.
     #[test]
     fn any_authority_and_host_are_accepted() {
         for value in [

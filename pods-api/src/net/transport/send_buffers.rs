@@ -3,7 +3,7 @@
 //! A client that does not read keeps its send buffer full of kernel memory, so a thousand connections must have small
 //! ones. But a list of 3 MB costs three times the CPU time through a small buffer, mostly for waking both sides. So at
 //! most [`MAX_LARGE`] connections of a worker have a large buffer. A connection keeps its large buffer until the buffer
-//! is nearly empty and another connection needs one. `docs/decisions/send-buffers.md` has the measurements.
+//! is nearly empty and another connection needs one. `docs/design.md` has the reasons.
 
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};

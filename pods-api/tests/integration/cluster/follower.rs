@@ -1,4 +1,4 @@
-//! A client that keeps a map of the node's pods, as `docs/clients.md` describes, also during restarts of the server.
+//! A client that keeps a map of the node's pods, as `docs/grpc.md` describes, also during restarts of the server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

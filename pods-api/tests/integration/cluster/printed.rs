@@ -1,4 +1,4 @@
-//! Runs the commands in the README and the help texts as printed, on a node without a running server.
+//! Runs the commands in the README, `docs/cli.md` and the help texts as printed, on a node without a running server.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -111,10 +111,12 @@ spec: {{containers: [{{name: etcd, image: '{TEST_IMAGE}', command: [httpd, -f]}}
     }
 }
 
-/// Returns the commands of one program in the README. They follow a prompt, or begin a row of a table.
-fn readme_commands(program: &str) -> Vec<String> {
-    let readme = fs::read_to_string(root().join("README.md")).unwrap();
-    let commands = readme.lines().filter_map(|line| match line.split_at_checked(2)? {
+/// Returns the commands of one program in the README and `docs/cli.md`. They follow a prompt, or begin a row of a
+/// table.
+fn printed_commands(program: &str) -> Vec<String> {
+    let pages =
+        ["README.md", "docs/cli.md"].map(|page| fs::read_to_string(root().join(page)).unwrap()).concat();
+    let commands = pages.lines().filter_map(|line| match line.split_at_checked(2)? {
         ("# " | "$ ", command) => Some(command),
         ("| ", row) => row.split('`').nth(1),
         _ => None,
@@ -138,7 +140,7 @@ fn printed_commands_work_as_printed() {
     let Some(terminal) = Terminal::open() else { return };
     terminal.node.link("grpcurl".as_ref(), &grpcurl).unwrap();
     // The README comes first, because it starts the server that the other examples need.
-    let mut commands = ["pods-api", "grpcurl", "curl"].map(readme_commands).concat();
+    let mut commands = ["pods-api", "grpcurl", "curl"].map(printed_commands).concat();
     commands.extend(terminal.help_texts().iter().flat_map(|help| examples(help)));
     for start in
         ["pods-api serve &", "pods-api whoami", "grpcurl", "curl", "kubectl --kubeconfig", "source <("]
@@ -179,7 +181,7 @@ fn daemonset_is_installed_as_printed() {
     terminal.node.import_image(&image).unwrap();
     terminal.run(&format!("kubectl get pod --namespace kube-system {POD}"));
     // As if pasted: no command is repeated, and none waits for the reader.
-    let script = readme_commands("kubectl").join(" && ");
+    let script = printed_commands("kubectl").join(" && ");
     let output = succeed(&mut terminal.shell(&script));
     assert!(output.contains(POD), "{script}: {output}");
     // No other test runs the optimized program on a node.

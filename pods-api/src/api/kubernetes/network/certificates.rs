@@ -125,7 +125,7 @@ impl CertificateAuthority {
         if let Some(flaw) = flaw(&certificate) {
             tracing::warn!(
                 file = %directory.join(CERTIFICATE).display(),
-                "{flaw}; create another one with the command in docs/agents.md"
+                "{flaw}; create another one with the command in docs/kubernetes-api.md"
             );
         }
         Ok(Self { pem, chain, issuer, node: None })

@@ -42,7 +42,6 @@ impl Client {
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
-// GRPC-6
 #[test]
 fn keepalive_pings_are_accepted_and_a_flood_closes_the_connection() {
     let mut client = Client::new();
@@ -64,7 +63,7 @@ fn pings_for_responses_are_accepted() {
     }
 }
 
-// GRPC-11, CVE-2023-44487
+// CVE-2023-44487
 #[test]
 fn too_many_resets_close_the_connection() {
     let mut client = Client::new();
@@ -75,7 +74,7 @@ fn too_many_resets_close_the_connection() {
     assert_eq!(closed_after, Http2Config::default().resets.burst);
 }
 
-// GRPC-11, CVE-2025-8671
+// CVE-2025-8671
 #[test]
 fn too_many_stream_errors_close_the_connection() {
     for provoke in [
@@ -167,7 +166,7 @@ fn window_updates_for_responses_are_accepted() {
     }
 }
 
-// GRPC-12, CVE-2024-27316
+// CVE-2024-27316
 #[test]
 fn endless_field_block_closes_the_connection() {
     let mut client = Client::new();

@@ -217,7 +217,7 @@ fn content_length_must_match_the_body() {
     assert_eq!(client.reset_with(1), ErrorCode::PROTOCOL_ERROR);
 }
 
-// GRPC-1, GRPC-2
+// gRPC libraries send the socket's path as the authority, raw or percent-encoded.
 #[test]
 fn any_authority_is_accepted() {
     for authority in ["/run/pods api.sock", "%2Frun%2Fpods.sock", "", "[not:an;authority"] {
@@ -242,7 +242,6 @@ fn stream_beyond_the_limit_is_refused() {
     assert_eq!(client.request(7).number(), 7);
 }
 
-// GRPC-12
 #[test]
 fn too_large_header_section_is_rejected_and_keeps_the_table_correct() {
     let config = Http2Config {

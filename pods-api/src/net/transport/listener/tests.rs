@@ -60,7 +60,7 @@ fn every_user_can_search_the_directory_of_a_public_socket() {
     assert_eq!(mode(listener.path().parent().unwrap()), 0o751);
 }
 
-// SOCK-3: clients mount the directory.
+// Clients mount the directory.
 #[test]
 fn existing_directory_keeps_its_inode_and_mode() {
     let root = TempDir::new().unwrap();
@@ -75,7 +75,6 @@ fn existing_directory_keeps_its_inode_and_mode() {
     assert_eq!((inode(&directory), mode(&directory)), (before, 0o711));
 }
 
-// SOCK-1
 #[test]
 fn socket_of_a_killed_server_is_replaced() {
     let root = TempDir::new().unwrap();
@@ -94,7 +93,6 @@ fn socket_of_a_killed_server_is_replaced() {
     assert_eq!(names(path.parent().unwrap()), [".pods-api.sock.lock", "pods-api.sock"]);
 }
 
-// SOCK-2
 #[test]
 fn second_server_fails_and_names_the_first() {
     let root = TempDir::new().unwrap();
@@ -117,7 +115,7 @@ fn second_server_fails_and_names_the_first() {
     drop(client);
 }
 
-// SOCK-2: a server keeps its path even if its socket was deleted.
+// A server keeps its path even if its socket was deleted.
 #[test]
 fn second_server_fails_after_the_socket_of_the_first_was_deleted() {
     let root = TempDir::new().unwrap();
@@ -128,7 +126,7 @@ fn second_server_fails_after_the_socket_of_the_first_was_deleted() {
     assert!(matches!(error, BindError::Locked { pid, .. } if pid == Some(first.pid())), "{error}");
 }
 
-// SOCK-2: other programs, such as a kubelet, do not use the lock.
+// Other programs, such as a kubelet, do not use the lock.
 #[test]
 fn socket_of_another_program_is_not_removed() {
     let root = TempDir::new().unwrap();
@@ -144,7 +142,7 @@ fn socket_of_another_program_is_not_removed() {
     assert_eq!(inode(&path), before);
 }
 
-// SOCK-2: a running server refuses connections between its bind and its listen.
+// A running server refuses connections between its bind and its listen.
 #[test]
 fn socket_that_listens_late_is_not_stale() {
     let root = TempDir::new().unwrap();
@@ -233,7 +231,6 @@ fn too_long_file_name_is_rejected() {
     assert!(matches!(error, BindError::NameTooLong { length: 81, limit: 80, .. }), "{error}");
 }
 
-// SOCK-5
 #[test]
 fn deleted_socket_is_bound_again() {
     let root = TempDir::new().unwrap();
@@ -248,7 +245,6 @@ fn deleted_socket_is_bound_again() {
     assert!(matches!(Listener::bind(config(&root)).unwrap_err(), BindError::Served { .. }));
 }
 
-// SOCK-5
 #[test]
 fn deleted_directory_is_created_again() {
     let root = TempDir::new().unwrap();

@@ -57,7 +57,6 @@ over_both_drivers! {
         assert_eq!(client.read(&mut [0]).unwrap(), 0);
     }
 
-    // SOCK-5
     fn deleted_socket_is_bound_again_and_connections_continue(transport) {
         let server = Server::start(transport);
         let mut old = server.connect();
@@ -117,7 +116,6 @@ over_both_drivers! {
         Helper::start(&format!("{THIS}::helper_leaves_nothing_open_on_{name}"), root.path()).passes();
     }
 
-    // SOCK-4
     fn accepting_pauses_without_descriptors(transport) {
         let root = TempDir::new().unwrap();
         let name = if transport == TransportMode::Epoll { "epoll" } else { "io_uring" };
@@ -125,14 +123,12 @@ over_both_drivers! {
     }
 }
 
-// URING-1
 #[test]
 fn epoll_is_used_if_seccomp_blocks_io_uring() {
     let root = TempDir::new().unwrap();
     Helper::start(&format!("{THIS}::helper_is_refused_a_ring"), root.path()).passes();
 }
 
-// URING-2, URING-3
 #[test]
 fn connections_continue_with_epoll_if_io_uring_fails() {
     let root = TempDir::new().unwrap();

@@ -4,7 +4,6 @@ use super::*;
 
 const THIS: &str = "transport::listener::tests::modes";
 
-// SOCK-9
 #[test]
 fn modes_do_not_depend_on_the_umask() {
     for helper in ["helper_binds_with_umask_0", "helper_binds_with_umask_077"] {
@@ -13,7 +12,7 @@ fn modes_do_not_depend_on_the_umask() {
     }
 }
 
-// SOCK-9: checked while servers start again and again.
+// Checked while servers start again and again.
 #[test]
 fn files_never_have_more_permissions_than_configured() {
     let root = TempDir::new().unwrap();
@@ -49,7 +48,6 @@ fn socket_and_new_directory_have_the_group() {
     assert_eq!(group_of(listener.path().parent().unwrap()), gid);
 }
 
-// SOCK-6
 #[test]
 fn other_users_need_write_permission_to_connect() {
     if !rustix::process::geteuid().is_root() {
