@@ -145,3 +145,19 @@ fn release_is_created_as_printed() {
         assert!(succeed(Command::new(program).arg("--version")).contains(version));
     }
 }
+
+#[test]
+fn program_is_installed_from_git_as_printed() {
+    let command = r#"cargo install --locked --git "file://$PWD" pods-api"#;
+    assert_printed(command);
+    let directory = tempfile::tempdir().unwrap();
+    let mut install = shell(&format!("nice -n 19 {command}"));
+    install.env("CARGO_INSTALL_ROOT", directory.path());
+    install.env("CARGO_TARGET_DIR", directory.path().join("target"));
+    // This builds the last commit, which can differ from the work tree. With a wrapper, cargo gives the crates of the
+    // workspace other file names, so that no other build takes them for its own.
+    install.env("RUSTC_WORKSPACE_WRAPPER", "/usr/bin/env");
+    succeed(&mut install);
+    let version = succeed(Command::new(directory.path().join("bin/pods-api")).arg("--version"));
+    assert!(version.starts_with("pods-api "), "{version}");
+}
