@@ -10,7 +10,7 @@ use super::*;
 use crate::net::transport::testing::{Helper, helper_directory, wait_for_the_test};
 use crate::testing::cannot_run;
 
-const THIS: &str = "transport::listener::tests";
+const THIS: &str = "net::transport::listener::tests";
 
 fn config(directory: &TempDir) -> ListenerConfig {
     ListenerConfig::new(directory.path().join("pods-api/pods-api.sock"))

@@ -7,7 +7,7 @@ use super::super::testing::{Helper, helper_directory, refuse};
 use super::*;
 use crate::net::transport::{Rebound, RingError, StartError};
 
-const THIS: &str = "transport::tests::lifecycle";
+const THIS: &str = "net::transport::tests::lifecycle";
 
 fn open_descriptors() -> usize {
     std::fs::read_dir("/proc/self/fd").unwrap().count()

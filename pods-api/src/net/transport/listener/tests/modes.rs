@@ -2,7 +2,7 @@
 
 use super::*;
 
-const THIS: &str = "transport::listener::tests::modes";
+const THIS: &str = "net::transport::listener::tests::modes";
 
 #[test]
 fn modes_do_not_depend_on_the_umask() {
