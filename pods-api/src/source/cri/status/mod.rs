@@ -155,7 +155,7 @@ impl Context<'_> {
         network::set(&mut status, self, ips);
         containers::set(&mut status, containers);
         messages::limit(&mut status);
-        presence::complete(&mut status);
+        presence::complete(&mut status, self.inputs.base);
         status
     }
 

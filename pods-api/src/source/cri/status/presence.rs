@@ -7,8 +7,8 @@
 use super::{Time, entry, v1};
 
 /// Adds the empty fields that Kubernetes writes. An unknown time is an empty message, except for `startTime`, which is
-/// a pointer in Go.
-pub(super) fn complete(status: &mut v1::PodStatus) {
+/// a pointer in Go. `base` is the kubelet's status, which shows the fields that its version has.
+pub(super) fn complete(status: &mut v1::PodStatus, base: Option<&v1::PodStatus>) {
     for text in [
         &mut status.phase,
         &mut status.message,
@@ -21,7 +21,13 @@ pub(super) fn complete(status: &mut v1::PodStatus) {
     ] {
         text.get_or_insert_default();
     }
-    status.observed_generation.get_or_insert_default();
+    // Kubernetes has this field from 1.33 on.
+    if base.is_none_or(|base| base.observed_generation.is_some()) {
+        status.observed_generation.get_or_insert_default();
+        for condition in &mut status.conditions {
+            condition.observed_generation.get_or_insert_default();
+        }
+    }
     status.start_time.iter_mut().for_each(complete_time);
     status.conditions.iter_mut().for_each(complete_condition);
     entry::all_mut(status).for_each(complete_container);
@@ -32,7 +38,6 @@ fn complete_condition(condition: &mut v1::PodCondition) {
     complete_time(condition.last_transition_time.get_or_insert_default());
     condition.reason.get_or_insert_default();
     condition.message.get_or_insert_default();
-    condition.observed_generation.get_or_insert_default();
 }
 
 fn complete_container(container: &mut v1::ContainerStatus) {

@@ -203,3 +203,15 @@ fn empty_fields_are_present_as_in_the_kubelets_status() {
     assert_eq!((ended.signal, &ended.message), (Some(0), &empty));
     assert_eq!(entry.state.as_ref().unwrap().running.unwrap().started_at.unwrap().nanos, Some(0));
 }
+
+#[test]
+fn empty_fields_that_an_older_kubelet_lacks_are_absent() {
+    let base = status("Running").running("a", "a0").ready();
+    let mut scene = scene(pod().regular("a"), view().ready("s").exited("a", "a0", 1)).base(base);
+    for generation in [None, Some(0)] {
+        scene.base.as_mut().unwrap().observed_generation = generation;
+        let status = scene.derive();
+        assert_eq!(status.observed_generation, generation);
+        assert!(status.conditions.iter().all(|condition| condition.observed_generation == generation));
+    }
+}
