@@ -160,7 +160,12 @@ fn exit_is_recorded_once_and_only_for_the_newest_container() {
     assert!(!runtime.record_exit(&"a0".into(), exit), "there is a newer container");
     assert!(!runtime.record_exit(&"unknown".into(), exit));
     assert!(runtime.record_exit(&"a1".into(), exit));
-    assert!(!runtime.record_exit(&"a1".into(), Exit { code: Some(2), at: None }), "already recorded");
+    assert!(!runtime.record_exit(&"a1".into(), exit), "already recorded");
+    assert!(!runtime.record_exit(&"a1".into(), Exit { code: None, at: None }), "it says less");
+    assert!(
+        runtime.record_exit(&"a1".into(), Exit { code: Some(2), at: None }),
+        "the runtime corrects the kernel"
+    );
     assert!(!runtime.is_running());
     let mut runtime = view().ready("s").exited("a", "a0", 0).build();
     assert!(!runtime.record_exit(&"a0".into(), exit), "the runtime shows the exit");
