@@ -1,19 +1,22 @@
 //! The server of the Kubernetes API, with the state of its socket and its TCP addresses.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use kube_client::Client;
 
 use super::AppError;
 use super::node::ApiServerAccess;
 use super::own_socket::OwnSocket;
-use crate::api::kubernetes::tokens::{ApiServerConnection, Authenticator, ConnectApiServer};
+use crate::api::kubernetes::tokens::{ApiServerConnection, Authenticator};
 use crate::api::kubernetes::{
-    CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline,
+    Agents, CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline, ReachApiServer,
 };
 use crate::config::{Config, KubernetesTls};
 use crate::net::transport::Listener;
 use crate::pod::NodeName;
 use crate::service::{CheckState, ReadinessCheck, Service};
+use crate::util::anonymous_client::AnonymousClient;
 use crate::util::causes::with_causes;
 
 /// Where the server keeps its own certificate authority, in the state directory.
@@ -23,15 +26,20 @@ const AUTHORITY: &str = "ca";
 #[derive(Debug)]
 pub(super) struct KubernetesEndpoint {
     pub(super) server: KubernetesServer,
+    /// `None` without an address for TLS.
+    pub(super) agents: Option<Arc<Agents>>,
     socket: OwnSocket,
 }
+
+/// Connects to the API server with the current credentials. Blocking tasks of the thread `http` lock it.
+struct SharedAccess(Mutex<ApiServerAccess>);
 
 /// Prepares the TCP addresses. Reads keys and credentials that can belong to other users, so this runs before the
 /// process drops its capabilities.
 pub(super) fn addresses(config: &Config, node: &NodeName) -> Result<Vec<NetworkAddress>, AppError> {
     let mut addresses = Vec::new();
     if let (Some(socket), Some(tls)) = (&config.kubernetes_socket, &config.kubernetes_tls) {
-        addresses.push(tls_address(tls, socket, node, connect_api_server(ApiServerAccess::find(config)?))?);
+        addresses.push(tls_address(tls, socket, node, ApiServerAccess::find(config)?)?);
     }
     addresses.extend(config.kubernetes_http.map(NetworkAddress::without_tls));
     Ok(addresses)
@@ -41,7 +49,7 @@ fn tls_address(
     tls: &KubernetesTls,
     socket: &Path,
     node: &NodeName,
-    connect: ConnectApiServer,
+    access: ApiServerAccess,
 ) -> Result<NetworkAddress, AppError> {
     let state = &tls.state_directory;
     let mut caveat = None;
@@ -63,18 +71,34 @@ fn tls_address(
         }
     }?
     .for_node(node);
-    let authenticator = Authenticator::new(state.clone(), connect)
+    let access = Arc::new(SharedAccess(Mutex::new(access)));
+    let agents = Agents::new(access.clone(), state, authority.certificate());
+    let authenticator = Authenticator::new(state.clone(), Box::new(move || access.connect()))
         .map_err(|source| AppError::HostToken { directory: state.clone(), source })?;
     let files = ClientFiles::new(socket, state.clone()).with_caveat(caveat);
-    Ok(NetworkAddress::with_tls(tls.address, &authority, authenticator, files)?)
+    Ok(NetworkAddress::with_tls(tls.address, &authority, authenticator, files)?.with_agents(agents))
 }
 
-/// Returns a function that connects to the API server with the current credentials.
-fn connect_api_server(mut access: ApiServerAccess) -> ConnectApiServer {
-    Box::new(move || {
+impl SharedAccess {
+    fn lock(&self) -> MutexGuard<'_, ApiServerAccess> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn connect(&self) -> Result<ApiServerConnection, String> {
+        let mut access = self.lock();
         let client = access.client().map_err(|error| with_causes(&*error))?;
         Ok(ApiServerConnection { client, token: access.token().map(str::to_owned) })
-    })
+    }
+}
+
+impl ReachApiServer for SharedAccess {
+    fn client(&self) -> Result<Client, String> {
+        Ok(self.connect()?.client)
+    }
+
+    fn anonymous_client(&self) -> Result<AnonymousClient, String> {
+        self.lock().anonymous_client().map_err(|error| with_causes(&*error))
+    }
 }
 
 impl KubernetesEndpoint {
@@ -85,8 +109,9 @@ impl KubernetesEndpoint {
         timeline: PodTimeline,
     ) -> Result<Self, AppError> {
         let socket = OwnSocket::new(listener.path().to_owned());
+        let agents = addresses.iter().find_map(NetworkAddress::agents);
         let server = KubernetesServer::spawn(listener, addresses, service, timeline);
-        Ok(Self { server: server.map_err(AppError::start("the http thread"))?, socket })
+        Ok(Self { server: server.map_err(AppError::start("the http thread"))?, agents, socket })
     }
 
     /// Keeps the socket at its path.

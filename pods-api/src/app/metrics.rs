@@ -14,7 +14,7 @@ mod transport;
 pub(crate) use kernel::{ebpf, kernel};
 pub(crate) use pods::{store, watch};
 pub(crate) use process::{checks, log, process};
-pub(crate) use requests::{kubernetes_requests, refusals, requests, shares};
+pub(crate) use requests::{agents, kubernetes_requests, refusals, requests, shares};
 pub(crate) use scrape::{Families, Scrape};
 pub(crate) use sources::{api_server, manifests, runtime, source_ages, upstream};
 pub(crate) use transport::transport;

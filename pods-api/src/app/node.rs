@@ -15,6 +15,7 @@ use crate::source::apiserver::ConnectError;
 use crate::source::apiserver::credentials::{Credentials, CredentialsError, Discovery, node_name};
 use crate::source::manifest::find_manifests;
 use crate::state::SavedPods;
+use crate::util::anonymous_client::AnonymousClient;
 
 /// The node that this server runs on.
 pub(super) struct LocalNode {
@@ -60,18 +61,28 @@ impl ApiServerAccess {
 
     /// Returns a client with the current credentials. Call this on a blocking thread of the client's runtime.
     pub(super) fn client(&mut self) -> Result<Client, ConnectError> {
-        if self.credentials.is_err() {
-            self.credentials = Credentials::find(&self.discovery);
-            if let Ok(credentials) = &self.credentials {
-                info!("found credentials for the API server {}", credentials.description());
-            }
-        }
+        self.search_if_missing();
         let credentials = self.credentials.as_mut().map_err(|error| error.to_string())?;
         let client = credentials.client()?;
         if let Some(name) = &mut self.name_check {
             name.check(credentials, &client)?;
         }
         Ok(client)
+    }
+
+    /// Returns a client without credentials, in the same way.
+    pub(super) fn anonymous_client(&mut self) -> Result<AnonymousClient, ConnectError> {
+        self.search_if_missing();
+        Ok(self.credentials.as_mut().map_err(|error| error.to_string())?.anonymous_client()?)
+    }
+
+    fn search_if_missing(&mut self) {
+        if self.credentials.is_err() {
+            self.credentials = Credentials::find(&self.discovery);
+            if let Ok(credentials) = &self.credentials {
+                info!("found credentials for the API server {}", credentials.description());
+            }
+        }
     }
 
     /// The address of the API server. `None` without credentials.

@@ -95,7 +95,10 @@ impl StatusView {
             self.listener(status.accepting),
             transport(&status),
         ]);
-        checks.extend(self.kubernetes.as_ref().and_then(Weak::upgrade).map(|kubernetes| kubernetes.status()));
+        if let Some(kubernetes) = self.kubernetes.as_ref().and_then(Weak::upgrade) {
+            checks.push(kubernetes.status());
+            checks.extend(kubernetes.agents.as_ref().map(|agents| agents.check()));
+        }
         checks.extend(self.log.problem().map(|problem| check("log", CheckState::Degraded, problem)));
         checks
     }
@@ -183,6 +186,7 @@ impl StatusView {
         metrics::requests(scrape, self.server.counters())?;
         if let Some(kubernetes) = self.kubernetes.as_ref().and_then(Weak::upgrade) {
             metrics::kubernetes_requests(scrape, kubernetes.server.requests())?;
+            metrics::agents(scrape, kubernetes.agents.as_deref())?;
         }
         metrics::refusals(scrape, refusals)?;
         let closed_at_once = self.reactor.status().workers.iter().map(|worker| worker.counters.refused).sum();

@@ -87,6 +87,21 @@ impl FieldSelector {
         self.compared_paths().filter(|path| *path != NODE_NAME)
     }
 
+    /// The name that every selected object has, if the selector requires one.
+    pub(crate) fn required_name(&self) -> Option<&str> {
+        self.required_value(NAME)
+    }
+
+    /// The node that every selected pod has, if the selector requires one.
+    pub(crate) fn required_node(&self) -> Option<&str> {
+        self.required_value(NODE_NAME)
+    }
+
+    fn required_value(&self, path: &str) -> Option<&str> {
+        let required = self.0.iter().find(|it| FIELDS[it.field].0 == path && !it.is_negated)?;
+        Some(&required.value)
+    }
+
     /// Whether an encoded pod is selected.
     pub fn matches(&self, pod: &[u8]) -> bool {
         if self.is_everything() {

@@ -95,6 +95,16 @@ impl Service {
         Caller::new(peer, share)
     }
 
+    /// Creates the caller for a pod with the label `pods-api/view`. If no rule is about it, it sees everything, so the
+    /// protocol must ask the cluster before each call.
+    pub(crate) fn labelled_caller(&self, peer: Peer) -> Caller {
+        let caller = self.caller(peer);
+        match caller.grant(&self.policy, &self.store) {
+            Err(Denial::NoRule) => caller.admitted_by_label(),
+            _ => caller,
+        }
+    }
+
     /// Whether a rule admits the caller. If not, one still can when the server has received the caller's pod.
     #[must_use]
     pub fn is_admitted(&self, caller: &Caller) -> bool {

@@ -17,11 +17,23 @@ pub struct Caller {
     /// What the policy grants. `None` if it refuses the caller. The connection's worker or the control thread sets it,
     /// whichever decides first. Both would come to the same decision.
     grant: OnceLock<Option<Arc<Grant>>>,
+    is_admitted_by_label: bool,
 }
 
 impl Caller {
     pub(super) fn new(peer: Peer, share: Arc<Share>) -> Self {
-        Self { peer, share, grant: OnceLock::new() }
+        Self { peer, share, grant: OnceLock::new(), is_admitted_by_label: false }
+    }
+
+    /// Grants everything, without an access rule.
+    pub(super) fn admitted_by_label(self) -> Self {
+        let grant = Arc::new(Grant::of_everything("the label pods-api/view"));
+        Self { grant: OnceLock::from(Some(grant)), is_admitted_by_label: true, ..self }
+    }
+
+    /// Whether no access rule restricts the caller, so that the cluster must allow each of its requests.
+    pub(crate) fn is_admitted_by_label(&self) -> bool {
+        self.is_admitted_by_label
     }
 
     /// Returns what the policy grants the caller.

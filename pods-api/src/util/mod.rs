@@ -1,5 +1,6 @@
 //! Small parts that several modules use, and that know nothing of pods.
 
+pub(crate) mod anonymous_client;
 pub(crate) mod causes;
 pub(crate) mod dial;
 pub(crate) mod durations;

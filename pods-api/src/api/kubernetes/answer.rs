@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::counters::{KubernetesRequestCounters, RequestKind};
 use super::discovery;
-use super::form::Form;
+use super::form::{Encoding, Form};
 use super::format::PodFormat;
 use super::list::PodList;
 use super::open_watch::{OpenWatch, WatchDescription};
@@ -45,11 +45,21 @@ pub(super) struct KubernetesApi {
 impl KubernetesApi {
     /// Answers a request of `caller`. Does not look at the request's body.
     pub(super) fn answer<B>(&self, caller: &Caller, request: &Request<B>) -> Response<Body> {
+        self.answer_in(Encoding::JsonIfAccepted, caller, request)
+    }
+
+    /// As [`KubernetesApi::answer`], with a rule for the encoding.
+    pub(super) fn answer_in<B>(
+        &self,
+        encoding: Encoding,
+        caller: &Caller,
+        request: &Request<B>,
+    ) -> Response<Body> {
         let parsed = ApiRequest::parse(request.method(), request.uri());
         let kind = parsed.as_ref().map_or(RequestKind::Other, ApiRequest::kind);
         let admitted = self.service.admit_http(caller, kind.call_kind()).map_err(KubernetesStatus::from);
         let response = admitted
-            .and_then(|()| self.try_answer(caller, parsed?, request.headers()))
+            .and_then(|()| self.try_answer(caller, parsed?, request.headers(), encoding))
             .unwrap_or_else(|status| error_response(&status));
         self.requests.count(kind, response.status().as_u16());
         response
@@ -72,6 +82,7 @@ impl KubernetesApi {
         caller: &Caller,
         request: ApiRequest,
         headers: &HeaderMap,
+        encoding: Encoding,
     ) -> Result<Response<Body>, KubernetesStatus> {
         // Discovery works, so that kubectl reaches the request for pods and prints this reason.
         if headers.contains_key("impersonate-user") && !matches!(request, ApiRequest::Document(_)) {
@@ -81,8 +92,8 @@ impl KubernetesApi {
         }
         match request {
             ApiRequest::Document(document) => Ok(self.document(document)),
-            ApiRequest::Pods(options) => self.pods(caller, *options, headers),
-            ApiRequest::Pod(key) => self.pod(caller, &key, headers),
+            ApiRequest::Pods(options) => self.pods(caller, *options, headers, encoding),
+            ApiRequest::Pod(key) => self.pod(caller, &key, headers, encoding),
             ApiRequest::KubeletPods => {
                 let reader = self.service.reader(caller)?;
                 let selection = reader.selection(Selector::default())?;
@@ -115,10 +126,13 @@ impl KubernetesApi {
         caller: &Caller,
         options: ListOptions,
         headers: &HeaderMap,
+        encoding: Encoding,
     ) -> Result<Response<Body>, KubernetesStatus> {
         let reader = self.service.reader(caller)?;
-        let format =
-            PodFormat { include_object: options.include_object, ..format(&reader, negotiate(headers)?) };
+        let format = PodFormat {
+            include_object: options.include_object,
+            ..format(&reader, Form::of_request(headers, encoding)?)
+        };
         let selection = reader.selection(options.selector)?;
         let media_type = media_type(format.form, options.watch.is_some());
         let body = match options.watch {
@@ -162,9 +176,10 @@ impl KubernetesApi {
         caller: &Caller,
         key: &PodKey,
         headers: &HeaderMap,
+        encoding: Encoding,
     ) -> Result<Response<Body>, KubernetesStatus> {
         let reader = self.service.reader(caller)?;
-        let format = format(&reader, negotiate(headers)?);
+        let format = format(&reader, Form::of_request(headers, encoding)?);
         // Use a selector, because it applies access rules that hide names or namespaces.
         let selector = Selector::default()
             .in_namespace(Some(key.namespace.clone()))
@@ -183,7 +198,7 @@ impl KubernetesApi {
 ///
 /// The response has an empty body, because Java clients then repeat the request without WebSocket. Those that use the
 /// HTTP client of the JDK first wait for the end of the response. After a 503, they repeat the same request for 20 s.
-fn asks_for_web_socket(headers: &HeaderMap) -> bool {
+pub(super) fn asks_for_web_socket(headers: &HeaderMap) -> bool {
     headers
         .get(header::UPGRADE)
         .is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"))
@@ -224,11 +239,6 @@ impl From<NotInHistory> for KubernetesStatus {
     }
 }
 
-fn negotiate(headers: &HeaderMap) -> Result<Form, KubernetesStatus> {
-    // A value that is not text names no form.
-    Form::negotiate(headers.get_all(header::ACCEPT).iter().map(|value| value.to_str().unwrap_or("?")))
-}
-
 fn format(reader: &PodReader<'_>, form: Form) -> PodFormat {
     let visible = Mask::clone(&reader.fields(&Mask::All));
     PodFormat { form, include_object: IncludeObject::Metadata, visible }
@@ -242,7 +252,7 @@ fn media_type(form: Form, is_watch: bool) -> &'static str {
     }
 }
 
-fn json_response(body: Body) -> Response<Body> {
+pub(super) fn json_response(body: Body) -> Response<Body> {
     response(JSON, body)
 }
 

@@ -3,6 +3,8 @@
 //! The header lists the forms that the client can read, the best first, such as
 //! `application/json;as=Table;v=v1;g=meta.k8s.io,application/json`.
 
+use http::{HeaderMap, header};
+
 use super::protobuf;
 use super::status::KubernetesStatus;
 
@@ -21,19 +23,39 @@ pub(super) enum Form {
     Protobuf,
 }
 
+/// How the server chooses between JSON and protobuf.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Encoding {
+    JsonIfAccepted,
+    /// The one that the client names first. Go clients decode protobuf much faster.
+    AsPreferred,
+}
+
 impl Form {
+    /// As [`Form::negotiate`], with the headers of a request.
+    pub(super) fn of_request(headers: &HeaderMap, encoding: Encoding) -> Result<Self, KubernetesStatus> {
+        // A value that is not text names no form.
+        Self::negotiate(
+            headers.get_all(header::ACCEPT).iter().map(|value| value.to_str().unwrap_or("?")),
+            encoding,
+        )
+    }
+
     /// Returns the first form in `accept` that this server has. Without a value, this is whole objects.
-    /// Protobuf comes last, because clients share the JSON of a pod.
     ///
     /// # Errors
     /// The server has none of them.
-    pub(super) fn negotiate<'a>(accept: impl IntoIterator<Item = &'a str>) -> Result<Self, KubernetesStatus> {
+    fn negotiate<'a>(
+        accept: impl IntoIterator<Item = &'a str>,
+        encoding: Encoding,
+    ) -> Result<Self, KubernetesStatus> {
         let headers = accept.into_iter().filter(|header| !header.is_empty());
         let mut clauses = headers.flat_map(|header| header.split(',')).peekable();
         if clauses.peek().is_none() {
             return Ok(Self::Pod);
         }
-        let best = clauses.filter_map(Self::of_clause).min_by_key(|form| *form == Self::Protobuf);
+        let is_last = |form: &Self| *form == Self::Protobuf && encoding == Encoding::JsonIfAccepted;
+        let best = clauses.filter_map(Self::of_clause).min_by_key(is_last);
         best.ok_or_else(KubernetesStatus::not_acceptable)
     }
 
@@ -99,16 +121,33 @@ mod tests {
             ),
             (&meta("PartialObjectMetadata"), Form::Metadata),
         ] {
-            assert_eq!(Form::negotiate([accept]), Ok(form), "{accept}");
+            assert_eq!(Form::negotiate([accept], Encoding::JsonIfAccepted), Ok(form), "{accept}");
         }
-        assert_eq!(Form::negotiate([]), Ok(Form::Pod));
-        assert_eq!(Form::negotiate([""]), Ok(Form::Pod));
-        assert_eq!(Form::negotiate(["text/html", "application/json"]), Ok(Form::Pod));
+        assert_eq!(Form::negotiate([], Encoding::JsonIfAccepted), Ok(Form::Pod));
+        assert_eq!(Form::negotiate([""], Encoding::JsonIfAccepted), Ok(Form::Pod));
+        assert_eq!(
+            Form::negotiate(["text/html", "application/json"], Encoding::JsonIfAccepted),
+            Ok(Form::Pod)
+        );
         for accept in [
             "application/vnd.kubernetes.protobuf;as=Table;v=v1;g=meta.k8s.io",
             "application/json;as=Pod;v=v1;g=",
         ] {
-            assert_eq!(Form::negotiate([accept]).unwrap_err().code, 406, "{accept}");
+            assert_eq!(
+                Form::negotiate([accept], Encoding::JsonIfAccepted).unwrap_err().code,
+                406,
+                "{accept}"
+            );
+        }
+    }
+
+    #[test]
+    fn preferred_encoding_is_the_first_that_the_client_names() {
+        for (accept, form) in [
+            ("application/vnd.kubernetes.protobuf,application/json", Form::Protobuf),
+            ("application/json,application/vnd.kubernetes.protobuf", Form::Pod),
+        ] {
+            assert_eq!(Form::negotiate([accept], Encoding::AsPreferred), Ok(form), "{accept}");
         }
     }
 }

@@ -52,7 +52,7 @@ pub(super) enum IncludeObject {
 }
 
 /// The parameters of a request by name, as text.
-struct Parameters(HashMap<String, String>);
+pub(super) struct Parameters(HashMap<String, String>);
 
 impl ListOptions {
     /// Parses the query of a request. `namespace`, `name` and `is_watch` are what its path says.
@@ -100,7 +100,7 @@ impl ListOptions {
 }
 
 impl Parameters {
-    fn parse(uri: &Uri) -> Result<Self, KubernetesStatus> {
+    pub(super) fn parse(uri: &Uri) -> Result<Self, KubernetesStatus> {
         let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri)
             .map_err(|error| KubernetesStatus::bad_request(error.body_text()))?;
         // The first value of a parameter counts, as in the API server.
@@ -108,17 +108,17 @@ impl Parameters {
     }
 
     /// The value of a parameter. Empty if it is absent.
-    fn text(&self, name: &str) -> &str {
+    pub(super) fn text(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
 
     /// Everything but `false` and `0` is true, also an empty value, as in the API server.
-    fn flag(&self, name: &str) -> Option<bool> {
+    pub(super) fn flag(&self, name: &str) -> Option<bool> {
         self.0.get(name).map(|value| !value.eq_ignore_ascii_case("false") && value != "0")
     }
 
     /// The resource version. `None` if the client has none: `0` means any.
-    fn version(&self) -> Result<Option<Revision>, KubernetesStatus> {
+    pub(super) fn version(&self) -> Result<Option<Revision>, KubernetesStatus> {
         let text = self.text("resourceVersion");
         if text.is_empty() {
             return Ok(None);

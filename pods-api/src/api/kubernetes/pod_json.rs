@@ -75,7 +75,7 @@ impl PodJson {
 
 /// Writes an object. Escapes the line separators of Unicode as the API server does, because some clients split the
 /// events of a watch at them.
-fn text_of(object: Map<String, Value>) -> String {
+pub(super) fn text_of(object: Map<String, Value>) -> String {
     let text = Value::Object(object).to_string();
     if text.is_ascii() { text } else { text.replace('\u{2028}', r"\u2028").replace('\u{2029}', r"\u2029") }
 }

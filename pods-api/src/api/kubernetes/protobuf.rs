@@ -1,11 +1,10 @@
-//! Writes pods as protobuf, for clients that accept no JSON.
+//! Writes pods as protobuf.
 //!
 //! An object is in an envelope that names its type: a magic number, and then a `runtime.Unknown`. An event of a watch is
 //! its length, and then a `WatchEvent` that contains such an object.
 
 use bytes::Bytes;
 
-use super::pod_json::Dialect;
 use super::served_pod::ServedPod;
 use super::status::KubernetesStatus;
 use crate::pod::Revision;
@@ -15,10 +14,9 @@ use crate::wire::{Mask, encode_pod, number, parse_json};
 pub(super) const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
 pub(super) const WATCH_MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 
-/// Encodes the fields of a pod that are in `visible`. The metadata is that of the pod's JSON, so that both forms agree.
+/// Encodes the fields of a pod that are in `visible`.
 pub(super) fn pod(pod: &ServedPod, visible: &Mask) -> Vec<u8> {
-    let json = pod.json(visible, Dialect::ApiServer);
-    let mut encoded = from_json(&[b"{", json.metadata(), b"}"].concat()).to_vec();
+    let mut encoded = pod.encoded_metadata(visible).to_vec();
     let stored = pod.record.projection(visible);
     for number in [number::POD_SPEC, number::POD_STATUS] {
         values_of(&stored, number).for_each(|value| put_length_field(&mut encoded, number, value));

@@ -1,10 +1,15 @@
 //! A pod as the requests of this module share it.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+
+use bytes::Bytes;
 
 use super::pod_json::{Dialect, PodJson};
+use super::protobuf;
 use crate::pod::{MaskCache, Record, Revision};
 use crate::wire::Mask;
+
+static METADATA: LazyLock<Mask> = LazyLock::new(|| Mask::parse("metadata").expect("pods have metadata"));
 
 /// One state of a pod, and its JSON once a client has asked for it.
 #[derive(Debug)]
@@ -13,16 +18,31 @@ pub(super) struct ServedPod {
     pub(super) revision: Revision,
     /// The JSON by the fields that callers may see, for each [`Dialect`].
     json: [MaskCache<PodJson>; 2],
+    /// The metadata as protobuf, by the same fields. The rest of a pod is sent as it is stored.
+    encoded_metadata: MaskCache<Bytes>,
 }
 
 impl ServedPod {
     pub(super) fn new(record: Arc<Record>, revision: Revision) -> Self {
-        Self { record, revision, json: Default::default() }
+        Self { record, revision, json: Default::default(), encoded_metadata: MaskCache::default() }
     }
 
     /// The JSON text with the fields in `visible`. Made for the first client that needs it.
     pub(super) fn json(&self, visible: &Mask, dialect: Dialect) -> PodJson {
         let make = || PodJson::new(&self.record, self.revision, visible, dialect);
         self.json[dialect as usize].get_or_make(visible, make)
+    }
+
+    /// An encoded pod that has only the metadata in `visible`. It is made from JSON, so that both forms agree.
+    pub(super) fn encoded_metadata(&self, visible: &Mask) -> Bytes {
+        self.encoded_metadata.get_or_make(visible, || {
+            let json = PodJson::new(
+                &self.record,
+                self.revision,
+                &visible.intersection(&METADATA),
+                Dialect::ApiServer,
+            );
+            protobuf::from_json(&[b"{", json.metadata(), b"}"].concat())
+        })
     }
 }

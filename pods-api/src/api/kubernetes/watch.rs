@@ -19,10 +19,10 @@ use crate::pod::{ChangeKind, Revision};
 use crate::service::Selection;
 
 /// How often a client that understands bookmarks gets one while there are no events for it.
-const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long a watch takes at most. Clients ask for 5 to 10 minutes.
-const MAX_DURATION: Duration = Duration::from_secs(3600);
+pub(super) const MAX_DURATION: Duration = Duration::from_secs(3600);
 
 /// An open watch.
 #[derive(Debug)]

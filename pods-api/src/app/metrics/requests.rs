@@ -6,7 +6,7 @@ use std::fmt;
 use super::Scrape;
 use crate::access::{Resource, Scope, Shares};
 use crate::api::grpc::{Api, Method, RequestCounters};
-use crate::api::kubernetes::KubernetesRequestCounters;
+use crate::api::kubernetes::{Agents, AnswerPlace, KubernetesRequestCounters};
 use crate::service::{RefusalLog, RefusalReason};
 
 /// Requests by status code: the kubelet's metrics, and ours for podsapi.v1.Node.
@@ -62,6 +62,27 @@ pub(crate) fn kubernetes_requests(
         "pods_api_kubernetes_requests",
         "Answered requests of the Kubernetes API, by kind and HTTP status; a watch that expires counts again, as 410",
         answered,
+    )
+}
+
+/// Requests of pods with the label `pods-api/view`.
+pub(crate) fn agents(scrape: &mut Scrape<'_>, agents: Option<&Agents>) -> fmt::Result {
+    let accounts = agents.map(Agents::traffic).unwrap_or_default();
+    let samples = || {
+        accounts.iter().flat_map(|(account, traffic)| {
+            let labels = |place: AnswerPlace| [("account", account.as_str()), ("answer", place.as_str())];
+            AnswerPlace::ALL.map(labels).into_iter().zip(traffic)
+        })
+    };
+    scrape.counters(
+        "pods_api_agent_requests",
+        "Requests of pods with the label pods-api/view, by service account, and answered here or forwarded",
+        samples().map(|(labels, traffic)| (labels, traffic.requests)),
+    )?;
+    scrape.counters(
+        "pods_api_agent_sent_bytes",
+        "Bytes in the bodies of the responses to these requests",
+        samples().map(|(labels, traffic)| (labels, traffic.bytes)),
     )
 }
 

@@ -1,5 +1,6 @@
 //! The Kubernetes API as its clients see it, at the UNIX socket and at TCP addresses.
 
+mod agents;
 pub(crate) mod client;
 mod compatibility;
 pub(crate) mod informers;

@@ -21,7 +21,7 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, Stream
 
 use super::client::{Response, exchange, get};
 use super::{OTHER, WEB, manifest, setup};
-use crate::harness::{Server, TIMEOUT, binary, eventually, stderr, succeed};
+use crate::harness::{Server, Setup, TIMEOUT, binary, eventually, stderr, succeed};
 use crate::runtime::node::executor;
 
 /// A cluster whose API server has the keys of tokens, and a pods-api that serves agents over TLS.
@@ -35,27 +35,37 @@ pub(super) struct TlsServer {
 
 impl TlsServer {
     pub(super) fn start(arguments: &[&str]) -> Self {
-        let (issuer, files) = (TokenIssuer::new("k1"), tempfile::tempdir().unwrap());
+        let issuer = TokenIssuer::new("k1");
         let api_server = TokenApiServer::start(&[&issuer]);
+        let setup = setup().arguments(arguments).manifest("web.json", &manifest(WEB, "web", "a"));
+        let tls = Self::with_api_server(&api_server.url(), issuer, setup);
+        Self { api_server: Some(api_server), ..tls }
+    }
+
+    /// Starts a server whose API server has the key of `issuer`, and belongs to the test.
+    pub(super) fn with_api_server(url: &str, issuer: TokenIssuer, setup: Setup) -> Self {
+        let files = tempfile::tempdir().unwrap();
         let path = |name: &str| files.path().join(name);
         fs::write(path("own-token"), issuer.token("pods-api")).unwrap();
         let kubeconfig = json!({
-            "clusters": [{"name": "c", "cluster": {"server": api_server.url()}}],
+            "clusters": [{"name": "c", "cluster": {"server": url}}],
             "users": [{"name": "u", "user": {"tokenFile": path("own-token")}}],
             "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
             "current-context": "x",
         });
         fs::write(path("api-server"), kubeconfig.to_string()).unwrap();
-        let server = setup()
+        let server = setup
             .argument("--kubernetes-listen=127.0.0.1:0")
             .argument(&format!("--state-dir={}", path("state").display()))
             .argument(&format!("--kubeconfig={}", path("api-server").display()))
-            .arguments(arguments)
-            .manifest("web.json", &manifest(WEB, "web", "a"))
             .start();
-        let tls = Self { server, issuer, api_server: Some(api_server), files };
+        let tls = Self { server, issuer, api_server: None, files };
         eventually("the files for agents", TIMEOUT, || tls.agent_file("kubeconfig").exists().then_some(()));
         tls
+    }
+
+    pub(super) fn state_directory(&self) -> PathBuf {
+        self.files.path().join("state")
     }
 
     /// A file of the directory that agents mount.
@@ -198,7 +208,7 @@ fn watch_over_tcp_is_listed_with_its_address() {
 #[test]
 fn user_of_the_server_gets_a_ready_configuration() {
     let mut tls = TlsServer::start(&[]);
-    let state = tls.files.path().join("state");
+    let state = tls.state_directory();
     let print = || binary().args(["kubeconfig", "--state-dir"]).arg(&state).output().unwrap();
     let printed = print();
     assert_eq!(stderr(&printed), "");

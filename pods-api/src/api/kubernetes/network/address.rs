@@ -5,6 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Body;
+use http::Request;
+use hyper::body::Incoming;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -18,6 +21,7 @@ use super::new_connections::{Identified, NewConnections, max_new_connections};
 use super::status::AddressStatus;
 use super::tls::TlsSession;
 use crate::access::Peer;
+use crate::api::kubernetes::agents::Agents;
 use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::connection;
 use crate::api::kubernetes::server::{ACCEPT_RETRY_DELAY, Sockets, stopped};
@@ -36,6 +40,8 @@ pub struct NetworkAddress {
     /// `None` if callers are anonymous, and the traffic is not encrypted.
     tls: Option<Arc<TlsSecurity>>,
     status: Arc<AddressStatus>,
+    /// `None` if the label of a pod has no effect here.
+    agents: Option<Arc<Agents>>,
 }
 
 /// Encrypts the traffic, and identifies callers by their tokens.
@@ -66,7 +72,16 @@ impl NetworkAddress {
             files,
         };
         let status = Arc::new(AddressStatus::new(format!("https://{address}"), missing_rights));
-        Ok(Self { address, tls: Some(Arc::new(tls)), status })
+        Ok(Self { address, tls: Some(Arc::new(tls)), status, agents: None })
+    }
+
+    /// Also serves pods that have the label `pods-api/view`. Only for an address with TLS.
+    pub(crate) fn with_agents(self, agents: Agents) -> Self {
+        Self { agents: Some(Arc::new(agents)), ..self }
+    }
+
+    pub(crate) fn agents(&self) -> Option<Arc<Agents>> {
+        self.agents.clone()
     }
 
     /// Serves every process of this machine at a port, without encryption. Access rules for unknown callers apply.
@@ -74,7 +89,7 @@ impl NetworkAddress {
     pub fn without_tls(port: u16) -> Self {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let status = Arc::new(AddressStatus::new(format!("http://{address}"), Arc::default()));
-        Self { address, tls: None, status }
+        Self { address, tls: None, status, agents: None }
     }
 
     /// Whether clients can connect.
@@ -85,6 +100,9 @@ impl NetworkAddress {
     /// Accepts connections until the server stops, and then waits for their end.
     pub(in crate::api::kubernetes) async fn serve(self, api: Arc<KubernetesApi>, sockets: Sockets) {
         let mut connections = JoinSet::new();
+        if let Some(agents) = self.agents() {
+            connections.spawn(agents.run(stopped(sockets.clone())));
+        }
         tokio::select! {
             () = stopped(sockets.clone()) => {}
             () = self.accept(&api, &sockets, &mut connections) => {}
@@ -121,8 +139,13 @@ impl NetworkAddress {
             match &self.tls {
                 Some(tls) => {
                     let identified = Identified::default();
-                    let serve =
-                        tls.clone().serve(api.clone(), socket, client, identified.clone(), sockets.clone());
+                    let serve = tls.clone().serve(
+                        (api.clone(), self.agents()),
+                        socket,
+                        client,
+                        identified.clone(),
+                        sockets.clone(),
+                    );
                     if let Some(evicted) = new.add(connections.spawn(serve), client.ip(), identified) {
                         api.service.refusals.report_evicted(evicted);
                     }
@@ -173,13 +196,13 @@ impl TlsSecurity {
     /// certificate. Ignores other errors of the connection, because only the client can cause them.
     async fn serve(
         self: Arc<Self>,
-        api: Arc<KubernetesApi>,
+        (api, agents): (Arc<KubernetesApi>, Option<Arc<Agents>>),
         socket: TcpStream,
         client: SocketAddr,
         identified: Identified,
         sockets: Sockets,
     ) {
-        let session = TlsSession::new(&api, &self.authenticator, client, &identified);
+        let session = TlsSession::new(&api, agents.as_ref(), &self.authenticator, client, &identified);
         let serve = async {
             if is_plain_http(&socket).await {
                 let _ = reject_plain_http(socket).await;
@@ -187,7 +210,7 @@ impl TlsSecurity {
             }
             match self.acceptor.accept(socket).await {
                 Ok(socket) => {
-                    let answer = |request| session.answer(request);
+                    let answer = |request: Request<Incoming>| session.answer(request.map(Body::new));
                     connection::serve_requests(socket, connection::IDLE_TIMEOUT, answer, stopped(sockets))
                         .await;
                 }

@@ -66,9 +66,9 @@ impl ClientFiles {
         let for_host = kubeconfig(server, authority, &format!("token: {host_token}"));
         let results = [
             self.create_directory().map_err(|error| in_file(&self.agents, &error)),
-            update(&self.agents, AUTHORITY, authority, 0o644),
-            update(&self.agents, KUBECONFIG, &for_pods, 0o644),
-            update(&self.state, KUBECONFIG, &for_host, 0o600),
+            update_file(&self.agents, AUTHORITY, authority, 0o644),
+            update_file(&self.agents, KUBECONFIG, &for_pods, 0o644),
+            update_file(&self.state, KUBECONFIG, &for_host, 0o600),
         ];
         results.into_iter().collect()
     }
@@ -115,7 +115,13 @@ impl FilesProblem {
     }
 }
 
-fn update(directory: &Path, name: &str, text: &str, mode: u32) -> io::Result<()> {
+/// Writes a file unless it is current.
+pub(in crate::api::kubernetes) fn update_file(
+    directory: &Path,
+    name: &str,
+    text: &str,
+    mode: u32,
+) -> io::Result<()> {
     let path = directory.join(name);
     if has_mode(&path, mode) && fs::read(&path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());

@@ -16,5 +16,6 @@ mod tls;
 pub use address::NetworkAddress;
 pub use certificates::{CertificateAuthority, CertificateError};
 pub use client_files::ClientFiles;
+pub(super) use client_files::update_file;
 pub(crate) use new_connections::max_new_connections;
 pub use status::AddressStatus;

@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderValue, Request, Response, header};
 
 use super::new_connections::Identified;
 use crate::access::Peer;
+use crate::api::kubernetes::agents::{Agent, Agents};
 use crate::api::kubernetes::answer::{KubernetesApi, error_response};
 use crate::api::kubernetes::connection::closing;
 use crate::api::kubernetes::counters::RequestKind;
@@ -20,6 +21,7 @@ use crate::service::{Caller, ConnectionShare, Refusal, Service};
 /// A TLS connection. Every request has a token, because tokens expire.
 pub(super) struct TlsSession<'a> {
     api: &'a KubernetesApi,
+    agents: Option<&'a Arc<Agents>>,
     authenticator: &'a Authenticator,
     /// The address of the client.
     address: SocketAddr,
@@ -40,26 +42,41 @@ struct Unidentified {
 impl<'a> TlsSession<'a> {
     pub(super) fn new(
         api: &'a KubernetesApi,
+        agents: Option<&'a Arc<Agents>>,
         authenticator: &'a Authenticator,
         address: SocketAddr,
         identified: &'a Identified,
     ) -> Self {
-        Self { api, authenticator, address, identified, caller: Mutex::default() }
+        Self { api, agents, authenticator, address, identified, caller: Mutex::default() }
     }
 
-    /// Answers a request. The connection stays open only for a caller that a rule admits.
-    pub(super) async fn answer<B>(&self, request: Request<B>) -> Response<Body> {
-        let request = request.map(drop);
+    /// Answers a request. The connection stays open only for an agent, and for a caller that a rule admits.
+    pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
+        let (head, body) = request.into_parts();
+        let request = Request::from_parts(head, ());
         let token = bearer_token(request.headers());
-        let peer = match self.peer(token).await {
-            Ok(peer) => Peer { address: Some(self.address), ..peer },
+        let (peer, agent) = match self.peer(token).await {
+            Ok((peer, token)) => (Peer { address: Some(self.address), ..peer }, self.agent(token.as_ref())),
             Err(failure) => return closing(self.answer_unidentified(&request, token.is_some(), &failure)),
         };
-        match self.caller(peer) {
-            Ok(caller) if self.api.service.is_admitted(&caller) => self.api.answer(&caller, &request),
-            Ok(caller) => closing(self.api.answer(&caller, &request)),
-            Err(refusal) => closing(self.refuse(&refusal.into())),
+        let caller = match self.caller(peer, matches!(agent, Ok(Some(_)))) {
+            Ok(caller) => caller,
+            Err(refusal) => return closing(self.refuse(&refusal.into())),
+        };
+        match (agent, self.agents) {
+            (Ok(Some(agent)), Some(agents)) => {
+                agents.answer(self.api, (&caller, &agent), request.map(|()| body)).await
+            }
+            _ if self.api.service.is_admitted(&caller) => self.api.answer(&caller, &request),
+            (Err(wrong_label), _) => closing(self.refuse(&wrong_label)),
+            _ => closing(self.api.answer(&caller, &request)),
         }
+    }
+
+    /// Returns the agent to which a verified token belongs.
+    fn agent(&self, token: Option<&ServiceAccountToken<'_>>) -> Result<Option<Agent>, KubernetesStatus> {
+        let Some((agents, token)) = self.agents.zip(token) else { return Ok(None) };
+        agents.identify(token, &self.api.service.store.load(), self.address.ip())
     }
 
     /// Answers a request whose caller is not known.
@@ -92,15 +109,16 @@ impl<'a> TlsSession<'a> {
         response
     }
 
-    /// Returns the caller of a request. If a rule admits the caller, its share counts the connection from now on.
+    /// Returns the caller of a request. If it is an agent or a rule admits it, its share counts the connection from now on.
     /// Otherwise the connection remains a new one, which the server closes when it needs room.
-    fn caller(&self, peer: Peer) -> Result<Arc<Caller>, Refusal> {
+    fn caller(&self, peer: Peer, is_agent: bool) -> Result<Arc<Caller>, Refusal> {
         let service = &self.api.service;
         let mut current = self.caller.lock().unwrap_or_else(PoisonError::into_inner);
         let (caller, share) = match &mut *current {
-            Some(known) if known.0.peer == peer => known,
+            Some(known) if known.0.peer == peer && (is_agent || !known.0.is_admitted_by_label()) => known,
             current => {
-                let caller = Arc::new(service.caller(peer));
+                let caller =
+                    Arc::new(if is_agent { service.labelled_caller(peer) } else { service.caller(peer) });
                 if !service.is_admitted(&caller) {
                     return Ok(caller);
                 }
@@ -115,8 +133,11 @@ impl<'a> TlsSession<'a> {
         Ok(caller.clone())
     }
 
-    /// Returns the peer to which the token of a request belongs.
-    async fn peer(&self, token: Option<&str>) -> Result<Peer, Unidentified> {
+    /// Returns the peer to which the token of a request belongs, and the verified token if it is that of a pod.
+    async fn peer<'t>(
+        &self,
+        token: Option<&'t str>,
+    ) -> Result<(Peer, Option<ServiceAccountToken<'t>>), Unidentified> {
         let without_pod = |status| Unidentified { status, claimed: None };
         let token = token.ok_or_else(|| {
             without_pod(KubernetesStatus::unauthorized(
@@ -126,12 +147,12 @@ impl<'a> TlsSession<'a> {
         if self.authenticator.is_host_token(token) {
             // The token is in a file that only this user can read.
             let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
-            return Ok(Peer::on_host(user.as_raw(), group.as_raw()));
+            return Ok((Peer::on_host(user.as_raw(), group.as_raw()), None));
         }
         let token = ServiceAccountToken::read(token, SystemTime::now());
         let token = token.map_err(|error| without_pod(error.into()))?;
         match self.verify(&token).await {
-            Ok(()) => Ok(Peer::of_pod(token.pod)),
+            Ok(()) => Ok((Peer::of_pod(token.pod.clone()), Some(token))),
             Err(status) => Err(Unidentified { status, claimed: Some(token.pod) }),
         }
     }

@@ -17,4 +17,5 @@ mod token;
 pub use authenticator::{ApiServerConnection, Authenticator, ConnectApiServer};
 pub use cluster_keys::ClusterKeys;
 pub(crate) use rights::MissingRights;
+pub(crate) use token::TokenAccount;
 pub use token::{ServiceAccountToken, TokenError};

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::HeaderValue;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -27,6 +28,15 @@ pub struct ServiceAccountToken<'a> {
     pub(super) signature: Vec<u8>,
     /// The pod that the token names.
     pub pod: PodUid,
+    pub(crate) account: Option<TokenAccount>,
+}
+
+/// The service account that a token names.
+#[derive(Debug)]
+pub(crate) struct TokenAccount {
+    pub(crate) uid: String,
+    /// `NAMESPACE/NAME`.
+    pub(crate) name: String,
 }
 
 /// Why a token does not identify its sender.
@@ -82,6 +92,18 @@ impl<'a> ServiceAccountToken<'a> {
         Ok(token)
     }
 
+    /// The value of the header `Authorization` for this token.
+    pub(crate) fn header(&self) -> Option<HeaderValue> {
+        let mut value = HeaderValue::try_from(format!("Bearer {}", self.text)).ok()?;
+        value.set_sensitive(true);
+        Some(value)
+    }
+
+    pub(crate) fn expires_at(&self) -> SystemTime {
+        // The limit keeps the sum from overflowing.
+        SystemTime::UNIX_EPOCH + Duration::from_secs(self.expires.min(1 << 40))
+    }
+
     /// Returns the token and the time at which it becomes valid.
     fn parse(text: &'a str) -> Option<(Self, u64)> {
         let (signed, signature) = text.rsplit_once('.')?;
@@ -100,9 +122,18 @@ impl<'a> ServiceAccountToken<'a> {
             expires: claims["exp"].as_u64()?,
             signature: URL_SAFE_NO_PAD.decode(signature).ok()?,
             pod: PodUid::from(claims["kubernetes.io"]["pod"]["uid"].as_str()?),
+            account: TokenAccount::in_claims(&claims["kubernetes.io"]),
         };
         let begins = claims.get("nbf").map_or(Some(0), Value::as_u64)?;
         Some((token, begins))
+    }
+}
+
+impl TokenAccount {
+    fn in_claims(claims: &Value) -> Option<Self> {
+        let account = &claims["serviceaccount"];
+        let name = format!("{}/{}", claims["namespace"].as_str()?, account["name"].as_str()?);
+        Some(Self { uid: account["uid"].as_str()?.to_owned(), name })
     }
 }
 

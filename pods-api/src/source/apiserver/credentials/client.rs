@@ -27,10 +27,20 @@ use super::configuration::Configuration;
 use super::proxy::Proxy;
 use super::tls::{self, ClientIdentity, ServerTrust};
 use crate::pod::ArcCell;
+use crate::util::anonymous_client::{AnonymousClient, SendRequest};
 use crate::util::causes;
 
 /// The timeout for connecting, including the TLS handshake. There is no read timeout, because a watch can be silent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The time between two probes of a silent connection. Without them, a forwarded watch would outlast a lost server.
+const KEEPALIVE: Duration = Duration::from_secs(30);
+
+/// The read buffer and the write buffer of a connection without credentials.
+const MAX_BUFFER_BYTES: usize = 64 << 10;
+
+/// How many unused connections without credentials stay open.
+const MAX_IDLE_CONNECTIONS: usize = 16;
 
 /// Opens a connection to the API server or to a proxy, with or without TLS.
 type Connector<Stream> = BoxCloneSyncService<Uri, MaybeHttpsStream<Stream>, BoxError>;
@@ -55,20 +65,7 @@ pub(super) fn create(
     identity: Option<ClientIdentity>,
     origin: Arc<ArcCell<String>>,
 ) -> Result<Client, BoxError> {
-    let tls = tls::client_config(&configuration.trust, identity.as_ref())?;
-    let transport = transport(configuration.proxy.as_ref(), &tls)?;
-    let mut connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
-    if let Some(name) = &configuration.server_name {
-        let name =
-            name.clone().try_into().map_err(|_| format!("tls-server-name {name:?}: not a host name"))?;
-        connector = connector.with_server_name_resolver(FixedServerNameResolver::new(name));
-    }
-    let connector = connector.enable_http1().wrap_connector(transport).map_future(|connecting| async {
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
-        connected.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
-    });
-    let mut http = hyper_util::client::legacy::Client::builder(TokioExecutor::new());
-    let http = http.pool_timer(TokioTimer::new()).build(Connector::new(connector));
+    let http = http_builder().build(connector(configuration, identity.as_ref())?);
     let sender = Arc::new(RequestSender { http, configuration: configuration.clone(), identity, origin });
 
     let mut config = Config::new(configuration.server.clone());
@@ -84,10 +81,49 @@ pub(super) fn create(
     Ok(Client::new(service, config.default_namespace))
 }
 
+/// Creates a client that has no certificate, token or password, and impersonates nobody.
+pub(super) fn create_anonymous(configuration: &Configuration) -> Result<AnonymousClient, BoxError> {
+    let mut http = http_builder();
+    http.http1_max_buf_size(MAX_BUFFER_BYTES).pool_max_idle_per_host(MAX_IDLE_CONNECTIONS);
+    let http = http.build::<_, axum::body::Body>(connector(configuration, None)?);
+    let send = SendRequest::new(http.map_err(|error| causes::with_causes(&error)));
+    Ok(AnonymousClient::new(configuration.server.clone(), send, &configuration.trust.authorities()))
+}
+
+fn http_builder() -> hyper_util::client::legacy::Builder {
+    let mut http = hyper_util::client::legacy::Client::builder(TokioExecutor::new());
+    http.pool_timer(TokioTimer::new());
+    http
+}
+
+/// Returns the connector for the API server.
+fn connector(
+    configuration: &Configuration,
+    identity: Option<&ClientIdentity>,
+) -> Result<Connector<MaybeHttpsStream<TcpIo>>, BoxError> {
+    let tls = tls::client_config(&configuration.trust, identity)?;
+    let transport = transport(configuration.proxy.as_ref(), &tls)?;
+    let mut connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+    if let Some(name) = &configuration.server_name {
+        let name =
+            name.clone().try_into().map_err(|_| format!("tls-server-name {name:?}: not a host name"))?;
+        connector = connector.with_server_name_resolver(FixedServerNameResolver::new(name));
+    }
+    let connector = connector.enable_http1().wrap_connector(transport).map_future(|connecting| async {
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
+        connected.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+    });
+    Ok(Connector::new(connector))
+}
+
 /// Returns the connector for a stream to the API server, over which TLS then runs.
 fn transport(proxy: Option<&Proxy>, tls: &ClientConfig) -> Result<Connector<TcpIo>, BoxError> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_keepalive(Some(KEEPALIVE));
+    tcp.set_keepalive_interval(Some(KEEPALIVE));
+    tcp.set_keepalive_retries(Some(2));
     let Some(proxy) = proxy else {
         return Ok(Connector::new(tcp.map_response(MaybeHttpsStream::Http).map_err(BoxError::from)));
     };

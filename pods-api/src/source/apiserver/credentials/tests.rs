@@ -315,3 +315,25 @@ fn error_in_a_kubeconfig_has_the_line_and_no_secret() {
         assert!(error.contains("line "), "{error}");
     }
 }
+
+#[tokio::test]
+async fn anonymous_client_has_no_credentials_of_the_kubeconfig() {
+    let server = ApiServer::start(Ipv4Addr::LOCALHOST.into()).await.unwrap();
+    let root = TempDir::new().unwrap();
+    let ClientCertificate { certificate, key } = server.issue("system:node:n1");
+    write(&root, "client.pem", certificate + &key);
+    write(
+        &root,
+        "config",
+        kubeconfig(&server, "client-certificate: client.pem, client-key: client.pem, token: own"),
+    );
+    let discovery = Discovery { kubeconfig: Some(root.path().join("config")), ..discovery(&root) };
+    let mut credentials = Credentials::find(&discovery).unwrap();
+    assert_eq!(ask(&mut credentials).await, "connection 1: user system:node:n1, token own");
+
+    let client = credentials.anonymous_client().unwrap();
+    assert_eq!(*client.authorities, server.authority());
+    let response = client.send(http::Request::new(axum::body::Body::empty())).await.unwrap();
+    let body = axum::body::to_bytes(axum::body::Body::new(response.into_body()), usize::MAX).await.unwrap();
+    assert_eq!(body, "connection 2: user -, token -");
+}

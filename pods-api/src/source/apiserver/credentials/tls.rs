@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use kube_client::Config;
 use kube_client::client::ConfigExt as _;
 use rustls_pki_types::pem::PemObject as _;
@@ -56,6 +58,18 @@ impl Pem {
     /// Reads something from the first certificate.
     pub(super) fn inspect<T>(&self, read: impl FnOnce(&X509Certificate<'_>) -> Option<T>) -> Option<T> {
         read(&X509Certificate::from_der(self.certificates().first()?).ok()?.1)
+    }
+}
+
+impl ServerTrust {
+    /// The certificates of the authorities as PEM, without anything else that their file has, such as a key.
+    pub(super) fn authorities(&self) -> String {
+        let Self::Authorities(pem) = self else { return String::new() };
+        let section = |certificate: &CertificateDer<'_>| {
+            let lines: Vec<_> = certificate.chunks(48).map(|line| BASE64.encode(line)).collect();
+            format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
+        };
+        pem.certificates().iter().map(section).collect()
     }
 }
 

@@ -1,0 +1,148 @@
+//! Which pods are agents, with their views and service accounts.
+//!
+//! The first request of a pod fixes its view, because the resource versions of one view mean nothing in the other.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
+
+use http::HeaderValue;
+use serde::{Deserialize, Serialize};
+
+use super::account::Account;
+use super::saved_file::{SavedFile, shared_values};
+use super::{VIEW_LABEL, lock};
+use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::kubernetes::tokens::ServiceAccountToken;
+use crate::pod::{NodeName, Snapshot};
+use crate::wire::number;
+use crate::wire::varint::text_of;
+
+/// Which pods an agent gets if it asks for all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum AgentView {
+    /// Those of this node.
+    Node,
+    /// Those of the cluster.
+    Cluster,
+}
+
+/// The sender of a request.
+#[derive(Clone)]
+pub(in crate::api::kubernetes) struct Agent {
+    pub(super) view: AgentView,
+    pub(super) node: NodeName,
+    pub(super) account: Arc<Account>,
+    /// The header with its verified token.
+    pub(super) authorization: HeaderValue,
+    pub(super) token_expires: SystemTime,
+    pub(super) address: IpAddr,
+}
+
+/// The agents of this node, and their accounts.
+pub(super) struct Accounts {
+    /// Locked for each request with a pod's token, and for a report.
+    known: Mutex<KnownAgents>,
+    pub(super) file: SavedFile,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct KnownAgents {
+    /// By the UID of the pod.
+    pods: BTreeMap<String, KnownPod>,
+    #[serde(with = "shared_values")]
+    accounts: Vec<Arc<Account>>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct KnownPod {
+    view: AgentView,
+    account_uid: String,
+}
+
+impl Accounts {
+    pub(super) fn load(state_directory: &Path) -> Self {
+        let file = SavedFile::new(state_directory, "agents");
+        Self { known: Mutex::new(file.load()), file }
+    }
+
+    /// Returns the agent that has sent a verified token. `None` if its pod is no agent.
+    ///
+    /// # Errors
+    /// The label has an unknown value.
+    pub(super) fn identify(
+        &self,
+        token: &ServiceAccountToken<'_>,
+        pods: &Snapshot,
+        address: IpAddr,
+    ) -> Result<Option<Agent>, KubernetesStatus> {
+        let (Some(pod), Some(claimed), Some(authorization)) =
+            (pods.get(token.pod.as_str()), &token.account, token.header())
+        else {
+            return Ok(None);
+        };
+        let mut known = lock(&self.known);
+        let view = match (known.pods.get(token.pod.as_str()), pod.labels().get(VIEW_LABEL)) {
+            (Some(fixed), _) => fixed.view,
+            (None, None) => return Ok(None),
+            (None, Some(label)) => {
+                let view = AgentView::parse(label)?;
+                known.pods.insert(token.pod.to_string(), KnownPod { view, account_uid: claimed.uid.clone() });
+                known.keep_only(pods);
+                self.file.mark_changed();
+                view
+            }
+        };
+        let account = known.accounts.iter().find(|account| account.uid == claimed.uid).cloned();
+        let account = account.unwrap_or_else(|| {
+            let new = Arc::new(Account::new(claimed));
+            known.accounts.push(new.clone());
+            new
+        });
+        Ok(Some(Agent {
+            view,
+            // The pod knows the name better than this server, which can start with the host name.
+            node: text_of(pod.view().spec, number::SPEC_NODE_NAME).into(),
+            account,
+            authorization,
+            token_expires: token.expires_at(),
+            address,
+        }))
+    }
+
+    pub(super) fn contains(&self, account_uid: &str) -> bool {
+        lock(&self.known).accounts.iter().any(|account| account.uid == account_uid)
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Account>> {
+        lock(&self.known).accounts.clone()
+    }
+
+    pub(super) async fn keep_saved(&self, stopped: impl Future<Output = ()>) {
+        self.file.keep_saved(|| lock(&self.known).clone(), stopped).await;
+    }
+}
+
+impl KnownAgents {
+    /// Drops the pods that have left the node, and the accounts without a pod.
+    fn keep_only(&mut self, current: &Snapshot) {
+        let Self { pods, accounts } = self;
+        pods.retain(|uid, _| current.get(uid).is_some());
+        accounts.retain(|account| pods.values().any(|pod| pod.account_uid == account.uid));
+    }
+}
+
+impl AgentView {
+    fn parse(label: &str) -> Result<Self, KubernetesStatus> {
+        match label {
+            "node" => Ok(Self::Node),
+            "cluster" => Ok(Self::Cluster),
+            other => Err(KubernetesStatus::forbidden(format!(
+                "the label {VIEW_LABEL} of this pod is {other:?}; set it to node or cluster"
+            ))),
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Bodies of the responses to agents.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use axum::body::Body;
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use http_body::{Frame, SizeHint};
+use tokio::task::JoinSet;
+
+use super::account::{Account, AnswerPlace};
+
+/// Counts the bytes of a body in the traffic of an account.
+pub(super) struct CountedBody {
+    pub(super) body: Body,
+    pub(super) account: Arc<Account>,
+    pub(super) place: AnswerPlace,
+    /// What the response uses of the caller's share. It is dropped with the body.
+    pub(super) _held: Box<dyn Send>,
+}
+
+impl http_body::Body for CountedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        if let Some(data) = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
+            self.account.count_bytes(self.place, data.len());
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// Ends a body when `end` completes. That runs in a task, so a client that does not read cannot delay it.
+pub(super) fn ending_with(body: Body, end: impl Future<Output = ()> + Send + 'static) -> Body {
+    // Dropping the set aborts the task.
+    let mut task = JoinSet::new();
+    task.spawn(end);
+    Body::from_stream(body.into_data_stream().take_until(async move { task.join_next().await }))
+}

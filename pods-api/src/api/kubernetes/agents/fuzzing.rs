@@ -1,0 +1,63 @@
+//! Gives arbitrary bytes to the parsers of this module, for the fuzz targets and a test. A function panics if a rule is
+//! broken.
+
+use http::{HeaderValue, Request};
+
+use super::accounts::AgentView;
+use super::forward::request_head;
+use super::objects::{ObjectCopies, apply_event};
+use super::route::{Route, RouteContext};
+
+/// Routes a request. Its lines are the method, the target, and headers.
+pub fn route_request(text: &str) {
+    let mut lines = text.lines();
+    let (Some(method), Some(target)) = (lines.next(), lines.next()) else { return };
+    let mut request = Request::builder().method(method).uri(target);
+    for (name, value) in lines.filter_map(|line| line.split_once(':')) {
+        request = request.header(name, value);
+    }
+    let Ok(request) = request.body(()) else { return };
+    for (view, has_rule) in
+        [(AgentView::Node, false), (AgentView::Cluster, false), (AgentView::Cluster, true)]
+    {
+        let route = Route::of(&request, RouteContext { view, node: &"n1".into(), has_rule });
+        assert!(has_rule || route != Ok(Route::ByRule), "pods are served without a review");
+    }
+    let token = HeaderValue::from_static("Bearer verified");
+    let forwarded = request_head(request, &token, [127, 0, 0, 1].into());
+    assert!(forwarded.headers().get_all("authorization").iter().eq([&token]));
+    assert!(!forwarded.headers().keys().any(|name| name == "host" || name.as_str().starts_with("x-remote-")));
+}
+
+/// Applies each line as an event of a watch.
+pub fn apply_events(text: &[u8]) {
+    let mut copies = ObjectCopies::default();
+    for line in text.split(|byte| *byte == b'\n') {
+        let _ = apply_event(&mut copies, line);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const REQUEST: &str = "(GET|GET|PUT|CONNECT)\n(/api/v1|/api/v1/watch|/apis|http://a)\
+        (/(pods|nodes|namespaces|n1|status|%2e|%2F|%ff|[ -~]{0,2})){0,5}\
+        [?](&(watch|fieldSelector|labelSelector|resourceVersion|continue)=(1|metadata.name%3Dn1|[!-~]{0,4})){0,3}\
+        (\n(accept|upgrade|connection|host|authorization|X-Remote-User):[ -~]{0,12}){0,3}";
+    const EVENTS: &str = r#"(\{"type":"(ADDED|DELETED|BOOKMARK|ERROR|)","object":\{"metadata":(1|\{"name":("a"|"b"|1),"resourceVersion":"-?[0-9]{0,2}"(,"labels":(null|1|\{\}))?\})\}\}\n){0,8}"#;
+
+    proptest! {
+        #[test]
+        fn no_request_breaks_a_rule(request in REQUEST) {
+            route_request(&request);
+        }
+
+        #[test]
+        fn no_event_panics(events in EVENTS) {
+            apply_events(events.as_bytes());
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The objects of one kind, and their last changes. No I/O.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::object::ClusterObject;
+use crate::api::kubernetes::agents::saved_file::shared_values;
+use crate::pod::{NodeName, Revision};
+
+/// The size of the changes that are kept. A watch that needs an older one expires.
+const MAX_HISTORY_BYTES: usize = 2 << 20;
+
+pub(super) type ObjectsByName = OrdMap<String, Arc<ClusterObject>>;
+
+/// The objects.
+#[derive(Debug, Default)]
+pub(in crate::api::kubernetes::agents) struct ObjectCopies {
+    pub(super) state: CopyState,
+    /// The node for which the objects were requested.
+    pub(super) node: String,
+    pub(super) objects: ObjectsByName,
+    /// The objects have all changes up to this version. 0 if there was no list.
+    pub(super) version: Revision,
+    /// Counts how often the objects were replaced. Each replacement expires the open watches.
+    pub(super) replacements: u64,
+    /// The history has all changes after this version.
+    oldest: Revision,
+    history: VecDeque<ObjectChange>,
+    history_bytes: usize,
+}
+
+/// How the objects relate to those of the API server.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) enum CopyState {
+    /// No agent has asked for them.
+    #[default]
+    Unused,
+    /// The first list is under way.
+    Starting,
+    Current,
+    /// The API server is away, so they are the best there is.
+    Kept,
+    /// The API server works, but this server cannot follow it.
+    Failed(String),
+}
+
+/// One change of an object.
+#[derive(Debug)]
+pub(super) struct ObjectChange {
+    pub(super) before: Option<Arc<ClusterObject>>,
+    /// The new state, or the last one of a deleted object. It has the version of the change.
+    pub(super) after: Arc<ClusterObject>,
+    pub(super) is_deleted: bool,
+}
+
+/// The history does not reach back to a version.
+#[derive(Debug)]
+pub(super) struct VersionExpired;
+
+/// The content of the file in the state directory.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct SavedObjects {
+    node: String,
+    version: u64,
+    #[serde(with = "shared_values")]
+    objects: Vec<Arc<ClusterObject>>,
+}
+
+impl ObjectCopies {
+    pub(super) fn restore(SavedObjects { node, version, objects }: SavedObjects) -> Self {
+        let (objects, version) = (by_name(objects), Revision(version));
+        Self { node, objects, version, oldest: version, ..Self::default() }
+    }
+
+    pub(super) fn to_saved(&self) -> SavedObjects {
+        let objects = self.objects.values().cloned().collect();
+        SavedObjects { node: self.node.clone(), version: self.version.0, objects }
+    }
+
+    /// Records that an agent on this node needs the objects. Returns whether it is the first.
+    pub(super) fn start(&mut self, node: &NodeName) -> bool {
+        if self.state != CopyState::Unused {
+            return false;
+        }
+        if self.node != node.as_str() {
+            *self = Self { node: node.to_string(), ..Self::default() };
+        }
+        self.state = CopyState::Starting;
+        true
+    }
+
+    pub(super) fn can_answer(&self) -> bool {
+        self.version != Revision::default() && matches!(self.state, CopyState::Current | CopyState::Kept)
+    }
+
+    /// Stores the result of a list. If nothing has changed, the open watches go on.
+    pub(super) fn replace(&mut self, objects: ObjectsByName, version: Revision) {
+        if self.version == Revision::default() || version < self.version || objects != self.objects {
+            (self.objects, self.oldest, self.history_bytes) = (objects, version, 0);
+            self.history.clear();
+            self.replacements += 1;
+        }
+        self.version = version;
+    }
+
+    /// Stores a change.
+    pub(super) fn change(&mut self, after: Arc<ClusterObject>, is_deleted: bool) {
+        let before = if is_deleted {
+            self.objects.remove(&after.name)
+        } else {
+            self.objects.insert(after.name.clone(), after.clone())
+        };
+        self.version = Revision(after.version);
+        while self.history_bytes > MAX_HISTORY_BYTES
+            && let Some(evicted) = self.history.pop_front()
+        {
+            self.history_bytes -= evicted.after.text_bytes();
+            self.oldest = Revision(evicted.after.version);
+        }
+        self.history_bytes += after.text_bytes();
+        self.history.push_back(ObjectChange { before, after, is_deleted });
+    }
+
+    /// The changes after a version, the oldest first. The version can be newer than the objects.
+    pub(super) fn changes_after(
+        &self,
+        version: Revision,
+    ) -> Result<impl Iterator<Item = &ObjectChange>, VersionExpired> {
+        if version < self.oldest {
+            return Err(VersionExpired);
+        }
+        Ok(self.history.range(self.history.partition_point(|change| change.after.version <= version.0)..))
+    }
+}
+
+pub(super) fn by_name(objects: impl IntoIterator<Item = Arc<ClusterObject>>) -> ObjectsByName {
+    objects.into_iter().map(|object| (object.name.clone(), object)).collect()
+}

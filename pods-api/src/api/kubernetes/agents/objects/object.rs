@@ -1,0 +1,108 @@
+//! A Node or a namespace, and its forms in JSON. No I/O.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::api::kubernetes::pod_json::text_of;
+use crate::pod::Revision;
+use crate::wire::annotations::INITIAL_EVENTS_END;
+
+/// A kind of object that this server copies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::api::kubernetes::agents) enum ObjectKind {
+    Node,
+    Namespace,
+}
+
+/// One state of an object.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ClusterObject {
+    pub(super) name: String,
+    pub(super) version: u64,
+    pub(super) labels: BTreeMap<String, String>,
+    /// The JSON text of the metadata.
+    metadata: String,
+    /// The JSON text after it: the other members, each after a comma, and the closing brace.
+    rest: String,
+}
+
+/// The form of the objects in one response.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ObjectFormat {
+    pub(super) kind: ObjectKind,
+    pub(super) is_only_metadata: bool,
+}
+
+impl ObjectKind {
+    /// The name in paths and in roles.
+    pub(in crate::api::kubernetes::agents) fn resource(self) -> &'static str {
+        match self {
+            Self::Node => "nodes",
+            Self::Namespace => "namespaces",
+        }
+    }
+}
+
+impl ClusterObject {
+    /// Reads an item of a list, or the object of an event. `None` if it is invalid.
+    pub(super) fn read(mut object: Map<String, Value>) -> Option<Self> {
+        let Value::Object(metadata) = object.shift_remove("metadata")? else { return None };
+        object.retain(|name, _| name != "kind" && name != "apiVersion");
+        let labels = metadata.get("labels").map(Option::<BTreeMap<_, _>>::deserialize).transpose().ok()?;
+        Some(Self {
+            name: metadata.get("name")?.as_str()?.to_owned(),
+            version: metadata.get("resourceVersion")?.as_str()?.parse().ok()?,
+            labels: labels.flatten().unwrap_or_default(),
+            metadata: text_of(metadata),
+            rest: if object.is_empty() { "}".to_owned() } else { text_of(object).replacen('{', ",", 1) },
+        })
+    }
+
+    pub(super) fn text_bytes(&self) -> usize {
+        self.metadata.len() + self.rest.len()
+    }
+}
+
+impl ObjectFormat {
+    /// An object of its own.
+    pub(super) fn object(self, object: &ClusterObject) -> String {
+        let (kind, version) = self.kind_and_version();
+        let rest = if self.is_only_metadata { "}" } else { &object.rest };
+        format!(r#"{{"kind":"{kind}","apiVersion":"{version}","metadata":{}{rest}"#, object.metadata)
+    }
+
+    /// An item of a list. As at the API server, only metadata has its type there.
+    pub(super) fn item(self, object: &ClusterObject) -> String {
+        if self.is_only_metadata {
+            return self.object(object);
+        }
+        format!(r#"{{"metadata":{}{}"#, object.metadata, object.rest)
+    }
+
+    /// The text before the items of a list.
+    pub(super) fn list_start(self, revision: Revision) -> String {
+        let (kind, version) = self.kind_and_version();
+        let metadata = json!({"resourceVersion": revision.to_string()});
+        format!(r#"{{"kind":"{kind}List","apiVersion":"{version}","metadata":{metadata},"items":["#)
+    }
+
+    /// The object of a bookmark.
+    pub(super) fn bookmark(self, revision: Revision, ends_initial_events: bool) -> String {
+        let (kind, version) = self.kind_and_version();
+        let mut metadata = json!({"resourceVersion": revision.to_string()});
+        if ends_initial_events {
+            metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
+        }
+        json!({"kind": kind, "apiVersion": version, "metadata": metadata}).to_string()
+    }
+
+    fn kind_and_version(self) -> (&'static str, &'static str) {
+        match self.kind {
+            _ if self.is_only_metadata => ("PartialObjectMetadata", "meta.k8s.io/v1"),
+            ObjectKind::Node => ("Node", "v1"),
+            ObjectKind::Namespace => ("Namespace", "v1"),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+use axum::body::BodyDataStream;
+use futures_util::{FutureExt as _, StreamExt as _};
+use serde_json::{Value, json};
+
+use super::follow::read_list;
+use super::*;
+use crate::api::kubernetes::options::StartAt;
+
+fn namespace(name: &str, version: u64, team: &str) -> Value {
+    let metadata = json!({"name": name, "resourceVersion": version.to_string(), "labels": {"team": team}});
+    json!({"metadata": metadata, "status": {"phase": "Active"}})
+}
+
+fn list(cache: &ObjectCache, version: u64, items: &[Value]) {
+    let text = json!({"metadata": {"resourceVersion": version.to_string()}, "items": items}).to_string();
+    let (objects, version) = read_list(text.as_bytes()).unwrap();
+    cache.copies.send_modify(|copies| copies.replace(objects, version));
+}
+
+fn change(cache: &ObjectCache, kind: &str, object: &Value) {
+    let line = json!({"type": kind, "object": object}).to_string();
+    cache.copies.send_modify(|copies| assert_eq!(apply_event(copies, line.as_bytes()), Ok(true)));
+}
+
+/// The namespaces `a` of the team `red` and `b` of the team `blue`, at version 10.
+fn cache() -> ObjectCache {
+    let cache = ObjectCache::load(ObjectKind::Namespace, tempfile::tempdir().unwrap().path());
+    cache.copies.send_modify(|copies| copies.state = CopyState::Current);
+    list(&cache, 10, &[namespace("a", 3, "red"), namespace("b", 4, "blue")]);
+    cache
+}
+
+fn request(query: ObjectQuery, labels: &str) -> ObjectRequest {
+    ObjectRequest {
+        kind: ObjectKind::Namespace,
+        query,
+        name: None,
+        labels: Selector::parse(labels).unwrap(),
+        not_older_than: Revision(0),
+        is_only_metadata: false,
+    }
+}
+
+async fn answer(cache: &ObjectCache, request: ObjectRequest) -> Option<Value> {
+    let body = cache.answer(request, &"n1".into()).await?;
+    Some(serde_json::from_slice(&axum::body::to_bytes(body, usize::MAX).await.unwrap()).unwrap())
+}
+
+async fn watch(cache: &ObjectCache, start: StartAt, labels: &str) -> BodyDataStream {
+    let query = ObjectQuery::Watch(WatchParameters { start, has_bookmarks: true, timeout: None });
+    cache.answer(request(query, labels), &"n1".into()).await.unwrap().into_data_stream()
+}
+
+/// The events that a watch has now: their types with the resource version, or with the code of an error.
+fn events(watch: &mut BodyDataStream) -> Vec<String> {
+    let describe = |line: Bytes| {
+        let event: Value = serde_json::from_slice(&line).unwrap();
+        let detail = event["object"].get("code").unwrap_or(&event["object"]["metadata"]["resourceVersion"]);
+        format!("{} {detail}", event["type"]).replace('"', "")
+    };
+    std::iter::from_fn(|| watch.next().now_or_never()?.map(|line| describe(line.unwrap()))).collect()
+}
+
+#[tokio::test]
+async fn lists_and_gets_have_the_objects_of_the_api_server() {
+    let cache = cache();
+    let expected = json!({
+        "kind": "NamespaceList", "apiVersion": "v1", "metadata": {"resourceVersion": "10"},
+        "items": [namespace("a", 3, "red"), namespace("b", 4, "blue")],
+    });
+    assert_eq!(answer(&cache, request(ObjectQuery::List, "")).await, Some(expected));
+    let metadata = ObjectRequest { is_only_metadata: true, ..request(ObjectQuery::List, "team!=red") };
+    let item = json!({
+        "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1",
+        "metadata": namespace("b", 4, "blue")["metadata"],
+    });
+    assert_eq!(answer(&cache, metadata).await.unwrap()["items"], json!([item]));
+
+    let get = |name: &str| ObjectRequest { name: Some(name.to_owned()), ..request(ObjectQuery::Get, "") };
+    let object = answer(&cache, get("a")).await.unwrap();
+    assert_eq!((&object["kind"], &object["status"]["phase"]), (&json!("Namespace"), &json!("Active")));
+    assert_eq!(answer(&cache, get("new")).await, None, "the API server answers");
+    let newer = ObjectRequest { not_older_than: Revision(11), ..request(ObjectQuery::List, "") };
+    assert_eq!(answer(&cache, newer).await, None);
+}
+
+#[tokio::test]
+async fn watch_follows_objects_into_and_out_of_its_selector() {
+    let cache = cache();
+    let mut red = watch(&cache, StartAt::AllPods { marks_end: true }, "team=red").await;
+    change(&cache, "MODIFIED", &namespace("b", 11, "red"));
+    change(&cache, "MODIFIED", &namespace("b", 12, "red"));
+    change(&cache, "MODIFIED", &namespace("a", 13, "blue"));
+    change(&cache, "DELETED", &namespace("a", 14, "blue"));
+    change(&cache, "DELETED", &namespace("b", 15, "red"));
+    assert_eq!(
+        events(&mut red),
+        ["ADDED 3", "BOOKMARK 10", "ADDED 11", "MODIFIED 12", "DELETED 13", "DELETED 15"]
+    );
+    assert_eq!(
+        events(&mut watch(&cache, StartAt::After(Revision(13)), "").await),
+        ["DELETED 14", "DELETED 15"]
+    );
+    assert_eq!(events(&mut watch(&cache, StartAt::After(Revision(9)), "").await), ["ERROR 410"]);
+}
+
+#[tokio::test]
+async fn watch_from_a_newer_version_gets_only_later_changes() {
+    let cache = cache();
+    let mut ahead = watch(&cache, StartAt::After(Revision(11)), "").await;
+    change(&cache, "ADDED", &namespace("c", 11, "red"));
+    change(&cache, "ADDED", &namespace("d", 12, "red"));
+    assert_eq!(events(&mut ahead), ["ADDED 12"]);
+}
+
+#[tokio::test]
+async fn new_list_expires_watches_only_if_they_have_missed_something() {
+    let cache = cache();
+    let mut open = watch(&cache, StartAt::Newest, "").await;
+    list(&cache, 20, &[namespace("a", 3, "red"), namespace("b", 4, "blue")]);
+    change(&cache, "ADDED", &namespace("c", 21, "red"));
+    assert_eq!(events(&mut open), ["ADDED 21"]);
+    list(&cache, 30, &[namespace("a", 3, "red")]);
+    assert_eq!(events(&mut open), ["ERROR 410"]);
+}
+
+#[tokio::test]
+async fn watch_that_falls_far_behind_expires() {
+    let cache = cache();
+    let mut slow = watch(&cache, StartAt::Newest, "").await;
+    for version in 11..20 {
+        change(&cache, "MODIFIED", &namespace("a", version, &"x".repeat(1 << 19)));
+    }
+    assert_eq!(events(&mut slow), ["ERROR 410"]);
+}

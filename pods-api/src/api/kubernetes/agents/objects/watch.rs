@@ -1,0 +1,138 @@
+//! A watch of the copies. It is a position in their history, so it keeps no events in memory.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use tokio::sync::watch::Receiver;
+use tokio::time::{Instant, sleep_until};
+
+use super::ObjectRequest;
+use super::copies::{ObjectCopies, ObjectsByName, VersionExpired};
+use crate::api::kubernetes::options::{StartAt, WatchParameters};
+use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::kubernetes::watch::{BOOKMARK_INTERVAL, MAX_DURATION};
+use crate::pod::Revision;
+
+/// An open watch.
+pub(super) struct ObjectWatch {
+    request: ObjectRequest,
+    copies: Receiver<ObjectCopies>,
+    /// [`ObjectCopies::replacements`] at the start.
+    replacements: u64,
+    initial: Option<InitialObjects>,
+    /// After the initial objects, the client has every change up to this version.
+    version: Revision,
+    /// `None` if the client does not understand bookmarks.
+    next_bookmark: Option<Instant>,
+    end: Instant,
+    has_ended: bool,
+}
+
+struct InitialObjects {
+    objects: ObjectsByName,
+    /// The name of the last object that was sent.
+    last: String,
+    marks_end: bool,
+}
+
+impl ObjectWatch {
+    /// Returns `None` if the client needs newer objects than `now`, which is the current value of `copies`.
+    pub(super) fn new(
+        request: ObjectRequest,
+        parameters: WatchParameters,
+        now: &ObjectCopies,
+        copies: Receiver<ObjectCopies>,
+    ) -> Option<Self> {
+        let (initial, version) = match parameters.start {
+            StartAt::AllPods { .. } if now.version < request.not_older_than => return None,
+            StartAt::AllPods { marks_end } => (
+                Some(InitialObjects { objects: now.objects.clone(), last: String::new(), marks_end }),
+                now.version,
+            ),
+            StartAt::Newest => (None, now.version),
+            StartAt::After(version) => (None, version),
+        };
+        Some(Self {
+            request,
+            copies,
+            replacements: now.replacements,
+            initial,
+            version,
+            next_bookmark: parameters.has_bookmarks.then(|| Instant::now() + BOOKMARK_INTERVAL),
+            end: Instant::now()
+                + parameters.timeout.map_or(MAX_DURATION, |timeout| timeout.min(MAX_DURATION)),
+            has_ended: false,
+        })
+    }
+
+    /// Waits for the next event. Returns `None` at the end of the watch.
+    pub(super) async fn next(&mut self) -> Option<Bytes> {
+        if let Some(event) = self.next_initial() {
+            return Some(event);
+        }
+        // If the copies fail, the client's next watch goes to the API server.
+        while !self.has_ended && self.copies.borrow().can_answer() {
+            match self.next_change() {
+                Ok(Some(event)) => return Some(event),
+                Ok(None) => {}
+                Err(VersionExpired) => {
+                    self.has_ended = true;
+                    let status =
+                        KubernetesStatus::expired(format!("too old resource version: {}", self.version));
+                    return Some(event("ERROR", &status.to_json().to_string()));
+                }
+            }
+            tokio::select! {
+                changed = self.copies.changed() => self.has_ended = changed.is_err(),
+                () = sleep_until(self.next_bookmark.map_or(self.end, |next| next.min(self.end))) => {
+                    self.has_ended = Instant::now() >= self.end;
+                    if let Some(next) = &mut self.next_bookmark {
+                        *next = Instant::now() + BOOKMARK_INTERVAL;
+                        return Some(self.bookmark(false));
+                    }
+                }
+            }
+        }
+        None
+    }
+
+    fn next_initial(&mut self) -> Option<Bytes> {
+        let InitialObjects { objects, last, marks_end } = self.initial.as_mut()?;
+        let mut rest = objects.range((Bound::Excluded(last.clone()), Bound::Unbounded));
+        if let Some((name, object)) = rest.find(|(_, object)| self.request.selects(object)) {
+            last.clone_from(name);
+            return Some(event("ADDED", &self.request.format().object(object)));
+        }
+        let marks_end = *marks_end;
+        self.initial = None;
+        marks_end.then(|| self.bookmark(true))
+    }
+
+    fn next_change(&mut self) -> Result<Option<Bytes>, VersionExpired> {
+        let copies = self.copies.borrow_and_update();
+        if copies.replacements != self.replacements {
+            return Err(VersionExpired);
+        }
+        for change in copies.changes_after(self.version)? {
+            let was_selected = change.before.as_ref().is_some_and(|before| self.request.selects(before));
+            let kind = match (was_selected, !change.is_deleted && self.request.selects(&change.after)) {
+                (false, false) => continue,
+                (false, true) => "ADDED",
+                (true, true) => "MODIFIED",
+                (true, false) => "DELETED",
+            };
+            self.version = Revision(change.after.version);
+            return Ok(Some(event(kind, &self.request.format().object(&change.after))));
+        }
+        self.version = self.version.max(copies.version);
+        Ok(None)
+    }
+
+    fn bookmark(&self, ends_initial_events: bool) -> Bytes {
+        event("BOOKMARK", &self.request.format().bookmark(self.version, ends_initial_events))
+    }
+}
+
+fn event(kind: &str, object: &str) -> Bytes {
+    format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n").into()
+}

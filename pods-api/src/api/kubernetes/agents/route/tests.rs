@@ -1,0 +1,112 @@
+use super::*;
+
+/// Describes the route of a request, which is its method, its target and headers, separated by spaces.
+fn route(view: AgentView, has_rule: bool, request: &str) -> String {
+    let mut words = request.split(' ');
+    let mut request = Request::builder().method(words.next().unwrap()).uri(words.next().unwrap());
+    for (name, value) in words.map(|header| header.split_once(':').unwrap()) {
+        request = request.header(name, value);
+    }
+    let context = RouteContext { view, node: &"n1".into(), has_rule };
+    match Route::of(&request.body(()).unwrap(), context) {
+        Ok(Route::Pods(question) | Route::Pod(question, _) | Route::Objects(question, _)) => {
+            let Question { verb, resource, subresource, namespace, name, label_selector, field_selector } =
+                question;
+            let parts = [verb, resource, subresource, &namespace, &name, &label_selector, &field_selector];
+            parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
+        }
+        Ok(other) => format!("{other:?}"),
+        Err(status) => status.code.to_string(),
+    }
+}
+
+#[test]
+fn views_differ_only_in_lists_that_do_not_select_this_node() {
+    for (request, in_node, in_cluster) in [
+        ("GET /api/v1/pods?limit=500", "list pods", "Forward(Request)"),
+        ("GET /api/v1/pods?watch=1", "watch pods", "Forward(WatchOfAllPods)"),
+        ("GET /api/v1/watch/pods", "watch pods", "Forward(WatchOfAllPods)"),
+        ("GET /api/v1/namespaces/shop/pods?labelSelector=a", "list pods shop a", "Forward(Request)"),
+        (
+            "GET /api/v1/pods?fieldSelector=spec.nodeName!%3Dn1",
+            "list pods spec.nodeName!=n1",
+            "Forward(Request)",
+        ),
+        (
+            "GET /api/v1/pods?watch&fieldSelector=spec.nodeName%3Dn2",
+            "watch pods spec.nodeName=n2",
+            "Forward(Watch)",
+        ),
+        (
+            "GET /api/v1/watch/namespaces/shop/pods/web?fieldSelector=a",
+            "watch pods shop web",
+            "Forward(Watch)",
+        ),
+        ("GET /api/v1/pods?continue=abc", "410", "Forward(Request)"),
+    ] {
+        assert_eq!(route(AgentView::Node, false, request), in_node, "{request}");
+        assert_eq!(route(AgentView::Cluster, false, request), in_cluster, "{request}");
+    }
+}
+
+#[test]
+fn other_requests_go_the_same_way_in_both_views() {
+    const TABLE: &str = "GET /api/v1/namespaces accept:application/json;as=Table;v=v1;g=meta.k8s.io";
+    for (request, expected) in [
+        ("GET /api/v1/pods?fieldSelector=spec.nodeName%3Dn1", "list pods spec.nodeName=n1"),
+        ("GET /api/v1/namespaces/shop/pods/web", "get pods shop web"),
+        ("GET /api/v1/namespaces/shop/pods/web/status", "get pods status shop web"),
+        ("GET /api/v1/nodes/n1", "get nodes n1"),
+        ("GET /api/v1/nodes/n1?watch=1", "get nodes n1"),
+        ("GET /api/v1/nodes?watch=1&fieldSelector=metadata.name%3Dn1", "watch nodes n1 metadata.name=n1"),
+        ("GET /api/v1/watch/nodes/n1", "watch nodes n1"),
+        ("GET /api/v1/namespaces?labelSelector=a!%3Db", "list namespaces a!=b"),
+        ("GET /api/v1/watch/namespaces", "watch namespaces"),
+        // The API server counts a namespace as being in itself.
+        ("GET /api/v1/namespaces/shop", "get namespaces shop shop"),
+        ("GET /version", "Discovery"),
+        ("GET /api/v1?timeout=32s", "Discovery"),
+        ("GET /apis/apps/v1", "Discovery"),
+        ("GET /api/v1/nodes", "Forward(Request)"),
+        ("GET /api/v1/nodes/n2", "Forward(Request)"),
+        ("GET /api/v1/nodes/n1/proxy/pods", "Forward(Request)"),
+        ("GET /api/v1/namespaces?fieldSelector=status.phase%3DActive", "Forward(Request)"),
+        ("GET /api/v1/namespaces?fieldSelector=metadata.name!%3Dshop", "Forward(Request)"),
+        ("GET /api/v1/namespaces?continue=abc", "Forward(Request)"),
+        (TABLE, "Forward(Request)"),
+        ("GET /api/v1/namespaces/shop/pods/web/log?follow=true", "Forward(Request)"),
+        ("GET /apis/apps/v1/replicasets?watch=true", "Forward(Watch)"),
+        ("PATCH /api/v1/nodes/n1", "Forward(Request)"),
+        ("DELETE /api/v1/namespaces/shop/pods/web", "Forward(Request)"),
+        ("GET /api/v1/pods impersonate-group:a", "Forward(Request)"),
+        ("GET /api impersonate-user:a", "Forward(Request)"),
+        ("GET /api/v1/services?watch=1 upgrade:websocket", "WebSocketWatch"),
+        ("POST /api/v1/namespaces/shop/pods/web/exec upgrade:SPDY/3.1", "400"),
+        ("CONNECT other.example:443", "400"),
+        ("OPTIONS *", "400"),
+        ("GET /api/%2e%2e/other", "400"),
+    ] {
+        for view in [AgentView::Node, AgentView::Cluster] {
+            assert_eq!(route(view, false, request), expected, "{request}");
+        }
+    }
+}
+
+#[test]
+fn with_a_rule_no_request_for_pods_is_forwarded() {
+    for request in [
+        "GET /api/v1/pods",
+        "GET /pods",
+        "GET /api/v1/%70ods",
+        "GET //api/v1//pods/",
+        "GET /api/v1/namespaces%2Fshop/pods",
+        "GET /api/v1/watch/namespaces/shop/pods",
+        "GET /api/v1/namespaces/shop/pods/web/log",
+        "PATCH /api/v1/namespaces/shop/pods/web",
+        "GET /api/v1/pods impersonate-user:a",
+    ] {
+        assert_eq!(route(AgentView::Cluster, true, request), "ByRule", "{request}");
+    }
+    assert_eq!(route(AgentView::Cluster, true, "GET /api/v1/namespaces"), "list namespaces");
+    assert_eq!(route(AgentView::Cluster, true, "GET /api/v1/services"), "Forward(Request)");
+}

@@ -1,0 +1,109 @@
+//! A JSON file in the state directory that follows a value in memory.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::state::replace_file;
+
+/// The shortest time between two saves.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The pause after a failed save.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// The file.
+pub(super) struct SavedFile {
+    directory: PathBuf,
+    name: &'static str,
+    /// Notified after each change of the value. [`SavedFile::keep_saved`] waits for it.
+    changed: Notify,
+}
+
+impl SavedFile {
+    pub(super) fn new(directory: &Path, name: &'static str) -> Self {
+        Self { directory: directory.to_owned(), name, changed: Notify::new() }
+    }
+
+    /// Reads the file. Returns the default if it is missing or damaged, because the API server has everything again.
+    pub(super) fn load<T: DeserializeOwned + Default>(&self) -> T {
+        let path = self.directory.join(self.name);
+        let loaded = std::fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        loaded.unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(file = %path.display(), %error, "cannot use a saved file; replacing it");
+                self.mark_changed();
+            }
+            T::default()
+        })
+    }
+
+    /// Makes [`SavedFile::keep_saved`] save the value soon.
+    pub(super) fn mark_changed(&self) {
+        self.changed.notify_one();
+    }
+
+    /// Saves the value after each change. When `stopped` completes, saves the last change and returns.
+    pub(super) async fn keep_saved<T: Serialize + Send + 'static>(
+        &self,
+        value: impl Fn() -> T,
+        stopped: impl Future<Output = ()>,
+    ) {
+        let mut stopped = std::pin::pin!(stopped);
+        let mut has_failed = false;
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut stopped => break,
+                () = self.changed.notified() => has_failed = !self.save(value(), has_failed).await,
+            }
+            tokio::select! {
+                () = &mut stopped => break,
+                () = sleep(if has_failed { RETRY_DELAY } else { PAUSE }) => {}
+            }
+        }
+        if self.changed.notified().now_or_never().is_some() {
+            self.save(value(), has_failed).await;
+        }
+    }
+
+    /// Returns whether the value is saved. Logs only the first of several failures.
+    async fn save(&self, value: impl Serialize + Send + 'static, has_failed_before: bool) -> bool {
+        let (directory, name) = (self.directory.clone(), self.name);
+        let write = move || replace_file(&directory, name, |file| Ok(serde_json::to_writer(file, &value)?));
+        let Ok(Err(error)) = spawn_blocking(write).await else { return true };
+        if !has_failed_before {
+            let file = self.directory.join(name);
+            tracing::warn!(file = %file.display(), %error, "cannot save what agents need in an outage; retrying");
+        }
+        self.mark_changed();
+        false
+    }
+}
+
+/// Saves a list of shared values as a list of the values, for `#[serde(with)]`.
+pub(super) mod shared_values {
+    use std::sync::Arc;
+
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(in super::super) fn serialize<T: Serialize, S: Serializer>(
+        list: &[Arc<T>],
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        to.collect_seq(list.iter().map(|value| &**value))
+    }
+
+    pub(in super::super) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Vec<Arc<T>>, D::Error> {
+        Ok(Vec::deserialize(from)?.into_iter().map(Arc::new).collect())
+    }
+}

@@ -1,0 +1,95 @@
+//! The label gives no right that the cluster does not give.
+
+use std::io::{Read as _, Write as _};
+
+use http::StatusCode;
+
+use super::*;
+
+#[test]
+fn cluster_decides_about_each_verb_and_namespace() {
+    let node = Node::start("node", &[]);
+    node.api_server.set_rights(&["list pods in shop"]);
+    assert_eq!(node.names("/api/v1/namespaces/shop/pods").len(), 2);
+    for target in [
+        "/api/v1/pods",
+        "/api/v1/namespaces/other/pods",
+        "/api/v1/namespaces/shop/pods?watch=1",
+        "/api/v1/watch/namespaces/shop/pods",
+        "/api/v1/namespaces/shop/pods/web-node-1",
+        "/api/v1/namespaces/shop/pods/elsewhere",
+        "/api/v1/nodes/node-1",
+        "/api/v1/namespaces",
+    ] {
+        assert_eq!(node.get(target).code, 403, "{target}");
+    }
+    assert!(node.is_forwarded("/pods"), "the kubelet's list needs a rule");
+    assert!(message(node.get("/api/v1/pods")).contains("shop/agent cannot list pods in the whole cluster"));
+}
+
+#[test]
+fn failed_review_does_not_bring_back_an_expired_right() {
+    let mut node = Node::start("node", &[]);
+    assert_eq!(node.get("/api/v1/pods").code, 200);
+    node.restart();
+    for (failure, code) in [(500, 429), (429, 429), (403, 429), (401, 401)] {
+        node.api_server.state().review_failure = StatusCode::from_u16(failure).ok();
+        assert_eq!(node.get("/api/v1/pods").code, code, "after {failure}");
+    }
+    node.api_server.set_away(true);
+    assert_eq!(node.get("/api/v1/pods").code, 429, "the 401 has dropped the right");
+}
+
+#[test]
+fn open_watch_ends_when_its_right_is_withdrawn() {
+    let mut node = Node::start("node", &[]);
+    assert_eq!(node.get("/api/v1/pods?watch=1").code, 200);
+    node.api_server.set_away(true);
+    node.restart();
+    let mut watch = node.get("/api/v1/pods?watch=1&fieldSelector=metadata.name%3Dweb-node-1");
+    assert_eq!(watch.event_of("web-node-1"), "ADDED");
+    node.api_server.set_rights(&[]);
+    node.api_server.set_away(false);
+    assert_eq!(watch.event(), None);
+    assert_eq!(node.get("/api/v1/pods?watch=1").code, 403);
+}
+
+#[test]
+fn access_rule_decides_about_pods_and_none_is_forwarded() {
+    let node = Node::start("cluster", &[&format!("--allow=pod-uid={WEB},methods=list")]);
+    node.api_server.set_rights(&["watch pods"]);
+    assert_eq!(node.names("/api/v1/pods").len(), 2);
+    assert_eq!(node.get("/api/v1/pods?watch=1").code, 403);
+    assert_eq!(node.get("/api/v1/namespaces/shop/pods/web-node-1/log").code, 403);
+    assert_eq!(node.api_server.targets_of(&node.token), [""; 0]);
+    assert!(node.is_forwarded("/api/v1/services"));
+}
+
+#[test]
+fn nothing_is_forwarded_for_other_callers() {
+    let own_rule = format!("--allow=uid={}", rustix::process::geteuid().as_raw());
+    let node = Node::start("node", &[&own_rule, &format!("--allow=pod-uid={OTHER}")]);
+    let host_token = fs::read_to_string(node.tls.state_directory().join("token")).unwrap();
+    let forged = token_of(&TokenIssuer::new("k1"), WEB);
+    for (token, code) in [(token_of(&node.tls.issuer, OTHER), 403), (host_token, 403), (forged, 401)] {
+        assert_eq!(node.tls.get(&token, "/api/v1/services").code, code);
+    }
+    let head = format!("GET /api/v1/services HTTP/1.0\r\nAuthorization: Bearer {}\r\n\r\n", node.token);
+    assert_eq!(super::super::client::send(&node.tls.server.kubernetes_socket(), &head).code, 403);
+    assert!(node.api_server.state().requests.iter().all(|head| head.uri != "/api/v1/services"));
+}
+
+#[test]
+fn connection_of_an_agent_gives_nothing_to_the_next_token() {
+    let node = Node::start("node", &[]);
+    for next in [token_of(&node.tls.issuer, OTHER), node.tls.issuer.token(WEB)] {
+        let mut connection = node.tls.connect();
+        for token in [&node.token, &next] {
+            write!(connection, "GET /api/v1/pods HTTP/1.1\r\nAuthorization: Bearer {token}\r\n\r\n").unwrap();
+        }
+        let mut responses = String::new();
+        let _ = connection.read_to_string(&mut responses);
+        let codes: Vec<_> = responses.split("HTTP/1.1 ").skip(1).map(|response| &response[..3]).collect();
+        assert_eq!(codes, ["200", "403"]);
+    }
+}
