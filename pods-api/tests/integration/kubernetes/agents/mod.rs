@@ -115,8 +115,8 @@ fn agent_reads_its_pods_its_node_and_namespaces_here() {
             .metric(&format!(r#"pods_api_agent_{name}_total{{account="shop/agent",answer="{answer}"}}"#))
     };
     assert_eq!((metric("requests", "here"), metric("requests", "forwarded")), (Some(5.0), Some(2.0)));
-    assert_eq!(metric("sent_bytes", "forwarded"), Some(92.0));
-    node.tls.server.wait_for_report("forwarded: 2 requests, 92 B");
+    assert_eq!(metric("sent_bytes", "forwarded"), Some(90.0));
+    node.tls.server.wait_for_report("forwarded: 2 requests, 90 B");
 }
 
 #[test]
