@@ -138,7 +138,7 @@ impl Credentials {
     /// Returns a client for the same API server that sends no credentials. It is the same until a file changes.
     ///
     /// # Errors
-    /// The certificate authority cannot be used.
+    /// The certificate authority cannot be used, or the server may be a proxy that has credentials of its own.
     pub(crate) fn anonymous_client(&mut self) -> Result<AnonymousClient, CredentialsError> {
         if self.configuration.has_changed() {
             self.read_again();

@@ -92,13 +92,13 @@ impl Exchange<'_> {
         match Route::of(&request, context)? {
             Route::ByRule => Ok(self.pods(&request)),
             Route::Pods(question) => {
-                let expires = self.agents.authorize(self.agent, &question).await?;
+                let expires = self.authorize(&question).await?;
                 let response = self.pods(&request);
                 Ok(self.while_allowed(response, question, expires))
             }
             Route::Pod(question, key) => {
                 // Ask first, so that only a caller with the right learns whether the pod is on this node.
-                self.agents.authorize(self.agent, &question).await?;
+                self.authorize(&question).await?;
                 if self.api.timeline.load().newest().pods.contains_key(&key) {
                     return Ok(self.pods(&request));
                 }
@@ -122,7 +122,7 @@ impl Exchange<'_> {
 
     async fn objects(&mut self, request: Request<()>, question: Question, objects: ObjectRequest) -> Answer {
         self.admit()?;
-        let expires = self.agents.authorize(self.agent, &question).await?;
+        let expires = self.authorize(&question).await?;
         let is_watch = matches!(objects.query, ObjectQuery::Watch(_));
         let cache = match objects.kind {
             ObjectKind::Node => &self.agents.node,
@@ -195,6 +195,15 @@ impl Exchange<'_> {
             }
         };
         response.map(|body| ending_with(body, end))
+    }
+
+    /// Checks the agent's right. A question to the API server counts against the caller's rate limit.
+    async fn authorize(&self, question: &Question) -> Result<Instant, KubernetesStatus> {
+        if let Some(expires) = question.current_right(self.agent) {
+            return Ok(expires);
+        }
+        self.admit()?;
+        self.agents.authorize(self.agent, question).await
     }
 
     /// Counts the request against the caller's rate limit.

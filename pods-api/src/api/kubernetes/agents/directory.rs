@@ -51,13 +51,18 @@ impl AccountDirectory {
     /// Writes the files, and again when they are outdated. Never returns.
     pub(super) async fn keep_current(&self, link: &ApiServerLink) {
         loop {
-            let of_cluster = link.anonymous_client().await.ok().map(|client| client.authorities);
-            let (path, own, is_complete) = (self.path.clone(), self.authority.clone(), of_cluster.is_some());
+            let client = link.anonymous_client().await;
+            let (path, own) = (self.path.clone(), self.authority.clone());
+            let of_cluster = client.as_ref().ok().map(|client| client.authorities.clone());
             let written = spawn_blocking(move || write(&path, &own, of_cluster.as_deref())).await;
-            let problem = written.ok().and_then(Result::err).map(|error| {
-                format!("agents cannot start: cannot write {}: {error}; retrying", self.path.display())
-            });
-            let is_done = is_complete && problem.is_none();
+            let problem = match written {
+                Ok(Err(error)) => Some(format!(
+                    "agents cannot start: cannot write {}: {error}; retrying",
+                    self.path.display()
+                )),
+                _ => client.err().map(|error| format!("nothing can be forwarded: {error}")),
+            };
+            let is_done = problem.is_none();
             *lock(&self.problem) = problem;
             sleep(if is_done { CHECK_INTERVAL } else { RETRY_DELAY }).await;
         }

@@ -26,6 +26,9 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest time between two checks.
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
 
+/// If the API server refuses to say for this long whether it is ready, it counts as ready.
+const MAX_START: Duration = Duration::from_secs(30);
+
 /// How long a client is used before its files are checked for changes.
 const CLIENT_LIFETIME: Duration = Duration::from_secs(10);
 
@@ -80,15 +83,7 @@ impl ApiServerLink {
 
     /// Sends a request with the credentials of this server. No part of it may come from a caller.
     pub(super) async fn get_as_server(&self, target: &str) -> Result<Response<Body>, LinkError> {
-        self.unless_away(async {
-            let request = Request::get(target).header(http::header::ACCEPT, "application/json");
-            let request =
-                request.body(kube_client::client::Body::empty()).map_err(|error| error.to_string())?;
-            let client = self.create(|reach| reach.client()).await?;
-            let response = client.send(request).await.map_err(|error| error.to_string())?;
-            Ok(response.map(Body::new))
-        })
-        .await
+        self.unless_away(self.request_as_server(target)).await
     }
 
     /// Finds out whether a request has failed because the API server is away.
@@ -111,20 +106,43 @@ impl ApiServerLink {
     pub(super) async fn check_on_demand(&self) {
         loop {
             self.doubt.notified().await;
-            // The API server never queues requests for these two paths. A load balancer answers with 502 to 504.
+            // The API server never queues requests for this path. A load balancer answers with 502 to 504.
             let is_alive = self.status_of("/livez?exclude=etcd").await.is_some_and(|status| status <= 500);
             self.is_away.send_replace(!is_alive);
             if !is_alive {
                 tracing::warn!("the API server is away; agents get what this server has saved");
-                // An API server that has just started denies everything until it has read its roles.
-                while self.status_of("/readyz").await.is_none_or(|status| status >= 500) {
-                    sleep(random_seconds(1..3)).await;
-                }
+                self.wait_until_ready().await;
                 tracing::info!("the API server is back; forwarding the requests of agents");
                 self.is_away.send_replace(false);
             }
             sleep(CHECK_PAUSE).await;
         }
+    }
+
+    /// An API server that has just started denies everything until it has read its roles, also this request.
+    async fn wait_until_ready(&self) {
+        let mut refused_since = None;
+        loop {
+            let status = match timeout(CHECK_TIMEOUT, self.request_as_server("/readyz")).await {
+                Ok(Ok(response)) => Some(response.status().as_u16()),
+                // Agents do not depend on the credentials of this server.
+                _ => self.status_of("/readyz").await,
+            };
+            match status {
+                None | Some(500..) => refused_since = None,
+                Some(401 | 403) if refused_since.get_or_insert_with(Instant::now).elapsed() < MAX_START => {}
+                Some(_) => return,
+            }
+            sleep(random_seconds(1..3)).await;
+        }
+    }
+
+    async fn request_as_server(&self, target: &str) -> Result<Response<Body>, String> {
+        let request = Request::get(target).header(http::header::ACCEPT, "application/json");
+        let request = request.body(kube_client::client::Body::empty()).map_err(|error| error.to_string())?;
+        let client = self.create(|reach| reach.client()).await?;
+        let response = client.send(request).await.map_err(|error| error.to_string())?;
+        Ok(response.map(Body::new))
     }
 
     /// Waits for a request, but gives up if the API server is away.

@@ -61,14 +61,10 @@ impl Agents {
         agent: &Agent,
         question: &Question,
     ) -> Result<Instant, KubernetesStatus> {
-        // Most agents have their rights in the whole cluster. Then one decision serves for all names.
-        let mut questions = vec![question.in_whole_cluster(), question.clone()];
-        questions.dedup();
-        let mut known = questions.iter().filter_map(|question| agent.account.decision(&question.key()));
-        if let Some(right) = known.find(|known| known.is_allowed && known.expires > Instant::now()) {
-            return Ok(right.expires);
+        if let Some(expires) = question.current_right(agent) {
+            return Ok(expires);
         }
-        match timeout(DECISION_TIMEOUT, self.decide(agent, &questions)).await {
+        match timeout(DECISION_TIMEOUT, self.decide(agent, &question.in_order())).await {
             Ok(Ok(Some(expires))) => Ok(expires),
             Ok(Ok(None)) => Err(question.denial(&agent.account.name)),
             Ok(Err(Undecided::TokenRejected)) => Err(KubernetesStatus::unauthorized(
@@ -143,8 +139,19 @@ impl Agents {
 }
 
 impl Question {
-    fn in_whole_cluster(&self) -> Self {
-        Self { verb: self.verb, resource: self.resource, subresource: self.subresource, ..Self::default() }
+    /// When the right expires that the agent is known to have. `None` if the API server may have to be asked.
+    pub(super) fn current_right(&self, agent: &Agent) -> Option<Instant> {
+        let mut known =
+            self.in_order().into_iter().filter_map(|question| agent.account.decision(&question.key()));
+        known.find(|known| known.is_allowed && known.expires > Instant::now()).map(|right| right.expires)
+    }
+
+    /// The questions to ask. Most agents have their rights in the whole cluster. Then one decision serves for all names.
+    fn in_order(&self) -> Vec<Self> {
+        let Self { verb, resource, subresource, .. } = *self;
+        let mut questions = vec![Self { verb, resource, subresource, ..Self::default() }, self.clone()];
+        questions.dedup();
+        questions
     }
 
     /// Saved decisions have this key, so its form must not change.

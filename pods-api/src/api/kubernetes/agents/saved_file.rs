@@ -16,6 +16,9 @@ use crate::state::replace_file;
 /// The shortest time between two saves.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// After a large file the pause is longer, so that no caller can wear out the disk.
+const BYTES_PER_SECOND: u64 = 32 << 10;
+
 /// The pause after a failed save.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -59,14 +62,17 @@ impl SavedFile {
         let mut stopped = std::pin::pin!(stopped);
         let mut has_failed = false;
         loop {
-            tokio::select! {
+            let written = tokio::select! {
                 biased;
                 () = &mut stopped => break,
-                () = self.changed.notified() => has_failed = !self.save(value(), has_failed).await,
-            }
+                () = self.changed.notified() => self.save(value(), has_failed).await,
+            };
+            has_failed = written.is_none();
+            let pause =
+                written.map_or(RETRY_DELAY, |bytes| PAUSE.max(Duration::from_secs(bytes / BYTES_PER_SECOND)));
             tokio::select! {
                 () = &mut stopped => break,
-                () = sleep(if has_failed { RETRY_DELAY } else { PAUSE }) => {}
+                () = sleep(pause) => {}
             }
         }
         if self.changed.notified().now_or_never().is_some() {
@@ -74,17 +80,23 @@ impl SavedFile {
         }
     }
 
-    /// Returns whether the value is saved. Logs only the first of several failures.
-    async fn save(&self, value: impl Serialize + Send + 'static, has_failed_before: bool) -> bool {
+    /// Returns the size of the file, or `None` after a failure. Logs only the first of several failures.
+    async fn save(&self, value: impl Serialize + Send + 'static, has_failed_before: bool) -> Option<u64> {
         let (directory, name) = (self.directory.clone(), self.name);
-        let write = move || replace_file(&directory, name, |file| Ok(serde_json::to_writer(file, &value)?));
-        let Ok(Err(error)) = spawn_blocking(write).await else { return true };
+        let write = move || {
+            replace_file(&directory, name, |file| Ok(serde_json::to_writer(file, &value)?))?;
+            io::Result::Ok(directory.join(name).metadata().map_or(0, |file| file.len()))
+        };
+        let error = match spawn_blocking(write).await.ok()? {
+            Ok(bytes) => return Some(bytes),
+            Err(error) => error,
+        };
         if !has_failed_before {
             let file = self.directory.join(name);
             tracing::warn!(file = %file.display(), %error, "cannot save what agents need in an outage; retrying");
         }
         self.mark_changed();
-        false
+        None
     }
 }
 

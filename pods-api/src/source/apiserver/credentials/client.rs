@@ -83,6 +83,12 @@ pub(super) fn create(
 
 /// Creates a client that has no certificate, token or password, and impersonates nobody.
 pub(super) fn create_anonymous(configuration: &Configuration) -> Result<AnonymousClient, BoxError> {
+    if !configuration.has_credentials() {
+        // Such as `kubectl proxy`. It would lend its own rights to each request.
+        return Err(
+            "it has no credentials, so its server may be a proxy that adds some; name the API server".into(),
+        );
+    }
     let mut http = http_builder();
     http.http1_max_buf_size(MAX_BUFFER_BYTES).pool_max_idle_per_host(MAX_IDLE_CONNECTIONS);
     let http = http.build::<_, axum::body::Body>(connector(configuration, None)?);

@@ -118,6 +118,13 @@ impl Configuration {
         })
     }
 
+    /// Whether it says in any way who the client is.
+    pub(super) fn has_credentials(&self) -> bool {
+        let AuthInfo { username, auth_provider, .. } = &self.other_settings;
+        let has_other = username.is_some() || auth_provider.is_some();
+        self.token.is_some() || self.identity.is_some() || self.plugin.is_some() || has_other
+    }
+
     /// Whether a file has changed since it was read.
     pub(super) fn has_changed(&self) -> bool {
         self.versions.iter().any(|(path, version)| FileVersion::of(path).ok() != *version)

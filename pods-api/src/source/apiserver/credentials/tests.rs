@@ -336,4 +336,8 @@ async fn anonymous_client_has_no_credentials_of_the_kubeconfig() {
     let response = client.send(http::Request::new(axum::body::Body::empty())).await.unwrap();
     let body = axum::body::to_bytes(axum::body::Body::new(response.into_body()), usize::MAX).await.unwrap();
     assert_eq!(body, "connection 2: user -, token -");
+
+    write(&root, "config", kubeconfig(&server, ""));
+    let refusal = credentials.anonymous_client().err().unwrap().to_string();
+    assert!(refusal.contains("may be a proxy"), "{refusal}");
 }

@@ -44,6 +44,8 @@ pub(super) struct State {
     pub(super) review_failure: Option<StatusCode>,
     /// Whether pods-api may not list nodes and namespaces.
     pub(super) forbids_server: bool,
+    /// Whether it refuses `/readyz`, as before it has read its roles.
+    pub(super) is_starting: bool,
     pub(super) requests: Vec<Parts>,
     /// What the endless body has sent.
     pub(super) endless_bytes: usize,
@@ -116,6 +118,7 @@ impl Cluster {
             head.headers.get("user-agent").is_some_and(|it| it.as_bytes().starts_with(b"pods-api/"));
         let is_watch = query.contains("watch=");
         match head.uri.path() {
+            "/readyz" if self.state.lock().unwrap().is_starting => StatusCode::FORBIDDEN.into_response(),
             "/openid/v1/jwks" => axum::Json(json!({"keys": [self.key]})).into_response(),
             "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews" => {
                 let text = axum::body::to_bytes(Body::new(body), usize::MAX).await.unwrap_or_default();

@@ -69,3 +69,20 @@ fn damaged_files_are_replaced() {
     assert_eq!(node.names("/api/v1/namespaces"), ["shop"]);
     assert_eq!(node.tls.server.log().matches("cannot use a saved file").count(), 4, "each is reported once");
 }
+
+#[test]
+fn api_server_that_has_not_read_its_roles_is_still_away() {
+    let mut node = Node::start("node", &[]);
+    assert_eq!(node.get("/api/v1/pods").code, 200);
+    node.api_server.set_away(true);
+    node.restart();
+    assert_eq!(node.get("/api/v1/services").code, 503);
+    node.api_server.set_rights(&[]);
+    node.api_server.state().is_starting = true;
+    node.api_server.set_away(false);
+    eventually("two checks", TIMEOUT, || {
+        (node.api_server.state().requests.iter().filter(|head| head.uri == "/readyz").count() > 1)
+            .then_some(())
+    });
+    assert_eq!(node.get("/api/v1/pods").code, 200);
+}

@@ -28,6 +28,8 @@ pub(in crate::api::kubernetes::agents) struct ObjectCopies {
     pub(super) replacements: u64,
     /// The history has all changes after this version.
     oldest: Revision,
+    /// But between these two versions, objects may have come and gone unseen. A client can know them from the API server.
+    gap: Option<(Revision, Revision)>,
     history: VecDeque<ObjectChange>,
     history_bytes: usize,
 }
@@ -102,6 +104,9 @@ impl ObjectCopies {
             (self.objects, self.oldest, self.history_bytes) = (objects, version, 0);
             self.history.clear();
             self.replacements += 1;
+            self.gap = None;
+        } else if let Some((_, end)) = self.gap.replace((self.version, version)) {
+            self.oldest = self.oldest.max(end);
         }
         self.version = version;
     }
@@ -129,7 +134,7 @@ impl ObjectCopies {
         &self,
         version: Revision,
     ) -> Result<impl Iterator<Item = &ObjectChange>, VersionExpired> {
-        if version < self.oldest {
+        if version < self.oldest || self.gap.is_some_and(|(start, end)| start < version && version < end) {
             return Err(VersionExpired);
         }
         Ok(self.history.range(self.history.partition_point(|change| change.after.version <= version.0)..))

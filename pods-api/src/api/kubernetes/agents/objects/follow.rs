@@ -43,6 +43,12 @@ pub(in crate::api::kubernetes::agents) enum Interruption {
     Failed(String),
 }
 
+/// How far the last attempt has come.
+struct FollowProgress {
+    needs_list: bool,
+    watching_since: Option<Instant>,
+}
+
 #[derive(Deserialize)]
 struct ListText<'a> {
     metadata: Value,
@@ -61,14 +67,15 @@ impl ObjectCache {
     /// Keeps the copies current from the first request on. Never returns.
     pub(in crate::api::kubernetes::agents) async fn follow(&self, link: &ApiServerLink) {
         let _ = self.copies.subscribe().wait_for(|copies| copies.state != CopyState::Unused).await;
-        let (mut needs_list, mut failures) = (true, 0);
+        let (mut progress, mut failures) = (FollowProgress { needs_list: true, watching_since: None }, 0);
         loop {
-            let started = Instant::now();
-            let reason = match self.list_and_watch(link, &mut needs_list).await {
-                Ok(()) | Err(Interruption::Expired) if started.elapsed() >= MIN_WATCH => {
-                    failures = 0;
-                    continue;
-                }
+            let ended = self.list_and_watch(link, &mut progress).await;
+            let has_worked = progress.watching_since.take().is_some_and(|since| since.elapsed() >= MIN_WATCH);
+            if has_worked {
+                failures = 0;
+            }
+            let reason = match ended {
+                Ok(()) | Err(Interruption::Expired) if has_worked => continue,
                 Ok(()) | Err(Interruption::Expired) => "the API server ends each watch at once".to_owned(),
                 Err(Interruption::Failed(reason))
                     if !matches!(link.explain(reason.clone()).await, LinkError::Away) =>
@@ -79,25 +86,28 @@ impl ObjectCache {
                     self.set_state(CopyState::Kept);
                     link.returned().await;
                     // The cluster may come back from a backup, with older versions.
-                    (needs_list, failures) = (true, 0);
+                    (progress.needs_list, failures) = (true, 0);
                     continue;
                 }
                 Err(Interruption::Forbidden) => {
-                    self.copies
-                        .send_modify(|copies| copies.replace(ObjectsByName::new(), Revision::default()));
-                    self.file.mark_changed();
-                    (needs_list, failures) = (true, failures.max(MAX_FAILURES));
+                    // An API server that has just started can refuse once. Otherwise the copies would grow old.
+                    if failures >= MAX_FAILURES && !self.copies.borrow().objects.is_empty() {
+                        self.copies
+                            .send_modify(|copies| copies.replace(ObjectsByName::new(), Revision::default()));
+                        self.file.mark_changed();
+                    }
+                    (progress.needs_list, failures) = (true, failures.max(MAX_FAILURES - 1));
                     format!(
                         "this server may not list and watch {}; grant it these verbs",
                         self.kind.resource()
                     )
                 }
             };
-            failures = if started.elapsed() > SILENCE { 1 } else { failures + 1 };
+            failures += 1;
             if failures >= MAX_FAILURES {
                 self.set_state(CopyState::Failed(reason));
             }
-            let pause = (failures * failures).min(30);
+            let pause = failures.saturating_mul(failures).min(30);
             sleep(random_seconds(pause..2 * pause)).await;
         }
     }
@@ -107,16 +117,20 @@ impl ObjectCache {
     }
 
     /// Returns when the API server ends the watch.
-    async fn list_and_watch(&self, link: &ApiServerLink, needs_list: &mut bool) -> Result<(), Interruption> {
-        if *needs_list {
+    async fn list_and_watch(
+        &self,
+        link: &ApiServerLink,
+        progress: &mut FollowProgress,
+    ) -> Result<(), Interruption> {
+        if progress.needs_list {
             let list = timeout(SILENCE, self.list(link)).await;
             let (objects, version) = list.map_err(|_| failed("the list takes too long"))??;
             self.copies.send_modify(|copies| copies.replace(objects, version));
             self.file.mark_changed();
-            *needs_list = false;
+            progress.needs_list = false;
         }
-        let watched = self.watch(link).await;
-        *needs_list = watched == Err(Interruption::Expired);
+        let watched = self.watch(link, progress).await;
+        progress.needs_list = watched == Err(Interruption::Expired);
         watched
     }
 
@@ -126,11 +140,12 @@ impl ObjectCache {
         list.ok_or_else(|| failed("the list is invalid"))
     }
 
-    async fn watch(&self, link: &ApiServerLink) -> Result<(), Interruption> {
+    async fn watch(&self, link: &ApiServerLink, progress: &mut FollowProgress) -> Result<(), Interruption> {
         let (version, seconds) = (self.copies.borrow().version, random_seconds(1800..3600).as_secs());
         let query =
             format!("watch=true&allowWatchBookmarks=true&resourceVersion={version}&timeoutSeconds={seconds}");
         let body = timeout(SILENCE, self.get(link, &query)).await.map_err(|_| failed("no response"))??;
+        progress.watching_since = Some(Instant::now());
         self.set_state(CopyState::Current);
         let (mut pieces, mut line) = (body.into_data_stream(), Vec::new());
         while let Ok(Some(piece)) = timeout(SILENCE, pieces.next()).await {

@@ -60,6 +60,14 @@ impl ClusterObject {
         })
     }
 
+    /// The same state with another resource version.
+    pub(super) fn with_version(&self, version: Revision) -> Option<Self> {
+        let mut metadata: Map<String, Value> = serde_json::from_str(&self.metadata).ok()?;
+        metadata.insert("resourceVersion".to_owned(), version.to_string().into());
+        let (name, labels, rest) = (self.name.clone(), self.labels.clone(), self.rest.clone());
+        Some(Self { name, version: version.0, labels, metadata: text_of(metadata), rest })
+    }
+
     pub(super) fn text_bytes(&self) -> usize {
         self.metadata.len() + self.rest.len()
     }

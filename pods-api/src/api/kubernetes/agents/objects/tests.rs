@@ -120,6 +120,7 @@ async fn new_list_expires_watches_only_if_they_have_missed_something() {
     list(&cache, 20, &[namespace("a", 3, "red"), namespace("b", 4, "blue")]);
     change(&cache, "ADDED", &namespace("c", 21, "red"));
     assert_eq!(events(&mut open), ["ADDED 21"]);
+    assert_eq!(events(&mut watch(&cache, StartAt::After(Revision(15)), "").await), ["ERROR 410"]);
     list(&cache, 30, &[namespace("a", 3, "red")]);
     assert_eq!(events(&mut open), ["ERROR 410"]);
 }
@@ -132,4 +133,17 @@ async fn watch_that_falls_far_behind_expires() {
         change(&cache, "MODIFIED", &namespace("a", version, &"x".repeat(1 << 19)));
     }
     assert_eq!(events(&mut slow), ["ERROR 410"]);
+}
+
+#[tokio::test]
+async fn object_is_watched_from_its_own_version_and_leaves_with_its_last_selected_state() {
+    let cache = cache();
+    let start = StartAt::After(Revision(3));
+    let query = ObjectQuery::Watch(WatchParameters { start, has_bookmarks: false, timeout: None });
+    let of_one = ObjectRequest { name: Some("a".to_owned()), ..request(query, "team=red") };
+    let mut watch = cache.answer(of_one, &"n1".into()).await.unwrap().into_data_stream();
+    change(&cache, "MODIFIED", &namespace("a", 11, "blue"));
+    let event: Value = serde_json::from_slice(&watch.next().await.unwrap().unwrap()).unwrap();
+    assert_eq!(event["type"], "DELETED");
+    assert_eq!(event["object"]["metadata"], namespace("a", 11, "red")["metadata"]);
 }

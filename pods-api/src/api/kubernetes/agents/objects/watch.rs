@@ -50,7 +50,12 @@ impl ObjectWatch {
                 now.version,
             ),
             StartAt::Newest => (None, now.version),
-            StartAt::After(version) => (None, version),
+            StartAt::After(version) => {
+                // After a get, a client watches from the version of its object, which can be older than the history.
+                let object = request.name.as_ref().and_then(|name| now.objects.get(name));
+                let is_unchanged = object.is_some_and(|object| object.version <= version.0);
+                (None, if is_unchanged { version.max(now.version) } else { version })
+            }
         };
         Some(Self {
             request,
@@ -122,7 +127,13 @@ impl ObjectWatch {
                 (true, false) => "DELETED",
             };
             self.version = Revision(change.after.version);
-            return Ok(Some(event(kind, &self.request.format().object(&change.after))));
+            // As at the API server, an object that leaves the selection has its last selected state.
+            let left = change.before.as_ref().filter(|_| kind == "DELETED" && !change.is_deleted);
+            let left = left.and_then(|before| before.with_version(self.version));
+            return Ok(Some(event(
+                kind,
+                &self.request.format().object(left.as_ref().unwrap_or(&change.after)),
+            )));
         }
         self.version = self.version.max(copies.version);
         Ok(None)
