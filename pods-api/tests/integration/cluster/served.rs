@@ -15,6 +15,8 @@ pub(super) const KUBELET_SOCKET: &str = "/var/lib/kubelet/pods-api/pods-api.sock
 /// The time limit for work that the kubelet, the API server and pods-api do one after the other, on a busy machine.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(200);
+/// kubectl needs much CPU time, so the pauses between its calls grow up to this.
+const LONGEST_POLL: Duration = Duration::from_secs(1);
 
 /// A node with `pods-api serve`, and a watch on it that began before there was any pod.
 pub(super) struct ServedNode {
@@ -89,7 +91,7 @@ impl ServedNode {
                     format!("kubectl must show {expected:?}, but shows\n{}", kubectl.0.join("\n"))
                 }
             );
-            std::thread::sleep(POLL);
+            std::thread::sleep((start.elapsed() / 10).clamp(POLL, LONGEST_POLL));
         }
     }
 

@@ -9,6 +9,10 @@ use std::time::{Duration, Instant};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 const POLL: Duration = Duration::from_millis(5);
+/// A wait that is longer than this polls less often, because many probes start a program. Else the wait would take a
+/// core from the other tests.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
+const LONGEST_POLL: Duration = Duration::from_millis(250);
 
 /// The root of the work tree.
 pub(crate) fn root() -> &'static Path {
@@ -24,7 +28,7 @@ pub(crate) fn eventually<T>(what: &str, timeout: Duration, mut probe: impl FnMut
             return answer;
         }
         assert!(start.elapsed() < timeout, "waited {timeout:?} for {what}");
-        thread::sleep(POLL);
+        thread::sleep((start.elapsed().saturating_sub(SHORT_WAIT) / 10).clamp(POLL, LONGEST_POLL));
     }
 }
 
