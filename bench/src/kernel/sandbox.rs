@@ -12,7 +12,7 @@ pub(super) struct SandboxCgroup {
     container: PathBuf,
     /// How many directories were created for it, the innermost first.
     created: usize,
-    /// Prevents other processes from starting a kubelet on this machine, which would remove the cgroup.
+    /// Prevents other processes from starting the main test node, whose kubelet would remove the cgroup.
     _lock: NodeLock,
 }
 

@@ -113,7 +113,7 @@ fn run_node(arguments: &Arguments) -> Result<()> {
         None => run::build()?,
     };
     say("starting a Kubernetes node; this takes some seconds");
-    let mut node = TestNode::start()?;
+    let mut node = TestNode::start_main()?;
     node.install(&binary)?;
     node.link("grpcurl".as_ref(), &setup::grpcurl())?;
     let manifest = node.path(MANIFEST);

@@ -1,7 +1,7 @@
-//! The cgroup with the processes of the node.
+//! The cgroups of a node.
 //!
-//! Every process that is started on the node joins this cgroup, and so do its children. Only the processes of pods are
-//! below `kubepods`. So the node can be found and removed without files with process IDs.
+//! Every process that is started on the node joins the node's cgroup, and so do its children. Only the processes of
+//! pods are below `kubepods`. So the node can be found and removed without files with process IDs.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -12,11 +12,7 @@ use std::process::Command;
 use rustix::process::Pid;
 
 use crate::NodeError;
-
-/// The cgroup of the node's processes, below the root.
-const NODE: &str = "pods-api-testnode";
-/// The cgroup of all pods, below the root. The kubelet uses this name.
-const PODS: &str = "kubepods";
+use crate::slot::Slot;
 
 /// Returns where cgroup v2 is mounted: `/sys/fs/cgroup`, or `/sys/fs/cgroup/unified` in hybrid mode.
 ///
@@ -24,12 +20,16 @@ const PODS: &str = "kubepods";
 ///
 /// It is not mounted.
 pub fn mount() -> Result<PathBuf, NodeError> {
+    let mount = mounts("cgroup2")?.into_iter().next();
+    mount.ok_or_else(|| NodeError::Missing { missing: "cgroup v2 is not mounted".to_owned() })
+}
+
+/// Returns where file systems of one type are mounted.
+fn mounts(kind: &str) -> Result<Vec<PathBuf>, NodeError> {
     let path = Path::new("/proc/self/mounts");
     let mounts = fs::read_to_string(path).map_err(NodeError::at("reading", path))?;
-    let fields = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
-    let mount = fields.into_iter().find(|fields| fields.get(2) == Some(&"cgroup2"));
-    let mount = mount.and_then(|fields| fields.get(1).map(PathBuf::from));
-    mount.ok_or_else(|| NodeError::Missing { missing: "cgroup v2 is not mounted".to_owned() })
+    let lines = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
+    Ok(lines.filter(|fields| fields.get(2) == Some(&kind)).map(|fields| fields[1].into()).collect())
 }
 
 /// Returns a command that joins a cgroup and then becomes another program. Add that program and its arguments.
@@ -40,39 +40,62 @@ pub fn command_in(cgroup: &Path) -> Command {
 }
 
 /// The cgroup that processes of the node join.
-pub(crate) fn node() -> Result<PathBuf, NodeError> {
-    Ok(mount()?.join(NODE))
+pub(crate) fn node(slot: Slot) -> Result<PathBuf, NodeError> {
+    Ok(mount()?.join(slot.name()))
 }
 
-/// Fails if processes run in pods that are not the test node's.
-pub(crate) fn check_no_pods() -> Result<(), NodeError> {
-    let pods = mount()?.join(PODS);
-    let mut pids = Vec::new();
-    collect_processes(&pods, &mut pids);
+/// Creates the cgroup root of a numbered node in every hierarchy. The kubelet does not start without it.
+pub(crate) fn create_root(slot: Slot) -> Result<(), NodeError> {
+    let (mut hierarchies, unified) = (mounts("cgroup")?, mount()?);
+    if hierarchies.is_empty() {
+        // In cgroup v2, a cgroup has only the controllers that its parent enables. The kubelet names any that it lacks.
+        let controllers = fs::read_to_string(unified.join("cgroup.controllers")).unwrap_or_default();
+        for controller in controllers.split_whitespace() {
+            let _ = fs::write(unified.join("cgroup.subtree_control"), format!("+{controller}"));
+        }
+    }
+    hierarchies.retain(|hierarchy| hierarchy.starts_with("/sys/fs/cgroup"));
+    for root in hierarchies.iter().chain([&unified]).map(|hierarchy| hierarchy.join(slot.pods())) {
+        fs::create_dir_all(&root).map_err(NodeError::at("creating", &root))?;
+    }
+    Ok(())
+}
+
+/// Fails if processes run in the cgroups of the node's pods, although the node does not run.
+pub(crate) fn check_no_pods(slot: Slot) -> Result<(), NodeError> {
+    let pods = mount()?.join(slot.pods());
+    let pids = all_processes_in(&pods);
     if pids.is_empty() {
         return Ok(());
     }
-    let names = pids.iter().take(5).map(|pid| {
+    let names = pids.iter().take(5).map(|pid| pid.as_raw_nonzero()).map(|pid| {
         let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
         format!("{pid} {}", name.trim_end())
     });
     Err(NodeError::OtherPods { processes: names.collect::<Vec<_>>().join(", "), cgroup: pods })
 }
 
-fn collect_processes(cgroup: &Path, pids: &mut Vec<String>) {
-    let processes = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
-    pids.extend(processes.lines().map(str::to_owned));
-    for entry in fs::read_dir(cgroup).into_iter().flatten().flatten() {
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            collect_processes(&entry.path(), pids);
-        }
-    }
+/// Returns the processes of the node and of its pods.
+pub(crate) fn processes(slot: Slot) -> Vec<Pid> {
+    let Ok(mount) = mount() else { return Vec::new() };
+    [slot.name(), slot.pods()].iter().flat_map(|name| all_processes_in(&mount.join(name))).collect()
 }
 
-/// Finds the process of the node that runs `program` with matching arguments.
-pub(crate) fn find_process(program: &str, matches: impl Fn(&[&[u8]]) -> bool) -> Option<Pid> {
-    let processes = fs::read_to_string(node().ok()?.join("cgroup.procs")).ok()?;
-    processes.lines().filter_map(|line| Pid::from_raw(line.parse().ok()?)).find(|pid| {
+/// Returns the processes in a cgroup and in those below it.
+fn all_processes_in(cgroup: &Path) -> Vec<Pid> {
+    let processes = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
+    let mut pids: Vec<_> = processes.lines().filter_map(|line| Pid::from_raw(line.parse().ok()?)).collect();
+    for entry in fs::read_dir(cgroup).into_iter().flatten().flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            pids.extend(all_processes_in(&entry.path()));
+        }
+    }
+    pids
+}
+
+/// Finds the process of the node that runs `program` with matching arguments. Ignores the processes of pods.
+pub(crate) fn find_process(slot: Slot, program: &str, matches: impl Fn(&[&[u8]]) -> bool) -> Option<Pid> {
+    all_processes_in(&node(slot).ok()?).into_iter().find(|pid| {
         let line = fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).unwrap_or_default();
         let words: Vec<_> = line.split(|byte| *byte == 0).collect();
         Path::new(OsStr::from_bytes(words[0])).file_name() == Some(OsStr::new(program))

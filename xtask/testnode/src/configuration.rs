@@ -5,14 +5,16 @@ use std::path::Path;
 
 use crate::namespaces::outside;
 use crate::node::SANDBOX_IMAGE;
+use crate::slot::Slot;
 use crate::{NodeError, Options, Version};
 
 /// Writes all configuration files without credentials.
-pub(crate) fn write(state: &Path, options: Options) -> Result<(), NodeError> {
+pub(crate) fn write(slot: Slot, options: Options) -> Result<(), NodeError> {
+    let state = &slot.state();
     let files = [
         ("/etc/containerd/config.toml", containerd()),
         ("/etc/cni/net.d/10-pods.conflist", network()),
-        ("/var/lib/kubelet/config.yaml", kubelet(options)),
+        ("/var/lib/kubelet/config.yaml", kubelet(slot, options)),
         // The node has no name server, and cannot reach that of the machine.
         ("/var/lib/kubelet/resolv.conf", "nameserver 127.0.0.1\n".to_owned()),
     ];
@@ -57,7 +59,8 @@ fn network() -> String {
 
 /// The settings of kubeadm that are not the default, and settings for development machines: the kubelet must also run
 /// with cgroup v1, swap and a full disk.
-fn kubelet(options: Options) -> String {
+fn kubelet(slot: Slot, options: Options) -> String {
+    let cgroup_root = slot.cgroup_root();
     // A kubelet does not start with a feature gate that it does not know.
     let of_version = match options.version {
         Version::Newest => {
@@ -71,6 +74,7 @@ kind: KubeletConfiguration
 staticPodPath: /etc/kubernetes/manifests
 containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
 cgroupDriver: cgroupfs
+cgroupRoot: {cgroup_root}
 resolvConf: /var/lib/kubelet/resolv.conf
 volumePluginDir: /var/lib/kubelet/volume-plugins
 authentication:

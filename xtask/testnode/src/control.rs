@@ -19,6 +19,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A start that takes longer than this is reported.
 const SLOW_START: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
+/// A probe starts a program, which takes CPU time from the component. So the pauses between probes grow up to this.
+const LONGEST_POLL: Duration = Duration::from_millis(300);
 const LOG_LINES: usize = 20;
 
 impl TestNode {
@@ -75,7 +77,7 @@ impl TestNode {
 
     /// The process of a component. `None` if it does not run.
     pub fn pid(&self, component: Component) -> Option<Pid> {
-        cgroups::find_process(component.name(), |arguments| component.has_arguments(arguments))
+        cgroups::find_process(self.slot, component.name(), |arguments| component.has_arguments(arguments))
     }
 
     /// Returns the log of a component since its last start.
@@ -85,12 +87,12 @@ impl TestNode {
 
     /// The path of a component's log.
     pub fn log_path(&self, component: Component) -> PathBuf {
-        self.state.join("log").join(format!("{component}.log"))
+        self.slot.state().join("log").join(format!("{component}.log"))
     }
 
     /// Exists after [`TestNode::stop_component`], also if another process called it.
     fn stop_marker(&self, component: Component) -> PathBuf {
-        self.state.join("log").join(format!("{component}.stopped"))
+        self.slot.state().join("log").join(format!("{component}.stopped"))
     }
 
     fn end(&mut self, component: Component, mut signal: Signal) {
@@ -170,7 +172,7 @@ impl TestNode {
                         report(component, task);
                         is_reported = true;
                     }
-                    thread::sleep(POLL);
+                    thread::sleep((start.elapsed() / 10).clamp(POLL, LONGEST_POLL));
                     continue;
                 }
             };

@@ -4,9 +4,9 @@
 //! group waits until the owner closes a pipe or ends, and then removes the node. `Drop` uses the same script.
 
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use crate::namespaces::{MOUNT_POINTS, MOUNT_POINTS_LOCK};
 use crate::{NodeError, NodeLock, cgroups};
 
 const SCRIPT: &str = include_str!("janitor.sh");
@@ -19,11 +19,13 @@ pub(crate) struct Janitor {
 
 impl Janitor {
     /// Starts the script. It also holds the lock until it ends.
-    pub(crate) fn start(state: &Path, lock: &NodeLock) -> Result<Self, NodeError> {
+    pub(crate) fn start(lock: &NodeLock) -> Result<Self, NodeError> {
         let process = Command::new("sh")
             .args(["-c", SCRIPT, "janitor.sh"])
-            .arg(state)
+            .arg(lock.slot.state())
             .arg(cgroups::mount()?)
+            .args([lock.slot.name(), lock.slot.pods()])
+            .args([MOUNT_POINTS, MOUNT_POINTS_LOCK])
             // Ctrl-C and test runners send signals to the whole process group.
             .process_group(0)
             .current_dir("/")

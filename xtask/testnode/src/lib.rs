@@ -6,6 +6,9 @@
 //! Programs that run on the node ([`TestNode::command`]) find all files and addresses of a normal node. The node is
 //! removed when the [`TestNode`] is dropped, and also when its process ends or is killed.
 //!
+//! Several nodes can run side by side. Each has its own files and cgroups, but they share the machine's process IDs. So
+//! search [`TestNode::processes`] for a process, and not `/proc`.
+//!
 //! [`TestNode::start_containerd`] starts a node with containerd alone, for tests that create pods themselves.
 //!
 //! It needs root, Linux with cgroup v2 mounted (hybrid mode is enough), and what `cargo xtask setup --for cluster`
@@ -27,6 +30,7 @@ mod namespaces;
 mod node;
 pub mod programs;
 mod requirements;
+mod slot;
 
 pub use child::stop_child;
 pub use component::Component;

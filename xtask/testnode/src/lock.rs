@@ -1,45 +1,47 @@
-//! The lock for programs that run pods on this machine.
-//!
-//! A kubelet kills all processes below the cgroup `kubepods` that it does not know. So a test node cannot run at the
-//! same time as another test node, or as a test that runs containers there. Tests with a `kubepods` below another
-//! cgroup need no lock, because no kubelet checks it.
+//! The locks that reserve a place for a node on this machine.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io::{Seek as _, Write as _};
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::NodeError;
+use crate::slot::Slot;
 
-/// Only root can create this file, but only root can run pods, too.
-const PATH: &str = "/run/pods-api-testnode.lock";
-/// The time limit for waiting. Every test takes less time, but `cargo xtask cluster` can hold the lock for hours.
+/// The time limit for waiting. Every test takes less time, but `cargo xtask cluster` can hold its lock for hours.
 const TIMEOUT: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(50);
 
-/// The lock. It is released when this is dropped, or when the process ends.
+/// The lock of one node's files and cgroups. It is released when this is dropped, or when the process ends.
 #[derive(Debug)]
-pub struct NodeLock(File);
+pub struct NodeLock {
+    file: File,
+    pub(crate) slot: Slot,
+}
 
 impl NodeLock {
-    /// Waits until no other process or thread holds the lock, and takes it.
+    /// Waits until no other process or thread holds the lock of the main node, and takes it. The holder may use the
+    /// cgroup `kubepods` at the root.
     ///
     /// # Errors
     ///
     /// The lock file cannot be opened, or the lock is still held after ten minutes.
     pub fn acquire() -> Result<Self, NodeError> {
-        let path = Path::new(PATH);
-        let mut options = File::options();
-        options.read(true).write(true).create(true).truncate(false);
-        let file = options.open(path).map_err(NodeError::at("opening", path))?;
+        Self::acquire_any(&[Slot::Main])
+    }
+
+    /// Waits until one of the slots is free, and takes its lock.
+    pub(crate) fn acquire_any(slots: &[Slot]) -> Result<Self, NodeError> {
         let start = Instant::now();
         let mut reported = None;
-        while let Err(error) = file.try_lock() {
-            if let std::fs::TryLockError::Error(error) = error {
-                return Err(NodeError::at("locking", path)(error));
+        loop {
+            for slot in slots {
+                if let Some(lock) = Self::try_acquire(*slot)? {
+                    return Ok(lock);
+                }
             }
-            let holder = std::fs::read_to_string(path).unwrap_or_default();
+            let holder = std::fs::read_to_string(slots[0].lock_path()).unwrap_or_default();
             if start.elapsed() > TIMEOUT {
                 return Err(NodeError::Busy { holder, seconds: TIMEOUT.as_secs() });
             }
@@ -49,14 +51,24 @@ impl NodeLock {
             }
             thread::sleep(POLL);
         }
-        let mut lock = Self(file);
-        lock.name_holder().map_err(NodeError::at("writing", path))?;
-        Ok(lock)
+    }
+
+    fn try_acquire(slot: Slot) -> Result<Option<Self>, NodeError> {
+        let path = slot.lock_path();
+        let file = open(&path)?;
+        match file.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Ok(None),
+            Err(TryLockError::Error(error)) => return Err(NodeError::at("locking", &path)(error)),
+        }
+        let mut lock = Self { file, slot };
+        lock.name_holder().map_err(NodeError::at("writing", &path))?;
+        Ok(Some(lock))
     }
 
     /// Returns the locked file for a child process. The lock is then held until that process has ended, too.
     pub(crate) fn share(&self) -> Result<File, NodeError> {
-        self.0.try_clone().map_err(NodeError::at("sharing", Path::new(PATH)))
+        self.file.try_clone().map_err(NodeError::at("sharing", &self.slot.lock_path()))
     }
 
     /// Writes the name of this process to the file, so that waiting processes can report it.
@@ -72,10 +84,17 @@ impl NodeLock {
             name.unwrap_or_default(),
             directory.display()
         );
-        self.0.set_len(0)?;
-        self.0.rewind()?;
-        self.0.write_all(holder.as_bytes())
+        self.file.set_len(0)?;
+        self.file.rewind()?;
+        self.file.write_all(holder.as_bytes())
     }
+}
+
+/// Opens a lock file, and creates it if it is missing.
+pub(crate) fn open(path: &Path) -> Result<File, NodeError> {
+    let mut options = File::options();
+    options.read(true).write(true).create(true).truncate(false);
+    options.open(path).map_err(NodeError::at("opening", path))
 }
 
 #[allow(clippy::print_stderr, reason = "a test or a person who waits must see why")]
@@ -94,7 +113,7 @@ mod tests {
             return;
         }
         let lock = NodeLock::acquire().unwrap();
-        let holder = std::fs::read_to_string(PATH).unwrap();
+        let holder = std::fs::read_to_string(Slot::Main.lock_path()).unwrap();
         assert!(holder.contains(&format!("process {} ", std::process::id())), "{holder}");
         let (sender, receiver) = std::sync::mpsc::channel();
         let other = thread::spawn(move || {

@@ -4,6 +4,7 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -12,7 +13,8 @@ use std::time::Duration;
 
 use rustix::process::Pid;
 
-use crate::{NodeError, cgroups, programs};
+use crate::slot::Slot;
+use crate::{NodeError, cgroups, lock, programs};
 
 /// The address of the node, from a range that is reserved for documentation.
 pub(crate) const NODE_ADDRESS: &str = "192.0.2.1";
@@ -20,7 +22,7 @@ pub(crate) const NODE_ADDRESS: &str = "192.0.2.1";
 pub(crate) const SERVICE_ADDRESS: &str = "10.0.0.1";
 
 /// The directories that the node does not share with the machine.
-const DIRECTORIES: [&str; 16] = [
+const DIRECTORIES: [&str; 17] = [
     "/etc/cni/net.d",
     "/etc/containerd",
     "/etc/kubernetes",
@@ -29,6 +31,7 @@ const DIRECTORIES: [&str; 16] = [
     "/run/k0s",
     "/run/k3s",
     "/run/netns",
+    "/run/nri",
     "/run/pods-api",
     "/var/lib/cni",
     "/var/lib/containerd",
@@ -39,6 +42,11 @@ const DIRECTORIES: [&str; 16] = [
     "/var/log/pods",
 ];
 
+/// Lists the directories that nodes have created on the machine. The janitor of the last node removes them.
+pub(crate) const MOUNT_POINTS: &str = "/var/lib/pods-api-testnode.mountpoints";
+/// Guards that list and its directories. A node that starts holds it, and so does a janitor.
+pub(crate) const MOUNT_POINTS_LOCK: &str = "/run/pods-api-testnode.mountpoints.lock";
+
 const SCRIPT: &str = include_str!("namespaces.sh");
 const POLL: Duration = Duration::from_millis(5);
 
@@ -48,9 +56,10 @@ pub(crate) fn outside(state: &Path, path: &Path) -> PathBuf {
 }
 
 /// Creates the namespaces. Returns the process that keeps them alive.
-pub(crate) fn create(state: &Path) -> Result<Child, NodeError> {
-    make_directories(state)?;
-    let cgroup = cgroups::node()?;
+pub(crate) fn create(slot: Slot) -> Result<Child, NodeError> {
+    let state = slot.state();
+    make_directories(&state)?;
+    let cgroup = cgroups::node(slot)?;
     fs::create_dir(&cgroup).map_err(NodeError::at("creating", &cgroup))?;
     let log_path = state.join("namespaces.log");
     let log = File::create(&log_path).map_err(NodeError::at("creating", &log_path))?;
@@ -66,7 +75,7 @@ pub(crate) fn create(state: &Path) -> Result<Child, NodeError> {
         .stdout(Stdio::null())
         .stderr(log);
     let mut keeper = command.spawn().map_err(NodeError::at("starting", "unshare"))?;
-    while find().is_none() {
+    while find(slot).is_none() {
         if keeper.try_wait().map_err(NodeError::at("waiting for", "unshare"))?.is_some() {
             return Err(NodeError::Namespaces { log: fs::read_to_string(&log_path).unwrap_or_default() });
         }
@@ -76,15 +85,16 @@ pub(crate) fn create(state: &Path) -> Result<Child, NodeError> {
 }
 
 /// Finds the process that keeps the namespaces of the running node alive.
-pub(crate) fn find() -> Option<Pid> {
+pub(crate) fn find(slot: Slot) -> Option<Pid> {
     // The last line of the script.
-    cgroups::find_process("sleep", |arguments| arguments.first() == Some(&&b"infinity"[..]))
+    cgroups::find_process(slot, "sleep", |arguments| arguments.first() == Some(&&b"infinity"[..]))
 }
 
 /// Returns a command that runs on the node, in the directory in which the caller starts it.
-pub(crate) fn enter(state: &Path, program: impl AsRef<OsStr>) -> Result<Command, NodeError> {
-    let keeper = find().ok_or(NodeError::NotRunning)?.as_raw_nonzero();
-    let mut command = cgroups::command_in(&cgroups::node()?);
+pub(crate) fn enter(slot: Slot, program: impl AsRef<OsStr>) -> Result<Command, NodeError> {
+    let state = slot.state();
+    let keeper = find(slot).ok_or(NodeError::NotRunning)?.as_raw_nonzero();
+    let mut command = cgroups::command_in(&cgroups::node(slot)?);
     // nsenter changes the directory, so the shell passes the one in which it was started.
     command.args(["sh", "-c", "exec nsenter --target \"$0\" --mount --net --wdns=\"$PWD\" -- \"$@\""]);
     command.arg(keeper.to_string()).arg(program.as_ref());
@@ -93,12 +103,17 @@ pub(crate) fn enter(state: &Path, program: impl AsRef<OsStr>) -> Result<Command,
     command.env("PATH", std::env::join_paths(paths).unwrap_or(path));
     // Programs must find their credentials like on a normal node. The node's kubectl uses the administrator's.
     command.env_remove("KUBECONFIG");
+    // kubectl finds its cache by the address of the API server, which is the same on all nodes.
+    command.env("KUBECACHEDIR", state.join("kubectl"));
     Ok(command)
 }
 
 /// Creates the directories of the node. Each is mounted over the machine's directory with the same path, so this also
 /// creates those that the machine lacks.
 fn make_directories(state: &Path) -> Result<(), NodeError> {
+    // `state` exists already. So a janitor that gets the lock after this function removes no mount point.
+    let lock = lock::open(MOUNT_POINTS_LOCK.as_ref())?;
+    lock.lock().map_err(NodeError::at("locking", MOUNT_POINTS_LOCK))?;
     let mut missing = Vec::new();
     for directory in DIRECTORIES.map(Path::new) {
         let on_node = outside(state, directory);
@@ -107,9 +122,10 @@ fn make_directories(state: &Path) -> Result<(), NodeError> {
     }
     missing.sort_unstable();
     missing.dedup();
-    // janitor.sh removes the mount points in this list. Write it first, in case one of them cannot be created.
+    // Write the list first, in case one of them cannot be created.
     let list: String = missing.iter().map(|path| format!("{}\n", path.display())).collect();
-    let path = state.join("mountpoints");
-    fs::write(&path, list).map_err(NodeError::at("writing", &path))?;
+    let file = File::options().append(true).create(true).open(MOUNT_POINTS);
+    file.and_then(|mut file| file.write_all(list.as_bytes()))
+        .map_err(NodeError::at("writing", MOUNT_POINTS))?;
     missing.iter().try_for_each(|path| fs::create_dir(path).map_err(NodeError::at("creating", path)))
 }

@@ -7,8 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::thread;
 
+use rustix::process::Pid;
+
 use crate::error::succeed;
 use crate::janitor::Janitor;
+use crate::slot::Slot;
 use crate::{
     Component, Image, NodeError, NodeLock, cgroups, configuration, credentials, image, namespaces, programs,
     requirements,
@@ -19,9 +22,6 @@ pub const NODE_NAME: &str = "node-1";
 /// An image with busybox and links for all its programs. Without a command, the container runs until it is stopped.
 pub const TEST_IMAGE: &str = "localhost/test:1";
 pub(crate) const SANDBOX_IMAGE: &str = "localhost/pause:1";
-
-/// The directory with all files of the node. There is only one node at a time.
-const STATE: &str = "/var/lib/pods-api-testnode";
 
 /// A version of Kubernetes that the node can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl Default for Options {
 /// A running node. Dropping it removes the node if this process started it.
 #[derive(Debug)]
 pub struct TestNode {
-    pub(crate) state: PathBuf,
+    pub(crate) slot: Slot,
     /// The processes that this process has started. `Drop` waits for them, so that no zombie remains.
     pub(crate) children: Vec<(Component, Child)>,
     /// `None` if another process owns the node.
@@ -61,12 +61,13 @@ pub struct TestNode {
 
 #[derive(Debug)]
 struct Owned {
+    lock: NodeLock,
     janitor: Janitor,
     keeper: Child,
 }
 
 impl TestNode {
-    /// Starts a node and waits until it can run pods. Waits for other nodes on this machine first.
+    /// Starts a node and waits until it can run pods. If the machine runs eight such nodes, waits for the end of one.
     ///
     /// # Errors
     ///
@@ -81,13 +82,27 @@ impl TestNode {
     ///
     /// See [`TestNode::start`].
     pub fn start_with(options: Options) -> Result<Self, NodeError> {
+        Self::start_in(&Slot::numbered(), options)
+    }
+
+    /// Starts the main node of the machine, which other processes get from [`TestNode::running`]. Its pods are in the
+    /// cgroup `/kubepods`. If a main node runs, waits for its end.
+    ///
+    /// # Errors
+    ///
+    /// See [`TestNode::start`].
+    pub fn start_main() -> Result<Self, NodeError> {
+        Self::start_in(&[Slot::Main], Options::default())
+    }
+
+    fn start_in(slots: &[Slot], options: Options) -> Result<Self, NodeError> {
         requirements::check_machine()?;
         requirements::check_kubernetes(options.version)?;
-        let mut node = Self::create(options.version)?;
-        configuration::write(&node.state, options)?;
+        let mut node = Self::create(slots, options.version)?;
+        configuration::write(node.slot, options)?;
         node.launch(Component::Etcd)?;
         node.launch(Component::Containerd)?;
-        credentials::create(&node.state)?;
+        credentials::create(&node.slot.state())?;
         node.launch(Component::ApiServer)?;
         // The API server takes the longest, so the images are loaded meanwhile.
         node.load_images()?;
@@ -113,8 +128,8 @@ impl TestNode {
     /// See [`TestNode::start`].
     pub fn start_containerd(programs: Option<&Path>) -> Result<Self, NodeError> {
         requirements::check_machine()?;
-        let mut node = Self::create(Version::Newest)?;
-        configuration::write(&node.state, Options::default())?;
+        let mut node = Self::create(&Slot::numbered(), Version::Newest)?;
+        configuration::write(node.slot, Options::default())?;
         if let Some(programs) = programs {
             let entries = fs::read_dir(programs).map_err(NodeError::at("reading", programs))?;
             for program in entries.flatten() {
@@ -126,27 +141,30 @@ impl TestNode {
         Ok(node)
     }
 
-    /// Creates the namespaces and directories of the node. Waits for other nodes on this machine first.
-    fn create(version: Version) -> Result<Self, NodeError> {
-        let state = PathBuf::from(STATE);
-        let lock = NodeLock::acquire()?;
+    /// Waits until one of the slots is free, and creates the namespaces and directories of a node there.
+    fn create(slots: &[Slot], version: Version) -> Result<Self, NodeError> {
+        let lock = NodeLock::acquire_any(slots)?;
+        let (slot, state) = (lock.slot, lock.slot.state());
         // If the machine was restarted, the running pods do not belong to the old node whose directory is removed
         // below.
-        if !cgroups::node()?.exists() {
-            cgroups::check_no_pods()?;
+        if !cgroups::node(slot)?.exists() {
+            cgroups::check_no_pods(slot)?;
         }
         if state.exists() {
-            Janitor::start(&state, &lock)?.finish()?;
+            Janitor::start(&lock)?.finish()?;
         }
-        cgroups::check_no_pods()?;
+        cgroups::check_no_pods(slot)?;
+        // From here on, the janitor removes everything if this fails.
+        let janitor = Janitor::start(&lock)?;
         for directory in ["bin", "log"].map(|name| state.join(name)) {
             fs::create_dir_all(&directory).map_err(NodeError::at("creating", &directory))?;
         }
         programs::install(&state.join("bin"), version)?;
-        // From here on, the janitor removes everything if this fails. It also holds the lock.
-        let janitor = Janitor::start(&state, &lock)?;
-        let keeper = namespaces::create(&state)?;
-        Ok(Self { state, children: Vec::new(), owned: Some(Owned { janitor, keeper }) })
+        if slot != Slot::Main {
+            cgroups::create_root(slot)?;
+        }
+        let keeper = namespaces::create(slot)?;
+        Ok(Self { slot, children: Vec::new(), owned: Some(Owned { lock, janitor, keeper }) })
     }
 
     fn load_images(&mut self) -> Result<(), NodeError> {
@@ -156,14 +174,14 @@ impl TestNode {
         self.load_image(image::busybox(TEST_IMAGE, &command)?)
     }
 
-    /// Returns the node that another process has started. Dropping this value does not remove the node.
+    /// Returns the main node, which another process has started. Dropping this value does not remove the node.
     ///
     /// # Errors
     ///
     /// No node is running.
     pub fn running() -> Result<Self, NodeError> {
-        namespaces::find().ok_or(NodeError::NotRunning)?;
-        Ok(Self { state: STATE.into(), children: Vec::new(), owned: None })
+        namespaces::find(Slot::Main).ok_or(NodeError::NotRunning)?;
+        Ok(Self { slot: Slot::Main, children: Vec::new(), owned: None })
     }
 
     /// Returns a command that runs on the node, such as `kubectl`, `ctr` or `pods-api`. Add arguments as usual.
@@ -172,7 +190,7 @@ impl TestNode {
     ///
     /// The node does not run any more.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Result<Command, NodeError> {
-        namespaces::enter(&self.state, program)
+        namespaces::enter(self.slot, program)
     }
 
     /// Runs `kubectl` with the administrator's rights and returns what it prints.
@@ -188,7 +206,17 @@ impl TestNode {
     /// `/var/lib/kubelet`, `/run/containerd`, `/run/pods-api`, `/var/lib/pods-api` and similar directories. The node
     /// shares all other files with the machine.
     pub fn path(&self, path_on_node: impl AsRef<Path>) -> PathBuf {
-        namespaces::outside(&self.state, path_on_node.as_ref())
+        namespaces::outside(&self.slot.state(), path_on_node.as_ref())
+    }
+
+    /// The kubelet's `cgroupRoot`: the path of the cgroup that contains `kubepods`, in every hierarchy.
+    pub fn cgroup_root(&self) -> PathBuf {
+        self.slot.cgroup_root().into()
+    }
+
+    /// The processes of the node and of its pods.
+    pub fn processes(&self) -> Vec<Pid> {
+        cgroups::processes(self.slot)
     }
 
     /// Loads an image into containerd.
@@ -197,7 +225,7 @@ impl TestNode {
     ///
     /// See [`TestNode::import_image`].
     pub fn load_image(&self, image: Image) -> Result<(), NodeError> {
-        let archive = self.state.join("image.tar");
+        let archive = self.slot.state().join("image.tar");
         image.write(&archive)?;
         self.import_image(&archive)?;
         fs::remove_file(&archive).map_err(NodeError::at("removing", &archive))
@@ -228,16 +256,20 @@ impl TestNode {
     ///
     /// The link cannot be created.
     pub fn link(&self, name: &OsStr, program: &Path) -> Result<(), NodeError> {
-        let link = self.state.join("bin").join(name);
+        let link = self.slot.state().join("bin").join(name);
         let _ = fs::remove_file(&link);
         symlink(program, &link).map_err(NodeError::at("creating", &link))
     }
-}
 
-impl Drop for TestNode {
+    /// Removes the node, as dropping it does. No other node takes its place until the result is dropped. Returns `None`
+    /// and does nothing if this process does not own the node.
+    pub fn remove(mut self) -> Option<NodeLock> {
+        self.finish()
+    }
+
     #[allow(clippy::print_stderr, reason = "a failed test shows the log of pods-api")]
-    fn drop(&mut self) {
-        let Some(Owned { mut janitor, mut keeper }) = self.owned.take() else { return };
+    fn finish(&mut self) -> Option<NodeLock> {
+        let Owned { lock, mut janitor, mut keeper } = self.owned.take()?;
         let log = self.log(Component::PodsApi);
         if thread::panicking() && !log.is_empty() {
             eprintln!("the log of pods-api on the test node:\n{log}");
@@ -249,5 +281,12 @@ impl Drop for TestNode {
         for child in self.children.iter_mut().map(|(_, child)| child).chain([&mut keeper]) {
             let _ = child.wait();
         }
+        Some(lock)
+    }
+}
+
+impl Drop for TestNode {
+    fn drop(&mut self) {
+        self.finish();
     }
 }

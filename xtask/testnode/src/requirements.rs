@@ -6,7 +6,7 @@ use rustix::process::geteuid;
 
 use crate::{NodeError, Version, programs};
 
-const PROGRAMS: [&str; 7] = ["containerd", "ctr", "runc", "ip", "nsenter", "unshare", "openssl"];
+const PROGRAMS: [&str; 8] = ["containerd", "ctr", "runc", "flock", "ip", "nsenter", "unshare", "openssl"];
 const FILES: [&str; 2] = ["/bin/busybox", "/usr/lib/cni/bridge"];
 
 /// Checks the requirements of a node without Kubernetes.

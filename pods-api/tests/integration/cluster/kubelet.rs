@@ -158,7 +158,7 @@ fn restarts_of_the_kubelet_are_no_events() {
     wait_for_new_connection(&served);
     check_no_event(&served, position, "the kubelet was restarted");
 
-    let (kubelet, _) = find_process(|arguments| arguments[0].ends_with("kubelet"));
+    let (kubelet, _) = find_process(&served.node, |arguments| arguments[0].ends_with("kubelet"));
     kill_process(kubelet, Signal::KILL).unwrap();
     served.wait_for_doctor("the kubelet has stopped");
     let notes = stderr(&served.command("pods-api").args(["get", "pods"]).output().unwrap());

@@ -1,4 +1,4 @@
-//! The test node itself: it runs pods, and its removal is complete.
+//! The test node itself: it runs pods beside another node, and its removal is complete.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,6 +13,10 @@ use crate::harness::eventually;
 fn node_runs_pods_and_is_removed_completely() {
     let Some(mut node) = super::start(Options::default()) else { return };
 
+    // The kubelet and the janitor of each node must leave the other one alone.
+    let neighbour = TestNode::start().unwrap();
+    fs::write(neighbour.path("/etc/kubernetes/manifests/proxy.yaml"), super::PROXY).unwrap();
+
     let image = format!("--image={TEST_IMAGE}");
     node.kubectl(&["create", "deployment", "web", &image, "--replicas=2"]).unwrap();
     eventually("both pods of the deployment to run", TIMEOUT, || {
@@ -20,9 +24,11 @@ fn node_runs_pods_and_is_removed_completely() {
     });
 
     fs::write(node.path("/etc/kubernetes/manifests/proxy.yaml"), super::PROXY).unwrap();
-    eventually("the static pod's mirror to run", TIMEOUT, || {
-        running(&node, "kube-system").contains(&format!("proxy-{NODE_NAME}")).then_some(())
-    });
+    for node in [&node, &neighbour] {
+        eventually("the static pod's mirror to run", TIMEOUT, || {
+            running(node, "kube-system").contains(&format!("proxy-{NODE_NAME}")).then_some(())
+        });
+    }
 
     node.stop_component(Component::ApiServer);
     assert!(node.kubectl(&["get", "pods"]).is_err(), "the API server must not answer after its stop");
@@ -31,14 +37,20 @@ fn node_runs_pods_and_is_removed_completely() {
 
     let state = node.path("/");
     assert!(!processes_on_node(&state).is_empty(), "the node's processes are found by their mounts");
-    assert!(!cgroups().is_empty(), "the node has cgroups");
-    drop(node);
+    let name = state.parent().unwrap().file_name().unwrap();
+    let cgroups = cgroups(&[Path::new(name), node.cgroup_root().strip_prefix("/").unwrap()]);
+    assert!(cgroups.iter().any(|cgroup| cgroup.join("kubepods").exists()), "the node has cgroups");
+    let _lock = node.remove();
     assert_eq!(processes_on_node(&state), BTreeSet::new(), "processes are left");
-    assert_eq!(cgroups(), Vec::<PathBuf>::new(), "cgroups are left");
     let devices = ["node0", "pods0"].map(|name| Path::new("/sys/class/net").join(name));
-    for path in devices.iter().chain([&state]) {
+    for path in devices.iter().chain([&state]).chain(&cgroups) {
         assert!(!path.exists(), "{} is left", path.display());
     }
+
+    let proxy = format!("proxy-{NODE_NAME}");
+    neighbour.kubectl(&["exec", "--namespace=kube-system", &proxy, "--", "true"]).unwrap();
+    let restarts = neighbour.kubectl(&["get", "pods", "-A", "--output=jsonpath={..restartCount}"]);
+    assert_eq!(restarts.unwrap(), "0", "the only pod of the other node still has its first container");
 }
 
 /// The names of the running pods in a namespace.
@@ -59,13 +71,13 @@ fn processes_on_node(state: &Path) -> BTreeSet<String> {
     processes.filter(has_mounts).map(|process| process.file_name().into_string().unwrap()).collect()
 }
 
-/// The cgroups of the node and of its pods, in every hierarchy.
-fn cgroups() -> Vec<PathBuf> {
+/// The cgroups with these names, in every hierarchy.
+fn cgroups(names: &[&Path]) -> Vec<PathBuf> {
     let root = Path::new("/sys/fs/cgroup");
     let hierarchies = fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path());
     hierarchies
         .chain([root.to_owned()])
-        .flat_map(|hierarchy| ["kubepods", "pods-api-testnode"].map(|name| hierarchy.join(name)))
+        .flat_map(|hierarchy| names.iter().map(move |name| hierarchy.join(name)))
         .filter(|cgroup| cgroup.exists())
         .collect()
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::Stdio;
 
-use pods_api_testnode::{Component, NODE_NAME, Options, TEST_IMAGE};
+use pods_api_testnode::{Component, NODE_NAME, Options, TEST_IMAGE, TestNode};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::events::{EventLog, NamedPod, list_pods};
@@ -15,7 +15,7 @@ use crate::harness::{eventually, succeed};
 /// The address of a second API server, which neither the kubelet nor pods-api uses.
 const OTHER_SERVER: &str = "--server=https://10.0.0.1:6443";
 
-/// The argument of `sleep` in the container that the test kills. No other process on the machine has this argument.
+/// The argument of `sleep` in the container that the test kills. No other process on the node has this argument.
 const KILLED: &str = "8642097";
 
 /// A pod that runs one command. It names its node, so it does not need the scheduler.
@@ -47,7 +47,7 @@ fn outages_delete_nothing_and_end_with_the_differences_only() {
     // In a long outage, the controller manager would report the pods as not ready.
     served.node.stop_component(Component::ControllerManager);
     restart_kubelet(&mut served);
-    let (_, api_server) = find_process(|arguments| arguments[0].ends_with("kube-apiserver"));
+    let (_, api_server) = find_process(&served.node, |arguments| arguments[0].ends_with("kube-apiserver"));
     let static_uid = stop_api_server(&mut served);
     let position = served.events.position();
     change_pods_through_another_server(&mut served, &api_server);
@@ -104,7 +104,7 @@ fn stop_api_server(served: &mut ServedNode) -> String {
     let new_watch = EventLog::watch(&served.node.path(SOCKET));
     assert_eq!(new_watch.position(), before.len(), "a new watch begins with all pods");
 
-    let (pid, _) = find_process(|arguments| arguments == ["sleep", KILLED]);
+    let (pid, _) = find_process(&served.node, |arguments| arguments == ["sleep", KILLED]);
     kill_process(pid, Signal::KILL).unwrap();
     eventually("the restart of a killed container while the API server is away", TIMEOUT, || {
         let printed = succeed(served.command("pods-api").args(["get", "pods", "killed", "--no-headers"]));
@@ -154,17 +154,16 @@ fn change_pods_through_another_server(served: &mut ServedNode, arguments: &[Stri
     server.wait().unwrap();
 }
 
-/// Finds the process whose command line `matches` accepts. The first element is the program.
+/// Finds the process of the node or its pods whose command line `matches` accepts. The first element is the program.
 #[track_caller]
-pub(super) fn find_process(matches: impl Fn(&[String]) -> bool) -> (Pid, Vec<String>) {
-    let read = |entry: fs::DirEntry| {
-        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-        let line = fs::read_to_string(entry.path().join("cmdline")).ok()?;
+pub(super) fn find_process(node: &TestNode, matches: impl Fn(&[String]) -> bool) -> (Pid, Vec<String>) {
+    let read = |pid: Pid| {
+        let line = fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).ok()?;
         let arguments: Vec<_> = line.trim_end_matches('\0').split('\0').map(str::to_owned).collect();
         matches(&arguments).then_some((pid, arguments))
     };
     // A container is reported as running just before its process has the command line.
     eventually("a process with the right command line", TIMEOUT, || {
-        fs::read_dir("/proc").unwrap().flatten().find_map(read)
+        node.processes().into_iter().find_map(read)
     })
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
-use pods_api_testnode::{Options, TEST_IMAGE, TestNode, architecture, check_machine};
+use pods_api_testnode::{NodeLock, Options, TEST_IMAGE, TestNode, architecture, check_machine, programs};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tempfile::{NamedTempFile, TempDir};
 
@@ -66,7 +66,12 @@ spec: {{containers: [{{name: etcd, image: '{TEST_IMAGE}', command: [httpd, -f]}}
 
     fn shell(&self, command: &str) -> Command {
         let mut shell = self.node.command("bash").unwrap();
-        shell.args(["-c", command]).current_dir(&self.directory).stdin(Stdio::null());
+        // The real `pidof` would also find the web servers of other nodes.
+        let pidof = format!(
+            "pidof() {{ for pid in $(command pidof \"$2\"); do grep -qs :{}/ /proc/$pid/cgroup && echo $pid && break; done; }}",
+            self.node.cgroup_root().display()
+        );
+        shell.args(["-c", &format!("{pidof}\n{command}")]).current_dir(&self.directory).stdin(Stdio::null());
         shell
     }
 
@@ -174,7 +179,7 @@ fn daemonset_is_installed_as_printed() {
     if let Err(error) = check_machine() {
         return cannot_run(&error.to_string());
     }
-    // Build first, because other tests wait while a node runs.
+    // Build first, because an idle node takes CPU time from the compiler.
     let image = format!("packages/pods-api-{}-{}.tar", env!("CARGO_PKG_VERSION"), architecture());
     let image = checkout::create("cargo xtask image", &image);
     let Some(terminal) = Terminal::open() else { return };
@@ -190,9 +195,11 @@ fn daemonset_is_installed_as_printed() {
 
 #[test]
 fn node_is_started_as_printed() {
-    // Skip this test like the others if the machine cannot run a node, and wait until no other node runs.
-    let Some(node) = super::start(Options::default()) else { return };
-    drop(node);
+    if check_machine().is_err() || !programs::are_built() {
+        return cannot_run("this machine cannot run a node");
+    }
+    // The command fails while another main node runs.
+    drop(NodeLock::acquire().unwrap());
     let mut cluster = Foreground::start("cargo xtask cluster");
     let introduction = cluster.expect("Ctrl-C removes everything");
     let lists = introduction.lines().filter(|line| line.ends_with(" get pods -A"));

@@ -66,7 +66,7 @@ pub(super) fn restart_kubelet(served: &mut ServedNode) -> EventLog {
     eventually("pods-api to report the lost connection", TIMEOUT, || {
         (!served.is_connected_to_kubelet()).then_some(())
     });
-    kill(KILLED_WITHOUT_KUBELET);
+    kill(served, KILLED_WITHOUT_KUBELET);
     served.node.start_component(Component::Kubelet).unwrap();
     eventually("pods-api to connect to the new kubelet", TIMEOUT, || {
         served.is_connected_to_kubelet().then_some(())
@@ -84,15 +84,15 @@ pub(super) fn restart_api_server(served: &mut ServedNode, kubelet: &EventLog) {
     let mut probed = Player { served, kubelet, name: "readiness", position };
     probed.remove("ready");
     probed.sees("Running 0/1");
-    kill(KILLED_WITHOUT_API_SERVER);
+    kill(served, KILLED_WITHOUT_API_SERVER);
     Player { served, kubelet, name: "api-server-away", position }.sees("Running 1/1, 1 restarts");
     served.node.start_component(Component::ApiServer).unwrap();
 }
 
 /// Kills the process with this command line, which begins with the program.
 #[track_caller]
-pub(super) fn kill(arguments: [&str; 2]) {
-    let (pid, _) = find_process(|found| found == arguments);
+fn kill(served: &ServedNode, arguments: [&str; 2]) {
+    let (pid, _) = find_process(&served.node, |found| found == arguments);
     kill_process(pid, Signal::KILL).unwrap();
 }
 
@@ -143,6 +143,12 @@ impl Player<'_> {
     fn is_mine(&self, event: &WatchedEvent) -> bool {
         let name = event.pod.name.split_once('/').map_or("", |(_, name)| name);
         name.strip_prefix(self.name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
+    }
+
+    /// Kills the process with this command line.
+    #[track_caller]
+    pub(super) fn kill(&self, arguments: [&str; 2]) {
+        kill(self.served, arguments);
     }
 
     /// Writes an empty file, which the containers see in `/test`.

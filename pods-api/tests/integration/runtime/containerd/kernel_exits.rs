@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use pods_api_testnode::shared_libraries;
 use rustix::fs::{CWD, Mode, mkfifoat};
 
-use super::{ContainerdFixture, Watch};
+use super::{ContainerdFixture, Watch, on_node};
 use crate::access::SuspendedServer;
 use crate::harness::{Server, TIMEOUT, cannot_run, eventually};
 use crate::kernel::{MountNamespace, can_load};
@@ -135,9 +135,8 @@ fn start(arguments: &[&str]) -> Option<(ContainerdFixture, MountNamespace)> {
     }
     can_load().then(|| {
         let (node, mounts) = (Node::start(), MountNamespace::new());
-        let socket = format!("--cri-socket={}", node.socket().display());
         let server =
-            mounts.setup().arguments(&[&socket, "--runtime-events=off"]).arguments(arguments).start();
+            on_node(mounts.setup(), &node).argument("--runtime-events=off").arguments(arguments).start();
         (ContainerdFixture { watch: Watch::start(&server), server, node }, mounts)
     })
 }

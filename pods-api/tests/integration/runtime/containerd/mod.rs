@@ -40,7 +40,7 @@ impl ContainerdFixture {
 
     /// Starts the server and the watch. Waits until the server receives the events of the node's containerd.
     fn with_node(node: Node, setup: Setup) -> Self {
-        let server = setup.argument("--cri-socket").argument(node.socket().to_str().unwrap()).start();
+        let server = on_node(setup, &node).start();
         let watch = Watch::start(&server);
         eventually("the event stream", TIMEOUT, || {
             server.http("/readyz?verbose").1.contains("events: containerd").then_some(())
@@ -122,6 +122,13 @@ impl ContainerdFixture {
         let expected: Vec<_> = expected.iter().map(|text| with_ids(text, ids)).collect();
         assert_eq!(seen, expected, "{uid}; in full: {:#?}", self.watch.history(uid));
     }
+}
+
+/// Makes a server use the containerd of a node, and ignore the cgroups of other nodes.
+fn on_node(setup: Setup, node: &Node) -> Setup {
+    setup
+        .argument(&format!("--cri-socket={}", node.socket().display()))
+        .argument(&format!("--cgroup-root={}", node.cgroup_root().display()))
 }
 
 fn with_ids(text: &str, ids: &[(&str, &str)]) -> String {

@@ -1,7 +1,7 @@
 //! Lookup finds each container by its ID, and by its process from the first instruction on.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -9,6 +9,7 @@ use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::podsapi::v1::{LookupRequest, LookupResponse};
+use pods_api_testnode::cgroups::mount;
 use prost::Message as _;
 
 use super::ContainerdFixture;
@@ -50,10 +51,11 @@ fn every_container_is_found_by_its_process_from_its_first_instruction_on() {
         let container = fixture
             .node
             .create_container(&sandbox, &ContainerOptions { attempt, ..ContainerOptions::new("a", command) });
-        let (server, id) = (fixture.server.socket(), container.clone());
+        let (server, cgroup_root, id) =
+            (fixture.server.socket(), fixture.node.cgroup_root(), container.clone());
         let watching = thread::spawn(move || {
             loop {
-                let pid = first_process(&id);
+                let pid = first_process(&cgroup_root, &id);
                 let start = Instant::now();
                 let answer = ask_at(&server, Key::Pid(pid));
                 // The runtime's own processes come first. They fork in the cgroup, execute nothing, and end soon, so
@@ -109,12 +111,9 @@ fn every_container_is_found_by_its_process_from_its_first_instruction_on() {
 }
 
 /// Waits for the first process in a container's cgroup. It has not executed the container's program yet.
-fn first_process(container: &str) -> i32 {
-    let unified = fs::read_to_string("/proc/self/mounts").unwrap();
-    let mount =
-        unified.lines().find(|line| line.split(' ').nth(2) == Some("cgroup2")).expect("runc needs one");
-    let mount = PathBuf::from(mount.split(' ').nth(1).unwrap());
-    let file = mount.join(format!("kubepods/burstable/pod{UID}/{container}/cgroup.procs"));
+fn first_process(cgroup_root: &Path, container: &str) -> i32 {
+    let root = mount().unwrap().join(cgroup_root.strip_prefix("/").unwrap());
+    let file = root.join(format!("kubepods/burstable/pod{UID}/{container}/cgroup.procs"));
     let start = Instant::now();
     loop {
         let processes = fs::read_to_string(&file).unwrap_or_default();

@@ -53,12 +53,19 @@ pub(crate) struct Kubelet {
     client: RuntimeServiceClient<Channel>,
     executor: Runtime,
     directory: PathBuf,
+    cgroup_root: PathBuf,
     sandboxes: Sandboxes,
 }
 
 impl Kubelet {
-    /// Connects. Returns `None` while the runtime does not answer. Logs and message files go below `directory`.
-    pub(crate) fn connect(socket: &Path, directory: &Path, sandboxes: &Sandboxes) -> Option<Self> {
+    /// Connects. Returns `None` while the runtime does not answer. Logs and message files go below `directory`,
+    /// and the cgroups of pods below `cgroup_root`.
+    pub(crate) fn connect(
+        socket: &Path,
+        directory: &Path,
+        cgroup_root: &Path,
+        sandboxes: &Sandboxes,
+    ) -> Option<Self> {
         let executor = client::executor();
         let client = executor.block_on(async {
             let channel = client::connect(socket).await.ok()?;
@@ -66,7 +73,8 @@ impl Kubelet {
             client.list_containers(cri::ListContainersRequest::default()).await.ok()?;
             Some(client)
         })?;
-        Some(Self { client, executor, directory: directory.to_owned(), sandboxes: sandboxes.clone() })
+        let (directory, cgroup_root) = (directory.to_owned(), cgroup_root.to_owned());
+        Some(Self { client, executor, directory, cgroup_root, sandboxes: sandboxes.clone() })
     }
 
     fn call<T>(
@@ -112,7 +120,7 @@ impl Kubelet {
             labels: labels(uid, name),
             annotations,
             linux: Some(cri::LinuxPodSandboxConfig {
-                cgroup_parent: format!("/kubepods/burstable/pod{uid}"),
+                cgroup_parent: format!("{}/kubepods/burstable/pod{uid}", self.cgroup_root.display()),
                 security_context: Some(cri::LinuxSandboxSecurityContext {
                     namespace_options: Some(cri::NamespaceOption {
                         network: mode as i32,

@@ -46,6 +46,11 @@ impl Node {
         self.node.path("/run/containerd/containerd.sock")
     }
 
+    /// The cgroup that contains the node's `kubepods`.
+    pub(crate) fn cgroup_root(&self) -> PathBuf {
+        self.node.cgroup_root()
+    }
+
     fn ctr(&self) -> Command {
         let mut ctr = self.node.command("ctr").unwrap();
         ctr.args(["--namespace", "k8s.io"]);
@@ -67,8 +72,8 @@ impl Node {
     pub(crate) fn connector(&self) -> impl Fn() -> Option<Kubelet> + Send + 'static {
         // Processes inside and outside of the node have this directory at the same path.
         let (socket, directory) = (self.socket(), self.node.path("/var/log/pods"));
-        let sandboxes = self.sandboxes.clone();
-        move || Kubelet::connect(&socket, &directory, &sandboxes)
+        let (cgroup_root, sandboxes) = (self.cgroup_root(), self.sandboxes.clone());
+        move || Kubelet::connect(&socket, &directory, &cgroup_root, &sandboxes)
     }
 
     /// Kills containerd. Containers keep running, because their shims do not depend on it.

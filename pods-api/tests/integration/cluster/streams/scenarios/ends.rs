@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::super::player::{KILLED, KILLED_WITHOUT_API_SERVER, KILLED_WITHOUT_KUBELET, kill};
+use super::super::player::{KILLED, KILLED_WITHOUT_API_SERVER, KILLED_WITHOUT_KUBELET};
 use super::{FAIL_ONCE, IGNORE_SIGTERM, RUN, Scenario, complete, scenario, sh, wait_for};
 
 pub(super) fn ends() -> Vec<Scenario> {
@@ -103,7 +103,7 @@ pub(super) fn ends() -> Vec<Scenario> {
         ),
         scenario("killed", json!({"containers": [{"command": KILLED}]}), |pod| {
             pod.sees("Running 1/1");
-            kill(KILLED);
+            pod.kill(KILLED);
             pod.sees("Running 1/1, 1 restarts");
         }),
         scenario("kubelet-away", json!({"containers": [{"command": KILLED_WITHOUT_KUBELET}]}), |pod| {
