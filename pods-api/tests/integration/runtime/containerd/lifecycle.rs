@@ -25,9 +25,25 @@ fn status_follows_a_real_containerd() {
     assert_eq!(fixture.server.metric("pods_api_status_comparisons_total"), Some(0.0), "there is no kubelet");
 }
 
+/// Starts a pod whose container runs a script only after the watch has shown it as running. Returns the IDs of the
+/// sandbox and the container.
+///
+/// On a busy machine, a container that ends by itself can do so before the server has read its start, and before
+/// containerd watches its memory.
+fn run_script(fixture: &mut ContainerdFixture, uid: &str, policy: &str, script: &str) -> (String, String) {
+    fixture.write_pod(uid, &format!("restartPolicy: {policy}, containers: [{{name: a, image: '{IMAGE}'}}]"));
+    let sandbox = fixture.node.run_sandbox(uid, &format!("{uid}-node-1"), 0, SandboxOptions::default());
+    let script = format!("until [ -s /dev/termination-log ]; do sleep 0.05; done; {script}");
+    let command = ["/bin/sh", "-c", &script];
+    let options = ContainerOptions { memory_limit: 16 << 20, ..ContainerOptions::new("a", &command) };
+    let a = fixture.node.run_container(&sandbox, &options);
+    fixture.wait_for(uid, "Running a:running($a) r0 ready", &[("a", &a)]);
+    std::fs::write(fixture.node.kubelet().message_file(&sandbox, &options), "go").unwrap();
+    (sandbox, a)
+}
+
 fn check_exits(fixture: &mut ContainerdFixture) {
-    let (_, a) =
-        fixture.run_pod("exit-0", "Never", &["/bin/sh", "-c", "sleep 0.5; echo done > /dev/termination-log"]);
+    let (_, a) = run_script(fixture, "exit-0", "Never", "echo done > /dev/termination-log");
     let ids = [("a", &*a)];
     fixture.wait_for("exit-0", "Succeeded a:0/Completed($a) r0", &ids);
     fixture.assert_events(
@@ -36,7 +52,7 @@ fn check_exits(fixture: &mut ContainerdFixture) {
         &ids,
     );
 
-    let (_, a) = fixture.run_pod("exit-7", "Never", &["/bin/sh", "-c", "sleep 0.5; exit 7"]);
+    let (_, a) = run_script(fixture, "exit-7", "Never", "exit 7");
     let ids = [("a", &*a)];
     fixture.wait_for("exit-7", "Failed a:7/Error($a) r0", &ids);
     fixture.assert_events(
@@ -66,17 +82,10 @@ fn check_failures(fixture: &mut ContainerdFixture) {
     assert!(!fixture.node.start_container(&a));
     fixture.wait_for(uid, "Failed a:128/StartError($a) r0", &[("a", &a)]);
 
-    let limited = |fixture: &mut ContainerdFixture, uid: &str, script: &str| {
-        fixture.write_pod(uid, &format!("restartPolicy: Never, containers: [{{name: a, image: '{IMAGE}'}}]"));
-        let sandbox = fixture.node.run_sandbox(uid, uid, 0, SandboxOptions::default());
-        let command = ["/bin/sh", "-c", script];
-        let container = ContainerOptions { memory_limit: 16 << 20, ..ContainerOptions::new("a", &command) };
-        fixture.node.run_container(&sandbox, &container)
-    };
-    let a = limited(fixture, "oom", "exec /bin/busybox dd if=/dev/zero of=/dev/null bs=200M count=1");
+    let allocate = "/bin/busybox dd if=/dev/zero of=/dev/null bs=200M count=1";
+    let (_, a) = run_script(fixture, "oom", "Never", &format!("exec {allocate}"));
     fixture.wait_for("oom", "Failed a:137/OOMKilled($a) r0", &[("a", &a)]);
-    let a =
-        limited(fixture, "oom-child", "/bin/busybox dd if=/dev/zero of=/dev/null bs=200M count=1; exit 0");
+    let (_, a) = run_script(fixture, "oom-child", "Never", &format!("{allocate}; exit 0"));
     fixture.wait_for("oom-child", "Succeeded a:0/OOMKilled($a) r0", &[("a", &a)]);
     // Killed, but not because of its memory.
     let (_, a) = fixture.run_pod("killed", "Never", FOREVER);
@@ -86,7 +95,7 @@ fn check_failures(fixture: &mut ContainerdFixture) {
 }
 
 fn check_restarts(fixture: &mut ContainerdFixture) {
-    let (sandbox, first) = fixture.run_pod("restart", "Always", &["/bin/sh", "-c", "sleep 0.5; exit 3"]);
+    let (sandbox, first) = run_script(fixture, "restart", "Always", "exit 3");
     let ids = [("a", &*first)];
     fixture.wait_for("restart", "Running a:3/Error($a) r0", &ids);
     let second = fixture
