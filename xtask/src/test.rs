@@ -1,14 +1,21 @@
 //! `cargo xtask test`: runs every test. nextest runs last, so that its summary is at the end of the output.
 
 use std::process::{Command, ExitCode};
+use std::thread;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
+use rustix::process::setpriority_process;
 
 use crate::containerd;
 use crate::setup::{self, Purpose};
 use crate::shell::{cargo, exit_code, say, status, testing_cargo};
 use crate::vm::{self, Kernel, MachineTest};
+
+/// How many more tests run at a time than there are cores. `.config/nextest.toml` gives the reason.
+const WAITING_TESTS: usize = 2;
+/// The lowest priority of a process.
+const NICEST: i32 = 19;
 
 /// The arguments of `cargo xtask test`.
 #[derive(Args)]
@@ -46,19 +53,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     // Run all stages even if one fails, so that one run shows every failure.
     let mut all_passed = true;
     if arguments.nextest.is_empty() {
-        all_passed &= status(testing_cargo().args(["test", "--workspace", "--doc"]))?.success();
-        // The loom models need a separate build, because a feature replaces the atomics. `--workspace` selects the same
-        // features of the dependencies as the tests below, so that cargo does not build these twice.
-        let models = ["test", "--workspace", "--features", "pods-api/loom", "--lib", "loom"];
-        all_passed &= status(testing_cargo().args(models))?.success();
-        // Both kernels without SO_PEERPIDFD, and the newest. `cargo xtask vm` also tests the one in between.
-        let kernels = [Kernel::V5_10, Kernel::V6_1, Kernel::Newest].map(MachineTest::Programs);
-        let machines =
-            [&kernels[..], &[MachineTest::Node, MachineTest::CrunNode, MachineTest::Package]].concat();
-        all_passed &= vm::check(&machines).unwrap_or_else(|error| {
-            say(format_args!("cannot run the tests in virtual machines: {error:#}"));
-            false
-        });
+        all_passed &= run_other_tests()?;
     }
     if arguments.runtimes == Runtimes::All {
         for suite in containerd::SUITES {
@@ -76,6 +71,42 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     Ok(if last.success() && !all_passed { ExitCode::FAILURE } else { exit_code(last) })
 }
 
+/// Runs the tests that nextest cannot run. Returns whether all passed.
+fn run_other_tests() -> Result<bool> {
+    // Both kernels without SO_PEERPIDFD, and the newest. `cargo xtask vm` also tests the one in between.
+    let kernels = [Kernel::V5_10, Kernel::V6_1, Kernel::Newest].map(MachineTest::Programs);
+    let tests = [&kernels[..], &[MachineTest::Node, MachineTest::CrunNode, MachineTest::Package]].concat();
+    let machines = vm::Machines::prepare(&tests);
+    // A virtual machine leaves a core idle most of the time.
+    thread::scope(|scope| {
+        let on_host = scope.spawn(run_doc_tests_and_models);
+        let in_machines = machines.map(|machines| machines.run()).unwrap_or_else(|error| {
+            say(format_args!("cannot run the tests in virtual machines: {error:#}"));
+            false
+        });
+        Ok(on_host.join().expect("the thread does not panic")? && in_machines)
+    })
+}
+
+/// Runs the doc tests and the loom models, and builds the tests of nextest. Returns whether all succeeded.
+///
+/// Lowers the priority of the calling thread, because the tests in virtual machines have time limits.
+fn run_doc_tests_and_models() -> Result<bool> {
+    // On Linux, each thread has its own priority, which its children inherit.
+    setpriority_process(None, NICEST).context("lowering the priority")?;
+    let mut all_passed = true;
+    for arguments in [
+        &["--doc"][..],
+        // The loom models need a separate build, because a feature replaces the atomics.
+        &["--features", "pods-api/loom", "--lib", "loom"],
+        &["--no-run"],
+    ] {
+        // `--workspace` selects the same features of the dependencies each time, so that cargo builds these once.
+        all_passed &= status(testing_cargo().args(["test", "--workspace"]).args(arguments))?.success();
+    }
+    Ok(all_passed)
+}
+
 /// Runs the tests that the profile `quick` in `.config/nextest.toml` selects.
 fn run_quick_tests(arguments: &[String]) -> Result<ExitCode> {
     setup::ensure(Purpose::QuickTest)?;
@@ -84,8 +115,13 @@ fn run_quick_tests(arguments: &[String]) -> Result<ExitCode> {
 }
 
 fn nextest() -> Command {
+    const THREADS: &str = "NEXTEST_TEST_THREADS";
     let mut nextest = testing_cargo();
     nextest.args(["nextest", "run"]);
+    if std::env::var_os(THREADS).is_none() {
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        nextest.env(THREADS, (cores + WAITING_TESTS).to_string());
+    }
     if std::env::var_os("CI").is_some() {
         nextest.args(["--profile", "ci"]);
     }

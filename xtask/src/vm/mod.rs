@@ -11,6 +11,7 @@ mod system;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::thread;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
@@ -55,28 +56,56 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         (_, _, []) => Kernel::ALL.map(MachineTest::Programs).to_vec(),
         (_, _, kernels) => kernels.iter().copied().map(MachineTest::Programs).collect(),
     };
-    Ok(if check(&tests)? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if Machines::prepare(&tests)?.run() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Runs tests, each in its own machine. Returns whether all passed.
-pub(crate) fn check(tests: &[MachineTest]) -> Result<bool> {
-    setup::ensure(Purpose::Vm)?;
-    if tests.iter().any(|test| matches!(test, MachineTest::Node | MachineTest::CrunNode)) {
-        setup::ensure(Purpose::Node)?;
+/// Tests in virtual machines, with the programs that they need.
+pub(crate) struct Machines<'a> {
+    tests: &'a [MachineTest],
+    binaries: Binaries,
+}
+
+impl<'a> Machines<'a> {
+    /// Installs and builds what the tests need.
+    pub(crate) fn prepare(tests: &'a [MachineTest]) -> Result<Self> {
+        setup::ensure(Purpose::Vm)?;
+        if tests.iter().any(MachineTest::is_node) {
+            setup::ensure(Purpose::Node)?;
+        }
+        Ok(Self { tests, binaries: Binaries::build()? })
     }
-    let binaries = Binaries::build()?;
-    let mut all_passed = true;
-    for test in tests {
-        // Run the others even if one fails.
-        all_passed &= test.run(&binaries).unwrap_or_else(|error| {
-            say(format_args!("cannot run a virtual machine: {error:#}"));
-            false
-        });
+
+    /// Runs the tests, each in its own machine. Returns whether all passed.
+    pub(crate) fn run(&self) -> bool {
+        // The tests of the programs have time limits of seconds, so no other machine runs beside them.
+        let programs = self.run_each(|test| matches!(test, MachineTest::Programs(_)));
+        // The others have minutes. The installation of the package uses only one core.
+        thread::scope(|scope| {
+            let package = scope.spawn(|| self.run_each(|test| matches!(test, MachineTest::Package)));
+            let nodes = self.run_each(MachineTest::is_node);
+            package.join().expect("the thread does not panic") && nodes && programs
+        })
     }
-    Ok(all_passed)
+
+    /// Runs the selected tests, one after the other. Returns whether all passed.
+    fn run_each(&self, is_selected: fn(&MachineTest) -> bool) -> bool {
+        let mut all_passed = true;
+        for test in self.tests.iter().filter(|test| is_selected(test)) {
+            // Run the others even if one fails.
+            all_passed &= test.run(&self.binaries).unwrap_or_else(|error| {
+                say(format_args!("cannot run a virtual machine: {error:#}"));
+                false
+            });
+        }
+        all_passed
+    }
 }
 
 impl MachineTest {
+    fn is_node(&self) -> bool {
+        matches!(self, Self::Node | Self::CrunNode)
+    }
+
     /// Runs the test and prints the result. If the test failed, also prints the output of the machine. Returns whether
     /// the test passed.
     fn run(self, binaries: &Binaries) -> Result<bool> {
