@@ -80,10 +80,13 @@ fn run_other_tests() -> Result<bool> {
     // A virtual machine leaves a core idle most of the time.
     thread::scope(|scope| {
         let on_host = scope.spawn(run_doc_tests_and_models);
-        let in_machines = machines.map(|machines| machines.run()).unwrap_or_else(|error| {
-            say(format_args!("cannot run the tests in virtual machines: {error:#}"));
-            false
-        });
+        let in_machines = match machines {
+            Ok(machines) => machines.run(),
+            Err(error) => {
+                say(format_args!("cannot run the tests in virtual machines: {error:#}"));
+                false
+            }
+        };
         Ok(on_host.join().expect("the thread does not panic")? && in_machines)
     })
 }
