@@ -32,6 +32,11 @@ access:
   # The number of a group whose members can connect.
   socketGroup: null
 
+# Moves each pod with the label pods-api/view to the server of its node. This also turns on kubernetesApi, and lets the
+# server read nodes and namespaces. Before Kubernetes 1.36, pods need `pods-api inject` as well.
+agents:
+  enabled: false
+
 # The Kubernetes API over TLS at the address of each node, for agents with service account tokens
 # (docs/kubernetes-api.md).
 kubernetesApi:

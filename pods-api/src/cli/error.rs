@@ -72,6 +72,11 @@ pub(super) enum ClientError {
          usually root, can read it", .path.display()
     )]
     NoKubeconfig { path: PathBuf, source: io::Error },
+    #[error("cannot read {file}")]
+    NoManifest { file: String, source: io::Error },
+    /// Has the file, the line and what is wrong there.
+    #[error("{0}")]
+    Manifest(String),
     #[error("the server is not ready because of {0}")]
     NotReady(String),
     #[error("the server answers calls, but there are problems with {0}")]

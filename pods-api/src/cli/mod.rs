@@ -1,4 +1,4 @@
-//! The client commands: `get`, `lookup`, `whoami`, `doctor`, `kubeconfig`, `version` and `completion`.
+//! The client commands: `get`, `lookup`, `whoami`, `doctor`, `kubeconfig`, `inject`, `version` and `completion`.
 //!
 //! `get pods` and `get containers` also work with the kubelet's own Pods API. Each command uses one thread.
 
@@ -13,6 +13,7 @@ mod doctor;
 mod error;
 mod get;
 mod go_template;
+pub mod inject;
 mod json_path;
 mod kubeconfig;
 mod lookup;
@@ -55,6 +56,8 @@ pub enum Command {
     Doctor(doctor::Doctor),
     /// Print a configuration for kubectl. The server needs --kubernetes-listen
     Kubeconfig(kubeconfig::PrintKubeconfig),
+    /// Print manifests so that their pods use the pods-api of their node as their API server
+    Inject(inject::Inject),
     /// Print the version of this program, and of the server on this machine
     Version(version::Version),
     /// Print a script with which a shell completes commands, namespaces and pods
@@ -90,6 +93,7 @@ pub fn run(command: Command, program: impl FnOnce() -> clap::Command) -> ExitCod
         Command::Whoami(whoami) => in_runtime(whoami.run()),
         Command::Doctor(doctor) => doctor.run(),
         Command::Kubeconfig(kubeconfig) => kubeconfig.run(),
+        Command::Inject(inject) => inject.run(),
         Command::Version(version) => version.run(),
         Command::Completion { shell } => completion::print_script(&shell.to_string()),
         Command::Manual { directory } => {

@@ -17,6 +17,7 @@ use std::collections::HashMap;
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, Span, StrInput, Tag};
 
 use super::tree::{MAX_DEPTH, ObjectMember, TextError, TreeNode, Value};
+pub(crate) use encoding::decode as decode_yaml_text;
 
 /// Memory for the tree of one text. A text of 10 MiB, the limit for manifests, with 500,000 values fits.
 const MAX_TREE_BYTES: usize = 32 << 20;

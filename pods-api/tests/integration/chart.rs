@@ -11,6 +11,8 @@ use crate::documents::code_blocks;
 use crate::harness::{cannot_run, root, succeed};
 
 const CONTAINER: &str = "/spec/template/spec/containers/0";
+/// The API by which the chart knows that a cluster can inject pods.
+const POLICY_API: &str = "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy";
 /// The labels that only objects of Helm have.
 const HELM_LABELS: [&str; 4] = [
     "app.kubernetes.io/instance",
@@ -38,6 +40,9 @@ fn render(kubernetes: &str, values: &str) -> Result<Vec<Value>, String> {
     fs::write(&file, values).unwrap();
     let mut helm = Command::new(programs::helm());
     helm.args(["template", "any-name", "--namespace=kube-system", "--kube-version", kubernetes]);
+    if kubernetes == VERSION {
+        helm.args(["--api-versions", POLICY_API]);
+    }
     let output = helm.arg("--values").arg(file.path()).arg(path()).output().unwrap();
     if !output.status.success() {
         return Err(String::from_utf8(output.stderr).unwrap());
@@ -162,6 +167,45 @@ fn values_reach_the_pod() {
 }
 
 #[test]
+fn agents_get_the_listener_the_rights_and_the_policies() {
+    if !has_helm() {
+        return;
+    }
+    let values = "{agents: {enabled: true}, kubernetesApi: {port: 443, caSecret: authority}}";
+    let daemonset = object("DaemonSet", values);
+    let env = &daemonset.pointer(CONTAINER).unwrap()["env"];
+    assert_eq!(named(env, "PODS_API_KUBERNETES_LISTEN")["value"], "$(HOST_IP):443");
+
+    let mut rules = object("ClusterRole", "")["rules"].as_array().unwrap().clone();
+    rules.push(json!({"apiGroups": [""], "resources": ["nodes", "namespaces"], "verbs": ["list", "watch"]}));
+    assert_eq!(object("ClusterRole", values)["rules"], json!(rules));
+
+    // `cluster::injection` checks what the policies do.
+    let policies = |kubernetes: &str, values: &str| {
+        let objects = render(kubernetes, values).unwrap();
+        objects.iter().filter(|object| object["kind"].as_str().unwrap().contains("AdmissionPolicy")).count()
+    };
+    assert_eq!(policies(VERSION, values), 4);
+    assert_eq!(policies(OLDEST_VERSION, values), 0);
+    assert_eq!(policies(VERSION, "kubernetesApi: {enabled: true}"), 0);
+}
+
+#[test]
+fn notes_name_the_command_where_the_cluster_has_no_policies() {
+    if !has_helm() {
+        return;
+    }
+    let notes = |values: &str| {
+        let mut helm = Command::new(programs::helm());
+        succeed(helm.args(["install", "any-name", "--dry-run=client", "--set", values]).arg(path()))
+    };
+    assert!(notes("agents.enabled=true").contains("pods-api inject --view node agent.yaml"));
+    assert!(notes("agents.enabled=true,kubernetesApi.port=443").contains("inject --view node --port 443 "));
+    // As after an upgrade with --reuse-values from a release without this value.
+    assert!(!notes("agents=null").contains("pods-api inject"));
+}
+
+#[test]
 fn pod_monitor_selects_a_port_that_prometheus_can_reach() {
     if !has_helm() {
         return;
@@ -187,6 +231,7 @@ fn wrong_values_are_refused_by_name() {
     }
     for (values, name) in [
         ("kubernetesAPI: {enabled: true}", "kubernetesAPI"),
+        ("agents: {enable: true}", "enable"),
         ("kubernetesApi: {port: 70000}", "kubernetesApi/port"),
         ("kubernetesApi: {caSecret: authority}", "kubernetesApi.enabled"),
         // Without quotes, this is the number 438.

@@ -15,6 +15,7 @@ mod examples;
 mod full;
 mod get;
 mod harness;
+mod inject;
 mod kernel;
 mod kubernetes;
 mod leaderless;

@@ -19,6 +19,12 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- with .Values.image.digest }}@{{ . }}{{ end }}
 {{- end }}
 
+{{- /* Not empty if the chart installs the admission policies. */}}
+{{- define "pods-api.hasPolicies" -}}
+{{- $api := "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy" }}
+{{- if and (.Values.agents).enabled (.Capabilities.APIVersions.Has $api) }}true{{ end }}
+{{- end }}
+
 {{- /* The address and port of the admin listener. */}}
 {{- define "pods-api.admin" -}}
 {{- $isScraped := .Values.podMonitor.enabled | default false }}

@@ -23,6 +23,12 @@ rules:
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]
     verbs: [create]
+  {{- if (.Values.agents).enabled }}
+  {{- /* The server answers agents that ask for their Node or for namespaces. RBAC cannot name a pod's own node. */}}
+  - apiGroups: [""]
+    resources: [nodes, namespaces]
+    verbs: [list, watch]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -1,7 +1,8 @@
 {{- /* deploy/kubernetes/daemonset.yaml has the reasons for the settings that no value changes. */ -}}
 {{- $directories := (include "pods-api.directories" . | fromYaml).directories }}
 {{- $api := .Values.kubernetesApi }}
-{{- if and $api.caSecret (not $api.enabled) }}
+{{- $listens := or $api.enabled (.Values.agents).enabled }}
+{{- if and $api.caSecret (not $listens) }}
 {{- fail "kubernetesApi.caSecret has no effect without the listener; set kubernetesApi.enabled" }}
 {{- end -}}
 apiVersion: apps/v1
@@ -66,7 +67,7 @@ spec:
             - name: PODS_API_SOCKET_GROUP
               value: {{ int64 .Values.access.socketGroup | quote }}
             {{- end }}
-            {{- if $api.enabled }}
+            {{- if $listens }}
             - name: PODS_API_KUBERNETES_LISTEN
               value: "$(HOST_IP):{{ $api.port }}"
             {{- end }}

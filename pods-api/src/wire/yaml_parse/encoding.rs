@@ -6,7 +6,7 @@ use super::super::tree::TextError;
 
 /// Decodes UTF-8, with or without a byte order mark, or UTF-16 with one. Rejects control characters, as go-yaml does.
 /// Our parser would take NUL for the end of the text.
-pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     let text = match bytes {
         [0xFF, 0xFE, rest @ ..] => Cow::Owned(utf16(rest, u16::from_le_bytes)?),
         [0xFE, 0xFF, rest @ ..] => Cow::Owned(utf16(rest, u16::from_be_bytes)?),

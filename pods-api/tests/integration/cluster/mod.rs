@@ -10,6 +10,7 @@ mod deployed;
 mod events;
 mod follower;
 mod helm;
+mod injection;
 mod kubelet;
 mod kubernetes_api;
 mod lifecycle;
