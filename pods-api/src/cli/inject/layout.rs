@@ -214,7 +214,7 @@ impl<'a> LayoutReader<'a> {
             ScalarStyle::Literal | ScalarStyle::Folded => {
                 let before = &self.text[..span.end];
                 // With `|+`, blank lines at the end belong to the value.
-                if value.strip_suffix('\n').unwrap_or(value).ends_with(char::is_whitespace) {
+                if value == "\n" || value.strip_suffix('\n').unwrap_or(value).ends_with(char::is_whitespace) {
                     let lines = before.trim_end_matches(' ');
                     lines.strip_suffix("\r\n").or(lines.strip_suffix('\n')).unwrap_or(before).len()
                 } else {

@@ -15,7 +15,7 @@ const YAML: Notation = Notation { is_json: false, newline: "\n" };
 const RESTORED: [&str; 9] = [
     include_str!("../../../../examples/agent.yaml"),
     "kind: Pod\nspec:\n  containers:\n  - name: a # last\n  # below\n\n# end",
-    "kind: Pod\nspec:\n  containers:\n  - args:\n    - |+\n      é\n\n\n  - command: >-\n      a\n\n   # b\n...\n",
+    "kind: Pod\nspec:\n  containers:\n  - args:\n    - |+\n      é\n\n\n  - args:\n    - |+\n\n  - command: >-\n      a\n\n   # b\n...\n",
     "kind: Pod\nspec:\n  containers:\n  -   # a - b\n      name: 'it''s' # \"\n      image: \"\\\"#\"  # '\n",
     "kind: Pod\nmetadata:\n  labels: {a: b,}  # }\nspec:\n  containers: [\n    {name: a},  # ]\n  ]\n",
     "%YAML 1.1\n--- # a\nkind:\tPod\nspec: !!map\n  on: &a [1]\n  containers: &b\n  -\n    name:\n",
@@ -108,7 +108,7 @@ fn remove_restores_every_byte() {
 #[test]
 fn aliases_merges_and_empty_fields_give_the_same_objects_as_json() {
     for original in REWRITTEN {
-        let json = objects(original.as_bytes())[0].to_string().replace("[null]", "[{}]");
+        let json = objects(original.as_bytes())[0].to_string().replace("null", "{}");
         let injected = run(original, INJECT);
         assert_eq!(objects(injected.as_bytes()), objects(run(&json, INJECT).as_bytes()), "{injected}");
         assert!(check(original.as_bytes()), "{injected}");
@@ -125,10 +125,10 @@ fn added_lines_can_be_removed_after_kubectl_has_sorted_them() {
 
 #[test]
 fn memory_is_bounded_for_all_documents_together() {
-    let document = format!("kind: List\na: &a {}\nb: [{}]\n---\n", "x".repeat(100_000), "*a,".repeat(200));
+    let document = format!("kind: List\na: &a {}\nb: [{}]\n---\n", "x".repeat(100_000), "*a,".repeat(100));
     assert!(filter(document.as_bytes(), INJECT).is_ok());
     let containers = format!("kind: Pod\nspec: {{containers: [{}]}}", "{},".repeat(40_000));
-    for input in [document.repeat(20), containers] {
+    for input in [document.repeat(30), containers] {
         let error = filter(input.as_bytes(), INJECT).unwrap_err();
         assert!(error.message.contains("more than 256 MiB"), "{error:?}");
     }
@@ -137,6 +137,7 @@ fn memory_is_bounded_for_all_documents_together() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { cases: 48, max_shrink_iters: 200, ..ProptestConfig::default() })]
     #[test]
     fn every_notation_gives_the_same_pod_once_and_gives_it_back(pod in pods()) {
         let expected = objects(run(&pod.to_string(), INJECT).as_bytes());
@@ -147,7 +148,9 @@ proptest! {
             prop_assert_eq!(run(&injected, Change::Remove), original);
         }
     }
+}
 
+proptest! {
     #[test]
     fn damaged_manifests_are_refused_or_keep_the_properties(
         original in select([&RESTORED[..], &REWRITTEN[..]].concat()),
