@@ -132,9 +132,9 @@ fn filter(input: &[u8], change: Change) -> Result<Filtered, Remark> {
             notes.extend(note.map(|note| document.locate(note)));
         }
         if changed != document.value {
-            output.push_str(&text[copied..document.start]);
+            output.push_str(&text[copied..document.range.start]);
             output.push_str(&document.rewrite(&changed)?);
-            copied = document.start + document.text.len();
+            copied = document.range.end;
         }
     }
     output.push_str(&text[copied..]);

@@ -25,8 +25,9 @@ const RESTORED: [&str; 9] = [
     "kind: Pod\nspec:\n  containers:\n  - env: &env\n    - {name: A}\n  - env: *env\n",
 ];
 
-/// Manifests in which a change of one value would change another, or which have no place for it.
-const REWRITTEN: [&str; 7] = [
+/// Manifests in which a change of one value would change another, or which need other edits first.
+const REWRITTEN: [&str; 8] = [
+    "kind: Pod\nspec:\n  containers:\n  - args: [\n    a,\n    ]\n    env: [\n      {name: A}\n    ]\n",
     "kind: Job\nmetadata:\n  labels: &a\n    app: a\nspec:\n  template:\n    metadata:\n      labels: *a # b\n    spec: {containers: [{}]}\n",
     "kind: Job\nspec:\n  template:\n    metadata:\n      labels: &a {app: a}\n    spec: {containers: [{}]}\n  selector: {matchLabels: *a}\n",
     "kind: Job\nspec:\n  template:\n    metadata:\n      labels: &a {app: a}\n    spec: {containers: [{}]}\n  selector:\n    matchLabels:\n      <<: *a\n",
