@@ -15,7 +15,7 @@ use crate::shell::{cargo, in_root, root, run, target};
 pub(super) struct Packages {
     /// Directory of the client program in the work tree.
     client: &'static str,
-    /// Name of the list of packages in this directory.
+    /// Path of the list of packages, relative to this directory.
     list: &'static str,
     /// Path of the copy that was made after the installation.
     installed: fn() -> PathBuf,
@@ -34,7 +34,7 @@ pub(super) const NODE: Packages = Packages {
 };
 
 /// The last two are the same program with two versions of the packages.
-pub(super) const GO: [Packages; 4] = [
+pub(super) const GO: [Packages; 5] = [
     Packages {
         client: "pods-api/tests/clients/go",
         list: "go.sum",
@@ -44,6 +44,11 @@ pub(super) const GO: [Packages; 4] = [
         client: "examples/clients/go",
         list: "go.sum",
         installed: || target().join("clients/go/installed-example-go.sum"),
+    },
+    Packages {
+        client: "pods-api/tests/clients/kubernetes/manager",
+        list: "../go.sum",
+        installed: || target().join("clients/go/installed-manager-go.sum"),
     },
     Packages {
         client: "pods-api/tests/clients/kubernetes",
@@ -132,7 +137,7 @@ pub(super) fn install_go_packages() -> Result<()> {
     })
 }
 
-/// Compiles the program in Rust, so that its test finds the packages compiled.
+/// Compiles the programs in Rust, so that their tests find the packages compiled.
 pub(super) fn install_kube_rs() -> Result<()> {
     run(cargo()
         .args(["build", "--quiet", "--locked", "--target-dir"])

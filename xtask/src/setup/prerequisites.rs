@@ -83,6 +83,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Debian(&["default-jdk-headless", "maven"]),
     },
     Prerequisite {
+        description: "Ruby with kubeclient, the library of Fluentd, for the tests of agents",
+        purposes: &[Purpose::Test],
+        is_present: || succeeds(Command::new("/usr/bin/ruby").args(["-e", "gem 'kubeclient'"])),
+        seconds: 15,
+        installation: Installation::Debian(&["ruby", "ruby-kubeclient"]),
+    },
+    Prerequisite {
         description: "protoc, valgrind and bpftool, for the tests",
         purposes: &[Purpose::Test],
         is_present: || {
