@@ -25,7 +25,6 @@ spec:
                 /usr/bin/curl --silent --cacert ca.crt --oauth2-bearer "`cat token`" --dump-header - --output /dev/null \
                   "https://$KUBERNETES_SERVICE_HOST:$KUBERNETES_SERVICE_PORT/api/v1/pods?watch=true&timeoutSeconds=3600" &
                 wait
-                echo ended
                 sleep 1
               done
           volumeMounts:

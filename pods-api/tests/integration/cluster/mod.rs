@@ -14,6 +14,7 @@ mod injection;
 mod kubelet;
 mod kubernetes_api;
 mod lifecycle;
+mod moved;
 mod node;
 mod outages;
 mod platforms;

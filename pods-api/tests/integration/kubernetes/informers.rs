@@ -195,7 +195,7 @@ pub(crate) fn go_program(modules: &str) -> Option<PathBuf> {
 }
 
 /// Builds the program in Rust. `None` if its packages are missing.
-fn kube_rs_program() -> Option<PathBuf> {
+pub(crate) fn kube_rs_program() -> Option<PathBuf> {
     let directory = installed().join("kube-rs");
     if !directory.join("installed-Cargo.lock").exists() {
         cannot_run("the packages of kube-rs are missing");
