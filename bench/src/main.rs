@@ -3,8 +3,8 @@
 //! A module imports only those below it in this list:
 //!
 //! 1. `commands`: the command line.
-//! 2. `compare`, `density`, `detect`, `kernel`, `cluster`, `neighbour`, `resume`: the experiments. `setup` is their
-//!    common input.
+//! 2. `compare`, `density`, `detect`, `kernel`, `cluster`, `fleet`, `neighbour`, `resume`: the experiments. `setup` is
+//!    their common input.
 //! 3. `launch`: starts pods-api and the comparison servers.
 //! 4. `servers`: the comparison servers.
 //! 5. `load`: loads a server over sockets, and changes its pods.
@@ -21,6 +21,7 @@ mod commands;
 mod compare;
 mod density;
 mod detect;
+mod fleet;
 mod floor;
 mod generate;
 mod kernel;

@@ -265,6 +265,46 @@ fn informers_on_a_kubernetes_node_follow_both_servers() {
     }
 }
 
+/// The value of a cell in the tables of an experiment with one round.
+fn figure(experiment: &Value, row: &str, column: &str) -> f64 {
+    let tables = experiment["tables"].as_array().unwrap();
+    let mut cells = tables.iter().flat_map(|table| table["cells"].as_array().unwrap());
+    let cell = cells.find(|cell| cell["row"] == row && cell["column"] == column);
+    cell.unwrap_or_else(|| panic!("no {row}, {column}: {experiment}"))["values"][0].as_f64().unwrap()
+}
+
+/// Asserts that an experiment has the figure of each of its budgets.
+fn assert_budgets_are_measured(experiment: &Value) {
+    let budgets: Value = toml::from_str(include_str!("../budgets.toml")).unwrap();
+    let budgets = budgets["figure"].as_array().unwrap().iter();
+    let budgets: Vec<_> = budgets.filter(|budget| budget["experiment"] == experiment["name"]).collect();
+    assert!(!budgets.is_empty());
+    for budget in budgets {
+        figure(experiment, budget["row"].as_str().unwrap(), budget["column"].as_str().unwrap());
+    }
+}
+
+/// The experiment itself fails unless the agents get exactly the changes of their view.
+#[test]
+fn fleet_on_a_kubernetes_node_gets_fewer_bytes_when_moved() {
+    let arguments = ["--nodes=3", "--pods=8", "--seconds=1"];
+    let Some(fleet) = run_on_kubernetes_node("fleet", &arguments) else { return };
+    assert_budgets_are_measured(&fleet);
+    let sent = |row| figure(&fleet, row, "sent a second");
+    assert!(sent("agents, moved") < sent("agents, not moved"), "{fleet}");
+    assert!(figure(&fleet, "access review", "number for each node") >= 3.0, "one for each agent: {fleet}");
+}
+
+/// The experiment itself fails unless both servers give the agent all pods, and the same object.
+#[test]
+fn moved_agent_on_a_kubernetes_node_uses_both_servers() {
+    let Some(moved) = run_on_kubernetes_node("moved", &["--pods=8", "--syncs=1", "--gets=5"]) else { return };
+    assert_budgets_are_measured(&moved);
+    for server in ["pods-api", "API server"] {
+        assert!(figure(&moved, "CPU of client-go for a first sync", server) > 0.0, "{moved}");
+    }
+}
+
 #[test]
 fn clients_on_a_kubernetes_node_share_one_watch() {
     let arguments = ["--pods=20", "--clients=5", "--seconds=1", "--timed-pods=2"];

@@ -18,7 +18,7 @@ const DOCUMENT: &str = "docs/performance.md";
 
 /// The experiments, and whether each needs root: it creates cgroups or containers, or needs several callers that the
 /// server can distinguish.
-const EXPERIMENTS: [(&str, bool); 9] = [
+const EXPERIMENTS: [(&str, bool); 11] = [
     ("compare", false),
     ("density", false),
     ("quota", true),
@@ -28,6 +28,8 @@ const EXPERIMENTS: [(&str, bool); 9] = [
     ("kernel", true),
     ("cluster", true),
     ("informers", true),
+    ("fleet", true),
+    ("moved", true),
 ];
 
 /// The arguments of `cargo xtask bench`.
@@ -57,7 +59,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     if is_root && is_wanted("detect") {
         setup::ensure(Purpose::Containers)?;
     }
-    if is_root && (is_wanted("cluster") || is_wanted("informers")) {
+    if is_root && ["cluster", "informers", "fleet", "moved"].into_iter().any(is_wanted) {
         setup::ensure(Purpose::Cluster)?;
     }
     run(cargo().args(["build", "--release", "--package", "pods-api", "--package", "pods-bench"]))?;

@@ -13,6 +13,7 @@ use crate::cluster::{ClusterOptions, InformerOptions, cluster, informers};
 use crate::compare::{CompareOptions, compare};
 use crate::density::{DensityOptions, density};
 use crate::detect::detect;
+use crate::fleet::{FleetOptions, MovedOptions, fleet, moved};
 use crate::kernel::kernel;
 use crate::launch;
 use crate::neighbour::{neighbour, run_greedy_caller};
@@ -50,6 +51,10 @@ enum Command {
     Cluster(ExperimentCommand<ClusterOptions>),
     /// Experiment: compare pods-api with the API server, both with many informers. Needs root.
     Informers(ExperimentCommand<InformerOptions>),
+    /// Experiment: measure what the API server saves when the agents of many nodes move to pods-api. Needs root.
+    Fleet(ExperimentCommand<FleetOptions>),
+    /// Experiment: compare the first sync and the gets of a moved agent with those at the API server. Needs root.
+    Moved(ExperimentCommand<MovedOptions>),
     /// Experiment: measure how much a greedy caller slows down another caller.
     Neighbour(ExperimentCommand<()>),
     /// Experiment: measure the cost of resuming all watches after their connections were lost.
@@ -77,6 +82,8 @@ pub(crate) fn run(line: CommandLine) -> anyhow::Result<ExitCode> {
         Command::Kernel(command) => command.execute(|(), setup| kernel(setup))?,
         Command::Cluster(command) => command.execute(cluster)?,
         Command::Informers(command) => command.execute(informers)?,
+        Command::Fleet(command) => command.execute(fleet)?,
+        Command::Moved(command) => command.execute(moved)?,
         Command::Neighbour(command) => command.execute(|(), setup| neighbour(setup))?,
         Command::Resume(command) => command.execute(|(), setup| resume(setup))?,
         Command::Report(options) => return report::report(&options),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use pods_api_testnode::stop_child;
 
 use crate::load::{self, PodChanger, ServerProtocol, Target};
@@ -47,15 +47,26 @@ impl RunningServer {
 
     /// Waits until the server lists this number of pods.
     pub(crate) fn wait_for_pods(&mut self, pods: usize) -> anyhow::Result<()> {
+        self.wait_until(|target| {
+            let listed = load::list_pods(target)?.len();
+            ensure!(listed == pods, "it lists {listed} of {pods} pods");
+            Ok(())
+        })
+    }
+
+    /// Repeats `probe` while the server starts, until it succeeds.
+    pub(crate) fn wait_until<T>(
+        &mut self,
+        probe: impl Fn(&Target) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
         let deadline = Instant::now() + START_TIMEOUT;
         let mut problem = String::new();
         while Instant::now() < deadline {
             if let Some(status) = self.child.try_wait()? {
                 bail!("{} ended: {status}{}", self.name, self.log_tail());
             }
-            match load::list_pods(&self.target) {
-                Ok(listed) if listed.len() == pods => return Ok(()),
-                Ok(listed) => problem = format!("it lists {} of {pods} pods", listed.len()),
+            match probe(&self.target) {
+                Ok(result) => return Ok(result),
                 Err(error) => problem = format!("{error:#}"),
             }
             std::thread::sleep(Duration::from_millis(20));

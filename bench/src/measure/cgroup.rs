@@ -13,8 +13,8 @@ use procfs::process::Process;
 /// The period of a quota. The kernel and Kubernetes have the same default.
 const PERIOD_MICROS: u64 = 100_000;
 
-/// The cgroups of one server. Dropping them removes them.
-#[derive(Debug)]
+/// The cgroups of one server, by default none. Dropping them removes them.
+#[derive(Debug, Default)]
 pub(crate) struct ServerCgroups {
     memory: Option<Cgroup>,
     cpu: Option<Cgroup>,

@@ -1,4 +1,4 @@
-//! CPU time and memory of a process, from /proc.
+//! CPU time, memory and output of a process, from /proc.
 
 use std::time::{Duration, Instant};
 
@@ -48,6 +48,11 @@ impl Usage {
         Self::of(std::process::id())
     }
 
+    /// The CPU time since the start of the process.
+    pub(crate) fn cpu_time(&self) -> Duration {
+        Duration::from_nanos(self.cpu_nanos)
+    }
+
     /// The difference to an earlier reading.
     pub(crate) fn since(&self, earlier: &Self) -> Cost {
         Cost {
@@ -85,6 +90,12 @@ impl Memory {
             peak: peak_kibibytes * 1024,
         })
     }
+}
+
+/// The bytes that a process has written to sockets and files since its start. `send` and `sendmsg` do not count, but
+/// programs in Go do not use them for TCP.
+pub(crate) fn written_bytes(pid: u32) -> anyhow::Result<u64> {
+    Ok(process(pid)?.io().with_context(|| format!("reading the I/O counters of process {pid}"))?.wchar)
 }
 
 fn process(pid: u32) -> anyhow::Result<Process> {

@@ -1,0 +1,136 @@
+//! Computes the tables of `fleet` from the measured loads, also for a larger cluster.
+
+use std::ops::{Add, Mul, Sub};
+
+use crate::report::{Figures, Unit};
+
+/// The number of nodes for which the load is computed.
+const LARGE_CLUSTER: f64 = 5_000.0;
+/// The shortest time after which pods-api repeats an access review.
+const REVIEW_INTERVAL_SECONDS: f64 = 240.0;
+
+const CPU: &str = "CPU";
+const SENT: &str = "sent a second";
+
+/// What the API server spends in a second, or for one request.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct ApiServerLoad {
+    pub(super) cpu_seconds: f64,
+    pub(super) sent_bytes: f64,
+}
+
+/// The measurements of one round. Each load includes that of the changes themselves.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct FleetRound {
+    pub(super) without_watches: ApiServerLoad,
+    /// The agents that watch the pods of their own node, at the API server.
+    pub(super) without_fluentd: ApiServerLoad,
+    pub(super) not_moved: ApiServerLoad,
+    pub(super) moved: ApiServerLoad,
+    /// The cost of one access review.
+    pub(super) review: ApiServerLoad,
+    /// The number of access reviews that the agents of one node cause.
+    pub(super) reviews_per_node: f64,
+}
+
+/// Returns the tables of the measured loads, of the access reviews, and of the large cluster.
+pub(super) fn tables(rounds: &[FleetRound], nodes: u16) -> Vec<Figures> {
+    let [mut measured, mut reviews, mut large] =
+        ["Load of the API server", "Access reviews", "Computed for 5,000 nodes"].map(Figures::new);
+    let nodes = f64::from(nodes);
+    for round in rounds {
+        let without_fluentd = round.without_fluentd - round.without_watches;
+        let not_moved = round.not_moved - round.without_watches;
+        // A run is too short to contain a repeated review.
+        let repeated_reviews = round.review * (round.reviews_per_node * nodes / REVIEW_INTERVAL_SECONDS);
+        let moved = round.moved - round.without_watches + repeated_reviews;
+        for (row, load) in [
+            ("changes without watches", round.without_watches),
+            ("agents, not moved", not_moved),
+            ("agents, not moved, without Fluentd", without_fluentd),
+            ("agents, moved", moved),
+        ] {
+            measured.add(row, CPU, Unit::Percent, load.cpu_seconds * 1e2);
+            measured.add(row, SENT, Unit::Bytes, load.sent_bytes);
+        }
+        measured.add("moved over not moved", CPU, Unit::Factor, moved.cpu_seconds / not_moved.cpu_seconds);
+        measured.add("moved over not moved", SENT, Unit::Factor, moved.sent_bytes / not_moved.sent_bytes);
+
+        let row = "access review";
+        reviews.add(row, "CPU for one", Unit::Micros, round.review.cpu_seconds * 1e6);
+        reviews.add(row, "sent for one", Unit::Bytes, round.review.sent_bytes);
+        reviews.add(row, "number for each node", Unit::Count, round.reviews_per_node);
+
+        // The changes grow with the nodes. So does the number of Fluentds, each of which gets every change.
+        let growth = LARGE_CLUSTER / nodes;
+        let fluentd = not_moved - without_fluentd;
+        for (row, load) in [
+            ("not moved", without_fluentd * growth + fluentd * (growth * growth)),
+            ("not moved, without Fluentd", without_fluentd * growth),
+            ("moved", moved * growth),
+            ("access reviews, as a part of that", repeated_reviews * growth),
+        ] {
+            large.add(row, "CPUs", Unit::Factor, load.cpu_seconds);
+            large.add(row, SENT, Unit::Bytes, load.sent_bytes);
+        }
+    }
+    vec![measured, reviews, large]
+}
+
+impl Add for ApiServerLoad {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            cpu_seconds: self.cpu_seconds + other.cpu_seconds,
+            sent_bytes: self.sent_bytes + other.sent_bytes,
+        }
+    }
+}
+
+impl Sub for ApiServerLoad {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self {
+            cpu_seconds: self.cpu_seconds - other.cpu_seconds,
+            sent_bytes: self.sent_bytes - other.sent_bytes,
+        }
+    }
+}
+
+impl Mul<f64> for ApiServerLoad {
+    type Output = Self;
+
+    fn mul(self, factor: f64) -> Self {
+        Self { cpu_seconds: self.cpu_seconds * factor, sent_bytes: self.sent_bytes * factor }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_watches_of_all_pods_grow_with_the_square_of_the_nodes() {
+        let load = |sent_bytes| ApiServerLoad { cpu_seconds: 0.0, sent_bytes };
+        let round = FleetRound {
+            without_watches: load(1_000.0),
+            without_fluentd: load(1_020.0),
+            not_moved: load(1_520.0),
+            moved: load(1_010.0),
+            // Three bytes a second for all nodes.
+            review: load(REVIEW_INTERVAL_SECONDS / 100.0),
+            reviews_per_node: 6.0,
+        };
+        let tables = tables(&[round], 50);
+        let sent = |table: usize, row: &str| {
+            let cell = tables[table].cells.iter().find(|cell| cell.row == row && cell.column == SENT);
+            (cell.unwrap().values[0] * 1e3).round() / 1e3
+        };
+        assert_eq!(sent(0, "moved over not moved"), 13.0 / 520.0);
+        assert_eq!(sent(2, "not moved"), 2_000.0 + 5_000_000.0);
+        assert_eq!(sent(2, "moved"), 1_300.0);
+        assert_eq!(sent(2, "access reviews, as a part of that"), 300.0);
+    }
+}
