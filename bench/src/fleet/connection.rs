@@ -63,7 +63,9 @@ impl TlsEndpoint {
         for certificate in CertificateDer::pem_file_iter(&authority).with_context(reading)? {
             roots.add(certificate.with_context(reading)?)?;
         }
-        let mut config = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+        #[expect(deprecated, reason = "it lacks post-quantum algorithms, as pods-api does")]
+        let provider = Arc::new(crypto::ring::default_provider());
+        let mut config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_no_client_auth();

@@ -16,7 +16,7 @@ const PORT: u16 = 10270;
 /// A running pods-api with the default limits. Dropping it ends the process and removes its files.
 pub(super) struct NodeServer {
     pub(super) endpoint: TlsEndpoint,
-    pub(super) process: RunningServer,
+    _process: RunningServer,
     _directory: TempDir,
 }
 
@@ -45,6 +45,6 @@ impl NodeServer {
             std::net::TcpStream::connect(address)?;
             TlsEndpoint::new(address, state.join("serviceaccount/ca.crt"))
         })?;
-        Ok(Self { endpoint, process, _directory: directory })
+        Ok(Self { endpoint, _process: process, _directory: directory })
     }
 }
