@@ -102,7 +102,9 @@ fn end_of_a_container_is_shown_without_the_container_runtime() {
     served.node.stop_component(Component::Containerd);
     kill_process(pid, Signal::KILL).unwrap();
     eventually("the end of the container", TIMEOUT, || {
-        (served.printed_states("web") == ["0/1 ContainerStatusUnknown"]).then_some(())
+        // The kernel reports the code if eBPF has watched the process in time.
+        let states = served.printed_states("web");
+        (states == ["0/1 ExitCode:137"] || states == ["0/1 ContainerStatusUnknown"]).then_some(())
     });
     served.node.start_component(Component::Containerd).unwrap();
     served.both_show("after the outage", "web", &["0/1 Error"]);
