@@ -46,7 +46,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     }
     if arguments.nextest.is_empty() {
         say(
-            "all tests take 25 to 50 minutes on two cores; `cargo xtask test --quick` runs most of them in minutes",
+            "all tests take 35 to 70 minutes on two cores; `cargo xtask test --quick` runs most of them in minutes",
         );
     }
     setup::ensure(Purpose::Test)?;
