@@ -45,6 +45,7 @@ use crate::access::ResourceLimits;
 use crate::config::{self, Config, EXIT_USAGE, ServeArgs};
 use crate::net::transport::Listener;
 use crate::source::kernel;
+use crate::state;
 use crate::util::causes::with_causes;
 use crate::util::lifecycle::StopSignals;
 
@@ -127,6 +128,9 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     // Threads keep the capabilities with which they start, so no thread starts before this.
     drop_capabilities(config, programs.is_some())?;
     log.start().map_err(AppError::start("the log thread"))?;
+    if let Some(directory) = &config.state_directory {
+        state::remove_unfinished_files(directory);
+    }
     let corrected_name = node.complete(config).await;
     let (node_name, manifests) = (node.name.clone(), node.manifests.clone());
 

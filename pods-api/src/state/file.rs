@@ -3,23 +3,20 @@
 //! It contains a line that names the format, the time, the node's name, the pods, and a CRC-32 of everything before it.
 //! The length of the name and of each pod precedes them.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, BufWriter, Read as _, Write};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use bytes::{Buf as _, Bytes};
 use crc32fast::Hasher;
 
+use super::directory::{replace_file, try_load_file};
 use crate::pod::{Namespace, NodeName, PodName, PodUid, SourcePod};
 use crate::wire::PodView;
 
 const FORMAT: &[u8] = b"pods-api saved pods 1\n";
 const FILE: &str = "pods";
-
-/// The largest file that is read: more than the API server source accepts as one list.
-const MAX_BYTES: u64 = 512 << 20;
 
 /// Pods that an earlier process saved.
 #[derive(Debug, Clone, PartialEq)]
@@ -54,27 +51,6 @@ pub(crate) fn save<'a>(
     Ok(fs::metadata(directory.join(FILE))?.len())
 }
 
-/// Replaces a file of the state directory, which is created if it is missing. After a crash, the file has either the
-/// old or the new content. Only its owner can read it.
-pub(crate) fn replace_file(
-    directory: &Path,
-    name: &str,
-    write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
-) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    // Another server can use the same directory, for example while it ends, so each has its own name for the new file.
-    let new = directory.join(format!("{name}.new-{}", std::process::id()));
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    let mut output = BufWriter::new(file);
-    let written = write(&mut output).and_then(|()| output.into_inner()?.sync_all());
-    written.and_then(|()| fs::rename(&new, directory.join(name))).inspect_err(|_| {
-        // This fails if the file was renamed or could not be created.
-        let _ = fs::remove_file(&new);
-    })?;
-    // Without this, a power failure could undo the rename.
-    File::open(directory)?.sync_all()
-}
-
 impl SavedPods {
     /// Whether the directory has a file of saved pods.
     pub(crate) fn exist(directory: &Path) -> bool {
@@ -87,21 +63,7 @@ impl SavedPods {
     /// The file cannot be read, is damaged, or belongs to another node. A file that was read is moved aside, so that the
     /// next save does not overwrite it and it can be examined.
     pub(crate) fn load(directory: &Path, node: &NodeName) -> Result<Option<Self>, String> {
-        let path = directory.join(FILE);
-        let mut bytes = Vec::new();
-        match File::open(&path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes)) {
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
-        }
-        Self::parse(bytes.into(), node).map(Some).map_err(|reason| {
-            let moved_to = directory.join("pods.unusable");
-            let outcome = match fs::rename(&path, &moved_to) {
-                Ok(()) => format!("moved it to {}", moved_to.display()),
-                Err(error) => format!("cannot move it to {}: {error}", moved_to.display()),
-            };
-            format!("{}: {reason}; {outcome}", path.display())
-        })
+        try_load_file(directory, FILE, |bytes| Self::parse(bytes.into(), node))
     }
 
     /// Reads a file's content. The error says what is wrong with it.

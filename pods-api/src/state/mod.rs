@@ -5,16 +5,18 @@
 //! - The node's name, if it is not the host name.
 //! - A revision that is greater than all that were used ([`RevisionMark`]).
 //!
-//! Other modules save their own files here with [`replace_file`].
+//! Other modules save their own files here with [`replace_file`], and read them with [`load_file`].
 
+mod directory;
 mod file;
 mod node_name;
 mod revision;
 mod saver;
 
+pub(crate) use directory::{load_file, remove_unfinished_files, replace_file};
+pub(crate) use file::SavedPods;
 #[cfg(test)]
 pub(crate) use file::save;
-pub(crate) use file::{SavedPods, replace_file};
 pub(crate) use node_name::{load_node_name, save_node_name};
 pub(crate) use revision::RevisionMark;
 pub(crate) use saver::{SaveReport, StateSaver};

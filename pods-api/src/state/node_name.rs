@@ -6,7 +6,7 @@
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use super::file::replace_file;
+use super::directory::{load_file, replace_file};
 use crate::pod::NodeName;
 use crate::wire::names::is_dns_subdomain;
 
@@ -14,9 +14,13 @@ const FILE: &str = "node-name";
 
 /// Returns the name that was saved on this host. `None` if there is none, or the file is damaged.
 pub(crate) fn load_node_name(directory: &Path, host: &str) -> Option<NodeName> {
-    let text = std::fs::read_to_string(directory.join(FILE)).ok()?;
-    let name = text.strip_prefix(host)?.strip_prefix('\n')?.strip_suffix('\n')?;
-    is_dns_subdomain(name).then(|| name.into())
+    let (saved_host, name) = load_file(directory, FILE, |bytes| parse(&bytes).ok_or("it is damaged"))?;
+    (saved_host == host).then_some(name)
+}
+
+fn parse(bytes: &[u8]) -> Option<(String, NodeName)> {
+    let (host, name) = str::from_utf8(bytes).ok()?.strip_suffix('\n')?.split_once('\n')?;
+    is_dns_subdomain(name).then(|| (host.to_owned(), name.into()))
 }
 
 /// Saves the name. Writes nothing if the next start would use this name anyway.

@@ -5,12 +5,11 @@
 //! contains a high-water mark: a revision that is greater than all that were used. The next process starts at the mark
 //! if the clock shows less.
 
-use std::fs;
-use std::io::{ErrorKind, Write as _};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use super::file::replace_file;
+use super::directory::{replace_file, try_load_file};
 use crate::pod::Revision;
 
 const FILE: &str = "revision";
@@ -71,17 +70,11 @@ impl RevisionMark {
 
 /// Returns the mark in the file. `None` if there is no file.
 fn read(directory: &Path) -> Result<Option<Revision>, String> {
-    let path = directory.join(FILE);
-    let text = match fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(format!("{}: {error}", path.display())),
-    };
-    let mark = text.split(' ').next().and_then(|number| number.parse().ok()).map(Revision);
-    match mark.filter(|mark| text == content(*mark)) {
-        Some(mark) => Ok(Some(mark)),
-        None => Err(format!("{}: the file is damaged", path.display())),
-    }
+    try_load_file(directory, FILE, |bytes| {
+        let text = String::from_utf8_lossy(&bytes);
+        let mark = text.split(' ').next().and_then(|number| number.parse().ok()).map(Revision);
+        mark.filter(|mark| text == content(*mark)).ok_or("it is damaged")
+    })
 }
 
 /// Returns the content of the file: the mark and its checksum.
@@ -92,6 +85,7 @@ fn content(mark: Revision) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::time::Duration;
 
     use super::*;

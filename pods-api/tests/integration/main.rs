@@ -27,4 +27,5 @@ mod resume;
 mod runtime;
 mod shares;
 mod sockets;
+mod state;
 mod threads;

@@ -16,7 +16,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::pod::ArcCell;
-use crate::state::replace_file;
+use crate::state::{remove_unfinished_files, replace_file};
 
 const KUBECONFIG: &str = "kubeconfig";
 const AUTHORITY: &str = "ca.crt";
@@ -96,6 +96,7 @@ impl FilesProblem {
         authority: &str,
         host_token: &str,
     ) {
+        remove_unfinished_files(&files.agents);
         let (shared, files) = (self.clone(), files.clone());
         let (authority, host_token) = (authority.to_owned(), host_token.to_owned());
         let attempt = move || {

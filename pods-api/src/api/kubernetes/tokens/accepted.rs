@@ -15,7 +15,7 @@ use tokio::task::spawn_blocking;
 
 use super::token::digest_of;
 use crate::pod::{ArcCell, PodUid};
-use crate::state::replace_file;
+use crate::state::{load_file, replace_file};
 
 /// The file in the state directory.
 const FILE: &str = "accepted-tokens";
@@ -44,8 +44,8 @@ struct AcceptedToken {
 impl AcceptedTokens {
     /// Reads the tokens that an earlier process has saved. If the file is damaged, each token is verified again.
     pub(super) fn read(state_directory: PathBuf) -> Arc<Self> {
-        let saved = std::fs::read(state_directory.join(FILE)).unwrap_or_default();
-        let tokens: VecDeque<_> = serde_json::from_slice(&saved).unwrap_or_default();
+        let tokens = load_file(&state_directory, FILE, |text| serde_json::from_slice::<VecDeque<_>>(&text));
+        let tokens = tokens.unwrap_or_default();
         Arc::new(Self { tokens: ArcCell::new(tokens), state_directory: Mutex::new(state_directory) })
     }
 

@@ -28,7 +28,7 @@ use super::reviews::Reviews;
 use super::rights::{MissingRights, Right};
 use super::token::{ServiceAccountToken, TokenError, TokenOrigin, digest_of};
 use crate::pod::ArcCell;
-use crate::state::replace_file;
+use crate::state::{load_file, replace_file};
 use crate::util::causes::with_causes;
 
 /// The files in the state directory.
@@ -76,9 +76,8 @@ impl Authenticator {
     /// The kernel has no random numbers for the host token.
     pub fn new(state_directory: PathBuf, connect: ConnectApiServer) -> io::Result<Self> {
         // Damaged keys are read again from the API server.
-        let keys = std::fs::read(state_directory.join(KEYS)).ok();
-        let keys =
-            keys.and_then(|text| serde_json::from_slice::<ClusterKeys>(&text).ok()).unwrap_or_default();
+        let keys = load_file(&state_directory, KEYS, |text| serde_json::from_slice::<ClusterKeys>(&text));
+        let keys = keys.unwrap_or_default();
         Ok(Self {
             connect: Arc::new(Mutex::new(connect)),
             host_token: read_or_create_host_token(&state_directory)?,
@@ -287,11 +286,17 @@ fn undecided(doubt: &str, reason: &str) -> TokenError {
 }
 
 fn read_or_create_host_token(directory: &Path) -> io::Result<String> {
-    let is_missing = match std::fs::read_to_string(directory.join(HOST_TOKEN)) {
-        Ok(text) if !text.trim().is_empty() => return Ok(text.trim().to_owned()),
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    };
+    let saved = load_file(directory, HOST_TOKEN, |bytes| {
+        let token = str::from_utf8(&bytes).unwrap_or_default().trim();
+        let is_token = !token.is_empty() && !token.contains(char::is_control);
+        is_token.then(|| token.to_owned()).ok_or("it has no token")
+    });
+    if let Some(token) = saved {
+        return Ok(token);
+    }
+    // A file that cannot be read may still have a token that clients use.
+    let is_unreadable = directory.join(HOST_TOKEN).exists();
+    let is_missing = if is_unreadable { Err(io::Error::other("the file cannot be read")) } else { Ok(()) };
     let mut secret = [0; 32];
     SystemRandom::new()
         .fill(&mut secret)

@@ -1,0 +1,122 @@
+//! Reads and replaces the files of the state directory, and removes those that a killed server has left.
+
+use std::fmt::Display;
+use std::fs::{self, DirBuilder, DirEntry, File, OpenOptions, TryLockError};
+use std::io::{self, BufWriter, Read as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::Path;
+
+use tracing::{info, warn};
+
+/// Stands between the name of a file and the ID of the process that writes its new content.
+const UNFINISHED: &str = ".new-";
+
+/// The largest file that is read: more than the API server source accepts as one list.
+const MAX_BYTES: u64 = 512 << 20;
+
+/// Replaces a file of the state directory, which is created if it is missing. After a crash, the file has either the
+/// old or the new content. Only its owner can read it.
+pub(crate) fn replace_file(
+    directory: &Path,
+    name: &str,
+    write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
+) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    // Another server can use the same directory, for example while it ends, so each has its own name for the new file.
+    let new = directory.join(format!("{name}{UNFINISHED}{}", std::process::id()));
+    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+    // Shows `remove_unfinished_files` that the writer lives. Not all file systems have locks.
+    let _ = file.try_lock();
+    let mut output = BufWriter::new(file);
+    let replaced = write(&mut output).and_then(|()| {
+        let file = output.into_inner()?;
+        file.sync_all()?;
+        fs::rename(&new, directory.join(name))
+    });
+    replaced.inspect_err(|_| drop(fs::remove_file(&new)))?;
+    // Without this, a power failure could undo the rename.
+    File::open(directory)?.sync_all()
+}
+
+/// Reads and parses a file. Returns `None` if there is none.
+///
+/// # Errors
+/// The file cannot be read, or `parse` rejects it. In the second case, it is renamed to `NAME.unusable`. So the next
+/// start does not report it again, the next save does not overwrite it, and it can be examined.
+pub(super) fn try_load_file<T, E: Display>(
+    directory: &Path,
+    name: &str,
+    parse: impl FnOnce(Vec<u8>) -> Result<T, E>,
+) -> Result<Option<T>, String> {
+    let path = directory.join(name);
+    let mut bytes = Vec::new();
+    match File::open(&path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes)) {
+        Ok(_) => {}
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
+    }
+    parse(bytes).map(Some).map_err(|reason| {
+        let moved_to = directory.join(format!("{name}.unusable"));
+        let outcome = match fs::rename(&path, &moved_to) {
+            Ok(()) => format!("moved it to {}", moved_to.display()),
+            Err(error) => format!("cannot move it to {}: {error}", moved_to.display()),
+        };
+        format!("{}: {reason}; {outcome}", path.display())
+    })
+}
+
+/// Reads a file that the server can do without. Logs an error of [`try_load_file`], and returns `None` then.
+pub(crate) fn load_file<T, E: Display>(
+    directory: &Path,
+    name: &str,
+    parse: impl FnOnce(Vec<u8>) -> Result<T, E>,
+) -> Option<T> {
+    try_load_file(directory, name, parse).unwrap_or_else(|error| {
+        warn!(error, "cannot use a saved file; continuing without it");
+        None
+    })
+}
+
+/// Removes the files that a server was writing when it was killed, in a directory and in those directly below it.
+/// Leaves those that a running server writes.
+pub(crate) fn remove_unfinished_files(directory: &Path) {
+    let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
+    let is_directory = |entry: &DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
+    let below = entries(directory).filter(is_directory).flat_map(|entry| entries(&entry.path()));
+    for path in entries(directory).chain(below).filter(is_abandoned).map(|entry| entry.path()) {
+        match fs::remove_file(&path) {
+            Ok(()) => info!(?path, "removed a file that an earlier server did not finish"),
+            Err(error) => warn!(?path, %error, "cannot remove a file that an earlier server did not finish"),
+        }
+    }
+}
+
+fn is_abandoned(entry: &DirEntry) -> bool {
+    let name = entry.file_name();
+    let writer = name.to_str().and_then(|name| name.rsplit_once(UNFINISHED));
+    writer.is_some_and(|(_, pid)| pid.parse::<u32>().is_ok())
+        && entry.file_type().is_ok_and(|kind| kind.is_file())
+        && File::open(entry.path())
+            .is_ok_and(|file| !matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn file_that_is_being_written_is_not_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        fs::write(directory.join("pods.new-1"), "of a killed server").unwrap();
+        let written = replace_file(directory, "pods", |file| {
+            remove_unfinished_files(directory);
+            file.write_all(b"complete")
+        });
+        written.unwrap();
+        let names: Vec<_> = fs::read_dir(directory).unwrap().map(|file| file.unwrap().file_name()).collect();
+        assert_eq!(names, ["pods"]);
+    }
+}
