@@ -1,7 +1,7 @@
 //! Starts and stops the server. [`run`] shows the steps in their order.
 //!
-//! The main thread becomes the control thread. Its runtime drives the admin listener, the gRPC services other than
-//! Pods, and [`supervise`]. The other threads belong to the modules.
+//! The main thread becomes the control thread. Its runtime drives the gRPC services other than Pods, the handover, and
+//! [`Server::supervise`]. The other threads belong to the modules.
 
 mod admin;
 mod check;
@@ -9,6 +9,7 @@ mod clients;
 mod decoding;
 mod descriptors;
 mod error;
+mod handover;
 mod health;
 mod kubelet_socket;
 mod kubernetes;
@@ -20,40 +21,44 @@ mod node_name;
 mod own_socket;
 mod pipeline;
 mod privileges;
+mod server;
+mod sockets;
 mod sources;
+mod stage;
 mod status_view;
 mod telemetry;
 
 use std::error::Error;
 use std::io::{self, Write as _};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clients::ClientServer;
 use error::{AppError, EXIT_INTERNAL};
+use handover::incoming::{self, NewServer};
+use handover::outgoing;
 use node::LocalNode;
-use node_name::CorrectedName;
 use pipeline::Pipeline;
+use server::Server;
+use sockets::Ports;
+use stage::SharedStage;
 use status_view::StatusView;
 use telemetry::LogOutput;
 use tokio::time::{Interval, MissedTickBehavior, interval};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use crate::access::ResourceLimits;
+use crate::api::kubernetes::NetworkAddress;
 use crate::config::{self, Config, EXIT_USAGE, ServeArgs};
-use crate::net::transport::Listener;
 use crate::source::kernel;
-use crate::state;
 use crate::util::causes::with_causes;
 use crate::util::lifecycle::StopSignals;
 
 /// How often the server checks its sockets and threads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How often the server checks whether all required sources have been read.
-const READINESS_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Serves until SIGTERM or SIGINT, and then lets calls end. Prints an error that ends the server.
 #[must_use]
@@ -114,51 +119,73 @@ fn start(config: &Config, log: &LogOutput) -> Result<(), AppError> {
 async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     // First, so that a signal during the start is not lost.
     let signals = StopSignals::new().map_err(AppError::start("signal handling"))?;
-    // Before all other work, so that a second server fails immediately and changes nothing.
-    let listener = Listener::bind(config.listener(&config.socket))?;
-    let kubernetes = config.kubernetes_socket.as_ref().map(|path| Listener::bind(config.listener(path)));
-    let kubernetes = kubernetes.transpose()?;
-    let admin_port = config
-        .admin
-        .map(|address| admin::Port::bind(address).map_err(|source| AppError::Admin { address, source }));
-    let admin_port = admin_port.transpose()?;
+    let mut signal = pin!(async {
+        let signal = signals.received().await;
+        info!(signal, "stopping");
+    });
+    // Before all other work, so that a server that cannot replace a running one fails immediately and changes nothing.
+    let bound = incoming::bind_or_greet(config).await?;
+    let mut ports = Ports { admin: config.admin.map(admin::Port::new), kubernetes: Vec::new() };
+    if bound.is_some() {
+        ports.bind_admin()?;
+    }
     let mut node = LocalNode::discover(config)?;
-    let kubernetes_addresses = kubernetes::addresses(config, &node.name)?;
-    let (ebpf, programs) = kernel::load_as_configured(&config.ebpf).map_err(AppError::Ebpf)?;
+    let addresses = kubernetes::addresses(config, &node.name)?;
+    ports.kubernetes = addresses.iter().map(NetworkAddress::port).collect();
+    let (ebpf, programs) =
+        kernel::load_as_configured(&config.ebpf, bound.is_none()).map_err(AppError::Ebpf)?;
     // Threads keep the capabilities with which they start, so no thread starts before this.
     drop_capabilities(config, programs.is_some())?;
     log.start().map_err(AppError::start("the log thread"))?;
-    if let Some(directory) = &config.state_directory {
-        state::remove_unfinished_files(directory);
-    }
+    let stage = Arc::new(SharedStage::default());
+    stage.clone().answer_probes().map_err(AppError::start("the probe thread"))?;
     let corrected_name = node.complete(config).await;
     let (node_name, manifests) = (node.name.clone(), node.manifests.clone());
 
     let connections = descriptors::make_room_for(config.limits.connections);
     let limits = ResourceLimits { connections, ..config.limits };
     let mut pipeline = Pipeline::start(config, node, programs, limits.bytes)?;
-    let kubernetes = kubernetes.map(|listener| (listener, kubernetes_addresses));
-    let clients = ClientServer::start(config, limits, &pipeline, listener, kubernetes).await?;
-    let admin_address = admin_port.as_ref().map(admin::Port::address);
-    let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf, log.clone()));
+    let clients = ClientServer::start(config, limits, &pipeline, addresses).await?;
+    let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf, log.clone(), stage.clone()));
     clients.service.reporter.get_or_init(|| Arc::<StatusView>::downgrade(&view));
-    if let Some(port) = admin_port {
-        admin::start(port, view.clone().registry(), view.clone())
-            .map_err(AppError::start("the admin thread"))?;
-    }
+    stage.status.get_or_init(|| Arc::<StatusView>::downgrade(&view));
+
+    let listeners = match bound {
+        Some(listeners) => listeners,
+        None => {
+            let server =
+                NewServer { config, pipeline: &mut pipeline, ports: &ports, view: &view, stage: &stage };
+            tokio::select! {
+                listeners = server.take_over() => listeners?.without_unknown_clients(config, &pipeline),
+                () = &mut signal => return Ok(()),
+            }
+        }
+    };
+    let mut server = Server { config, pipeline, clients, ports, view, stage, admin: None };
+    let handover = server.accept(listeners).await?;
     info!(
         version = env!("CARGO_PKG_VERSION"),
         socket = %config.socket.display(),
-        admin = admin_address.map(tracing::field::display),
+        admin = server.ports.admin.as_ref().map(|port| tracing::field::display(port.0.address())),
         manifests = %manifests.display(),
         node = %node_name,
         "serving"
     );
-    clients.health.report_listening();
+    server.clients.health.report_listening();
 
-    let outcome = supervise(signals, &mut pipeline, &clients, &corrected_name).await;
-    stop(pipeline, clients).await;
-    outcome
+    match server.supervise(signal.as_mut(), handover, &corrected_name).await {
+        Ok(Some(successor)) => {
+            server.hand_over(successor).await;
+            tokio::select! {
+                error = outgoing::idle(config) => Err(error),
+                () = signal => Ok(()),
+            }
+        }
+        outcome => {
+            server.stop().await;
+            outcome.map(drop)
+        }
+    }
 }
 
 fn drop_capabilities(config: &Config, has_ebpf: bool) -> Result<(), AppError> {
@@ -170,60 +197,8 @@ fn drop_capabilities(config: &Config, has_ebpf: bool) -> Result<(), AppError> {
     Ok(())
 }
 
-/// Reports when the server is ready, and checks sockets and threads. Returns after a stop signal, or with an error when
-/// a thread has panicked or the node's name was wrong.
-async fn supervise(
-    signals: StopSignals,
-    pipeline: &mut Pipeline,
-    clients: &ClientServer,
-    corrected_name: &CorrectedName,
-) -> Result<(), AppError> {
-    let (mut checks, mut readiness) = (every(CHECK_INTERVAL), every(READINESS_INTERVAL));
-    let mut is_ready = false;
-    let mut signal = std::pin::pin!(signals.received());
-    loop {
-        tokio::select! {
-            signal = &mut signal => {
-                info!(signal, "stopping");
-                return Ok(());
-            }
-            _ = readiness.tick(), if !is_ready => {
-                is_ready = pipeline.store.readiness().is_ready();
-                if is_ready {
-                    info!(pods = pipeline.store.load().len(), "ready");
-                    clients.health.report_ready().await;
-                }
-            }
-            _ = checks.tick() => {
-                clients.check_sockets();
-                pipeline.save_revision();
-                if let Some(name) = corrected_name.get() {
-                    return Err(AppError::OtherNodeName(name.clone()));
-                }
-                let panicked = pipeline.panicked_thread().or(clients.panicked_thread());
-                if let Some(thread) = panicked {
-                    let error = AppError::Panicked(thread);
-                    error!(%error, "stopping");
-                    return Err(error);
-                }
-            }
-        }
-    }
-}
-
 fn every(period: Duration) -> Interval {
     let mut interval = interval(period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     interval
-}
-
-/// Stops the clients first, so that calls can end while the pods are still there.
-async fn stop(pipeline: Pipeline, clients: ClientServer) {
-    let drained = clients.stop(&pipeline.hub).await;
-    let has_store_ended = pipeline.stop();
-    if drained.in_time && !drained.has_panicked && has_store_ended {
-        info!("stopped");
-    } else {
-        warn!(?drained, has_store_ended, "stopped, but some connections or threads did not end in time");
-    }
 }

@@ -6,12 +6,13 @@ mod connections;
 mod metrics_text;
 mod port;
 
-pub(crate) use port::Port;
+pub(super) use port::Port;
 
 use std::fmt::Write as _;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::{RawQuery, State};
@@ -19,6 +20,8 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use prometheus_client::registry::Registry;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
 
 use crate::service::{CheckState, ReadinessCheck, ReportStatus};
 
@@ -27,6 +30,10 @@ pub(crate) const MAX_CONNECTIONS: usize = 128;
 
 /// The longest time that a connection can be open. A scrape takes milliseconds.
 const LIFETIME: Duration = Duration::from_secs(10);
+
+/// How long open connections can take after the server has passed its socket on.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The answer of `/`.
 const PAGES: &str = "/metrics\n/healthz\n/readyz\n/readyz?verbose\n/status\n";
@@ -38,15 +45,51 @@ struct Admin {
     status: Arc<dyn ReportStatus>,
 }
 
-/// Starts the thread that serves the admin listener. It ends with the process.
-pub(crate) fn start(port: Port, metrics: Arc<Registry>, status: Arc<dyn ReportStatus>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let thread = std::thread::Builder::new().name("pods-admin".into());
-    thread.spawn(move || runtime.block_on(serve(port, metrics, status))).map(drop)
+/// The thread that serves the admin listener. It ends with the process, or after [`AdminThread::stop_accepting`].
+#[derive(Debug)]
+pub(super) struct AdminThread {
+    stop: Arc<Notify>,
+    thread: JoinHandle<()>,
+}
+
+impl AdminThread {
+    pub(super) fn spawn(
+        port: Port,
+        metrics: Arc<Registry>,
+        status: Arc<dyn ReportStatus>,
+    ) -> io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let stop = Arc::new(Notify::new());
+        let stopped = stop.clone();
+        let work = async move {
+            tokio::select! {
+                () = serve(&port, metrics, status) => {}
+                () = stopped.notified() => port.0.close(),
+            }
+            // Each connection is a task.
+            let (tasks, deadline) = (Handle::current().metrics(), Instant::now() + DRAIN_TIMEOUT);
+            while tasks.num_alive_tasks() > 0 && Instant::now() < deadline {
+                tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+            }
+        };
+        let thread = std::thread::Builder::new().name("pods-admin".into());
+        Ok(Self { stop, thread: thread.spawn(move || runtime.block_on(work))? })
+    }
+
+    pub(super) fn stop_accepting(&self) {
+        self.stop.notify_one();
+    }
+
+    /// Stops accepting, and waits for the open connections.
+    pub(super) fn finish(self) {
+        self.stop_accepting();
+        // The panic hook has logged a panic.
+        let _ = self.thread.join();
+    }
 }
 
 /// Serves the admin listener. Never returns. Waits first if another process has the port.
-async fn serve(port: Port, metrics: Arc<Registry>, status: Arc<dyn ReportStatus>) {
+async fn serve(port: &Port, metrics: Arc<Registry>, status: Arc<dyn ReportStatus>) {
     let router = Router::new()
         .route("/", get(|| async { PAGES }))
         .route("/metrics", get(show_metrics))

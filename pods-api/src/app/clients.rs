@@ -1,7 +1,7 @@
 //! Serves gRPC clients, on the server's own socket and on that of the kubelet, and clients of the Kubernetes API.
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tonic::service::Routes;
 use tracing::warn;
@@ -12,6 +12,7 @@ use super::kubelet_socket::KubeletSocket;
 use super::kubernetes::KubernetesEndpoint;
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
+use super::sockets::{Listeners, NamedSockets};
 use crate::access::{Policy, ResourceLimits, Shares};
 use crate::api::grpc::GrpcServer;
 use crate::api::kubernetes::NetworkAddress;
@@ -23,6 +24,9 @@ use crate::watch::Hub;
 
 /// How long calls may take to end after a stop signal.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// For how long before a handover each response of the Kubernetes API closes its connection.
+const ANNOUNCEMENT: Duration = Duration::from_millis(500);
 
 /// The workers, their sockets, and what they answer from.
 pub(super) struct ClientServer {
@@ -37,13 +41,12 @@ pub(super) struct ClientServer {
 }
 
 impl ClientServer {
-    /// Starts the workers. Until the required sources have been read, calls fail with the reason.
+    /// Starts the workers, which have no clients until [`ClientServer::accept`].
     pub(super) async fn start(
         config: &Config,
         limits: ResourceLimits,
         pipeline: &Pipeline,
-        listener: Listener,
-        kubernetes: Option<(Listener, Vec<NetworkAddress>)>,
+        addresses: Vec<NetworkAddress>,
     ) -> Result<Self, AppError> {
         warn_of_hidden_identities(&config.policy);
         let locator = Arc::new(Locator::new(
@@ -64,8 +67,8 @@ impl ClientServer {
             reporter: OnceLock::new(),
         });
         let kubernetes =
-            kubernetes.zip(pipeline.timeline.clone()).map(|((listener, addresses), timeline)| {
-                KubernetesEndpoint::start(listener, addresses, service.clone(), timeline).map(Arc::new)
+            config.kubernetes_socket.as_ref().zip(pipeline.timeline.clone()).map(|(path, timeline)| {
+                KubernetesEndpoint::start(path, addresses, service.clone(), timeline).map(Arc::new)
             });
         let (reporter, health_service) = tonic_health::server::health_reporter();
         let health = Health::new(reporter).await;
@@ -77,9 +80,9 @@ impl ClientServer {
             max_connections: limits.open_connections(),
             ..ReactorConfig::default()
         };
-        let reactor = Reactor::spawn(listener, server.clone(), reactor_config)?;
+        let reactor = Reactor::spawn_waiting(server.clone(), reactor_config)?;
         let kubelet_socket = config.kubelet_socket.as_ref().map(|path| config.listener(path));
-        let clients = Self {
+        Ok(Self {
             service,
             server,
             main_socket: Arc::new(OwnSocket::new(config.socket.clone())),
@@ -87,9 +90,77 @@ impl ClientServer {
             kubernetes: kubernetes.transpose()?,
             health,
             reactor,
-        };
-        clients.check_sockets();
-        Ok(clients)
+        })
+    }
+
+    /// Starts to accept connections. Until the required sources have been read, calls fail with the reason.
+    pub(super) fn accept(&self, Listeners { main, kubernetes, kubelet }: Listeners) {
+        self.reactor.set_listener(main);
+        if let Some(listener) = kubelet {
+            self.kubelet_socket.adopt(listener, &self.reactor);
+        }
+        if let Some((endpoint, listener)) = self.kubernetes.as_ref().zip(kubernetes) {
+            endpoint.server.set_listener(listener);
+        }
+        self.check_sockets();
+    }
+
+    fn visit_listeners(&self, mut visit: impl FnMut(&Listener)) {
+        self.reactor.visit_listener(&mut visit);
+        self.kubelet_socket.visit_listener(&mut visit);
+        if let Some(kubernetes) = &self.kubernetes {
+            kubernetes.server.listener().iter().for_each(visit);
+        }
+    }
+
+    /// Waits until the server has tried to listen at each TCP address, but not for a disk that hangs.
+    pub(super) async fn until_addresses_started(&self) {
+        let addresses = self.kubernetes.as_ref().map_or(&[][..], |kubernetes| kubernetes.server.addresses());
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        while !addresses.iter().all(|address| address.has_started()) && Instant::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    /// Second descriptors of the UNIX sockets.
+    pub(super) fn sockets(&self) -> NamedSockets {
+        let mut sockets = NamedSockets::new();
+        self.visit_listeners(|listener| {
+            sockets.extend(listener.socket().try_clone().map(|socket| (listener.name(), socket)));
+        });
+        sockets
+    }
+
+    /// Lets busy clients of the Kubernetes API give up their connections. HTTP/1.1 has no GOAWAY: if the server closed
+    /// a connection between two requests, the second one could be on its way already.
+    pub(super) async fn announce_end(&self) {
+        if let Some(kubernetes) = &self.kubernetes {
+            kubernetes.server.set_ending(true);
+            tokio::time::sleep(ANNOUNCEMENT).await;
+        }
+    }
+
+    /// Undoes [`ClientServer::announce_end`].
+    pub(super) fn cancel_announcement(&self) {
+        if let Some(kubernetes) = &self.kubernetes {
+            kubernetes.server.set_ending(false);
+        }
+    }
+
+    /// Returns when no thread accepts connections any more. Removes the files of the sockets, except for those with
+    /// these names, which another process has.
+    pub(super) fn stop_accepting(&self, passed_on: &[String]) {
+        self.visit_listeners(|listener| {
+            if passed_on.contains(&listener.name()) {
+                listener.keep_files();
+            }
+        });
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        self.kubelet_socket.remove();
+        if let Some(kubernetes) = &self.kubernetes {
+            kubernetes.server.stop_accepting(deadline);
+        }
+        self.reactor.stop_accepting(deadline);
     }
 
     /// Keeps the sockets at their paths.
@@ -110,10 +181,9 @@ impl ClientServer {
         has_worker_panicked.then_some("worker").or((!is_http_running).then_some("http"))
     }
 
-    /// Removes the sockets, ends the watches, and waits for other calls to end.
-    pub(super) async fn stop(self, hub: &Hub) -> ShutdownOutcome {
-        self.health.report_stopping().await;
-        self.kubelet_socket.remove();
+    /// Ends the watches, and waits for other calls to end. Call this after [`ClientServer::stop_accepting`], so that
+    /// clients open their next watch on a new connection.
+    pub(super) async fn finish(self, hub: &Hub) -> ShutdownOutcome {
         hub.close();
         let outcome = tokio::task::spawn_blocking(move || {
             drop(self.kubernetes);

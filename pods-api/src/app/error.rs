@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use crate::api::kubernetes::CertificateError;
 use crate::app::privileges::PrivilegesError;
-use crate::config::EXIT_USAGE;
+use crate::config::{ConfigError, EXIT_USAGE};
 use crate::net::transport::{BindError, StartError};
 use crate::pod::NodeName;
 use crate::source::apiserver::credentials::{CredentialsError, NodeNameError};
@@ -51,6 +51,15 @@ pub(super) enum AppError {
     /// The server has assumed a wrong name for this node, and has saved the right one.
     #[error("the credentials belong to the node {0}; the next start uses this name")]
     OtherNodeName(NodeName),
+    /// A flag cannot work in this process.
+    #[error(transparent)]
+    Config(ConfigError),
+    /// While this server waited to take over, a later one has served. This one would let revisions go back.
+    #[error("a server that started after this one has served in the meantime; start this one again")]
+    Overtaken,
+    /// This server has handed over, and now no server is left.
+    #[error("the server that took over the sockets has ended; start this one again")]
+    SuccessorEnded,
     /// The process cannot drop its capabilities.
     #[error("cannot drop capabilities")]
     Privileges(#[from] PrivilegesError),
@@ -71,7 +80,7 @@ impl AppError {
             Self::Panicked(_) => EXIT_INTERNAL,
             // The configuration is the cause, so another start would fail, too.
             Self::Bind(error) if error.is_of_configuration() => EXIT_USAGE,
-            Self::NodeName(_) => EXIT_USAGE,
+            Self::NodeName(_) | Self::Config(_) => EXIT_USAGE,
             _ => 1,
         }
     }

@@ -30,8 +30,12 @@ impl Health {
 
     /// Reports that the required sources have been read, so the server answers calls.
     pub(super) async fn report_ready(&self) {
-        self.set(ServingStatus::Serving).await;
+        self.set_serving().await;
         notify_systemd(&[NotifyState::Status("ready")]);
+    }
+
+    pub(super) async fn set_serving(&self) {
+        self.set(ServingStatus::Serving).await;
     }
 
     pub(super) async fn report_stopping(&self) {
@@ -44,6 +48,11 @@ impl Health {
             self.0.set_service_status(service, status).await;
         }
     }
+}
+
+/// Whether systemd has started this process, and starts it again if it fails.
+pub(super) fn is_service_of_systemd() -> bool {
+    std::env::var_os("NOTIFY_SOCKET").is_some()
 }
 
 /// Does nothing if systemd did not start this process.

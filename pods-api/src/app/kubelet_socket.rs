@@ -65,6 +65,24 @@ impl KubeletSocket {
         }
     }
 
+    /// Continues with the socket of the previous server.
+    pub(super) fn adopt(&self, listener: Listener, reactor: &Reactor) {
+        let Some(path) = &self.0 else { return };
+        let mut path = path.lock().unwrap_or_else(PoisonError::into_inner);
+        reactor.set_second_socket(Some(listener.socket()));
+        path.log(&PathState::Ours);
+        (path.listener, path.state) = (Some(listener), PathState::Ours);
+    }
+
+    /// Calls `visit` with the listener, if this server has the path.
+    pub(super) fn visit_listener(&self, visit: impl FnOnce(&Listener)) {
+        if let Some(path) = &self.0
+            && let Some(listener) = &path.lock().unwrap_or_else(PoisonError::into_inner).listener
+        {
+            visit(listener);
+        }
+    }
+
     /// Removes the socket. Connections stay open.
     pub(super) fn remove(&self) {
         if let Some(path) = &self.0 {

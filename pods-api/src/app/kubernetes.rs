@@ -13,7 +13,6 @@ use crate::api::kubernetes::{
     Agents, CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline, ReachApiServer,
 };
 use crate::config::{Config, KubernetesTls};
-use crate::net::transport::Listener;
 use crate::pod::NodeName;
 use crate::service::{CheckState, ReadinessCheck, Service};
 use crate::util::anonymous_client::AnonymousClient;
@@ -103,14 +102,14 @@ impl ReachApiServer for SharedAccess {
 
 impl KubernetesEndpoint {
     pub(super) fn start(
-        listener: Listener,
+        path: &Path,
         addresses: Vec<NetworkAddress>,
         service: Arc<Service>,
         timeline: PodTimeline,
     ) -> Result<Self, AppError> {
-        let socket = OwnSocket::new(listener.path().to_owned());
+        let socket = OwnSocket::new(path.to_owned());
         let agents = addresses.iter().find_map(NetworkAddress::agents);
-        let server = KubernetesServer::spawn(listener, addresses, service, timeline);
+        let server = KubernetesServer::spawn_waiting(path.to_owned(), addresses, service, timeline);
         Ok(Self { server: server.map_err(AppError::start("the http thread"))?, agents, socket })
     }
 

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 use super::AppError;
 use super::node_name::{CorrectedName, NameCheck, SavedName};
 use crate::config::Config;
-use crate::net::transport::OtherServer;
+use crate::net::transport::{Listener, OtherServer};
 use crate::pod::{NodeName, SourceId};
 use crate::source::apiserver::ConnectError;
 use crate::source::apiserver::credentials::{Credentials, CredentialsError, Discovery, node_name};
@@ -114,7 +114,9 @@ impl LocalNode {
         let is_host_name = config.node_name.is_none() && known_name.is_none();
         let name = node_name(config.node_name.as_deref(), known_name.as_ref())?;
         let has_kubelet_socket = config.upstream.as_ref().is_some_and(|socket| {
-            matches!(OtherServer::find(socket), Ok(OtherServer::Running(_) | OtherServer::Stopped))
+            // The server that this one replaces can have the path.
+            !Listener::is_locked(socket)
+                && matches!(OtherServer::find(socket), Ok(OtherServer::Running(_) | OtherServer::Stopped))
         });
         let manifests = config.manifests.clone().unwrap_or_else(|| find_manifests(Path::new("/")));
         Ok(Self { name, is_host_name, saved_pods: None, manifests, api_server, has_kubelet_socket })

@@ -68,7 +68,7 @@ impl NameCheck {
         let real = credentials.node_name().cloned().or_else(|| self.ask(client));
         let Some(real) = real.filter(|real| *real != self.assumed) else { return Ok(()) };
         // Without the saved name, the next start could be wrong again. Without systemd, there might be none.
-        if self.saved.save(&real) && std::env::var_os("NOTIFY_SOCKET").is_some() {
+        if self.saved.save(&real) && super::health::is_service_of_systemd() {
             self.corrected.get_or_init(|| real.clone());
         }
         let assumed = &self.assumed;

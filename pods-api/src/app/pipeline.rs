@@ -8,7 +8,7 @@ use super::node::LocalNode;
 use super::sources::RunningSources;
 use crate::api::kubernetes::PodTimeline;
 use crate::config::Config;
-use crate::pod::{ArcCell, ByteMeter, PodStore, StoreConfig, StoreThread, WatchExits};
+use crate::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, StoreThread, WatchExits};
 use crate::source::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView};
 use crate::state::RevisionMark;
 use crate::watch::Hub;
@@ -84,6 +84,16 @@ impl Pipeline {
     /// Keeps the saved revision ahead of the newest one. Call this every few seconds.
     pub(super) fn save_revision(&mut self) {
         self.revisions.keep_ahead_of(self.store.load().revision());
+    }
+
+    /// Saves the revision for a server that replaces another one. `previous` is the newest revision of that one, if it is
+    /// known. Fails if revisions would go back.
+    pub(super) fn continue_revisions(&mut self, previous: Option<Revision>) -> Result<(), AppError> {
+        if self.revisions.is_overtaken() || previous.is_some_and(|newest| newest >= self.revisions.first()) {
+            return Err(AppError::Overtaken);
+        }
+        self.save_revision();
+        Ok(())
     }
 
     /// The name of a thread that has panicked.

@@ -1,6 +1,7 @@
 //! Starts the threads of the sources, and collects their reports.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::AppError;
@@ -12,7 +13,7 @@ use crate::source::apiserver::{self, ApiServerConfig, ApiServerReport};
 use crate::source::cri::{RuntimeConfig, RuntimeSource, RuntimeStatus};
 use crate::source::kubelet::{self, UpstreamConfig, UpstreamHints, UpstreamReport};
 use crate::source::manifest::{ManifestConfig, ManifestReport, ManifestSource};
-use crate::state::{SaveReport, SavedPods, StateSaver};
+use crate::state::{SaveReport, SaveTrigger, SavedPods, StateSaver};
 use crate::wire::PodView;
 
 /// If the container runtime does not answer, the server starts after this time with the status from other sources.
@@ -22,6 +23,8 @@ const MAX_START_DELAY: Duration = Duration::from_secs(10);
 pub(super) struct RunningSources {
     /// Saves the pods a last time when it is dropped, so it is dropped before the sources.
     saver: Option<StateSaver>,
+    /// Whether the state directory belongs to this server yet. The control thread sets it, and the saver reads it.
+    may_save: Arc<AtomicBool>,
     manifests: Option<ManifestSource>,
     pub(super) container_runtime: Option<RuntimeSource>,
     api_server: Option<SourceHandle<ApiServerReport>>,
@@ -109,14 +112,26 @@ impl RunningSources {
 
         // All other sources are on this node and can be read again after a restart, so only pods of the API server are
         // worth saving.
+        let may_save = Arc::new(AtomicBool::new(false));
         let saver = config.state_directory.clone().zip(api_server.as_ref()).map(|(directory, source)| {
-            let (status, served) = (source.status.clone(), store.clone());
+            let (status, served, may_save) = (source.status.clone(), store.clone(), may_save.clone());
             // The source reports its pods before the store has published them.
-            let is_complete = move || status.load().is_synced() && served.readiness().is_ready();
+            let is_complete = move || {
+                may_save.load(Ordering::Relaxed) && status.load().is_synced() && served.readiness().is_ready()
+            };
             StateSaver::spawn(directory, node.name, store.clone(), is_complete)
         });
         let saver = saver.transpose().map_err(AppError::start("the state thread"))?;
-        Ok(Self { saver, manifests, container_runtime, api_server, api_server_address, upstream })
+        Ok(Self { saver, may_save, manifests, container_runtime, api_server, api_server_address, upstream })
+    }
+
+    /// Saves the pods from now on.
+    pub(super) fn start_saving(&self) {
+        self.may_save.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn save_trigger(&self) -> Option<SaveTrigger> {
+        self.saver.as_ref().map(|saver| saver.trigger.clone())
     }
 
     /// The name of a thread that has panicked.

@@ -13,6 +13,7 @@ use super::kubernetes::KubernetesEndpoint;
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
 use super::sources::SourceReports;
+use super::stage::{SharedStage, Stage};
 use crate::api::grpc::GrpcServer;
 use crate::app::metrics;
 use crate::app::telemetry::LogOutput;
@@ -28,18 +29,25 @@ pub(super) struct StatusView {
     server: Arc<GrpcServer>,
     sources: SourceReports,
     kernel: Arc<KernelView>,
-    ebpf: EbpfState,
+    pub(super) ebpf: EbpfState,
     reactor: ReactorMonitor,
     main_socket: Arc<OwnSocket>,
     kubelet_socket: Arc<KubeletSocket>,
     /// Weak, because the server stops when its last strong reference is dropped.
     kubernetes: Option<Weak<KubernetesEndpoint>>,
     log: LogOutput,
+    stage: Arc<SharedStage>,
     started: Instant,
 }
 
 impl StatusView {
-    pub(super) fn new(pipeline: &Pipeline, clients: &ClientServer, ebpf: EbpfState, log: LogOutput) -> Self {
+    pub(super) fn new(
+        pipeline: &Pipeline,
+        clients: &ClientServer,
+        ebpf: EbpfState,
+        log: LogOutput,
+        stage: Arc<SharedStage>,
+    ) -> Self {
         Self {
             service: clients.service.clone(),
             server: clients.server.clone(),
@@ -51,6 +59,7 @@ impl StatusView {
             kubelet_socket: clients.kubelet_socket.clone(),
             kubernetes: clients.kubernetes.as_ref().map(Arc::downgrade),
             log,
+            stage,
             started: Instant::now(),
         }
     }
@@ -93,7 +102,7 @@ impl StatusView {
             // Without eBPF, the server works, but notices changes later.
             check("ebpf", CheckState::Ok, ebpf),
             self.listener(status.accepting),
-            transport(&status),
+            transport(&status, self.stage.get()),
         ]);
         if let Some(kubernetes) = self.kubernetes.as_ref().and_then(Weak::upgrade) {
             checks.push(kubernetes.status());
@@ -165,7 +174,8 @@ impl StatusView {
     fn listener(&self, is_accepting: bool) -> ReadinessCheck {
         let problem = match self.main_socket.problem() {
             Some(problem) => Some(format!("clients cannot connect: {problem}")),
-            None if is_accepting => None,
+            // After a handover, the new server accepts them.
+            None if is_accepting || self.stage.get() == Stage::Replaced => None,
             None => Some("not accepting connections: out of file descriptors or memory; retrying".into()),
         };
         let state = if problem.is_none() { CheckState::Ok } else { CheckState::Failed };
@@ -234,14 +244,14 @@ impl ReportStatus for StatusView {
     }
 }
 
-fn transport(status: &ReactorStatus) -> ReadinessCheck {
+fn transport(status: &ReactorStatus, stage: Stage) -> ReadinessCheck {
     let drivers: Vec<_> = status.workers.iter().map(|worker| worker.driver.label()).collect();
     let mut detail =
         format!("{}; workers: {}, connections: {}", drivers[0], drivers.len(), status.connections);
     if let Some(refusal) = status.workers.iter().find_map(|worker| worker.refusal.as_ref()) {
         detail = format!("{detail}; io_uring is not used: {refusal}");
     }
-    let works = status.workers.iter().all(|worker| worker.is_running);
+    let works = stage == Stage::Replaced || status.workers.iter().all(|worker| worker.is_running);
     check("transport", if works { CheckState::Ok } else { CheckState::Failed }, detail)
 }
 

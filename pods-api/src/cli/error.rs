@@ -72,6 +72,8 @@ pub(super) enum ClientError {
          usually root, can read it", .path.display()
     )]
     NoKubeconfig { path: PathBuf, source: io::Error },
+    #[error("no answer from a server in this container: {0}\nelsewhere, use pods-api doctor")]
+    Probe(io::Error),
     #[error("the server is not ready because of {0}")]
     NotReady(String),
     #[error("the server answers calls, but there are problems with {0}")]

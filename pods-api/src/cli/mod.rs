@@ -20,6 +20,7 @@ mod lookup_key;
 mod network_namespace;
 mod output;
 mod pods;
+mod probe;
 mod processes;
 mod selection;
 mod sort;
@@ -63,6 +64,12 @@ pub enum Command {
         /// The shell to complete in
         shell: clap_complete::Shell,
     },
+    /// Ask the server in this container whether it lives or is ready, for the probes of Kubernetes
+    #[command(hide = true)]
+    Probe {
+        /// What to ask
+        kind: probe::ProbeKind,
+    },
     /// Write the manual pages into a directory, for packages
     #[command(hide = true)]
     Manual {
@@ -92,6 +99,7 @@ pub fn run(command: Command, program: impl FnOnce() -> clap::Command) -> ExitCod
         Command::Kubeconfig(kubeconfig) => kubeconfig.run(),
         Command::Version(version) => version.run(),
         Command::Completion { shell } => completion::print_script(&shell.to_string()),
+        Command::Probe { kind } => probe::run(kind),
         Command::Manual { directory } => {
             clap_mangen::generate_to(program(), directory).map_err(ClientError::from)
         }

@@ -1,4 +1,5 @@
 //! Connections of clients: `transport` sends and receives bytes, and `http2` turns them into requests.
 
 pub mod http2;
+pub(crate) mod tcp_port;
 pub mod transport;

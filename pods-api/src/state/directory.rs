@@ -8,6 +8,8 @@ use std::path::Path;
 
 use tracing::{info, warn};
 
+use super::write_gate::unless_replaced;
+
 /// Stands between the name of a file and the ID of the process that writes its new content.
 const UNFINISHED: &str = ".new-";
 
@@ -15,8 +17,16 @@ const UNFINISHED: &str = ".new-";
 const MAX_BYTES: u64 = 512 << 20;
 
 /// Replaces a file of the state directory, which is created if it is missing. After a crash, the file has either the
-/// old or the new content. Only its owner can read it.
+/// old or the new content. Only its owner can read it. Does nothing after a handover.
 pub(crate) fn replace_file(
+    directory: &Path,
+    name: &str,
+    write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
+) -> io::Result<()> {
+    unless_replaced(|| write_and_rename(directory, name, write))
+}
+
+fn write_and_rename(
     directory: &Path,
     name: &str,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
@@ -57,7 +67,7 @@ pub(super) fn try_load_file<T, E: Display>(
     }
     parse(bytes).map(Some).map_err(|reason| {
         let moved_to = directory.join(format!("{name}.unusable"));
-        let outcome = match fs::rename(&path, &moved_to) {
+        let outcome = match unless_replaced(|| fs::rename(&path, &moved_to)) {
             Ok(()) => format!("moved it to {}", moved_to.display()),
             Err(error) => format!("cannot move it to {}: {error}", moved_to.display()),
         };

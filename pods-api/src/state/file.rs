@@ -3,7 +3,6 @@
 //! It contains a line that names the format, the time, the node's name, the pods, and a CRC-32 of everything before it.
 //! The length of the name and of each pod precedes them.
 
-use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -27,16 +26,18 @@ pub(crate) struct SavedPods {
     pub pods: Vec<SourcePod>,
 }
 
-/// Replaces the saved pods, each an encoded core/v1 Pod. Returns the length of the file.
+/// Replaces the saved pods, each an encoded core/v1 Pod. Returns about the length of the file.
 pub(crate) fn save<'a>(
     directory: &Path,
     node: &'a NodeName,
     pods: impl Iterator<Item = &'a [u8]>,
 ) -> io::Result<u64> {
+    let mut length = 0;
     replace_file(directory, FILE, |output| {
         let mut checksum = Hasher::new();
         let mut write = |bytes: &[u8]| {
             checksum.update(bytes);
+            length += bytes.len() as u64;
             output.write_all(bytes)
         };
         let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -48,7 +49,7 @@ pub(crate) fn save<'a>(
         }
         output.write_all(&checksum.finalize().to_be_bytes())
     })?;
-    Ok(fs::metadata(directory.join(FILE))?.len())
+    Ok(length)
 }
 
 impl SavedPods {
@@ -107,6 +108,7 @@ fn read_pod(pod: &Bytes) -> Result<SourcePod, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt as _;
 
     use proptest::prelude::*;

@@ -6,12 +6,14 @@
 //! - A revision that is greater than all that were used ([`RevisionMark`]).
 //!
 //! Other modules save their own files here with [`replace_file`], and read them with [`load_file`].
+//! After [`stop_writing`], nothing is saved.
 
 mod directory;
 mod file;
 mod node_name;
 mod revision;
 mod saver;
+mod write_gate;
 
 pub(crate) use directory::{load_file, remove_unfinished_files, replace_file};
 pub(crate) use file::SavedPods;
@@ -19,4 +21,5 @@ pub(crate) use file::SavedPods;
 pub(crate) use file::save;
 pub(crate) use node_name::{load_node_name, save_node_name};
 pub(crate) use revision::RevisionMark;
-pub(crate) use saver::{SaveReport, StateSaver};
+pub(crate) use saver::{SaveReport, SaveTrigger, StateSaver};
+pub(crate) use write_gate::{stop_writing, unless_replaced};

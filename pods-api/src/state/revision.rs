@@ -30,8 +30,8 @@ pub(crate) struct RevisionMark {
 }
 
 impl RevisionMark {
-    /// Reads the mark of the last process, and writes one for this process. If this fails, logs a warning and relies on
-    /// the clock.
+    /// Reads the mark of the last process. If this fails, logs a warning and relies on the clock. Call
+    /// [`RevisionMark::keep_ahead_of`] before clients see a revision.
     pub(crate) fn new(directory: Option<PathBuf>, now: SystemTime) -> Self {
         let since_1970 = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let clock = Revision(u64::try_from(since_1970.as_micros()).unwrap_or_default());
@@ -40,9 +40,18 @@ impl RevisionMark {
             None
         });
         let first = clock.max(stored.unwrap_or_default());
-        let mut mark = Self { first, directory, mark: first, has_failed: false };
-        mark.keep_ahead_of(first);
-        mark
+        Self { first, directory, mark: first, has_failed: false }
+    }
+
+    /// Whether a server has used this state directory.
+    pub(crate) fn exists(directory: &Path) -> bool {
+        directory.join(FILE).exists()
+    }
+
+    /// Whether another process has saved a higher mark since this one started, and so can have used higher revisions.
+    pub(crate) fn is_overtaken(&self) -> bool {
+        let stored = self.directory.as_deref().and_then(|directory| read(directory).ok().flatten());
+        stored.is_some_and(|stored| stored > self.mark)
     }
 
     /// The revision at which this process starts. Its first change has the next one.
@@ -94,6 +103,22 @@ mod tests {
         SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
     }
 
+    fn serving(directory: PathBuf, seconds: u64) -> RevisionMark {
+        let mut mark = RevisionMark::new(Some(directory), at(seconds));
+        mark.keep_ahead_of(mark.first());
+        mark
+    }
+
+    #[test]
+    fn process_that_waited_notices_one_that_started_later() {
+        let directory = tempfile::tempdir().unwrap();
+        serving(directory.path().to_owned(), 1_000);
+        let waiting = RevisionMark::new(Some(directory.path().to_owned()), at(2_000));
+        assert!(!waiting.is_overtaken());
+        assert!(!serving(directory.path().to_owned(), 3_000).is_overtaken());
+        assert!(waiting.is_overtaken());
+    }
+
     #[test]
     fn revisions_start_at_the_clock_in_microseconds() {
         assert_eq!(RevisionMark::new(None, at(1_800_000_000)).first(), Revision(1_800_000_000_000_000));
@@ -102,7 +127,7 @@ mod tests {
     #[test]
     fn restart_with_an_earlier_clock_continues_after_the_newest_revision() {
         let directory = tempfile::tempdir().unwrap();
-        let start = |seconds| RevisionMark::new(Some(directory.path().join("state")), at(seconds));
+        let start = |seconds| serving(directory.path().join("state"), seconds);
         let mut newest = start(1_000).first();
         for clock in [1_000, 999, 0, 500] {
             let mut mark = start(clock);
@@ -119,7 +144,7 @@ mod tests {
     #[test]
     fn damaged_file_is_ignored() {
         let directory = tempfile::tempdir().unwrap();
-        let start = |seconds| RevisionMark::new(Some(directory.path().to_owned()), at(seconds)).first();
+        let start = |seconds| serving(directory.path().to_owned(), seconds).first();
         let first = start(1_000);
         let path = directory.path().join(FILE);
         let text = fs::read_to_string(&path).unwrap();

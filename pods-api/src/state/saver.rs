@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam::channel::{self, RecvTimeoutError, Sender};
+use crossbeam::channel::{self, Sender};
+use tokio::sync::oneshot;
 
 use super::file;
 use crate::pod::{ArcCell, NodeName, PodStore, Revision};
@@ -49,11 +50,25 @@ impl SaveReport {
     }
 }
 
+/// Makes the thread save the pods at once. Each request is dropped when it is done.
+#[derive(Debug, Clone)]
+pub(crate) struct SaveTrigger(Sender<oneshot::Sender<()>>);
+
+impl SaveTrigger {
+    /// Waits until the pods are saved, or that has failed. Returns at once if another request waits for the thread.
+    pub(crate) async fn save(&self) {
+        let (request, done) = oneshot::channel();
+        drop(self.0.try_send(request));
+        let _ = done.await;
+    }
+}
+
 /// The running thread. Dropping this saves the last changes and waits for the end of the thread.
 #[derive(Debug)]
 pub(crate) struct StateSaver {
     /// Written by the thread, read by the admin listener.
     report: Arc<ArcCell<SaveReport>>,
+    pub(crate) trigger: SaveTrigger,
     /// Dropped to stop the thread.
     stop: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -74,17 +89,23 @@ impl StateSaver {
         let report = Arc::new(ArcCell::new(report));
         let mut saver = Saver { directory, node, store, saved_revision: None, report: Arc::clone(&report) };
         let (stop, stopped) = channel::bounded::<()>(0);
+        let (trigger, requests) = channel::bounded(1);
         let thread = std::thread::Builder::new().name("state".to_owned()).spawn(move || {
             let mut next_save = Instant::now();
             let mut is_stopping = false;
             while !is_stopping {
-                is_stopping = stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Disconnected);
-                if is_complete() && (is_stopping || Instant::now() >= next_save) {
+                let mut request = None;
+                channel::select! {
+                    recv(stopped) -> _ => is_stopping = true,
+                    recv(requests) -> received => request = received.ok(),
+                    default(INTERVAL) => {}
+                }
+                if is_complete() && (is_stopping || request.is_some() || Instant::now() >= next_save) {
                     next_save = Instant::now() + saver.save_changes();
                 }
             }
         })?;
-        Ok(Self { report, stop: Some(stop), thread: Some(thread) })
+        Ok(Self { report, trigger: SaveTrigger(trigger), stop: Some(stop), thread: Some(thread) })
     }
 
     /// The last attempt to save.

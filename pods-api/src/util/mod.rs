@@ -5,3 +5,4 @@ pub(crate) mod causes;
 pub(crate) mod dial;
 pub(crate) mod durations;
 pub(crate) mod lifecycle;
+pub(crate) mod probe;

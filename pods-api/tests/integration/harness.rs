@@ -10,6 +10,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output, Stdio};
+use std::sync::Arc;
 use std::thread;
 
 use rustix::process::{Pid, Signal, geteuid, kill_process, set_parent_process_death_signal};
@@ -126,10 +127,7 @@ impl Setup {
         let kubernetes = self.serves_kubernetes.then(|| format!("--kubernetes-socket={}", socket.display()));
         // A test must not use a runtime or an API server of this machine, unless it names one.
         let names_runtime = self.arguments.iter().any(|argument| argument.starts_with("--cri-socket"));
-        // If the test is killed, nothing drops the `Server`. The signal stays set while a wrapper executes the server.
-        // SAFETY: between fork and exec, the closure only makes a system call.
-        unsafe { server.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
-        let child = server
+        let child = ending_with_this_thread(&mut server)
             .args(["serve", "--node-name", "node-1", "--admin", "127.0.0.1:0"])
             .env("PODS_API_SOURCES", if names_runtime { "manifest,cri" } else { "manifest" })
             .env("PODS_API_EBPF", "off")
@@ -141,10 +139,10 @@ impl Setup {
             .args(kubernetes)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(File::create(log).unwrap())
+            .stderr(File::create(&log).unwrap())
             .spawn()
             .unwrap();
-        Server { child: ChildGuard(child), command: server, directory: self.directory }
+        Server { child: ChildGuard(child), command: server, directory: Arc::new(self.directory), log }
     }
 
     /// Starts the server and waits until clients can connect. It need not be ready.
@@ -169,14 +167,46 @@ impl Setup {
     }
 }
 
+/// If the test is killed, nothing drops the `Server`. The signal stays set while a wrapper executes the server.
+fn ending_with_this_thread(command: &mut Command) -> &mut Command {
+    // SAFETY: between fork and exec, the closure only makes a system call.
+    unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) }
+}
+
 /// A running server.
 pub(crate) struct Server {
     child: ChildGuard,
     command: Command,
-    directory: TempDir,
+    directory: Arc<TempDir>,
+    log: PathBuf,
 }
 
 impl Server {
+    /// Starts another server with the same files and arguments, and does not wait. Each of `changes`, such as
+    /// `--flag=value`, replaces that flag.
+    pub(crate) fn beside(&self, changes: &[&str]) -> Self {
+        let mut command = command_without_flags(self.command.get_program().to_str().unwrap());
+        let flags: Vec<_> = changes.iter().map(|change| change.split_once('=').unwrap().0).collect();
+        let mut arguments = self.command.get_args().map(|argument| argument.to_str().unwrap());
+        while let Some(argument) = arguments.next() {
+            if flags.contains(&argument) {
+                arguments.next();
+            } else if !argument.split_once('=').is_some_and(|(flag, _)| flags.contains(&flag)) {
+                command.arg(argument);
+            }
+        }
+        command.args(changes).envs(self.command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let (file, log) = tempfile::NamedTempFile::new_in(self.directory.path()).unwrap().keep().unwrap();
+        let child = ending_with_this_thread(&mut command).stdin(Stdio::null()).stderr(file).spawn().unwrap();
+        Self { child: ChildGuard(child), command, directory: self.directory.clone(), log }
+    }
+
+    /// Waits until the log contains a text.
+    #[track_caller]
+    pub(crate) fn wait_for_log(&self, text: &str) {
+        eventually(&format!("{text:?} in the log"), 3 * TIMEOUT, || self.log().contains(text).then_some(()));
+    }
+
     /// The process ID of the server.
     pub(crate) fn pid(&self) -> u32 {
         self.child.0.id()
@@ -211,7 +241,7 @@ impl Server {
 
     /// The log of the server.
     pub(crate) fn log(&self) -> String {
-        fs::read_to_string(self.directory.path().join("server.log")).unwrap_or_default()
+        fs::read_to_string(&self.log).unwrap_or_default()
     }
 
     /// The address of the admin listener since the newest start. `None` until the first one is logged.

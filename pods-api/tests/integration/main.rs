@@ -14,6 +14,7 @@ mod documents;
 mod examples;
 mod full;
 mod get;
+mod handover;
 mod harness;
 mod kernel;
 mod kubernetes;

@@ -203,7 +203,7 @@ impl Protocol for GrpcConnection {
     }
 
     fn shutdown(&mut self, now: Instant) {
-        self.http2.shutdown(now);
+        self.http2.shutdown_after_first_request(now);
     }
 
     fn is_done(&self) -> bool {

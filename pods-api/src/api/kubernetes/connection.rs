@@ -12,9 +12,11 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
 use tokio_io_timeout::TimeoutStream;
 
 use super::answer::{KubernetesApi, error_response};
+use super::server::{Sockets, stopped};
 use super::status::KubernetesStatus;
 use crate::service::Caller;
 
@@ -27,6 +29,9 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a connection beyond its caller's share, or without an access rule, can stay without a complete request.
 const REJECTED_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long after its start a connection can still send its first request to a server that stops.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// How long a client can read nothing of a response.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -36,7 +41,7 @@ pub(super) async fn serve(
     api: Arc<KubernetesApi>,
     socket: impl AsyncRead + AsyncWrite + Send + 'static,
     caller: Arc<Caller>,
-    stopped: impl Future<Output = ()>,
+    sockets: Sockets,
 ) {
     let share = api.service.open_connection(&caller);
     if share.must_close() {
@@ -56,17 +61,33 @@ pub(super) async fn serve(
         std::future::ready(response)
     };
     let idle = if stays_open { IDLE_TIMEOUT } else { REJECTED_IDLE_TIMEOUT };
-    serve_requests(socket, idle, answer, stopped).await;
+    serve_requests(socket, idle, answer, sockets).await;
 }
 
-/// Answers requests until the client closes the connection, `stopped` completes, or a limit is reached. After
-/// `stopped`, answers the request that has begun. `idle` limits the time without a complete request.
+/// Answers requests until the client closes the connection, the server stops, or a limit is reached. After a
+/// stop, answers the request that has begun, or the first one of a new connection. `idle` limits the time without a
+/// complete request.
 pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
     socket: impl AsyncRead + AsyncWrite + Send + 'static,
     idle: Duration,
     answer: impl Fn(Request<Incoming>) -> F,
-    stopped: impl Future<Output = ()>,
+    sockets: Sockets,
 ) {
+    let first_request = Notify::new();
+    let answer = |request: Request<Incoming>| {
+        first_request.notify_one();
+        // A watch also ends when the server stops. Its client must not send the next one on the same connection.
+        let is_watch =
+            request.uri().query().is_some_and(|query| query.split('&').any(|it| it.starts_with("watch=")));
+        let sockets = &sockets;
+        answer(request).map(
+            move |response| if is_watch || sockets.borrow().is_ending { closing(response) } else { response },
+        )
+    };
+    let stopped = async {
+        let _ = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, first_request.notified()).await;
+        stopped(sockets.clone()).await;
+    };
     let mut socket = TimeoutStream::new(socket);
     socket.set_write_timeout(Some(STALL_TIMEOUT));
     let connection = http1::Builder::new()

@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::net::UnixListener;
 use tokio::sync::watch;
@@ -24,19 +24,38 @@ use crate::service::Service;
 /// The pause after a failed accept, for example because there are too many open files.
 pub(super) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// How long watches outlast the idle connections. A client opens its next watch at once, on an idle connection if it
+/// has one. It must have noticed by then that this one is closed.
+const WATCH_END_DELAY: Duration = Duration::from_millis(500);
+
 /// How long responses can take after a stop.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The UNIX socket to accept connections from. `None` once the server stops.
-pub(super) type Sockets = watch::Receiver<Option<Arc<OwnedFd>>>;
+/// What the thread does with connections. The owner of the server writes it, and every task of the thread reads it.
+pub(super) type Sockets = watch::Receiver<Listening>;
+
+/// Held while a task can accept connections. It never sends: the owner waits until all are dropped.
+pub(super) type AcceptGuard = crossbeam::channel::Sender<()>;
+
+/// The UNIX socket, and whether the server ends.
+#[derive(Debug, Default)]
+pub(super) struct Listening {
+    /// `None` before the server accepts connections, at any address, and after it has stopped.
+    socket: Option<Arc<OwnedFd>>,
+    /// Whether each response closes its connection.
+    pub(super) is_ending: bool,
+    is_stopped: bool,
+}
 
 /// Serves the Kubernetes API. Dropping it stops the server.
 #[derive(Debug)]
 pub struct KubernetesServer {
     path: PathBuf,
-    /// Only the thread that calls [`KubernetesServer::check_socket`] locks it.
-    listener: Mutex<Listener>,
-    socket: watch::Sender<Option<Arc<OwnedFd>>>,
+    /// Only the control thread locks it.
+    listener: Mutex<Option<Listener>>,
+    socket: watch::Sender<Listening>,
+    /// Disconnected when no task accepts connections.
+    accepting: crossbeam::channel::Receiver<()>,
     addresses: Vec<Arc<AddressStatus>>,
     thread: Option<JoinHandle<()>>,
     requests: Arc<KubernetesRequestCounters>,
@@ -53,21 +72,35 @@ impl KubernetesServer {
         service: Arc<Service>,
         timeline: PodTimeline,
     ) -> io::Result<Self> {
-        let (socket, sockets) = watch::channel(Some(listener.socket()));
+        let server = Self::spawn_waiting(listener.path().to_owned(), addresses, service, timeline)?;
+        server.set_listener(listener);
+        Ok(server)
+    }
+
+    /// Starts the thread, which accepts no connections until [`KubernetesServer::set_listener`].
+    pub(crate) fn spawn_waiting(
+        path: PathBuf,
+        addresses: Vec<NetworkAddress>,
+        service: Arc<Service>,
+        timeline: PodTimeline,
+    ) -> io::Result<Self> {
+        let (socket, sockets) = watch::channel(Listening::default());
+        let (guard, accepting) = crossbeam::channel::bounded(0);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let requests = Arc::<KubernetesRequestCounters>::default();
         let notifier = WatchNotifier::new();
         let api = Arc::new(KubernetesApi { service, timeline, notifier, requests: requests.clone() });
         let statuses = addresses.iter().map(|address| address.status().clone()).collect();
         let thread = std::thread::Builder::new().name("http".into()).spawn(move || {
-            runtime.block_on(run(&api, addresses, sockets));
+            runtime.block_on(run(&api, addresses, sockets, guard));
             // Do not wait for blocking calls, such as a DNS lookup that hangs.
             runtime.shutdown_background();
         })?;
         Ok(Self {
-            path: listener.path().to_owned(),
-            listener: Mutex::new(listener),
+            path,
+            listener: Mutex::default(),
             socket,
+            accepting,
             addresses: statuses,
             thread: Some(thread),
             requests,
@@ -97,12 +130,37 @@ impl KubernetesServer {
     /// # Errors
     /// The socket is gone and cannot be bound again. The next call retries.
     pub fn check_socket(&self) -> Result<Option<Rebound>, BindError> {
-        let mut listener = self.listener.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listener = self.listener();
+        let Some(listener) = listener.as_mut() else { return Ok(None) };
         let rebound = listener.check()?;
         if rebound.is_some() {
-            self.socket.send_replace(Some(listener.socket()));
+            self.socket.send_modify(|listening| listening.socket = Some(listener.socket()));
         }
         Ok(rebound)
+    }
+
+    /// Starts to accept connections, at this socket and at the TCP addresses.
+    pub(crate) fn set_listener(&self, listener: Listener) {
+        self.socket.send_modify(|listening| listening.socket = Some(listener.socket()));
+        *self.listener() = Some(listener);
+    }
+
+    /// The listener, while the server accepts connections.
+    pub(crate) fn listener(&self) -> MutexGuard<'_, Option<Listener>> {
+        self.listener.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets whether each response closes its connection.
+    pub(crate) fn set_ending(&self, is_ending: bool) {
+        self.socket.send_modify(|listening| listening.is_ending = is_ending);
+    }
+
+    /// Drops the listener, ends all watches, and closes each connection after its response. Returns when the thread
+    /// accepts no more connections, or at `deadline`.
+    pub(crate) fn stop_accepting(&self, deadline: Instant) {
+        self.socket.send_replace(Listening { socket: None, is_ending: true, is_stopped: true });
+        *self.listener() = None;
+        let _ = self.accepting.recv_deadline(deadline);
     }
 
     /// Whether the thread runs. It does until this server is dropped, unless it has panicked.
@@ -115,7 +173,7 @@ impl KubernetesServer {
 /// Stops accepting connections, ends all watches, and waits for other responses, but not longer than [`DRAIN_TIMEOUT`].
 impl Drop for KubernetesServer {
     fn drop(&mut self) {
-        self.socket.send_replace(None);
+        self.stop_accepting(Instant::now());
         if let Some(thread) = self.thread.take() {
             // The panic hook has logged a panic.
             let _ = thread.join();
@@ -124,15 +182,21 @@ impl Drop for KubernetesServer {
 }
 
 /// Accepts connections until the server stops.
-async fn run(api: &Arc<KubernetesApi>, addresses: Vec<NetworkAddress>, mut sockets: Sockets) {
+async fn run(
+    api: &Arc<KubernetesApi>,
+    addresses: Vec<NetworkAddress>,
+    mut sockets: Sockets,
+    guard: AcceptGuard,
+) {
     let relay = api.clone();
     tokio::spawn(async move { relay.notifier.relay(&relay.timeline).await });
     let mut connections = JoinSet::new();
     for address in addresses {
-        connections.spawn(address.serve(api.clone(), sockets.clone()));
+        connections.spawn(address.serve(api.clone(), sockets.clone(), guard.clone()));
     }
     loop {
-        let Some(socket) = sockets.borrow_and_update().clone() else { break };
+        let next = sockets.wait_for(|listening| listening.socket.is_some() || listening.is_stopped).await;
+        let Some(socket) = next.ok().and_then(|listening| listening.socket.clone()) else { break };
         let stopped = sockets.clone();
         tokio::select! {
             _ = sockets.changed() => {}
@@ -142,6 +206,8 @@ async fn run(api: &Arc<KubernetesApi>, addresses: Vec<NetworkAddress>, mut socke
             }
         }
     }
+    drop(guard);
+    watches_end(sockets).await;
     api.notifier.close();
     let _ =
         tokio::time::timeout(DRAIN_TIMEOUT, async { while connections.join_next().await.is_some() {} }).await;
@@ -158,7 +224,7 @@ async fn accept(
     loop {
         let (socket, _) = listener.accept().await?;
         let caller = Arc::new(api.service.caller_of(socket.as_fd()));
-        connections.spawn(connection::serve(api.clone(), socket, caller, stopped(sockets.clone())));
+        connections.spawn(connection::serve(api.clone(), socket, caller, sockets.clone()));
         while connections.try_join_next().is_some() {}
         // Let the new task answer a request that has already arrived, before the next connection is accepted.
         tokio::task::yield_now().await;
@@ -168,5 +234,18 @@ async fn accept(
 /// Completes when the server stops.
 pub(super) async fn stopped(mut sockets: Sockets) {
     // An error means that the server was dropped.
-    let _ = sockets.wait_for(Option::is_none).await;
+    let _ = sockets.wait_for(|listening| listening.is_stopped).await;
+}
+
+/// Completes when watches must end: [`WATCH_END_DELAY`] after the server has stopped.
+pub(super) async fn watches_end(sockets: Sockets) {
+    stopped(sockets).await;
+    tokio::time::sleep(WATCH_END_DELAY).await;
+}
+
+/// Completes when the server starts to accept connections. Never completes if it stops before.
+pub(super) async fn started(mut sockets: Sockets) {
+    if sockets.wait_for(|listening| listening.socket.is_some()).await.is_err() {
+        std::future::pending::<()>().await;
+    }
 }

@@ -5,58 +5,52 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
 
+use crate::app::AppError;
+use crate::net::tcp_port::TcpPort;
+
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The port of the admin listener.
-#[derive(Debug)]
-pub(crate) struct Port {
-    address: SocketAddr,
-    /// `None` while another process has the port.
-    listener: Option<std::net::TcpListener>,
-}
+#[derive(Debug, Clone)]
+pub(in crate::app) struct Port(pub(in crate::app) Arc<TcpPort>);
 
 impl Port {
-    /// Listens on the address, unless another process has the port or the machine does not have the address yet.
-    /// Fails if the server may not use the port.
-    pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
-        match std::net::TcpListener::bind(address) {
-            Ok(listener) => Ok(Self { address: listener.local_addr()?, listener: Some(listener) }),
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                tracing::warn!(
-                    %address,
-                    "another process has the port of --admin; retrying until it is free, or choose another with --admin"
-                );
-                Ok(Self { address, listener: None })
-            }
-            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
-                tracing::warn!(%address, "this machine does not have the address of --admin; retrying until it has");
-                Ok(Self { address, listener: None })
-            }
-            Err(error) => Err(error),
-        }
+    pub(in crate::app) fn new(address: SocketAddr) -> Self {
+        Self(Arc::new(TcpPort::new(address)))
     }
 
-    /// The address. If the port was configured as 0, contains the one that the kernel has chosen.
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.address
+    /// Listens on the address, unless another process has the port or the machine does not have the address yet.
+    /// Fails if the server may not use the port.
+    pub(in crate::app) fn bind(&self) -> Result<(), AppError> {
+        let address = self.0.address();
+        match self.0.bind() {
+            Ok(()) => {}
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => tracing::warn!(
+                %address,
+                "another process has the port of --admin; retrying until it is free, or choose another with --admin"
+            ),
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+                tracing::warn!(%address, "this machine does not have the address of --admin; retrying until it has");
+            }
+            Err(source) => return Err(AppError::Admin { address, source }),
+        }
+        Ok(())
     }
 
     /// Returns the listener. If another process has the port, waits until it is free.
-    pub(super) async fn listener(self) -> TcpListener {
-        let listener = self.listener.and_then(|listener| {
-            listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener)).ok()
-        });
-        if let Some(listener) = listener {
+    pub(super) async fn listener(&self) -> TcpListener {
+        if let Ok(listener) = self.0.listener() {
             return listener;
         }
         loop {
             tokio::time::sleep(RETRY).await;
-            if let Ok(listener) = TcpListener::bind(self.address).await {
-                tracing::info!(address = %self.address, "the port of --admin is free; listening");
+            if let Ok(listener) = self.0.listener() {
+                tracing::info!(address = %self.0.address(), "the port of --admin is free; listening");
                 return listener;
             }
         }
@@ -69,15 +63,16 @@ mod tests {
 
     #[test]
     fn address_that_the_machine_lacks_does_not_stop_the_server() {
-        Port::bind("192.0.2.1:9477".parse().unwrap()).unwrap();
+        Port::new("192.0.2.1:9477".parse().unwrap()).bind().unwrap();
     }
 
     #[test]
     fn port_of_another_process_is_used_once_it_is_free() {
         let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = other.local_addr().unwrap();
-        let port = Port::bind(address).unwrap();
-        assert_eq!(port.address(), address);
+        let port = Port::new(address);
+        port.bind().unwrap();
+        assert_eq!(port.0.address(), address);
         drop(other);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         assert_eq!(runtime.block_on(port.listener()).local_addr().unwrap(), address);

@@ -22,6 +22,8 @@ use super::streams::{StreamEnd, Streams};
 
 /// How long a graceful shutdown waits for the answer to its PING.
 const SHUTDOWN_PING_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long after its start a connection can still send its first request to a server that stops.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The payload of the PING of a graceful shutdown.
 pub(super) const SHUTDOWN_PING: [u8; 8] = *b"draining";
 /// The last stream identifier of a GOAWAY that does not refuse any stream yet (RFC 9113 section 6.8).
@@ -49,6 +51,10 @@ pub(super) enum ConnectionPhase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ShutdownStage {
     Running,
+    /// The server stops, but first waits for the request for which the client has just connected.
+    Deferred {
+        until: Instant,
+    },
     /// The server has announced the shutdown. It still accepts requests, because the client may have sent them before
     /// it received the announcement.
     Announced {
@@ -219,11 +225,23 @@ impl Connection {
             + self.stalls.held_bytes()
     }
 
+    /// Like [`Connection::shutdown`], but lets a new connection send one request first. A client whose first call gets
+    /// only a GOAWAY may fail instead of connecting again.
+    pub(crate) fn shutdown_after_first_request(&mut self, now: Instant) {
+        let is_new = self.last_stream == 0 && self.shutdown_stage == ShutdownStage::Running;
+        match self.idle_since.map(|opened| opened + FIRST_REQUEST_TIMEOUT) {
+            Some(until) if is_new && now < until => self.shutdown_stage = ShutdownStage::Deferred { until },
+            _ => self.shutdown(now),
+        }
+    }
+
     /// Starts a graceful shutdown (RFC 9113 section 6.8): sends GOAWAY, accepts requests for about one more round trip,
     /// and closes the connection after its last stream.
     pub fn shutdown(&mut self, now: Instant) {
         self.now = now;
-        if self.shutdown_stage != ShutdownStage::Running || self.phase == ConnectionPhase::Closed {
+        let has_begun =
+            !matches!(self.shutdown_stage, ShutdownStage::Running | ShutdownStage::Deferred { .. });
+        if has_begun || self.phase == ConnectionPhase::Closed {
             return;
         }
         if let ConnectionPhase::Preface(_) = self.phase {
@@ -253,7 +271,7 @@ impl Connection {
         let block = self.block.as_ref().map(|block| block.since + self.config.header_timeout);
         let (shutdown, idle) = match self.shutdown_stage {
             ShutdownStage::Running => (None, self.idle_since.zip(self.config.idle_timeout)),
-            ShutdownStage::Announced { until } => (Some(until), None),
+            ShutdownStage::Deferred { until } | ShutdownStage::Announced { until } => (Some(until), None),
             ShutdownStage::LastStreamFixed => (None, None),
         };
         let idle = idle.map(|(since, timeout)| since + timeout);

@@ -98,6 +98,9 @@ impl Connection {
     }
 
     fn request(&mut self, number: u32, end_stream: bool, block: &[u8]) -> Result<(), ConnectionError> {
+        if matches!(self.shutdown_stage, ShutdownStage::Deferred { .. }) {
+            self.shutdown(self.now);
+        }
         let is_refused = self.streams.len() >= self.config.max_concurrent_streams as usize
             || self.pending_heads > self.config.max_pending_heads
             || self.shutdown_stage == ShutdownStage::LastStreamFixed;

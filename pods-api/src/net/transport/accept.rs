@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
@@ -98,6 +99,8 @@ impl ClientAcceptor {
             tracing::debug!(%error, "could not stop listening");
         }
         self.state.set_accepting(false);
+        // Pairs with the acquire load in `Reactor::stop_accepting`: all accepted sockets are with their workers.
+        self.state.has_stopped_accepting.store(true, Ordering::Release);
     }
 
     /// Whether [`ClientAcceptor::accept`] can do something now.

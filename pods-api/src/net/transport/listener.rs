@@ -9,6 +9,7 @@
 
 mod error;
 mod group;
+mod inherit;
 mod other_server;
 mod socket_path;
 mod start_lock;
@@ -164,7 +165,9 @@ impl Listener {
 impl Drop for ListenerFiles {
     fn drop(&mut self) {
         // No other file can have this inode number, because the socket still exists.
-        if matches!(self.path.stat(self.path.name()), Ok(Some(found)) if found.id == self.socket) {
+        if !self.lock.keeps_files()
+            && matches!(self.path.stat(self.path.name()), Ok(Some(found)) if found.id == self.socket)
+        {
             self.path.remove(self.path.name());
         }
     }

@@ -4,6 +4,7 @@
 //! that may wait for the file system.
 
 use std::os::fd::OwnedFd;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -15,6 +16,9 @@ use super::counters::ReactorStatus;
 use super::listener::{BindError, Listener, Rebound};
 use super::start::{StartError, WorkerThread};
 use super::state::{ReactorPhase, ReactorState};
+
+/// How often the owner looks whether the accepting worker has stopped. That takes one round of its loop.
+const STOP_POLL_INTERVAL: Duration = Duration::from_micros(200);
 
 /// The value of `--transport`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -81,7 +85,7 @@ pub struct Reactor {
 /// The sockets where clients connect.
 #[derive(Debug, Default)]
 struct ListeningSockets {
-    /// `None` until all workers have started, and after the shutdown has begun.
+    /// `None` until the server accepts connections, and after the shutdown has begun.
     listener: Option<Listener>,
     /// See [`Reactor::set_second_socket`].
     second: Option<Arc<OwnedFd>>,
@@ -110,6 +114,21 @@ impl Reactor {
         accept: A,
         config: ReactorConfig,
     ) -> Result<Self, StartError> {
+        let reactor = Self::spawn_workers(&[listener.socket()], accept, config)?;
+        reactor.sockets().listener = Some(listener);
+        Ok(reactor)
+    }
+
+    /// Starts the workers, which have no clients until [`Reactor::set_listener`].
+    pub(crate) fn spawn_waiting<A: Accept>(accept: A, config: ReactorConfig) -> Result<Self, StartError> {
+        Self::spawn_workers(&[], accept, config)
+    }
+
+    fn spawn_workers<A: Accept>(
+        sockets: &[Arc<OwnedFd>],
+        accept: A,
+        config: ReactorConfig,
+    ) -> Result<Self, StartError> {
         let accept = Arc::new(accept);
         let state = Arc::new(ReactorState::new(config).map_err(|cause| StartError::Worker(cause.into()))?);
         let (end, ends) = bounded(1);
@@ -121,7 +140,7 @@ impl Reactor {
                 index,
                 state: Arc::clone(&state),
                 accept: Arc::clone(&accept),
-                listening: (index == 0).then(|| vec![listener.socket()]),
+                listening: (index == 0).then(|| sockets.to_vec()),
                 started: Some(started.clone()),
                 _end: end.clone(),
             };
@@ -136,8 +155,39 @@ impl Reactor {
         if starts.len() < state.workers.len() {
             return Err(StartError::Worker(std::io::Error::other("a worker has panicked")));
         }
-        reactor.sockets().listener = Some(listener);
         Ok(reactor)
+    }
+
+    /// Starts to accept the clients of a listener.
+    pub(crate) fn set_listener(&self, listener: Listener) {
+        let mut sockets = self.sockets();
+        sockets.listener = Some(listener);
+        self.state.give_listening(sockets.all());
+    }
+
+    /// Calls `visit` with the listener, if there is one.
+    pub(crate) fn visit_listener(&self, visit: impl FnOnce(&Listener)) {
+        if let Some(listener) = &self.sockets().listener {
+            visit(listener);
+        }
+    }
+
+    /// Drops the listener, and asks every connection to finish. Returns when no worker accepts connections any more,
+    /// or at `deadline`. Clients that wait at a socket stay there, for another process that has it.
+    pub(crate) fn stop_accepting(&self, deadline: Instant) {
+        // Remove the socket first, so that no new client connects to a server that stops.
+        drop(std::mem::take(&mut *self.sockets()));
+        // A worker that drains ends with its last connection, so it must not get another one afterwards.
+        if matches!(self.state.phase.load(), ReactorPhase::Running) {
+            self.state.set_phase(ReactorPhase::NotAccepting);
+        }
+        while !self.state.has_stopped_accepting.load(Ordering::Acquire)
+            && self.state.is_running(0)
+            && Instant::now() < deadline
+        {
+            std::thread::sleep(STOP_POLL_INTERVAL);
+        }
+        self.state.set_phase(ReactorPhase::Draining);
     }
 
     /// Creates a monitor, which works even after the reactor has stopped.
@@ -179,9 +229,7 @@ impl Reactor {
 
     fn stop(&mut self, timeout: Duration) -> ShutdownOutcome {
         let deadline = Instant::now() + timeout;
-        // Remove the socket first, so that no new client connects to a server that stops.
-        drop(std::mem::take(&mut *self.sockets()));
-        self.state.set_phase(ReactorPhase::Draining);
+        self.stop_accepting(deadline);
         let in_time = loop {
             match self.ends.recv_deadline(deadline) {
                 Ok(()) => {}

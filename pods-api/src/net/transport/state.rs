@@ -19,6 +19,8 @@ use super::reactor::ReactorConfig;
 pub(super) enum ReactorPhase {
     /// The workers accept and serve connections.
     Running,
+    /// The workers accept no more connections, and serve the open ones as before.
+    NotAccepting,
     /// The workers accept no more connections, and ask the open ones to finish.
     Draining,
     /// The workers close all connections.
@@ -34,6 +36,8 @@ pub(super) struct ReactorState {
     pub(super) phase: AtomicCell<ReactorPhase>,
     /// Whether clients can connect. The accepting worker writes it.
     is_accepting: AtomicBool,
+    /// Whether the accepting worker has stopped for good. It sets this, and the owner waits for it.
+    pub(super) has_stopped_accepting: AtomicBool,
     /// Whether a connection has closed while accepting was paused. Any worker sets it, and the accepting one clears it.
     has_released: AtomicBool,
     /// New listening sockets, from the owner to the accepting worker. Locked only to move them.
@@ -73,6 +77,7 @@ impl ReactorState {
             config,
             phase: AtomicCell::new(ReactorPhase::Running),
             is_accepting: AtomicBool::new(false),
+            has_stopped_accepting: AtomicBool::new(false),
             has_released: AtomicBool::new(false),
             listening: Mutex::new(None),
         })

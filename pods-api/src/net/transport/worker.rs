@@ -91,7 +91,7 @@ impl<A: Accept> Worker<A> {
             self.accept_client(driver);
             self.table.expire();
             self.take_turns(driver)?;
-            if self.is_draining && self.table.open() == 0 {
+            if self.is_draining && self.table.open() == 0 && !self.state.has_connection(self.index) {
                 return self.finish(driver);
             }
         }
@@ -119,6 +119,7 @@ impl<A: Accept> Worker<A> {
         }
         match self.state.phase.load() {
             ReactorPhase::Running => {}
+            ReactorPhase::NotAccepting => self.stop_accepting(driver),
             ReactorPhase::Draining => self.drain(driver),
             ReactorPhase::Closing => {
                 self.drain(driver);
@@ -129,14 +130,18 @@ impl<A: Accept> Worker<A> {
         }
     }
 
+    fn stop_accepting(&mut self, driver: &mut impl Driver) {
+        if let Some(acceptor) = self.acceptor.take() {
+            acceptor.stop(driver);
+        }
+    }
+
     /// Stops accepting, and asks every connection to finish.
     fn drain(&mut self, driver: &mut impl Driver) {
         if std::mem::replace(&mut self.is_draining, true) {
             return;
         }
-        if let Some(acceptor) = self.acceptor.take() {
-            acceptor.stop(driver);
-        }
+        self.stop_accepting(driver);
         let now = self.table.now;
         for slot in self.table.slots() {
             if let Some(connection) = self.table.get_mut(slot) {
@@ -166,14 +171,17 @@ impl<A: Accept> Worker<A> {
 
     /// Starts to serve a socket. It already counts as a connection of this worker.
     fn open(&mut self, socket: OwnedFd, driver: &mut impl Driver) {
-        if self.is_draining {
+        if matches!(self.state.phase.load(), ReactorPhase::Closing) {
             return self.state.count_closed(self.index);
         }
         let send_buffer = self.state.config.send_buffer_bytes;
         if let Err(error) = rustix::net::sockopt::set_socket_send_buffer_size(&socket, send_buffer) {
             tracing::debug!(%error, "could not set the send buffer of a connection");
         }
-        let protocol = self.accept.accept(socket.as_fd(), &self.waker, self.table.now);
+        let mut protocol = self.accept.accept(socket.as_fd(), &self.waker, self.table.now);
+        if self.is_draining {
+            protocol.shutdown(self.table.now);
+        }
         match driver.add(socket) {
             Ok(slot) => {
                 self.table.insert(slot, protocol);

@@ -7,8 +7,8 @@ use std::error::Error;
 use std::io;
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use aya::maps::{Map, MapData, MapError};
@@ -72,11 +72,12 @@ pub struct KernelPrograms {
 }
 
 /// Loads and attaches the programs. If that fails, logs the reason, or returns it if the configuration requires the
-/// programs.
+/// programs. `is_successor` is whether this server will replace a running one.
 pub(crate) fn load_as_configured(
     config: &EbpfConfig,
+    is_successor: bool,
 ) -> Result<(EbpfState, Option<KernelPrograms>), EbpfUnavailable> {
-    let error = match load_programs(config) {
+    let error = match load_programs(config, is_successor) {
         Ok(programs) => return Ok((Ok(programs.status.clone()), Some(programs))),
         Err(error) if config.mode == EbpfMode::Require => return Err(error),
         Err(error) => error,
@@ -95,10 +96,10 @@ pub(crate) fn load_as_configured(
 /// # Errors
 /// The programs cannot be loaded. The error says what to change.
 pub fn load(config: &EbpfConfig) -> Result<KernelPrograms, Box<dyn Error>> {
-    Ok(load_programs(config)?)
+    Ok(load_programs(config, false)?)
 }
 
-fn load_programs(config: &EbpfConfig) -> Result<KernelPrograms, EbpfUnavailable> {
+fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelPrograms, EbpfUnavailable> {
     if config.mode == EbpfMode::Off {
         return Err(EbpfUnavailable::Off);
     }
@@ -109,7 +110,7 @@ fn load_programs(config: &EbpfConfig) -> Result<KernelPrograms, EbpfUnavailable>
     let node_user = NodeUser::of(&hierarchy, &config.cgroup_root);
     globals.push(("NODE_USER", node_user.as_raw()));
     // The server works without pins.
-    let mut pins = config.is_pinned.then(take_pins).transpose();
+    let mut pins = config.is_pinned.then(|| take_pins(is_successor)).transpose();
     let shared_map = pins.as_ref().ok().and_then(Option::as_ref).map(|(_, shared_map)| &**shared_map);
     let mut created = create_maps(object, &globals, config.ring_bytes, shared_map);
     if let (Err(error), Some(_)) = (&created, shared_map) {
@@ -129,6 +130,7 @@ fn load_programs(config: &EbpfConfig) -> Result<KernelPrograms, EbpfUnavailable>
     if let Some(error) = &pins_problem {
         warn!(error, "cannot pin the maps of the eBPF programs");
     }
+    let pins = pins.ok().flatten().map(|pins| Arc::new(Mutex::new(pins)));
     // Take the maps only after pinning, which needs all of them in `ebpf`.
     let (events, counters) = (take_map(&mut ebpf, map::EVENTS)?, take_map(&mut ebpf, map::COUNTERS)?);
     let running = share_map(&ebpf, map::PROCESSES)?;
@@ -142,6 +144,7 @@ fn load_programs(config: &EbpfConfig) -> Result<KernelPrograms, EbpfUnavailable>
         counters,
         ring_bytes,
         pins_problem,
+        pins: pins.as_ref().map(Arc::downgrade).unwrap_or_default(),
         received: Default::default(),
         map_failures: AtomicU64::new(0),
     });
@@ -164,7 +167,7 @@ fn load_programs(config: &EbpfConfig) -> Result<KernelPrograms, EbpfUnavailable>
             status: status.clone(),
             reported_lost: 0,
             _programs: programs,
-            _pins: pins.ok().flatten(),
+            _pins: pins,
         },
         map: EbpfMaps { cgroups, tracked, processes, status: status.clone(), is_failing: false },
         status,
@@ -267,8 +270,8 @@ fn share_map<T: TryFrom<Map, Error = MapError>>(ebpf: &Ebpf, name: &str) -> Resu
 }
 
 /// Takes the directory for pins. Also returns the path of the map that other programs read.
-fn take_pins() -> Result<(Pins, PathBuf), PinsError> {
-    let pins = Pins::take()?;
+fn take_pins(is_successor: bool) -> Result<(Pins, PathBuf), PinsError> {
+    let pins = Pins::take(is_successor)?;
     let shared_map = pins.shared_map()?;
     Ok((pins, shared_map))
 }

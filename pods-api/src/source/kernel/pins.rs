@@ -6,8 +6,11 @@
 //! is locked, another server is running, and this one does not pin. Otherwise, the pins in it are from an earlier
 //! server.
 //!
+//! A server that is about to take over pins in a directory of its own, and moves the pins when the other one has
+//! released the lock. It could not pin later, because it drops its capabilities.
+//!
 //! A loaded eBPF program uses the same map until it is loaded again. So the map that other programs read stays pinned
-//! when the server stops, and the next server continues with it.
+//! when the server stops, and the next server continues with it. During a handover, both write the same entries.
 
 use std::fs;
 use std::io;
@@ -22,6 +25,8 @@ use rustix::io::Errno;
 const BPFFS: &str = "/sys/fs/bpf";
 /// The directory with the pins.
 const DIRECTORY: &str = "/sys/fs/bpf/pods-api";
+/// Stands between [`DIRECTORY`] and the process ID in the directory of a server that waits for it.
+const WAITING: &str = "-next-";
 /// `f_type` of the bpf filesystem (statfs(2)).
 const BPF_FS_MAGIC: u64 = 0xCAFE_4A11;
 
@@ -42,15 +47,40 @@ pub(super) enum PinsError {
 #[derive(Debug)]
 pub(super) struct Pins {
     directory: PathBuf,
+    /// Where the pins belong, while they are in a directory of their own.
+    destination: Option<PathBuf>,
     /// The open directory, which holds the lock.
     _lock: OwnedFd,
 }
 
 impl Pins {
-    /// Creates and locks the directory. Removes the pins of a server that was killed.
-    pub(super) fn take() -> Result<Self, PinsError> {
+    /// Creates and locks the directory. Removes the pins of a server that was killed. `is_successor` is whether this
+    /// server will replace a running one.
+    pub(super) fn take(is_successor: bool) -> Result<Self, PinsError> {
         mount_filesystem().map_err(PinsError::NoFilesystem)?;
-        Self::take_at(Path::new(DIRECTORY))
+        let directory = Path::new(DIRECTORY);
+        remove_abandoned(directory);
+        match Self::take_at(directory) {
+            Err(PinsError::Taken) if is_successor => {
+                let mut pins =
+                    Self::take_at(Path::new(&format!("{DIRECTORY}{WAITING}{}", std::process::id())))?;
+                pins.destination = Some(directory.to_owned());
+                Ok(pins)
+            }
+            taken => taken,
+        }
+    }
+
+    /// Moves the pins to where they belong, unless they are there or the previous server still has that directory.
+    pub(super) fn move_into_place(&mut self) -> Result<(), PinsError> {
+        let Some(destination) = &self.destination else { return Ok(()) };
+        let moved = Self::take_at(destination)?;
+        for entry in fs::read_dir(&self.directory)? {
+            let entry = entry?;
+            fs::rename(entry.path(), moved.directory.join(entry.file_name()))?;
+        }
+        *self = moved;
+        Ok(())
     }
 
     fn take_at(directory: &Path) -> Result<Self, PinsError> {
@@ -64,14 +94,14 @@ impl Pins {
             Err(Errno::WOULDBLOCK) => return Err(PinsError::Taken),
             locked => locked.map_err(io::Error::from)?,
         }
-        let pins = Self { directory: directory.to_owned(), _lock: lock };
+        let pins = Self { directory: directory.to_owned(), destination: None, _lock: lock };
         pins.remove_own()?;
         Ok(pins)
     }
 
     /// Returns the path of the map that other programs read. If another map has this pin, removes the pin.
     pub(super) fn shared_map(&self) -> io::Result<PathBuf> {
-        let path = self.path(map::CGROUPS);
+        let path = self.destination.as_ref().unwrap_or(&self.directory).join(map::CGROUPS);
         if path.exists() && !has_expected_type(&path) {
             tracing::warn!(path = %path.display(), "replaced a pinned map of another type");
             fs::remove_file(&path)?;
@@ -111,6 +141,20 @@ impl Drop for Pins {
     fn drop(&mut self) {
         if let Err(error) = self.remove_own() {
             tracing::warn!(%error, directory = %self.directory.display(), "cannot remove the pinned maps");
+        }
+        if self.destination.is_some() {
+            let _ = fs::remove_dir(&self.directory);
+        }
+    }
+}
+
+/// Removes the directories of servers that were killed before they had moved their pins to `directory`.
+fn remove_abandoned(directory: &Path) {
+    let prefix = format!("{}{WAITING}", directory.display());
+    let paths = fs::read_dir(BPFFS).into_iter().flatten().flatten().map(|entry| entry.path());
+    for path in paths.filter(|path| path.to_string_lossy().starts_with(&prefix)) {
+        if let Ok(mut pins) = Pins::take_at(&path) {
+            pins.destination = Some(directory.to_owned());
         }
     }
 }

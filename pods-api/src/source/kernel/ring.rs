@@ -5,7 +5,7 @@
 //! follow the scan: one of them could add a cgroup whose removal was lost.
 
 use std::os::fd::{AsFd as _, BorrowedFd};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use aya::Ebpf;
 use aya::maps::{MapData, RingBuf};
@@ -31,7 +31,7 @@ pub struct EventRing {
     /// The number of lost events that were reported.
     pub(super) reported_lost: u64,
     pub(super) _programs: Arc<Ebpf>,
-    pub(super) _pins: Option<Pins>,
+    pub(super) _pins: Option<Arc<Mutex<Pins>>>,
 }
 
 impl EventRing {

@@ -1,12 +1,13 @@
 //! The status of the eBPF programs, for metrics and `/readyz`. The `kernel` thread writes it, and the control thread
 //! reads it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use aya::maps::{MapData, PerCpuArray};
 use pods_api_common::{Counters, EventKind};
 
+use super::pins::Pins;
 use super::unavailable::EbpfUnavailable;
 
 /// The status of the attached eBPF programs, or why the server runs without them.
@@ -20,6 +21,8 @@ pub struct EbpfStatus {
     pub(super) counters: PerCpuArray<MapData, Counters>,
     pub(super) ring_bytes: u32,
     pub(super) pins_problem: Option<String>,
+    /// Only the control thread locks them. They are removed with the `kernel` thread.
+    pub(super) pins: Weak<Mutex<Pins>>,
     pub(super) received: [AtomicU64; EventKind::ALL.len()],
     pub(super) map_failures: AtomicU64,
 }
@@ -28,6 +31,15 @@ impl EbpfStatus {
     /// Returns the counters of each CPU.
     pub fn counters(&self) -> Vec<Counters> {
         self.counters.get(&0, 0).map(|values| values.to_vec()).unwrap_or_default()
+    }
+
+    /// After a handover, moves the pins into place once the previous server has removed its own. Call this every second.
+    pub(crate) fn check_pins(&self) {
+        if let Some(pins) = self.pins.upgrade()
+            && let Err(error) = pins.lock().unwrap_or_else(PoisonError::into_inner).move_into_place()
+        {
+            tracing::debug!(%error, "cannot move the pins yet");
+        }
     }
 
     /// The number of events that the programs could not send.

@@ -218,3 +218,36 @@ fn documented_reader_finds_pods_also_after_a_restart() {
     let id = super::pod::id(cgroups.container()).0;
     eventually("a new container to be in the map", TIMEOUT, || map.get(&id, 0).ok());
 }
+
+#[test]
+fn reader_of_the_map_notices_no_handover() {
+    use pods_api_common::CgroupEntry;
+
+    if !can_load() {
+        return;
+    }
+    let (mounts, state) = (MountNamespace::new(), tempfile::tempdir().unwrap());
+    let mut old = mounts.setup().argument(&format!("--state-dir={}", state.path().display())).start();
+    let map = mounts.map::<u64, CgroupEntry>("pods_cgroups");
+    let cgroups = PodCgroups::new();
+    let id = super::pod::id(cgroups.container()).0;
+    eventually("the container to be in the map", TIMEOUT, || map.get(&id, 0).ok());
+
+    let killed = old.beside(&["--manifests=/dev/null"]);
+    killed.wait_for_log("not taking over yet");
+    drop(killed);
+    let new = old.beside(&[]);
+    let directories = || fs::read_dir(mounts.pins().parent().unwrap()).unwrap().flatten();
+    eventually("the new server to have moved its pins", 3 * TIMEOUT, || {
+        map.get(&id, 0).expect("the entry stays");
+        let is_waiting = directories().any(|entry| entry.file_name().to_string_lossy().contains("-next-"));
+        (old.log().contains("idle until a stop signal") && !is_waiting).then_some(())
+    });
+    assert!(old.stop().success());
+    assert_eq!(mounts.pinned(), all_names());
+    assert!(!new.http("/readyz?verbose").1.contains("not pinned"));
+    cgroups.remove();
+    let cgroups = PodCgroups::new();
+    let id = super::pod::id(cgroups.container()).0;
+    eventually("the new server to write the same map", TIMEOUT, || map.get(&id, 0).ok());
+}

@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use super::link::ApiServerLink;
 use super::lock;
 use crate::api::kubernetes::network::update_file;
+use crate::state::unless_replaced;
 
 const NAME: &str = "serviceaccount";
 const AUTHORITIES: &str = "ca.crt";
@@ -75,16 +76,18 @@ fn write(path: &Path, own: &str, of_cluster: Option<&str>) -> io::Result<()> {
         return fill(path, own, of_cluster);
     }
     let new = path.with_extension("incomplete");
-    DirBuilder::new().recursive(true).mode(0o700).create(&new)?;
+    unless_replaced(|| DirBuilder::new().recursive(true).mode(0o700).create(&new))?;
     fill(&new, own, of_cluster)?;
-    fs::set_permissions(&new, Permissions::from_mode(0o755))?;
-    fs::rename(new, path)
+    unless_replaced(|| {
+        fs::set_permissions(&new, Permissions::from_mode(0o755))?;
+        fs::rename(&new, path)
+    })
 }
 
 fn fill(directory: &Path, own: &str, of_cluster: Option<&str>) -> io::Result<()> {
     for name in ["token", "namespace"] {
         if !directory.join(name).is_symlink() {
-            symlink(Path::new(MOVED_VOLUME).join(name), directory.join(name))?;
+            unless_replaced(|| symlink(Path::new(MOVED_VOLUME).join(name), directory.join(name)))?;
         }
     }
     let has_own = || fs::read_to_string(directory.join(AUTHORITIES)).is_ok_and(|old| old.starts_with(own));

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::state::replace_file;
+use crate::state::{load_file, replace_file};
 
 /// The shortest time between two saves.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -37,15 +37,7 @@ impl SavedFile {
 
     /// Reads the file. Returns the default if it is missing or damaged, because the API server has everything again.
     pub(super) fn load<T: DeserializeOwned + Default>(&self) -> T {
-        let path = self.directory.join(self.name);
-        let loaded = std::fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
-        loaded.unwrap_or_else(|error| {
-            if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(file = %path.display(), %error, "cannot use a saved file; replacing it");
-                self.mark_changed();
-            }
-            T::default()
-        })
+        load_file(&self.directory, self.name, |text| serde_json::from_slice(&text)).unwrap_or_default()
     }
 
     /// Makes [`SavedFile::keep_saved`] save the value soon.

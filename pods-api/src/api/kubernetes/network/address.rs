@@ -24,8 +24,11 @@ use crate::access::Peer;
 use crate::api::kubernetes::agents::Agents;
 use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::connection;
-use crate::api::kubernetes::server::{ACCEPT_RETRY_DELAY, Sockets, stopped};
+use crate::api::kubernetes::server::{
+    ACCEPT_RETRY_DELAY, AcceptGuard, Sockets, started, stopped, watches_end,
+};
 use crate::api::kubernetes::tokens::Authenticator;
+use crate::net::tcp_port::TcpPort;
 
 /// How long a client can take to identify itself. Includes the TLS handshake, and questions to the API server.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -36,7 +39,7 @@ const BIND_INTERVAL: Duration = Duration::from_secs(1);
 /// A TCP address at which the Kubernetes API is served.
 #[derive(Debug)]
 pub struct NetworkAddress {
-    address: SocketAddr,
+    port: Arc<TcpPort>,
     /// `None` if callers are anonymous, and the traffic is not encrypted.
     tls: Option<Arc<TlsSecurity>>,
     status: Arc<AddressStatus>,
@@ -72,7 +75,7 @@ impl NetworkAddress {
             files,
         };
         let status = Arc::new(AddressStatus::new(format!("https://{address}"), missing_rights));
-        Ok(Self { address, tls: Some(Arc::new(tls)), status, agents: None })
+        Ok(Self { port: Arc::new(TcpPort::new(address)), tls: Some(Arc::new(tls)), status, agents: None })
     }
 
     /// Also serves pods that have the label `pods-api/view`. Only for an address with TLS.
@@ -89,7 +92,12 @@ impl NetworkAddress {
     pub fn without_tls(port: u16) -> Self {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let status = Arc::new(AddressStatus::new(format!("http://{address}"), Arc::default()));
-        Self { address, tls: None, status, agents: None }
+        Self { port: Arc::new(TcpPort::new(address)), tls: None, status, agents: None }
+    }
+
+    /// The listening socket, and a name for it that is the same in every version of the server.
+    pub(crate) fn port(&self) -> (&'static str, Arc<TcpPort>) {
+        (if self.tls.is_some() { "https" } else { "http" }, self.port.clone())
     }
 
     /// Whether clients can connect.
@@ -98,16 +106,30 @@ impl NetworkAddress {
     }
 
     /// Accepts connections until the server stops, and then waits for their end.
-    pub(in crate::api::kubernetes) async fn serve(self, api: Arc<KubernetesApi>, sockets: Sockets) {
+    pub(in crate::api::kubernetes) async fn serve(
+        self,
+        api: Arc<KubernetesApi>,
+        sockets: Sockets,
+        guard: AcceptGuard,
+    ) {
         let mut connections = JoinSet::new();
         if let Some(agents) = self.agents() {
-            connections.spawn(agents.run(stopped(sockets.clone())));
+            let sockets = sockets.clone();
+            // Until then, the files that agents depend on belong to the server that this one replaces.
+            connections.spawn(async move {
+                tokio::select! {
+                    () = started(sockets.clone()) => agents.run(watches_end(sockets.clone())).await,
+                    () = stopped(sockets.clone()) => {}
+                }
+            });
         }
         tokio::select! {
             () = stopped(sockets.clone()) => {}
             () = self.accept(&api, &sockets, &mut connections) => {}
             () = self.keep_authenticator_current() => {}
         }
+        self.port.close();
+        drop(guard);
         while connections.join_next().await.is_some() {}
     }
 
@@ -123,6 +145,7 @@ impl NetworkAddress {
 
     /// Serves each connection in a task. Never returns.
     async fn accept(&self, api: &Arc<KubernetesApi>, sockets: &Sockets, connections: &mut JoinSet<()>) {
+        started(sockets.clone()).await;
         let listener = self.bind().await;
         let mut new = NewConnections::new(max_new_connections(getrlimit(Resource::Nofile).current));
         loop {
@@ -153,12 +176,7 @@ impl NetworkAddress {
                 None => {
                     let caller =
                         Arc::new(api.service.caller(Peer { address: Some(client), ..Peer::anonymous() }));
-                    connections.spawn(connection::serve(
-                        api.clone(),
-                        socket,
-                        caller,
-                        stopped(sockets.clone()),
-                    ));
+                    connections.spawn(connection::serve(api.clone(), socket, caller, sockets.clone()));
                 }
             }
             while connections.try_join_next().is_some() {}
@@ -170,7 +188,7 @@ impl NetworkAddress {
     /// Listens at the address. Retries while another process has the port, or the node does not have the address yet.
     async fn bind(&self) -> TcpListener {
         loop {
-            match self.try_bind().await {
+            match self.try_bind() {
                 Ok(listener) => {
                     self.status.set_problem(None);
                     return listener;
@@ -181,8 +199,8 @@ impl NetworkAddress {
         }
     }
 
-    async fn try_bind(&self) -> io::Result<TcpListener> {
-        let listener = TcpListener::bind(self.address).await?;
+    fn try_bind(&self) -> io::Result<TcpListener> {
+        let listener = self.port.listener()?;
         if let Some(tls) = &self.tls {
             let (address, token) = (listener.local_addr()?, tls.authenticator.host_token());
             self.status.files.write_until_done(&tls.files, address, &tls.authority, token);
@@ -211,8 +229,7 @@ impl TlsSecurity {
             match self.acceptor.accept(socket).await {
                 Ok(socket) => {
                     let answer = |request: Request<Incoming>| session.answer(request.map(Body::new));
-                    connection::serve_requests(socket, connection::IDLE_TIMEOUT, answer, stopped(sockets))
-                        .await;
+                    connection::serve_requests(socket, connection::IDLE_TIMEOUT, answer, sockets).await;
                 }
                 Err(error) if rejects_certificate(&error) => {
                     api.service.refusals.report_rejected_certificate(client.ip());

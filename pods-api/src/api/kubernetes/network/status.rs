@@ -6,6 +6,8 @@ use crate::api::kubernetes::tokens::MissingRights;
 
 use super::client_files::FilesProblem;
 
+const NOT_STARTED: &str = "not started yet";
+
 /// The state of an address.
 #[derive(Debug)]
 pub struct AddressStatus {
@@ -18,13 +20,18 @@ pub struct AddressStatus {
 
 impl AddressStatus {
     pub(super) fn new(url: String, missing_rights: Arc<MissingRights>) -> Self {
-        let problem = Mutex::new(Some("not started yet".to_owned()));
+        let problem = Mutex::new(Some(NOT_STARTED.to_owned()));
         Self { url, files: FilesProblem::default(), problem, missing_rights }
     }
 
     /// Describes each right that the server lacks at the API server to verify tokens, and what to do.
     pub(crate) fn missing_rights(&self) -> impl Iterator<Item = &'static str> {
         self.missing_rights.descriptions()
+    }
+
+    /// Whether the server has tried to listen.
+    pub(crate) fn has_started(&self) -> bool {
+        self.problem.lock().unwrap_or_else(PoisonError::into_inner).as_deref() != Some(NOT_STARTED)
     }
 
     /// Describes the state in one line. The error says why clients cannot connect.

@@ -37,6 +37,13 @@ pub(super) struct FileId {
     inode: u64,
 }
 
+impl FileId {
+    /// A text that is the same in every process.
+    pub(super) fn name(self) -> String {
+        format!("file-{}-{}", self.device, self.inode)
+    }
+}
+
 /// The result of [`SocketPath::stat`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FoundFile {
@@ -126,6 +133,12 @@ impl SocketPath {
         name.push(self.name());
         name.push(suffix);
         name
+    }
+
+    /// The group that a new file in the directory gets, unless that is the group of the directory.
+    pub(super) fn default_group(&self) -> Option<Gid> {
+        let mode = Mode::from_raw_mode(rustix::fs::fstat(&self.directory).ok()?.st_mode);
+        (!mode.contains(Mode::SGID)).then(rustix::process::getegid)
     }
 
     pub(super) fn has_same_directory(&self, other: &Self) -> bool {

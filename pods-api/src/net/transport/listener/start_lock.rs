@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{FlockOperation, Mode, OFlags};
@@ -22,6 +23,8 @@ pub(super) struct StartLock {
     path: SocketPath,
     id: FileId,
     file: File,
+    /// Whether the socket's file and this one stay for the next server. Only the listener's owner uses it.
+    keeps_files: AtomicBool,
 }
 
 impl StartLock {
@@ -30,14 +33,23 @@ impl StartLock {
     /// # Errors
     /// Fails if another server uses the path or holds the lock.
     pub(super) fn take(path: &SocketPath) -> Result<Arc<Self>, BindError> {
+        Self::wait_for(path, || match examine(path, Duration::ZERO)? {
+            SocketState::Served(owner) => Err(BindError::Served { path: path.full().into(), owner }),
+            _ => Ok(()),
+        })
+    }
+
+    /// Takes the lock. Calls `check` while another process has it, and gives up if that fails.
+    pub(super) fn wait_for(
+        path: &SocketPath,
+        check: impl Fn() -> Result<(), BindError>,
+    ) -> Result<Arc<Self>, BindError> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(lock) = Self::try_take(path)? {
                 return Ok(Arc::new(lock));
             }
-            if let SocketState::Served(owner) = examine(path, Duration::ZERO)? {
-                return Err(BindError::Served { path: path.full().into(), owner });
-            }
+            check()?;
             if Instant::now() >= deadline {
                 let name = path.lock_name();
                 return Err(BindError::Locked {
@@ -66,7 +78,8 @@ impl StartLock {
             Err(cause) => return Err(path.error("lock", cause)),
         }
         let status = rustix::fs::fstat(&file).map_err(|cause| path.error("stat the lock of", cause))?;
-        let lock = Self { path: path.clone(), id: file_id(&status), file };
+        let lock =
+            Self { path: path.clone(), id: file_id(&status), file, keeps_files: AtomicBool::new(false) };
         // A server that ends removes the file before it releases the lock. A lock on a removed file excludes no other
         // server, because the next one creates a new file.
         if !lock.is_in_place()? {
@@ -77,6 +90,21 @@ impl StartLock {
             tracing::debug!(%error, "could not write the process ID to the lock file");
         }
         Ok(Some(lock))
+    }
+
+    /// Whether a process holds the lock of this path.
+    pub(super) fn is_held(path: &SocketPath) -> bool {
+        open_for_reading(path).is_some_and(|file| {
+            rustix::fs::flock(file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)
+        })
+    }
+
+    pub(super) fn keep_files(&self) {
+        self.keeps_files.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn keeps_files(&self) -> bool {
+        self.keeps_files.load(Ordering::Relaxed)
     }
 
     fn write_pid(&self) -> io::Result<()> {
@@ -92,17 +120,20 @@ impl StartLock {
 
 impl Drop for StartLock {
     fn drop(&mut self) {
-        if matches!(self.is_in_place(), Ok(true)) {
+        if !self.keeps_files() && matches!(self.is_in_place(), Ok(true)) {
             self.path.remove(&self.path.lock_name());
         }
     }
 }
 
+fn open_for_reading(path: &SocketPath) -> Option<File> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
+    rustix::fs::openat(path.directory(), path.lock_name(), flags, Mode::empty()).ok().map(File::from)
+}
+
 /// Reads the process ID in a lock file.
 fn read_pid(path: &SocketPath) -> Option<u32> {
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
-    let file = rustix::fs::openat(path.directory(), path.lock_name(), flags, Mode::empty()).ok()?;
     let mut text = String::new();
-    File::from(file).take(16).read_to_string(&mut text).ok()?;
+    open_for_reading(path)?.take(16).read_to_string(&mut text).ok()?;
     text.trim().parse().ok()
 }

@@ -1,0 +1,186 @@
+//! The part of the running server in a handover.
+
+use std::fs::DirBuilder;
+use std::io;
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::net::UnixListener;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::message::{HandoverConnection, HandoverMessage, unexpected};
+use crate::app::clients::ClientServer;
+use crate::app::sockets::Ports;
+use crate::app::status_view::StatusView;
+use crate::app::{AppError, CHECK_INTERVAL, every};
+use crate::config::Config;
+use crate::net::transport::{Listener, ListenerConfig, OtherServer};
+use crate::service::ReportStatus as _;
+use crate::state::SaveTrigger;
+use crate::util::causes::with_causes;
+
+/// How long a new server waits for the pods to be saved.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// After this number of checks without a server, one that has handed over exits.
+const CHECKS_WITHOUT_SERVER: u32 = 3;
+
+/// The socket at which a new server asks. Dropping this removes it.
+#[derive(Debug)]
+pub(in crate::app) struct HandoverSocket {
+    /// `None` if this server never hands over.
+    path: Option<PathBuf>,
+    /// `None` while it cannot be bound, for example on a full disk.
+    listener: Option<Listener>,
+}
+
+/// The parts of the running server that a handover needs.
+pub(in crate::app) struct OfferingServer<'a> {
+    pub(in crate::app) config: &'a Config,
+    pub(in crate::app) clients: &'a ClientServer,
+    pub(in crate::app) ports: &'a Ports,
+    pub(in crate::app) view: &'a StatusView,
+    pub(in crate::app) saver: Option<SaveTrigger>,
+}
+
+/// A new server that has the sockets, and waits until this one stops accepting.
+#[derive(Debug)]
+pub(in crate::app) struct Successor {
+    connection: HandoverConnection,
+    /// The names of the UNIX sockets that it uses.
+    pub(in crate::app) names: Vec<String>,
+}
+
+impl HandoverSocket {
+    pub(in crate::app) fn bind(config: &Config) -> Self {
+        let path = super::socket_path(config);
+        if path.is_none() && config.state_directory.is_some() {
+            info!("no new server can take over, because --state-dir is in a directory that clients mount");
+        }
+        let listener = path.as_deref().and_then(|path| {
+            // If this fails, so does the next step.
+            let _ = DirBuilder::new().recursive(true).mode(0o700).create(path.parent()?);
+            let failed =
+                |error: &String| warn!(error, "a new server cannot take over the sockets of this one");
+            bind(path).inspect_err(failed).ok()
+        });
+        Self { path, listener }
+    }
+
+    /// Answers new servers, one at a time, until one takes the listening sockets.
+    pub(in crate::app) async fn successor(mut self, server: OfferingServer<'_>) -> Successor {
+        let Some(path) = &self.path else { return std::future::pending().await };
+        loop {
+            let Some(connection) = accept(path, &mut self.listener).await else { continue };
+            match server.answer(connection).await {
+                Ok(Some(successor)) => return successor,
+                Ok(None) => {}
+                Err(error) => {
+                    warn!(%error, "a new server has not taken over; this one goes on");
+                    server.clients.cancel_announcement();
+                }
+            }
+        }
+    }
+}
+
+impl OfferingServer<'_> {
+    async fn answer(&self, mut connection: HandoverConnection) -> io::Result<Option<Successor>> {
+        // A server that only checks whether the socket is in use sends nothing.
+        let Ok((request, _)) = connection.receive().await else { return Ok(None) };
+        let refusal = match &request {
+            HandoverMessage::Hello { socket } => self.refusal(socket, &[]),
+            HandoverMessage::Ask { socket, failing } => self.refusal(socket, failing),
+            other => return Err(unexpected(other)),
+        };
+        if let Some(reason) = refusal {
+            return connection.send(&HandoverMessage::Refused { reason }, &[]).await.map(|()| None);
+        }
+        if matches!(request, HandoverMessage::Hello { .. }) {
+            info!("a new server is starting");
+            if let Some(saver) = &self.saver {
+                // Older pods are better than none.
+                let _ = timeout(SAVE_TIMEOUT, saver.save()).await;
+            }
+            return connection.send(&HandoverMessage::Welcome, &[]).await.map(|()| None);
+        }
+        self.clients.announce_end().await;
+        let sockets: Vec<_> = self.clients.sockets().into_iter().chain(self.ports.sockets()).collect();
+        let (names, sockets): (_, Vec<_>) =
+            sockets.iter().map(|(name, it)| (name.clone(), it.as_fd())).unzip();
+        let revision = self.clients.service.store.load().revision().0;
+        connection.send(&HandoverMessage::Offer { names, revision }, &sockets).await?;
+        match connection.receive().await?.0 {
+            HandoverMessage::Take { names } => Ok(Some(Successor { connection, names })),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Why a server for `socket`, in which these sources fail, must not take over.
+    fn refusal(&self, socket: &Path, failing: &[String]) -> Option<String> {
+        if socket != self.config.socket {
+            return Some(format!(
+                "the server of this state directory serves {}",
+                self.config.socket.display()
+            ));
+        }
+        // systemd would start it again, and the two would take turns.
+        if crate::app::health::is_service_of_systemd() {
+            return Some("it is a service of systemd".to_owned());
+        }
+        // The new server is also ready with saved pods, for example if its credentials are wrong.
+        let mut lost = super::sources(self.view.status(), true);
+        lost.retain(|source| failing.contains(source));
+        (!lost.is_empty())
+            .then(|| format!("{} works in the running server, but not in this one", lost.join(", ")))
+    }
+}
+
+fn bind(path: &Path) -> Result<Listener, String> {
+    Listener::bind(ListenerConfig::new(path)).map_err(|error| with_causes(&error))
+}
+
+/// Waits for a connection, but not longer than [`CHECK_INTERVAL`]. Then binds the socket again if it is missing.
+async fn accept(path: &Path, listener: &mut Option<Listener>) -> Option<HandoverConnection> {
+    let next = async {
+        let socket = listener.as_ref().ok_or(io::ErrorKind::NotFound)?.socket().try_clone()?;
+        HandoverConnection::new(UnixListener::from_std(socket.into())?.accept().await?.0)
+    };
+    tokio::select! {
+        Ok(connection) = next => return Some(connection),
+        () = sleep(CHECK_INTERVAL) => {}
+    }
+    let is_in_place = listener.as_ref().is_some_and(|listener| listener.is_in_place().unwrap_or(true));
+    if !is_in_place && path.parent().is_some_and(Path::is_dir) {
+        // Release the lock first.
+        *listener = None;
+        *listener = bind(path).ok();
+    }
+    None
+}
+
+impl Successor {
+    /// Lets the new server accept connections.
+    pub(in crate::app) async fn release(mut self) {
+        match self.connection.send(&HandoverMessage::Released, &[]).await {
+            Ok(()) => info!("handed the sockets over to a new server"),
+            Err(error) => warn!(%error, "the new server has ended during the handover"),
+        }
+    }
+}
+
+/// Returns an error once no server is left. Until then, a server that has handed over must not exit, because the kubelet
+/// would start it again. Afterwards, that is what the node needs.
+pub(in crate::app) async fn idle(config: &Config) -> AppError {
+    info!("idle until a stop signal");
+    let (mut checks, mut missed) = (every(CHECK_INTERVAL), 0);
+    while missed < CHECKS_WITHOUT_SERVER {
+        checks.tick().await;
+        let is_served = matches!(OtherServer::find(&config.socket), Ok(OtherServer::Running(_)));
+        missed = if is_served { 0 } else { missed + 1 };
+    }
+    AppError::SuccessorEnded
+}

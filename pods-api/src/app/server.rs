@@ -1,0 +1,135 @@
+//! A server from its first connection to its last. Runs on the control thread.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::{error, info, warn};
+
+use super::admin::AdminThread;
+use super::clients::ClientServer;
+use super::handover::outgoing::{HandoverSocket, OfferingServer, Successor};
+use super::node_name::CorrectedName;
+use super::pipeline::Pipeline;
+use super::sockets::{Listeners, Ports};
+use super::stage::{SharedStage, Stage};
+use super::status_view::StatusView;
+use super::{AppError, CHECK_INTERVAL, every};
+use crate::config::Config;
+use crate::state;
+
+/// How often the server checks whether all required sources have been read.
+const READINESS_INTERVAL: Duration = Duration::from_millis(20);
+
+/// All running parts.
+pub(super) struct Server<'a> {
+    pub(super) config: &'a Config,
+    pub(super) clients: ClientServer,
+    pub(super) pipeline: Pipeline,
+    pub(super) ports: Ports,
+    pub(super) view: Arc<StatusView>,
+    pub(super) stage: Arc<SharedStage>,
+    /// `None` before [`Server::accept`], and without an admin listener.
+    pub(super) admin: Option<AdminThread>,
+}
+
+impl Server<'_> {
+    /// Starts to accept connections, and to save. Returns the socket at which the next server can ask.
+    pub(super) async fn accept(&mut self, listeners: Listeners) -> Result<HandoverSocket, AppError> {
+        self.pipeline.save_revision();
+        // Clients that have waited for this server must not find it unhealthy.
+        if self.pipeline.store.readiness().is_ready() {
+            self.clients.health.set_serving().await;
+        }
+        self.clients.accept(listeners);
+        self.stage.set(Stage::Serving);
+        if let Some(directory) = &self.config.state_directory {
+            state::remove_unfinished_files(directory);
+        }
+        self.pipeline.sources.start_saving();
+        let handover = HandoverSocket::bind(self.config);
+        // A request for /readyz may be waiting already.
+        self.clients.until_addresses_started().await;
+        let admin = self.ports.admin.clone();
+        let admin =
+            admin.map(|port| AdminThread::spawn(port, self.view.clone().registry(), self.view.clone()));
+        self.admin = admin.transpose().map_err(AppError::start("the admin thread"))?;
+        Ok(handover)
+    }
+
+    /// Reports when the server is ready, and checks sockets and threads. Returns after a stop signal, with a new server
+    /// that takes over, or with an error when a thread has panicked or the node's name was wrong.
+    pub(super) async fn supervise(
+        &mut self,
+        mut signal: Pin<&mut impl Future<Output = ()>>,
+        handover: HandoverSocket,
+        corrected_name: &CorrectedName,
+    ) -> Result<Option<Successor>, AppError> {
+        let Self { config, clients, pipeline, ports, view, .. } = self;
+        let server = OfferingServer { config, clients, ports, view, saver: pipeline.sources.save_trigger() };
+        let mut successor = pin!(handover.successor(server));
+        let (mut checks, mut readiness) = (every(CHECK_INTERVAL), every(READINESS_INTERVAL));
+        let mut is_ready = false;
+        loop {
+            tokio::select! {
+                () = &mut signal => return Ok(None),
+                successor = &mut successor => return Ok(Some(successor)),
+                _ = readiness.tick(), if !is_ready => {
+                    is_ready = pipeline.store.readiness().is_ready();
+                    if is_ready {
+                        info!(pods = pipeline.store.load().len(), "ready");
+                        clients.health.report_ready().await;
+                    }
+                }
+                _ = checks.tick() => {
+                    clients.check_sockets();
+                    pipeline.save_revision();
+                    if let Ok(ebpf) = &view.ebpf {
+                        ebpf.check_pins();
+                    }
+                    if let Some(name) = corrected_name.get() {
+                        return Err(AppError::OtherNodeName(name.clone()));
+                    }
+                    let panicked = pipeline.panicked_thread().or(clients.panicked_thread());
+                    if let Some(thread) = panicked {
+                        let error = AppError::Panicked(thread);
+                        error!(%error, "stopping");
+                        return Err(error);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Leaves the state directory and the sockets to a new server, and stops all threads.
+    pub(super) async fn hand_over(mut self, successor: Successor) {
+        // This can wait for the disk, and clients are still served meanwhile.
+        let _ = tokio::task::spawn_blocking(state::stop_writing).await;
+        self.stage.set(Stage::Replaced);
+        let admin = self.admin.take().inspect(AdminThread::stop_accepting);
+        self.clients.stop_accepting(&successor.names);
+        successor.release().await;
+        self.finish(admin).await;
+    }
+
+    /// Removes the sockets, and stops all threads.
+    pub(super) async fn stop(self) {
+        self.clients.health.report_stopping().await;
+        self.clients.stop_accepting(&[]);
+        self.finish(None).await;
+    }
+
+    /// Stops the clients first, so that calls can end while the pods are still there.
+    async fn finish(self, admin: Option<AdminThread>) {
+        let drained = self.clients.finish(&self.pipeline.hub).await;
+        if let Some(admin) = admin {
+            admin.finish();
+        }
+        let has_store_ended = self.pipeline.stop();
+        if drained.in_time && !drained.has_panicked && has_store_ended {
+            info!("stopped");
+        } else {
+            warn!(?drained, has_store_ended, "stopped, but some connections or threads did not end in time");
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The listening sockets on their way from one server to the next.
+//!
+//! Each has a name. That of a UNIX socket identifies its file, so the next server uses the socket exactly if one of its
+//! own paths leads there. That of a TCP socket says what it is for.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::pipeline::Pipeline;
+use super::{AppError, admin};
+use crate::access::lacks_peer_pidfd;
+use crate::config::Config;
+use crate::net::tcp_port::TcpPort;
+use crate::net::transport::{BindError, Listener};
+
+/// Listening sockets by their names.
+pub(super) type NamedSockets = BTreeMap<String, OwnedFd>;
+
+/// The UNIX sockets of a server.
+#[derive(Debug)]
+pub(super) struct Listeners {
+    pub(super) main: Listener,
+    pub(super) kubernetes: Option<Listener>,
+    /// Only if it is inherited. Otherwise, `kubelet_socket` decides when to bind it.
+    pub(super) kubelet: Option<Listener>,
+}
+
+/// The TCP addresses of a server.
+#[derive(Debug)]
+pub(super) struct Ports {
+    pub(super) admin: Option<admin::Port>,
+    /// Those of the Kubernetes API, with their names.
+    pub(super) kubernetes: Vec<(&'static str, Arc<TcpPort>)>,
+}
+
+const ADMIN: &str = "admin";
+
+impl Listeners {
+    /// Uses the inherited sockets that are at the configured paths, and binds the others.
+    pub(super) fn open(config: &Config, mut inherited: NamedSockets) -> Result<Self, BindError> {
+        let mut adopt = |path: &Path| Listener::adopt(config.listener(path), |name| inherited.remove(name));
+        let mut open = |path: &Path| adopt(path)?.map_or_else(|| Listener::bind(config.listener(path)), Ok);
+        let main = open(&config.socket)?;
+        let kubernetes = config.kubernetes_socket.as_deref().map(open).transpose()?;
+        // The server works without this one, and `kubelet_socket` reports a problem with its path.
+        let kubelet = config.kubelet_socket.as_deref().and_then(|path| adopt(path).ok().flatten());
+        Ok(Self { main, kubernetes, kubelet })
+    }
+
+    /// Closes the waiting connections if rules are about pods and nothing can prove who has opened them. Without such a
+    /// proof, the server trusts a process ID if the process is older than the server. That is right only for connections
+    /// that are younger than the server, and an inherited socket can have older ones.
+    pub(super) fn without_unknown_clients(self, config: &Config, pipeline: &Pipeline) -> Self {
+        if config.policy.is_about_pods() && pipeline.kernel.view.processes.is_none() && lacks_peer_pidfd() {
+            let all = [Some(&self.main), self.kubernetes.as_ref(), self.kubelet.as_ref()];
+            all.into_iter().flatten().for_each(Listener::reject_waiting_clients);
+        }
+        self
+    }
+
+    /// The names of the sockets that are at the configured paths now.
+    pub(super) fn names(config: &Config) -> Vec<String> {
+        let paths = [Some(&config.socket), config.kubernetes_socket.as_ref(), config.kubelet_socket.as_ref()];
+        paths.into_iter().flatten().filter_map(|path| Listener::name_at(path)).collect()
+    }
+}
+
+impl Ports {
+    /// Uses the inherited sockets that have the configured addresses, and binds the others.
+    ///
+    /// # Errors
+    /// The server cannot listen at an address of the Kubernetes API. It is no error if an inherited socket has the same
+    /// port, because the other server is about to close that one.
+    pub(super) fn adopt(&self, inherited: &mut NamedSockets) -> Result<(), String> {
+        let mut unused = Vec::new();
+        for (name, port) in self.all() {
+            unused.extend(inherited.remove(name).and_then(|socket| port.adopt(socket)).map(|it| it.port()));
+        }
+        for (_, port) in &self.kubernetes {
+            match port.bind() {
+                Err(error)
+                    if error.kind() != io::ErrorKind::AddrInUse
+                        || !unused.contains(&port.address().port()) =>
+                {
+                    return Err(format!("cannot listen at {}: {error}", port.address()));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Listens at the address of the admin listener, unless it does already.
+    pub(super) fn bind_admin(&self) -> Result<(), AppError> {
+        self.admin.as_ref().map_or(Ok(()), admin::Port::bind)
+    }
+
+    /// Second descriptors of the sockets that listen.
+    pub(super) fn sockets(&self) -> impl Iterator<Item = (String, OwnedFd)> {
+        self.all().filter_map(|(name, port)| Some((name.to_owned(), port.socket()?)))
+    }
+
+    fn all(&self) -> impl Iterator<Item = (&'static str, &TcpPort)> {
+        let admin = self.admin.iter().map(|port| (ADMIN, &*port.0));
+        admin.chain(self.kubernetes.iter().map(|(name, port)| (*name, &**port)))
+    }
+}

@@ -1,0 +1,198 @@
+//! One server replaces another, and its clients notice only that their watches end.
+
+pub(crate) mod load;
+mod refusals;
+
+use std::fs;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::process::{Command, Output};
+
+use load::{Addresses, Load, Versions};
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::harness::{BINARY, Server, Setup, TIMEOUT, TRANSPORTS, eventually, is_root, pod_manifest, stderr};
+
+/// The directories that the servers of a test share, and their port for plain HTTP.
+struct Shared {
+    directory: TempDir,
+    http: SocketAddr,
+}
+
+impl Shared {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join("kubelet")).unwrap();
+        Self { directory, http: free_address() }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn kubelet_socket(&self) -> PathBuf {
+        self.path("kubelet/pods-api/pods-api.sock")
+    }
+
+    /// A server with only a state directory.
+    fn plain(&self) -> Setup {
+        Setup::new().argument(&format!("--state-dir={}", self.path("state").display()))
+    }
+
+    /// A server with every listener.
+    fn setup(&self) -> Setup {
+        self.plain().kubernetes().without_rate_limit().arguments(&[
+            &format!("--kubelet-socket={}", self.kubelet_socket().display()),
+            &format!("--kubernetes-http={}", self.http.port()),
+            "--kubernetes-listen=127.0.0.1:0",
+            "--allow=unknown",
+            &format!("--allow=uid={}", rustix::process::geteuid().as_raw()),
+            "--caller-share=100",
+        ])
+    }
+
+    fn load(&self, server: &Server) -> Load {
+        Load::start(&Addresses {
+            grpc: vec![server.socket(), self.kubelet_socket()],
+            kubernetes: server.kubernetes_socket(),
+            http: self.http,
+            kubeconfig: self.path("state/kubeconfig"),
+            admin: server.admin().unwrap(),
+        })
+    }
+}
+
+fn free_address() -> SocketAddr {
+    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+}
+
+/// Adds a pod, changes one, and removes one.
+fn change_pods(server: &Server, round: u32, versions: &mut Versions) {
+    for name in [format!("pod-{round}"), "changed".to_owned()] {
+        let metadata = json!({"name": name, "uid": name, "labels": {"version": round.to_string()}});
+        server.write_manifest(&format!("{name}.json"), &pod_manifest(&metadata));
+        versions.insert(format!("{name}-node-1"), round.to_string());
+    }
+    if let Some(old) = round.checked_sub(2) {
+        server.remove_manifest(&format!("pod-{old}.json"));
+        versions.remove(&format!("pod-{old}-node-1"));
+    }
+}
+
+/// The files of a directory, each with what shows that it was replaced or changed.
+fn files(directory: PathBuf) -> Vec<(PathBuf, u64, i64, i64)> {
+    let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap());
+    let entries = entries.map(|entry| (entry.path(), entry.metadata().unwrap()));
+    entries.map(|(path, file)| (path, file.ino(), file.mtime(), file.mtime_nsec())).collect()
+}
+
+#[test]
+fn ten_handovers_under_load_fail_no_call() {
+    let (shared, mut versions) = (Shared::new(), Versions::new());
+    let mut server = shared.setup().start();
+    change_pods(&server, 0, &mut versions);
+    let load = shared.load(&server);
+    load.expect(&versions);
+    for round in 1..=10 {
+        let transport = TRANSPORTS[round as usize / 2 % 2];
+        let new = server.beside(&[transport]);
+        let mut old = std::mem::replace(&mut server, new);
+        old.wait_for_log("a new server is starting");
+        change_pods(&server, round, &mut versions);
+        old.wait_for_log("idle until a stop signal");
+        server.wait_for_log(" serving ");
+        load.expect(&versions);
+        assert!(!old.log().contains("did not end in time"));
+
+        let state = files(shared.path("state"));
+        assert!(old.stop().success(), "the old server waits for its signal");
+        assert_eq!(files(shared.path("state")), state, "the old server leaves the state directory alone");
+    }
+    load.expect(&versions);
+    load.report();
+    drop(load);
+    assert!(server.stop().success());
+    for socket in [server.socket(), server.kubernetes_socket(), shared.kubelet_socket()] {
+        assert!(!socket.exists(), "the last server removes {}", socket.display());
+    }
+    assert!(TcpStream::connect(shared.http).is_err());
+}
+
+#[test]
+fn new_server_applies_its_own_settings_to_the_sockets() {
+    let shared = Shared::new();
+    let old = shared.setup().start();
+    let (inode, http) = (old.socket().metadata().unwrap().ino(), free_address());
+    let port = format!("--kubernetes-http={}", http.port());
+    let new = old.beside(&["--socket-mode=0666", "--kubelet-socket=off", &port]);
+    old.wait_for_log("idle until a stop signal");
+    new.wait_for_log(" serving ");
+    let socket = new.socket().metadata().unwrap();
+    assert_eq!((socket.ino(), socket.permissions().mode() & 0o777), (inode, 0o666));
+    let peer = rustix::net::sockopt::socket_peercred(UnixStream::connect(new.socket()).unwrap()).unwrap();
+    assert_eq!(peer.pid.as_raw_pid().cast_unsigned(), new.pid());
+    assert!(!shared.kubelet_socket().exists());
+    assert!(TcpStream::connect(http).is_ok() && TcpStream::connect(shared.http).is_err());
+    assert_eq!(new.admin(), old.admin());
+}
+
+#[test]
+fn old_server_exits_if_no_server_is_left() {
+    let shared = Shared::new();
+    let mut old = shared.plain().start();
+    let new = old.beside(&[]);
+    new.wait_for_log(" serving ");
+    drop(new);
+    assert_eq!(old.wait().code(), Some(1));
+    assert!(old.log().contains("the server that took over the sockets has ended; start this one again"));
+}
+
+/// Runs a server in a mount namespace of its own, as in a container.
+const CONTAINER: [&str; 2] = ["unshare", "--mount"];
+
+fn probe(server: &Server, kind: &str) -> Output {
+    let namespace = format!("--mount=/proc/{}/ns/mnt", server.pid());
+    Command::new("nsenter").args([&namespace, BINARY, "probe", kind]).output().unwrap()
+}
+
+#[test]
+fn each_probe_asks_the_server_of_its_own_container() {
+    if !is_root() {
+        return;
+    }
+    let shared = Shared::new();
+    let old = shared.plain().within(&CONTAINER).start();
+    let stuck = old.beside(&["--manifests=/dev/null"]);
+    stuck.wait_for_log("not taking over yet");
+    assert!(probe(&old, "ready").status.success() && probe(&stuck, "live").status.success());
+    let output = probe(&stuck, "ready");
+    assert!(output.status.code() == Some(1) && stderr(&output).contains("no sockets yet"), "{output:?}");
+
+    let new = old.beside(&[]);
+    old.wait_for_log("idle until a stop signal");
+    eventually("the new server to be ready", TIMEOUT, || probe(&new, "ready").status.success().then_some(()));
+    assert!(probe(&old, "live").status.success(), "the kubelet must not restart the old server");
+
+    let output = Command::new("unshare").args(["--mount", BINARY, "probe", "live"]).output().unwrap();
+    assert!(stderr(&output).contains("no answer from a server in this container"), "{output:?}");
+}
+
+#[test]
+fn server_beside_one_that_cannot_hand_over_is_ready_and_serves_after_it() {
+    if !is_root() {
+        return;
+    }
+    // Like release 0.1.0, this server has no socket in the state directory.
+    let shared = Shared::new();
+    assert!(shared.plain().start().stop().success());
+    let mut old = Setup::new().examples().within(&CONTAINER).start();
+    let new = old.beside(&[&format!("--state-dir={}", shared.path("state").display())]);
+    new.wait_for_log("the running server cannot hand over its sockets");
+    assert!(probe(&new, "ready").status.success());
+    assert!(old.stop().success());
+    new.wait_for_log(" serving ");
+    assert!(new.client(&["get", "pods", "-A"]).status.success());
+}
