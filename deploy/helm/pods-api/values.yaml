@@ -103,6 +103,10 @@ updateStrategy:
   type: RollingUpdate
   rollingUpdate:
     maxUnavailable: 10%
+# With this, an upgrade refuses no client: the new server starts beside the old one, and takes over its sockets
+# (docs/install.md). maxUnavailable above then is the number of nodes with two servers. The pod declares no port.
+surge:
+  enabled: false
 
 # The pod would never start on Windows, Fargate and virtual nodes, and every rollout would wait for it.
 nodeSelector:

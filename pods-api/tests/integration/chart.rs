@@ -181,6 +181,33 @@ fn pod_monitor_selects_a_port_that_prometheus_can_reach() {
 }
 
 #[test]
+fn surge_lets_two_pods_run_on_a_node() {
+    if !has_helm() {
+        return;
+    }
+    for (values, nodes) in [
+        ("surge: {enabled: true}", json!("10%")),
+        ("{surge: {enabled: true}, updateStrategy: {rollingUpdate: {maxUnavailable: 3}}}", json!(3)),
+    ] {
+        let daemonset = object("DaemonSet", values);
+        let strategy = &daemonset["spec"]["updateStrategy"]["rollingUpdate"];
+        assert_eq!(*strategy, json!({"maxSurge": nodes, "maxUnavailable": 0}), "{values}");
+        let container = daemonset.pointer(CONTAINER).unwrap();
+        assert_eq!(container["ports"], Value::Null);
+        for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
+            assert_eq!(container[probe]["exec"]["command"][1], "probe", "{probe}");
+        }
+    }
+    let monitor =
+        object("PodMonitor", "{surge: {enabled: true}, podMonitor: {enabled: true}, metrics: {port: 9000}}");
+    let endpoint = &monitor["spec"]["podMetricsEndpoints"][0];
+    assert_eq!(
+        (&endpoint["port"], &endpoint["relabelings"][1]["replacement"]),
+        (&Value::Null, &json!("${1}:9000"))
+    );
+}
+
+#[test]
 fn wrong_values_are_refused_by_name() {
     if !has_helm() {
         return;

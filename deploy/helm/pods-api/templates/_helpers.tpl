@@ -19,6 +19,22 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- with .Values.image.digest }}@{{ . }}{{ end }}
 {{- end }}
 
+{{- /* Not empty if a new server starts beside the old one. */}}
+{{- define "pods-api.hasSurge" -}}
+{{- if or .Values.surge.enabled (.Values.agents).enabled }}true{{ end }}
+{{- end }}
+
+{{- /* With a surge, the DaemonSet upgrades as many nodes at a time as it would without. */}}
+{{- define "pods-api.updateStrategy" -}}
+{{- $strategy := .Values.updateStrategy | default dict }}
+{{- if and (include "pods-api.hasSurge" .) (ne ($strategy.type | default "") "OnDelete") }}
+{{- $rolling := $strategy.rollingUpdate | default dict }}
+{{- $nodes := $rolling.maxSurge | default $rolling.maxUnavailable | default 1 }}
+{{- $strategy = dict "type" "RollingUpdate" "rollingUpdate" (dict "maxSurge" $nodes "maxUnavailable" 0) }}
+{{- end }}
+{{- toYaml $strategy }}
+{{- end }}
+
 {{- /* The address and port of the admin listener. */}}
 {{- define "pods-api.admin" -}}
 {{- $isScraped := .Values.podMonitor.enabled | default false }}

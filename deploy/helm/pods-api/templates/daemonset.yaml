@@ -15,7 +15,8 @@ spec:
   selector:
     matchLabels:
       {{- include "pods-api.selector" . | nindent 6 }}
-  {{- with .Values.updateStrategy }}
+  {{- $hasSurge := include "pods-api.hasSurge" . }}
+  {{- with include "pods-api.updateStrategy" . | fromYaml }}
   updateStrategy:
     {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -98,6 +99,27 @@ spec:
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+          {{- if $hasSurge }}
+          {{- /*
+          Two pods run on a node. With hostNetwork, a port would keep the second from being scheduled, and either server
+          could answer a probe at the admin listener.
+          */}}
+          startupProbe:
+            exec:
+              command: [pods-api, probe, live]
+            timeoutSeconds: 5
+            initialDelaySeconds: 2
+            periodSeconds: 2
+            failureThreshold: 30
+          readinessProbe:
+            exec:
+              command: [pods-api, probe, ready]
+            timeoutSeconds: 5
+          livenessProbe:
+            exec:
+              command: [pods-api, probe, live]
+            timeoutSeconds: 5
+          {{- else }}
           ports:
             - name: admin
               containerPort: {{ .Values.metrics.port }}
@@ -119,6 +141,7 @@ spec:
               host: 127.0.0.1
               path: /healthz
               port: admin
+          {{- end }}
           {{- with .Values.resources }}
           resources:
             {{- toYaml . | nindent 12 }}

@@ -12,12 +12,26 @@ spec:
     matchLabels:
       {{- include "pods-api.selector" . | nindent 6 }}
   podMetricsEndpoints:
-    - port: admin
-      {{- with .Values.podMonitor.interval }}
-      interval: {{ . }}
-      {{- end }}
-      relabelings:
+    - relabelings:
         - action: replace
           sourceLabels: [__meta_kubernetes_pod_node_name]
           targetLabel: instance
+      {{- if include "pods-api.hasSurge" . }}
+        {{- /* The pod declares no port. The second rule is for IPv6. */}}
+        - action: replace
+          sourceLabels: [__meta_kubernetes_pod_ip]
+          regex: "([^:]+)"
+          replacement: "${1}:{{ .Values.metrics.port }}"
+          targetLabel: __address__
+        - action: replace
+          sourceLabels: [__meta_kubernetes_pod_ip]
+          regex: "(.*:.*)"
+          replacement: "[${1}]:{{ .Values.metrics.port }}"
+          targetLabel: __address__
+      {{- else }}
+      port: admin
+      {{- end }}
+      {{- with .Values.podMonitor.interval }}
+      interval: {{ . }}
+      {{- end }}
 {{- end }}

@@ -11,7 +11,7 @@ use super::agent::KUBECTL_TIMEOUT;
 use crate::harness::{BINARY, root, succeed};
 
 /// Selects the pod of the DaemonSet.
-const SELECTOR: &str = "--selector=app.kubernetes.io/name=pods-api";
+pub(super) const SELECTOR: &str = "--selector=app.kubernetes.io/name=pods-api";
 
 /// Creates the image with the binary under test, and loads it.
 pub(super) fn load_image(node: &TestNode) {

@@ -79,7 +79,7 @@ fn chart_is_installed_upgraded_and_uninstalled() {
 }
 
 #[track_caller]
-fn helm(node: &TestNode, arguments: &[&str]) {
+pub(super) fn helm(node: &TestNode, arguments: &[&str]) {
     let output =
         node.command("helm").unwrap().arg("--namespace=kube-system").args(arguments).output().unwrap();
     // The warnings of the API server are there, too.

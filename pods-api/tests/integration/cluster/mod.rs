@@ -21,6 +21,7 @@ mod restarts;
 mod served;
 mod starts;
 mod streams;
+mod surge;
 mod updates;
 
 use pods_api_testnode::{NodeError, Options, TestNode};
