@@ -22,6 +22,7 @@ mod own_socket;
 mod pipeline;
 mod privileges;
 mod server;
+mod socket_store;
 mod sockets;
 mod sources;
 mod stage;
@@ -43,22 +44,31 @@ use handover::outgoing;
 use node::LocalNode;
 use pipeline::Pipeline;
 use server::Server;
+use socket_store::SocketStore;
 use sockets::Ports;
 use stage::SharedStage;
 use status_view::StatusView;
 use telemetry::LogOutput;
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 use tracing::{info, warn};
 
 use crate::access::ResourceLimits;
 use crate::api::kubernetes::NetworkAddress;
 use crate::config::{self, Config, EXIT_USAGE, ServeArgs};
+use crate::net::transport::Listener;
 use crate::source::kernel;
 use crate::util::causes::with_causes;
 use crate::util::lifecycle::StopSignals;
 
 /// How often the server checks its sockets and threads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often the server checks whether all required sources have been read.
+const READINESS_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How long clients wait after a restart under systemd, before their calls fail because the server is not ready. Longer
+/// than the server waits for a container runtime.
+const MAX_CLIENT_WAIT: Duration = Duration::from_secs(12);
 
 /// Serves until SIGTERM or SIGINT, and then lets calls end. Prints an error that ends the server.
 #[must_use]
@@ -123,15 +133,23 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
         let signal = signals.received().await;
         info!(signal, "stopping");
     });
+    let (store, mut stored) = SocketStore::open();
+    let has_waiting_clients = !stored.is_empty();
     // Before all other work, so that a server that cannot replace a running one fails immediately and changes nothing.
-    let bound = incoming::bind_or_greet(config).await?;
+    let bound = incoming::bind_or_greet(config, &mut stored).await?;
     let mut ports = Ports { admin: config.admin.map(admin::Port::new), kubernetes: Vec::new() };
-    if bound.is_some() {
+    if let Some(listeners) = &bound {
+        if has_waiting_clients {
+            listeners.all().for_each(Listener::keep_files);
+        }
+        ports.adopt(&mut stored);
         ports.bind_admin()?;
     }
     let mut node = LocalNode::discover(config)?;
     let addresses = kubernetes::addresses(config, &node.name)?;
     ports.kubernetes = addresses.iter().map(NetworkAddress::port).collect();
+    ports.adopt(&mut stored);
+    drop(stored);
     let (ebpf, programs) =
         kernel::load_as_configured(&config.ebpf, bound.is_none()).map_err(AppError::Ebpf)?;
     // Threads keep the capabilities with which they start, so no thread starts before this.
@@ -151,6 +169,14 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     stage.status.get_or_init(|| Arc::<StatusView>::downgrade(&view));
 
     let listeners = match bound {
+        Some(listeners) if has_waiting_clients => {
+            clients.health.report_listening();
+            let listeners = listeners.without_unknown_clients(config, &pipeline);
+            tokio::select! {
+                _ = timeout(MAX_CLIENT_WAIT, pipeline.until_ready()) => listeners,
+                () = &mut signal => return Ok(()),
+            }
+        }
         Some(listeners) => listeners,
         None => {
             let server =
@@ -161,7 +187,7 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
             }
         }
     };
-    let mut server = Server { config, pipeline, clients, ports, view, stage, admin: None };
+    let mut server = Server { config, pipeline, clients, ports, view, stage, store, admin: None };
     let handover = server.accept(listeners).await?;
     info!(
         version = env!("CARGO_PKG_VERSION"),

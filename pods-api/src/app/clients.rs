@@ -105,7 +105,8 @@ impl ClientServer {
         self.check_sockets();
     }
 
-    fn visit_listeners(&self, mut visit: impl FnMut(&Listener)) {
+    /// Calls `visit` with each UNIX socket.
+    pub(super) fn visit_listeners(&self, mut visit: impl FnMut(&Listener)) {
         self.reactor.visit_listener(&mut visit);
         self.kubelet_socket.visit_listener(&mut visit);
         if let Some(kubernetes) = &self.kubernetes {

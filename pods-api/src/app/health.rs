@@ -38,8 +38,11 @@ impl Health {
         self.set(ServingStatus::Serving).await;
     }
 
-    pub(super) async fn report_stopping(&self) {
+    pub(super) fn report_stopping(&self) {
         notify_systemd(&[NotifyState::Stopping]);
+    }
+
+    pub(super) async fn set_not_serving(&self) {
         self.set(ServingStatus::NotServing).await;
     }
 

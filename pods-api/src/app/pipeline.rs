@@ -81,6 +81,13 @@ impl Pipeline {
         Ok(Self { store, hub, timeline, kernel, sources, store_thread, revisions })
     }
 
+    /// Waits until the required sources have been read.
+    pub(super) async fn until_ready(&self) {
+        while !self.store.readiness().is_ready() {
+            tokio::time::sleep(super::READINESS_INTERVAL).await;
+        }
+    }
+
     /// Keeps the saved revision ahead of the newest one. Call this every few seconds.
     pub(super) fn save_revision(&mut self) {
         self.revisions.keep_ahead_of(self.store.load().revision());

@@ -2,7 +2,6 @@
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::Duration;
 
 use tracing::{error, info, warn};
 
@@ -11,15 +10,14 @@ use super::clients::ClientServer;
 use super::handover::outgoing::{HandoverSocket, OfferingServer, Successor};
 use super::node_name::CorrectedName;
 use super::pipeline::Pipeline;
+use super::socket_store::SocketStore;
 use super::sockets::{Listeners, Ports};
 use super::stage::{SharedStage, Stage};
 use super::status_view::StatusView;
-use super::{AppError, CHECK_INTERVAL, every};
+use super::{AppError, CHECK_INTERVAL, READINESS_INTERVAL, every};
 use crate::config::Config;
+use crate::net::transport::Listener;
 use crate::state;
-
-/// How often the server checks whether all required sources have been read.
-const READINESS_INTERVAL: Duration = Duration::from_millis(20);
 
 /// All running parts.
 pub(super) struct Server<'a> {
@@ -29,6 +27,8 @@ pub(super) struct Server<'a> {
     pub(super) ports: Ports,
     pub(super) view: Arc<StatusView>,
     pub(super) stage: Arc<SharedStage>,
+    /// `None` without systemd.
+    pub(super) store: Option<SocketStore>,
     /// `None` before [`Server::accept`], and without an admin listener.
     pub(super) admin: Option<AdminThread>,
 }
@@ -43,6 +43,7 @@ impl Server<'_> {
         }
         self.clients.accept(listeners);
         self.stage.set(Stage::Serving);
+        store_sockets(&mut self.store, &self.clients, &self.ports);
         if let Some(directory) = &self.config.state_directory {
             state::remove_unfinished_files(directory);
         }
@@ -65,7 +66,7 @@ impl Server<'_> {
         handover: HandoverSocket,
         corrected_name: &CorrectedName,
     ) -> Result<Option<Successor>, AppError> {
-        let Self { config, clients, pipeline, ports, view, .. } = self;
+        let Self { config, clients, pipeline, ports, view, store, .. } = self;
         let server = OfferingServer { config, clients, ports, view, saver: pipeline.sources.save_trigger() };
         let mut successor = pin!(handover.successor(server));
         let (mut checks, mut readiness) = (every(CHECK_INTERVAL), every(READINESS_INTERVAL));
@@ -83,6 +84,7 @@ impl Server<'_> {
                 }
                 _ = checks.tick() => {
                     clients.check_sockets();
+                    store_sockets(store, clients, ports);
                     pipeline.save_revision();
                     if let Ok(ebpf) = &view.ebpf {
                         ebpf.check_pins();
@@ -112,11 +114,20 @@ impl Server<'_> {
         self.finish(admin).await;
     }
 
-    /// Removes the sockets, and stops all threads.
-    pub(super) async fn stop(self) {
-        self.clients.health.report_stopping().await;
+    /// Removes the sockets, unless systemd has them, and stops all threads.
+    pub(super) async fn stop(mut self) {
+        self.clients.health.report_stopping();
+        let mut admin = None;
+        if self.store.is_some() {
+            // The next process may follow at once, so clients should notice as little as in a handover.
+            self.clients.announce_end().await;
+            self.stage.set(Stage::Replaced);
+            admin = self.admin.take().inspect(AdminThread::stop_accepting);
+        } else {
+            self.clients.health.set_not_serving().await;
+        }
         self.clients.stop_accepting(&[]);
-        self.finish(None).await;
+        self.finish(admin).await;
     }
 
     /// Stops the clients first, so that calls can end while the pods are still there.
@@ -131,5 +142,13 @@ impl Server<'_> {
         } else {
             warn!(?drained, has_store_ended, "stopped, but some connections or threads did not end in time");
         }
+    }
+}
+
+/// Gives systemd the current sockets, and leaves their files for the next process.
+fn store_sockets(store: &mut Option<SocketStore>, clients: &ClientServer, ports: &Ports) {
+    if let Some(store) = store {
+        store.update(&clients.sockets().into_iter().chain(ports.sockets()).collect());
+        clients.visit_listeners(Listener::keep_files);
     }
 }

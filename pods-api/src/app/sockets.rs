@@ -40,7 +40,7 @@ const ADMIN: &str = "admin";
 
 impl Listeners {
     /// Uses the inherited sockets that are at the configured paths, and binds the others.
-    pub(super) fn open(config: &Config, mut inherited: NamedSockets) -> Result<Self, BindError> {
+    pub(super) fn open(config: &Config, inherited: &mut NamedSockets) -> Result<Self, BindError> {
         let mut adopt = |path: &Path| Listener::adopt(config.listener(path), |name| inherited.remove(name));
         let mut open = |path: &Path| adopt(path)?.map_or_else(|| Listener::bind(config.listener(path)), Ok);
         let main = open(&config.socket)?;
@@ -55,10 +55,13 @@ impl Listeners {
     /// that are younger than the server, and an inherited socket can have older ones.
     pub(super) fn without_unknown_clients(self, config: &Config, pipeline: &Pipeline) -> Self {
         if config.policy.is_about_pods() && pipeline.kernel.view.processes.is_none() && lacks_peer_pidfd() {
-            let all = [Some(&self.main), self.kubernetes.as_ref(), self.kubelet.as_ref()];
-            all.into_iter().flatten().for_each(Listener::reject_waiting_clients);
+            self.all().for_each(Listener::reject_waiting_clients);
         }
         self
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Listener> {
+        [Some(&self.main), self.kubernetes.as_ref(), self.kubelet.as_ref()].into_iter().flatten()
     }
 
     /// The names of the sockets that are at the configured paths now.
@@ -69,16 +72,15 @@ impl Listeners {
 }
 
 impl Ports {
-    /// Uses the inherited sockets that have the configured addresses, and binds the others.
-    ///
-    /// # Errors
-    /// The server cannot listen at an address of the Kubernetes API. It is no error if an inherited socket has the same
-    /// port, because the other server is about to close that one.
-    pub(super) fn adopt(&self, inherited: &mut NamedSockets) -> Result<(), String> {
-        let mut unused = Vec::new();
-        for (name, port) in self.all() {
-            unused.extend(inherited.remove(name).and_then(|socket| port.adopt(socket)).map(|it| it.port()));
-        }
+    /// Uses the inherited sockets that have the configured addresses. Closes the others, and returns their ports.
+    pub(super) fn adopt(&self, inherited: &mut NamedSockets) -> Vec<u16> {
+        let unused = self.all().filter_map(|(name, port)| port.adopt(inherited.remove(name)?));
+        unused.map(|address| address.port()).collect()
+    }
+
+    /// Listens at the addresses of the Kubernetes API, unless it does already. It is no error if a port is in use that
+    /// is one of `unused`, because the other server is about to close it.
+    pub(super) fn bind_kubernetes(&self, unused: &[u16]) -> Result<(), String> {
         for (_, port) in &self.kubernetes {
             match port.bind() {
                 Err(error)

@@ -235,8 +235,12 @@ fn systemd_is_notified_of_the_start_before_the_sources_have_been_read() {
     let mut server = Setup::new().device_as_manifests().within(&["env", &variable]).spawn();
     let notification = || {
         let mut buffer = [0; 1024];
-        let length = systemd.recv(&mut buffer).unwrap();
-        String::from_utf8_lossy(&buffer[..length]).into_owned()
+        loop {
+            let length = systemd.recv(&mut buffer).unwrap();
+            if !buffer.starts_with(b"FDSTORE") {
+                break String::from_utf8_lossy(&buffer[..length]).into_owned();
+            }
+        }
     };
     let started = notification();
     assert!(started.contains("READY=1") && started.contains("STATUS=listening; not ready yet"), "{started}");

@@ -23,9 +23,12 @@ use crate::state::RevisionMark;
 /// How often the new server looks whether it is ready, and whether the running server has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Binds the UNIX sockets. Returns `None` if a server has them that this one can replace.
-pub(in crate::app) async fn bind_or_greet(config: &Config) -> Result<Option<Listeners>, AppError> {
-    let in_use = match Listeners::open(config, NamedSockets::new()) {
+/// Binds the UNIX sockets, except for those in `stored`. Returns `None` if a server has them that this one can replace.
+pub(in crate::app) async fn bind_or_greet(
+    config: &Config,
+    stored: &mut NamedSockets,
+) -> Result<Option<Listeners>, AppError> {
+    let in_use = match Listeners::open(config, stored) {
         Ok(listeners) => return Ok(Some(listeners)),
         Err(error) if matches!(&error, BindError::Served { path, .. } if *path == config.socket) => error,
         Err(error) => return Err(error.into()),
@@ -106,7 +109,7 @@ impl NewServer<'_> {
             } else if let Ok(connection) = connect(self.config).await {
                 self.stage.set(Stage::Starting);
                 match self.ask(connection).await {
-                    Ok(sockets) => return Ok(Listeners::open(self.config, sockets)?),
+                    Ok(mut sockets) => return Ok(Listeners::open(self.config, &mut sockets)?),
                     Err(AttemptError::Fatal(error)) => return Err(error),
                     Err(AttemptError::NotNow(reason)) => log_if_new(&mut last_reason, reason),
                 }
@@ -124,7 +127,7 @@ impl NewServer<'_> {
         if matches!(OtherServer::find(&self.config.socket)?, OtherServer::Running(_)) {
             return Ok(None);
         }
-        match Listeners::open(self.config, NamedSockets::new()) {
+        match Listeners::open(self.config, &mut NamedSockets::new()) {
             Ok(listeners) => {
                 self.pipeline.continue_revisions(None)?;
                 self.ports.bind_admin()?;
@@ -147,12 +150,10 @@ impl NewServer<'_> {
             (HandoverMessage::Refused { reason }, _) => return Err(AttemptError::NotNow(reason)),
             (other, _) => return Err(unexpected(&other).into()),
         };
-        self.ports.adopt(&mut sockets).map_err(AttemptError::NotNow)?;
+        self.ports.bind_kubernetes(&self.ports.adopt(&mut sockets)).map_err(AttemptError::NotNow)?;
         self.ports.bind_admin().map_err(AttemptError::Fatal)?;
         self.pipeline.continue_revisions(Some(revision)).map_err(AttemptError::Fatal)?;
         let names = Listeners::names(self.config);
-        // A socket that stayed open here would keep its port in use.
-        sockets.retain(|name, _| names.contains(name));
         connection.send(&HandoverMessage::Take { names }, &[]).await?;
         // No timeout: the running server may stop accepting at any time from now on.
         match connection.receive_patiently().await?.0 {

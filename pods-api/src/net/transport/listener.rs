@@ -165,9 +165,10 @@ impl Listener {
 impl Drop for ListenerFiles {
     fn drop(&mut self) {
         // No other file can have this inode number, because the socket still exists.
-        if !self.lock.keeps_files()
-            && matches!(self.path.stat(self.path.name()), Ok(Some(found)) if found.id == self.socket)
-        {
+        if !matches!(self.path.stat(self.path.name()), Ok(Some(found)) if found.id == self.socket) {
+            // The lock file would make the socket of another server look like one of pods-api.
+            self.lock.set_keeps_files(false);
+        } else if !self.lock.keeps_files() {
             self.path.remove(self.path.name());
         }
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod load;
 mod refusals;
+mod systemd;
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener, TcpStream};

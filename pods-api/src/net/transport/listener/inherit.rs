@@ -49,7 +49,7 @@ impl Listener {
 
     /// Leaves the files in place when this listener is dropped, because another process has the socket.
     pub(crate) fn keep_files(&self) {
-        self.files.lock.keep_files();
+        self.files.lock.set_keeps_files(true);
     }
 
     /// Whether a running pods-api has this path.

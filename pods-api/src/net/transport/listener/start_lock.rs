@@ -99,8 +99,8 @@ impl StartLock {
         })
     }
 
-    pub(super) fn keep_files(&self) {
-        self.keeps_files.store(true, Ordering::Relaxed);
+    pub(super) fn set_keeps_files(&self, keeps_files: bool) {
+        self.keeps_files.store(keeps_files, Ordering::Relaxed);
     }
 
     pub(super) fn keeps_files(&self) -> bool {
