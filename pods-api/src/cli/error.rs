@@ -74,6 +74,11 @@ pub(super) enum ClientError {
     NoKubeconfig { path: PathBuf, source: io::Error },
     #[error("no answer from a server in this container: {0}\nelsewhere, use pods-api doctor")]
     Probe(io::Error),
+    #[error("cannot read {file}")]
+    NoManifest { file: String, source: io::Error },
+    /// Has the file, the line and what is wrong there.
+    #[error("{0}")]
+    Manifest(String),
     #[error("the server is not ready because of {0}")]
     NotReady(String),
     #[error("the server answers calls, but there are problems with {0}")]

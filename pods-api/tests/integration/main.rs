@@ -16,6 +16,7 @@ mod full;
 mod get;
 mod handover;
 mod harness;
+mod inject;
 mod kernel;
 mod kubernetes;
 mod leaderless;
