@@ -1,7 +1,7 @@
 //! Starts and stops the server. [`run`] shows the steps in their order.
 //!
-//! The main thread becomes the control thread. Its runtime drives the admin listener, the gRPC services other than
-//! Pods, and [`supervise`]. The other threads belong to the modules.
+//! The main thread becomes the control thread. Its runtime drives the gRPC services other than Pods, the handover, and
+//! [`Server::supervise`]. The other threads belong to the modules.
 
 mod admin;
 mod check;
@@ -9,6 +9,7 @@ mod clients;
 mod decoding;
 mod descriptors;
 mod error;
+mod handover;
 mod health;
 mod kubelet_socket;
 mod kubernetes;
@@ -20,28 +21,39 @@ mod node_name;
 mod own_socket;
 mod pipeline;
 mod privileges;
+mod server;
+mod socket_store;
+mod sockets;
 mod sources;
+mod stage;
 mod status_view;
 mod telemetry;
 
 use std::error::Error;
 use std::io::{self, Write as _};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clients::ClientServer;
 use error::{AppError, EXIT_INTERNAL};
+use handover::incoming::{self, NewServer};
+use handover::outgoing;
 use node::LocalNode;
-use node_name::CorrectedName;
 use pipeline::Pipeline;
+use server::Server;
+use socket_store::SocketStore;
+use sockets::Ports;
+use stage::SharedStage;
 use status_view::StatusView;
 use telemetry::LogOutput;
-use tokio::time::{Interval, MissedTickBehavior, interval};
-use tracing::{error, info, warn};
+use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
+use tracing::{info, warn};
 
 use crate::access::ResourceLimits;
+use crate::api::kubernetes::NetworkAddress;
 use crate::config::{self, Config, EXIT_USAGE, ServeArgs};
 use crate::net::transport::Listener;
 use crate::source::kernel;
@@ -53,6 +65,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the server checks whether all required sources have been read.
 const READINESS_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How long clients wait after a restart under systemd, before their calls fail because the server is not ready. Longer
+/// than the server waits for a container runtime.
+const MAX_CLIENT_WAIT: Duration = Duration::from_secs(12);
 
 /// Serves until SIGTERM or SIGINT, and then lets calls end. Prints an error that ends the server.
 #[must_use]
@@ -113,48 +129,89 @@ fn start(config: &Config, log: &LogOutput) -> Result<(), AppError> {
 async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     // First, so that a signal during the start is not lost.
     let signals = StopSignals::new().map_err(AppError::start("signal handling"))?;
-    // Before all other work, so that a second server fails immediately and changes nothing.
-    let listener = Listener::bind(config.listener(&config.socket))?;
-    let kubernetes = config.kubernetes_socket.as_ref().map(|path| Listener::bind(config.listener(path)));
-    let kubernetes = kubernetes.transpose()?;
-    let admin_port = config
-        .admin
-        .map(|address| admin::Port::bind(address).map_err(|source| AppError::Admin { address, source }));
-    let admin_port = admin_port.transpose()?;
+    let mut signal = pin!(async {
+        let signal = signals.received().await;
+        info!(signal, "stopping");
+    });
+    let (store, mut stored) = SocketStore::open();
+    let has_waiting_clients = !stored.is_empty();
+    // Before all other work, so that a server that cannot replace a running one fails immediately and changes nothing.
+    let bound = incoming::bind_or_greet(config, &mut stored).await?;
+    let mut ports = Ports { admin: config.admin.map(admin::Port::new), kubernetes: Vec::new() };
+    if let Some(listeners) = &bound {
+        if has_waiting_clients {
+            listeners.all().for_each(Listener::keep_files);
+        }
+        ports.adopt(&mut stored);
+        ports.bind_admin()?;
+    }
     let mut node = LocalNode::discover(config)?;
-    let kubernetes_addresses = kubernetes::addresses(config, &node.name)?;
-    let (ebpf, programs) = kernel::load_as_configured(&config.ebpf).map_err(AppError::Ebpf)?;
+    let addresses = kubernetes::addresses(config, &node.name)?;
+    ports.kubernetes = addresses.iter().map(NetworkAddress::port).collect();
+    ports.adopt(&mut stored);
+    drop(stored);
+    let (ebpf, programs) =
+        kernel::load_as_configured(&config.ebpf, bound.is_none()).map_err(AppError::Ebpf)?;
     // Threads keep the capabilities with which they start, so no thread starts before this.
     drop_capabilities(config, programs.is_some())?;
     log.start().map_err(AppError::start("the log thread"))?;
+    let stage = Arc::new(SharedStage::default());
+    stage.clone().answer_probes().map_err(AppError::start("the probe thread"))?;
     let corrected_name = node.complete(config).await;
     let (node_name, manifests) = (node.name.clone(), node.manifests.clone());
 
     let connections = descriptors::make_room_for(config.limits.connections);
     let limits = ResourceLimits { connections, ..config.limits };
     let mut pipeline = Pipeline::start(config, node, programs, limits.bytes)?;
-    let kubernetes = kubernetes.map(|listener| (listener, kubernetes_addresses));
-    let clients = ClientServer::start(config, limits, &pipeline, listener, kubernetes).await?;
-    let admin_address = admin_port.as_ref().map(admin::Port::address);
-    let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf, log.clone()));
+    let clients = ClientServer::start(config, limits, &pipeline, addresses).await?;
+    let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf, log.clone(), stage.clone()));
     clients.service.reporter.get_or_init(|| Arc::<StatusView>::downgrade(&view));
-    if let Some(port) = admin_port {
-        admin::start(port, view.clone().registry(), view.clone())
-            .map_err(AppError::start("the admin thread"))?;
-    }
+    stage.status.get_or_init(|| Arc::<StatusView>::downgrade(&view));
+
+    let listeners = match bound {
+        Some(listeners) if has_waiting_clients => {
+            clients.health.report_listening();
+            let listeners = listeners.without_unknown_clients(config, &pipeline);
+            tokio::select! {
+                _ = timeout(MAX_CLIENT_WAIT, pipeline.until_ready()) => listeners,
+                () = &mut signal => return Ok(()),
+            }
+        }
+        Some(listeners) => listeners,
+        None => {
+            let server =
+                NewServer { config, pipeline: &mut pipeline, ports: &ports, view: &view, stage: &stage };
+            tokio::select! {
+                listeners = server.take_over() => listeners?.without_unknown_clients(config, &pipeline),
+                () = &mut signal => return Ok(()),
+            }
+        }
+    };
+    let mut server = Server { config, pipeline, clients, ports, view, stage, store, admin: None };
+    let handover = server.accept(listeners).await?;
     info!(
         version = env!("CARGO_PKG_VERSION"),
         socket = %config.socket.display(),
-        admin = admin_address.map(tracing::field::display),
+        admin = server.ports.admin.as_ref().map(|port| tracing::field::display(port.0.address())),
         manifests = %manifests.display(),
         node = %node_name,
         "serving"
     );
-    clients.health.report_listening();
+    server.clients.health.report_listening();
 
-    let outcome = supervise(signals, &mut pipeline, &clients, &corrected_name).await;
-    stop(pipeline, clients).await;
-    outcome
+    match server.supervise(signal.as_mut(), handover, &corrected_name).await {
+        Ok(Some(successor)) => {
+            server.hand_over(successor).await;
+            tokio::select! {
+                error = outgoing::idle(config) => Err(error),
+                () = signal => Ok(()),
+            }
+        }
+        outcome => {
+            server.stop().await;
+            outcome.map(drop)
+        }
+    }
 }
 
 fn drop_capabilities(config: &Config, has_ebpf: bool) -> Result<(), AppError> {
@@ -166,60 +223,8 @@ fn drop_capabilities(config: &Config, has_ebpf: bool) -> Result<(), AppError> {
     Ok(())
 }
 
-/// Reports when the server is ready, and checks sockets and threads. Returns after a stop signal, or with an error when
-/// a thread has panicked or the node's name was wrong.
-async fn supervise(
-    signals: StopSignals,
-    pipeline: &mut Pipeline,
-    clients: &ClientServer,
-    corrected_name: &CorrectedName,
-) -> Result<(), AppError> {
-    let (mut checks, mut readiness) = (every(CHECK_INTERVAL), every(READINESS_INTERVAL));
-    let mut is_ready = false;
-    let mut signal = std::pin::pin!(signals.received());
-    loop {
-        tokio::select! {
-            signal = &mut signal => {
-                info!(signal, "stopping");
-                return Ok(());
-            }
-            _ = readiness.tick(), if !is_ready => {
-                is_ready = pipeline.store.readiness().is_ready();
-                if is_ready {
-                    info!(pods = pipeline.store.load().len(), "ready");
-                    clients.health.report_ready().await;
-                }
-            }
-            _ = checks.tick() => {
-                clients.check_sockets();
-                pipeline.save_revision();
-                if let Some(name) = corrected_name.get() {
-                    return Err(AppError::OtherNodeName(name.clone()));
-                }
-                let panicked = pipeline.panicked_thread().or(clients.panicked_thread());
-                if let Some(thread) = panicked {
-                    let error = AppError::Panicked(thread);
-                    error!(%error, "stopping");
-                    return Err(error);
-                }
-            }
-        }
-    }
-}
-
 fn every(period: Duration) -> Interval {
     let mut interval = interval(period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     interval
-}
-
-/// Stops the clients first, so that calls can end while the pods are still there.
-async fn stop(pipeline: Pipeline, clients: ClientServer) {
-    let drained = clients.stop(&pipeline.hub).await;
-    let has_store_ended = pipeline.stop();
-    if drained.in_time && !drained.has_panicked && has_store_ended {
-        info!("stopped");
-    } else {
-        warn!(?drained, has_store_ended, "stopped, but some connections or threads did not end in time");
-    }
 }

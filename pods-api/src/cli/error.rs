@@ -72,6 +72,8 @@ pub(super) enum ClientError {
          usually root, can read it", .path.display()
     )]
     NoKubeconfig { path: PathBuf, source: io::Error },
+    #[error("no answer from a server in this container: {0}\nelsewhere, use pods-api doctor")]
+    Probe(io::Error),
     #[error("cannot read {file}")]
     NoManifest { file: String, source: io::Error },
     /// Has the file, the line and what is wrong there.
