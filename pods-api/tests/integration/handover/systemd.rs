@@ -1,4 +1,4 @@
-//! Restarts under a stand-in for systemd's file descriptor store.
+//! Restarts under a stand-in for systemd's file descriptor store. `cargo xtask vm --package` tests the real one.
 
 use std::collections::BTreeMap;
 use std::io::IoSliceMut;

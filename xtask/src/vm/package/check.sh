@@ -35,12 +35,43 @@ for page in pods-api pods-api-serve pods-api-get; do
     zcat "/usr/share/man/man1/$page.1.gz" | grep -q '^\.SH OPTIONS'
 done
 
-# An upgrade restarts the service and keeps the settings.
+# Lists the pods with one attempt, however long that takes.
+list() {
+    perl -MIO::Socket::UNIX -e '
+        $server = IO::Socket::UNIX->new("/run/pods-api/kubernetes.sock") or die "cannot connect: $!";
+        print $server "GET /api/v1/pods HTTP/1.0\r\n\r\n";
+        print <$server>' | grep -q web-vm
+}
+stored() { systemctl show --property=NFileDescriptorStore --value pods-api; }
+
+# An upgrade restarts the service and keeps the settings. No call fails meanwhile.
+[ "$(stored)" = 3 ]
 before=$(pid)
+(
+    set +x
+    until [ -e /run/upgraded ]; do list; done
+) &
+client=$!
 dpkg --install target/packages/*.deb
 [ "$(pid)" != "$before" ]
-eventually serves_pod
+list
+touch /run/upgraded
+wait "$client"
 grep PODS_API_CRI_SOCKET=none /etc/default/pods-api
+
+# After a crash, a client waits for the next process.
+before=$(pid)
+kill -KILL "$before"
+eventually fails test -e "/proc/$before"
+list
+[ "$(stored)" = 3 ]
+
+# With the unit of release 0.1.0, which cannot use them, systemd closes the sockets.
+sed -i /^FileDescriptorStoreMax/d /usr/lib/systemd/system/pods-api.service
+systemctl daemon-reload
+[ "$(stored)" = 0 ]
+systemctl restart pods-api
+eventually serves_pod
 
 # A disabled service stays disabled.
 systemctl disable --now pods-api
