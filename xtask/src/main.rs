@@ -20,6 +20,7 @@ mod setup;
 mod shell;
 mod test;
 mod tools;
+mod upgrade;
 mod vm;
 
 use std::process::ExitCode;
@@ -44,6 +45,8 @@ enum Command {
     Cluster(cluster::Arguments),
     /// Runs every test.
     Test(test::Arguments),
+    /// Tests upgrades from the release, and rollbacks to it. Builds the release first.
+    Upgrade,
     /// Checks formatting, lints and dependencies.
     Check(check::Arguments),
     /// Runs the tests of the eBPF programs on other kernels, in virtual machines.
@@ -64,6 +67,7 @@ fn main() -> ExitCode {
         Command::Run(arguments) => run::execute(&arguments),
         Command::Cluster(arguments) => cluster::execute(&arguments),
         Command::Test(arguments) => test::execute(&arguments),
+        Command::Upgrade => upgrade::execute(),
         Command::Check(arguments) => check::execute(&arguments),
         Command::Vm(arguments) => vm::execute(&arguments),
         Command::Fuzz(arguments) => fuzz::execute(&arguments),

@@ -11,11 +11,28 @@ use crate::shell::{in_root, run, say, target, testing_cargo};
 /// The commit of the release.
 const COMMIT: &str = "90467359";
 
+/// How the release is built.
+#[derive(Clone, Copy)]
+pub(crate) enum ReleaseBuild {
+    Optimized,
+    /// Faster to build, and enough for tests.
+    Debug,
+}
+
 /// Returns the optimized program of the release. Builds it if it is missing.
 pub(crate) fn program() -> Result<PathBuf> {
-    let kept = target().join("releases").join(COMMIT);
+    Ok(files(ReleaseBuild::Optimized)?.join("pods-api"))
+}
+
+/// Returns a directory with the program `pods-api` and the directory `deploy` of the release. Creates it if it is missing.
+pub(crate) fn files(build: ReleaseBuild) -> Result<PathBuf> {
+    let (suffix, profile, output) = match build {
+        ReleaseBuild::Optimized => ("", "release", "release/pods-api"),
+        ReleaseBuild::Debug => ("-debug", "dev", "debug/pods-api"),
+    };
+    let kept = target().join(format!("releases/{COMMIT}{suffix}"));
     if !kept.is_dir() {
-        say(format_args!("building the release {COMMIT}, which takes about ten minutes, once"));
+        say(format_args!("building the release {COMMIT}, which takes up to ten minutes, once"));
         cache::keep(&kept, |scratch, files| {
             let (archive, source) = (scratch.join("source.tar"), scratch.join("source"));
             run(in_root("git").args(["archive", "--prefix=source/", "--output"]).arg(&archive).arg(COMMIT))
@@ -24,10 +41,11 @@ pub(crate) fn program() -> Result<PathBuf> {
             // Cargo could take the files of one version for those of the other, so the builds share no directory.
             let built = scratch.join("target");
             let mut build = testing_cargo();
-            build.current_dir(source).env("CARGO_TARGET_DIR", &built).env("CARGO_BUILD_BUILD_DIR", &built);
-            run(build.args(["build", "--release", "--locked", "--package", "pods-api"]))?;
-            fs::rename(built.join("release/pods-api"), files.join("pods-api")).context("keeping the program")
+            build.current_dir(&source).env("CARGO_TARGET_DIR", &built).env("CARGO_BUILD_BUILD_DIR", &built);
+            run(build.args(["build", "--profile", profile, "--locked", "--package", "pods-api"]))?;
+            fs::rename(source.join("deploy"), files.join("deploy")).context("keeping the manifests")?;
+            fs::rename(built.join(output), files.join("pods-api")).context("keeping the program")
         })?;
     }
-    Ok(kept.join("pods-api"))
+    Ok(kept)
 }

@@ -24,6 +24,7 @@ mod names;
 mod operation;
 mod protocol;
 mod raw;
+mod release;
 mod resume;
 mod runtime;
 mod shares;

@@ -15,10 +15,15 @@ pub(super) const SELECTOR: &str = "--selector=app.kubernetes.io/name=pods-api";
 
 /// Creates the image with the binary under test, and loads it.
 pub(super) fn load_image(node: &TestNode) {
+    load_image_of(node, BINARY.as_ref());
+}
+
+/// Creates the image with any version of the program, and loads it.
+pub(super) fn load_image_of(node: &TestNode, program: &Path) {
     let xtask = Path::new(BINARY).with_file_name("xtask");
     assert!(xtask.exists(), "no {}: build the whole workspace first", xtask.display());
     let files = tempfile::tempdir().unwrap();
-    succeed(Command::new(xtask).args(["image", "--binary", BINARY, "--output"]).arg(files.path()));
+    succeed(Command::new(xtask).args(["image", "--binary"]).arg(program).arg("--output").arg(files.path()));
     let mut files = fs::read_dir(files.path()).unwrap().map(|file| file.unwrap().path());
     let archive = files.find(|path| path.extension().is_some_and(|extension| extension == "tar"));
     node.import_image(&archive.expect("the command creates an archive")).unwrap();

@@ -23,6 +23,7 @@ mod starts;
 mod streams;
 mod surge;
 mod updates;
+mod upgrade;
 
 use pods_api_testnode::{NodeError, Options, TestNode};
 

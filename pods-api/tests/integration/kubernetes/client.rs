@@ -13,7 +13,7 @@ use crate::harness::TIMEOUT;
 
 /// A response whose body has not been read.
 pub(crate) struct Response {
-    pub(super) code: u16,
+    pub(crate) code: u16,
     pub(super) headers: Vec<String>,
     body: BufReader<Box<dyn Read>>,
 }
