@@ -25,6 +25,7 @@ mod names;
 mod operation;
 mod protocol;
 mod raw;
+mod release;
 mod resume;
 mod runtime;
 mod shares;
