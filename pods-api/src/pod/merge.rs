@@ -154,8 +154,8 @@ impl SourcePods {
         let decides = source == SourceId::ApiServer || self.api_server != SourceConnection::Connected;
         match self.pods[other as usize].get_mut(uid) {
             Some(known) => known.is_dropped = decides,
-            // If both have dropped the pod, neither is behind.
-            None if removed.is_dropped => {}
+            // Both have dropped the pod. Only the API server can bring it back.
+            None if removed.is_dropped => self.dropped.insert(uid.clone(), SourceId::ApiServer),
             None => self.dropped.insert(uid.clone(), source),
         }
         true

@@ -2,18 +2,26 @@
 //!
 //! The store ignores a pod that has not changed, so the source can send a pod again at any time.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 
 use super::pod::KubeletPod;
 use crate::pod::{PodUid, SourceId, SourcePod, Update};
 
-/// The pods in the store. For a static pod, also the time when the kubelet first saw it.
+/// More pods than a node can stop at once.
+const MAX_UNLISTED: usize = 512;
+
+/// The pods in the store.
 #[derive(Debug, Default)]
-pub(super) struct SentKubeletPods(HashMap<PodUid, Option<Box<str>>>);
+pub(super) struct SentKubeletPods {
+    /// For a static pod, the value is the time when the kubelet first saw it.
+    pods: HashMap<PodUid, Option<Box<str>>>,
+    /// The last pods that have left the kubelet's list, oldest first.
+    unlisted: VecDeque<PodUid>,
+}
 
 impl SentKubeletPods {
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.pods.len()
     }
 
     /// Handles a new or changed pod.
@@ -24,9 +32,11 @@ impl SentKubeletPods {
     /// Whether an event with this pod shows that the pod exists. If not, only a list can show it.
     ///
     /// When a pod has left the kubelet's list, the kubelet still sends events for it until its containers have stopped.
-    /// These events have the type MODIFIED, or ADDED for a static pod.
+    /// These events have the type MODIFIED. If the pod has no deletion timestamp, such as a static pod or one that was
+    /// deleted by force, they can have the type ADDED.
     pub(super) fn is_proven(&self, pod: &KubeletPod, is_added: bool) -> bool {
-        self.0.contains_key(&pod.uid) || is_added && pod.static_seen.is_none()
+        self.pods.contains_key(&pod.uid)
+            || is_added && pod.static_seen.is_none() && !self.unlisted.contains(&pod.uid)
     }
 
     /// Replaces all pods with those of a list, except the pods in `newer`: they had an event after the list was
@@ -34,7 +44,9 @@ impl SentKubeletPods {
     pub(super) fn replace(&mut self, listed: &[KubeletPod], newer: &HashSet<PodUid>) -> Update {
         let uids: HashSet<&PodUid> = listed.iter().map(|pod| &pod.uid).collect();
         let is_gone = |uid: &PodUid| !uids.contains(uid) && !newer.contains(uid);
-        let gone = self.0.extract_if(|uid, _| is_gone(uid)).map(|(uid, _)| uid).collect();
+        let gone: Vec<_> = self.pods.extract_if(|uid, _| is_gone(uid)).map(|(uid, _)| uid).collect();
+        self.unlisted.extend(gone.iter().cloned());
+        self.unlisted.drain(..self.unlisted.len().saturating_sub(MAX_UNLISTED));
         let pods =
             listed.iter().filter(|pod| !newer.contains(&pod.uid)).map(|pod| self.record(pod)).collect();
         if newer.is_empty() {
@@ -48,7 +60,7 @@ impl SentKubeletPods {
     /// Records a pod and returns it for the store. A static pod keeps the time when the kubelet first saw it, because
     /// a restarted kubelet sets a new one.
     fn record(&mut self, pod: &KubeletPod) -> SourcePod {
-        let static_seen = self.0.entry(pod.uid.clone()).or_insert_with(|| pod.static_seen.clone());
+        let static_seen = self.pods.entry(pod.uid.clone()).or_insert_with(|| pod.static_seen.clone());
         pod.to_source_pod(static_seen.as_deref())
     }
 }

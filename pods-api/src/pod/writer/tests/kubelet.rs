@@ -148,6 +148,20 @@ fn api_server_decides_which_of_its_pods_exist() {
 }
 
 #[test]
+fn kubelet_does_not_bring_back_a_pod_that_both_have_dropped() {
+    for (first, second) in [(API_SERVER, KUBELET), (KUBELET, API_SERVER)] {
+        for connection in [Update::Connected, Update::Disconnected] {
+            let mut store = Store::new();
+            store.apply([lists(API_SERVER, "a", "1"), lists(KUBELET, "a", "1"), connection(API_SERVER)]);
+            assert_eq!(store.apply([drops(first, "a"), drops(second, "a")]), ["DELETED a 1"]);
+            let late = || [lists(KUBELET, "a", "2"), drops(KUBELET, "a")];
+            assert_eq!(store.apply(late().into_iter().chain(late())), [] as [&str; 0]);
+            assert_eq!(store.apply([lists(API_SERVER, "a", "restored")]), ["ADDED a restored"]);
+        }
+    }
+}
+
+#[test]
 fn kubelet_decides_while_the_api_server_is_away() {
     let mut store = Store::new();
     store.apply([Update::Connected(API_SERVER), lists(API_SERVER, "a", "1"), lists(KUBELET, "a", "1")]);

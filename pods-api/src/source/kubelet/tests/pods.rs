@@ -69,6 +69,7 @@ fn events_of_stopping_containers_do_not_restore_a_pod() {
     fixture.eventually_has(&[]);
     let changes = fixture.store().changes;
     fixture.kubelet.state().send(EventType::Modified, &pod("a", "Failed"));
+    fixture.kubelet.state().send(EventType::Added, &pod("a", "Failed"));
     fixture.kubelet.state().send(EventType::Added, &static_pod("s", "then"));
     fixture.wait_for_list();
     assert_eq!(fixture.store().changes, changes);
