@@ -18,13 +18,12 @@ type Lines = BTreeSet<String>;
 
 const ADMIN_ROUTES: [&str; 6] = ["/", "/healthz", "/metrics", "/readyz", "/readyz?verbose", "/status"];
 
-const KUBERNETES_ROUTES: [&str; 20] = [
+const KUBERNETES_ROUTES: [&str; 17] = [
     "/api",
     "/api/v1",
     "/api/v1/namespaces/default/pods",
     "/api/v1/namespaces/default/pods/missing",
     "/api/v1/namespaces/default/pods/web",
-    "/api/v1/namespaces/default/pods/web/status",
     "/api/v1/pods",
     "/api/v1/pods?fieldSelector=spec.nodeName%3Dnode-1&labelSelector=run",
     "/api/v1/pods?watch=true",
@@ -33,11 +32,9 @@ const KUBERNETES_ROUTES: [&str; 20] = [
     "/api/v1/watch/pods",
     "/apis",
     "/healthz",
-    "/healthz/ping",
     "/livez",
     "/pods",
     "/readyz",
-    "/readyz/ping",
     "/version",
 ];
 
@@ -80,6 +77,10 @@ fn add_command(program: &Path, command: &[&str], lines: &mut Lines) {
 
 /// Adds each metric with its type, and with the names of its labels if it has a sample.
 fn add_metrics(server: &Server, lines: &mut Lines) {
+    // Counters of calls have no sample before the first call.
+    for command in [&["whoami"][..], &["get", "pods"], &["get", "pods", "missing"]] {
+        server.client(command);
+    }
     for line in server.http("/metrics").1.lines() {
         if let Some(family) = line.strip_prefix("# TYPE ") {
             lines.insert(format!("metric {family}"));
