@@ -185,11 +185,6 @@ impl Server {
     /// Starts another server with the same files and arguments, and does not wait. Each of `changes`, such as
     /// `--flag=value`, replaces that flag.
     pub(crate) fn beside(&self, changes: &[&str]) -> Self {
-        self.beside_with(changes, |_| {})
-    }
-
-    /// Like [`Self::beside`], and lets `prepare` change the command.
-    pub(crate) fn beside_with(&self, changes: &[&str], prepare: impl FnOnce(&mut Command)) -> Self {
         let mut command = command_without_flags(self.command.get_program().to_str().unwrap());
         let flags: Vec<_> = changes.iter().map(|change| change.split_once('=').unwrap().0).collect();
         let mut arguments = self.command.get_args().map(|argument| argument.to_str().unwrap());
@@ -201,7 +196,6 @@ impl Server {
             }
         }
         command.args(changes).envs(self.command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        prepare(&mut command);
         let (file, log) = tempfile::NamedTempFile::new_in(self.directory.path()).unwrap().keep().unwrap();
         let child = ending_with_this_thread(&mut command).stdin(Stdio::null()).stderr(file).spawn().unwrap();
         Self { child: ChildGuard(child), command, directory: self.directory.clone(), log }
@@ -253,7 +247,8 @@ impl Server {
     /// The address of the admin listener since the newest start. `None` until the first one is logged.
     pub(crate) fn admin(&self) -> Option<SocketAddr> {
         let log = self.log();
-        let (_, after) = log.lines().rfind(|line| line.contains(" serving "))?.split_once("admin=")?;
+        let (_, after) =
+            log.lines().rfind(|line| line.contains(" serving version="))?.split_once("admin=")?;
         after.split_whitespace().next()?.parse().ok()
     }
 

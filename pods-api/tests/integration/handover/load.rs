@@ -23,13 +23,16 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Runtime;
-use tokio::time::MissedTickBehavior;
+use tokio::sync::Semaphore;
 
 use crate::harness::eventually;
 use crate::runtime::node::connect;
 
-/// The time between the calls of one client: 200 a second, if the machine is fast enough.
-const INTERVAL: Duration = Duration::from_millis(5);
+/// The time between the calls of one client: 200 a second. In a debug build, two cores manage only a tenth of that.
+const INTERVAL: Duration = Duration::from_millis(if cfg!(debug_assertions) { 50 } else { 5 });
+
+/// How many calls of one client can wait for their answers: those of 0.8 s in an optimized build.
+const OPEN_CALLS: usize = if cfg!(debug_assertions) { 4 } else { 160 };
 
 /// The number of watches of each API.
 const WATCHES: usize = 50;
@@ -100,28 +103,24 @@ impl Load {
         config.proxy_url = None;
 
         for (number, socket) in addresses.grpc.iter().cloned().enumerate() {
-            load.repeat(format!("gRPC socket {number}"), move |record| list_grpc(record, socket.clone()));
+            load.call(&format!("gRPC socket {number}"), move |record| list_grpc(record, socket.clone()));
         }
         let socket = addresses.kubernetes.clone();
-        load.repeat("Kubernetes socket".into(), move |record| {
-            list_http(record, UnixStream::connect(socket.clone()))
-        });
-        load.repeat("plain HTTP".into(), move |record| list_http(record, TcpStream::connect(http)));
-        load.repeat("admin".into(), move |_| async move {
-            get(TcpStream::connect(admin), "/readyz").await.map(drop)
-        });
+        load.call("Kubernetes socket", move |record| list_http(record, UnixStream::connect(socket.clone())));
+        load.call("plain HTTP", move |record| list_http(record, TcpStream::connect(http)));
+        load.call("admin", move |_| async move { get(TcpStream::connect(admin), "/readyz").await.map(drop) });
         let (tls, kept) = (config.clone(), load.runtime.block_on(async { pods(&config) }));
-        load.repeat("TLS".into(), move |record| list(record, pods(&tls)));
-        load.repeat("TLS, keeping its connection".into(), move |record| list(record, kept.clone()));
+        load.call("TLS", move |record| list(record, pods(&tls)));
+        load.repeat("TLS, keeping its connection", 1, move |record| list(record, kept.clone()));
 
         for number in 0..WATCHES {
             let (socket, versions) =
                 (addresses.grpc[number % addresses.grpc.len()].clone(), load.add_watcher());
-            load.repeat("gRPC watches".into(), move |record| {
+            load.repeat("gRPC watches", 1, move |record| {
                 watch_grpc(record, socket.clone(), versions.clone())
             });
             let (pods, versions) = (load.runtime.block_on(async { pods(&config) }), load.add_watcher());
-            load.repeat("informers".into(), move |record| inform(record, pods.clone(), versions.clone()));
+            load.repeat("informers", 1, move |record| inform(record, pods.clone(), versions.clone()));
         }
         load
     }
@@ -131,22 +130,37 @@ impl Load {
         self.watchers.last().unwrap().clone()
     }
 
-    fn repeat<F>(&self, name: String, call: impl Fn(Arc<Record>) -> F + Send + 'static)
+    /// Starts a call every [`INTERVAL`], also if earlier ones have no answer yet.
+    fn call<F>(&self, name: &str, call: impl Fn(Arc<Record>) -> F + Send + 'static)
     where
         F: Future<Output = Outcome<()>> + Send + 'static,
     {
-        let record = self.record.clone();
+        self.repeat(name, OPEN_CALLS, call);
+    }
+
+    fn repeat<F>(&self, name: &str, at_once: usize, call: impl Fn(Arc<Record>) -> F + Send + 'static)
+    where
+        F: Future<Output = Outcome<()>> + Send + 'static,
+    {
+        let (record, name) = (self.record.clone(), name.to_owned());
         record.calls.lock().unwrap().insert(name.clone(), 0);
         self.runtime.spawn(async move {
-            let mut interval = tokio::time::interval(INTERVAL);
-            interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let (mut interval, open) = (tokio::time::interval(INTERVAL), Arc::new(Semaphore::new(at_once)));
             loop {
-                interval.tick().await;
-                let next = call(record.clone());
-                match next.await {
-                    Ok(()) => *record.calls.lock().unwrap().get_mut(&name).unwrap() += 1,
-                    Err(error) => record.failures.lock().unwrap().push(format!("{name}: {error:?}")),
+                if open.available_permits() == 0 {
+                    drop(open.acquire().await);
+                    interval.reset();
                 }
+                interval.tick().await;
+                let permit = open.clone().acquire_owned().await;
+                let (next, record, name) = (call(record.clone()), record.clone(), name.clone());
+                tokio::spawn(async move {
+                    match next.await {
+                        Ok(()) => *record.calls.lock().unwrap().get_mut(&name).unwrap() += 1,
+                        Err(error) => record.failures.lock().unwrap().push(format!("{name}: {error:?}")),
+                    }
+                    drop(permit);
+                });
             }
         });
     }
@@ -170,9 +184,12 @@ impl Load {
         });
     }
 
-    /// Prints how many calls have succeeded. Those of watchers are the watches that have ended.
+    /// Prints how many calls have succeeded each second. Those of watchers are the watches that have ended.
     pub(crate) fn report(&self) {
-        eprintln!("calls in {:.1?}: {:?}", self.started.elapsed(), self.record.calls.lock().unwrap());
+        let seconds = self.started.elapsed().as_secs_f64();
+        for (name, calls) in &*self.record.calls.lock().unwrap() {
+            eprintln!("{name}: {calls} calls in {seconds:.1} s, {:.0} a second", *calls as f64 / seconds);
+        }
     }
 }
 
