@@ -70,7 +70,7 @@ impl RevisionMark {
             Ok(()) => (self.mark, self.has_failed) = (mark, false),
             Err(error) if !self.has_failed => {
                 self.has_failed = true;
-                tracing::warn!(directory = %directory.display(), %error, "cannot save the revision, so clients could miss changes if the clock is set back and the server restarts; make the directory writable, or set --state-dir");
+                tracing::warn!(directory = %directory.display(), %error, "cannot save the revision, so clients could miss changes if the clock is set back and the server restarts; free space, make the directory writable, or set --state-dir");
             }
             Err(_) => {}
         }

@@ -155,7 +155,7 @@ impl Saver {
             Err(error) => {
                 let problem = error.to_string();
                 if report.problem.as_ref() != Some(&problem) {
-                    tracing::warn!(directory = %self.directory.display(), %error, "cannot save the pods, so a restart without the API server would not have them; make the directory writable, or set --state-dir");
+                    tracing::warn!(directory = %self.directory.display(), %error, "cannot save the pods, so a restart without the API server would not have them; free space, make the directory writable, or set --state-dir");
                 }
                 report.problem = Some(problem);
                 RETRY_DELAY
