@@ -21,7 +21,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 
 {{- /* Not empty if a new server starts beside the old one. */}}
 {{- define "pods-api.hasSurge" -}}
-{{- if or .Values.surge.enabled (.Values.agents).enabled }}true{{ end }}
+{{- if or (.Values.surge).enabled (.Values.agents).enabled }}true{{ end }}
 {{- end }}
 
 {{- /* With a surge, the DaemonSet upgrades as many nodes at a time as it would without. */}}
