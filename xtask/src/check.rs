@@ -7,7 +7,11 @@ use clap::Args;
 
 use crate::package::ARM64_TARGET;
 use crate::setup::{self, Purpose};
-use crate::shell::{cargo, exit_code, status};
+use crate::shell::{cargo, exit_code, in_root, read_output, root, status};
+
+/// Files that are older than their check, and do not pass it.
+const UNCHECKED_SCRIPTS: [&str; 2] = ["xtask/src/vm/node/main.sh", "xtask/testnode/src/janitor.sh"];
+const UNCHECKED_PYTHON: &str = "pods-api/tests/clients/python/client.py";
 
 /// The arguments of `cargo xtask check`.
 #[derive(Args)]
@@ -27,6 +31,13 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         status(cargo().args(["fmt", "--manifest-path", "pods-api-ebpf/Cargo.toml", "--check"]))?,
         status(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?,
         status(&mut clippy_for_arm64())?,
+        status(in_root("shellcheck").arg("--shell=sh").args(scripts()?))?,
+        status(in_root("ruff").args(["check", "--no-cache", "--extend-exclude", UNCHECKED_PYTHON]))?,
+        status(
+            in_root("go")
+                .args(["vet", "./..."])
+                .current_dir(root().join("pods-api/tests/clients/kubernetes")),
+        )?,
     ];
     if !arguments.lints {
         // Not `advisories`, which needs a git repository (see .cargo/deny.toml).
@@ -35,6 +46,11 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     }
     let failed = stages.iter().find(|status| !status.success());
     Ok(failed.map_or(ExitCode::SUCCESS, |status| exit_code(*status)))
+}
+
+fn scripts() -> Result<Vec<String>> {
+    let scripts = read_output(in_root("git").args(["ls-files", "*.sh"]))?;
+    Ok(scripts.lines().filter(|script| !UNCHECKED_SCRIPTS.contains(script)).map(str::to_owned).collect())
 }
 
 /// Checks that the server compiles for arm64. A check links nothing, so it needs no C compiler for arm64: `true`

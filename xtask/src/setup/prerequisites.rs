@@ -48,7 +48,14 @@ impl Prerequisite {
 pub(super) const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         description: "Python 3 with venv, for the Python client tests and for tools",
-        purposes: &[Purpose::Test, Purpose::QuickTest, Purpose::Cluster, Purpose::Node],
+        purposes: &[
+            Purpose::Test,
+            Purpose::QuickTest,
+            Purpose::Cluster,
+            Purpose::Node,
+            Purpose::Lints,
+            Purpose::Check,
+        ],
         is_present: || succeeds(Command::new("python3").args(["-c", "import venv, ensurepip"])),
         seconds: 10,
         installation: Installation::Debian(&["python3", "python3-venv"]),
@@ -88,6 +95,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         is_present: || succeeds(Command::new("/usr/bin/ruby").args(["-e", "gem 'kubeclient'"])),
         seconds: 15,
         installation: Installation::Debian(&["ruby", "ruby-kubeclient"]),
+    },
+    Prerequisite {
+        description: "systemd, for the tests of restarts",
+        purposes: &[Purpose::Test],
+        is_present: || Path::new("/lib/systemd/systemd").exists(),
+        seconds: 10,
+        installation: Installation::Debian(&["systemd"]),
     },
     Prerequisite {
         description: "protoc, valgrind and bpftool, for the tests",
@@ -233,6 +247,20 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Tool(&tools::NEXTEST),
     },
     Prerequisite {
+        description: "shellcheck",
+        purposes: &[Purpose::Lints, Purpose::Check],
+        is_present: || has_program("shellcheck"),
+        seconds: 5,
+        installation: Installation::Debian(&["shellcheck"]),
+    },
+    Prerequisite {
+        description: "ruff, which checks Python",
+        purposes: &[Purpose::Lints, Purpose::Check],
+        is_present: || has_program("ruff"),
+        seconds: 5,
+        installation: Installation::Tool(&tools::RUFF),
+    },
+    Prerequisite {
         description: "cargo-deny, which checks the dependencies",
         purposes: &[Purpose::Check],
         is_present: || has_program("cargo-deny"),
@@ -262,7 +290,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "Go 1.26 or later, for the Go client tests and to build Kubernetes",
-        purposes: &[Purpose::Test, Purpose::Cluster, Purpose::Node],
+        purposes: &[Purpose::Test, Purpose::Cluster, Purpose::Node, Purpose::Lints, Purpose::Check],
         is_present: has_go,
         seconds: 25,
         installation: Installation::Tool(&tools::GO),

@@ -5,6 +5,6 @@
 # again over it, and start systemd from there.
 mount -t proc proc /proc
 mount --rbind / /mnt
-cd /mnt
+cd /mnt || exit
 mount --move . /
 exec chroot . /lib/systemd/systemd
