@@ -3,8 +3,8 @@
 //! A module imports only those below it in this list:
 //!
 //! 1. `commands`: the command line.
-//! 2. `compare`, `density`, `detect`, `kernel`, `cluster`, `fleet`, `neighbour`, `resume`: the experiments. `setup` is
-//!    their common input.
+//! 2. `compare`, `density`, `detect`, `kernel`, `cluster`, `fleet`, `neighbour`, `resume`: the experiments. `soak`: a
+//!    long test with faults. `setup` is their common input.
 //! 3. `launch`: starts pods-api and the comparison servers.
 //! 4. `servers`: the comparison servers.
 //! 5. `load`: loads a server over sockets, and changes its pods.
@@ -33,6 +33,7 @@ mod report;
 mod resume;
 mod servers;
 mod setup;
+mod soak;
 
 use std::process::ExitCode;
 

@@ -235,11 +235,10 @@ fn results_with_a_quota_are_stored_separately() {
     assert!(is_throttled(quota) && !is_throttled(compare));
 }
 
-/// Runs an experiment on a Kubernetes node, and returns its results. `None` if this machine cannot run a node.
+/// Runs a command that needs a Kubernetes node, and returns its output. `None` if this machine cannot run a node.
 #[allow(clippy::print_stderr, reason = "a skipped test says why")]
-fn run_on_kubernetes_node(experiment: &str, arguments: &[&str]) -> Option<Value> {
-    let common = [experiment, "--json", "--rounds=1", "--ours", &pods_api()];
-    let output = bench(&[&common[..], arguments].concat());
+fn bench_on_kubernetes_node(arguments: &[&str]) -> Option<String> {
+    let output = bench(&[arguments, &["--ours", &pods_api()]].concat());
     let error = String::from_utf8_lossy(&output.stderr);
     let obstacles = ["needs root", "setup --for cluster", "pods run on this machine already"];
     if obstacles.iter().any(|obstacle| error.contains(obstacle)) {
@@ -247,8 +246,28 @@ fn run_on_kubernetes_node(experiment: &str, arguments: &[&str]) -> Option<Value>
         eprintln!("skipped: {error}");
         return None;
     }
-    let mut run: Value = serde_json::from_str(&stdout(&output)).unwrap();
+    Some(stdout(&output))
+}
+
+/// Runs an experiment on a Kubernetes node, and returns its results.
+fn run_on_kubernetes_node(experiment: &str, arguments: &[&str]) -> Option<Value> {
+    let printed = bench_on_kubernetes_node(&[&[experiment, "--json", "--rounds=1"], arguments].concat())?;
+    let mut run: Value = serde_json::from_str(&printed).unwrap();
     Some(run["experiments"][0].take())
+}
+
+#[test]
+fn soak_on_a_kubernetes_node_finds_no_wrong_pod() {
+    // The logs stay, for a look at a failure.
+    let results = Path::new(env!("CARGO_TARGET_TMPDIR")).join("soak");
+    let soak = ["soak", "--minutes=2", "--seed=1", "--results", results.to_str().unwrap()];
+    let Some(printed) = bench_on_kubernetes_node(&soak) else { return };
+    for text in [" 0 findings", "resident memory", "entries in the map of cgroups"] {
+        assert!(printed.contains(text), "{printed}");
+    }
+    assert!(!printed.contains(": 0 faults"), "{printed}");
+    let plot = std::fs::read_to_string(results.join("seed-1/soak.svg")).unwrap();
+    assert_eq!(plot.matches("<polyline").count(), 4);
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod release;
 mod run;
 mod setup;
 mod shell;
+mod soak;
 mod test;
 mod tools;
 mod upgrade;
@@ -47,6 +48,8 @@ enum Command {
     Test(test::Arguments),
     /// Tests upgrades from the release, and rollbacks to it. Builds the release first.
     Upgrade,
+    /// Checks on a real node with random faults that no client has a wrong pod, and that the server does not grow.
+    Soak(soak::Arguments),
     /// Checks formatting, lints and dependencies.
     Check(check::Arguments),
     /// Runs the tests of the eBPF programs on other kernels, in virtual machines.
@@ -68,6 +71,7 @@ fn main() -> ExitCode {
         Command::Cluster(arguments) => cluster::execute(&arguments),
         Command::Test(arguments) => test::execute(&arguments),
         Command::Upgrade => upgrade::execute(),
+        Command::Soak(arguments) => soak::execute(&arguments),
         Command::Check(arguments) => check::execute(&arguments),
         Command::Vm(arguments) => vm::execute(&arguments),
         Command::Fuzz(arguments) => fuzz::execute(&arguments),

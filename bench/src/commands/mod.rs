@@ -19,6 +19,7 @@ use crate::launch;
 use crate::neighbour::{neighbour, run_greedy_caller};
 use crate::resume::resume;
 use crate::servers::{self, ServeOptions};
+use crate::soak::{SoakOptions, soak};
 use experiment::ExperimentCommand;
 
 /// Measures servers of the Kubelet Pods API: loads a running server, or compares servers in experiments.
@@ -59,6 +60,8 @@ enum Command {
     Neighbour(ExperimentCommand<()>),
     /// Experiment: measure the cost of resuming all watches after their connections were lost.
     Resume(ExperimentCommand<()>),
+    /// Check that clients keep the right pods while a node has faults, and that pods-api does not grow. Needs root.
+    Soak(SoakOptions),
     /// Show stored results, and compare them with budgets and with older results.
     Report(report::ReportOptions),
     /// Run a comparison server.
@@ -86,6 +89,7 @@ pub(crate) fn run(line: CommandLine) -> anyhow::Result<ExitCode> {
         Command::Moved(command) => command.execute(moved)?,
         Command::Neighbour(command) => command.execute(|(), setup| neighbour(setup))?,
         Command::Resume(command) => command.execute(|(), setup| resume(setup))?,
+        Command::Soak(options) => soak(&options)?,
         Command::Report(options) => return report::report(&options),
         Command::Serve(options) => servers::run(&options)?,
         Command::Greedy { socket } => run_greedy_caller(&socket)?,

@@ -13,8 +13,8 @@ use memchr::memmem;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use super::connection::{ClientKind, TlsEndpoint};
 use super::control_plane::FleetNode;
+use crate::load::{ClientKind, TlsEndpoint};
 
 /// The text that a changed pod contains once, in JSON and in protobuf.
 pub(super) const CHANGE_MARK: &str = "changed by the bench";

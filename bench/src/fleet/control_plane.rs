@@ -4,7 +4,7 @@
 //! their requests would add to the load.
 
 use std::fs::File;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd as _;
 
 use anyhow::Context as _;
@@ -14,11 +14,10 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::connection::{ApiConnection, ClientKind, TlsEndpoint};
+use crate::load::{API_SERVER, ApiConnection, ClientKind, TlsEndpoint};
 use crate::setup::ExperimentSetup;
 
 const OBJECTS: &str = include_str!("objects.yaml");
-const API_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)), 443);
 /// The pods of a node that belong to pods-api and the agents.
 pub(super) const DAEMON_PODS: u16 = 4;
 /// The nodes that are created at the same time.

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 
 use tempfile::TempDir;
 
-use super::connection::TlsEndpoint;
 use super::control_plane::{ControlPlane, DAEMON_PODS, FleetNode};
 use crate::launch::{self, RunningServer};
+use crate::load::TlsEndpoint;
 use crate::measure::ServerCgroups;
 use crate::report::PODS_API;
 use crate::setup::ExperimentSetup;

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::stop_child;
 
-use super::connection::{ClientKind, TlsEndpoint};
 use super::control_plane::{ControlPlane, DAEMON_PODS, FleetNode};
 use super::node_server::NodeServer;
 use crate::launch;
+use crate::load::{ClientKind, TlsEndpoint};
 use crate::measure::{Latency, Spread, Usage};
 use crate::report::{Experiment, Figures, PODS_API, Unit};
 use crate::setup::ExperimentSetup;

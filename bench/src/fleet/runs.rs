@@ -7,10 +7,10 @@ use anyhow::ensure;
 use serde_json::json;
 
 use super::agents::{Agents, CHANGE_MARK};
-use super::connection::{ApiConnection, ClientKind};
 use super::control_plane::{ControlPlane, DAEMON_PODS};
 use super::figures::{self, ApiServerLoad, FleetRound};
 use super::node_server::NodeServer;
+use crate::load::{ApiConnection, ClientKind};
 use crate::measure::{Usage, written_bytes};
 use crate::report::Experiment;
 use crate::setup::ExperimentSetup;

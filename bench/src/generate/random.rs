@@ -7,6 +7,11 @@ impl Random {
         Self(seed)
     }
 
+    /// A number from 0 to `end`, without `end`.
+    pub(crate) fn below(&mut self, end: usize) -> usize {
+        ((1.0 - self.unit()) * end as f64) as usize
+    }
+
     /// A number above 0 and up to 1.
     pub(crate) fn unit(&mut self) -> f64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -4,6 +4,7 @@
 //! client was, so that its limit is not mistaken for the server's.
 
 mod after_event;
+mod api_connection;
 mod arrivals;
 mod channels;
 mod connect;
@@ -21,6 +22,7 @@ mod watchers;
 mod tests;
 
 pub(crate) use after_event::list_after_event;
+pub(crate) use api_connection::{API_SERVER, ApiConnection, ClientKind, TlsEndpoint};
 pub(crate) use channels::Channels;
 pub(crate) use connect::connect;
 pub(crate) use event_watch::EventWatch;

@@ -1,6 +1,6 @@
-//! Requests with a token to a server of the Kubernetes API, over TLS.
+//! Requests to a server of the Kubernetes API: with a token over TLS, or on a UNIX socket.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,13 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+
+/// The API server in the network of a test node.
+pub(crate) const API_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)), 443);
 
 const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf,application/json";
@@ -27,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The API server, or the pods-api of a node.
 #[derive(Clone)]
-pub(super) struct TlsEndpoint {
+pub(crate) struct TlsEndpoint {
     address: SocketAddr,
     /// The file with the certificates that clients trust.
     authority: PathBuf,
@@ -36,7 +39,7 @@ pub(super) struct TlsEndpoint {
 
 /// The protocols that a client prefers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ClientKind {
+pub(crate) enum ClientKind {
     /// HTTP/1.1 and JSON, as the libraries of Ruby and Rust.
     Json,
     /// HTTP/2 and protobuf, as client-go.
@@ -44,11 +47,11 @@ pub(super) enum ClientKind {
 }
 
 /// An open connection of one caller.
-pub(super) struct ApiConnection {
+pub(crate) struct ApiConnection {
     sender: RequestSender,
-    address: SocketAddr,
+    host: String,
     accept: &'static str,
-    authorization: String,
+    authorization: Option<String>,
 }
 
 enum RequestSender {
@@ -57,7 +60,7 @@ enum RequestSender {
 }
 
 impl TlsEndpoint {
-    pub(super) fn new(address: SocketAddr, authority: PathBuf) -> anyhow::Result<Self> {
+    pub(crate) fn new(address: SocketAddr, authority: PathBuf) -> anyhow::Result<Self> {
         let reading = || format!("reading {}", authority.display());
         let mut roots = RootCertStore::empty();
         for certificate in CertificateDer::pem_file_iter(&authority).with_context(reading)? {
@@ -74,7 +77,7 @@ impl TlsEndpoint {
         Ok(Self { address, authority, config })
     }
 
-    pub(super) async fn connect(&self, kind: ClientKind, token: &str) -> anyhow::Result<ApiConnection> {
+    pub(crate) async fn connect(&self, kind: ClientKind, token: &str) -> anyhow::Result<ApiConnection> {
         let Self { address, .. } = *self;
         let mut config = self.config.clone();
         config.alpn_protocols.extend((kind == ClientKind::Go).then(|| b"h2".to_vec()));
@@ -93,11 +96,16 @@ impl TlsEndpoint {
             RequestSender::Http1(sender)
         };
         let accept = if kind == ClientKind::Go { PROTOBUF } else { JSON };
-        Ok(ApiConnection { sender, address, accept, authorization: format!("Bearer {token}") })
+        Ok(ApiConnection {
+            sender,
+            host: address.to_string(),
+            accept,
+            authorization: Some(format!("Bearer {token}")),
+        })
     }
 
     /// Writes a kubeconfig for another program.
-    pub(super) fn write_kubeconfig(&self, path: &Path, token: &str) -> anyhow::Result<()> {
+    pub(crate) fn write_kubeconfig(&self, path: &Path, token: &str) -> anyhow::Result<()> {
         let cluster =
             json!({"server": format!("https://{}", self.address), "certificate-authority": self.authority});
         let config = json!({
@@ -111,24 +119,40 @@ impl TlsEndpoint {
 }
 
 impl ApiConnection {
-    pub(super) async fn get(&mut self, path: &str) -> anyhow::Result<Bytes> {
+    /// Connects to the socket of a pods-api, like a client of [`ClientKind::Json`].
+    pub(crate) async fn at_socket(path: &Path) -> anyhow::Result<Self> {
+        let (sender, connection) = http1::handshake(TokioIo::new(UnixStream::connect(path).await?)).await?;
+        tokio::spawn(connection);
+        Ok(Self {
+            sender: RequestSender::Http1(sender),
+            host: "localhost".into(),
+            accept: JSON,
+            authorization: None,
+        })
+    }
+
+    pub(crate) async fn get(&mut self, path: &str) -> anyhow::Result<Bytes> {
         read(self.stream(path).await?).await
     }
 
     /// Sends a GET, and returns the body unread.
-    pub(super) async fn stream(&mut self, path: &str) -> anyhow::Result<Incoming> {
+    pub(crate) async fn stream(&mut self, path: &str) -> anyhow::Result<Incoming> {
         self.send(Method::GET, path, None).await
     }
 
     /// Creates an object, and returns the answer. Needs [`ClientKind::Json`].
-    pub(super) async fn create(&mut self, path: &str, object: &Value) -> anyhow::Result<Value> {
+    pub(crate) async fn create(&mut self, path: &str, object: &Value) -> anyhow::Result<Value> {
         let answer = read(self.send(Method::POST, path, Some((JSON, object))).await?).await?;
         Ok(serde_json::from_slice(&answer)?)
     }
 
-    pub(super) async fn patch(&mut self, path: &str, patch: &Value) -> anyhow::Result<()> {
+    pub(crate) async fn patch(&mut self, path: &str, patch: &Value) -> anyhow::Result<()> {
         let content = Some(("application/strategic-merge-patch+json", patch));
         read(self.send(Method::PATCH, path, content).await?).await.map(drop)
+    }
+
+    pub(crate) async fn delete(&mut self, path: &str) -> anyhow::Result<()> {
+        read(self.send(Method::DELETE, path, None).await?).await.map(drop)
     }
 
     /// Sends a request, with a content type and its content. Fails unless the server reports success.
@@ -138,10 +162,11 @@ impl ApiConnection {
         path: &str,
         content: Option<(&str, &Value)>,
     ) -> anyhow::Result<Incoming> {
-        let address = self.address;
-        let mut request = Request::builder().method(&method);
-        request =
-            request.header(header::ACCEPT, self.accept).header(header::AUTHORIZATION, &self.authorization);
+        let host = &self.host;
+        let mut request = Request::builder().method(&method).header(header::ACCEPT, self.accept);
+        if let Some(authorization) = &self.authorization {
+            request = request.header(header::AUTHORIZATION, authorization);
+        }
         let mut body = Full::default();
         if let Some((content_type, content)) = content {
             request = request.header(header::CONTENT_TYPE, content_type);
@@ -151,15 +176,15 @@ impl ApiConnection {
             anyhow::Ok(match &mut self.sender {
                 RequestSender::Http1(sender) => {
                     sender.ready().await?;
-                    let request = request.uri(path).header(header::HOST, address.to_string());
+                    let request = request.uri(path).header(header::HOST, host);
                     sender.send_request(request.body(body)?).await?
                 }
                 RequestSender::Http2(sender) => {
-                    sender.send_request(request.uri(format!("https://{address}{path}")).body(body)?).await?
+                    sender.send_request(request.uri(format!("https://{host}{path}")).body(body)?).await?
                 }
             })
         };
-        let sending = || format!("{method} https://{address}{path}");
+        let sending = || format!("{method} https://{host}{path}");
         let response = tokio::time::timeout(TIMEOUT, exchange).await.with_context(sending)?;
         let (head, body) = response.with_context(sending)?.into_parts();
         if !head.status.is_success() {

@@ -1,0 +1,201 @@
+//! The clients of a soak. Each keeps the pods that its watch has shown, and opens a new watch after any error.
+//!
+//! Also during faults, no client may see a revision go back, or lose a pod that is never deleted.
+
+mod grpc;
+mod informer;
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use pods_api_testnode::TestNode;
+use tokio::runtime::Runtime;
+use tokio::time::sleep;
+
+use super::churn::LASTING;
+use super::pods::{PodState, PodStates, first_difference};
+use super::server::{SoakServer, TLS_ADDRESS};
+use crate::load::TlsEndpoint;
+use grpc::GrpcWatch;
+use informer::Informer;
+
+const RETRY: Duration = Duration::from_millis(200);
+/// How long a slow client takes for each event.
+const SLOWNESS: Duration = Duration::from_millis(500);
+
+/// All clients. They end with the runtime.
+pub(super) struct Clients {
+    clients: Vec<Arc<Client>>,
+    shared: Arc<SharedRecord>,
+}
+
+#[derive(Default)]
+struct SharedRecord {
+    /// Set by the main thread. Slow clients catch up for each quiet moment.
+    may_be_slow: AtomicBool,
+    events: AtomicU64,
+    /// The clients add to it, and the main thread reads it at the end.
+    findings: Mutex<BTreeSet<String>>,
+}
+
+struct Client {
+    name: String,
+    is_slow: bool,
+    shared: Arc<SharedRecord>,
+    /// The client's task writes it, and the main thread reads it.
+    view: Mutex<ClientView>,
+}
+
+#[derive(Default)]
+struct ClientView {
+    pods: PodStates,
+    /// The newest revision that the client has seen.
+    revision: u64,
+    /// Why the client does not follow the server now.
+    problem: Option<String>,
+    /// The pods that have left after they had a container, since the client last got all pods.
+    ended: HashSet<String>,
+}
+
+/// How a client follows the pods.
+enum Protocol {
+    Grpc(GrpcWatch),
+    Kubernetes(Informer),
+}
+
+impl Clients {
+    /// Starts a fast and a slow client of each kind.
+    pub(super) fn start(
+        node: &TestNode,
+        runtime: &Runtime,
+        server: &SoakServer,
+        agent_token: String,
+    ) -> anyhow::Result<Self> {
+        let (shared, mut clients) = (Arc::<SharedRecord>::default(), Vec::new());
+        let grpc =
+            |metadata| Protocol::Grpc(GrpcWatch::new(node.path("/run/pods-api/pods-api.sock"), metadata));
+        let agent = Informer::Agent(
+            Box::new(TlsEndpoint::new(TLS_ADDRESS.parse()?, server.authority())?),
+            agent_token,
+        );
+        for (speed, is_slow) in [("fast", false), ("slow", true)] {
+            for (kind, protocol) in [
+                ("gRPC watch", grpc(None)),
+                ("gRPC watch that resumes", grpc(Some((grpc::RESUME, "0")))),
+                ("gRPC watch that coalesces", grpc(Some(("x-pods-api-slow", "coalesce")))),
+                (
+                    "informer",
+                    Protocol::Kubernetes(Informer::OnSocket(node.path("/run/pods-api/kubernetes.sock"))),
+                ),
+                ("moved agent", Protocol::Kubernetes(agent.clone())),
+            ] {
+                let view = Mutex::new(ClientView {
+                    problem: Some("it has not started".into()),
+                    ..ClientView::default()
+                });
+                let name = format!("the {speed} {kind}");
+                let client = Arc::new(Client { name, is_slow, shared: shared.clone(), view });
+                clients.push(client.clone());
+                runtime.spawn(async move { client.run(protocol).await });
+            }
+        }
+        Ok(Self { clients, shared })
+    }
+
+    pub(super) fn set_slow(&self, may_be_slow: bool) {
+        self.shared.may_be_slow.store(may_be_slow, Ordering::Relaxed);
+    }
+
+    /// Describes the first client that has other pods than these, or no watch.
+    pub(super) fn difference(&self, expected: &PodStates) -> Option<String> {
+        self.clients.iter().find_map(|client| {
+            let view = lock(&client.view);
+            let problem = view.problem.as_ref().map(|problem| format!("has no watch: {problem}"));
+            let problem = problem.or_else(|| first_difference(expected, &view.pods))?;
+            Some(format!("{} {problem}", client.name))
+        })
+    }
+
+    pub(super) fn events(&self) -> u64 {
+        self.shared.events.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn findings(&self) -> Vec<String> {
+        lock(&self.shared.findings).iter().cloned().collect()
+    }
+}
+
+impl Client {
+    async fn run(&self, mut protocol: Protocol) {
+        loop {
+            let Err(error) = match &mut protocol {
+                Protocol::Grpc(watch) => watch.follow(self).await,
+                Protocol::Kubernetes(informer) => informer.follow(self).await,
+            };
+            lock(&self.view).problem = Some(format!("{error:#}"));
+            sleep(RETRY).await;
+        }
+    }
+
+    /// Counts an event, and takes its time for it.
+    async fn work(&self) {
+        self.shared.events.fetch_add(1, Ordering::Relaxed);
+        if self.is_slow && self.shared.may_be_slow.load(Ordering::Relaxed) {
+            sleep(SLOWNESS).await;
+        }
+    }
+
+    /// Replaces all pods.
+    fn set_pods(&self, pods: PodStates) {
+        let mut view = lock(&self.view);
+        for lost in view.pods.values().filter(|pod| !pods.contains_key(&pod.uid)) {
+            self.check_deletion(lost);
+        }
+        *view = ClientView { pods, revision: view.revision, ..ClientView::default() };
+    }
+
+    /// Continues with the pods that the client has.
+    fn resume(&self) {
+        lock(&self.view).problem = None;
+    }
+
+    /// Adds or changes a pod. Returns whether it had ended before.
+    fn put(&self, pod: PodState) -> bool {
+        let mut view = lock(&self.view);
+        let had_ended = view.ended.contains(&pod.uid);
+        view.pods.insert(pod.uid.clone(), pod);
+        had_ended
+    }
+
+    fn remove(&self, uid: &str) {
+        let mut view = lock(&self.view);
+        let Some(pod) = view.pods.remove(uid) else { return };
+        self.check_deletion(&pod);
+        if pod.has_container() && !pod.is_static {
+            view.ended.insert(pod.uid);
+        }
+    }
+
+    fn check_deletion(&self, pod: &PodState) {
+        if LASTING.contains(&&*pod.name) {
+            self.report(&format!("lost the pod {}, which was never deleted", pod.name));
+        }
+    }
+
+    fn see_revision(&self, revision: u64) {
+        let before = std::mem::replace(&mut lock(&self.view).revision, revision);
+        if revision < before {
+            self.report(&format!("got the revision {revision} after {before}"));
+        }
+    }
+
+    fn report(&self, finding: &str) {
+        lock(&self.shared.findings).insert(format!("{:.0}: {} {finding}", jiff::Timestamp::now(), self.name));
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

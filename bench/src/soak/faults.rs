@@ -1,0 +1,146 @@
+//! The faults of a soak, and the choice of the next ones.
+
+use std::fmt;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use pods_api_testnode::{Component, TestNode};
+use rustix::process::{Signal, kill_process};
+
+use super::server::SoakServer;
+use crate::generate::Random;
+
+/// Faults begin in this order, and end in the opposite one. The kubelet does not start without the runtime.
+const COMPONENTS: [Component; 3] = [Component::ApiServer, Component::Kubelet, Component::Containerd];
+const OF_SERVER: [Fault; 3] = [Fault::Handover, Fault::KilledInSave, Fault::Killed];
+
+/// Something that goes wrong on a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// pods-api is killed while it writes its pods, and started again.
+    KilledInSave,
+    /// The file system of the state directory has no space.
+    FullDisk,
+    Stopped(Component),
+    Frozen(Component),
+    /// It is killed, and started again at once.
+    Restarted(Component),
+    /// pods-api is killed, and started again.
+    Killed,
+    Handover,
+}
+
+/// Chooses faults. Each comes once before any comes again.
+pub(super) struct FaultPlan {
+    random: Random,
+    of_node: Vec<Fault>,
+    of_server: Vec<Fault>,
+}
+
+impl Fault {
+    pub(super) fn begin(self, node: &mut TestNode, server: &mut SoakServer) -> anyhow::Result<()> {
+        match self {
+            Self::KilledInSave => server.kill_in_save(node),
+            Self::FullDisk => server.fill_disk(),
+            Self::Stopped(component) => {
+                node.stop_component(component);
+                Ok(())
+            }
+            Self::Frozen(component) => signal(node, component, Signal::STOP),
+            Self::Restarted(component) => {
+                node.kill_component(component);
+                Ok(node.start_component(component)?)
+            }
+            Self::Killed => server.kill(node),
+            Self::Handover => server.start_beside(node),
+        }
+    }
+
+    pub(super) fn end(self, node: &mut TestNode, server: &SoakServer) -> anyhow::Result<()> {
+        match self {
+            Self::FullDisk => server.free_disk(),
+            Self::Stopped(component) => Ok(node.start_component(component)?),
+            Self::Frozen(component) => signal(node, component, Signal::CONT),
+            Self::KilledInSave | Self::Restarted(_) | Self::Killed | Self::Handover => Ok(()),
+        }
+    }
+
+    /// The place among the faults of a round. Two with the same place do not go together.
+    fn place(self) -> usize {
+        match self {
+            // A save needs changes, and space.
+            Self::KilledInSave => 0,
+            Self::FullDisk => 1,
+            Self::Stopped(component) | Self::Frozen(component) | Self::Restarted(component) => {
+                2 + COMPONENTS.iter().take_while(|other| **other != component).count()
+            }
+            Self::Killed | Self::Handover => 2 + COMPONENTS.len(),
+        }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::KilledInSave => write!(formatter, "pods-api killed in a save"),
+            Self::FullDisk => write!(formatter, "full disk"),
+            Self::Stopped(component) => write!(formatter, "{component} stopped"),
+            Self::Frozen(component) => write!(formatter, "{component} frozen"),
+            Self::Restarted(component) => write!(formatter, "{component} restarted"),
+            Self::Killed => write!(formatter, "pods-api killed"),
+            Self::Handover => write!(formatter, "handover"),
+        }
+    }
+}
+
+impl FaultPlan {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { random: Random::new(seed), of_node: Vec::new(), of_server: Vec::new() }
+    }
+
+    /// Returns the faults of the next round in their order, and how long they last.
+    pub(super) fn next_round(&mut self, may_replace_server: bool) -> (Vec<Fault>, Duration) {
+        if self.of_node.is_empty() {
+            let kinds = [Fault::Stopped, Fault::Frozen, Fault::Restarted];
+            self.of_node.extend(kinds.iter().flat_map(|kind| COMPONENTS.map(kind)).chain([Fault::FullDisk]));
+        }
+        if self.of_server.is_empty() {
+            self.of_server.extend(OF_SERVER);
+        }
+        let mut faults = vec![self.of_node.swap_remove(self.random.below(self.of_node.len()))];
+        let second = self.random.below(self.of_node.len().max(1));
+        if self.of_node.get(second).is_some_and(|fault| fault.place() != faults[0].place()) {
+            faults.push(self.of_node.swap_remove(second));
+        }
+        if may_replace_server {
+            faults.push(self.of_server.swap_remove(self.random.below(self.of_server.len())));
+        }
+        faults.sort_by_key(|fault| fault.place());
+        (faults, Duration::from_secs_f64(2.0 + 6.0 * self.random.unit()))
+    }
+}
+
+fn signal(node: &TestNode, component: Component, signal: Signal) -> anyhow::Result<()> {
+    Ok(kill_process(node.pid(component).with_context(|| format!("{component} does not run"))?, signal)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn ten_rounds_have_every_fault_and_no_two_of_a_component() {
+        for seed in 0..100 {
+            let (mut plan, mut seen) = (FaultPlan::new(seed), BTreeSet::new());
+            for _ in 0..10 {
+                let (faults, _) = plan.next_round(true);
+                assert!(faults.is_sorted_by(|first, second| first.place() < second.place()), "{faults:?}");
+                seen.extend(faults.iter().map(Fault::to_string));
+            }
+            assert_eq!(seen.len(), 13);
+            assert!(plan.next_round(false).0.iter().all(|fault| !OF_SERVER.contains(fault)));
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! The soak: pods-api on a real node, with changing pods, many clients and random faults.
+//!
+//! It runs in rounds. In each, pods change while up to three faults last. Then the faults end and the changes pause.
+//! At this *quiet moment*, every client must have the pods of the API server.
+//!
+//! The main thread causes the faults. It enters the node's network, and so do the threads of the clients.
+
+mod churn;
+mod clients;
+mod faults;
+mod gauges;
+mod pods;
+mod server;
+mod summary;
+
+use std::fs::{self, File};
+use std::os::fd::AsFd as _;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use pods_api_testnode::{Component, TestNode};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use tokio::runtime::Runtime;
+
+use crate::report::text::{print, progress, progress_done};
+use crate::setup::ExperimentSetup;
+use churn::Churn;
+use clients::Clients;
+use faults::{Fault, FaultPlan};
+use gauges::Gauges;
+use server::SoakServer;
+use summary::{QuietMoment, SoakSummary};
+
+/// From this duration on, one server runs for the whole second half, and must not grow in it.
+const LONG: Duration = Duration::from_mins(20);
+/// The part of a long soak in which servers are replaced. The last one fills its history of changes before the middle.
+const WITH_NEW_SERVERS: f64 = 0.4;
+/// How long the clients and the API server may differ after a round. The kubelet can take two minutes to connect again.
+const QUIET_TIMEOUT: Duration = Duration::from_secs(240);
+/// After this time, a moment also counts as quiet if a pod still starts or stops.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(45);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
+const POLL: Duration = Duration::from_millis(500);
+
+/// Options of `soak`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct SoakOptions {
+    /// The pods-api program.
+    #[arg(long, value_name = "PROGRAM")]
+    ours: PathBuf,
+    /// For how long new faults begin.
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=10_080))]
+    minutes: u32,
+    /// Chooses the faults and the changes [default: a random one].
+    #[arg(long)]
+    seed: Option<u64>,
+    /// The directory for the plot and the logs.
+    #[arg(long, value_name = "DIR")]
+    results: PathBuf,
+}
+
+/// The running parts, in the order in which they end.
+struct Soak<'a> {
+    setup: &'a ExperimentSetup,
+    runtime: Runtime,
+    churn: Churn,
+    clients: Clients,
+    server: SoakServer,
+    node: TestNode,
+    started: Instant,
+    duration: Duration,
+}
+
+/// Runs the soak, and prints its summary. Fails if a client had a wrong pod, or if the server has grown.
+pub(crate) fn soak(options: &SoakOptions) -> anyhow::Result<()> {
+    let setup = ExperimentSetup::new(Some(&options.ours), None, false)?;
+    let seed =
+        options.seed.unwrap_or_else(|| jiff::Timestamp::now().subsec_microsecond().unsigned_abs().into());
+    let duration = Duration::from_mins(options.minutes.into());
+    let results = options.results.join(format!("seed-{seed}"));
+    fs::create_dir_all(&results).with_context(|| format!("creating {}", results.display()))?;
+
+    setup.step(&format!("starting a node for the seed {seed}"))?;
+    let node = TestNode::start()?;
+    let etcd = node.pid(Component::Etcd).context("etcd does not run")?.as_raw_nonzero();
+    let network = File::open(format!("/proc/{etcd}/ns/net"))?;
+    move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))
+        .context("entering the network of the node")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    node.install(setup.pods_api()?)?;
+    let server = SoakServer::start(&node, format!("/proc/{etcd}/root").into(), results.clone())?;
+    let (churn, agent_token) = Churn::start(&node, &runtime, seed, duration)?;
+    let clients = Clients::start(&node, &runtime, &server, agent_token)?;
+
+    let mut soak =
+        Soak { setup: &setup, runtime, churn, clients, server, node, started: Instant::now(), duration };
+    let mut summary = SoakSummary::new(seed, (duration >= LONG).then_some(duration / 2));
+    let outcome = soak.run(FaultPlan::new(seed), &mut summary);
+    progress_done();
+    summary.events = soak.clients.events();
+    summary.findings = soak.clients.findings();
+    summary.findings.extend(outcome.err().map(|error| format!("{error:#}")));
+    summary.check_growth();
+    fs::write(results.join("kubelet.log"), soak.node.log(Component::Kubelet))?;
+    let plot = results.join("soak.svg");
+    fs::write(&plot, summary.plot())?;
+    print(&format!("{summary}\nThe plot is {}, and the logs are beside it.\n", plot.display()));
+    ensure!(summary.findings.is_empty(), "the soak has failed:\n{}", summary.findings.join("\n"));
+    Ok(())
+}
+
+impl Soak<'_> {
+    fn run(&mut self, mut plan: FaultPlan, summary: &mut SoakSummary) -> anyhow::Result<()> {
+        summary.moments.push(self.quiet_moment()?);
+        while self.started.elapsed() < self.duration {
+            let may_replace_server =
+                self.duration < LONG || self.started.elapsed() < self.duration.mul_f64(WITH_NEW_SERVERS);
+            let (faults, duration) = plan.next_round(may_replace_server);
+            let names: Vec<_> = faults.iter().map(Fault::to_string).collect();
+            let (names, seconds) = (names.join(", "), self.started.elapsed().as_secs());
+            self.setup.step(&format!(
+                "{}:{:02} of {} minutes, after {} faults: {names}",
+                seconds / 60,
+                seconds % 60,
+                self.duration.as_secs() / 60,
+                summary.faults.len()
+            ))?;
+            let moment = self.cause(&faults, duration).and_then(|()| self.quiet_moment());
+            summary.faults.extend(faults);
+            summary.moments.push(moment.with_context(|| format!("after these faults: {names}"))?);
+        }
+        Ok(())
+    }
+
+    /// Lets the faults last for a while. Pods change before, meanwhile and afterwards.
+    fn cause(&mut self, faults: &[Fault], duration: Duration) -> anyhow::Result<()> {
+        self.churn.resume();
+        self.clients.set_slow(true);
+        std::thread::sleep(duration);
+        for fault in faults {
+            fault.begin(&mut self.node, &mut self.server)?;
+        }
+        std::thread::sleep(duration);
+        for fault in faults.iter().rev() {
+            fault.end(&mut self.node, &self.server)?;
+        }
+        self.server.end_replaced()?;
+        std::thread::sleep(duration / 2);
+        self.runtime.block_on(self.churn.pause());
+        self.clients.set_slow(false);
+        Ok(())
+    }
+
+    /// Waits until the node is at rest, and every client has the pods of the API server.
+    fn quiet_moment(&mut self) -> anyhow::Result<QuietMoment> {
+        let (start, mut next_progress) = (Instant::now(), PROGRESS_INTERVAL);
+        while let Some(problem) = self.problem(start.elapsed() < SETTLE_TIMEOUT) {
+            self.setup.check_for_signal()?;
+            self.server.check_running()?;
+            ensure!(start.elapsed() < QUIET_TIMEOUT, "{problem}");
+            if start.elapsed() > next_progress {
+                progress(&format!(
+                    "  not quiet after {} s: {:.400}",
+                    next_progress.as_secs(),
+                    problem.replace('\n', "")
+                ));
+                next_progress += PROGRESS_INTERVAL;
+            }
+            std::thread::sleep(POLL);
+        }
+        self.server.check_files()?;
+        Ok(QuietMoment {
+            at: self.started.elapsed(),
+            waited: start.elapsed(),
+            gauges: Gauges::read(&self.server)?,
+        })
+    }
+
+    /// Why this is no quiet moment.
+    fn problem(&self, must_be_at_rest: bool) -> Option<String> {
+        match self.runtime.block_on(self.churn.list()) {
+            Ok(expected) => self.clients.difference(&expected).or_else(|| {
+                let busy = expected.values().find(|pod| must_be_at_rest && !pod.is_at_rest())?;
+                Some(format!("the pod {} starts or stops", busy.name))
+            }),
+            Err(error) => Some(format!("the API server does not answer: {error:#}")),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The pods-api of a soak: starts, kills and replaces it, and fills its disk.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use pods_api_testnode::{TestNode, stop_child};
+use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
+
+/// The address of the Kubernetes API over TLS.
+pub(super) const TLS_ADDRESS: &str = "127.0.0.1:10270";
+
+const STATE: &str = "var/lib/pods-api";
+const DISK_BYTES: u64 = 8 << 20;
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(100);
+
+/// The newest server, and the one that it replaces.
+pub(super) struct SoakServer {
+    /// The root directory of the node, with its mounts.
+    pub(super) root: PathBuf,
+    logs: PathBuf,
+    started: usize,
+    current: ServerProcess,
+    replaced: Option<ServerProcess>,
+}
+
+/// Dropping it kills the process.
+struct ServerProcess {
+    child: Child,
+    log: PathBuf,
+}
+
+impl SoakServer {
+    /// Gives the state directory a small file system of its own, and starts the first server.
+    pub(super) fn start(node: &TestNode, root: PathBuf, logs: PathBuf) -> anyhow::Result<Self> {
+        let options = format!("size={DISK_BYTES},mode=0700");
+        let mounted = node
+            .command("mount")?
+            .args(["-t", "tmpfs", "-o", &options, "tmpfs", &format!("/{STATE}")])
+            .status()?;
+        ensure!(mounted.success(), "cannot mount a file system for the state directory");
+        let current = ServerProcess::spawn(node, logs.join("pods-api-1.log"))?;
+        let mut server = Self { root, logs, started: 1, current, replaced: None };
+        let authority = server.authority();
+        wait_for("the first server to start", || server.check_running().map(|()| authority.exists()))?;
+        Ok(server)
+    }
+
+    /// The certificates that moved agents trust.
+    pub(super) fn authority(&self) -> PathBuf {
+        self.state("serviceaccount/ca.crt")
+    }
+
+    pub(super) fn kill(&mut self, node: &TestNode) -> anyhow::Result<()> {
+        self.current.child.kill()?;
+        self.current.child.wait()?;
+        self.start_next(node).map(drop)
+    }
+
+    /// Limits the size of the server's files, so that the kernel kills it in the middle of the next save of its pods.
+    pub(super) fn kill_in_save(&mut self, node: &TestNode) -> anyhow::Result<()> {
+        let (pid, pods) = (Pid::from_child(&self.current.child), self.state("pods"));
+        wait_for("saved pods", || Ok(pods.exists()))?;
+        for (resource, bytes) in [(Resource::Core, 0), (Resource::Fsize, pods.metadata()?.len() / 2)] {
+            prlimit(Some(pid), resource, Rlimit { current: Some(bytes), maximum: Some(bytes) })?;
+        }
+        wait_for("the next save", || Ok(self.current.child.try_wait()?.is_some()))?;
+        let status = self.current.child.wait()?;
+        ensure!(status.signal() == Some(Signal::XFSZ.as_raw()), "the server has ended with {status}");
+        ensure!(self.unfinished_file()?.is_some(), "the server was not killed in a save");
+        self.start_next(node).map(drop)
+    }
+
+    /// Begins a handover.
+    pub(super) fn start_beside(&mut self, node: &TestNode) -> anyhow::Result<()> {
+        self.replaced = Some(self.start_next(node)?);
+        Ok(())
+    }
+
+    /// Waits for the end of a handover, if one has begun, and stops the old server.
+    pub(super) fn end_replaced(&mut self) -> anyhow::Result<()> {
+        let Some(mut old) = self.replaced.take() else { return Ok(()) };
+        wait_for("the handover", || {
+            self.check_running()?;
+            Ok(fs::read_to_string(&old.log)?.contains("idle until a stop signal"))
+        })?;
+        stop_child(&mut old.child, TIMEOUT);
+        let status = old.child.wait()?;
+        ensure!(status.success(), "the old server has ended with {status}; see {}", old.log.display());
+        Ok(())
+    }
+
+    pub(super) fn fill_disk(&self) -> anyhow::Result<()> {
+        match io::copy(&mut io::repeat(0).take(DISK_BYTES), &mut File::create(self.state("filler"))?) {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
+            other => bail!("cannot fill the disk: {other:?}"),
+        }
+    }
+
+    pub(super) fn free_disk(&self) -> anyhow::Result<()> {
+        Ok(fs::remove_file(self.state("filler"))?)
+    }
+
+    /// Fails if the newest server has ended.
+    pub(super) fn check_running(&mut self) -> anyhow::Result<()> {
+        match self.current.child.try_wait()? {
+            Some(status) => bail!("the server has ended with {status}; see {}", self.current.log.display()),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if a fault has damaged a saved file, or an unfinished one stays.
+    pub(super) fn check_files(&self) -> anyhow::Result<()> {
+        let damaged = self.find_file(".unusable")?;
+        ensure!(damaged.is_none(), "a saved file was damaged: {damaged:?}");
+        wait_for("the removal of unfinished files", || Ok(self.unfinished_file()?.is_none()))
+    }
+
+    fn unfinished_file(&self) -> io::Result<Option<String>> {
+        self.find_file(".new-")
+    }
+
+    fn find_file(&self, part: &str) -> io::Result<Option<String>> {
+        let entries = fs::read_dir(self.state(""))?.flatten();
+        Ok(entries.filter_map(|entry| entry.file_name().into_string().ok()).find(|name| name.contains(part)))
+    }
+
+    fn state(&self, name: &str) -> PathBuf {
+        self.root.join(STATE).join(name)
+    }
+
+    /// Returns the previous process.
+    fn start_next(&mut self, node: &TestNode) -> anyhow::Result<ServerProcess> {
+        self.started += 1;
+        let next = ServerProcess::spawn(node, self.logs.join(format!("pods-api-{}.log", self.started)))?;
+        Ok(std::mem::replace(&mut self.current, next))
+    }
+}
+
+impl ServerProcess {
+    fn spawn(node: &TestNode, log: PathBuf) -> anyhow::Result<Self> {
+        let mut command = node.command("pods-api")?;
+        for (name, _) in
+            std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("PODS_API_"))
+        {
+            command.env_remove(name);
+        }
+        // With the small buffer, a burst of changes is too much for slow clients.
+        command.args(["serve", "--watch-buffer=32", "--kubernetes-listen", TLS_ADDRESS]);
+        command.arg("--cgroup-root").arg(node.cgroup_root());
+        let mut file = File::create(&log).with_context(|| format!("creating {}", log.display()))?;
+        let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+        // Through a pipe, because the limit on the size of files must not apply to the log.
+        let mut output = child.stderr.take().context("the server has no pipe")?;
+        std::thread::spawn(move || io::copy(&mut output, &mut file));
+        Ok(Self { child, log })
+    }
+}
+
+impl Drop for ServerProcess {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn wait_for(what: &str, mut has_happened: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+    let start = Instant::now();
+    while !has_happened()? {
+        ensure!(start.elapsed() < TIMEOUT, "waited for {} s for {what}", TIMEOUT.as_secs());
+        std::thread::sleep(POLL);
+    }
+    Ok(())
+}
