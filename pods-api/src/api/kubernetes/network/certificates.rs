@@ -85,7 +85,7 @@ impl CertificateAuthority {
 
     /// Returns the certificate and the key of a new CA, as PEM.
     fn generate() -> Result<(String, String), CertificateError> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         Ok((authority_parameters().self_signed(&key)?.pem(), key.serialize_pem()))
     }
 
@@ -158,7 +158,7 @@ impl CertificateAuthority {
         &self,
         address: IpAddr,
     ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), CertificateError> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let mut params = parameters("pods-api server");
         params.subject_alt_names = server_names(address, self.node.as_ref(), &self.chain);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -236,6 +236,11 @@ fn parameters(name: &str) -> CertificateParams {
     params.not_before = date_time_ymd(2020, 1, 1);
     params.not_after = date_time_ymd(9999, 12, 31) + Duration::from_secs(86_399);
     params
+}
+
+/// Creates a key on the curve P-256. With rcgen's default, P-384, each handshake costs several times as much.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 #[cfg(test)]
