@@ -12,17 +12,16 @@ use super::deployed::{self, wait_until_ready};
 use super::helm::helm;
 use super::served::TIMEOUT;
 use crate::chart;
-use crate::handover::load::{Addresses, Load, Versions};
+use crate::handover::load::{Addresses, LIMITS, Load, Versions};
 use crate::harness::eventually;
 
 /// Installs or upgrades the chart, with every listener and these flags.
 fn upgrade(node: &TestNode, flags: &[&str]) {
-    let for_load = ["--kubernetes-http=10271", "--rate-limit-qps=100000", "--rate-limit-burst=100000"];
     let values = json!({
         "surge": {"enabled": true},
         "kubernetesApi": {"enabled": true},
         "access": {"rules": ["unknown", "uid=0"]},
-        "extraArgs": ([&for_load[..], flags].concat()),
+        "extraArgs": ([&["--kubernetes-http=10271"][..], &LIMITS, flags].concat()),
     });
     let file = tempfile::NamedTempFile::new().unwrap();
     serde_json::to_writer(&file, &values).unwrap();

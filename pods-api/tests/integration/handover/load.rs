@@ -31,8 +31,12 @@ use crate::runtime::node::connect;
 /// The time between the calls of one client: 200 a second. In a debug build, two cores manage only a tenth of that.
 const INTERVAL: Duration = Duration::from_millis(if cfg!(debug_assertions) { 50 } else { 5 });
 
-/// How many calls of one client can wait for their answers: those of 0.8 s in an optimized build.
-const OPEN_CALLS: usize = if cfg!(debug_assertions) { 4 } else { 160 };
+/// How many calls of one client can wait for their answers: those of 2.5 s in an optimized build.
+const OPEN_CALLS: usize = if cfg!(debug_assertions) { 4 } else { 500 };
+
+/// Flags of the server without which this one caller would exceed its limits.
+pub(crate) const LIMITS: [&str; 4] =
+    ["--rate-limit-qps=100000", "--rate-limit-burst=100000", "--caller-share=100", "--max-connections=3000"];
 
 /// The number of watches of each API.
 const WATCHES: usize = 50;

@@ -45,13 +45,12 @@ impl Shared {
 
     /// A server with every listener.
     fn setup(&self) -> Setup {
-        self.plain().kubernetes().without_rate_limit().arguments(&[
+        self.plain().kubernetes().arguments(&load::LIMITS).arguments(&[
             &format!("--kubelet-socket={}", self.kubelet_socket().display()),
             &format!("--kubernetes-http={}", self.http.port()),
             "--kubernetes-listen=127.0.0.1:0",
             "--allow=unknown",
             &format!("--allow=uid={}", rustix::process::geteuid().as_raw()),
-            "--caller-share=100",
         ])
     }
 
