@@ -58,6 +58,14 @@ impl Service {
         });
     }
 
+    /// Waits until so many servers have completed their start.
+    #[track_caller]
+    fn wait_for_server(&self, number: usize) {
+        eventually(&format!("server {number} to serve"), 3 * TIMEOUT, || {
+            (self.server.log().matches(" serving version=").count() == number).then_some(())
+        });
+    }
+
     /// Changes the arguments of the next server.
     fn replace_argument(&self, old: &Path, new: &str) {
         let unit = self.directory.join("systemd/user/pods-api.service");
@@ -79,7 +87,7 @@ fn restarts_under_load_fail_no_call() {
         service.systemctl(&["restart", "pods-api"]);
         load.expect(&versions);
     }
-    assert_eq!(service.server.log().matches(" serving ").count(), 4);
+    service.wait_for_server(4);
     load.report();
 }
 
@@ -103,6 +111,7 @@ fn client_waits_over_a_crash_until_the_next_server_is_ready() {
     let answer = waiting.finish(call);
     assert!(answer.code() == Code::Ok && !answer.messages()[0].is_empty(), "{answer:?}");
 
+    service.wait_for_server(2);
     let mut second = binary();
     second.args(["serve", "--ebpf=off", "--socket"]).arg(socket).arg("--state-dir").arg(shared.path("state"));
     let second = second.output().unwrap();
@@ -117,9 +126,7 @@ fn server_that_does_not_become_ready_tells_the_waiting_clients_why() {
     service.wait_for("NFileDescriptorStore", "2");
     service.replace_argument(&service.server.manifests(), "/dev/null");
     service.systemctl(&["restart", "pods-api"]);
-    eventually("the second server", 3 * TIMEOUT, || {
-        (service.server.log().matches(" serving ").count() == 2).then_some(())
-    });
+    service.wait_for_server(2);
     let answer = RawClient::connect(&service.server.socket()).run(LIST, &[], &[]);
     assert_eq!(answer.code(), Code::FailedPrecondition);
 }

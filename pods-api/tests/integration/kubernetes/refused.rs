@@ -160,7 +160,8 @@ fn missing_right_to_review_tokens_is_reported_before_a_token_needs_it() {
     logged(&tls.server, &["WARN", "may not create TokenReviews", "deploy/kubernetes/access.yaml"]);
     let report = eventually("doctor to name the right", TIMEOUT, || {
         let report = String::from_utf8(doctor(&tls.server).stdout).unwrap();
-        report.contains("may not create TokenReviews").then_some(report)
+        // The socket answers a moment before the port.
+        (report.contains("may not create TokenReviews") && report.contains("also at https")).then_some(report)
     });
     assert!(report.lines().any(|line| line.starts_with("degraded  kubernetes")), "{report}");
 }
