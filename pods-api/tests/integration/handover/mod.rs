@@ -82,13 +82,6 @@ fn change_pods(server: &Server, round: u32, versions: &mut Versions) {
     }
 }
 
-/// The files of a directory, each with what shows that it was replaced or changed.
-fn files(directory: PathBuf) -> Vec<(PathBuf, u64, i64, i64)> {
-    let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap());
-    let entries = entries.map(|entry| (entry.path(), entry.metadata().unwrap()));
-    entries.map(|(path, file)| (path, file.ino(), file.mtime(), file.mtime_nsec())).collect()
-}
-
 #[test]
 fn ten_handovers_under_load_fail_no_call() {
     let (shared, mut versions) = (Shared::new(), Versions::new());
@@ -107,9 +100,11 @@ fn ten_handovers_under_load_fail_no_call() {
         load.expect(&versions);
         assert!(!old.log().contains("did not end in time"));
 
-        let state = files(shared.path("state"));
+        // The new server replaces the other files of the state directory at any time.
+        let inode = || shared.path("state/handover.sock").metadata().unwrap().ino();
+        let before = inode();
         assert!(old.stop().success(), "the old server waits for its signal");
-        assert_eq!(files(shared.path("state")), state, "the old server leaves the state directory alone");
+        assert_eq!(inode(), before, "the old server leaves the new one's socket alone");
     }
     load.expect(&versions);
     load.report();

@@ -46,10 +46,11 @@ fn ask(socket: &Path, server: &Server) -> usize {
 
 /// All sockets in a directory and below it.
 fn sockets_in(directory: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    let sockets = entries.flat_map(|path| match path.symlink_metadata().unwrap().file_type() {
-        kind if kind.is_dir() => sockets_in(&path),
-        kind => kind.is_socket().then_some(path).into_iter().collect(),
+    // The server renames files meanwhile, so take the type from the directory's entry.
+    let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap());
+    let sockets = entries.flat_map(|entry| match entry.file_type().unwrap() {
+        kind if kind.is_dir() => sockets_in(&entry.path()),
+        kind => kind.is_socket().then(|| entry.path()).into_iter().collect(),
     });
     sockets.collect()
 }
