@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use load::{Addresses, Load, Versions};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -132,6 +133,27 @@ fn new_server_applies_its_own_settings_to_the_sockets() {
     assert!(!shared.kubelet_socket().exists());
     assert!(TcpStream::connect(http).is_ok() && TcpStream::connect(shared.http).is_err());
     assert_eq!(new.admin(), old.admin());
+}
+
+#[test]
+fn old_server_leaves_the_state_directory_alone() {
+    let shared = Shared::new();
+    let mut old = shared.setup().examples().start();
+    let new = old.beside(&[]);
+    old.wait_for_log("idle until a stop signal");
+    new.wait_for_log(" serving version=");
+    // Stop the new server, because it saves at any time.
+    let pid = Pid::from_raw(new.pid().cast_signed()).unwrap();
+    kill_process(pid, Signal::STOP).unwrap();
+    waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
+    let files = || {
+        let entries = fs::read_dir(shared.path("state")).unwrap().map(|entry| entry.unwrap());
+        let entries = entries.map(|entry| (entry.path(), entry.metadata().unwrap()));
+        entries.map(|(path, file)| (path, file.ino(), file.mtime(), file.mtime_nsec())).collect::<Vec<_>>()
+    };
+    let before = files();
+    assert!(old.stop().success());
+    assert_eq!(files(), before);
 }
 
 #[test]
