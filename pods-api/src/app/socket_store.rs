@@ -1,7 +1,8 @@
 //! Keeps the listening sockets in systemd's file descriptor store. Runs on the control thread.
 //!
 //! systemd holds them while the service restarts, also after a crash, and passes them to the next process. Meanwhile,
-//! clients wait in their queues. The server cannot tell a restart from a stop, so it never removes their files.
+//! clients wait in their queues. The server gets the same signal for a restart and for a stop, so it never removes the
+//! files of the sockets.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd as _, OwnedFd};
