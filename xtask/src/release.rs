@@ -32,7 +32,7 @@ pub(crate) fn files(build: ReleaseBuild) -> Result<PathBuf> {
     };
     let kept = target().join(format!("releases/{COMMIT}{suffix}"));
     if !kept.is_dir() {
-        say(format_args!("building the release {COMMIT}, which takes up to ten minutes, once"));
+        say(format_args!("building the release {COMMIT}, which takes about ten minutes, once"));
         cache::keep(&kept, |scratch, files| {
             let (archive, source) = (scratch.join("source.tar"), scratch.join("source"));
             run(in_root("git").args(["archive", "--prefix=source/", "--output"]).arg(&archive).arg(COMMIT))

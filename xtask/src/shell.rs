@@ -49,6 +49,11 @@ pub(crate) fn in_root(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
+/// Gives the lowest priority to the calling thread, and to the commands that it starts.
+pub(crate) fn lower_priority() -> Result<()> {
+    rustix::process::setpriority_process(None, 19).context("lowering the priority")
+}
+
 /// Makes text bold if stderr is a terminal.
 pub(crate) fn bold(text: impl std::fmt::Display) -> String {
     if std::io::stderr().is_terminal() { format!("\x1b[1m{text}\x1b[0m") } else { text.to_string() }

@@ -3,19 +3,16 @@
 use std::process::{Command, ExitCode};
 use std::thread;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use clap::{Args, ValueEnum};
-use rustix::process::setpriority_process;
 
 use crate::containerd;
 use crate::setup::{self, Purpose};
-use crate::shell::{cargo, exit_code, say, status, testing_cargo};
+use crate::shell::{cargo, exit_code, lower_priority, say, status, testing_cargo};
 use crate::vm::{self, Kernel, MachineTest};
 
 /// How many more tests run at a time than there are cores. `.config/nextest.toml` gives the reason.
 const WAITING_TESTS: usize = 2;
-/// The lowest priority of a process.
-const NICEST: i32 = 19;
 
 /// The arguments of `cargo xtask test`.
 #[derive(Args)]
@@ -95,8 +92,7 @@ fn run_other_tests() -> Result<bool> {
 ///
 /// Lowers the priority of the calling thread, because the tests in virtual machines have time limits.
 fn run_doc_tests_and_models() -> Result<bool> {
-    // On Linux, each thread has its own priority, which its children inherit.
-    setpriority_process(None, NICEST).context("lowering the priority")?;
+    lower_priority()?;
     let mut all_passed = true;
     for arguments in [
         &["--doc"][..],

@@ -40,6 +40,9 @@ pub(crate) fn shell(command: &str) -> Command {
     shell.env("CARGO_BUILD_BUILD_DIR", target());
     // These tests are about the commands. Optimizing the program would take longer than all other tests.
     shell.envs([("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0"), ("CARGO_PROFILE_RELEASE_LTO", "off")]);
+    shell.env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "4");
+    // Debug information and the compression of the package would take minutes, too.
+    shell.envs([("CARGO_PROFILE_RELEASE_DEBUG", "false"), ("DPKG_DEB_COMPRESSOR_LEVEL", "0")]);
     // These variables describe the package of this test. With them, cargo would compile some dependencies again.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"]

@@ -8,6 +8,9 @@ use super::{Binaries, node, system};
 use crate::files::FileTree;
 use crate::package::{self, Platform};
 
+/// crun talks to systemd through D-Bus.
+pub(super) const PACKAGES: &[&str] = &["dbus", "crun", "bpftool"];
+
 /// Returns the files of the node. Its script checks that an exit comes from the kernel, and that the pinned map has the
 /// cgroup of a process.
 pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
@@ -31,6 +34,5 @@ pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
     ] {
         files.add(path, contents, 0o644)?;
     }
-    // crun talks to systemd through D-Bus.
-    system::with(&["dbus", "crun", "bpftool"], &files, include_str!("crun/check.sh"))
+    system::with(PACKAGES, &files, include_str!("crun/check.sh"))
 }

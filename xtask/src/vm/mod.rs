@@ -19,7 +19,7 @@ use serde_json::Value;
 
 pub(crate) use self::kernel::Kernel;
 use crate::setup::{self, Purpose};
-use crate::shell::{read_output, say, target, testing_cargo};
+use crate::shell::{lower_priority, read_output, say, target, testing_cargo};
 
 /// The arguments of `cargo xtask vm`.
 #[derive(Args)]
@@ -78,13 +78,29 @@ impl<'a> Machines<'a> {
     /// Runs the tests, each in its own machine. Returns whether all passed.
     pub(crate) fn run(&self) -> bool {
         // The tests of the programs have time limits of seconds, so no other machine runs beside them.
-        let programs = self.run_each(|test| matches!(test, MachineTest::Programs(_)));
+        let programs = thread::scope(|scope| {
+            scope.spawn(|| self.create_systems());
+            self.run_each(|test| matches!(test, MachineTest::Programs(_)))
+        });
         // The others have minutes. The installation of the package uses only one core.
         thread::scope(|scope| {
             let package = scope.spawn(|| self.run_each(|test| matches!(test, MachineTest::Package)));
             let nodes = self.run_each(MachineTest::is_node);
             package.join().expect("the thread does not panic") && nodes && programs
         })
+    }
+
+    /// Creates the Debian systems of the tests if they are missing. Lowers the priority of the calling thread.
+    fn create_systems(&self) {
+        // A test repeats what fails here, and reports the error.
+        let _ = lower_priority();
+        for test in self.tests {
+            let _ = match test {
+                MachineTest::CrunNode => system::debian(crun::PACKAGES),
+                MachineTest::Package => system::debian(&[]),
+                MachineTest::Programs(_) | MachineTest::Node => continue,
+            };
+        }
     }
 
     /// Runs the selected tests, one after the other. Returns whether all passed.

@@ -30,13 +30,14 @@ pub(super) fn with(packages: &[&str], files: &FileTree, script: &str) -> Result<
         files.add(path, contents, mode)?;
     }
     // The kernel unpacks one archive after the other.
-    let mut archives = debian(&[&["systemd"], packages].concat().join(","))?;
+    let mut archives = debian(packages)?;
     archives.extend(files.archive()?);
     Ok(archives)
 }
 
-/// Returns an archive with Debian's essential packages, apt, and a list of other packages. Creates it if it is missing.
-fn debian(packages: &str) -> Result<Vec<u8>> {
+/// Returns an archive with Debian's essential packages, apt, systemd and others. Creates it if it is missing.
+pub(super) fn debian(packages: &[&str]) -> Result<Vec<u8>> {
+    let packages = &[&["systemd"], packages].concat().join(",");
     let kept = target().join(format!("vm/debian-{}", packages.replace(',', "-")));
     if !kept.is_dir() {
         cache::keep(&kept, |scratch, files| {
