@@ -88,6 +88,11 @@ pub(super) trait Driver {
     /// Fails if the connection has failed. Remove it then.
     fn send(&mut self, slot: Slot) -> Result<Sending, Errno>;
 
+    /// Like [`Driver::send`], for a send that can share no system call with others.
+    fn send_alone(&mut self, slot: Slot) -> Result<Sending, Errno> {
+        self.send(slot)
+    }
+
     /// Closes a connection. The driver reports nothing more about it.
     fn remove(&mut self, slot: Slot);
 

@@ -4,7 +4,6 @@
 //! the connection. The driver asks for writable sockets only after a socket was full. Otherwise, epoll would report an
 //! event each time that a client reads.
 
-use std::io::IoSlice;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,19 +11,17 @@ use std::time::Duration;
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, Event, EventData, EventFlags};
 use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags};
+use rustix::net::RecvFlags;
 use slab::Slab;
 
 use super::Outgoing;
 use super::counters::{CloseReason, SharedCounters, TransportCounters, WorkerCounter};
+use super::direct_send::send_directly;
 use super::driver::{Driver, Handler, OrphanedConnection, Received, Sending, Slot};
 use super::notifier::WorkerNotifier;
 
 /// The most events that one call returns.
 const EVENTS: usize = 1024;
-
-/// The most pieces that one system call sends.
-const VECTORS: usize = 64;
 
 /// The event data of the worker's event descriptor and of listening sockets. The event data of a connection is its
 /// slot, which is smaller.
@@ -81,33 +78,7 @@ impl EpollSocket {
 
     /// Sends `outgoing` until everything is sent or the socket is full.
     fn send(&mut self, counters: &TransportCounters<WorkerCounter>) -> Result<usize, Errno> {
-        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        let mut sent = 0;
-        while !self.outgoing.is_empty() {
-            let mut vectors = [IoSlice::new(&[]); VECTORS];
-            let (mut count, mut offered) = (0, 0);
-            for (vector, chunk) in vectors.iter_mut().zip(self.outgoing.chunks()) {
-                *vector = IoSlice::new(chunk);
-                count += 1;
-                offered += chunk.len();
-            }
-            counters.system_calls.add(1);
-            let mut no_control = SendAncillaryBuffer::default();
-            match rustix::net::sendmsg(&self.socket, &vectors[..count], &mut no_control, flags) {
-                Ok(length) => {
-                    self.outgoing.advance(length);
-                    sent += length;
-                    counters.bytes_sent.add(length);
-                    // The socket is full if it has not taken everything.
-                    if length < offered {
-                        break;
-                    }
-                }
-                Err(Errno::INTR) => {}
-                Err(Errno::AGAIN) => break,
-                Err(cause) => return Err(cause),
-            }
-        }
+        let sent = send_directly(self.socket.as_fd(), &mut self.outgoing, counters)?;
         self.is_blocked = !self.outgoing.is_empty();
         Ok(sent)
     }

@@ -7,6 +7,7 @@
 mod accept;
 mod budget;
 mod counters;
+mod direct_send;
 mod driver;
 mod epoll;
 mod listener;

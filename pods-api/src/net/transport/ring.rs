@@ -18,6 +18,7 @@ use slab::Slab;
 
 use super::Outgoing;
 use super::counters::{CloseReason, SharedCounters};
+use super::direct_send::send_directly;
 use super::driver::{Driver, Handler, OrphanedConnection, Received, Sending, Slot};
 use super::notifier::WorkerNotifier;
 use super::operation::{Completion, RingOperation, RingSocket, poll_entry};
@@ -344,6 +345,14 @@ impl Driver for UringDriver {
     fn send(&mut self, slot: Slot) -> Result<Sending, Errno> {
         self.start_send(slot);
         Ok(Sending::Started)
+    }
+
+    /// A plain system call costs less than one that submits a single operation, and its completion needs no round of the
+    /// worker's loop.
+    fn send_alone(&mut self, slot: Slot) -> Result<Sending, Errno> {
+        let socket = &mut self.sockets[slot.index()];
+        send_directly(socket.socket.as_fd(), &mut socket.outgoing, &self.counters)?;
+        if socket.outgoing.is_empty() { Ok(Sending::Done) } else { self.send(slot) }
     }
 
     fn remove(&mut self, slot: Slot) {

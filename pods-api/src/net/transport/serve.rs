@@ -7,7 +7,6 @@ use rustix::io::Errno;
 use super::budget::WorkBudget;
 use super::counters::CloseReason;
 use super::driver::{Driver, Received, Sending, Slot};
-use super::send_buffers::LARGE_FROM;
 use super::table::WorkerConnection;
 use super::worker::Worker;
 use super::{Accept, Protocol};
@@ -33,7 +32,8 @@ impl<A: Accept> Worker<A> {
             while !budget.is_spent()
                 && let Some(slot) = self.table.next_connection()
             {
-                started += usize::from(self.serve(slot, &mut budget, driver));
+                let is_alone = started == 0 && !self.table.has_next();
+                started += usize::from(self.serve(slot, is_alone, &mut budget, driver));
                 if started == SENDS_PER_SUBMISSION {
                     started = 0;
                     driver.submit()?;
@@ -45,7 +45,14 @@ impl<A: Accept> Worker<A> {
     }
 
     /// Serves a connection. Returns whether a send has started, which the next submission includes.
-    fn serve(&mut self, slot: Slot, budget: &mut WorkBudget, driver: &mut impl Driver) -> bool {
+    /// `is_alone` is whether that submission has no other send.
+    fn serve(
+        &mut self,
+        slot: Slot,
+        is_alone: bool,
+        budget: &mut WorkBudget,
+        driver: &mut impl Driver,
+    ) -> bool {
         let now = self.table.now;
         let Some(connection) = self.table.get_mut(slot) else { return false };
         // Spent at the end, so that every connection can do a part of its work in each of its turns.
@@ -76,10 +83,9 @@ impl<A: Accept> Worker<A> {
             Some(0) | None => {}
             Some(length) => {
                 cost += length;
-                if length > LARGE_FROM {
-                    self.large_buffers.assign(slot, now, driver);
-                }
-                match driver.send(slot) {
+                self.send_buffers.assign(slot, length, now, driver);
+                let sending = if is_alone { driver.send_alone(slot) } else { driver.send(slot) };
+                match sending {
                     Ok(Sending::Done) => has_more |= connection.waits_for_socket,
                     Ok(Sending::Started) => {
                         connection.sending_since = Some(now);

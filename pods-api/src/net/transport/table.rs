@@ -131,6 +131,11 @@ impl<P: Protocol> ConnectionTable<P> {
         !self.turns.is_empty()
     }
 
+    /// Whether another connection follows the one that is being served.
+    pub(super) fn has_next(&self) -> bool {
+        self.turns.has_connections()
+    }
+
     /// The number of callers whose connections are queued.
     pub(super) fn queued_callers(&self) -> usize {
         self.turns.callers()

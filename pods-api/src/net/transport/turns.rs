@@ -73,6 +73,11 @@ impl Turns {
         self.waiting.is_empty()
     }
 
+    /// Whether a connection is queued.
+    pub(super) fn has_connections(&self) -> bool {
+        self.waiting.iter().any(|id| !self.queues[id.0].slots.is_empty())
+    }
+
     /// The number of callers that wait for a turn.
     pub(super) fn callers(&self) -> usize {
         self.waiting.len()

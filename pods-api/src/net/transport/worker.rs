@@ -16,7 +16,7 @@ use super::driver::{Driver, OrphanedConnection, RECEIVE_BYTES, Slot};
 use super::epoll::EpollDriver;
 use super::notifier::WorkerNotifier;
 use super::ring::UringDriver;
-use super::send_buffers::LargeSendBuffers;
+use super::send_buffers::SendBuffers;
 use super::state::{ReactorPhase, ReactorState};
 use super::table::ConnectionTable;
 use super::{Accept, Protocol};
@@ -33,7 +33,7 @@ pub(super) struct Worker<A: Accept> {
     waker: Waker,
     counters: SharedCounters,
     pub(super) table: ConnectionTable<A::Protocol>,
-    pub(super) large_buffers: LargeSendBuffers,
+    pub(super) send_buffers: SendBuffers,
     /// Only the first worker has one.
     acceptor: Option<ClientAcceptor>,
     /// For received bytes, between the driver and a protocol.
@@ -56,7 +56,7 @@ impl<A: Accept> Worker<A> {
             notifier,
             counters: Arc::clone(&state.workers[index].counters),
             table: ConnectionTable::new(state.config.send_stall),
-            large_buffers: LargeSendBuffers::new(state.config.send_buffer_bytes),
+            send_buffers: SendBuffers::new(state.config.send_buffer_bytes),
             state,
             acceptor,
             received: vec![0; RECEIVE_BYTES],
@@ -197,7 +197,7 @@ impl<A: Accept> Worker<A> {
     pub(super) fn close(&mut self, slot: Slot, reason: CloseReason, driver: &mut impl Driver) {
         if self.table.remove(slot).is_some() {
             driver.remove(slot);
-            self.large_buffers.remove(slot);
+            self.send_buffers.remove(slot);
             self.count_closed(reason);
         }
     }

@@ -4,7 +4,7 @@ use std::net::Shutdown;
 use std::thread;
 
 use super::*;
-use crate::net::transport::send_buffers::MAX_LARGE;
+use crate::net::transport::send_buffers::{MAX_LARGE, MAX_MEDIUM};
 
 over_both_drivers! {
     fn pieces_of_any_size_are_transferred_in_order(transport) {
@@ -187,9 +187,9 @@ over_both_drivers! {
         let server = Server::with(ReactorConfig { transport, workers: 1, ..ReactorConfig::default() });
         let sent = || server.total(|counters| counters.bytes_sent);
         let mut clients = Vec::new();
-        let mut stall = |at_least: u64| {
+        let mut stall = |count: usize, at_least: u64| {
             let start = sent();
-            for _ in 0..MAX_LARGE {
+            for _ in 0..count {
                 let before = sent();
                 let mut client = server.connect();
                 command(&mut client, SEND, 4 << 20);
@@ -198,9 +198,11 @@ over_both_drivers! {
             }
             sent() - start
         };
-        // The bytes that stalled connections have taken. The first ones have a large buffer, the next ones a small one.
-        let large = stall(384 << 10);
-        let small = stall(24 << 10);
+        // The bytes that stalled connections have taken. The first ones have a large buffer, the last ones a small one.
+        let large = stall(MAX_LARGE, 384 << 10);
+        let medium = stall(MAX_MEDIUM, 48 << 10);
+        let small = stall(MAX_LARGE, 24 << 10);
+        assert!(medium <= 65 * 1024 * MAX_MEDIUM as u64, "{medium} bytes in the medium ones");
         // A small buffer has 16 KiB, which the kernel doubles. The limit includes a tolerance of 1 KiB.
         assert!(small <= 33 * 1024 * MAX_LARGE as u64, "{small} bytes in the small ones");
         assert!(large > 8 * small, "{large} bytes in the large buffers, {small} in the small ones");
@@ -218,8 +220,8 @@ over_both_drivers! {
         let before = server.total(|counters| counters.bytes_sent);
         let mut next = server.connect();
         command(&mut next, SEND, 4 << 20);
-        eventually("the server sends more than a small buffer holds", || {
-            server.total(|counters| counters.bytes_sent) - before > 64 * 1024
+        eventually("the server sends more than a medium buffer holds", || {
+            server.total(|counters| counters.bytes_sent) - before > 128 * 1024
         });
     }
 }
@@ -238,6 +240,6 @@ fn response_costs_two_system_calls_with_io_uring() {
         assert_answers(&mut client);
     }
     let calls = server.total(|counters| counters.system_calls) - before;
-    // One call sends the response and returns when that is complete. The other one waits for the next request.
+    // One call sends the response. The other one waits for the next request.
     assert!(calls <= 2010, "{calls} system calls for 1000 answers");
 }
