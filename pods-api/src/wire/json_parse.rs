@@ -1,9 +1,9 @@
 //! Parses JSON text into a tree in which every value has its line number.
 //!
-//! serde_json reports lines only for errors. But a [`RawValue`] borrows the text of a value, and its position shows the
-//! line. Each list and object is parsed down to the raw values in it, and these are parsed next.
+//! serde_json reports lines only for errors. So it checks the syntax of the text and decodes escapes, and this module
+//! then finds the values in the valid text.
 
-use std::collections::BTreeMap;
+use std::collections::HashSet;
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -27,53 +27,91 @@ pub fn parse_json(text: &[u8]) -> Result<TreeNode, TextError> {
         return Err(TextError::new(1, 1, format!("the text is longer than {MAX_TEXT_BYTES} bytes")));
     }
     let text = &*repair_text(text);
-    let line_ends = text.match_indices('\n').map(|(offset, _)| offset).collect();
-    let mut parser = JsonParser { text, line_ends, values: 0 };
-    let root = parser.parse(text)?;
-    parser.read(root, 0)
+    let mut parser = JsonParser { text, rest: text, line: 1, values: 0 };
+    parser.parse::<&RawValue>(text)?;
+    parser.read(0)
 }
 
 struct JsonParser<'a> {
     text: &'a str,
-    line_ends: Vec<usize>,
+    /// The part of the text that has not been read, and the line on which it begins.
+    rest: &'a str,
+    line: u32,
     /// The number of values so far.
     values: usize,
 }
 
 impl<'a> JsonParser<'a> {
     /// Reads a value and all values in it.
-    fn read(&mut self, raw: &'a RawValue, depth: usize) -> Result<TreeNode, TextError> {
-        let text = raw.get();
+    fn read(&mut self, depth: usize) -> Result<TreeNode, TextError> {
+        let first = self.skip_separators();
+        let line = self.line;
         self.values += 1;
         if self.values > MAX_VALUES {
-            return Err(self.error(text, format!("the text has more than {MAX_VALUES} values")));
+            return Err(self.error(self.rest, format!("the text has more than {MAX_VALUES} values")));
         }
-        let value = match text.as_bytes()[0] {
-            b'{' | b'[' if depth == MAX_DEPTH => {
-                return Err(self.error(text, format!("lists and objects nest deeper than {MAX_DEPTH}")));
+        let value = match first {
+            Some(b'{' | b'[') if depth == MAX_DEPTH => {
+                return Err(self.error(self.rest, format!("lists and objects nest deeper than {MAX_DEPTH}")));
             }
-            b'{' => {
-                let mut members: Vec<_> =
-                    self.parse::<BTreeMap<Box<str>, &RawValue>>(text)?.into_iter().collect();
-                // Restore the order in the text.
-                members.sort_unstable_by_key(|(_, value)| value.get().as_ptr());
-                let members = members
-                    .into_iter()
-                    .map(|(key, value)| Ok(ObjectMember { key, value: self.read(value, depth + 1)? }));
-                Value::Object(members.collect::<Result<_, _>>()?)
+            Some(b'{') => Value::Object(without_replaced(self.read_items(|parser| {
+                Ok(ObjectMember { key: parser.read_string()?, value: parser.read(depth + 1)? })
+            })?)),
+            Some(b'[') => Value::Array(self.read_items(|parser| parser.read(depth + 1))?),
+            Some(b'"') => Value::String(self.read_string()?),
+            _ => {
+                let end = self.rest.find([',', ']', '}', ' ', '\t', '\r', '\n']);
+                match self.take(end.unwrap_or(self.rest.len())) {
+                    "true" => Value::Bool(true),
+                    "false" => Value::Bool(false),
+                    "null" => Value::Null,
+                    number => Value::Number(number.into()),
+                }
             }
-            b'[' => {
-                let items: Vec<&RawValue> = self.parse(text)?;
-                Value::Array(
-                    items.into_iter().map(|item| self.read(item, depth + 1)).collect::<Result<_, _>>()?,
-                )
-            }
-            b'"' => Value::String(self.parse(text)?),
-            b't' | b'f' => Value::Bool(text == "true"),
-            b'n' => Value::Null,
-            _ => Value::Number(text.into()),
         };
-        Ok(TreeNode { line: self.line(self.offset(text)), value })
+        Ok(TreeNode { line, value })
+    }
+
+    /// Reads the brackets of a list or an object, and the items between them.
+    fn read_items<T>(
+        &mut self,
+        read_item: impl Fn(&mut Self) -> Result<T, TextError>,
+    ) -> Result<Vec<T>, TextError> {
+        let mut items = Vec::new();
+        self.take(1);
+        while !matches!(self.skip_separators(), Some(b']' | b'}') | None) {
+            items.push(read_item(self)?);
+        }
+        self.take(1);
+        Ok(items)
+    }
+
+    fn read_string(&mut self) -> Result<Box<str>, TextError> {
+        let (bytes, mut end, mut has_escapes) = (self.rest.as_bytes(), 1, false);
+        while let Some(found) = bytes.get(end..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+            end += found + 1;
+            if bytes[end - 1] == b'"' {
+                break;
+            }
+            (end, has_escapes) = (end + 1, true);
+        }
+        let quoted = self.take(end);
+        if has_escapes { self.parse(quoted) } else { Ok(quoted.trim_matches('"').into()) }
+    }
+
+    /// Skips white space, commas and colons. Returns the next byte.
+    fn skip_separators(&mut self) -> Option<u8> {
+        let separators =
+            self.rest.bytes().take_while(|byte| byte.is_ascii_whitespace() || b",:".contains(byte));
+        let length = separators.inspect(|byte| self.line += u32::from(*byte == b'\n')).count();
+        self.take(length);
+        self.rest.bytes().next()
+    }
+
+    fn take(&mut self, length: usize) -> &'a str {
+        let (taken, rest) = self.rest.split_at(self.rest.floor_char_boundary(length));
+        self.rest = rest;
+        taken
     }
 
     /// Parses a part of the text.
@@ -96,10 +134,19 @@ impl<'a> JsonParser<'a> {
     fn offset(&self, part: &str) -> usize {
         part.as_ptr().addr() - self.text.as_ptr().addr()
     }
+}
 
-    fn line(&self, offset: usize) -> u32 {
-        u32::try_from(self.line_ends.partition_point(|end| *end < offset) + 1).unwrap_or(u32::MAX)
+/// Removes each member whose key occurs again later.
+fn without_replaced(mut members: Vec<ObjectMember>) -> Vec<ObjectMember> {
+    // Most objects are small, and comparing their keys is faster than hashing them.
+    let is_replaced = |index: usize| members[index + 1..].iter().any(|later| later.key == members[index].key);
+    if members.len() > 32 || (0..members.len()).any(is_replaced) {
+        let mut keys = HashSet::new();
+        members.reverse();
+        members.retain(|member| keys.insert(member.key.clone()));
+        members.reverse();
     }
+    members
 }
 
 #[cfg(test)]
@@ -128,6 +175,7 @@ mod tests {
     fn last_of_several_equal_keys_counts() {
         let node = parse_json(br#"{"a": 1, "a": 2}"#).unwrap();
         assert_eq!(node.get("a").unwrap().value, Value::Number("2".into()));
+        assert_eq!(compact(r#"{"a": 1, "b": 2, "\u0061": 3}"#), r#"{"b":2,"a":3}"#);
     }
 
     #[test]

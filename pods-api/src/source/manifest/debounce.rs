@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::time::{Duration, Instant};
 
-/// The pause after the last event of a complete file. A chmod and a touch often follow a rename.
+/// The pause after the last event of a file that seems complete. A program may open it again.
 const QUIET: Duration = Duration::from_millis(3);
 /// The pause after a write if the writer does not close the file.
 const OPEN_WRITER: Duration = Duration::from_secs(1);
@@ -30,7 +30,9 @@ pub(super) enum FileChange {
     Writing,
     /// A program closed the file after writing.
     Written,
-    /// A complete file got this name, or the attributes of the file changed.
+    /// A complete file was moved to this name.
+    Moved,
+    /// A link with this name was created, or the attributes of the file changed.
     Replaced,
     /// The file was removed or renamed.
     Gone,
@@ -62,6 +64,7 @@ impl Debouncer {
         let wait = match change {
             FileChange::Writing => OPEN_WRITER,
             FileChange::Written => self.quiet_after_write(name, now),
+            FileChange::Moved => Duration::ZERO,
             FileChange::Replaced => QUIET,
             FileChange::Gone => ABSENCE,
         };
@@ -105,9 +108,9 @@ impl Debouncer {
 
     /// Whether a complete file is pending.
     pub(super) fn has_complete(&self) -> bool {
-        self.pending
-            .values()
-            .any(|pending| matches!(pending.change, FileChange::Written | FileChange::Replaced))
+        self.pending.values().any(|pending| {
+            matches!(pending.change, FileChange::Written | FileChange::Moved | FileChange::Replaced)
+        })
     }
 
     /// When the next file is due.

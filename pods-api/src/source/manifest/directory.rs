@@ -112,7 +112,8 @@ fn try_read(path: &Path, known: Option<FileVersion>) -> io::Result<ReadResult> {
     if !metadata.is_file() {
         return Ok(ReadResult::NotAFile);
     }
-    let mut bytes = Vec::new();
+    // With space for one more byte, two reads are enough to find the end.
+    let mut bytes = Vec::with_capacity(metadata.len().min(MAX_MANIFEST_BYTES) as usize + 1);
     file.take(MAX_MANIFEST_BYTES + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > MAX_MANIFEST_BYTES {
         return Ok(ReadResult::Failed(format!("is longer than {} MiB", MAX_MANIFEST_BYTES >> 20)));

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use imbl::OrdMap;
+
 use super::claims::Claims;
 use super::config::ManifestConfig;
 use super::decode::decode;
@@ -32,6 +34,9 @@ pub(super) struct LoadedPod {
     seen: Arc<str>,
 }
 
+/// Pods by file. Clones share their content, so a report does not copy all pods after each change.
+pub(super) type PublishedPods = OrdMap<Arc<OsStr>, Arc<LoadedPod>>;
+
 /// A file that can be a manifest.
 #[derive(Debug, Default)]
 struct File {
@@ -41,8 +46,6 @@ struct File {
     digest: Option<u128>,
     /// The pod of the last valid content.
     pod: Option<Arc<LoadedPod>>,
-    /// What the kubelet ignores or may refuse in that content, each with the path and the line.
-    notices: Vec<String>,
 }
 
 /// Why the current content of a file is invalid.
@@ -69,10 +72,12 @@ pub(super) struct Files {
     waiting: HashMap<OsString, Instant>,
     /// The invalid files.
     failures: BTreeMap<OsString, FileFailure>,
+    /// What the kubelet ignores or may refuse in valid files, each with the path and the line. Has no empty lists.
+    notices: BTreeMap<OsString, Vec<String>>,
     /// When the published pods were first seen. A changed pod with the same UID keeps its time.
     seen: HashMap<PodUid, Arc<str>>,
     /// The published pods, by file. `None` before the first update.
-    published: Option<BTreeMap<Arc<OsStr>, Arc<LoadedPod>>>,
+    published: Option<PublishedPods>,
     /// Names that are not regular files. Each is logged only once.
     skipped: HashSet<OsString>,
     /// Files that are ignored because another file defines the same pod. Each is logged only once.
@@ -92,6 +97,7 @@ impl Files {
             claims: Claims::default(),
             waiting: HashMap::new(),
             failures: BTreeMap::new(),
+            notices: BTreeMap::new(),
             seen: HashMap::new(),
             published: None,
             skipped: HashSet::new(),
@@ -120,6 +126,7 @@ impl Files {
     pub(super) fn forget(&mut self, name: &OsStr) {
         self.set_pod(name, None, None);
         self.failures.remove(name);
+        self.notices.remove(name);
         self.files.remove(name);
     }
 
@@ -204,7 +211,7 @@ impl Files {
                 let file = self.files.entry(name.to_owned()).or_default();
                 file.version = version;
                 if file.digest.replace(digest) != Some(digest) {
-                    file.notices.clear();
+                    self.notices.remove(name);
                     self.load(name, &path, &bytes, now);
                 }
             }
@@ -227,9 +234,8 @@ impl Files {
         if self.failures.remove(name).is_some() {
             tracing::info!(path = %path.display(), "manifest is valid again");
         }
-        let notices = pod.notices.iter().map(|notice| format!("{}:{notice}", path.display()));
-        self.files.entry(name.to_owned()).or_default().notices = notices.collect();
         for notice in &pod.notices {
+            self.notices.entry(name.to_owned()).or_default().push(format!("{}:{notice}", path.display()));
             let (line, field, reason) = (notice.line, &notice.field, &notice.reason);
             tracing::warn!(path = %path.display(), line, "problem in a manifest: {field}: {reason}");
         }
@@ -295,7 +301,7 @@ impl Files {
     pub(super) fn report(&self, report: &mut ManifestReport) {
         report.problems.clear();
         report.files = self.files.len();
-        report.pods = self.published.iter().flat_map(BTreeMap::values).cloned().collect();
+        report.pods = self.published.clone().unwrap_or_default();
         report.duplicates = self.duplicates.len();
         report.failing = self.failures.len();
         report.failures_total = self.failures_total;
@@ -303,7 +309,7 @@ impl Files {
         for (name, failure) in self.failures.iter().take(MAX_DESCRIBED) {
             report.problems.push(format!("{}; {}", failure.reason, self.effect_of_failure(name)));
         }
-        let notices = self.files.values().flat_map(|file| &file.notices);
+        let notices = self.notices.values().flatten();
         report.problems.extend(notices.take(MAX_DESCRIBED).cloned());
         let mut duplicates: Vec<_> = self.duplicates.iter().take(MAX_DESCRIBED).collect();
         duplicates.sort();

@@ -28,16 +28,17 @@ pub(crate) use status::ManifestReport;
 
 use std::io;
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use rustix::event::EventfdFlags;
 
-use crate::pod::{ArcCell, Update};
+use crate::pod::{ArcCell, NodeName, Update};
 
 /// The running source. Dropping it stops it.
 #[derive(Debug)]
-pub(crate) struct ManifestSource {
+pub struct ManifestSource {
     /// The newest report. Only the thread writes it.
     pub(crate) status: Arc<ArcCell<ManifestReport>>,
     /// An eventfd. [`ManifestSource::drop`] writes to it, and the thread polls it.
@@ -46,6 +47,18 @@ pub(crate) struct ManifestSource {
 }
 
 impl ManifestSource {
+    /// Starts the source with the default configuration. The servers with which the bench compares read their pods so.
+    ///
+    /// # Errors
+    /// The thread or its file descriptors cannot be created.
+    pub fn with_defaults(
+        path: PathBuf,
+        node_name: NodeName,
+        sink: impl FnMut(Update) + Send + 'static,
+    ) -> io::Result<Self> {
+        Self::spawn(ManifestConfig::new(path, node_name), sink)
+    }
+
     /// Starts the thread. The thread calls `sink` with the first full set, which can be empty, and then with each
     /// change.
     ///

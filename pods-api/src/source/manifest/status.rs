@@ -1,10 +1,9 @@
 //! The status of the manifest source, for `/readyz`, metrics and tests.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Instant;
 
-use super::files::LoadedPod;
+use super::files::PublishedPods;
 use crate::pod::Snapshot;
 use crate::util::durations::{describe_next_attempt, format_age};
 
@@ -25,7 +24,7 @@ pub(crate) struct ManifestReport {
     /// The number of files that can be manifests.
     pub files: usize,
     /// The published pods.
-    pub(super) pods: Vec<Arc<LoadedPod>>,
+    pub(super) pods: PublishedPods,
     /// The number of files that cannot be read or decoded.
     pub failing: usize,
     /// The number of files that are ignored because another file defines the same pod.
@@ -47,7 +46,7 @@ impl ManifestReport {
     /// Names the pods that have a valid manifest and that the kubelet has not started, so that the snapshot does not have
     /// them.
     pub(crate) fn refused_pods(&self, served: &Snapshot) -> Vec<String> {
-        let pods = self.pods.iter().map(|loaded| &loaded.pod);
+        let pods = self.pods.values().map(|loaded| &loaded.pod);
         let refused = pods.filter(|pod| served.by_name(&pod.namespace, &pod.name).next().is_none());
         refused.map(|pod| format!("{}/{}", pod.namespace, pod.name)).collect()
     }

@@ -183,7 +183,10 @@ fn change_of(flags: ReadFlags, path: &Path) -> Option<FileChange> {
             FileChange::Writing
         });
     }
-    if flags.contains(ReadFlags::MOVED_TO) || flags.contains(ReadFlags::ATTRIB) {
+    if flags.contains(ReadFlags::MOVED_TO) {
+        return Some(FileChange::Moved);
+    }
+    if flags.contains(ReadFlags::ATTRIB) {
         return Some(FileChange::Replaced);
     }
     if flags.contains(ReadFlags::CLOSE_WRITE) {

@@ -66,12 +66,21 @@ impl Fixture {
 #[test]
 fn edit_is_published_after_three_milliseconds() {
     let mut fixture = Fixture::new();
-    fs::write(fixture.path(".new"), manifest("a", "2")).unwrap();
-    fixture.rename(".new", "a");
+    fs::write(fixture.path("a"), manifest("a", "2")).unwrap();
     fixture.handle_events(0);
     fixture.handle_deadlines(2);
     assert_eq!(fixture.sizes(), [1]);
     fixture.handle_deadlines(3);
+    assert_eq!(fixture.sizes(), [1, 1]);
+}
+
+#[test]
+fn file_that_is_moved_into_place_is_published_at_once() {
+    let mut fixture = Fixture::new();
+    fs::write(fixture.path(".new"), manifest("a", "2")).unwrap();
+    fixture.rename(".new", "a");
+    fixture.handle_events(0);
+    fixture.handle_deadlines(0);
     assert_eq!(fixture.sizes(), [1, 1]);
 }
 
