@@ -13,7 +13,6 @@ mod handover;
 mod health;
 mod kubelet_socket;
 mod kubernetes;
-#[cfg(target_env = "gnu")]
 mod malloc;
 mod metrics;
 mod node;
@@ -21,6 +20,7 @@ mod node_name;
 mod own_socket;
 mod pipeline;
 mod privileges;
+mod reflection;
 mod server;
 mod socket_store;
 mod sockets;
@@ -81,7 +81,6 @@ pub fn serve(args: ServeArgs) -> ExitCode {
     if only_checks {
         return check::report(&config);
     }
-    #[cfg(target_env = "gnu")]
     malloc::return_large_allocations();
     let mut log = telemetry::init(&config.log, config.log_json);
     let code = match catch_unwind(AssertUnwindSafe(|| start(&config, &log))) {

@@ -12,6 +12,7 @@ use super::kubelet_socket::KubeletSocket;
 use super::kubernetes::KubernetesEndpoint;
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
+use super::reflection::with_reflection;
 use super::sockets::{Listeners, NamedSockets};
 use crate::access::{Policy, ResourceLimits, Shares};
 use crate::api::grpc::GrpcServer;
@@ -200,17 +201,4 @@ fn warn_of_hidden_identities(policy: &Policy) {
             warn!(rule = %grant.rule, field, "this access rule hides a field that identifies pods, so clients of watches cannot distinguish them");
         }
     }
-}
-
-/// Adds gRPC server reflection, v1 and v1alpha, for every schema in `proto/`.
-fn with_reflection(routes: Routes) -> Routes {
-    const VALID: &str = "the descriptor sets are valid, because the build has generated them";
-    let builder = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(pods_api_proto::DESCRIPTOR_SET)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
-    routes
-        .add_service(builder().build_v1().expect(VALID))
-        .add_service(builder().build_v1alpha().expect(VALID))
 }

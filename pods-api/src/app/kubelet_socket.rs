@@ -7,6 +7,8 @@
 
 use std::fmt;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -32,7 +34,12 @@ struct KubeletPath {
     /// When another server was last at the path, or binding failed.
     blocked_at: Option<Instant>,
     state: PathState,
+    /// The socket that was bound to the path at the last check.
+    bound: Option<SocketFile>,
 }
+
+/// The inode of a socket's file, and the time of its last change in seconds and nanoseconds.
+type SocketFile = (u64, i64, i64);
 
 /// Which server has the path.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,12 +106,17 @@ impl KubeletSocket {
 
 impl KubeletPath {
     fn new(config: ListenerConfig) -> Self {
-        Self { config, listener: None, blocked_at: None, state: PathState::Unchecked }
+        Self { config, listener: None, blocked_at: None, state: PathState::Unchecked, bound: None }
     }
 
     /// Returns the socket on which to accept connections, if it has changed.
     fn check(&mut self, now: Instant) -> Option<NewSocket> {
         if self.listener.as_ref().is_some_and(|listener| listener.is_in_place().unwrap_or(true)) {
+            return None;
+        }
+        let before = std::mem::replace(&mut self.bound, bound_socket(&self.config.path));
+        if matches!(self.state, PathState::Other(_)) && before.is_some() && before == self.bound {
+            self.blocked_at = Some(now);
             return None;
         }
         let lost = self.listener.take().is_some();
@@ -186,6 +198,14 @@ impl fmt::Display for PathState {
             Self::Failed(error) => write!(f, "not served: {error}"),
         }
     }
+}
+
+/// Returns the file at `path` if a stream socket is bound to it. This does not wake the server, as a connection would:
+/// the kernel refuses a socket of another type, with an error that it gives only while the server has its socket.
+fn bound_socket(path: &Path) -> Option<SocketFile> {
+    let file = std::fs::symlink_metadata(path).ok()?;
+    let error = UnixDatagram::unbound().ok()?.connect(path).err()?;
+    (error.raw_os_error() == Some(libc::EPROTOTYPE)).then(|| (file.ino(), file.ctime(), file.ctime_nsec()))
 }
 
 /// `/var/lib/kubelet`: the directory above the one that the socket is in.

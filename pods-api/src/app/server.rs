@@ -3,11 +3,13 @@
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
+use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
 use super::admin::AdminThread;
 use super::clients::ClientServer;
 use super::handover::outgoing::{HandoverSocket, OfferingServer, Successor};
+use super::malloc::FreeMemory;
 use super::node_name::CorrectedName;
 use super::pipeline::Pipeline;
 use super::socket_store::SocketStore;
@@ -68,9 +70,11 @@ impl Server<'_> {
     ) -> Result<Option<Successor>, AppError> {
         let Self { config, clients, pipeline, ports, view, store, .. } = self;
         let server = OfferingServer { config, clients, ports, view, saver: pipeline.sources.save_trigger() };
-        let mut successor = pin!(handover.successor(server));
+        let handover_checks = Notify::new();
+        let mut successor = pin!(handover.successor(server, &handover_checks));
         let (mut checks, mut readiness) = (every(CHECK_INTERVAL), every(READINESS_INTERVAL));
         let mut is_ready = false;
+        let mut free_memory = FreeMemory::default();
         loop {
             tokio::select! {
                 () = &mut signal => return Ok(None),
@@ -84,6 +88,8 @@ impl Server<'_> {
                 }
                 _ = checks.tick() => {
                     clients.check_sockets();
+                    handover_checks.notify_one();
+                    free_memory.check();
                     store_sockets(store, clients, ports);
                     pipeline.save_revision();
                     if let Ok(ebpf) = &view.ebpf {

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crossbeam::channel::Receiver;
+
 use super::AppError;
 use super::node::LocalNode;
 use crate::config::Config;
@@ -48,11 +50,12 @@ pub(super) struct SourceReports {
 }
 
 impl RunningSources {
-    /// Starts one thread for each source.
+    /// Starts one thread for each source, and the one that saves the pods after `publications`.
     pub(super) fn start(
         config: &Config,
         node: LocalNode,
         store: &PodStore,
+        publications: Receiver<()>,
         exit_watcher: Option<Arc<dyn WatchExits>>,
     ) -> Result<Self, AppError> {
         let updates = store.updates();
@@ -74,7 +77,13 @@ impl RunningSources {
 
         let upstream = config.upstream.as_ref().map(|socket| {
             let undecodable = store.stats().undecodable_kubelet_pods.clone();
-            let upstream_config = UpstreamConfig { undecodable, ..UpstreamConfig::new(socket.clone()) };
+            let api_server_activity = store.api_server_activity.clone();
+            let upstream_config = UpstreamConfig {
+                served: store.snapshots(),
+                undecodable,
+                api_server_activity,
+                ..UpstreamConfig::new(socket.clone())
+            };
             kubelet::spawn(upstream_config, upstream_hints.clone(), to_store.clone())
         });
         let upstream = upstream.transpose().map_err(AppError::start("the upstream thread"))?;
@@ -99,8 +108,12 @@ impl RunningSources {
         let api_server = node.api_server.map(|mut access| {
             let address = Arc::clone(&api_server_address);
             let (saved_pods, undecodable) = (node.saved_pods, store.stats().undecodable_api_pods.clone());
-            let api_config =
-                ApiServerConfig { saved_pods, undecodable, ..ApiServerConfig::new(node.name.clone()) };
+            let api_config = ApiServerConfig {
+                served: store.snapshots(),
+                saved_pods,
+                undecodable,
+                ..ApiServerConfig::new(node.name.clone())
+            };
             let connect = move || {
                 let client = access.client();
                 address.store(Arc::new(access.address()));
@@ -119,7 +132,7 @@ impl RunningSources {
             let is_complete = move || {
                 may_save.load(Ordering::Relaxed) && status.load().is_synced() && served.readiness().is_ready()
             };
-            StateSaver::spawn(directory, node.name, store.clone(), is_complete)
+            StateSaver::spawn(directory, node.name, store.clone(), publications, is_complete)
         });
         let saver = saver.transpose().map_err(AppError::start("the state thread"))?;
         Ok(Self { saver, may_save, manifests, container_runtime, api_server, api_server_address, upstream })

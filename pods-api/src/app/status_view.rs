@@ -210,7 +210,7 @@ impl StatusView {
         let SourceReports { api_server, upstream, manifests, container_runtime, .. } = &self.sources;
         let ages = [
             (SourceId::ApiServer, api_server.as_ref().and_then(|it| it.load().last_response)),
-            (SourceId::Upstream, upstream.as_ref().and_then(|it| it.load().last_list)),
+            (SourceId::Upstream, upstream.as_ref().and_then(|it| it.load().current_at)),
             (SourceId::Manifest, manifests.as_ref().and_then(|it| it.load().last_scan)),
             (SourceId::Cri, container_runtime.as_ref().and_then(|it| it.report().last_list)),
         ];

@@ -9,7 +9,7 @@
 //!
 //! The store's thread owns this state.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use super::record::Record;
 use super::reported::{ReportedStatus, names_container, shows_running_container, status_of};
 use super::update::SourcePod;
 use super::writer::Now;
-use crate::wire::varint::last_field;
+use crate::wire::varint::{last_field, valid_fields, values_of};
 use crate::wire::{DecodeError, PodEdit, PodView, number};
 
 /// The default of `terminationGracePeriodSeconds`.
@@ -32,7 +32,7 @@ const DEFAULT_GRACE_PERIOD_SECONDS: i64 = 30;
 /// The state of one pod in the container runtime.
 pub trait LiveStatus: Debug + Send + Sync {
     /// Derives the pod's status, as an encoded PodStatus. `None` if that is not possible: the pod then keeps the status
-    /// that the kubelet reported.
+    /// that the kubelet reported. Must not depend on labels, nor on annotations other than that of static pods.
     fn status(&self, inputs: &LiveInputs<'_>) -> Option<Bytes>;
 
     /// Whether a sandbox or container of the pod may still run. The pod is served until none does.
@@ -85,11 +85,13 @@ pub(super) struct LivePods {
     absent: Option<Arc<dyn LiveStatus>>,
     /// The last status that the kubelet reported for each pod.
     reported: HashMap<PodUid, ReportedStatus>,
+    /// The pods whose served status was derived from the one in `reported`, and from the current state of the runtime.
+    derived: HashSet<PodUid>,
     /// Pods that have left their sources and whose containers still run.
     leaving: HashMap<PodUid, SourcePod>,
     /// Pods that were terminating before a restart. The first list of the runtime shows whether they still run.
     pub(super) saved_terminating: Vec<SourcePod>,
-    pub(super) node_addresses: Vec<IpAddr>,
+    node_addresses: Vec<IpAddr>,
 }
 
 impl LivePods {
@@ -113,8 +115,11 @@ impl LivePods {
 
     /// Updates the state of some pods. Returns their UIDs.
     pub(super) fn update(&mut self, pods: Vec<(PodUid, Arc<dyn LiveStatus>)>) -> Vec<PodUid> {
-        let uids = pods.iter().map(|(uid, _)| uid.clone()).collect();
+        let uids: Vec<_> = pods.iter().map(|(uid, _)| uid.clone()).collect();
         self.statuses.extend(pods);
+        for uid in &uids {
+            self.derived.remove(uid);
+        }
         uids
     }
 
@@ -122,8 +127,21 @@ impl LivePods {
     pub(super) fn replace(&mut self, pods: Vec<(PodUid, Arc<dyn LiveStatus>)>, absent: Arc<dyn LiveStatus>) {
         self.statuses = pods.into_iter().collect();
         self.absent = Some(absent);
+        self.derived.clear();
         self.is_awaited = false;
         self.leaving.extend(self.saved_terminating.drain(..).map(|pod| (pod.uid.clone(), pod)));
+    }
+
+    pub(super) fn set_node_addresses(&mut self, addresses: Vec<IpAddr>) {
+        self.node_addresses = addresses;
+        self.derived.clear();
+    }
+
+    /// Replaces a copy of `pod` with this one, so that each pod is in memory once.
+    pub(super) fn share(&mut self, uid: &PodUid, pod: &Bytes) {
+        if let Some(reported) = self.reported.get_mut(uid).filter(|reported| reported.pod == pod) {
+            reported.pod = pod.clone();
+        }
     }
 
     /// The UIDs of the pods that the runtime has, and of those that are only served until their containers have ended.
@@ -144,6 +162,7 @@ impl LivePods {
             self.leaving.remove(uid);
             return pod;
         }
+        self.derived.remove(uid);
         let may_run = self.status(uid).is_some_and(|live| {
             // On a busy node, the kubelet can report a new container before this server has read it.
             let running = self.reported.get(uid).filter(|it| shows_running_container(&it.pod));
@@ -180,9 +199,17 @@ impl LivePods {
         served: Option<&Record>,
         now: Now,
     ) -> SourcePod {
-        if let Some(base) = base {
-            self.reported.insert(pod.uid.clone(), base.clone());
+        let before = base.and_then(|base| self.reported.insert(pod.uid.clone(), base.clone()));
+        let has_same_base = base.zip(before.as_ref()).is_some_and(|(base, before)| {
+            base.received == before.received && status_of(&base.pod) == status_of(&before.pod)
+        });
+        if has_same_base
+            && self.derived.contains(&pod.uid)
+            && let Some(status) = served.and_then(|served| status_if_relabelled(served, &pod.pod))
+        {
+            return pod.with_status(status);
         }
+        self.derived.remove(&pod.uid);
         let Some(live) = self.status(&pod.uid) else {
             // The first derived status continues the saved one, so the pod keeps that until then.
             let saved = served.filter(|_| self.is_awaited && base.is_some()).map(Record::pod);
@@ -205,7 +232,10 @@ impl LivePods {
         // Derive the status in any case, because that requests a read of containers that the runtime has not shown.
         let counts = self.is_confirmed || !base.is_some_and(|base| names_container(&base.pod));
         match live.status(&inputs).filter(|_| counts) {
-            Some(status) => pod.with_status(&status),
+            Some(status) => {
+                self.derived.extend(base.map(|_| pod.uid.clone()));
+                pod.with_status(&status)
+            }
             None => with_status_of(pod, base),
         }
     }
@@ -218,6 +248,21 @@ impl LivePods {
     fn status(&self, uid: &PodUid) -> Option<&Arc<dyn LiveStatus>> {
         self.statuses.get(uid).or(self.absent.as_ref())
     }
+}
+
+/// Returns the served status, if `pod` has nothing new that a status depends on.
+fn status_if_relabelled<'a>(served: &'a Record, pod: &[u8]) -> Option<&'a [u8]> {
+    fn other_metadata<'a>(pod: &PodView<'a>) -> impl Iterator<Item = &'a [u8]> {
+        valid_fields(pod.metadata)
+            .filter(|field| ![number::META_LABELS, number::META_ANNOTATIONS].contains(&field.number))
+            .map(|field| field.raw)
+    }
+    let served = served.pod_bytes();
+    let (old, new) = (PodView::of_metadata(served), PodView::of_metadata(pod));
+    let is_same = values_of(served, number::POD_SPEC).eq(values_of(pod, number::POD_SPEC))
+        && other_metadata(&old).eq(other_metadata(&new))
+        && old.is_static() == new.is_static();
+    status_of(served).filter(|_| is_same)
 }
 
 /// Returns the pod with the status that the kubelet reported, possibly through another source.

@@ -17,10 +17,12 @@ mod dropped;
 mod kubelet_list;
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+use super::activity::ApiServerActivity;
 use super::id::PodUid;
 use super::reported::{ReportedStatus, has_kubelet_status, shows_running_container, start_time, status_of};
 use super::update::{SourceId, SourcePod};
@@ -45,6 +47,7 @@ pub(super) struct SourcePods {
     dropped: DroppedPods,
     /// When [`SourcePods::settle`] is due.
     settle_at: Option<Instant>,
+    pub(super) api_server_activity: Arc<ApiServerActivity>,
 }
 
 /// The connection of a source.
@@ -114,6 +117,7 @@ impl SourcePods {
         now: Instant,
     ) -> AffectedPods {
         let mut changed = BTreeSet::new();
+        let mut has_new_state = !gone.is_empty();
         for uid in gone {
             if self.remove(source, &uid) {
                 changed.insert(uid);
@@ -124,6 +128,7 @@ impl SourcePods {
             let old = self.known(source, &uid);
             if old.is_none_or(|old| old.pod != pod) {
                 let is_new = old.is_none();
+                has_new_state |= old.is_none_or(|old| status_of(&old.pod.pod) != status_of(&pod.pod));
                 let mut new = KnownPod::new(source, pod, old, now);
                 if is_new && !new.is_static {
                     new.is_dropped = self.record_arrival(source, &uid, now);
@@ -131,6 +136,9 @@ impl SourcePods {
                 self.pods[source as usize].insert(uid.clone(), new);
                 changed.insert(uid);
             }
+        }
+        if source == SourceId::ApiServer && has_new_state {
+            self.api_server_activity.record_change();
         }
         self.affected(changed)
     }
@@ -196,6 +204,7 @@ impl SourcePods {
         match source {
             SourceId::ApiServer => {
                 self.api_server = SourceConnection::Connected;
+                self.api_server_activity.set_connected(true);
                 self.are_saved = false;
                 self.settle_at = Some(now + CATCH_UP_TIME);
                 self.drop_unreceived()
@@ -216,7 +225,10 @@ impl SourcePods {
     /// Records that a source is not connected. Its pods stay.
     pub(super) fn disconnect(&mut self, source: SourceId, now: Instant) {
         match source {
-            SourceId::ApiServer => self.api_server = SourceConnection::Failed { since: now },
+            SourceId::ApiServer => {
+                self.api_server = SourceConnection::Failed { since: now };
+                self.api_server_activity.set_connected(false);
+            }
             SourceId::Upstream => {
                 self.kubelet = SourceConnection::Failed { since: now };
                 self.settle_at.get_or_insert(now + CATCH_UP_TIME);
@@ -369,7 +381,7 @@ fn other_source(source: SourceId) -> Option<SourceId> {
 
 /// Whether this is a static pod. The writer reports unreadable pods.
 fn is_static(pod: &[u8]) -> bool {
-    PodView::parse(pod).is_ok_and(|view| view.is_static())
+    PodView::of_metadata(pod).is_static()
 }
 
 #[cfg(test)]

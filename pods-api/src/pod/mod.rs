@@ -1,5 +1,6 @@
 //! Pods as the server holds them: identifiers, records, the immutable snapshot and its one writer. No I/O.
 
+mod activity;
 mod arc_cell;
 mod byte_meter;
 mod change;
@@ -51,6 +52,7 @@ pub use tombstone::{MAX_TOMBSTONES, Tombstone, Tombstones};
 pub use update::{SourceId, SourcePod, Update};
 pub use writer::{EventSink, Now, StoreWriter};
 
+pub(crate) use activity::ApiServerActivity;
 pub(crate) use mask_cache::MaskCache;
 pub(crate) use record::put_message_prefix;
 pub(crate) use reported::{has_kubelet_status, shows_running_container, status_of};

@@ -53,8 +53,9 @@ pub(crate) fn status_of(pod: &[u8]) -> Option<&[u8]> {
 /// Whether the kubelet determined this status itself. Before it has looked at a pod's containers, it reports the status
 /// of the API server.
 pub(crate) fn has_kubelet_status(pod: &[u8]) -> bool {
+    let mut conditions = values_of(status_of(pod).unwrap_or_default(), number::STATUS_CONDITIONS);
     !start_time(pod).is_empty()
-        && !conditions(status_of(pod).unwrap_or_default()).any(|condition| condition.message == INITIALIZING)
+        && !conditions.any(|it| text_of(it, number::CONDITION_MESSAGE) == INITIALIZING)
 }
 
 /// The encoded `startTime`: when the kubelet first handled the pod. Empty if it has not.
@@ -79,6 +80,9 @@ pub(super) fn names_container(pod: &[u8]) -> bool {
 /// already.
 fn merge_conditions(kubelet_pod: &Bytes, api_server_pod: &Bytes) -> Option<Bytes> {
     let status = status_of(kubelet_pod).unwrap_or_default();
+    if status_of(api_server_pod) == Some(status) {
+        return None;
+    }
     let own: SmallVec<[Condition<'_>; 8]> = conditions(status).filter(Condition::is_set_by_kubelet).collect();
     // Both can set a condition of the same type. Then the kubelet's counts.
     let is_from_others = |condition: &Condition<'_>| {
@@ -109,7 +113,6 @@ fn merge_conditions(kubelet_pod: &Bytes, api_server_pod: &Bytes) -> Option<Bytes
 struct Condition<'a> {
     kind: &'a str,
     reason: &'a str,
-    message: &'a str,
     /// The encoded field with tag and length.
     raw: &'a [u8],
 }
@@ -127,7 +130,6 @@ fn conditions(status: &[u8]) -> impl Iterator<Item = Condition<'_>> {
         Some(Condition {
             kind: text_of(condition, number::CONDITION_TYPE),
             reason: text_of(condition, number::CONDITION_REASON),
-            message: text_of(condition, number::CONDITION_MESSAGE),
             raw: field.raw,
         })
     })

@@ -12,7 +12,8 @@ use super::record::{MESSAGE_PREFIX_BYTES, Record, put_message_prefix};
 use super::selector::Selector;
 use super::table::{ChunkKey, PodTable};
 use super::tombstone::Tombstones;
-use crate::wire::Mask;
+use crate::wire::varint::{text_of, values_of};
+use crate::wire::{DecodeError, Mask, PodView, canonical_pod_with, number};
 
 /// All pods at one revision, and the tombstones of those that left recently. Immutable.
 #[derive(Debug, Default)]
@@ -97,6 +98,15 @@ impl Snapshot {
             record.append_list_element(mask, &mut body);
         }
         with_message_prefix([body.into()])
+    }
+
+    /// Brings a pod of a source into canonical form. This is cheaper if the served pod has the same spec.
+    pub(crate) fn canonical_pod(&self, pod: &Bytes) -> Result<Bytes, DecodeError> {
+        let served = self.get(text_of(PodView::of_metadata(pod).metadata, number::META_UID));
+        canonical_pod_with(
+            pod,
+            served.and_then(|served| values_of(served.pod_bytes(), number::POD_SPEC).next()),
+        )
     }
 
     /// The size of all records in bytes, tombstones included.

@@ -9,6 +9,7 @@ use std::{io, thread};
 
 use crossbeam::channel::{self, Receiver, Sender};
 
+use super::activity::ApiServerActivity;
 use super::arc_cell::{ArcCell, ArcCellGuard};
 use super::byte_meter::ByteMeter;
 use super::id::Revision;
@@ -55,6 +56,7 @@ pub struct PodStore {
     snapshot: Arc<ArcCell<Snapshot>>,
     readiness: Arc<Readiness>,
     stats: Arc<StoreStats>,
+    pub(crate) api_server_activity: Arc<ApiServerActivity>,
     updates: Sender<Update>,
     tombstones_kept_for: Duration,
 }
@@ -87,8 +89,9 @@ impl PodStore {
         let (updates, queue) = channel::bounded(config.queue);
         let writer = StoreWriter::new(snapshot.clone(), meter, config, sink);
         let (readiness, stats) = (writer.readiness.clone(), writer.stats.clone());
-        let store =
-            Self { snapshot, readiness, stats, updates, tombstones_kept_for: config.tombstones_kept_for };
+        let (api_server_activity, tombstones_kept_for) =
+            (writer.api_server_activity.clone(), config.tombstones_kept_for);
+        let store = Self { snapshot, readiness, stats, api_server_activity, updates, tombstones_kept_for };
         (store, writer, queue)
     }
 
@@ -100,6 +103,11 @@ impl PodStore {
     /// Returns the newest snapshot.
     pub fn load_full(&self) -> Arc<Snapshot> {
         self.snapshot.load_full()
+    }
+
+    /// Where the store publishes its snapshots.
+    pub(crate) fn snapshots(&self) -> Arc<ArcCell<Snapshot>> {
+        self.snapshot.clone()
     }
 
     /// Whether the server is ready, and which sources it waits for.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::id::{Namespace, PodName, PodUid};
 use super::live::LiveStatus;
+use super::reported::status_of;
 use crate::wire::{PodEdit, canonical_pod};
 
 /// A configured origin of pods. Its text is the name used by `--sources`, `--require`, `/readyz` and metrics. If
@@ -71,6 +72,9 @@ impl SourcePod {
 
     /// Replaces the status. `status` is an encoded PodStatus.
     pub(super) fn with_status(self, status: &[u8]) -> Self {
+        if status_of(&self.pod) == Some(status) {
+            return self;
+        }
         match PodEdit::new(&self.pod).status(status).finish() {
             Ok(pod) => Self { pod, ..self },
             // The store rejects and reports malformed pods.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 
+use super::activity::ApiServerActivity;
 use super::arc_cell::ArcCell;
 use super::byte_meter::ByteMeter;
 use super::change::PodChange;
@@ -97,6 +98,7 @@ pub struct StoreWriter<S> {
     pub readiness: Arc<Readiness>,
     /// The store's counters.
     pub stats: Arc<StoreStats>,
+    pub(super) api_server_activity: Arc<ApiServerActivity>,
     meter: ByteMeter,
     sink: S,
 }
@@ -106,9 +108,11 @@ impl<S: EventSink> StoreWriter<S> {
     pub fn new(published: Arc<ArcCell<Snapshot>>, meter: ByteMeter, config: &StoreConfig, sink: S) -> Self {
         let revision = config.first_revision;
         published.store(Arc::new(Snapshot::new(revision, PodTable::default(), Tombstones::default())));
+        let sources = SourcePods::default();
         Self {
             started: Instant::now(),
-            sources: SourcePods::default(),
+            api_server_activity: sources.api_server_activity.clone(),
+            sources,
             static_pods: StaticPods::new(config.static_uid_wait),
             live: LivePods::new(config.required.contains(&SourceId::Cri)),
             table: PodTable::default(),
@@ -224,7 +228,7 @@ impl<S: EventSink> StoreWriter<S> {
     fn upsert(&mut self, pod: &SourcePod, served: Option<&Record>, now: Now) {
         let containers = self.live.containers(&pod.uid);
         if let Some(old) = served.filter(|old| old.pod_bytes() == pod.pod) {
-            self.sources.share(&pod.uid, &old.pod());
+            self.share(old);
             if containers.iter().any(|container| !old.containers().contains(container)) {
                 self.reindex(pod, &containers, old);
             }
@@ -249,15 +253,21 @@ impl<S: EventSink> StoreWriter<S> {
         };
         self.revision = revision;
         self.namesakes += usize::from(served.is_none() && shares_name);
-        let shared = record.pod();
-        self.sources.share(record.uid(), &shared);
-        self.static_pods.share(record.namespace(), record.name(), &shared);
+        self.share(&record);
         self.tombstones.remove(record.uid());
         let change = match self.table.insert(&record) {
             Some(old) => PodChange::modified(old, record, now.unix_seconds),
             None => PodChange::added(record, now.unix_seconds),
         };
         self.record_change(change);
+    }
+
+    /// Replaces all copies of a pod with the bytes of its record.
+    fn share(&mut self, record: &Record) {
+        let pod = record.pod();
+        self.sources.share(record.uid(), &pod);
+        self.live.share(record.uid(), &pod);
+        self.static_pods.share(record.namespace(), record.name(), &pod);
     }
 
     /// The revision of the next change. `shares_name` is whether another pod has the name of the changed one.

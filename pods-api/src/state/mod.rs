@@ -21,5 +21,5 @@ pub(crate) use file::SavedPods;
 pub(crate) use file::save;
 pub(crate) use node_name::{load_node_name, save_node_name};
 pub(crate) use revision::RevisionMark;
-pub(crate) use saver::{SaveReport, SaveTrigger, StateSaver};
+pub(crate) use saver::{SaveReport, SaveTrigger, SaverWaker, StateSaver};
 pub(crate) use write_gate::{stop_writing, unless_replaced};

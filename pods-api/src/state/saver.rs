@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam::channel::{self, Sender};
+use crossbeam::channel::{self, Receiver, Sender};
 use tokio::sync::oneshot;
 
 use super::file;
-use crate::pod::{ArcCell, NodeName, PodStore, Revision};
+use crate::pod::{ArcCell, EventSink, NodeName, PodChange, PodStore, Revision, Snapshot};
 use crate::util::durations::format_age;
 
-/// How often the saver looks for changes.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// How long the saver waits for further changes before it saves.
+const DELAY: Duration = Duration::from_secs(1);
 
 /// The average rate of writes to the disk. At this rate, the saver writes a few pods each second while they change, and
 /// 500 large pods every 40 s.
@@ -63,6 +63,24 @@ impl SaveTrigger {
     }
 }
 
+/// Wakes the thread after a publication. The channel holds one message, which stands for all further ones.
+#[derive(Debug)]
+pub(crate) struct SaverWaker(Sender<()>);
+
+impl SaverWaker {
+    /// Returns the waker for the store, and the receiver for [`StateSaver::spawn`].
+    pub(crate) fn new() -> (Self, Receiver<()>) {
+        let (sender, publications) = channel::bounded(1);
+        (Self(sender), publications)
+    }
+}
+
+impl EventSink for SaverWaker {
+    fn publish(&mut self, _: &Snapshot, _: &[Arc<PodChange>]) {
+        let _ = self.0.try_send(());
+    }
+}
+
 /// The running thread. Dropping this saves the last changes and waits for the end of the thread.
 #[derive(Debug)]
 pub(crate) struct StateSaver {
@@ -83,6 +101,7 @@ impl StateSaver {
         directory: PathBuf,
         node: NodeName,
         store: PodStore,
+        publications: Receiver<()>,
         is_complete: impl Fn() -> bool + Send + 'static,
     ) -> io::Result<Self> {
         let report = SaveReport { directory: directory.clone(), saved_at: None, problem: None };
@@ -92,17 +111,28 @@ impl StateSaver {
         let (trigger, requests) = channel::bounded(1);
         let thread = std::thread::Builder::new().name("state".to_owned()).spawn(move || {
             let mut next_save = Instant::now();
-            let mut is_stopping = false;
+            let (mut is_stopping, mut has_store) = (false, true);
             while !is_stopping {
                 let mut request = None;
+                // The channel closes if the store's thread panics. The server stops soon then.
+                let (publications, due) = if saver.is_saved() && has_store {
+                    (publications.clone(), channel::never())
+                } else {
+                    (channel::never(), channel::at(next_save.max(Instant::now() + DELAY)))
+                };
                 channel::select! {
                     recv(stopped) -> _ => is_stopping = true,
                     recv(requests) -> received => request = received.ok(),
-                    default(INTERVAL) => {}
+                    recv(publications) -> received => {
+                        has_store = received.is_ok();
+                        continue;
+                    }
+                    recv(due) -> _ => {}
                 }
-                if is_complete() && (is_stopping || request.is_some() || Instant::now() >= next_save) {
-                    next_save = Instant::now() + saver.save_changes();
+                if is_complete() && !saver.is_saved() {
+                    next_save = Instant::now() + saver.save();
                 }
+                drop(request);
             }
         })?;
         Ok(Self { report, trigger: SaveTrigger(trigger), stop: Some(stop), thread: Some(thread) })
@@ -135,12 +165,13 @@ struct Saver {
 }
 
 impl Saver {
-    /// Saves the pods if they have changed. Returns how long to wait before the next save.
-    fn save_changes(&mut self) -> Duration {
+    fn is_saved(&self) -> bool {
+        self.saved_revision == Some(self.store.load().revision())
+    }
+
+    /// Saves the pods. Returns how long to wait before the next save.
+    fn save(&mut self) -> Duration {
         let snapshot = self.store.load_full();
-        if self.saved_revision == Some(snapshot.revision()) {
-            return Duration::ZERO;
-        }
         let result = file::save(&self.directory, &self.node, snapshot.iter().map(|pod| pod.pod_bytes()));
         let mut report = (*self.report.load_full()).clone();
         let delay = match result {

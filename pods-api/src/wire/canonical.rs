@@ -11,11 +11,14 @@
 //!
 //! Fields that are not in the schema are kept and sorted, too. Zero values are kept.
 
+mod check;
+
 use std::borrow::Cow;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::number::POD_SPEC;
 use super::schema::{self, Cardinality, FieldSchema, FieldType, MessageSchema};
 use super::text::repair_text;
 use super::varint::{
@@ -30,9 +33,19 @@ type Parts<'a> = SmallVec<[&'a [u8]; 2]>;
 /// # Errors
 /// The bytes are not valid protobuf, or a field has the wrong wire type.
 pub fn canonical_pod(pod: &Bytes) -> Result<Bytes, DecodeError> {
+    canonical_pod_with(pod, None)
+}
+
+/// Like [`canonical_pod`], but does not check the pod's spec if it is this one, which is canonical.
+pub(crate) fn canonical_pod_with(pod: &Bytes, spec: Option<&[u8]>) -> Result<Bytes, DecodeError> {
+    let is_checked = |field: &Field<'_>| field.number == POD_SPEC && spec.is_some() && field.bytes() == spec;
+    if check::is_canonical(schema::pod(), pod, &is_checked) { Ok(pod.clone()) } else { rewrite(pod) }
+}
+
+fn rewrite(pod: &[u8]) -> Result<Bytes, DecodeError> {
     let mut out = Vec::with_capacity(pod.len());
     put_message(&mut out, schema::pod(), &[pod])?;
-    Ok(if out == **pod { pod.clone() } else { out.into() })
+    Ok(out.into())
 }
 
 fn put_message(
@@ -215,8 +228,36 @@ fn wire_type_error(field: &FieldSchema, occurrence: &Field<'_>) -> DecodeError {
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::sample::Index;
+
     use super::*;
+    use crate::wire::testing::{self, Choices};
     use crate::wire::{encode_pod, parse_json};
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(48))]
+
+        #[test]
+        fn check_accepts_exactly_the_pods_that_rewriting_does_not_change(
+            entropy in vec(any::<u8>(), 0..2048),
+            damages in vec(any::<(Index, u8)>(), 64),
+        ) {
+            let mut choices = Choices::new(&entropy);
+            let pod = testing::with_unknown_fields(&testing::pod_bytes(&mut Choices::new(&entropy)), &mut choices);
+            let canonical = rewrite(&pod).unwrap();
+            let damaged = damages.iter().filter(|_| !canonical.is_empty()).map(|(index, byte)| {
+                let mut bytes = canonical.to_vec();
+                *index.get_mut(&mut bytes) = *byte;
+                Bytes::from(bytes)
+            });
+            for bytes in damaged.chain([testing::scrambled(&pod, &mut choices), canonical.clone()]) {
+                let is_unchanged = rewrite(&bytes).is_ok_and(|rewritten| rewritten == bytes);
+                prop_assert_eq!(check::is_canonical(schema::pod(), &bytes, &|_| false), is_unchanged);
+            }
+        }
+    }
 
     fn pod(json: &str) -> Bytes {
         encode_pod(&parse_json(json.as_bytes()).unwrap()).unwrap()
@@ -232,6 +273,16 @@ mod tests {
             pod(r#"{"metadata": {"name": "a", "labels": {"x": "1", "y": "2"}}, "spec": {"priority": -5}}"#);
         assert_eq!(canonical_pod(&bytes).unwrap().as_ptr(), bytes.as_ptr());
         assert!(canonical_pod(&Bytes::new()).unwrap().is_empty());
+    }
+
+    #[test]
+    fn known_spec_does_not_hide_other_faults() {
+        let known = pod(r#"{"spec": {"nodeName": "n"}}"#);
+        let other_spec = Bytes::from_static(b"\x12\x04\x52\x81\x00n");
+        let twice = Bytes::from([&*known, &*known].concat());
+        for bytes in [&known, &other_spec, &twice] {
+            assert_eq!(canonical_pod_with(bytes, Some(&known[2..])).unwrap(), known);
+        }
     }
 
     #[test]

@@ -29,6 +29,7 @@ mod yaml_parse;
 mod yaml_write;
 
 pub use canonical::canonical_pod;
+pub(crate) use canonical::canonical_pod_with;
 pub(crate) use complete::complete_pod_json;
 pub use encode::encode_pod;
 pub(crate) use encode::{FieldError, PathSegment};

@@ -58,10 +58,18 @@ impl<'a> PodView<'a> {
         Ok(view)
     }
 
+    /// Finds only the encoded metadata, which is enough for annotations and the creation time. Checks nothing.
+    pub(crate) fn of_metadata(pod: &'a [u8]) -> Self {
+        Self { metadata: values_of(pod, number::POD_METADATA).last().unwrap_or_default(), ..Self::default() }
+    }
+
     /// Returns the value of one annotation.
     #[must_use]
     pub fn annotation(&self, key: &str) -> Option<Cow<'a, str>> {
-        self.annotations().find(|(known, _)| known == key).map(|(_, value)| value)
+        // Looks only at the keys of other annotations, whose values can be long.
+        values_of(self.metadata, number::META_ANNOTATIONS)
+            .filter(|entry| values_of(entry, 1).last().unwrap_or_default() == key.as_bytes())
+            .find_map(|entry| Some(read_entry(entry).ok()?.1))
     }
 
     /// Whether this is a static pod, or the mirror of one: the kubelet has it from elsewhere than the API server.
@@ -122,9 +130,9 @@ impl<'a> PodView<'a> {
             let field = field?;
             let Some(bytes) = field.bytes() else { continue };
             match field.number {
-                number::META_NAME => self.name = String::from_utf8_lossy(bytes),
-                number::META_NAMESPACE => self.namespace = String::from_utf8_lossy(bytes),
-                number::META_UID => self.uid = String::from_utf8_lossy(bytes),
+                number::META_NAME => self.name = lossy_text(bytes),
+                number::META_NAMESPACE => self.namespace = lossy_text(bytes),
+                number::META_UID => self.uid = lossy_text(bytes),
                 number::META_DELETION_TIMESTAMP => self.deletion_timestamp = read_time(bytes)?,
                 number::META_LABELS => self.labels.push(read_entry(bytes)?),
                 _ => {}
@@ -151,7 +159,7 @@ impl<'a> PodView<'a> {
             let field = field?;
             let Some(bytes) = field.bytes() else { continue };
             match field.number {
-                number::STATUS_PHASE => self.phase = String::from_utf8_lossy(bytes),
+                number::STATUS_PHASE => self.phase = lossy_text(bytes),
                 number::STATUS_POD_IP => pod_ip = parse_ip(bytes),
                 number::STATUS_POD_IPS => {
                     for ip in Fields::new(bytes) {
@@ -188,8 +196,8 @@ pub(crate) fn read_entry(entry: &[u8]) -> Result<(Cow<'_, str>, Cow<'_, str>), D
     for field in Fields::new(entry) {
         let field = field?;
         match (field.number, field.bytes()) {
-            (1, Some(text)) => key = String::from_utf8_lossy(text),
-            (2, Some(text)) => value = String::from_utf8_lossy(text),
+            (1, Some(text)) => key = lossy_text(text),
+            (2, Some(text)) => value = lossy_text(text),
             _ => {}
         }
     }
@@ -206,6 +214,11 @@ pub(super) fn read_time(time: &[u8]) -> Result<Option<i64>, DecodeError> {
         }
     }
     Ok(seconds)
+}
+
+/// Like [`String::from_utf8_lossy`], but faster for valid text.
+fn lossy_text(bytes: &[u8]) -> Cow<'_, str> {
+    std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
 fn parse_ip(text: &[u8]) -> Option<IpAddr> {

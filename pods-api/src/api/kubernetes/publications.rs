@@ -3,13 +3,19 @@
 //! The store's thread wakes one task of this module, and that task wakes the watches. So the cost of a publication does
 //! not depend on their number.
 
+use tokio::sync::Notify;
 use tokio::sync::watch::{Receiver, Sender};
 
 use super::timeline::PodTimeline;
 
-/// Wakes the watches. The value is false once the server stops.
+/// Wakes the watches.
 #[derive(Debug)]
-pub(super) struct WatchNotifier(Sender<bool>);
+pub(super) struct WatchNotifier {
+    /// The value is false once the server stops.
+    watches: Sender<bool>,
+    /// Notified for each new watch. The relay waits for it while there is none.
+    subscription: Notify,
+}
 
 /// Waits for publications, for one watch.
 #[derive(Debug)]
@@ -17,26 +23,32 @@ pub(super) struct Publications(Receiver<bool>);
 
 impl WatchNotifier {
     pub(super) fn new() -> Self {
-        Self(Sender::new(true))
+        Self { watches: Sender::new(true), subscription: Notify::new() }
     }
 
     /// Wakes the watches after each publication of the timeline. Never returns.
     pub(super) async fn relay(&self, timeline: &PodTimeline) {
         loop {
+            // Without watches, publications do not wake this thread.
+            while self.watches.receiver_count() == 0 {
+                self.subscription.notified().await;
+            }
             timeline.next_publication().await;
             // Watches compare the timeline with what they have sent, so the value need not change.
-            self.0.send_modify(|_| {});
+            self.watches.send_modify(|_| {});
         }
     }
 
     /// Ends all watches, including watches that are opened later.
     pub(super) fn close(&self) {
-        self.0.send_replace(false);
+        self.watches.send_replace(false);
     }
 
     /// Subscribes a watch. Call this before reading the timeline, so that the watch misses no publication.
     pub(super) fn subscribe(&self) -> Publications {
-        Publications(self.0.subscribe())
+        let publications = Publications(self.watches.subscribe());
+        self.subscription.notify_one();
+        publications
     }
 }
 

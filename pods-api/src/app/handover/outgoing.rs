@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::net::UnixListener;
-use tokio::time::{sleep, timeout};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::message::{HandoverConnection, HandoverMessage, unexpected};
@@ -70,11 +71,16 @@ impl HandoverSocket {
         Self { path, listener }
     }
 
-    /// Answers new servers, one at a time, until one takes the listening sockets.
-    pub(in crate::app) async fn successor(mut self, server: OfferingServer<'_>) -> Successor {
+    /// Answers new servers, one at a time, until one takes the listening sockets. Checks the socket's file
+    /// whenever `checks` is notified: a timer of its own would wake the thread once more.
+    pub(in crate::app) async fn successor(
+        mut self,
+        server: OfferingServer<'_>,
+        checks: &Notify,
+    ) -> Successor {
         let Some(path) = &self.path else { return std::future::pending().await };
         loop {
-            let Some(connection) = accept(path, &mut self.listener).await else { continue };
+            let Some(connection) = accept(path, &mut self.listener, checks).await else { continue };
             match server.answer(connection).await {
                 Ok(Some(successor)) => return successor,
                 Ok(None) => {}
@@ -143,18 +149,29 @@ fn bind(path: &Path) -> Result<Listener, String> {
     Listener::bind(ListenerConfig::new(path)).map_err(|error| with_causes(&error))
 }
 
-/// Waits for a connection, but not longer than [`CHECK_INTERVAL`]. Then binds the socket again if it is missing.
-async fn accept(path: &Path, listener: &mut Option<Listener>) -> Option<HandoverConnection> {
+/// Waits for a connection. Returns none after a failure, and if the socket is missing: then binds it again.
+async fn accept(path: &Path, listener: &mut Option<Listener>, checks: &Notify) -> Option<HandoverConnection> {
+    let is_in_place = || listener.as_ref().is_some_and(|listener| listener.is_in_place().unwrap_or(true));
     let next = async {
         let socket = listener.as_ref().ok_or(io::ErrorKind::NotFound)?.socket().try_clone()?;
         HandoverConnection::new(UnixListener::from_std(socket.into())?.accept().await?.0)
     };
-    tokio::select! {
-        Ok(connection) = next => return Some(connection),
-        () = sleep(CHECK_INTERVAL) => {}
+    let loss = async {
+        checks.notified().await;
+        while is_in_place() {
+            checks.notified().await;
+        }
+    };
+    let accepted = tokio::select! {
+        accepted = next => Some(accepted),
+        () = loss => None,
+    };
+    match accepted {
+        Some(Ok(connection)) => return Some(connection),
+        Some(Err(_)) => checks.notified().await,
+        None => {}
     }
-    let is_in_place = listener.as_ref().is_some_and(|listener| listener.is_in_place().unwrap_or(true));
-    if !is_in_place && path.parent().is_some_and(Path::is_dir) {
+    if !is_in_place() && path.parent().is_some_and(Path::is_dir) {
         // Release the lock first.
         *listener = None;
         *listener = bind(path).ok();

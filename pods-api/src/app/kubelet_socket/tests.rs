@@ -80,6 +80,17 @@ fn kubelet_takes_the_path_and_gets_it_back_when_it_restarts() {
 }
 
 #[test]
+fn running_kubelet_gets_only_one_connection() {
+    let mut node = PathBench::new();
+    let kubelet = node.start_kubelet();
+    for _ in 0..10 {
+        node.check_after(SECOND);
+    }
+    kubelet.set_nonblocking(true).unwrap();
+    assert_eq!(kubelet.incoming().map_while(Result::ok).count(), 1);
+}
+
+#[test]
 fn losing_the_path_ends_accepting_on_the_old_socket() {
     let mut node = PathBench::new();
     node.check_after(SECOND);

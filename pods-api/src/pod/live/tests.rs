@@ -286,3 +286,40 @@ fn containers_are_found_by_the_status_and_by_the_runtime() {
     assert_eq!(fixture.apply(Update::Set { source: SourceId::Manifest, pods: vec![] }), ["deleted a"]);
     assert_eq!(containers(&fixture, "c"), ["c1 a"], "found until the tombstone expires");
 }
+
+/// Derives a status whose phase is the number of derivations so far.
+#[derive(Debug, Default)]
+struct CountingStatus(Mutex<u32>);
+
+impl LiveStatus for CountingStatus {
+    fn status(&self, _: &LiveInputs<'_>) -> Option<Bytes> {
+        let mut count = self.0.lock().unwrap();
+        *count += 1;
+        Some(v1::PodStatus { phase: Some(count.to_string()), ..Default::default() }.encode_to_vec().into())
+    }
+
+    fn is_running(&self) -> bool {
+        true
+    }
+}
+
+#[test]
+fn status_is_derived_again_after_every_change_except_that_of_labels() {
+    let mut fixture = Fixture::new();
+    let live: Arc<dyn LiveStatus> = Arc::new(CountingStatus::default());
+    let runtime = || vec![(PodUid::from("a"), live.clone())];
+    let source = |pod: &PodSketch| Update::Set { source: SourceId::ApiServer, pods: vec![pod.source_pod()] };
+    fixture.apply(Update::Live { pods: runtime() });
+    let pod = PodSketch::new("a");
+    assert_eq!(fixture.apply(source(&pod)), ["added a 1"]);
+    let pod = pod.label("new", "label");
+    assert_eq!(fixture.apply(source(&pod)), ["modified a 1"]);
+    let pod = pod.generation(2);
+    assert_eq!(fixture.apply(source(&pod)), ["modified a 2"]);
+    let pod = pod.on_host_network();
+    assert_eq!(fixture.apply(source(&pod)), ["modified a 3"]);
+    assert_eq!(fixture.apply(source(&pod.ip("10.0.0.1"))), ["modified a 4"]);
+    assert_eq!(fixture.apply(Update::Live { pods: runtime() }), ["modified a 5"]);
+    assert_eq!(fixture.apply(Update::NodeAddresses(Vec::new())), ["modified a 6"]);
+    assert_eq!(fixture.apply(Update::LiveSet { pods: runtime(), absent: live.clone() }), ["modified a 7"]);
+}

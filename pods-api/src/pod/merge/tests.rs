@@ -43,3 +43,23 @@ fn last_pod_counts_if_a_uid_occurs_twice() {
     let affected = sources.set(SourceId::Manifest, pods(&[("a", 1), ("a", 2)]), Instant::now());
     assert_eq!(affected, [("a".into(), pods(&[("a", 2)]).pop())]);
 }
+
+#[test]
+fn api_server_shows_activity_unless_only_metadata_change() {
+    let mut sources = SourcePods::default();
+    let (activity, now) = (sources.api_server_activity.clone(), Instant::now());
+    assert!(activity.take_changes() && activity.take_changes(), "the API server is not connected");
+    sources.connect(SourceId::ApiServer, now);
+    assert!(activity.take_changes() && !activity.take_changes());
+    let mut shows_activity = |pods: &[PodSketch]| {
+        sources.set(SourceId::ApiServer, pods.iter().map(PodSketch::source_pod).collect(), now);
+        activity.take_changes()
+    };
+    assert!(shows_activity(&[PodSketch::new("a")]));
+    assert!(!shows_activity(&[PodSketch::new("a").label("new", "label")]));
+    assert!(shows_activity(&[PodSketch::new("a").ip("10.0.0.1")]));
+    assert!(shows_activity(&[]));
+    assert!(!shows_activity(&[]));
+    sources.disconnect(SourceId::ApiServer, now);
+    assert!(activity.take_changes() && activity.take_changes());
+}

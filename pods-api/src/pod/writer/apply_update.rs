@@ -80,7 +80,7 @@ impl<S: EventSink> StoreWriter<S> {
                 self.sources.affected(uids)
             }
             Update::NodeAddresses(addresses) => {
-                self.live.node_addresses = addresses;
+                self.live.set_node_addresses(addresses);
                 self.sources.affected(self.sources.uids())
             }
         }

@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 
-use super::protobuf;
+use super::config::ApiServerConfig;
 use super::response::{MalformedResponse, ResourceVersion};
-use crate::pod::{Namespace, PodName, PodUid, SourcePod, Undecodable, has_kubelet_status};
+use crate::pod::{Namespace, PodName, PodUid, Snapshot, SourcePod, has_kubelet_status};
 use crate::source::kubelet_annotations;
 use crate::wire::annotations::{CONFIG_MIRROR, CONFIG_SOURCE};
-use crate::wire::{PodEdit, PodView, canonical_pod};
+use crate::wire::number::META_RESOURCE_VERSION;
+use crate::wire::varint::text_of;
+use crate::wire::{PodEdit, PodView};
 
 /// The identity of a pod in the API server, and signs of who created it.
 #[derive(Debug, Clone)]
@@ -39,16 +41,22 @@ pub(super) struct ApiPod {
 }
 
 /// Reads a pod. Logs an error and returns `None` if the pod is invalid, so that it does not affect the others.
-pub(super) fn read_or_skip(pod: &Bytes, undecodable: &Undecodable) -> Option<ApiPod> {
-    undecodable
-        .check(pod, ApiPod::read(pod))
+pub(super) fn read_or_skip(pod: &Bytes, config: &ApiServerConfig) -> Option<ApiPod> {
+    config
+        .undecodable
+        .check(pod, ApiPod::read_after(pod, &config.served.load()))
         .inspect_err(|error| tracing::warn!(%error, "skipped a pod of the API server"))
         .ok()
 }
 
 impl ApiPod {
+    #[cfg(test)]
     pub(super) fn read(pod: &Bytes) -> Result<Self, MalformedResponse> {
-        let pod = canonical_pod(pod)?;
+        Self::read_after(pod, &Snapshot::default())
+    }
+
+    fn read_after(pod: &Bytes, served: &Snapshot) -> Result<Self, MalformedResponse> {
+        let pod = served.canonical_pod(pod)?;
         let view = PodView::parse(&pod)?;
         if view.uid.is_empty() {
             return Err(MalformedResponse::new("a pod without a UID"));
@@ -63,7 +71,7 @@ impl ApiPod {
                 name: PodName::from(&*view.name),
             },
             uid: PodUid::from(&**mirrored.as_ref().unwrap_or(&view.uid)),
-            version: protobuf::pod_version(&pod)?,
+            version: ResourceVersion::parse(text_of(view.metadata, META_RESOURCE_VERSION))?,
             pod,
         })
     }
@@ -79,10 +87,11 @@ impl ApiPod {
             // Mirror pods of the kubelet have this annotation. Other users can create mirror pods without it.
             edit.annotation(CONFIG_SOURCE, "file");
         } else {
-            kubelet_annotations::add(&mut edit, &PodView::parse(&self.pod).expect("read before"));
+            kubelet_annotations::add(&mut edit, &self.pod);
         }
         let pod = edit.finish().expect("a canonical pod can be edited");
-        SourcePod::new(self.uid.clone(), self.object.namespace.clone(), self.object.name.clone(), &pod)
+        let (namespace, name) = (self.object.namespace.clone(), self.object.name.clone());
+        SourcePod { uid: self.uid.clone(), namespace, name, is_uid_provisional: false, pod }
     }
 }
 

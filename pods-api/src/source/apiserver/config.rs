@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::pod::{NodeName, Undecodable};
+use crate::pod::{ArcCell, NodeName, Snapshot, Undecodable};
 use crate::state::SavedPods;
 
 /// Which pods the source watches, and how long it waits.
@@ -34,6 +34,8 @@ pub(crate) struct ApiServerConfig {
     pub first_list_timeout: Duration,
     /// The pods that an earlier process saved.
     pub saved_pods: Option<SavedPods>,
+    /// The served pods. A spec that they have needs no check.
+    pub served: Arc<ArcCell<Snapshot>>,
     /// Where the source records the pods that it skips.
     pub undecodable: Arc<Undecodable>,
 }
@@ -52,6 +54,7 @@ impl ApiServerConfig {
             page_size: 500,
             first_list_timeout: Duration::from_secs(1),
             saved_pods: None,
+            served: Arc::default(),
             undecodable: Arc::default(),
         }
     }

@@ -82,7 +82,7 @@ pub(super) async fn list(
     // All pages have the version of the first one.
     let mut state = CompleteState { version: page.version, pods: Vec::new() };
     loop {
-        state.pods.extend(page.pods.iter().filter_map(|pod| read_or_skip(pod, &config.undecodable)));
+        state.pods.extend(page.pods.iter().filter_map(|pod| read_or_skip(pod, config)));
         if page.next.is_empty() {
             return Ok(state);
         }
@@ -184,12 +184,10 @@ impl ApiServerWatch {
                             MalformedResponse::new(format!("more than {MAX_LIST_BYTES} bytes of pods"));
                         return Err(error.into());
                     }
-                    pods.extend(
-                        read_or_skip(&pod, &config.undecodable).map(|pod| (pod.object.uid.clone(), pod)),
-                    );
+                    pods.extend(read_or_skip(&pod, config).map(|pod| (pod.object.uid.clone(), pod)));
                 }
                 PodEvent::Deleted(pod) => {
-                    read_or_skip(&pod, &config.undecodable).and_then(|pod| pods.remove(&pod.object.uid));
+                    read_or_skip(&pod, config).and_then(|pod| pods.remove(&pod.object.uid));
                 }
                 PodEvent::Bookmark { version, ends_initial_events: true } => {
                     return Ok(CompleteState { version, pods: pods.into_values().collect() });

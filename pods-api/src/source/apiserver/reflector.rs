@@ -235,7 +235,7 @@ where
         match event {
             PodEvent::Changed(pod) | PodEvent::Deleted(pod) => {
                 self.report_database(true);
-                let Some(pod) = read_or_skip(&pod, &self.config.undecodable) else { return Ok(()) };
+                let Some(pod) = read_or_skip(&pod, &self.config) else { return Ok(()) };
                 self.advance(pod.version)?;
                 let update = if is_deleted { self.sent.delete(&pod) } else { self.sent.change(&pod) };
                 self.send(update);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::pod::Undecodable;
+use crate::pod::{ApiServerActivity, ArcCell, Snapshot, Undecodable};
 
 /// The socket of the kubelet, and the timeouts.
 #[derive(Debug, Clone)]
@@ -20,8 +20,12 @@ pub(crate) struct UpstreamConfig {
     /// The interval between lists while pods change. The kubelet allows 100 requests a second from all clients
     /// together.
     pub min_list_interval: Duration,
-    /// The interval between lists while nothing changes.
+    /// The longest interval between lists, except at rest.
     pub max_list_interval: Duration,
+    /// Shows whether the node is at rest.
+    pub api_server_activity: Arc<ApiServerActivity>,
+    /// The served pods. A spec that they have needs no check.
+    pub served: Arc<ArcCell<Snapshot>>,
     /// Where the source records the pods that it skips.
     pub undecodable: Arc<Undecodable>,
 }
@@ -36,6 +40,8 @@ impl UpstreamConfig {
             call_timeout: Duration::from_secs(30),
             min_list_interval: Duration::from_secs(1),
             max_list_interval: Duration::from_secs(30),
+            api_server_activity: Arc::default(),
+            served: Arc::default(),
             undecodable: Arc::default(),
         }
     }

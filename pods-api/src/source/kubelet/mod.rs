@@ -4,7 +4,7 @@
 //!
 //! The kubelet's watch does not show which pods exist: it sends `DELETED` for finished pods that it still lists, and
 //! nothing when those leave the list. So the source also calls `ListPods`: soon after something may have changed, and
-//! otherwise at intervals of up to 30 s.
+//! then at intervals of up to 30 s. These lists stop while the API server confirms that nothing changes.
 //!
 //! pods-api serves the documented path itself while no kubelet does, so the source checks that the server at the socket
 //! is a kubelet. It detects a kubelet that starts later. While the kubelet is stopped, the source removes no pods.

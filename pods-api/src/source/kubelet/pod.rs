@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::pod::{Namespace, PodName, PodUid, SourcePod, Undecodable};
+use super::config::UpstreamConfig;
+use crate::pod::{Namespace, PodName, PodUid, Snapshot, SourcePod};
 use crate::source::kubelet_annotations;
 use crate::wire::annotations::CONFIG_SEEN;
-use crate::wire::{DecodeError, PodEdit, PodView, canonical_pod};
+use crate::wire::{DecodeError, PodEdit, PodView};
 
 /// A pod in a list or an event.
 #[derive(Debug, Clone)]
@@ -20,16 +21,17 @@ pub(super) struct KubeletPod {
 }
 
 /// Reads a pod. Logs an error and returns `None` if the pod is invalid, so that it does not affect the others.
-pub(super) fn read_or_skip(pod: &Bytes, undecodable: &Undecodable) -> Option<KubeletPod> {
-    undecodable
-        .check(pod, KubeletPod::read(pod))
+pub(super) fn read_or_skip(pod: &Bytes, config: &UpstreamConfig) -> Option<KubeletPod> {
+    config
+        .undecodable
+        .check(pod, KubeletPod::read(pod, &config.served.load()))
         .inspect_err(|error| tracing::warn!(%error, "skipped a pod of the kubelet"))
         .ok()
 }
 
 impl KubeletPod {
-    fn read(pod: &Bytes) -> Result<Self, DecodeError> {
-        let pod = canonical_pod(pod)?;
+    fn read(pod: &Bytes, served: &Snapshot) -> Result<Self, DecodeError> {
+        let pod = served.canonical_pod(pod)?;
         let view = PodView::parse(&pod)?;
         let seen = || view.annotation(CONFIG_SEEN).unwrap_or_default().into();
         Ok(Self {
@@ -50,9 +52,10 @@ impl KubeletPod {
             Some(seen) => {
                 edit.annotation(CONFIG_SEEN, seen);
             }
-            None => kubelet_annotations::add(&mut edit, &PodView::parse(&self.pod).expect("read before")),
+            None => kubelet_annotations::add(&mut edit, &self.pod),
         }
         let pod = edit.finish().expect("a canonical pod can be edited");
-        SourcePod::new(self.uid.clone(), self.namespace.clone(), self.name.clone(), &pod)
+        let (namespace, name) = (self.namespace.clone(), self.name.clone());
+        SourcePod { uid: self.uid.clone(), namespace, name, is_uid_provisional: false, pod }
     }
 }

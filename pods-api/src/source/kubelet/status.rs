@@ -17,6 +17,8 @@ pub(crate) struct UpstreamReport {
     pub link: UpstreamLink,
     /// When the kubelet last listed its pods.
     pub last_list: Option<Instant>,
+    /// When the pods were last listed, or the API server last confirmed that they have not changed since.
+    pub current_at: Option<Instant>,
     /// Why there is no connection.
     pub problem: Option<String>,
     /// When the next attempt to connect begins. `None` before the first one has failed.
@@ -45,6 +47,7 @@ impl UpstreamReport {
             pods: 0,
             link: UpstreamLink::Failing(now),
             last_list: None,
+            current_at: None,
             problem: None,
             next_attempt: None,
             lists: 0,

@@ -50,7 +50,8 @@ impl KubeletWatch {
             if bytes > MAX_LIST_BYTES {
                 return Err(UpstreamError::TooManyPods(MAX_LIST_BYTES));
             }
-            pods.push(event.pod);
+            // A slice would keep the whole buffer of the stream, which is several times as large.
+            pods.push(Bytes::copy_from_slice(&event.pod));
         }
     }
 }

@@ -88,6 +88,8 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         let mut client = self.connect().await?;
         let (pods, mut watch) = KubeletWatch::open(&mut client, timeout).await?;
         self.apply_list(&pods, &HashSet::new());
+        // They would stay in memory as long as the watch.
+        drop(pods);
         self.report_connected();
         let mut schedule = ListSchedule::new(&self.config, Instant::now());
         let mut list = ListCall { task: JoinSet::new(), started: Instant::now(), newer: HashSet::new() };
@@ -97,6 +99,9 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
                 event = watch.next_event() => self.apply_event(&event?, &mut schedule, &mut list.newer),
                 () = hints.notified() => schedule.list_soon(Instant::now()),
                 () = tokio::time::sleep_until(schedule.next.into()), if list.task.is_empty() => {
+                    if self.skip_list(&mut schedule) {
+                        continue;
+                    }
                     list.started = Instant::now();
                     list.newer.clear();
                     list.task.spawn(watch::list(client.clone(), timeout));
@@ -115,6 +120,20 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
                 }
             }
         }
+    }
+
+    /// Returns whether the list that is due is left out, because nothing has changed since the last one.
+    fn skip_list(&mut self, schedule: &mut ListSchedule) -> bool {
+        let now = Instant::now();
+        if self.config.api_server_activity.take_changes() {
+            schedule.record_change(now);
+        }
+        let is_skipped = schedule.skip_at_rest(now);
+        if is_skipped {
+            self.report.current_at = Some(now);
+            self.publish_report();
+        }
+        is_skipped
     }
 
     async fn connect(&mut self) -> Result<PodsClient<Channel>, UpstreamError> {
@@ -136,9 +155,10 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         schedule: &mut ListSchedule,
         newer: &mut HashSet<PodUid>,
     ) {
+        schedule.record_change(Instant::now());
         let is_added = event.r#type() == EventType::Added;
         if is_added || event.r#type() == EventType::Modified {
-            let Some(pod) = read_or_skip(&event.pod, &self.config.undecodable) else { return };
+            let Some(pod) = read_or_skip(&event.pod, &self.config) else { return };
             if self.sent.is_proven(&pod, is_added) {
                 let update = self.sent.change(&pod);
                 newer.insert(pod.uid);
@@ -152,11 +172,11 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
 
     fn apply_list(&mut self, pods: &[Bytes], newer: &HashSet<PodUid>) {
         self.config.undecodable.clear();
-        let pods: Vec<KubeletPod> =
-            pods.iter().filter_map(|pod| read_or_skip(pod, &self.config.undecodable)).collect();
+        let pods: Vec<KubeletPod> = pods.iter().filter_map(|pod| read_or_skip(pod, &self.config)).collect();
         let update = self.sent.replace(&pods, newer);
         self.report.lists += 1;
         self.report.last_list = Some(Instant::now());
+        self.report.current_at = self.report.last_list;
         self.send(update);
     }
 

@@ -11,6 +11,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{SourceHandle, UpstreamConfig, UpstreamHints, UpstreamLink, UpstreamReport, spawn};
+use crate::pod::ApiServerActivity;
 use crate::source::testing::StoredPods;
 use crate::wire::pod_to_json;
 use fake::FakeKubelet;
@@ -22,6 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 struct Fixture {
     kubelet: FakeKubelet,
     hints: UpstreamHints,
+    api_server: Arc<ApiServerActivity>,
     store: Arc<Mutex<StoredPods>>,
     source: SourceHandle<UpstreamReport>,
     _directory: TempDir,
@@ -46,8 +48,9 @@ impl Fixture {
             move |update| store.lock().unwrap().apply(update)
         };
         let hints = UpstreamHints::default();
+        let api_server = config.api_server_activity.clone();
         let source = spawn(config, hints.clone(), sink).unwrap();
-        Self { kubelet, hints, store, source, _directory: directory }
+        Self { kubelet, hints, api_server, store, source, _directory: directory }
     }
 
     fn store(&self) -> MutexGuard<'_, StoredPods> {

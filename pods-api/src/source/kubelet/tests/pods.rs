@@ -57,6 +57,28 @@ fn finished_pod_stays_while_it_is_listed() {
 }
 
 #[test]
+fn lists_stop_at_rest_until_the_api_server_shows_a_change() {
+    let fixture = Fixture::start(|kubelet| {
+        kubelet.state().report(EventType::Added, &pod("job", "Succeeded"));
+        kubelet.start();
+    });
+    fixture.eventually_has(&["job"]);
+    fixture.api_server.set_connected(true);
+    let wait_for_rest = || {
+        let start = Some(Instant::now());
+        fixture.eventually("a list that is left out", |fixture| {
+            let report = fixture.report();
+            report.current_at > report.last_list.max(start)
+        });
+        fixture.kubelet.state().lists
+    };
+    assert_eq!(wait_for_rest(), wait_for_rest());
+    fixture.kubelet.state().pods.clear();
+    fixture.api_server.record_change();
+    fixture.eventually_has(&[]);
+}
+
+#[test]
 fn events_of_stopping_containers_do_not_restore_a_pod() {
     // The kubelet sends them after a forced deletion, and after the removal of a manifest.
     let fixture = Fixture::start(|kubelet| {
