@@ -324,6 +324,18 @@ fn moved_agent_on_a_kubernetes_node_uses_both_servers() {
     }
 }
 
+/// The experiment itself fails unless both servers have each new label. This build takes the place of the release.
+#[test]
+fn footprint_on_a_kubernetes_node_compares_two_servers() {
+    let arguments = ["--running=2", "--pods=8", "--seconds=1", "--release", &pods_api()];
+    let Some(footprint) = run_on_kubernetes_node("footprint", &arguments) else { return };
+    assert_budgets_are_measured(&footprint);
+    for server in ["pods-api", "release"] {
+        let [heap, resident] = ["heap", "resident"].map(|column| figure(&footprint, server, column));
+        assert!(heap > 0.0 && heap < resident, "{footprint}");
+    }
+}
+
 #[test]
 fn clients_on_a_kubernetes_node_share_one_watch() {
     let arguments = ["--pods=20", "--clients=5", "--seconds=1", "--timed-pods=2"];

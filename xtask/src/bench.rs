@@ -18,7 +18,7 @@ const DOCUMENT: &str = "docs/performance.md";
 
 /// The experiments, and whether each needs root: it creates cgroups or containers, or needs several callers that the
 /// server can distinguish.
-const EXPERIMENTS: [(&str, bool); 11] = [
+const EXPERIMENTS: [(&str, bool); 12] = [
     ("compare", false),
     ("density", false),
     ("quota", true),
@@ -27,6 +27,7 @@ const EXPERIMENTS: [(&str, bool); 11] = [
     ("detect", true),
     ("kernel", true),
     ("cluster", true),
+    ("footprint", true),
     ("informers", true),
     ("fleet", true),
     ("moved", true),
@@ -59,11 +60,11 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     if is_root && is_wanted("detect") {
         setup::ensure(Purpose::Containers)?;
     }
-    if is_root && ["cluster", "informers", "fleet", "moved"].into_iter().any(is_wanted) {
+    if is_root && ["cluster", "footprint", "informers", "fleet", "moved"].into_iter().any(is_wanted) {
         setup::ensure(Purpose::Cluster)?;
     }
     run(cargo().args(["build", "--release", "--package", "pods-api", "--package", "pods-bench"]))?;
-    let needs_release = is_root && (is_wanted("detect") || is_wanted("kernel"));
+    let needs_release = is_root && ["detect", "footprint", "kernel"].into_iter().any(is_wanted);
     let release = needs_release.then(release::program).transpose()?;
     let (started, mut failed) = (SystemTime::now(), None);
     for (name, needs_root) in EXPERIMENTS.into_iter().filter(|(name, _)| is_wanted(name)) {

@@ -17,7 +17,7 @@ pub(super) struct ExperimentCommand<O: clap::Args> {
     /// The pods-api program to measure. Some experiments can measure the comparison servers without it.
     #[arg(long, value_name = "PROGRAM")]
     ours: Option<PathBuf>,
-    /// The released pods-api program. `detect` and `kernel` compare with it.
+    /// The released pods-api program. `detect`, `footprint` and `kernel` compare with it.
     #[arg(long, value_name = "PROGRAM")]
     release: Option<PathBuf>,
     /// Measure less, in a fraction of the time.

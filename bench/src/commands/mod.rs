@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use crate::cluster::{ClusterOptions, InformerOptions, cluster, informers};
+use crate::cluster::{ClusterOptions, FootprintOptions, InformerOptions, cluster, footprint, informers};
 use crate::compare::{CompareOptions, compare};
 use crate::density::{DensityOptions, density};
 use crate::detect::detect;
@@ -50,6 +50,8 @@ enum Command {
     Kernel(ExperimentCommand<()>),
     /// Experiment: compare pods-api with the kubelet on a Kubernetes node with many pods. Needs root.
     Cluster(ExperimentCommand<ClusterOptions>),
+    /// Experiment: measure the memory and the CPU time of pods-api on a Kubernetes node without clients. Needs root.
+    Footprint(ExperimentCommand<FootprintOptions>),
     /// Experiment: compare pods-api with the API server, both with many informers. Needs root.
     Informers(ExperimentCommand<InformerOptions>),
     /// Experiment: measure what the API server saves when the agents of many nodes move to pods-api. Needs root.
@@ -84,6 +86,7 @@ pub(crate) fn run(line: CommandLine) -> anyhow::Result<ExitCode> {
         Command::Detect(command) => command.execute(|(), setup| detect(setup))?,
         Command::Kernel(command) => command.execute(|(), setup| kernel(setup))?,
         Command::Cluster(command) => command.execute(cluster)?,
+        Command::Footprint(command) => command.execute(footprint)?,
         Command::Informers(command) => command.execute(informers)?,
         Command::Fleet(command) => command.execute(fleet)?,
         Command::Moved(command) => command.execute(moved)?,

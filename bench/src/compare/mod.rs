@@ -1,21 +1,26 @@
 //! Compares servers in interleaved rounds: A B C, A B C. So a change in the speed of the machine affects all of them.
 //!
-//! Servers use one CPU, and the client another one. All servers have the same pods: the bench lists those of pods-api,
-//! and the comparison servers serve that list.
+//! Servers use one CPU, and the client another one. All servers read the same manifests with the same code. The thread
+//! that does this is not part of their cost.
 
 mod workload;
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context as _, ensure};
+use bytes::Bytes;
 
 use crate::generate::PodPlan;
 use crate::launch::{COMPARISON_SERVERS, RunningServer, ServerProgram, SimulatedNode};
-use crate::report::{Experiment, Figures, PODS_API, Unit, WorkloadResult, bytes};
+use crate::load;
+use crate::report::{ComparedFigure, Experiment, Figures, PODS_API, Unit, WorkloadResult, bytes};
 use crate::setup::ExperimentSetup;
 pub(crate) use workload::ALL;
 use workload::{Scale, UNDER_QUOTA, Workload};
 
 /// The servers that `--quick` compares: those in bench/budgets.toml.
-const BUDGETED: [&str; 3] = [PODS_API, "floor", "tonic"];
+const BUDGETED: [&str; 4] = [PODS_API, ON_EPOLL, "floor", "tonic"];
+const ON_EPOLL: &str = "pods-api-epoll";
 /// The number of pods while events are measured. The cost of an event does not depend on it, and with few pods the
 /// initial sync of a thousand watches is short. But with fewer pods than this, a pod would change twice within a
 /// second, and pods-api would wait in case the file is still being written.
@@ -64,7 +69,8 @@ pub(crate) fn compare(options: &CompareOptions, setup: &ExperimentSetup) -> anyh
         let plan = PodPlan { pods, pod_bytes: options.pod_bytes };
         let node = setup.simulated_node(plan, options.cpu_quota)?;
         let mut servers = start_servers(setup, &node)?;
-        pods_bytes = node.pods_bytes().max(pods_bytes);
+        pods_bytes =
+            load::list_pods(&servers[0].target)?.iter().map(Bytes::len).sum::<usize>().max(pods_bytes);
         for workload in wanted {
             workloads.push(measure(setup, workload, &mut servers, rounds, scale)?);
         }
@@ -78,8 +84,9 @@ pub(crate) fn compare(options: &CompareOptions, setup: &ExperimentSetup) -> anyh
         format!("Servers{quota} in turn, with {} pods of {} in all", options.pods, bytes(pods_bytes as f64));
     let name = if options.cpu_quota.is_some() { "quota" } else { "compare" };
     let mut experiment = Experiment::new(name, title);
-    experiment.workloads = workloads;
     experiment.tables.push(memory);
+    experiment.tables.extend(compare_transports(&workloads));
+    experiment.workloads = workloads;
     Ok(experiment)
 }
 
@@ -94,21 +101,19 @@ impl CompareOptions {
     }
 }
 
-/// Starts all servers, pods-api first, because the others serve its pods.
+/// Starts all servers. pods-api is the first, because the results compare that one with the others.
 fn start_servers(setup: &ExperimentSetup, node: &SimulatedNode) -> anyhow::Result<Vec<RunningServer>> {
     // Without --ours, only the comparison servers are measured.
     let on_io_uring = setup.program(PODS_API, &[]).ok();
-    let on_epoll = setup.program("pods-api-epoll", &["--transport=epoll"]).ok();
+    let on_epoll = setup.program(ON_EPOLL, &["--transport=epoll"]).ok();
     let others = COMPARISON_SERVERS.map(|name| ServerProgram { name, pods_api: None });
     let programs = on_io_uring.into_iter().chain(on_epoll).chain(others);
     let is_wanted = |program: &ServerProgram| !setup.is_quick || BUDGETED.contains(&program.name);
     let mut servers = Vec::new();
     for program in programs.filter(is_wanted) {
         setup.step(&format!("starting {}", program.name))?;
-        let server = node.start(&program).with_context(|| format!("starting {}", program.name))?;
-        if servers.is_empty() {
-            node.share_pods_of(&server)?;
-        }
+        let mut server = node.start(&program).with_context(|| format!("starting {}", program.name))?;
+        server.target.ignored_thread = Some("manifest");
         servers.push(server);
     }
     Ok(servers)
@@ -138,6 +143,27 @@ fn measure(
         }
     }
     Ok(compared)
+}
+
+/// Compares the CPU time with io_uring and with epoll. `None` if pods-api was not measured.
+fn compare_transports(workloads: &[WorkloadResult]) -> Option<Figures> {
+    const COLUMN: &str = "io_uring over epoll";
+    let mut figures = Figures::new("Transports");
+    // For each round, the logarithms of its ratios.
+    let mut logarithms = BTreeMap::<usize, Vec<f64>>::new();
+    for workload in workloads {
+        let Some(ratio) = workload.ratio(PODS_API, ON_EPOLL, ComparedFigure::Cpu) else { continue };
+        for (round, ratio) in ratio.rounds.into_iter().enumerate() {
+            figures.add(&workload.title, COLUMN, Unit::Factor, ratio);
+            // A cost from which another one was subtracted can be negative.
+            logarithms.entry(round).or_default().extend((ratio > 0.0).then(|| ratio.ln()));
+        }
+    }
+    for round in logarithms.values().filter(|round| !round.is_empty()) {
+        let mean = round.iter().sum::<f64>() / round.len() as f64;
+        figures.add("geometric mean", COLUMN, Unit::Factor, mean.exp());
+    }
+    (!logarithms.is_empty()).then_some(figures)
 }
 
 fn add_memory(memory: &mut Figures, server: &RunningServer, pods: usize) -> anyhow::Result<()> {

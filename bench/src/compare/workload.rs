@@ -190,8 +190,8 @@ fn fan_out(server: &mut RunningServer, plan: FanoutPlan) -> anyhow::Result<Sampl
     Ok(without_reading(load::fan_out(target, changer, plan)?, plan.changes, reading))
 }
 
-/// Subtracts the CPU time that the server takes to read the changes, `micros` for each. This is not part of their
-/// delivery, and only pods-api decodes manifests.
+/// Subtracts the CPU time that the server takes to store the changes, `micros` for each. This is not part of their
+/// delivery.
 fn without_reading(mut sample: Sample, changes: u64, micros: f64) -> Sample {
     sample.cpu_micros -= micros * changes as f64 / sample.operations as f64;
     sample

@@ -4,7 +4,6 @@ mod random;
 mod template;
 
 use anyhow::Context as _;
-use bytes::Bytes;
 use pods_api::wire::PodView;
 use pods_api::wire::testing::{encode, plausible_json};
 use serde_json::{Value, json};
@@ -25,7 +24,8 @@ pub(crate) struct PodPlan {
 }
 
 /// Returns encoded pods that run.
-pub(crate) fn running_pods(plan: PodPlan) -> Vec<Bytes> {
+#[cfg(test)]
+pub(crate) fn running_pods(plan: PodPlan) -> Vec<bytes::Bytes> {
     (0..plan.pods as u64).map(|seed| encode(&fill(plausible_json(seed, 1), plan.pod_bytes))).collect()
 }
 

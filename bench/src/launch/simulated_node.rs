@@ -1,17 +1,13 @@
 //! A simulated node: generated pods, and a directory in which servers of these pods run.
 
-use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
-use pods_api_proto::v1alpha1::ListPodsResponse;
-use prost::Message as _;
 use serde_json::Value;
 
 use super::server::RunningServer;
-use crate::generate::{self, PodPlan, Template};
+use crate::generate::{self, PodPlan};
 use crate::launch;
-use crate::load::{self, PodChanger};
+use crate::load::PodChanger;
 use crate::measure::ServerCgroups;
 
 /// The servers that [`crate::servers`] describes. `pods-bench serve NAME` runs them.
@@ -43,9 +39,6 @@ impl Drop for NewPins {
 pub(crate) struct SimulatedNode {
     directory: tempfile::TempDir,
     manifests: Vec<Value>,
-    /// The encoded pods of the comparison servers. By default, these are generated.
-    encoded_pods: OnceCell<Vec<Bytes>>,
-    plan: PodPlan,
     server_cpu: Option<usize>,
     /// Number of CPUs that each server may use.
     cpu_quota: Option<f64>,
@@ -66,50 +59,30 @@ impl SimulatedNode {
         let directory = tempfile::Builder::new()
             .prefix(&format!("pods-bench-{}-", std::process::id()))
             .tempdir_in(parent)?;
-        let (manifests, encoded_pods) = (generate::manifests(plan), OnceCell::new());
+        let manifests = generate::manifests(plan);
         let pins = (!Path::new(PINS).exists()).then_some(NewPins);
-        Ok(Self { directory, manifests, encoded_pods, plan, server_cpu, cpu_quota, _pins: pins })
-    }
-
-    /// Lets comparison servers that start later serve the pods of the first server.
-    pub(crate) fn share_pods_of(&self, first: &RunningServer) -> anyhow::Result<()> {
-        let pods = load::list_pods(&first.target)?;
-        self.encoded_pods.get_or_init(|| pods);
-        Ok(())
-    }
-
-    /// The size of the pods that comparison servers serve.
-    pub(crate) fn pods_bytes(&self) -> usize {
-        self.encoded_pods.get().into_iter().flatten().map(Bytes::len).sum()
+        Ok(Self { directory, manifests, server_cpu, cpu_quota, _pins: pins })
     }
 
     /// Starts a server and waits until it lists all pods.
     pub(crate) fn start(&self, program: &ServerProgram) -> anyhow::Result<RunningServer> {
         let directory = self.directory.path().join(program.name);
-        let [socket, changed_pods, staging] =
-            ["pods.sock", "changes", "staging"].map(|name| directory.join(name));
+        let [socket, manifests, staging] =
+            ["pods.sock", "manifests", "staging"].map(|name| directory.join(name));
         std::fs::create_dir(&directory)?;
-        let (documents, command) = if let Some((path, arguments)) = &program.pods_api {
-            let mut command = launch::pods_api_command(path, self.server_cpu, &socket, &changed_pods);
+        let mut command;
+        if let Some((path, arguments)) = &program.pods_api {
+            command = launch::pods_api_command(path, self.server_cpu, &socket, &manifests);
             command.args(["--sources", "manifest"]).args(*arguments);
-            let manifests = self.manifests.iter().map(Value::to_string).enumerate();
-            let document = |(index, manifest): (usize, String)| {
-                Some((format!("{index:05}.json"), Template::cut(manifest.as_bytes())?))
-            };
-            (manifests.filter_map(document).collect(), command)
         } else {
-            let pods = self.encoded_pods.get_or_init(|| generate::running_pods(self.plan));
-            let file = directory.join("pods");
-            std::fs::write(&file, ListPodsResponse { pods: pods.clone() }.encode_to_vec())?;
-            let mut command = launch::command(&std::env::current_exe()?, self.server_cpu);
-            command.args(["serve", program.name]).args([&socket, &file, &changed_pods]);
-            (load::encoded_documents(pods)?, command)
-        };
-        let pod_changer = PodChanger::new(&changed_pods, &staging, documents)?;
+            command = launch::command(&std::env::current_exe()?, self.server_cpu);
+            command.args(["serve", program.name]).args([&socket, &manifests]);
+        }
+        let pod_changer = PodChanger::new(&manifests, &staging, &self.manifests)?;
         let cgroups = ServerCgroups::create(self.cpu_quota)?;
         let mut server = RunningServer::spawn(program.name, command, socket, cgroups)?;
         server.pod_changer = Some(pod_changer);
-        server.wait_for_pods(self.plan.pods)?;
+        server.wait_for_pods(self.manifests.len())?;
         Ok(server)
     }
 }

@@ -28,7 +28,7 @@ pub(crate) use connect::connect;
 pub(crate) use event_watch::EventWatch;
 pub(crate) use fanout::{FanoutPlan, fan_out, read_changes};
 pub(crate) use informers::Informers;
-pub(crate) use pod_changer::{PodChanger, encoded_documents};
+pub(crate) use pod_changer::PodChanger;
 pub(crate) use requests::{RequestPace, RequestPlan, request};
 pub(crate) use resume::{WatchStartCost, resume};
 pub(crate) use sync::initial_sync;

@@ -1,15 +1,15 @@
 //! Changes the pods of a server.
 //!
-//! A server reads changed pods from a directory: pods-api reads manifests, the comparison servers read encoded pods.
-//! Each change is written to a staging directory first. So at the moment of the change only a rename remains.
+//! A server reads manifests from a directory. Each change is written to a staging directory first. So at the moment of
+//! the change only a rename remains.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use bytes::Bytes;
+use serde_json::Value;
 
-use crate::generate::{Template, uid_of};
+use crate::generate::Template;
 
 /// Changes the pods of one server in turn.
 pub(crate) struct PodChanger {
@@ -30,21 +30,13 @@ pub(crate) struct StagedChange {
     to: PathBuf,
 }
 
-/// Returns the documents for a comparison server: each encoded pod in a file `<uid>.pb`.
-pub(crate) fn encoded_documents(pods: &[Bytes]) -> anyhow::Result<Vec<(String, Template)>> {
-    pods.iter()
-        .filter_map(|pod| Some((pod, Template::cut(pod)?)))
-        .map(|(pod, template)| Ok((format!("{}.pb", uid_of(pod)?), template)))
-        .collect()
-}
-
 impl PodChanger {
     /// Writes all pods into `directory`. `staging` must be on the same file system, but not inside it.
-    pub(crate) fn new(
-        directory: &Path,
-        staging: &Path,
-        documents: Vec<(String, Template)>,
-    ) -> anyhow::Result<Self> {
+    pub(crate) fn new(directory: &Path, staging: &Path, manifests: &[Value]) -> anyhow::Result<Self> {
+        let document = |(index, manifest): (usize, &Value)| {
+            Some((format!("{index:05}.json"), Template::cut(manifest.to_string().as_bytes())?))
+        };
+        let documents: Vec<_> = manifests.iter().enumerate().filter_map(document).collect();
         ensure!(!documents.is_empty(), "no pod has the annotation that the bench changes");
         for path in [directory, staging] {
             std::fs::create_dir_all(path).with_context(|| format!("creating {}", path.display()))?;
@@ -89,15 +81,14 @@ impl StagedChange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generate::{PodPlan, running_pods, sequence_of};
+    use crate::generate::{PodPlan, manifests, sequence_of};
 
     #[test]
     fn pods_change_in_turn_with_increasing_sequence_numbers() {
         let directory = tempfile::tempdir().unwrap();
-        let documents = encoded_documents(&running_pods(PodPlan { pods: 3, pod_bytes: 3_000 })).unwrap();
-        let second = documents[1].0.clone();
+        let manifests = manifests(PodPlan { pods: 3, pod_bytes: 3_000 });
         let (target, staging) = (directory.path().join("manifests"), directory.path().join("staging"));
-        let mut changer = PodChanger::new(&target, &staging, documents).unwrap();
+        let mut changer = PodChanger::new(&target, &staging, &manifests).unwrap();
         assert_eq!(std::fs::read_dir(&target).unwrap().count(), 3);
         for sequence in 1..=4 {
             let staged = changer.stage().unwrap();
@@ -107,7 +98,7 @@ mod tests {
         assert_eq!(std::fs::read_dir(&staging).unwrap().count(), 0);
         drop(changer);
         assert!(!staging.exists());
-        let changed = std::fs::read(target.join(second)).unwrap();
+        let changed = std::fs::read(target.join("00001.json")).unwrap();
         assert_eq!(sequence_of(&changed), Some(4), "the fourth change is the second one of this pod");
     }
 }

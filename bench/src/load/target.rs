@@ -31,18 +31,20 @@ pub(crate) struct Target {
     pub(crate) settings: Settings,
     /// The server's process, whose cost is measured.
     pub(crate) pid: u32,
+    /// The name of a thread whose cost does not count.
+    pub(crate) ignored_thread: Option<&'static str>,
 }
 
 impl Target {
     /// An HTTP/2 server, reached with large flow-control windows.
     pub(crate) fn new(socket: PathBuf, pid: u32) -> Self {
         let settings = Settings { window_bytes: LARGE_WINDOW_BYTES, ..Settings::default() };
-        Self { socket, protocol: ServerProtocol::Http2, settings, pid }
+        Self { socket, protocol: ServerProtocol::Http2, settings, pid, ignored_thread: None }
     }
 
     /// Starts to measure the cost of the server and of this process.
     pub(super) fn meter(&self) -> anyhow::Result<Meter> {
-        Meter::start(self.pid)
+        Meter::start(self.pid, self.ignored_thread)
     }
 }
 

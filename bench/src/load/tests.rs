@@ -1,17 +1,17 @@
 //! Loads the comparison servers, and checks contents and numbers, but no times.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use ::tonic::Code;
 use bytes::Bytes;
-use pods_api_proto::v1alpha1::ListPodsResponse;
-use prost::Message as _;
+use pods_api::source::manifest::{Origin, decode};
+use pods_api::wire::PodEdit;
 
 use super::watchers::Watchers;
 use super::*;
 use crate::client::{DEFAULT_WINDOW_BYTES, EncodedCall, Settings};
 use crate::generate::{self, PodPlan, uid_of};
+use crate::launch::NODE_NAME;
 use crate::servers::{ComparisonServer, ServeOptions};
 
 const PODS: PodPlan = PodPlan { pods: 40, pod_bytes: 6_000 };
@@ -19,17 +19,16 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A comparison server on its own thread, which runs until the test's process ends.
 struct Running {
-    directory: tempfile::TempDir,
+    changer: PodChanger,
+    _directory: tempfile::TempDir,
     target: Target,
 }
 
 fn start(kind: ComparisonServer) -> Running {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
-    let options = ServeOptions { kind, socket: path("sock"), pods: path("pods"), changes: path("changes") };
-    std::fs::create_dir(&options.changes).unwrap();
-    let pods = ListPodsResponse { pods: generate::running_pods(PODS) };
-    std::fs::write(&options.pods, pods.encode_to_vec()).unwrap();
+    let options = ServeOptions { kind, socket: path("sock"), manifests: path("manifests") };
+    let changer = PodChanger::new(&options.manifests, &path("staging"), &generate::manifests(PODS)).unwrap();
     let socket = options.socket.clone();
     std::thread::spawn(move || crate::servers::run(&options).unwrap());
     let deadline = Instant::now() + TIMEOUT;
@@ -41,24 +40,24 @@ fn start(kind: ComparisonServer) -> Running {
         if kind == ComparisonServer::Floor { ServerProtocol::Floor } else { ServerProtocol::Http2 };
     let target = Target::new(socket, std::process::id());
     let target = Target { protocol, settings: Settings::default(), ..target };
-    Running { directory, target }
-}
-
-fn pod_changer(server: &Running) -> PodChanger {
-    let documents = encoded_documents(&list_pods(&server.target).unwrap()).unwrap();
-    let path = |name: &str| -> PathBuf { server.directory.path().join(name) };
-    PodChanger::new(&path("changes"), &path("staging"), documents).unwrap()
+    Running { changer, _directory: directory, target }
 }
 
 /// UID and size of the generated pods, in UID order.
 fn expected() -> Vec<(String, usize)> {
-    let mut pods = uids_and_sizes(&generate::running_pods(PODS));
+    let origin = Origin { node_name: &NODE_NAME.into(), path: "/".as_ref() };
+    let decode = |manifest: String| decode(manifest.as_bytes(), origin, |_| String::new()).unwrap().pod.pod;
+    let pods: Vec<_> = generate::manifests(PODS).iter().map(ToString::to_string).map(decode).collect();
+    let mut pods = uids_and_sizes(&pods);
     pods.sort();
     pods
 }
 
 fn uids_and_sizes(pods: &[Bytes]) -> Vec<(String, usize)> {
-    pods.iter().map(|pod| (uid_of(pod).unwrap(), pod.len())).collect()
+    // The length of this time varies.
+    let size =
+        |pod| PodEdit::new(pod).without_annotation("kubernetes.io/config.seen").finish().unwrap().len();
+    pods.iter().map(|pod| (uid_of(pod).unwrap(), size(pod))).collect()
 }
 
 fn plan(calls: Vec<EncodedCall>, connections: usize, streams: usize, pace: RequestPace) -> RequestPlan {
@@ -95,8 +94,7 @@ fn every_request_is_answered_once(kind: ComparisonServer) {
 }
 
 fn watch_receives_all_pods_and_then_each_change(kind: ComparisonServer, streams: usize) {
-    let server = start(kind);
-    let mut changer = pod_changer(&server);
+    let mut server = start(kind);
     let mut watchers = Watchers::open(&server.target, 3, streams).unwrap();
     watchers.sync(TIMEOUT).unwrap();
     for watcher in watchers.all() {
@@ -104,7 +102,7 @@ fn watch_receives_all_pods_and_then_each_change(kind: ComparisonServer, streams:
     }
     let mut seen = Vec::new();
     for sequence in 1..=5 {
-        changer.stage().unwrap().publish().unwrap();
+        server.changer.stage().unwrap().publish().unwrap();
         let deadline = Instant::now() + TIMEOUT;
         while seen.iter().filter(|seen| **seen == Some(sequence)).count() < 3 * streams {
             assert!(Instant::now() < deadline, "change {sequence} is missing: {seen:?}");
@@ -116,17 +114,16 @@ fn watch_receives_all_pods_and_then_each_change(kind: ComparisonServer, streams:
 }
 
 fn workloads_count_their_operations(kind: ComparisonServer) {
-    let server = start(kind);
-    let mut changer = pod_changer(&server);
+    let mut server = start(kind);
     let plan = FanoutPlan { connections: 4, streams: 1, changes: 6, rate: 200.0 };
-    let sample = fan_out(&server.target, &mut changer, plan).unwrap();
+    let sample = fan_out(&server.target, &mut server.changer, plan).unwrap();
     assert_eq!((sample.operations, sample.latency.count), (24, 6));
-    assert!(read_changes(&server.target, &mut changer, 6, 200.0).unwrap() > 0.0);
+    assert!(read_changes(&server.target, &mut server.changer, 6, 200.0).unwrap() > 0.0);
 
     let burst = FanoutPlan { rate: f64::INFINITY, changes: 30, ..plan };
-    assert_eq!(fan_out(&server.target, &mut changer, burst).unwrap().operations, 120);
+    assert_eq!(fan_out(&server.target, &mut server.changer, burst).unwrap().operations, 120);
 
-    let (lists, event) = list_after_event(&server.target, &mut changer, 4).unwrap();
+    let (lists, event) = list_after_event(&server.target, &mut server.changer, 4).unwrap();
     assert_eq!((lists.operations, lists.latency.count, event.count), (4, 4, 4));
 
     let sync = initial_sync(&server.target, 5).unwrap();

@@ -25,6 +25,8 @@ pub(crate) struct Cost {
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Memory {
     pub(crate) resident: u64,
+    /// The part of `resident` that no file backs: the heap, with the stacks and the data of the program.
+    pub(crate) heap: u64,
     /// The highest `resident` so far.
     pub(crate) peak: u64,
 }
@@ -33,10 +35,18 @@ impl Usage {
     /// Adds up all threads of a process. Threads that have ended are not included: those of the servers run during
     /// the whole measurement.
     pub(crate) fn of(pid: u32) -> anyhow::Result<Self> {
+        Self::without_thread(pid, None)
+    }
+
+    /// Like [`Usage::of`], but leaves out the thread with this name.
+    pub(crate) fn without_thread(pid: u32, name: Option<&str>) -> anyhow::Result<Self> {
         let mut usage = Self { at: Instant::now(), cpu_nanos: 0, switches: 0 };
         for task in process(pid)?.tasks()?.flatten() {
             // This fails if the thread has ended.
             let (Ok(scheduled), Ok(status)) = (task.schedstat(), task.status()) else { continue };
+            if name == Some(&status.name) {
+                continue;
+            }
             usage.cpu_nanos += scheduled.sum_exec_runtime;
             usage.switches +=
                 status.voluntary_ctxt_switches.unwrap_or(0) + status.nonvoluntary_ctxt_switches.unwrap_or(0);
@@ -83,10 +93,11 @@ impl Memory {
     pub(crate) fn of(pid: u32) -> anyhow::Result<Self> {
         let process = process(pid)?;
         let maps = process.smaps_rollup()?.memory_map_rollup;
-        let resident = maps.0.first().and_then(|all| all.extension.map.get("Rss"));
+        let read = |name| maps.0.first().and_then(|all| all.extension.map.get(name).copied());
         let peak_kibibytes = process.status()?.vmhwm.context("the kernel reports no peak of the memory")?;
         Ok(Self {
-            resident: *resident.context("the kernel reports no resident memory")?,
+            resident: read("Rss").context("the kernel reports no resident memory")?,
+            heap: read("Anonymous").context("the kernel reports no anonymous memory")?,
             peak: peak_kibibytes * 1024,
         })
     }

@@ -5,6 +5,8 @@ use super::{Cost, Usage};
 /// A running measurement.
 pub(crate) struct Meter {
     server_pid: u32,
+    /// The name of a thread of the server whose cost does not count.
+    ignored_thread: Option<&'static str>,
     server: Usage,
     client: Usage,
 }
@@ -17,12 +19,13 @@ pub(crate) struct Costs {
 }
 
 impl Meter {
-    pub(crate) fn start(server_pid: u32) -> anyhow::Result<Self> {
-        Ok(Self { server_pid, server: Usage::of(server_pid)?, client: Usage::of_this_process()? })
+    pub(crate) fn start(server_pid: u32, ignored_thread: Option<&'static str>) -> anyhow::Result<Self> {
+        let server = Usage::without_thread(server_pid, ignored_thread)?;
+        Ok(Self { server_pid, ignored_thread, server, client: Usage::of_this_process()? })
     }
 
     pub(crate) fn finish(&self) -> anyhow::Result<Costs> {
-        let server = Usage::of(self.server_pid)?.since(&self.server);
+        let server = Usage::without_thread(self.server_pid, self.ignored_thread)?.since(&self.server);
         Ok(Costs { server, client: Usage::of_this_process()?.since(&self.client) })
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! The document marks the place of each table: `<!-- bench EXPERIMENT: TITLE -->` before it, and `<!-- end -->` after
 //! it. The title is that of a table of the experiment, the ID of a workload, `costs` for the CPU time by workload and
-//! server, or `conditions` for the machine and its load.
+//! server, `p50` or `p99` for the latency, or `conditions` for the machine and its load.
 
 use anyhow::{Context as _, bail, ensure};
 
+use super::ratio::ComparedFigure;
 use super::results::{Experiment, Figures, Run};
 
 const BEGIN: &str = "<!-- bench ";
@@ -37,7 +38,9 @@ fn block(run: &Run, experiment: &Experiment, title: &str) -> anyhow::Result<Stri
         return Ok(format!("\n{}. {}{notes}.\n\n", experiment.title, run.machine));
     }
     let table = match title {
-        "costs" => Some(experiment.cost_table()),
+        "costs" => Some(experiment.table_of(ComparedFigure::Cpu)),
+        "p50" => Some(experiment.table_of(ComparedFigure::P50)),
+        "p99" => Some(experiment.table_of(ComparedFigure::P99)),
         _ => match experiment.workload(title) {
             Some(workload) => Some(workload.table()),
             None => experiment.tables.iter().find(|figures| figures.title == title).map(Figures::table),

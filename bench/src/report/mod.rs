@@ -19,6 +19,7 @@ pub(crate) use budgets::{BudgetOutcome, Budgets};
 pub(crate) use document::update_document;
 pub(crate) use machine::{ConditionsClock, Machine};
 pub(crate) use page::page;
+pub(crate) use ratio::ComparedFigure;
 pub(crate) use results::{
     Experiment, Figures, PODS_API, Plot, PlotAxis, PlotLine, Run, Sample, WorkloadResult,
 };

@@ -34,28 +34,35 @@ impl Experiment {
         workloads.chain(self.tables.iter().map(Figures::table)).collect()
     }
 
-    /// The CPU time for each operation: a row for each workload, a column for each server. After the cost of another
-    /// server is the ratio of the first one to it.
-    pub(super) fn cost_table(&self) -> TextTable {
+    /// A figure with a row for each workload, and a column for each server. After the figure of another server is the
+    /// ratio of the first one to it.
+    pub(super) fn table_of(&self, compared: ComparedFigure) -> TextTable {
+        let (head, figure): (_, fn(&Sample) -> f64) = match compared {
+            ComparedFigure::Cpu => ("CPU time of the server", |sample| sample.cpu_micros),
+            ComparedFigure::P50 => ("Latency, p50", |sample| sample.latency.p50 as f64 / 1e3),
+            ComparedFigure::P99 => ("Latency, p99", |sample| sample.latency.p99 as f64 / 1e3),
+        };
         let mut servers: Vec<&str> = Vec::new();
         for result in self.workloads.iter().flat_map(|workload| &workload.servers) {
             if !servers.contains(&result.server.as_str()) {
                 servers.push(&result.server);
             }
         }
-        let mut table = TextTable::new("", &[&["CPU time of the server"], &servers[..]].concat());
+        let mut table = TextTable::new("", &[&[head], &servers[..]].concat());
         for workload in &self.workloads {
             let cell = |server: &&str| {
                 let result = workload.servers.iter().find(|result| result.server == **server);
-                let cost = result
-                    .map_or_else(String::new, |result| median(result, |sample| sample.cpu_micros, cost));
-                let ratio = workload.ratio(servers[0], server, ComparedFigure::Cpu);
+                let cost = result.map_or_else(String::new, |result| median(result, figure, cost));
+                let ratio = workload.ratio(servers[0], server, compared);
                 // A cost that is too small to measure can be negative, and so can its ratio.
                 let ratio = ratio.filter(|ratio| *server != servers[0] && ratio.spread.median > 0.0);
                 ratio.map_or(cost.clone(), |ratio| format!("{cost} ({ratio})"))
             };
-            let title = [format!("{}, per {}", workload.title, workload.operation)];
-            table.row(title.into_iter().chain(servers.iter().map(cell)).collect());
+            let title = match compared {
+                ComparedFigure::Cpu => format!("{}, per {}", workload.title, workload.operation),
+                ComparedFigure::P50 | ComparedFigure::P99 => workload.title.clone(),
+            };
+            table.row([title].into_iter().chain(servers.iter().map(cell)).collect());
         }
         table
     }
@@ -142,7 +149,7 @@ mod tests {
 
     #[test]
     fn cost_table_has_a_column_for_each_server() {
-        let table = example().experiments[0].cost_table();
+        let table = example().experiments[0].table_of(ComparedFigure::Cpu);
         assert_eq!(table.head, ["CPU time of the server", "pods-api", "tonic"]);
         assert_eq!(table.rows, [["GetPod <1 x 1>, per request", "20.0 µs", "40.0 µs (0.500 ~)"]]);
     }
@@ -153,6 +160,6 @@ mod tests {
         let workload = &mut run.experiments[0].workloads[0];
         workload.servers[0].samples.iter_mut().for_each(|sample| sample.cpu_micros = -1.0);
         assert!(workload.ratio("pods-api", "tonic", ComparedFigure::Cpu).is_some(), "budgets need it");
-        assert_eq!(run.experiments[0].cost_table().rows[0][1..], ["too small", "40.0 µs"]);
+        assert_eq!(run.experiments[0].table_of(ComparedFigure::Cpu).rows[0][1..], ["too small", "40.0 µs"]);
     }
 }

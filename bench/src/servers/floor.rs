@@ -39,7 +39,7 @@ const CHANGES: u64 = 1;
 
 pub(super) fn run(listener: &UnixListener, pods: &Arc<ServedPods>) -> anyhow::Result<()> {
     let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-    // The thread `ingest` sends changes through the channel. A byte in the socket pair wakes epoll.
+    // The thread `manifest` sends changes through the channel. A byte in the socket pair wakes epoll.
     let (sender, changes) = mpsc::channel();
     let (wake, woken) = UnixStream::pair()?;
     pods.listen(move |pod| {

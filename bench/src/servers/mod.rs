@@ -4,20 +4,21 @@
 //! - `tonic` is the generated service on tokio with epoll, as users of tonic write it.
 //! - `tokio-uring` is the generated service on tokio-uring with io_uring.
 //!
-//! They read each changed pod from a file `<uid>.pb`. This costs them less than a manifest costs pods-api.
+//! They read manifests with the code of pods-api, so a change takes the same time to reach each server.
 
 mod floor;
-mod ingest;
 mod pods;
 mod service;
 mod tonic;
 mod uring;
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use anyhow::Context as _;
+use pods_api::source::manifest::ManifestSource;
 
+use crate::launch::NODE_NAME;
 use pods::ServedPods;
 
 /// Which comparison server to run.
@@ -36,17 +37,23 @@ pub(crate) struct ServeOptions {
     pub(crate) kind: ComparisonServer,
     /// Socket to listen on. It must not exist.
     pub(crate) socket: PathBuf,
-    /// File with the pods to serve, an encoded ListPodsResponse.
-    pub(crate) pods: PathBuf,
-    /// Directory for files `<uid>.pb` with changed pods.
-    pub(crate) changes: PathBuf,
+    /// Directory with the manifests of the pods.
+    pub(crate) manifests: PathBuf,
 }
 
 /// Runs a comparison server until a signal ends the process.
 pub(crate) fn run(options: &ServeOptions) -> anyhow::Result<()> {
-    let pods = std::fs::read(&options.pods).with_context(|| format!("reading {}", options.pods.display()))?;
-    let pods = Arc::new(ServedPods::decode(pods.into())?);
-    ingest::spawn(&options.changes, Arc::clone(&pods))?;
+    let pods = Arc::new(ServedPods::new());
+    let (updated, first_update) = mpsc::sync_channel(0);
+    let served = Arc::clone(&pods);
+    let _source =
+        ManifestSource::with_defaults(options.manifests.clone(), NODE_NAME.into(), move |update| {
+            served.apply(update);
+            // Fails after the first update.
+            let _ = updated.send(());
+        })?;
+    first_update.recv().context("reading the manifests")?;
+    drop(first_update);
     let listener = std::os::unix::net::UnixListener::bind(&options.socket)
         .with_context(|| format!("binding {}", options.socket.display()))?;
     match options.kind {

@@ -3,40 +3,33 @@
 use std::collections::BTreeMap;
 use std::sync::{OnceLock, PoisonError, RwLock, RwLockReadGuard};
 
-use anyhow::Context as _;
 use bytes::Bytes;
-use pods_api_proto::v1alpha1::ListPodsResponse;
-use prost::Message as _;
+use pods_api::pod::Update;
 use tokio::sync::broadcast;
-
-use crate::generate::uid_of;
 
 /// Events that may wait for a slow watch, like the default of pods-api.
 const WATCH_BUFFER: usize = 1_024;
 
 /// The pods, by UID.
 pub(crate) struct ServedPods {
-    /// The thread `ingest` writes it, and calls read it. It is locked while a change is sent, so that a new watch gets
+    /// The thread `manifest` writes it, and calls read it. It is locked while a change is sent, so that a new watch gets
     /// each change either with its first pods or as an event, but not twice.
     by_uid: RwLock<BTreeMap<String, Bytes>>,
-    /// From the thread `ingest` to all watches.
+    /// From the thread `manifest` to all watches.
     changes: broadcast::Sender<Bytes>,
-    /// The thread `ingest` calls it with each change, for servers that cannot use the channel.
+    /// The thread `manifest` calls it with each change, for servers that cannot use the channel.
     listener: OnceLock<ChangeListener>,
 }
 
 type ChangeListener = Box<dyn Fn(&Bytes) + Send + Sync>;
 
 impl ServedPods {
-    /// Reads the pods of an encoded ListPodsResponse.
-    pub(crate) fn decode(response: Bytes) -> anyhow::Result<Self> {
-        let response = ListPodsResponse::decode(response).context("decoding the pods")?;
-        let by_uid = response.pods.into_iter().map(|pod| Ok((uid_of(&pod)?, pod)));
-        Ok(Self {
-            by_uid: RwLock::new(by_uid.collect::<anyhow::Result<_>>()?),
+    pub(crate) fn new() -> Self {
+        Self {
+            by_uid: RwLock::default(),
             changes: broadcast::channel(WATCH_BUFFER).0,
             listener: OnceLock::new(),
-        })
+        }
     }
 
     /// Returns the pods, and a receiver for all later changes.
@@ -58,8 +51,15 @@ impl ServedPods {
         self.read().get(uid).cloned()
     }
 
+    /// Stores new and changed pods. The bench removes none.
+    pub(super) fn apply(&self, update: Update) {
+        if let Update::Set { pods, .. } | Update::Changes { pods, .. } = update {
+            pods.into_iter().for_each(|pod| self.change(pod.uid.as_str(), pod.pod));
+        }
+    }
+
     /// Stores a changed pod and notifies the watches.
-    pub(super) fn change(&self, uid: &str, pod: Bytes) {
+    fn change(&self, uid: &str, pod: Bytes) {
         let mut by_uid = self.by_uid.write().unwrap_or_else(PoisonError::into_inner);
         by_uid.insert(uid.to_owned(), pod.clone());
         if let Some(listener) = self.listener.get() {
