@@ -12,12 +12,12 @@ image:
 # For example, [{name: registry}].
 imagePullSecrets: []
 
-# The server uses about 40 MB with 110 pods, and 70 MB with 500. Slow clients can use up to twice --max-pinned-bytes
+# The server uses about 37 MB with 500 pods, and 53 MB after many changes. Slow clients can use up to twice --max-pinned-bytes
 # more; lower that before you lower the limit.
 resources:
   requests:
-    cpu: 10m
-    memory: 64Mi
+    cpu: 5m
+    memory: 56Mi
   limits:
     memory: 512Mi
 
