@@ -22,8 +22,7 @@ use workload::{Scale, UNDER_QUOTA, Workload};
 const BUDGETED: [&str; 4] = [PODS_API, ON_EPOLL, "floor", "tonic"];
 const ON_EPOLL: &str = "pods-api-epoll";
 /// The number of pods while events are measured. The cost of an event does not depend on it, and with few pods the
-/// initial sync of a thousand watches is short. But with fewer pods than this, a pod would change twice within a
-/// second, and pods-api would wait in case the file is still being written.
+/// initial sync of a thousand watches is short.
 const FAN_OUT_PODS: usize = 50;
 
 /// Options of `compare`.

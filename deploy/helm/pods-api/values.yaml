@@ -12,8 +12,8 @@ image:
 # For example, [{name: registry}].
 imagePullSecrets: []
 
-# The server uses about 37 MB with 500 pods, and 53 MB after many changes. Slow clients can use up to twice --max-pinned-bytes
-# more; lower that before you lower the limit.
+# The server uses about 37 MB with 500 pods, and 53 MB after many changes. Slow clients can use up to twice
+# --max-pinned-bytes more; lower that before you lower the limit.
 resources:
   requests:
     cpu: 5m

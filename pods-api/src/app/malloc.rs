@@ -4,7 +4,7 @@
 
 use procfs::process::Process;
 
-/// Free memory is looked at in one of this many checks.
+/// How many checks pass between two reads of the number of page faults.
 const CHECKS_PER_LOOK: u32 = 10;
 
 /// With fewer new pages than this, there is too little free memory to search for.
