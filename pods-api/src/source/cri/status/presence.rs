@@ -46,6 +46,9 @@ fn complete_container(container: &mut v1::ContainerStatus) {
     for text in [&mut container.image, &mut container.image_id, &mut container.container_id] {
         text.get_or_insert_default();
     }
+    for mount in &mut container.volume_mounts {
+        mount.read_only.get_or_insert_default();
+    }
     complete_state(container.state.get_or_insert_default());
     complete_state(container.last_state.get_or_insert_default());
 }

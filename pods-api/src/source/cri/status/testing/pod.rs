@@ -90,7 +90,7 @@ impl PodBuilder {
             container.volume_mounts.push(v1::VolumeMount {
                 name: Some("volume".to_owned()),
                 mount_path: Some(path.to_owned()),
-                read_only: Some(is_read_only),
+                read_only: is_read_only.then_some(true),
                 ..Default::default()
             });
         })

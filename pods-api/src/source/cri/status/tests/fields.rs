@@ -189,7 +189,7 @@ fn termination_messages_share_a_limit() {
 #[test]
 fn empty_fields_are_present_as_in_the_kubelets_status() {
     let view = view().ready("s").exited("a", "a0", 1).running("a", "a1");
-    let status = scene(pod().regular("a"), view).derive();
+    let status = scene(pod().regular("a").mount("/data", false), view).derive();
     let empty = Some(String::new());
     let ready = status.conditions.iter().find(|condition| condition.r#type() == "Ready").unwrap();
     assert_eq!(ready.last_probe_time, Some(Time::default()));
@@ -199,6 +199,7 @@ fn empty_fields_are_present_as_in_the_kubelets_status() {
         assert_eq!(*text, empty);
     }
     let entry = &status.container_statuses[0];
+    assert_eq!(entry.volume_mounts[0].read_only, Some(false));
     let ended = entry.last_state.as_ref().unwrap().terminated.as_ref().unwrap();
     assert_eq!((ended.signal, &ended.message), (Some(0), &empty));
     assert_eq!(entry.state.as_ref().unwrap().running.unwrap().started_at.unwrap().nanos, Some(0));
