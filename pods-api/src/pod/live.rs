@@ -20,7 +20,7 @@ use super::container::ContainerRef;
 use super::id::PodUid;
 use super::kubelet_identity::KubeletIdentity;
 use super::record::Record;
-use super::reported::{ReportedStatus, names_container, shows_running_container, status_of};
+use super::reported::{ReportedStatus, names_container, status_of};
 use super::update::SourcePod;
 use super::writer::Now;
 use crate::wire::varint::{last_field, valid_fields, values_of};
@@ -38,8 +38,8 @@ pub trait LiveStatus: Debug + Send + Sync {
     /// Whether a sandbox or container of the pod may still run. The pod is served until none does.
     fn is_running(&self) -> bool;
 
-    /// Whether the runtime had no part of the pod, but was read before the kubelet reported one of its containers.
-    /// [`LiveStatus::status`] then requests another read.
+    /// Whether the kubelet has reported a running container that the runtime did not have when it was read, before that
+    /// report. [`LiveStatus::status`] then requests another read.
     fn has_missed_start(&self, _: &ReportedStatus) -> bool {
         false
     }
@@ -165,8 +165,7 @@ impl LivePods {
         self.derived.remove(uid);
         let may_run = self.status(uid).is_some_and(|live| {
             // On a busy node, the kubelet can report a new container before this server has read it.
-            let running = self.reported.get(uid).filter(|it| shows_running_container(&it.pod));
-            live.is_running() || running.is_some_and(|reported| live.has_missed_start(reported))
+            live.is_running() || self.reported.get(uid).is_some_and(|last| live.has_missed_start(last))
         });
         if !may_run {
             self.leaving.remove(uid);
@@ -219,7 +218,10 @@ impl LivePods {
             };
         };
         let last_base = self.reported.get(&pod.uid);
-        let base = base.or(last_base.filter(|_| self.leaving.contains_key(&pod.uid)));
+        // Without the kubelet's last status, a container that this server has not read yet would look lost.
+        let is_needed =
+            |last: &&ReportedStatus| self.leaving.contains_key(&pod.uid) || live.has_missed_start(last);
+        let base = base.or_else(|| last_base.filter(is_needed));
         let previous = served.map(Record::pod);
         let inputs = LiveInputs {
             pod: &pod.pod,

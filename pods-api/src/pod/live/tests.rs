@@ -28,6 +28,9 @@ impl LiveStatus for WithSandbox {
     }
 }
 
+/// The phase of a [`FixedStatus`] that was read before the kubelet reported a running container.
+const STALE: &str = "stale";
+
 /// Derives a status whose phase is `phase` and the phase that the kubelet reported. Derives none if `phase` is empty.
 #[derive(Debug)]
 struct FixedStatus {
@@ -49,6 +52,10 @@ impl LiveStatus for FixedStatus {
 
     fn is_running(&self) -> bool {
         self.is_running
+    }
+
+    fn has_missed_start(&self, _: &ReportedStatus) -> bool {
+        self.phase == STALE
     }
 }
 
@@ -256,6 +263,9 @@ fn status_is_derived_from_the_one_that_the_kubelet_reported_last() {
     // After the source has dropped the pod, only the results of probes count.
     fixture.source(SourceId::Upstream, &[]);
     assert_eq!(fixture.source(SourceId::ApiServer, &[]), ["modified a x last=api"]);
+    // The whole status counts while the runtime has not shown its containers.
+    assert_eq!(fixture.live(&[("a", STALE, true)]), ["modified a stale base=api"]);
+    assert_eq!(fixture.live(&[("a", "x", true)]), ["modified a x last=api"]);
     assert_eq!(fixture.apply(set(SourceId::ApiServer, "api")), ["modified a x base=api"]);
     fixture.source(SourceId::Manifest, &[]);
     assert_eq!(fixture.source(SourceId::ApiServer, &[]), ["modified a x base=api deletion=1030"]);

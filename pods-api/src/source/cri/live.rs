@@ -11,7 +11,9 @@ use prost::Message as _;
 
 use super::hints::RuntimeHints;
 use super::report::RuntimeStatus;
-use super::status::{RuntimePod, StatusInputs, derive, divergence, names_unknown_container};
+use super::status::{
+    RuntimePod, StatusInputs, derive, divergence, names_unknown_container, runs_unknown_container,
+};
 use crate::pod::{
     ContainerRef, KubeletIdentity, LiveInputs, LiveStatus, ReportedStatus, RuntimeHint, status_of,
 };
@@ -105,7 +107,10 @@ impl LiveStatus for LivePod {
     }
 
     fn has_missed_start(&self, reported: &ReportedStatus) -> bool {
-        self.runtime.is_absent() && reported.received > self.runtime.requested_at()
+        reported.received > self.runtime.requested_at()
+            && status_of(&reported.pod)
+                .and_then(|status| v1::PodStatus::decode(status).ok())
+                .is_some_and(|status| runs_unknown_container(&status, &self.runtime))
     }
 
     fn containers(&self) -> Vec<ContainerRef> {
@@ -225,6 +230,22 @@ mod tests {
         );
         derive_status(&live, Some((&base, &[], live.runtime.requested_at() + Duration::from_secs(1))));
         assert_eq!(live.context.status.report().counts.comparisons, 1);
+    }
+
+    #[test]
+    fn start_is_missed_if_the_kubelet_reports_a_running_container_after_a_read_without_it() {
+        let has_missed = |view, status: &v1::PodStatus, is_newer: bool| {
+            let live = live(view);
+            let pod = v1::Pod { status: Some(status.clone()), ..Default::default() };
+            let received = live.runtime.requested_at() + Duration::from_secs(is_newer.into());
+            live.has_missed_start(&ReportedStatus { pod: pod.encode_to_vec().into(), received })
+        };
+        let runs = status("Running").running("a", "a0").build();
+        assert!(has_missed(view(), &runs, true));
+        assert!(has_missed(view().ready("s"), &runs, true));
+        assert!(!has_missed(view(), &runs, false), "the runtime has removed it since");
+        assert!(!has_missed(running(), &runs, true));
+        assert!(!has_missed(view(), &status("Pending").build(), true));
     }
 
     #[test]

@@ -105,6 +105,11 @@ pub(crate) fn names_unknown_container(inputs: &StatusInputs<'_>) -> bool {
     entry::all(base).any(|entry| entry::names_unknown_container(entry, inputs.runtime))
 }
 
+/// Whether a status has a running container that the runtime does not.
+pub(crate) fn runs_unknown_container(status: &v1::PodStatus, runtime: &RuntimePod) -> bool {
+    entry::all(status).any(|entry| entry::is_running(entry) && entry::names_unknown_container(entry, runtime))
+}
+
 /// The inputs of all rules.
 #[derive(Debug)]
 struct Context<'a> {
