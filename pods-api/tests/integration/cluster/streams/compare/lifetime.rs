@@ -50,12 +50,14 @@ pub(super) fn is_unchecked(event: &StreamEvent, later: &[StreamEvent]) -> bool {
     event.is_initial && next.is_some_and(|next| !next.is_initial && next.kind == EventType::Added)
 }
 
-/// Whether the kubelet reports the pod as it is in the manifest, although it has reported its status before. This was
-/// seen on a busy machine, while a static pod was replaced.
+/// Whether the kubelet reports the pod without the result of a check, although it has reported one before. A busy
+/// kubelet does that while it replaces a static pod. The status then has no conditions, or only that of the sandbox.
 pub(super) fn has_lost_status(event: &StreamEvent, earlier: &[StreamEvent]) -> bool {
-    let has_conditions =
-        |event: &StreamEvent| event.pod["status"]["conditions"].as_array().is_some_and(|all| !all.is_empty());
-    event.kind != EventType::Deleted && !has_conditions(event) && earlier.iter().any(has_conditions)
+    let is_checked = |event: &StreamEvent| {
+        let mut conditions = event.pod["status"]["conditions"].as_array().into_iter().flatten();
+        conditions.any(|condition| condition["type"] == "Ready")
+    };
+    event.kind != EventType::Deleted && !is_checked(event) && earlier.iter().any(is_checked)
 }
 
 /// Whether a later event repeats this initial state, possibly after older states. The kubelet also sends the changes

@@ -160,9 +160,12 @@ fn state_without_a_status_is_ignored_after_one_with_it() {
     };
     let starts = with_conditions(pod("Pending", [0, 0]));
     let runs = with_conditions(pod("Running", [0, 0]));
-    let lost = Some(json!({"metadata": {"name": "pod"}, "status": {"phase": "Pending"}}));
     let ours = [starts.clone(), runs.clone()];
-    assert_eq!(compare(&[starts, lost, runs], &ours), ["unchecked-pods"]);
+    let sandbox = json!({"type": "PodReadyToStartContainers", "status": "True"});
+    for status in [json!({"phase": "Pending"}), json!({"phase": "Pending", "conditions": [sandbox]})] {
+        let lost = Some(json!({"metadata": {"name": "pod"}, "status": status}));
+        assert_eq!(compare(&[starts.clone(), lost, runs.clone()], &ours), ["unchecked-pods"]);
+    }
 }
 
 #[test]
