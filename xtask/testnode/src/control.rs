@@ -1,6 +1,7 @@
 //! Starts and stops the programs of a running node.
 
 use std::fs::{self, File};
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -36,7 +37,7 @@ impl TestNode {
         let was_running = self.pid(component).is_some();
         if !was_running {
             // A DaemonSet can run pods-api, too. Its answer must not count as that of this component.
-            if component == Component::PodsApi && self.answers(component) {
+            if component == Component::PodsApi && self.has_listener() && self.answers(component) {
                 return Err(NodeError::ServedByPod);
             }
             self.launch(component)?;
@@ -139,6 +140,12 @@ impl TestNode {
             Some(probe) => self.wait_for(component, "answer", probe),
             None => Ok(()),
         }
+    }
+
+    /// Whether a program listens on the socket of pods-api. Unlike a probe, this does not wait a second for one, which
+    /// the bench would count as a part of the server's start.
+    fn has_listener(&self) -> bool {
+        UnixStream::connect(self.path("/run/pods-api/pods-api.sock")).is_ok()
     }
 
     /// Whether the component, or another program in its place, answers at this moment.
