@@ -38,8 +38,8 @@ pub trait LiveStatus: Debug + Send + Sync {
     /// Whether a sandbox or container of the pod may still run. The pod is served until none does.
     fn is_running(&self) -> bool;
 
-    /// Whether the kubelet has reported a running container that the runtime did not have when it was read, before that
-    /// report. [`LiveStatus::status`] then requests another read.
+    /// Whether the kubelet's status is newer than this state, and has a running container that this state lacks.
+    /// [`LiveStatus::status`] then requests another read of the runtime.
     fn has_missed_start(&self, _: &ReportedStatus) -> bool {
         false
     }
@@ -60,7 +60,8 @@ pub trait LiveStatus: Debug + Send + Sync {
 pub struct LiveInputs<'a> {
     /// The encoded Pod of the source.
     pub pod: &'a [u8],
-    /// The status that the kubelet reported, if a source has it.
+    /// The status that the kubelet reported, if a source has it. Also the last such status while the pod is leaving, or
+    /// if [`LiveStatus::has_missed_start`].
     pub base: Option<&'a ReportedStatus>,
     /// The last status that the kubelet reported, even if its source no longer has the pod. Only the kubelet knows the
     /// results of probes.

@@ -142,8 +142,8 @@ impl TestNode {
         }
     }
 
-    /// Whether a program listens on the socket of pods-api. Unlike a probe, this does not wait a second for one, which
-    /// the bench would count as a part of the server's start.
+    /// Whether a program listens on the socket of pods-api. Returns at once. A probe waits a second for a listener, and
+    /// the bench would count that time as a part of the server's start.
     fn has_listener(&self) -> bool {
         UnixStream::connect(self.path("/run/pods-api/pods-api.sock")).is_ok()
     }
