@@ -52,7 +52,6 @@ use telemetry::LogOutput;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 use tracing::{info, warn};
 
-use crate::access::ResourceLimits;
 use crate::api::kubernetes::NetworkAddress;
 use crate::config::{self, Config, EXIT_USAGE, ServeArgs};
 use crate::net::transport::Listener;
@@ -145,7 +144,7 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
         ports.bind_admin()?;
     }
     let mut node = LocalNode::discover(config)?;
-    let addresses = kubernetes::addresses(config, &node.name)?;
+    let addresses = kubernetes::addresses(config, &node)?;
     ports.kubernetes = addresses.iter().map(NetworkAddress::port).collect();
     ports.adopt(&mut stored);
     drop(stored);
@@ -159,10 +158,9 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     let corrected_name = node.complete(config).await;
     let (node_name, manifests) = (node.name.clone(), node.manifests.clone());
 
-    let connections = descriptors::make_room_for(config.limits.connections);
-    let limits = ResourceLimits { connections, ..config.limits };
-    let mut pipeline = Pipeline::start(config, node, programs, limits.bytes)?;
-    let clients = ClientServer::start(config, limits, &pipeline, addresses).await?;
+    let shares = descriptors::make_room(config);
+    let mut pipeline = Pipeline::start(config, node, programs, config.limits.bytes)?;
+    let clients = ClientServer::start(config, shares, &pipeline, addresses).await?;
     let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf, log.clone(), stage.clone()));
     clients.service.reporter.get_or_init(|| Arc::<StatusView>::downgrade(&view));
     stage.status.get_or_init(|| Arc::<StatusView>::downgrade(&view));

@@ -22,11 +22,15 @@ pub enum Resource {
     UnadmittedConnections,
     /// As [`Resource::Bytes`], for these connections.
     UnadmittedBytes,
+    /// Those of the [`Resource::Connections`] that only a label admits. The rest is kept for callers with a rule.
+    AgentConnections,
+    /// Forwarded requests that may never end, such as watches, followed logs and exec. They count as no connection.
+    ForwardedStreams,
 }
 
 impl Resource {
     /// Every resource.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::Connections,
         Self::Rejections,
         Self::Watches,
@@ -35,6 +39,8 @@ impl Resource {
         Self::Bytes,
         Self::UnadmittedConnections,
         Self::UnadmittedBytes,
+        Self::AgentConnections,
+        Self::ForwardedStreams,
     ];
 
     /// The name in metrics.
@@ -48,6 +54,8 @@ impl Resource {
             Self::Bytes => "bytes",
             Self::UnadmittedConnections => "unadmitted_connections",
             Self::UnadmittedBytes => "unadmitted_bytes",
+            Self::AgentConnections => "agent_connections",
+            Self::ForwardedStreams => "forwarded_streams",
         }
     }
 
@@ -62,6 +70,8 @@ impl Resource {
             Self::Bytes => "KiB of unfinished requests and unread answers",
             Self::UnadmittedConnections => "connections without an access rule",
             Self::UnadmittedBytes => "KiB of unfinished requests and unread answers without an access rule",
+            Self::AgentConnections => "connections of agents",
+            Self::ForwardedStreams => "forwarded watches, logs and tunnels",
         }
     }
 }
@@ -127,12 +137,6 @@ impl ResourceLimits {
     /// The most [`Resource::UnadmittedConnections`].
     pub(crate) const MAX_UNADMITTED_CONNECTIONS: usize = 64;
 
-    /// How many connections can be open: those of admitted callers, and those of refused ones.
-    pub(crate) fn open_connections(&self) -> usize {
-        let refused = self.of_server(Resource::UnadmittedConnections) + self.of_server(Resource::Rejections);
-        self.connections.saturating_add(refused)
-    }
-
     /// What all callers together may use.
     pub(super) fn of_server(&self, resource: Resource) -> usize {
         match resource {
@@ -143,12 +147,14 @@ impl ResourceLimits {
             Resource::Bytes => self.bytes,
             Resource::UnadmittedConnections => self.connections.min(Self::MAX_UNADMITTED_CONNECTIONS),
             Resource::UnadmittedBytes => self.bytes.min(16 << 20),
+            Resource::AgentConnections => self.connections / 2,
+            // By default, one agent can follow the logs of 1,000 containers, beside its watches.
+            Resource::ForwardedStreams => self.connections.saturating_mul(5),
         }
     }
 
-    /// What one caller may use.
-    pub(super) fn of_caller(&self, resource: Resource) -> usize {
-        let bound = self.of_server(resource);
+    /// What one caller may use, if all together may use `bound`.
+    pub(super) fn of_caller(&self, bound: usize) -> usize {
         let share = bound as u128 * u128::from(self.share_percent) / 100;
         usize::try_from(share).unwrap_or(bound).max(1)
     }

@@ -68,7 +68,12 @@ pub struct Taken {
 impl Shares {
     /// Creates the shares with these limits.
     pub fn new(limits: ResourceLimits, rates: RateConfig) -> Self {
-        let totals = Totals::new(limits);
+        Self::with_forwarded_streams(limits, rates, usize::MAX)
+    }
+
+    /// As [`Shares::new`], with at most this number of [`Resource::ForwardedStreams`].
+    pub(crate) fn with_forwarded_streams(limits: ResourceLimits, rates: RateConfig, streams: usize) -> Self {
+        let totals = Totals::new(limits, streams);
         let rates = RateLimits::new(rates, totals.caller_limits[Resource::Watches as usize]);
         Self { totals: Arc::new(totals), rates, known: Mutex::default() }
     }
@@ -88,6 +93,12 @@ impl Shares {
         let share = Arc::new(Share::new(self.totals.clone(), self.rates.of_caller()));
         known.shares.insert(caller.clone(), (share.clone(), now));
         share
+    }
+
+    /// How many connections can be open: those of admitted callers, and those of refused ones.
+    pub(crate) fn max_open_connections(&self) -> usize {
+        let kinds = [Resource::Connections, Resource::UnadmittedConnections, Resource::Rejections];
+        kinds.iter().fold(0, |sum, kind| sum.saturating_add(self.totals.server_limits[*kind as usize]))
     }
 
     /// How much of a resource all callers together use.
@@ -118,10 +129,14 @@ impl KnownShares {
 }
 
 impl Totals {
-    fn new(limits: ResourceLimits) -> Self {
+    fn new(limits: ResourceLimits, streams: usize) -> Self {
+        let server_limits = Resource::ALL.map(|resource| match resource {
+            Resource::ForwardedStreams => limits.of_server(resource).min(streams),
+            _ => limits.of_server(resource),
+        });
         Self {
-            server_limits: Resource::ALL.map(|resource| limits.of_server(resource)),
-            caller_limits: Resource::ALL.map(|resource| limits.of_caller(resource)),
+            server_limits,
+            caller_limits: server_limits.map(|bound| limits.of_caller(bound)),
             held: Default::default(),
             times_exhausted: Default::default(),
         }

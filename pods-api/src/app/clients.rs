@@ -14,7 +14,7 @@ use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
 use super::reflection::with_reflection;
 use super::sockets::{Listeners, NamedSockets};
-use crate::access::{Policy, ResourceLimits, Shares};
+use crate::access::{Policy, Shares};
 use crate::api::grpc::GrpcServer;
 use crate::api::kubernetes::NetworkAddress;
 use crate::config::Config;
@@ -45,7 +45,7 @@ impl ClientServer {
     /// Starts the workers, which have no clients until [`ClientServer::accept`].
     pub(super) async fn start(
         config: &Config,
-        limits: ResourceLimits,
+        shares: Shares,
         pipeline: &Pipeline,
         addresses: Vec<NetworkAddress>,
     ) -> Result<Self, AppError> {
@@ -62,7 +62,7 @@ impl ClientServer {
             identify: locator.clone(),
             locate: locator,
             has_sandboxes: config.cri.is_some(),
-            shares: Shares::new(limits, config.rates),
+            shares,
             refusals: RefusalLog::default(),
             watch_buffer: config.watch_buffer,
             reporter: OnceLock::new(),
@@ -78,7 +78,7 @@ impl ClientServer {
         let reactor_config = ReactorConfig {
             workers: config.workers.get(),
             transport: config.transport,
-            max_connections: limits.open_connections(),
+            max_connections: service.shares.max_open_connections(),
             ..ReactorConfig::default()
         };
         let reactor = Reactor::spawn_waiting(server.clone(), reactor_config)?;
@@ -139,6 +139,13 @@ impl ClientServer {
         if let Some(kubernetes) = &self.kubernetes {
             kubernetes.server.set_ending(true);
             tokio::time::sleep(ANNOUNCEMENT).await;
+        }
+    }
+
+    /// Saves what the server knows about agents a last time, for the server that replaces it.
+    pub(super) async fn finish_saving(&self) {
+        if let Some(agents) = self.kubernetes.as_ref().and_then(|kubernetes| kubernetes.agents.as_ref()) {
+            let _ = tokio::time::timeout(DRAIN_TIMEOUT, agents.finish_saving()).await;
         }
     }
 

@@ -3,27 +3,36 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::access::ResourceLimits;
+use crate::access::{ResourceLimits, Shares};
 use crate::api::kubernetes::max_new_connections;
 use crate::app::admin;
+use crate::config::Config;
 
 /// File descriptors for the server itself, which uses about 60, and for 64 connections that it is about to reject.
 const OWN: u64 = 128;
 
-/// Raises the limit as far as possible. Returns `connections`, or a lower number if the limit is too low for that many.
-pub(crate) fn make_room_for(connections: usize) -> usize {
+/// Raises the limit as far as possible. Returns shares with the configured limits, or with lower ones that fit into it.
+pub(crate) fn make_room(config: &Config) -> Shares {
     let before = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: before.maximum, ..before };
     let limit = if setrlimit(Resource::Nofile, raised).is_ok() { raised.current } else { before.current };
-    let room = room(limit);
-    if room < connections {
+    let (room, wanted) = (room(limit), config.limits.connections);
+    let (connections, streams) =
+        if config.kubernetes_tls.is_some() { divide(room, wanted) } else { (room.min(wanted), 0) };
+    if connections < wanted {
         tracing::warn!(
             limit,
-            max_connections = room,
-            "the limit of open files is too low for --max-connections={connections}; raise RLIMIT_NOFILE"
+            max_connections = connections,
+            "the limit of open files is too low for --max-connections={wanted}; raise RLIMIT_NOFILE"
         );
     }
-    room.min(connections)
+    Shares::with_forwarded_streams(ResourceLimits { connections, ..config.limits }, config.rates, streams)
+}
+
+/// Divides descriptors between connections and forwarded streams. Each can need a second one, to the API server.
+fn divide(room: usize, wanted: usize) -> (usize, usize) {
+    let connections = wanted.min(room / 3).max(1);
+    (connections, (room / 2).saturating_sub(connections).max(1))
 }
 
 /// Returns the number of connections that a limit allows. `None` means that there is no limit.
@@ -42,9 +51,15 @@ mod tests {
     #[test]
     fn some_descriptors_are_reserved_for_the_server() {
         assert_eq!(room(Some(1024)), 1024 - 3 * 128 - 64);
-        assert_eq!(room(Some(8192)), 8192 - 2 * 128 - 512 - 64);
+        assert_eq!(room(Some(8192)), 8192 - 2 * 128 - 1024 - 64);
         assert_eq!(room(Some(400)), 8);
         assert_eq!(room(Some(100)), 1);
         assert_eq!(room(None), usize::MAX);
+    }
+
+    #[test]
+    fn forwarded_streams_get_what_connections_leave() {
+        assert_eq!(divide(10_000, 1024), (1024, 3976));
+        assert_eq!(divide(600, 1024), (200, 100));
     }
 }

@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kube_client::Client;
 
 use super::AppError;
-use super::node::ApiServerAccess;
+use super::node::{ApiServerAccess, LocalNode};
 use super::own_socket::OwnSocket;
 use crate::api::kubernetes::tokens::{ApiServerConnection, Authenticator};
 use crate::api::kubernetes::{
     Agents, CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline, ReachApiServer,
 };
 use crate::config::{Config, KubernetesTls};
-use crate::pod::NodeName;
+use crate::pod::ArcCell;
 use crate::service::{CheckState, ReadinessCheck, Service};
 use crate::util::anonymous_client::AnonymousClient;
 use crate::util::causes::with_causes;
@@ -30,12 +30,16 @@ pub(super) struct KubernetesEndpoint {
     socket: OwnSocket,
 }
 
-/// Connects to the API server with the current credentials. Blocking tasks of the thread `http` lock it.
-struct SharedAccess(Mutex<ApiServerAccess>);
+/// Connects to the API server with the current credentials.
+struct SharedAccess {
+    /// Blocking tasks of the thread `http` lock it.
+    own: Mutex<ApiServerAccess>,
+    source_client: Arc<ArcCell<Option<Client>>>,
+}
 
 /// Prepares the TCP addresses. Reads keys and credentials that can belong to other users, so this runs before the
 /// process drops its capabilities.
-pub(super) fn addresses(config: &Config, node: &NodeName) -> Result<Vec<NetworkAddress>, AppError> {
+pub(super) fn addresses(config: &Config, node: &LocalNode) -> Result<Vec<NetworkAddress>, AppError> {
     let mut addresses = Vec::new();
     if let (Some(socket), Some(tls)) = (&config.kubernetes_socket, &config.kubernetes_tls) {
         addresses.push(tls_address(tls, socket, node, ApiServerAccess::find(config)?)?);
@@ -47,7 +51,7 @@ pub(super) fn addresses(config: &Config, node: &NodeName) -> Result<Vec<NetworkA
 fn tls_address(
     tls: &KubernetesTls,
     socket: &Path,
-    node: &NodeName,
+    node: &LocalNode,
     access: ApiServerAccess,
 ) -> Result<NetworkAddress, AppError> {
     let state = &tls.state_directory;
@@ -69,9 +73,15 @@ fn tls_address(
             })
         }
     }?
-    .for_node(node);
-    let access = Arc::new(SharedAccess(Mutex::new(access)));
-    let agents = Agents::new(access.clone(), state, authority.certificate());
+    .for_node(&node.name);
+    let access =
+        Arc::new(SharedAccess { own: Mutex::new(access), source_client: node.source_client.clone() });
+    let agents = Agents::new(
+        access.clone(),
+        (node.name.clone(), node.facts.subscribe()),
+        state,
+        authority.certificate(),
+    );
     let authenticator = Authenticator::new(state.clone(), Box::new(move || access.connect()))
         .map_err(|source| AppError::HostToken { directory: state.clone(), source })?;
     let files = ClientFiles::new(socket, state.clone()).with_caveat(caveat);
@@ -80,7 +90,7 @@ fn tls_address(
 
 impl SharedAccess {
     fn lock(&self) -> MutexGuard<'_, ApiServerAccess> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.own.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn connect(&self) -> Result<ApiServerConnection, String> {
@@ -92,7 +102,7 @@ impl SharedAccess {
 
 impl ReachApiServer for SharedAccess {
     fn client(&self) -> Result<Client, String> {
-        Ok(self.connect()?.client)
+        Option::clone(&self.source_client.load_full()).map_or_else(|| Ok(self.connect()?.client), Ok)
     }
 
     fn anonymous_client(&self) -> Result<AnonymousClient, String> {

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use kube_client::Client;
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::AppError;
 use super::node_name::{CorrectedName, NameCheck, SavedName};
 use crate::config::Config;
 use crate::net::transport::{Listener, OtherServer};
-use crate::pod::{NodeName, SourceId};
+use crate::pod::{ArcCell, ClusterFacts, NodeName, SourceId};
 use crate::source::apiserver::ConnectError;
 use crate::source::apiserver::credentials::{Credentials, CredentialsError, Discovery, node_name};
 use crate::source::manifest::find_manifests;
@@ -29,6 +31,10 @@ pub(super) struct LocalNode {
     pub(super) manifests: PathBuf,
     /// `None` if the user left out the API server.
     pub(super) api_server: Option<ApiServerAccess>,
+    /// The client of the API server's source, which writes it before it connects. The thread `http` uses it for its
+    /// watches, so that all share one connection.
+    pub(super) source_client: Arc<ArcCell<Option<Client>>>,
+    pub(super) facts: watch::Sender<ClusterFacts>,
     /// Whether a kubelet serves its Pods API, or did so before it stopped.
     has_kubelet_socket: bool,
 }
@@ -119,7 +125,16 @@ impl LocalNode {
                 && matches!(OtherServer::find(socket), Ok(OtherServer::Running(_) | OtherServer::Stopped))
         });
         let manifests = config.manifests.clone().unwrap_or_else(|| find_manifests(Path::new("/")));
-        Ok(Self { name, is_host_name, saved_pods: None, manifests, api_server, has_kubelet_socket })
+        Ok(Self {
+            name,
+            is_host_name,
+            saved_pods: None,
+            manifests,
+            api_server,
+            source_client: Arc::default(),
+            facts: watch::Sender::default(),
+            has_kubelet_socket,
+        })
     }
 
     /// Asks the API server for the node's name if it is unknown, and reads the saved pods. Call this after the process

@@ -112,6 +112,7 @@ impl Server<'_> {
     /// Leaves the state directory and the sockets to a new server, and stops all threads.
     pub(super) async fn hand_over(mut self, successor: Successor) {
         // This can wait for the disk, and clients are still served meanwhile.
+        self.clients.finish_saving().await;
         let _ = tokio::task::spawn_blocking(state::stop_writing).await;
         self.stage.set(Stage::Replaced);
         let admin = self.admin.take().inspect(AdminThread::stop_accepting);

@@ -111,11 +111,14 @@ impl RunningSources {
             let api_config = ApiServerConfig {
                 served: store.snapshots(),
                 saved_pods,
+                facts: node.facts,
                 undecodable,
                 ..ApiServerConfig::new(node.name.clone())
             };
+            let shared = node.source_client;
             let connect = move || {
                 let client = access.client();
+                shared.store(Arc::new(client.as_ref().ok().cloned()));
                 address.store(Arc::new(access.address()));
                 client
             };

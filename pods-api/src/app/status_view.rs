@@ -106,7 +106,7 @@ impl StatusView {
         ]);
         if let Some(kubernetes) = self.kubernetes.as_ref().and_then(Weak::upgrade) {
             checks.push(kubernetes.status());
-            checks.extend(kubernetes.agents.as_ref().map(|agents| agents.check()));
+            checks.extend(kubernetes.agents.as_ref().map(|agents| agents.check(&self.service.store.load())));
         }
         checks.extend(self.log.problem().map(|problem| check("log", CheckState::Degraded, problem)));
         checks

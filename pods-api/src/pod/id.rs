@@ -56,6 +56,10 @@ text_id! {
     PodUid
 }
 text_id! {
+    /// `metadata.uid` of a Node.
+    NodeUid
+}
+text_id! {
     /// `metadata.namespace`.
     Namespace
 }

@@ -5,6 +5,7 @@ mod arc_cell;
 mod byte_meter;
 mod change;
 mod chunk;
+mod cluster;
 mod container;
 mod field_selector;
 mod hint;
@@ -37,7 +38,9 @@ pub use change::{ChangeKind, PodChange};
 pub use container::ContainerRef;
 pub use field_selector::{FieldSelector, FieldSelectorError};
 pub use hint::{RuntimeHint, WatchExits};
-pub use id::{CgroupId, ContainerId, Namespace, NodeName, Pid, PodName, PodUid, Revision, SandboxId};
+pub use id::{
+    CgroupId, ContainerId, Namespace, NodeName, NodeUid, Pid, PodName, PodUid, Revision, SandboxId,
+};
 pub use kubelet_identity::{IdentityRank, KubeletIdentity};
 pub use live::{LiveInputs, LiveStatus};
 pub use locate::{Locate, Located, PodLocation};
@@ -53,6 +56,7 @@ pub use update::{SourceId, SourcePod, Update};
 pub use writer::{EventSink, Now, StoreWriter};
 
 pub(crate) use activity::ApiServerActivity;
+pub(crate) use cluster::ClusterFacts;
 pub(crate) use mask_cache::MaskCache;
 pub(crate) use record::put_message_prefix;
 pub(crate) use reported::{has_kubelet_status, shows_running_container, status_of};

@@ -148,6 +148,11 @@ impl Record {
         &self.buffer[usize::from(self.pod_at)..]
     }
 
+    /// Whether this is a static pod.
+    pub(crate) fn is_static(&self) -> bool {
+        PodView::of_metadata(self.pod_bytes()).is_static()
+    }
+
     /// The fields of the encoded Pod that this server reads.
     pub(crate) fn view(&self) -> PodView<'_> {
         PodView::parse(self.pod_bytes()).expect("checked when the record was created")

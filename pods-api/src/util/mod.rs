@@ -6,3 +6,4 @@ pub(crate) mod dial;
 pub(crate) mod durations;
 pub(crate) mod lifecycle;
 pub(crate) mod probe;
+pub(crate) mod repeat;

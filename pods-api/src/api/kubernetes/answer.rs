@@ -10,18 +10,19 @@ use futures_util::stream;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use serde_json::Value;
 
+use super::agents::Mirrors;
 use super::counters::{KubernetesRequestCounters, RequestKind};
 use super::discovery;
 use super::form::{Encoding, Form};
 use super::format::PodFormat;
 use super::list::PodList;
 use super::open_watch::{OpenWatch, WatchDescription};
-use super::options::{IncludeObject, ListOptions, WatchParameters};
-use super::protobuf;
+use super::options::{ListOptions, WatchParameters};
 use super::publications::WatchNotifier;
 use super::request::{ApiRequest, Document};
 use super::status::KubernetesStatus;
 use super::timeline::{NotInHistory, PodKey, PodTimeline};
+use super::upgrade::asks_for_web_socket;
 use super::watch::PodWatch;
 use crate::access::Resource;
 use crate::pod::{FieldSelector, Selector};
@@ -45,13 +46,13 @@ pub(super) struct KubernetesApi {
 impl KubernetesApi {
     /// Answers a request of `caller`. Does not look at the request's body.
     pub(super) fn answer<B>(&self, caller: &Caller, request: &Request<B>) -> Response<Body> {
-        self.answer_in(Encoding::JsonIfAccepted, caller, request)
+        self.answer_with(None, caller, request)
     }
 
-    /// As [`KubernetesApi::answer`], with a rule for the encoding.
-    pub(super) fn answer_in<B>(
+    /// As [`KubernetesApi::answer`]. With `mirrors`, the caller is an agent, and gets pods as the API server has them.
+    pub(super) fn answer_with<B>(
         &self,
-        encoding: Encoding,
+        mirrors: Option<&Arc<Mirrors>>,
         caller: &Caller,
         request: &Request<B>,
     ) -> Response<Body> {
@@ -59,7 +60,7 @@ impl KubernetesApi {
         let kind = parsed.as_ref().map_or(RequestKind::Other, ApiRequest::kind);
         let admitted = self.service.admit_http(caller, kind.call_kind()).map_err(KubernetesStatus::from);
         let response = admitted
-            .and_then(|()| self.try_answer(caller, parsed?, request.headers(), encoding))
+            .and_then(|()| self.try_answer(caller, parsed?, request.headers(), mirrors))
             .unwrap_or_else(|status| error_response(&status));
         self.requests.count(kind, response.status().as_u16());
         response
@@ -82,7 +83,7 @@ impl KubernetesApi {
         caller: &Caller,
         request: ApiRequest,
         headers: &HeaderMap,
-        encoding: Encoding,
+        mirrors: Option<&Arc<Mirrors>>,
     ) -> Result<Response<Body>, KubernetesStatus> {
         // Discovery works, so that kubectl reaches the request for pods and prints this reason.
         if headers.contains_key("impersonate-user") && !matches!(request, ApiRequest::Document(_)) {
@@ -92,12 +93,13 @@ impl KubernetesApi {
         }
         match request {
             ApiRequest::Document(document) => Ok(self.document(document)),
-            ApiRequest::Pods(options) => self.pods(caller, *options, headers, encoding),
-            ApiRequest::Pod(key) => self.pod(caller, &key, headers, encoding),
+            ApiRequest::Pods(options) => self.pods(caller, *options, headers, mirrors),
+            ApiRequest::Pod(key) => self.pod(caller, &key, headers, mirrors),
             ApiRequest::KubeletPods => {
                 let reader = self.service.reader(caller)?;
                 let selection = reader.selection(Selector::default())?;
-                let list = PodList::new(&self.timeline, None, selection, format(&reader, Form::KubeletPod))?;
+                let list =
+                    PodList::new(&self.timeline, None, selection, format(&reader, Form::KubeletPod), None)?;
                 Ok(json_response(Body::from_stream(stream::iter(list))))
             }
         }
@@ -126,20 +128,20 @@ impl KubernetesApi {
         caller: &Caller,
         options: ListOptions,
         headers: &HeaderMap,
-        encoding: Encoding,
+        mirrors: Option<&Arc<Mirrors>>,
     ) -> Result<Response<Body>, KubernetesStatus> {
         let reader = self.service.reader(caller)?;
-        let format = PodFormat {
-            include_object: options.include_object,
-            ..format(&reader, Form::of_request(headers, encoding)?)
-        };
+        let format =
+            PodFormat { include_object: options.include_object, ..negotiate(&reader, headers, mirrors)? };
         let selection = reader.selection(options.selector)?;
-        let media_type = media_type(format.form, options.watch.is_some());
+        let media_type = format.media_type(options.watch.is_some());
         let body = match options.watch {
-            Some(_) if asks_for_web_socket(headers) => Body::empty(),
-            Some(parameters) => self.watch(caller, parameters, selection, format)?,
+            // After an empty body, Java clients repeat the request without a WebSocket.
+            Some(_) if mirrors.is_none() && asks_for_web_socket(headers) => Body::empty(),
+            Some(parameters) => self.watch(caller, parameters, selection, format, mirrors)?,
             None => {
-                let list = PodList::new(&self.timeline, options.exact, selection, format)?;
+                let list =
+                    PodList::new(&self.timeline, options.exact, selection, format, mirrors.map(Arc::as_ref))?;
                 Body::from_stream(stream::iter(list))
             }
         };
@@ -152,6 +154,7 @@ impl KubernetesApi {
         parameters: WatchParameters,
         selection: Selection,
         format: PodFormat,
+        mirrors: Option<&Arc<Mirrors>>,
     ) -> Result<Body, KubernetesStatus> {
         let taken = caller.share.take(Resource::Watches);
         let taken = taken.map_err(|limit| self.service.log_if_exhausted(caller, limit.into()))?;
@@ -164,7 +167,7 @@ impl KubernetesApi {
         let open = OpenWatch::new(&self.service.hub, self.requests.clone(), taken, description);
         let publications = self.notifier.subscribe();
         let watch = PodWatch::new(self.timeline.clone(), publications, parameters, selection, format, open);
-        let events = stream::unfold(watch, async |mut watch| {
+        let events = stream::unfold(watch.filtered_by(mirrors), async |mut watch| {
             let event = watch.next().await?;
             Some((Ok::<_, Infallible>(event), watch))
         });
@@ -176,10 +179,10 @@ impl KubernetesApi {
         caller: &Caller,
         key: &PodKey,
         headers: &HeaderMap,
-        encoding: Encoding,
+        mirrors: Option<&Arc<Mirrors>>,
     ) -> Result<Response<Body>, KubernetesStatus> {
         let reader = self.service.reader(caller)?;
-        let format = format(&reader, Form::of_request(headers, encoding)?);
+        let format = negotiate(&reader, headers, mirrors)?;
         // Use a selector, because it applies access rules that hide names or namespaces.
         let selector = Selector::default()
             .in_namespace(Some(key.namespace.clone()))
@@ -188,20 +191,10 @@ impl KubernetesApi {
         let timeline = self.timeline.load();
         let pod = timeline.newest().pods.get(key).filter(|pod| selection.selects(&pod.record));
         match pod {
-            Some(pod) => Ok(response(media_type(format.form, false), format.body(pod).into())),
+            Some(pod) => Ok(response(format.media_type(false), format.body(pod).into())),
             None => Err(KubernetesStatus::pod_not_found(&key.name)),
         }
     }
-}
-
-/// Whether a client wants to watch over a WebSocket, which this server does not support.
-///
-/// The response has an empty body, because Java clients then repeat the request without WebSocket. Those that use the
-/// HTTP client of the JDK first wait for the end of the response. After a 503, they repeat the same request for 20 s.
-pub(super) fn asks_for_web_socket(headers: &HeaderMap) -> bool {
-    headers
-        .get(header::UPGRADE)
-        .is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
 impl ApiRequest {
@@ -241,22 +234,24 @@ impl From<NotInHistory> for KubernetesStatus {
 
 fn format(reader: &PodReader<'_>, form: Form) -> PodFormat {
     let visible = Mask::clone(&reader.fields(&Mask::All));
-    PodFormat { form, include_object: IncludeObject::Metadata, visible }
+    PodFormat { visible, ..PodFormat::new(form) }
 }
 
-fn media_type(form: Form, is_watch: bool) -> &'static str {
-    match form {
-        Form::Protobuf if is_watch => protobuf::WATCH_MEDIA_TYPE,
-        Form::Protobuf => protobuf::MEDIA_TYPE,
-        _ => JSON,
-    }
+fn negotiate(
+    reader: &PodReader<'_>,
+    headers: &HeaderMap,
+    mirrors: Option<&Arc<Mirrors>>,
+) -> Result<PodFormat, KubernetesStatus> {
+    let encoding = if mirrors.is_some() { Encoding::AsPreferred } else { Encoding::JsonIfAccepted };
+    let mirror_owner = mirrors.map(|mirrors| mirrors.owner());
+    Ok(PodFormat { mirror_owner, ..format(reader, Form::of_request(headers, encoding)?) })
 }
 
 pub(super) fn json_response(body: Body) -> Response<Body> {
     response(JSON, body)
 }
 
-fn response(media_type: &'static str, body: Body) -> Response<Body> {
+pub(super) fn response(media_type: &'static str, body: Body) -> Response<Body> {
     let headers = [(header::CONTENT_TYPE, media_type), (header::CACHE_CONTROL, "no-cache, private")];
     (headers, body).into_response()
 }

@@ -1,12 +1,12 @@
 //! Serves one connection with HTTP/1.1.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
 use futures_util::FutureExt as _;
-use http::{HeaderValue, Request, Response, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -18,6 +18,7 @@ use tokio_io_timeout::TimeoutStream;
 use super::answer::{KubernetesApi, error_response};
 use super::server::{Sockets, stopped};
 use super::status::KubernetesStatus;
+use super::upgrade::AfterUpgrade;
 use crate::service::Caller;
 
 /// The longest request line with all headers. Selectors can be long.
@@ -66,7 +67,7 @@ pub(super) async fn serve(
 
 /// Answers requests until the client closes the connection, the server stops, or a limit is reached. After a
 /// stop, answers the request that has begun, or the first one of a new connection. `idle` limits the time without a
-/// complete request.
+/// complete request. After a response that switches the protocol, runs its [`AfterUpgrade`].
 pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
     socket: impl AsyncRead + AsyncWrite + Send + 'static,
     idle: Duration,
@@ -74,15 +75,19 @@ pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
     sockets: Sockets,
 ) {
     let first_request = Notify::new();
+    let upgrade = OnceLock::<AfterUpgrade>::new();
     let answer = |request: Request<Incoming>| {
         first_request.notify_one();
         // A watch also ends when the server stops. Its client must not send the next one on the same connection.
         let is_watch =
             request.uri().query().is_some_and(|query| query.split('&').any(|it| it.starts_with("watch=")));
-        let sockets = &sockets;
-        answer(request).map(
-            move |response| if is_watch || sockets.borrow().is_ending { closing(response) } else { response },
-        )
+        let (sockets, upgrade) = (&sockets, &upgrade);
+        answer(request).map(move |mut response| {
+            if let Some(next) = response.extensions_mut().remove() {
+                upgrade.get_or_init(|| next);
+            }
+            if is_watch || sockets.borrow().is_ending { closing(response) } else { response }
+        })
     };
     let stopped = async {
         let _ = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, first_request.notified()).await;
@@ -98,17 +103,24 @@ pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
             TokioIo::new(Box::pin(socket)),
             service_fn(|request| answer(request).map(Ok::<_, Infallible>)),
         );
-    let mut connection = std::pin::pin!(connection);
+    let mut connection = std::pin::pin!(connection.with_upgrades());
     // Only the client can cause errors, so they are ignored.
-    tokio::select! {
-        _ = &mut connection => return,
-        () = stopped => connection.as_mut().graceful_shutdown(),
+    let served = tokio::select! {
+        served = &mut connection => served,
+        () = stopped => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let (Ok(()), Some(upgrade)) = (served, upgrade.get()) {
+        upgrade.run().await;
     }
-    let _ = connection.await;
 }
 
-/// Closes the connection after the response.
+/// Closes the connection after the response, unless that switches the protocol.
 pub(super) fn closing(mut response: Response<Body>) -> Response<Body> {
-    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
     response
 }

@@ -13,7 +13,7 @@ use super::protobuf;
 use super::served_pod::ServedPod;
 use super::status::KubernetesStatus;
 use crate::columns::{COLUMNS, PodRow, Shown, creation_time};
-use crate::pod::{Now, Revision};
+use crate::pod::{NodeUid, Now, Revision};
 use crate::wire::Mask;
 use crate::wire::annotations::INITIAL_EVENTS_END;
 
@@ -24,9 +24,25 @@ pub(super) struct PodFormat {
     pub(super) include_object: IncludeObject,
     /// The fields that the caller may see.
     pub(super) visible: Mask,
+    /// Set if static pods are shown as mirrors, which this Node owns.
+    pub(super) mirror_owner: Option<NodeUid>,
 }
 
 impl PodFormat {
+    /// Shows all fields.
+    pub(super) fn new(form: Form) -> Self {
+        Self { form, include_object: IncludeObject::Metadata, visible: Mask::All, mirror_owner: None }
+    }
+
+    /// The content type of the response.
+    pub(super) fn media_type(&self, is_watch: bool) -> &'static str {
+        match self.form {
+            Form::Protobuf if is_watch => protobuf::WATCH_MEDIA_TYPE,
+            Form::Protobuf => protobuf::MEDIA_TYPE,
+            _ => "application/json",
+        }
+    }
+
     /// The bytes before the items of a list. Only protobuf needs `items`, for their length.
     pub(super) fn list_start<'a>(
         &self,
@@ -60,6 +76,8 @@ impl PodFormat {
 
     /// Appends an item of a list.
     pub(super) fn put_item(&self, pod: &ServedPod, out: &mut Vec<u8>) {
+        let mirror = self.mirror(pod);
+        let pod = mirror.as_ref().unwrap_or(pod);
         match self.form {
             Form::Pod | Form::KubeletPod => {
                 out.push(b'{');
@@ -73,6 +91,8 @@ impl PodFormat {
 
     /// One pod as an object of its own. Tables have column definitions if `is_first`: clients keep them.
     pub(super) fn object(&self, pod: &ServedPod, is_first: bool) -> Bytes {
+        let mirror = self.mirror(pod);
+        let pod = mirror.as_ref().unwrap_or(pod);
         let mut text = Vec::new();
         match self.form {
             Form::Pod | Form::KubeletPod => return self.json(pod).object().clone(),
@@ -140,6 +160,10 @@ impl PodFormat {
                 })
             }
         }
+    }
+
+    fn mirror(&self, pod: &ServedPod) -> Option<ServedPod> {
+        pod.to_mirror(self.mirror_owner.as_ref()?)
     }
 
     fn json(&self, pod: &ServedPod) -> PodJson {
@@ -224,7 +248,7 @@ mod tests {
     use crate::wire::PodEdit;
 
     fn format(form: Form, include_object: IncludeObject) -> PodFormat {
-        PodFormat { form, include_object, visible: Mask::All }
+        PodFormat { include_object, ..PodFormat::new(form) }
     }
 
     fn pod() -> ServedPod {

@@ -5,9 +5,10 @@
 
 use bytes::Bytes;
 
+use super::agents::{Mirrors, WithheldPods};
 use super::format::PodFormat;
 use super::timeline::{NotInHistory, PodKey, PodTimeline};
-use crate::pod::Revision;
+use crate::pod::{Record, Revision};
 use crate::service::Selection;
 
 /// A part of the body ends at the first pod after this many bytes.
@@ -19,6 +20,7 @@ pub(super) struct PodList {
     timeline: PodTimeline,
     revision: Revision,
     selection: Selection,
+    withheld: WithheldPods,
     format: PodFormat,
     progress: ListProgress,
     /// The last pod in the parts so far.
@@ -41,27 +43,38 @@ impl PodList {
         revision: Option<Revision>,
         selection: Selection,
         format: PodFormat,
+        mirrors: Option<&Mirrors>,
     ) -> Result<Self, NotInHistory> {
         let steps = timeline.load();
         let revision = revision.unwrap_or(steps.newest().revision);
-        steps.at(revision)?;
+        let step = steps.at(revision)?;
+        let withheld = mirrors.map(|mirrors| mirrors.withheld(step, &steps)).unwrap_or_default();
         let timeline = timeline.clone();
-        Ok(Self { timeline, revision, selection, format, progress: ListProgress::Start, last: None })
+        Ok(Self {
+            timeline,
+            revision,
+            selection,
+            withheld,
+            format,
+            progress: ListProgress::Start,
+            last: None,
+        })
     }
 
     fn next_part(&mut self) -> Result<Bytes, NotInHistory> {
         let timeline = self.timeline.load();
         let step = timeline.at(self.revision)?;
+        let selects =
+            |record: &Record| self.selection.selects(record) && !self.withheld.contains(record.uid());
         let mut text = Vec::new();
         if self.progress == ListProgress::Start {
-            let items =
-                step.pods.values().map(|pod| &**pod).filter(|pod| self.selection.selects(&pod.record));
+            let items = step.pods.values().map(|pod| &**pod).filter(|pod| selects(&pod.record));
             text = self.format.list_start(self.revision, items);
             self.progress = ListProgress::FirstItem;
         }
         let (separator, end) = self.format.list_separator_and_end();
         while text.len() < PART_BYTES {
-            let Some(pod) = step.next_pod(&mut self.last, |record| self.selection.selects(record)) else {
+            let Some(pod) = step.next_pod(&mut self.last, selects) else {
                 text.extend_from_slice(end);
                 self.progress = ListProgress::End;
                 break;

@@ -27,6 +27,7 @@ mod server;
 mod status;
 mod timeline;
 pub mod tokens;
+mod upgrade;
 mod watch;
 
 #[doc(hidden)]

@@ -11,12 +11,12 @@
 use bytes::Bytes;
 use pods_api_proto::k8s::io::api::core::v1::Pod;
 use prost::Message as _;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::columns::creation_time;
-use crate::pod::{Record, Revision};
-use crate::wire::annotations::{CONFIG_SEEN, CONFIG_SOURCE};
-use crate::wire::{Mask, complete_pod_json, format_rfc3339, pod_to_json};
+use crate::pod::{NodeUid, Record, Revision};
+use crate::wire::annotations::{CONFIG_HASH, CONFIG_MIRROR, CONFIG_SEEN, CONFIG_SOURCE};
+use crate::wire::{Mask, complete_pod_json, format_rfc3339, number, pod_to_json, varint};
 
 /// Where the text after the type begins.
 const TYPE: &str = r#"{"kind":"Pod","apiVersion":"v1","#;
@@ -39,8 +39,14 @@ pub(super) struct PodJson {
 
 impl PodJson {
     /// Converts the fields of a pod that are in `visible`. `revision` becomes its resource version, which every client
-    /// needs.
-    pub(super) fn new(record: &Record, revision: Revision, visible: &Mask, dialect: Dialect) -> Self {
+    /// needs. With an `owner`, the pod looks like a mirror.
+    pub(super) fn new(
+        record: &Record,
+        revision: Revision,
+        visible: &Mask,
+        dialect: Dialect,
+        owner: Option<&NodeUid>,
+    ) -> Self {
         let mut object = fields(record, visible);
         complete_pod_json(&mut object);
         let mut member = |name: &str| match object.remove(name) {
@@ -50,6 +56,9 @@ impl PodJson {
         let mut metadata = member("metadata");
         metadata.insert("resourceVersion".to_owned(), revision.to_string().into());
         adapt_metadata(&mut metadata, record, visible, dialect);
+        if let Some(owner) = owner {
+            mark_as_mirror(&mut metadata, record, visible, owner);
+        }
         let mut text = format!("{TYPE}\"metadata\":{}", text_of(metadata));
         let metadata_end = text.len();
         let (spec, status) = (text_of(member("spec")), text_of(member("status")));
@@ -116,6 +125,20 @@ fn adapt_metadata(metadata: &mut Map<String, Value>, record: &Record, visible: &
     }
 }
 
+/// Adds what the kubelet adds to the mirror of a static pod.
+fn mark_as_mirror(metadata: &mut Map<String, Value>, record: &Record, visible: &Mask, owner: &NodeUid) {
+    if let Some(Value::Object(annotations)) = metadata.get_mut("annotations")
+        && let Some(hash) = annotations.get(CONFIG_HASH).cloned()
+    {
+        annotations.insert(CONFIG_MIRROR.to_owned(), hash);
+    }
+    if visible.contains("metadata.ownerReferences") {
+        let name = varint::text_of(record.view().spec, number::SPEC_NODE_NAME);
+        let node = json!({"apiVersion": "v1", "kind": "Node", "name": name, "uid": owner.as_str(), "controller": true});
+        metadata.insert("ownerReferences".to_owned(), json!([node]));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -134,7 +157,7 @@ mod tests {
     }
 
     fn json_of(pod: &Value, visible: &Mask, dialect: Dialect) -> Value {
-        let json = PodJson::new(&record(pod), Revision(7), visible, dialect);
+        let json = PodJson::new(&record(pod), Revision(7), visible, dialect, None);
         let object: Value = serde_json::from_slice(json.object()).unwrap();
         let item: Value = serde_json::from_slice(&[b"{", json.list_item()].concat()).unwrap();
         let metadata: Value = serde_json::from_slice(&[b"{", json.metadata(), b"}"].concat()).unwrap();
@@ -181,7 +204,7 @@ mod tests {
     #[test]
     fn line_separators_are_escaped() {
         let pod = json!({"metadata": {"name": "web", "annotations": {"a": "é\u{2028}\u{2029}"}}});
-        let json = PodJson::new(&record(&pod), Revision(7), &Mask::All, Dialect::ApiServer);
+        let json = PodJson::new(&record(&pod), Revision(7), &Mask::All, Dialect::ApiServer, None);
         assert!(str::from_utf8(json.object()).unwrap().contains(r#""é\u2028\u2029""#));
     }
 

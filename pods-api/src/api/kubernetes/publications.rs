@@ -44,6 +44,12 @@ impl WatchNotifier {
         self.watches.send_replace(false);
     }
 
+    /// Checks a condition now and after each publication. Returns when it holds, or the server stops.
+    pub(super) async fn until(&self, holds: impl Fn() -> bool) {
+        let mut publications = self.subscribe();
+        while !holds() && publications.next().await {}
+    }
+
     /// Subscribes a watch. Call this before reading the timeline, so that the watch misses no publication.
     pub(super) fn subscribe(&self) -> Publications {
         let publications = Publications(self.watches.subscribe());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::pod_json::{Dialect, PodJson};
 use super::protobuf;
-use crate::pod::{MaskCache, Record, Revision};
+use crate::pod::{MaskCache, NodeUid, Record, Revision};
 use crate::wire::Mask;
 
 static METADATA: LazyLock<Mask> = LazyLock::new(|| Mask::parse("metadata").expect("pods have metadata"));
@@ -16,6 +16,8 @@ static METADATA: LazyLock<Mask> = LazyLock::new(|| Mask::parse("metadata").expec
 pub(super) struct ServedPod {
     pub(super) record: Arc<Record>,
     pub(super) revision: Revision,
+    /// Set if the pod is shown as a mirror, which this Node owns.
+    owner: Option<NodeUid>,
     /// The JSON by the fields that callers may see, for each [`Dialect`].
     json: [MaskCache<PodJson>; 2],
     /// The metadata as protobuf, by the same fields. The rest of a pod is sent as it is stored.
@@ -24,12 +26,24 @@ pub(super) struct ServedPod {
 
 impl ServedPod {
     pub(super) fn new(record: Arc<Record>, revision: Revision) -> Self {
-        Self { record, revision, json: Default::default(), encoded_metadata: MaskCache::default() }
+        Self {
+            record,
+            revision,
+            owner: None,
+            json: Default::default(),
+            encoded_metadata: MaskCache::default(),
+        }
+    }
+
+    /// The same pod with the annotation and the owner of a mirror. `None` if it is not static.
+    pub(super) fn to_mirror(&self, owner: &NodeUid) -> Option<Self> {
+        let mirror = || Self { owner: Some(owner.clone()), ..Self::new(self.record.clone(), self.revision) };
+        self.record.is_static().then(mirror)
     }
 
     /// The JSON text with the fields in `visible`. Made for the first client that needs it.
     pub(super) fn json(&self, visible: &Mask, dialect: Dialect) -> PodJson {
-        let make = || PodJson::new(&self.record, self.revision, visible, dialect);
+        let make = || PodJson::new(&self.record, self.revision, visible, dialect, self.owner.as_ref());
         self.json[dialect as usize].get_or_make(visible, make)
     }
 
@@ -41,6 +55,7 @@ impl ServedPod {
                 self.revision,
                 &visible.intersection(&METADATA),
                 Dialect::ApiServer,
+                self.owner.as_ref(),
             );
             protobuf::from_json(&[b"{", json.metadata(), b"}"].concat())
         })

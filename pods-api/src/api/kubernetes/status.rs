@@ -76,6 +76,11 @@ impl KubernetesStatus {
         Self::new(503, "ServiceUnavailable", message)
     }
 
+    /// Makes client-go repeat the request.
+    pub(super) fn with_retry_after(self, delay: Duration) -> Self {
+        Self { retry_after: Some(delay), ..self }
+    }
+
     /// The value of `Retry-After`, rounded up to whole seconds.
     pub(super) fn retry_after_seconds(&self) -> Option<u64> {
         self.retry_after.map(|delay| delay.as_secs() + u64::from(delay.subsec_nanos() > 0))

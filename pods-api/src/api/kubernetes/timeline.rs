@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 
 use crate::pod::{ArcCell, EventSink, PodChange, Revision, Snapshot};
 use namesakes::Namesakes;
-pub(super) use step::PodKey;
+pub(super) use step::{PodKey, Step};
 pub(super) use steps::{NotInHistory, Steps};
 
 /// The newest steps, for readers on all threads.

@@ -3,11 +3,13 @@
 //! A watch is a position in the timeline. It takes the next event when the client has read the last one, so it keeps no
 //! events in memory. If the timeline no longer has the position, the client gets the error `Expired` and lists again.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::agents::{MirrorFilter, Mirrors};
 use super::format::PodFormat;
 use super::open_watch::OpenWatch;
 use super::options::{StartAt, WatchParameters};
@@ -15,7 +17,7 @@ use super::publications::Publications;
 use super::served_pod::ServedPod;
 use super::status::KubernetesStatus;
 use super::timeline::{NotInHistory, PodKey, PodTimeline};
-use crate::pod::{ChangeKind, Revision};
+use crate::pod::{ChangeKind, Record, Revision};
 use crate::service::Selection;
 
 /// How often a client that understands bookmarks gets one while there are no events for it.
@@ -30,6 +32,8 @@ pub(super) struct PodWatch {
     timeline: PodTimeline,
     publications: Publications,
     selection: Selection,
+    /// Set for an agent.
+    filter: Option<MirrorFilter>,
     format: PodFormat,
     progress: WatchProgress,
     /// The client has every event up to this revision.
@@ -74,6 +78,7 @@ impl PodWatch {
             timeline,
             publications,
             selection,
+            filter: None,
             format,
             progress,
             revision,
@@ -83,6 +88,13 @@ impl PodWatch {
             has_sent: false,
             open,
         }
+    }
+
+    /// Leaves out the static pods that an agent does not get.
+    pub(super) fn filtered_by(self, mirrors: Option<&Arc<Mirrors>>) -> Self {
+        let is_resumed = matches!(self.progress, WatchProgress::Live);
+        let filter = |mirrors| MirrorFilter::new(mirrors, &self.timeline.load(), self.revision, is_resumed);
+        Self { filter: mirrors.cloned().map(filter), ..self }
     }
 
     /// Waits for the next event. Returns `None` at the end of the watch.
@@ -112,6 +124,7 @@ impl PodWatch {
                         self.progress = WatchProgress::Ended;
                     }
                 }
+                Some(()) = async { self.filter.as_mut()?.changed().await } => {}
                 () = tokio::time::sleep_until(wake_at) => {
                     if Instant::now() >= self.end {
                         self.progress = WatchProgress::Ended;
@@ -129,7 +142,10 @@ impl PodWatch {
         let timeline = self.timeline.load();
         if let WatchProgress::InitialPods { last, marks_end } = &mut self.progress {
             let step = timeline.at(self.revision)?;
-            if let Some(pod) = step.next_pod(last, |record| self.selection.selects(record)) {
+            let is_withheld = |record: &Record| self.filter.as_ref().is_some_and(|it| it.withholds(record));
+            if let Some(pod) =
+                step.next_pod(last, |record| self.selection.selects(record) && !is_withheld(record))
+            {
                 return Ok(Some(self.event(ChangeKind::Added, pod)));
             }
             let marks_end = *marks_end;
@@ -142,9 +158,19 @@ impl PodWatch {
             return Ok(None);
         }
         self.open.set_synced();
+        while let Some((kind, record)) =
+            self.filter.as_mut().and_then(|it| it.correction(&timeline, self.revision))
+        {
+            if self.selection.selects(&record) {
+                return Ok(Some(self.event(kind, &ServedPod::new(record, self.revision))));
+            }
+        }
         while let Some(step) = timeline.after(self.revision)? {
             self.revision = step.revision;
             self.open.set_revision(step.revision);
+            if self.filter.as_mut().is_some_and(|filter| !filter.passes(step, &timeline)) {
+                continue;
+            }
             let event = step.event(|record| self.selection.selects(record), &self.format.visible);
             if let Some((kind, pod)) = event {
                 return Ok(Some(self.event(kind, pod)));
@@ -166,13 +192,10 @@ impl PodWatch {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use serde_json::Value;
 
     use super::super::form::Form;
     use super::super::open_watch::WatchDescription;
-    use super::super::options::IncludeObject;
     use super::super::publications::WatchNotifier;
     use super::*;
     use crate::access::{Peer, PeerKey, RateConfig, Resource, ResourceLimits, Shares};
@@ -194,8 +217,7 @@ mod tests {
         };
         let open = OpenWatch::new(&hub, Arc::default(), taken, description);
         let parameters = WatchParameters { start: StartAt::Newest, has_bookmarks: true, timeout: None };
-        let format =
-            PodFormat { form: Form::Pod, include_object: IncludeObject::Metadata, visible: Mask::All };
+        let format = PodFormat::new(Form::Pod);
         let notifier = WatchNotifier::new();
         let selection = Selection::everything();
         let mut watch = PodWatch::new(timeline, notifier.subscribe(), parameters, selection, format, open);

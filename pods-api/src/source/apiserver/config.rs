@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::pod::{ArcCell, NodeName, Snapshot, Undecodable};
+use tokio::sync::watch;
+
+use crate::pod::{ArcCell, ClusterFacts, NodeName, Snapshot, Undecodable};
 use crate::state::SavedPods;
 
 /// Which pods the source watches, and how long it waits.
@@ -38,6 +40,8 @@ pub(crate) struct ApiServerConfig {
     pub served: Arc<ArcCell<Snapshot>>,
     /// Where the source records the pods that it skips.
     pub undecodable: Arc<Undecodable>,
+    /// Where the source sends what it knows about the cluster.
+    pub facts: watch::Sender<ClusterFacts>,
 }
 
 impl ApiServerConfig {
@@ -56,6 +60,7 @@ impl ApiServerConfig {
             saved_pods: None,
             served: Arc::default(),
             undecodable: Arc::default(),
+            facts: watch::Sender::default(),
         }
     }
 }

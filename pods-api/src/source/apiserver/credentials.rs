@@ -5,6 +5,7 @@
 
 mod client;
 mod configuration;
+mod connections;
 mod discovery;
 mod kubeconfig;
 mod node_name;

@@ -9,7 +9,7 @@ use super::error::ApiServerError;
 use super::pods::encode;
 use super::request::{ACCEPT_JSON, ApiRequests};
 use super::response::MalformedResponse;
-use crate::pod::NodeName;
+use crate::pod::{NodeName, NodeUid};
 
 /// A Node lists the images on its machine and its managed fields, some 100 kB on a busy node.
 const MAX_NODE_BYTES: usize = 16 << 20;
@@ -21,11 +21,18 @@ const MAX_SUGGESTIONS: usize = 5;
 const ACCEPT_METADATA: &str =
     "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json;q=0.9";
 
-/// Returns the node's addresses. The kubelet writes the same ones to `status.hostIPs` of each pod.
-pub(super) async fn addresses(api: &ApiRequests, name: &NodeName) -> Result<Vec<IpAddr>, ApiServerError> {
+/// Returns the node's UID and addresses. The kubelet writes the same addresses to `status.hostIPs` of each pod.
+pub(super) async fn get(
+    api: &ApiRequests,
+    name: &NodeName,
+) -> Result<(Option<NodeUid>, Vec<IpAddr>), ApiServerError> {
     let target = format!("/api/v1/nodes/{}?resourceVersion=0", encode(name.as_str()));
     match api.get(&target, ACCEPT_JSON, "get nodes").await {
-        Ok(response) => Ok(host_ips(&response.read_to_end(MAX_NODE_BYTES).await?)?),
+        Ok(response) => {
+            let text = response.read_to_end(MAX_NODE_BYTES).await?;
+            let node: Node = serde_json::from_slice(&text).map_err(MalformedResponse::from)?;
+            Ok((node.metadata.uid.as_deref().map(NodeUid::from), host_ips(node)))
+        }
         Err(ApiServerError::Refused { status, .. }) if status.code == 404 => {
             Err(ApiServerError::UnknownNode { name: name.clone(), similar: similar_names(api, name).await })
         }
@@ -34,8 +41,7 @@ pub(super) async fn addresses(api: &ApiRequests, name: &NodeName) -> Result<Vec<
 }
 
 /// Returns at most one address of each IP version, internal ones before external ones.
-fn host_ips(node: &[u8]) -> Result<Vec<IpAddr>, MalformedResponse> {
-    let node: Node = serde_json::from_slice(node)?;
+fn host_ips(node: Node) -> Vec<IpAddr> {
     let known = node.status.and_then(|status| status.addresses).unwrap_or_default();
     let of_kind = |kind: &'static str| {
         let addresses = known.iter().filter(move |address| address.type_ == kind);
@@ -44,7 +50,7 @@ fn host_ips(node: &[u8]) -> Result<Vec<IpAddr>, MalformedResponse> {
     let mut all = of_kind("InternalIP").chain(of_kind("ExternalIP"));
     let first = all.next();
     let second = all.find(|address| first.is_some_and(|first| first.is_ipv4() != address.is_ipv4()));
-    Ok(first.into_iter().chain(second).collect())
+    first.into_iter().chain(second).collect()
 }
 
 /// Returns the names of nodes that the user may have meant. Empty if the credentials do not allow listing nodes,
@@ -77,7 +83,7 @@ mod tests {
 
     fn ips(addresses: &serde_json::Value) -> Vec<String> {
         let node = json!({"status": {"addresses": addresses}}).to_string();
-        host_ips(node.as_bytes()).unwrap().iter().map(IpAddr::to_string).collect()
+        host_ips(serde_json::from_str(&node).unwrap()).iter().map(IpAddr::to_string).collect()
     }
 
     #[test]

@@ -163,13 +163,15 @@ where
         let name = self.config.node_name.clone();
         // Pods were listed for this name before, so an empty list would not mean that it is wrong.
         let is_name_known = self.report.is_synced() || self.saved.is_some();
-        match self.wait_for(node::addresses(api, &name)).await {
-            Ok(addresses) if addresses != self.addresses => {
-                self.addresses.clone_from(&addresses);
-                (self.sink)(Update::NodeAddresses(addresses));
+        match self.wait_for(node::get(api, &name)).await {
+            Ok((uid, addresses)) => {
+                self.config.facts.send_modify(|facts| facts.node_uid = uid);
+                if addresses != self.addresses {
+                    self.addresses.clone_from(&addresses);
+                    (self.sink)(Update::NodeAddresses(addresses));
+                }
                 Ok(())
             }
-            Ok(_) => Ok(()),
             Err(ApiServerError::Forbidden { action, .. }) => {
                 let restriction = format!("not allowed to {action}, so the node's addresses are unknown");
                 self.report.restriction = Some(restriction);
@@ -226,6 +228,7 @@ where
         self.report.lists += 1;
         (self.saved, self.report.saved_at) = (None, None);
         let update = self.sent.replace(state.pods);
+        self.send_namespaces();
         self.send(Some(update));
         Ok(())
     }
@@ -238,6 +241,9 @@ where
                 let Some(pod) = read_or_skip(&pod, &self.config) else { return Ok(()) };
                 self.advance(pod.version)?;
                 let update = if is_deleted { self.sent.delete(&pod) } else { self.sent.change(&pod) };
+                if self.sent.len() != self.report.pods {
+                    self.send_namespaces();
+                }
                 self.send(update);
             }
             PodEvent::Bookmark { version, .. } => {
@@ -267,6 +273,11 @@ where
             (self.sink)(update);
         }
         self.report_response();
+    }
+
+    fn send_namespaces(&self) {
+        let namespaces = self.sent.namespaces();
+        self.config.facts.send_if_modified(|facts| facts.namespaces.replace(namespaces) != facts.namespaces);
     }
 
     /// Reports that the watch is open.

@@ -2,10 +2,10 @@
 //!
 //! The store ignores a pod that has not changed, so the source can send a pod again at any time.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use super::api_pod::{ApiObject, ApiPod};
-use crate::pod::{PodUid, SourceId, SourcePod, Update, has_kubelet_status};
+use crate::pod::{Namespace, PodUid, SourceId, SourcePod, Update, has_kubelet_status};
 use crate::wire::PodView;
 
 /// The pods in the store, by the UID that they were sent with.
@@ -15,6 +15,10 @@ pub(super) struct SentApiPods(HashMap<PodUid, ApiObject>);
 impl SentApiPods {
     pub(super) fn len(&self) -> usize {
         self.0.len()
+    }
+
+    pub(super) fn namespaces(&self) -> BTreeSet<Namespace> {
+        self.0.values().map(|pod| pod.namespace.clone()).collect()
     }
 
     /// Starts with pods that an earlier process saved.

@@ -48,7 +48,7 @@ impl TlsServer {
         let path = |name: &str| files.path().join(name);
         fs::write(path("own-token"), issuer.token("pods-api")).unwrap();
         let kubeconfig = json!({
-            "clusters": [{"name": "c", "cluster": {"server": url}}],
+            "clusters": [{"name": "c", "cluster": {"server": url, "insecure-skip-tls-verify": true}}],
             "users": [{"name": "u", "user": {"tokenFile": path("own-token")}}],
             "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
             "current-context": "x",
@@ -103,6 +103,7 @@ impl TlsServer {
         let address = self.address();
         let connection = ClientConnection::new(Arc::new(config), address.ip().into()).unwrap();
         let stream = TcpStream::connect(address).unwrap();
+        stream.set_nodelay(true).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         StreamOwned::new(connection, stream)
     }
@@ -181,7 +182,7 @@ fn tokens_that_prove_nothing_are_refused_with_the_reason() {
         (expired, "read its file again"),
         (TokenIssuer::new("k1").token(WEB), "signature of the token is wrong"),
         (TokenIssuer::new("k2").token(WEB), "the API server rejects the token"),
-        (tls.issuer.token(elsewhere), "not on this node"),
+        (tls.issuer.token_with(elsewhere, &json!({"nbf": 1})), "not on this node"),
         // A forged token does not show which pods are on the node.
         (TokenIssuer::new("k1").token(elsewhere), "signature of the token is wrong"),
         ("abc".to_owned(), "not that of a pod"),

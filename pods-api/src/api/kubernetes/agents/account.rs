@@ -1,31 +1,19 @@
 //! What the server knows about one service account: the decisions of the API server, and its traffic.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
 use super::lock;
+use super::review::AccessReviews;
+use super::rights::Rights;
 use crate::api::kubernetes::tokens::TokenAccount;
 
-/// How many decisions about one account are kept.
-const MAX_DECISIONS: usize = 256;
-
-/// Identifies a question. It is a digest, so that long selectors take no memory.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct QuestionKey(pub(super) String);
-
-/// An answer of the API server to a question.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct AccessDecision {
-    pub(super) resource: String,
-    pub(super) is_allowed: bool,
-    /// When the server must ask again. A saved decision has expired.
-    #[serde(skip, default = "Instant::now")]
-    pub(super) expires: Instant,
-}
+/// How many forwarded resources the report names for one account, and how long a name can be.
+const MAX_RESOURCES: usize = 32;
+const MAX_RESOURCE_BYTES: usize = 128;
 
 /// Who answers a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,16 +32,19 @@ pub(crate) struct Traffic {
 
 /// A service account that has an agent on this node. The counters are independent of other memory, so all accesses are
 /// relaxed.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Account {
     pub(super) uid: String,
     /// `NAMESPACE/NAME`.
     pub(super) name: String,
     /// Locked for each request, and by the task that saves it.
-    decisions: Mutex<BTreeMap<QuestionKey, AccessDecision>>,
-    /// Locked while a request asks the API server, so that the others use its answer.
+    #[serde(flatten)]
+    pub(super) rights: Mutex<Rights>,
     #[serde(skip)]
-    pub(super) asking: tokio::sync::Mutex<()>,
+    pub(super) reviews: AccessReviews,
+    /// Locked for each forwarded request, and for a report.
+    #[serde(skip)]
+    forwarded_resources: Mutex<BTreeSet<String>>,
     #[serde(skip)]
     requests: [AtomicU64; 2],
     #[serde(skip)]
@@ -80,30 +71,18 @@ impl Account {
         Self { uid: uid.clone(), name: name.clone(), ..Self::default() }
     }
 
-    /// The last decision about a question. It may have expired.
-    pub(super) fn decision(&self, question: &QuestionKey) -> Option<AccessDecision> {
-        lock(&self.decisions).get(question).cloned()
+    /// Records that a request for a resource was forwarded. The caller has chosen the name.
+    pub(super) fn note_forwarded(&self, resource: &str) {
+        let mut known = lock(&self.forwarded_resources);
+        let is_name = (1..=MAX_RESOURCE_BYTES).contains(&resource.len())
+            && resource.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-./".contains(&byte));
+        if is_name && known.len() < MAX_RESOURCES && !known.contains(resource) {
+            known.insert(resource.to_owned());
+        }
     }
 
-    /// Stores a decision. Returns whether it differs from the last one.
-    pub(super) fn record(&self, question: QuestionKey, decision: AccessDecision) -> bool {
-        let was_allowed = self.decision(&question).map(|last| last.is_allowed);
-        if was_allowed == Some(true) && !decision.is_allowed {
-            self.forget_rights(&decision.resource);
-        }
-        let mut decisions = lock(&self.decisions);
-        if was_allowed.is_none() && decisions.len() >= MAX_DECISIONS {
-            let evicted = decisions.iter().min_by_key(|(_, known)| (known.is_allowed, known.expires));
-            evicted.map(|(key, _)| key.clone()).map(|key| decisions.remove(&key));
-        }
-        let is_new = was_allowed != Some(decision.is_allowed);
-        decisions.insert(question, decision);
-        is_new
-    }
-
-    /// Drops all that was allowed for a resource. If one right is gone, an outage must not bring back the others.
-    pub(super) fn forget_rights(&self, resource: &str) {
-        lock(&self.decisions).retain(|_, known| !known.is_allowed || known.resource != resource);
+    pub(super) fn forwarded_resources(&self) -> Vec<String> {
+        lock(&self.forwarded_resources).iter().cloned().collect()
     }
 
     pub(super) fn count_request(&self, place: AnswerPlace) {
@@ -122,43 +101,5 @@ impl Account {
     /// Whether a watch of all pods of the cluster is open at the API server.
     pub(super) fn watches_all_pods(&self) -> bool {
         Arc::strong_count(&self.watches_of_all_pods) > 1
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn key(text: &str) -> QuestionKey {
-        QuestionKey(text.to_owned())
-    }
-
-    fn decision(resource: &str, is_allowed: bool) -> AccessDecision {
-        AccessDecision { resource: resource.to_owned(), is_allowed, expires: Instant::now() }
-    }
-
-    #[test]
-    fn withdrawn_right_drops_the_other_rights_to_its_resource() {
-        let account = Account::default();
-        for (question, resource) in [("list pods", "pods"), ("watch pods", "pods"), ("get nodes", "nodes")] {
-            assert!(account.record(key(question), decision(resource, true)));
-        }
-        assert!(!account.record(key("watch pods"), decision("pods", true)), "nothing new to save");
-        account.record(key("get pods"), decision("pods", false));
-        assert!(account.decision(&key("list pods")).is_some(), "it never had that right");
-        account.record(key("watch pods"), decision("pods", false));
-        assert!(account.decision(&key("list pods")).is_none());
-        assert!(account.decision(&key("get nodes")).unwrap().is_allowed);
-    }
-
-    #[test]
-    fn denials_are_evicted_before_rights() {
-        let account = Account::default();
-        account.record(key("list pods"), decision("pods", true));
-        for number in 0..2 * MAX_DECISIONS {
-            account.record(key(&number.to_string()), decision("pods", false));
-        }
-        assert_eq!(lock(&account.decisions).len(), MAX_DECISIONS);
-        assert!(account.decision(&key("list pods")).is_some());
     }
 }

@@ -12,11 +12,13 @@ use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 
 use super::account::Account;
+use super::own_writes::OwnWrites;
 use super::saved_file::{SavedFile, shared_values};
 use super::{VIEW_LABEL, lock};
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
-use crate::pod::{NodeName, Snapshot};
+use crate::pod::{NodeName, PodUid, Snapshot};
+use crate::util::anonymous_client::AnonymousClient;
 use crate::wire::number;
 use crate::wire::varint::text_of;
 
@@ -36,10 +38,18 @@ pub(in crate::api::kubernetes) struct Agent {
     pub(super) view: AgentView,
     pub(super) node: NodeName,
     pub(super) account: Arc<Account>,
+    pub(super) pod: Arc<AgentPod>,
     /// The header with its verified token.
     pub(super) authorization: HeaderValue,
     pub(super) token_expires: SystemTime,
     pub(super) address: IpAddr,
+}
+
+/// What the requests of one agent share. Only the thread `http` locks its parts.
+#[derive(Default)]
+pub(super) struct AgentPod {
+    client: Mutex<Option<AnonymousClient>>,
+    pub(super) writes: Mutex<OwnWrites>,
 }
 
 /// The agents of this node, and their accounts.
@@ -61,12 +71,26 @@ struct KnownAgents {
 struct KnownPod {
     view: AgentView,
     account_uid: String,
+    #[serde(skip)]
+    shared: Arc<AgentPod>,
+}
+
+impl AgentPod {
+    /// Returns the client with the agent's own connections. Replaces it if `current` has other settings.
+    pub(super) fn client(&self, current: &AnonymousClient) -> AnonymousClient {
+        let mut own = lock(&self.client);
+        own.take_if(|own| !own.has_settings_of(current));
+        own.get_or_insert_with(|| current.with_own_connections()).clone()
+    }
 }
 
 impl Accounts {
-    pub(super) fn load(state_directory: &Path) -> Self {
-        let file = SavedFile::new(state_directory, "agents");
-        Self { known: Mutex::new(file.load()), file }
+    pub(super) fn new(state_directory: &Path) -> Self {
+        Self { known: Mutex::default(), file: SavedFile::new(state_directory, "agents") }
+    }
+
+    pub(super) fn restore(&self) {
+        *lock(&self.known) = self.file.load();
     }
 
     /// Returns the agent that has sent a verified token. `None` if its pod is no agent.
@@ -85,17 +109,19 @@ impl Accounts {
             return Ok(None);
         };
         let mut known = lock(&self.known);
-        let view = match (known.pods.get(token.pod.as_str()), pod.labels().get(VIEW_LABEL)) {
-            (Some(fixed), _) => fixed.view,
-            (None, None) => return Ok(None),
-            (None, Some(label)) => {
-                let view = AgentView::parse(label)?;
-                known.pods.insert(token.pod.to_string(), KnownPod { view, account_uid: claimed.uid.clone() });
-                known.keep_only(pods);
-                self.file.mark_changed();
-                view
-            }
-        };
+        let KnownPod { view, shared, .. } =
+            match (known.pods.get(token.pod.as_str()), pod.labels().get(VIEW_LABEL)) {
+                (Some(fixed), _) => fixed.clone(),
+                (None, None) => return Ok(None),
+                (None, Some(label)) => {
+                    let view = AgentView::parse(label)?;
+                    let new = KnownPod { view, account_uid: claimed.uid.clone(), shared: Arc::default() };
+                    known.pods.insert(token.pod.to_string(), new.clone());
+                    known.keep_only(pods);
+                    self.file.mark_changed();
+                    new
+                }
+            };
         let account = known.accounts.iter().find(|account| account.uid == claimed.uid).cloned();
         let account = account.unwrap_or_else(|| {
             let new = Arc::new(Account::new(claimed));
@@ -107,6 +133,7 @@ impl Accounts {
             // The pod knows the name better than this server, which can start with the host name.
             node: text_of(pod.view().spec, number::SPEC_NODE_NAME).into(),
             account,
+            pod: shared,
             authorization,
             token_expires: token.expires_at(),
             address,
@@ -115,6 +142,10 @@ impl Accounts {
 
     pub(super) fn contains(&self, account_uid: &str) -> bool {
         lock(&self.known).accounts.iter().any(|account| account.uid == account_uid)
+    }
+
+    pub(super) fn has_called(&self, pod: &PodUid) -> bool {
+        lock(&self.known).pods.contains_key(pod.as_str())
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Account>> {
@@ -136,7 +167,7 @@ impl KnownAgents {
 }
 
 impl AgentView {
-    fn parse(label: &str) -> Result<Self, KubernetesStatus> {
+    pub(super) fn parse(label: &str) -> Result<Self, KubernetesStatus> {
         match label {
             "node" => Ok(Self::Node),
             "cluster" => Ok(Self::Cluster),

@@ -1,27 +1,27 @@
 //! Answers a request of an agent on its [`Route`].
 
+mod forwarded;
+mod local;
+mod writes;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
-use http::{Request, Response, StatusCode};
-use tokio::time::Instant;
+use http::{Method, Request, Response, StatusCode};
 
-use super::Agents;
 use super::account::AnswerPlace;
 use super::accounts::Agent;
-use super::body::{CountedBody, ending_with};
-use super::discovery_copies::DiscoveryKey;
-use super::forward;
-use super::objects::{ObjectKind, ObjectQuery, ObjectRequest};
-use super::review::Question;
-use super::route::{ForwardKind, Route, RouteContext};
-use crate::access::{Resource, Taken};
-use crate::api::kubernetes::answer::{KubernetesApi, error_response, json_response};
+use super::body::CountedBody;
+use super::route::{Route, RouteContext};
+use super::target::RequestTarget;
+use super::{AgentConnection, Agents, lock};
+use crate::api::kubernetes::answer::{KubernetesApi, error_response};
+use crate::api::kubernetes::connection::closing;
 use crate::api::kubernetes::counters::RequestKind;
-use crate::api::kubernetes::form::Encoding;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
+use crate::api::kubernetes::upgrade;
 use crate::pod::Snapshot;
 use crate::service::{CallKind, Caller};
 
@@ -31,12 +31,12 @@ struct Exchange<'a> {
     api: &'a KubernetesApi,
     caller: &'a Caller,
     agent: &'a Agent,
+    connection: &'a AgentConnection,
+    request: Request<()>,
+    target: RequestTarget,
     place: AnswerPlace,
     /// Whether `api` has answered, which counts its requests itself.
     is_counted: bool,
-    /// The response keeps these two.
-    taken: Vec<Taken>,
-    watch_of_all_pods: Option<Arc<()>>,
 }
 
 type Answer = Result<Response<Body>, KubernetesStatus>;
@@ -60,160 +60,98 @@ impl Agents {
         self: &Arc<Self>,
         api: &KubernetesApi,
         (caller, agent): (&Caller, &Agent),
+        connection: &AgentConnection,
         request: Request<Body>,
     ) -> Response<Body> {
+        let (head, body) = request.into_parts();
+        let request = Request::from_parts(head, ());
+        let target = match RequestTarget::parse(&request, api.timeline.load().newest().revision) {
+            Ok(target) => target,
+            Err(status) => {
+                api.requests.count(RequestKind::Other, status.code);
+                return closing(error_response(&status));
+            }
+        };
+        let place = AnswerPlace::Here;
         let mut exchange = Exchange {
             agents: self,
             api,
             caller,
             agent,
-            place: AnswerPlace::Here,
+            connection,
+            request,
+            target,
+            place,
             is_counted: false,
-            taken: Vec::new(),
-            watch_of_all_pods: None,
         };
-        let response = exchange.answer(request).await.unwrap_or_else(|status| error_response(&status));
-        let Exchange { place, is_counted, taken, watch_of_all_pods, .. } = exchange;
-        if !is_counted {
-            api.requests.count(RequestKind::Other, response.status().as_u16());
-        }
-        agent.account.count_request(place);
-        let (account, held) = (agent.account.clone(), Box::new((taken, watch_of_all_pods)));
-        response.map(|body| Body::new(CountedBody { body, account, place, _held: held }))
+        exchange.count_connection();
+        // In a box, so that the connection does not keep the memory while it sends a long response.
+        let response = Box::pin(exchange.answer(body)).await.unwrap_or_else(|status| error_response(&status));
+        // The request may have shown the first right.
+        exchange.count_connection();
+        let stays_open = connection.stays_open() && exchange.is_admitted();
+        let response = exchange.finish(response);
+        if stays_open { response } else { closing(response) }
     }
 }
 
 impl Exchange<'_> {
-    async fn answer(&mut self, request: Request<Body>) -> Answer {
-        let (head, body) = request.into_parts();
-        let request = Request::from_parts(head, ());
+    async fn answer(&mut self, body: Body) -> Answer {
+        match self.route() {
+            Route::ByRule => self.pods_by_rule().await,
+            Route::Health => Ok(self.answer_here()),
+            Route::Pods(question) => self.pods(question).await,
+            Route::Pod(question) => self.pod(question).await,
+            Route::Objects(question, objects) => self.objects(question, *objects).await,
+            Route::Discovery => self.discovery().await,
+            Route::Forward if self.request.method() == Method::GET => self.forward(body, None).await,
+            Route::Forward => self.write(body).await,
+            Route::ForwardForNode => self.forward_for_node().await,
+        }
+    }
+
+    fn route(&self) -> Route {
         let Agent { view, node, .. } = self.agent;
-        let context = RouteContext { view: *view, node, has_rule: !self.caller.is_admitted_by_label() };
-        match Route::of(&request, context)? {
-            Route::ByRule => Ok(self.pods(&request)),
-            Route::Pods(question) => {
-                let expires = self.authorize(&question).await?;
-                let response = self.pods(&request);
-                Ok(self.while_allowed(response, question, expires))
-            }
-            Route::Pod(question, key) => {
-                // Ask first, so that only a caller with the right learns whether the pod is on this node.
-                self.authorize(&question).await?;
-                if self.api.timeline.load().newest().pods.contains_key(&key) {
-                    return Ok(self.pods(&request));
-                }
-                self.admit()?;
-                self.forward(request, body, ForwardKind::Request).await
-            }
-            Route::Objects(question, objects) => self.objects(request, question, *objects).await,
-            Route::Discovery => self.discovery(request).await,
-            Route::Forward(kind) => {
-                self.admit()?;
-                self.forward(request, body, kind).await
-            }
-            Route::WebSocketWatch => Ok(json_response(Body::empty())),
+        let has_pod = &|namespace: &str, name: &str| self.has_pod(namespace, name);
+        let context =
+            RouteContext { view: *view, node, has_rule: !self.caller.is_admitted_by_label(), has_pod };
+        Route::of(&self.request, &self.target, context)
+    }
+
+    /// Counts the response, and turns a watch into a WebSocket if the client asks for one.
+    fn finish(mut self, response: Response<Body>) -> Response<Body> {
+        let (account, place) = (self.agent.account.clone(), self.place);
+        if !self.is_counted {
+            self.api.requests.count(RequestKind::Other, response.status().as_u16());
+        }
+        account.count_request(place);
+        let response = response.map(|body| Body::new(CountedBody { body, account, place }));
+        let is_own_watch =
+            self.target.is_watch && place == AnswerPlace::Here && response.status() == StatusCode::OK;
+        if is_own_watch && upgrade::asks_for_web_socket(self.request.headers()) {
+            return upgrade::web_socket(&mut self.request, response)
+                .unwrap_or_else(|status| error_response(&status));
+        }
+        response
+    }
+
+    /// Whether a rule admits the agent, or it has shown a right.
+    fn is_admitted(&self) -> bool {
+        if self.caller.is_admitted_by_label() {
+            lock(&self.agent.account.rights).has_any()
+        } else {
+            self.api.service.is_admitted(self.caller)
         }
     }
 
-    fn pods(&mut self, request: &Request<()>) -> Response<Body> {
-        self.is_counted = true;
-        self.api.answer_in(Encoding::AsPreferred, self.caller, request)
-    }
-
-    async fn objects(&mut self, request: Request<()>, question: Question, objects: ObjectRequest) -> Answer {
-        self.admit()?;
-        let expires = self.authorize(&question).await?;
-        let is_watch = matches!(objects.query, ObjectQuery::Watch(_));
-        let cache = match objects.kind {
-            ObjectKind::Node => &self.agents.node,
-            ObjectKind::Namespace => &self.agents.namespaces,
-        };
-        let Some(body) = cache.answer(objects, &self.agent.node).await else {
-            let kind = if is_watch { ForwardKind::Watch } else { ForwardKind::Request };
-            return self.forward(request, Body::empty(), kind).await;
-        };
-        if is_watch {
-            self.take(Resource::Watches)?;
+    fn count_connection(&self) {
+        if self.is_admitted() {
+            self.connection.count(self.caller);
         }
-        Ok(self.while_allowed(json_response(body), question, expires))
-    }
-
-    async fn discovery(&mut self, mut request: Request<()>) -> Answer {
-        self.admit()?;
-        let Agents { discovery, accounts, link, .. } = &**self.agents;
-        let key = DiscoveryKey::prepare(&mut request, &self.agent.account.uid);
-        let answer = self.forward(request, Body::empty(), ForwardKind::Request).await;
-        if let Some(failure) = answer.as_ref().ok().map(Response::status).filter(StatusCode::is_server_error)
-        {
-            // It can be the answer of a load balancer.
-            link.explain(failure.to_string()).await;
-        }
-        match (link.is_away().then(|| discovery.get(&key)).flatten(), answer) {
-            (Some(copy), _) => {
-                self.place = AnswerPlace::Here;
-                Ok(copy)
-            }
-            (None, answer) => Ok(discovery.keep(key, answer?, |uid| accounts.contains(uid)).await),
-        }
-    }
-
-    async fn forward(&mut self, request: Request<()>, body: Body, kind: ForwardKind) -> Answer {
-        if kind != ForwardKind::Request {
-            self.take(Resource::Watches)?;
-        }
-        // The connection to the API server needs a file descriptor and buffers, like that of the client.
-        self.take(Resource::Connections)?;
-        self.place = AnswerPlace::Forwarded;
-        let Agent { authorization, address, account, .. } = self.agent;
-        let request = forward::request_head(request, authorization, *address).map(|()| body);
-        let response =
-            self.agents.link.send(request).await.map_err(|error| forward::failure(&error, kind))?;
-        let response = forward::response(response);
-        if kind == ForwardKind::Request || !response.status().is_success() {
-            return Ok(response);
-        }
-        self.watch_of_all_pods =
-            (kind == ForwardKind::WatchOfAllPods).then(|| account.watches_of_all_pods.clone());
-        Ok(response.map(|body| ending_with(body, self.agents.stopped())))
-    }
-
-    /// Ends a watch when the agent loses its right, or the server stops. The client then opens it again.
-    fn while_allowed(
-        &self,
-        response: Response<Body>,
-        question: Question,
-        expires: Instant,
-    ) -> Response<Body> {
-        if question.verb != "watch" || !response.status().is_success() {
-            return response;
-        }
-        let (agents, agent) = (self.agents.clone(), self.agent.clone());
-        let end = async move {
-            tokio::select! {
-                () = agents.right_lost(&agent, &question, expires) => {}
-                () = agents.stopped() => {}
-            }
-        };
-        response.map(|body| ending_with(body, end))
-    }
-
-    /// Checks the agent's right. A question to the API server counts against the caller's rate limit.
-    async fn authorize(&self, question: &Question) -> Result<Instant, KubernetesStatus> {
-        if let Some(expires) = question.current_right(self.agent) {
-            return Ok(expires);
-        }
-        self.admit()?;
-        self.agents.authorize(self.agent, question).await
     }
 
     /// Counts the request against the caller's rate limit.
     fn admit(&self) -> Result<(), KubernetesStatus> {
         Ok(self.api.service.admit_http(self.caller, CallKind::Other)?)
-    }
-
-    fn take(&mut self, resource: Resource) -> Result<(), KubernetesStatus> {
-        let taken = self.caller.share.take(resource);
-        self.taken.push(taken.map_err(|limit| self.api.service.log_if_exhausted(self.caller, limit.into()))?);
-        Ok(())
     }
 }

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use axum::body::Body;
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, stream};
 use http_body::{Frame, SizeHint};
 use tokio::task::JoinSet;
 
@@ -17,8 +17,6 @@ pub(super) struct CountedBody {
     pub(super) body: Body,
     pub(super) account: Arc<Account>,
     pub(super) place: AnswerPlace,
-    /// What the response uses of the caller's share. It is dropped with the body.
-    pub(super) _held: Box<dyn Send>,
 }
 
 impl http_body::Body for CountedBody {
@@ -51,4 +49,16 @@ pub(super) fn ending_with(body: Body, end: impl Future<Output = ()> + Send + 'st
     let mut task = JoinSet::new();
     task.spawn(end);
     Body::from_stream(body.into_data_stream().take_until(async move { task.join_next().await }))
+}
+
+/// Reads a whole body. If it is longer than `limit` or fails, returns a body that does the same.
+pub(super) async fn read_up_to(body: Body, limit: usize) -> Result<Vec<u8>, Body> {
+    let (mut rest, mut start) = (body.into_data_stream(), Vec::new());
+    while let Some(piece) = rest.next().await {
+        match piece {
+            Ok(piece) if start.len() + piece.len() <= limit => start.extend_from_slice(&piece),
+            last => return Err(Body::from_stream(stream::iter([Ok(start.into()), last]).chain(rest))),
+        }
+    }
+    Ok(start)
 }

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex};
 use axum::body::Body;
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use serde::{Deserialize, Serialize};
 
+use super::body::read_up_to;
 use super::lock;
 use super::saved_file::{SavedFile, shared_values};
 
@@ -64,9 +64,12 @@ impl DiscoveryKey {
 }
 
 impl DiscoveryCopies {
-    pub(super) fn load(state_directory: &Path) -> Self {
-        let file = SavedFile::new(state_directory, "discovery");
-        Self { copies: Mutex::new(file.load::<SavedCopies>().0), file }
+    pub(super) fn new(state_directory: &Path) -> Self {
+        Self { copies: Mutex::default(), file: SavedFile::new(state_directory, "discovery") }
+    }
+
+    pub(super) fn restore(&self) {
+        *lock(&self.copies) = self.file.load::<SavedCopies>().0;
     }
 
     /// Returns the last answer.
@@ -86,17 +89,11 @@ impl DiscoveryCopies {
             return response;
         }
         let (head, body) = response.into_parts();
-        let (mut rest, mut start) = (body.into_data_stream(), Vec::new());
-        while let Some(piece) = rest.next().await {
-            match piece {
-                Ok(piece) if start.len() + piece.len() <= MAX_COPY_BYTES => start.extend_from_slice(&piece),
-                last => {
-                    let whole = stream::iter([Ok(start.into()), last]).chain(rest);
-                    return Response::from_parts(head, Body::from_stream(whole));
-                }
-            }
-        }
-        let body = match String::from_utf8(start) {
+        let whole = match read_up_to(body, MAX_COPY_BYTES).await {
+            Ok(whole) => whole,
+            Err(body) => return Response::from_parts(head, body),
+        };
+        let body = match String::from_utf8(whole) {
             Ok(body) => {
                 let copy =
                     DiscoveryCopy { key, content_type: text(&head.headers, header::CONTENT_TYPE), body };
@@ -170,7 +167,7 @@ mod tests {
 
     #[tokio::test]
     async fn account_with_many_copies_evicts_only_its_own() {
-        let copies = DiscoveryCopies::load(tempfile::tempdir().unwrap().path());
+        let copies = DiscoveryCopies::new(tempfile::tempdir().unwrap().path());
         keep(&copies, key("quiet", "/api"), 100).await;
         for number in 0..20 {
             keep(&copies, key("busy", &format!("/apis/{number}")), 1 << 20).await;
@@ -183,7 +180,7 @@ mod tests {
 
     #[tokio::test]
     async fn large_answer_passes_whole_and_is_not_kept() {
-        let copies = DiscoveryCopies::load(tempfile::tempdir().unwrap().path());
+        let copies = DiscoveryCopies::new(tempfile::tempdir().unwrap().path());
         assert_eq!(keep(&copies, key("a", "/apis"), MAX_COPY_BYTES + 1).await, MAX_COPY_BYTES + 1);
         assert!(copies.get(&key("a", "/apis")).is_none());
     }

@@ -4,18 +4,11 @@
 //! agent had called it.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use axum::body::Body;
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Version, header};
-use hyper::body::Incoming;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version, header};
 
-use super::link::LinkError;
-use super::route::ForwardKind;
-use crate::api::kubernetes::status::KubernetesStatus;
-
-/// When a client should open a watch again that the API server has not answered.
-const WATCH_RETRY_DELAY: Duration = Duration::from_secs(5);
+use crate::api::kubernetes::upgrade;
 
 /// Headers that are about one connection (RFC 9110, section 7.6.1).
 const HOP_BY_HOP: [&str; 9] = [
@@ -38,7 +31,7 @@ pub(super) fn request_head(request: Request<()>, authorization: &HeaderValue, cl
     let (mut head, ()) = request.into_parts();
     head.version = Version::HTTP_11;
     head.extensions.clear();
-    remove_hop_by_hop(&mut head.headers);
+    remove_hop_by_hop(&mut head.headers, true);
     remove_if(&mut head.headers, |name| {
         // The HTTP client writes the host, and the length of the body that it really sends.
         [header::HOST, header::CONTENT_LENGTH, header::EXPECT].contains(name)
@@ -51,29 +44,25 @@ pub(super) fn request_head(request: Request<()>, authorization: &HeaderValue, cl
 }
 
 /// Returns the response for the client.
-pub(super) fn response(response: Response<Incoming>) -> Response<Body> {
+pub(super) fn response(response: Response<Body>) -> Response<Body> {
     let (mut head, body) = response.into_parts();
     head.version = Version::HTTP_11;
-    remove_hop_by_hop(&mut head.headers);
-    Response::from_parts(head, Body::new(body))
+    remove_hop_by_hop(&mut head.headers, head.status == StatusCode::SWITCHING_PROTOCOLS);
+    Response::from_parts(head, body)
 }
 
-/// The answer if the API server has not responded. After 429, client-go resumes a watch. After 503, it would list again.
-pub(super) fn failure(error: &LinkError, kind: ForwardKind) -> KubernetesStatus {
-    let message = format!("pods-api cannot forward this request: {error}; try again later");
-    match kind {
-        ForwardKind::Request => KubernetesStatus::unavailable(message),
-        _ => KubernetesStatus::too_many_requests(message, WATCH_RETRY_DELAY),
-    }
-}
-
-fn remove_hop_by_hop(headers: &mut HeaderMap) {
+fn remove_hop_by_hop(headers: &mut HeaderMap, keeps_upgrade: bool) {
+    let protocol = upgrade::protocol(headers).filter(|_| keeps_upgrade).cloned();
     let lists = headers.get_all(header::CONNECTION).iter().filter_map(|list| list.to_str().ok());
     let named: Vec<_> =
         lists.flat_map(|list| list.split(',')).map(|name| name.trim().to_lowercase()).collect();
     remove_if(headers, |name| {
         HOP_BY_HOP.contains(&name.as_str()) || named.iter().any(|it| it == name.as_str())
     });
+    if let Some(protocol) = protocol {
+        headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+        headers.insert(header::UPGRADE, protocol);
+    }
 }
 
 fn remove_if(headers: &mut HeaderMap, is_removed: impl Fn(&HeaderName) -> bool) {

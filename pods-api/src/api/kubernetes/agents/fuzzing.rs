@@ -7,6 +7,8 @@ use super::accounts::AgentView;
 use super::forward::request_head;
 use super::objects::{ObjectCopies, apply_event};
 use super::route::{Route, RouteContext};
+use super::target::RequestTarget;
+use crate::pod::Revision;
 
 /// Routes a request. Its lines are the method, the target, and headers.
 pub fn route_request(text: &str) {
@@ -17,12 +19,19 @@ pub fn route_request(text: &str) {
         request = request.header(name, value);
     }
     let Ok(request) = request.body(()) else { return };
+    let Ok(target) = RequestTarget::parse(&request, Revision(u64::MAX)) else { return };
     for (view, has_rule) in
         [(AgentView::Node, false), (AgentView::Cluster, false), (AgentView::Cluster, true)]
     {
-        let route = Route::of(&request, RouteContext { view, node: &"n1".into(), has_rule });
-        assert!(has_rule || route != Ok(Route::ByRule), "pods are served without a review");
+        let route = Route::of(
+            &request,
+            &target,
+            RouteContext { view, node: &"n1".into(), has_rule, has_pod: &|_, _| true },
+        );
+        assert!(has_rule || route != Route::ByRule, "pods are served without a review");
     }
+    let url = target.forwarded_url(request.uri(), Some(&"n1".into()));
+    assert!(url.is_none_or(|url| url.path() == request.uri().path()));
     let token = HeaderValue::from_static("Bearer verified");
     let forwarded = request_head(request, &token, [127, 0, 0, 1].into());
     assert!(forwarded.headers().get_all("authorization").iter().eq([&token]));

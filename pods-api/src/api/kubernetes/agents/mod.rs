@@ -2,7 +2,7 @@
 //!
 //! An agent has one address for the Kubernetes API, so everything that it asks must work here. [`route`] decides who
 //! answers a request. This server answers for pods, and from its copies of the own Node and the namespaces
-//! ([`objects`]), if the API server allows the agent to read them ([`review`]). It passes everything else to the API
+//! ([`objects`]), if the API server allows the agent to read them ([`authorize`]). It passes everything else to the API
 //! server, with the agent's token ([`forward`]).
 //!
 //! All of this runs on the thread `http`, which holds no lock while it waits. Other threads only read the report.
@@ -10,18 +10,26 @@
 mod account;
 mod accounts;
 mod answer;
+mod authorize;
 mod body;
+mod connection;
 mod directory;
 mod discovery_copies;
 mod forward;
 #[doc(hidden)]
 pub mod fuzzing;
+mod health;
 mod link;
+mod mirrors;
 mod objects;
+mod own_writes;
+mod question;
 mod report;
 mod review;
+mod rights;
 mod route;
 mod saved_file;
+mod target;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::Path;
@@ -33,39 +41,64 @@ use tokio::sync::watch;
 pub(crate) use account::AnswerPlace;
 use accounts::Accounts;
 pub(super) use accounts::Agent;
+pub(super) use connection::AgentConnection;
 use directory::AccountDirectory;
 use discovery_copies::DiscoveryCopies;
 use link::ApiServerLink;
 pub(crate) use link::ReachApiServer;
+pub(super) use mirrors::{MirrorFilter, Mirrors, WithheldPods};
 use objects::{ObjectCache, ObjectKind};
 
+use crate::pod::{ClusterFacts, NodeName};
+
 /// The label that makes a pod an agent.
-const VIEW_LABEL: &str = "pods-api/view";
+pub(super) const VIEW_LABEL: &str = "pods-api/view";
 
 /// What requests of agents are answered from.
 pub(crate) struct Agents {
+    pub(super) node_name: NodeName,
     link: ApiServerLink,
     accounts: Accounts,
     node: ObjectCache,
     namespaces: ObjectCache,
     discovery: DiscoveryCopies,
+    mirrors: Arc<Mirrors>,
     directory: AccountDirectory,
-    /// [`Agents::run`] sets it. Watches and the tasks that save files wait for it.
+    /// [`Agents::run`] sets it. Watches wait for it.
     is_stopped: watch::Sender<bool>,
+    /// Set at a stop or a handover. [`Agents::run`] has a receiver until it has saved a last time.
+    is_saving_over: watch::Sender<bool>,
 }
 
 impl Agents {
-    /// Reads what an earlier process has saved. `authority` is the certificate that clients must trust, as PEM.
-    pub(crate) fn new(reach: Arc<dyn ReachApiServer>, state_directory: &Path, authority: &str) -> Self {
+    /// `authority` is the certificate that clients must trust, as PEM.
+    pub(crate) fn new(
+        reach: Arc<dyn ReachApiServer>,
+        (node_name, facts): (NodeName, watch::Receiver<ClusterFacts>),
+        state_directory: &Path,
+        authority: &str,
+    ) -> Self {
         Self {
+            node_name,
             link: ApiServerLink::new(reach),
-            accounts: Accounts::load(state_directory),
-            node: ObjectCache::load(ObjectKind::Node, state_directory),
-            namespaces: ObjectCache::load(ObjectKind::Namespace, state_directory),
-            discovery: DiscoveryCopies::load(state_directory),
+            accounts: Accounts::new(state_directory),
+            node: ObjectCache::new(ObjectKind::Node, state_directory),
+            namespaces: ObjectCache::new(ObjectKind::Namespace, state_directory),
+            discovery: DiscoveryCopies::new(state_directory),
+            mirrors: Arc::new(Mirrors::new(facts, state_directory)),
             directory: AccountDirectory::new(state_directory, authority),
             is_stopped: watch::Sender::new(false),
+            is_saving_over: watch::Sender::new(false),
         }
+    }
+
+    /// Reads what an earlier process has saved. Call this when that one has saved a last time, before the first request.
+    pub(super) fn restore(&self) {
+        self.accounts.restore();
+        self.node.restore();
+        self.namespaces.restore();
+        self.discovery.restore();
+        self.mirrors.restore();
     }
 
     /// Does the work in the background until `stop` completes. Then ends all watches, and saves a last time.
@@ -79,20 +112,37 @@ impl Agents {
                 () = self.directory.keep_current(&self.link) => {}
             }
             self.is_stopped.send_replace(true);
+            self.is_saving_over.send_replace(true);
         };
-        tokio::join!(
-            follow,
-            self.accounts.keep_saved(self.stopped()),
-            self.node.keep_saved(self.stopped()),
-            self.namespaces.keep_saved(self.stopped()),
-            self.discovery.keep_saved(self.stopped()),
-        );
+        let save = async {
+            let _saving = self.is_saving_over.subscribe();
+            tokio::join!(
+                self.accounts.keep_saved(is_set(&self.is_saving_over)),
+                self.node.keep_saved(is_set(&self.is_saving_over)),
+                self.namespaces.keep_saved(is_set(&self.is_saving_over)),
+                self.discovery.keep_saved(is_set(&self.is_saving_over)),
+                self.mirrors.keep_saved(is_set(&self.is_saving_over)),
+            );
+        };
+        tokio::join!(follow, save);
+    }
+
+    /// Saves a last time, and returns when that is done. Any thread can call it.
+    pub(crate) async fn finish_saving(&self) {
+        self.is_saving_over.send_replace(true);
+        self.is_saving_over.closed().await;
+    }
+
+    fn cache(&self, kind: ObjectKind) -> &ObjectCache {
+        match kind {
+            ObjectKind::Node => &self.node,
+            ObjectKind::Namespace => &self.namespaces,
+        }
     }
 
     /// Completes when the server stops.
     fn stopped(&self) -> impl Future<Output = ()> + use<> {
-        let mut is_stopped = self.is_stopped.subscribe();
-        async move { drop(is_stopped.wait_for(|is_stopped| *is_stopped).await) }
+        is_set(&self.is_stopped)
     }
 }
 
@@ -101,6 +151,12 @@ impl std::fmt::Debug for Agents {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Agents").finish_non_exhaustive()
     }
+}
+
+/// Completes when a flag is set.
+fn is_set(flag: &watch::Sender<bool>) -> impl Future<Output = ()> + use<> {
+    let mut flag = flag.subscribe();
+    async move { drop(flag.wait_for(|is_set| *is_set).await) }
 }
 
 /// Returns a random time in a range, so that the servers of a cluster do not ask at the same moment.

@@ -3,8 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::account::{AnswerPlace, Traffic};
+use super::accounts::AgentView;
 use super::{Agents, VIEW_LABEL};
+use crate::pod::Snapshot;
 use crate::service::{CheckState, ReadinessCheck};
+
+/// How many pods that have not called the report names.
+const MAX_UNMOVED: usize = 20;
 
 impl Agents {
     /// The traffic of each account by its name, in the order of [`AnswerPlace::ALL`].
@@ -16,16 +21,18 @@ impl Agents {
     }
 
     /// The check `agents`.
-    pub(crate) fn check(&self) -> ReadinessCheck {
+    pub(crate) fn check(&self, pods: &Snapshot) -> ReadinessCheck {
         let mut accounts = self.accounts.all();
         accounts.sort_by(|one, other| one.name.cmp(&other.name));
         let mut lines = vec![match accounts.len() {
             0 => format!("no pod with the label {VIEW_LABEL} has called"),
             count => format!("service accounts of pods with the label {VIEW_LABEL}: {count}"),
         }];
-        for account in accounts {
+        for account in &accounts {
             let [here, forwarded] = AnswerPlace::ALL.map(|place| describe(account.traffic(place)));
-            lines.push(format!("{}: answered here: {here}; forwarded: {forwarded}", account.name));
+            let resources = account.forwarded_resources().join(", ");
+            let resources = if resources.is_empty() { resources } else { format!(" ({resources})") };
+            lines.push(format!("{}: answered here: {here}; forwarded: {forwarded}{resources}", account.name));
             if account.watches_all_pods() {
                 lines.push(format!(
                     "{} watches all pods of the cluster at the API server; if it needs only those of its node, set \
@@ -34,11 +41,42 @@ impl Agents {
                 ));
             }
         }
-        let away = self.link.is_away().then(|| "the API server is away, so nothing is forwarded".to_owned());
-        let problems = [away, self.directory.problem(), self.node.problem(), self.namespaces.problem()];
-        let state = if problems.iter().any(Option::is_some) { CheckState::Degraded } else { CheckState::Ok };
-        lines.extend(problems.into_iter().flatten());
+        lines.extend(self.unmoved(pods).take(MAX_UNMOVED));
+        let reviews = accounts.iter().map(|account| {
+            let reason = account.reviews.problem().filter(|_| !self.link.is_away())?;
+            Some(format!(
+                "cannot check the rights of {}, so its last ones hold for a while: {reason}",
+                account.name
+            ))
+        });
+        let own = [
+            self.link.health().problem(),
+            self.directory.problem(),
+            self.node.problem(),
+            self.namespaces.problem(),
+        ];
+        let problems: Vec<_> = own.into_iter().chain(reviews).flatten().collect();
+        let state = if problems.is_empty() { CheckState::Ok } else { CheckState::Degraded };
+        lines.extend(problems);
         ReadinessCheck { name: "agents".to_owned(), state, detail: lines.join("\n    ") }
+    }
+
+    /// Describes the pods that have the label, but have never called.
+    fn unmoved(&self, pods: &Snapshot) -> impl Iterator<Item = String> {
+        pods.iter().filter_map(|pod| {
+            let label = pod.labels().get(VIEW_LABEL).filter(|_| !self.accounts.has_called(pod.uid()))?;
+            let advice = match (AgentView::parse(label), &*pod.view().phase) {
+                (_, "Succeeded" | "Failed") => return None,
+                (Err(_), _) => "set the label to node or cluster",
+                (Ok(_), "Running") => "it may still ask the API server; see docs/injection.md",
+                (Ok(_), _) => "it does not run yet",
+            };
+            Some(format!(
+                "the pod {}/{} has the label {VIEW_LABEL}, but has not called: {advice}",
+                pod.namespace(),
+                pod.name()
+            ))
+        })
     }
 }
 

@@ -1,206 +1,167 @@
-//! Asks the API server whether an agent may read what this server has.
+//! Sends a [`Question`] to the API server, and stores its decision.
 //!
-//! The question is a `SelfSubjectAccessReview` with the agent's own token. Every account may send one, so this server
-//! needs no right for it, and all authorizers of the cluster apply.
+//! A review runs in a task of its own. So requests with the same question share it, and a client cannot avoid a denial
+//! by leaving early.
 
-use std::ops::Range;
-use std::time::{Duration, SystemTime};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use axum::body::Body;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use http::{Request, StatusCode, header};
-use ring::digest::{SHA256, digest};
-use serde_json::{Value, json};
-use tokio::time::{Instant, sleep_until, timeout};
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared};
+use http::StatusCode;
+use serde_json::Value;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::account::{AccessDecision, QuestionKey};
 use super::accounts::Agent;
-use super::link::LinkError;
-use super::{Agents, random_seconds};
-use crate::api::kubernetes::status::KubernetesStatus;
+use super::health::ApiServerHealth;
+use super::question::{Question, QuestionKey};
+use super::{Agents, lock};
 
-/// For how many seconds a right is not asked about again. With [`DECISION_TIMEOUT`], this is less than five minutes.
-const ALLOWED_SECONDS: Range<u64> = 240..270;
-const DENIED_FOR: Duration = Duration::from_secs(30);
+pub(super) const REVIEW_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long a request waits for a decision.
-const DECISION_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// How often an open watch checks whether the API server is back, and when a client without a decision should retry.
-const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How many reviews of one account can be under way.
+const MAX_PENDING: usize = 64;
 
 /// The answer repeats the question, whose selectors fit into the head of a request.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
-/// What a request needs a right for. Empty texts mean all.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Question {
-    pub(super) verb: &'static str,
-    pub(super) resource: &'static str,
-    pub(super) subresource: &'static str,
-    pub(super) namespace: String,
-    pub(super) name: String,
-    pub(super) label_selector: String,
-    pub(super) field_selector: String,
+/// For how long the report shows a failed review. Open watches repeat theirs sooner.
+const PROBLEM_LIFETIME: Duration = Duration::from_secs(90);
+
+/// The reviews of one account. The thread `http` locks the parts, and a report reads `problem`.
+#[derive(Default)]
+pub(super) struct AccessReviews {
+    /// Each review that is under way, and its start.
+    pending: Mutex<BTreeMap<QuestionKey, (PendingReview, Instant)>>,
+    /// Why and when the last review has failed. `None` after a decision.
+    problem: Mutex<Option<(String, Instant)>>,
+    /// Changes when the account loses a right. Its open watches then check theirs.
+    pub(super) withdrawals: watch::Sender<()>,
+    /// When the open watches check their rights next.
+    pub(super) renewal: Mutex<Option<Instant>>,
+    /// A watch holds it while it checks its right, so that the next one finds the connection open.
+    pub(super) renewing: tokio::sync::Mutex<()>,
 }
 
 /// Why the API server has not decided.
-enum Undecided {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum ReviewError {
     TokenRejected,
-    Link(LinkError),
+    Failed(String),
+}
+
+type PendingReview = Shared<BoxFuture<'static, Result<bool, ReviewError>>>;
+
+impl AccessReviews {
+    pub(super) fn problem(&self) -> Option<String> {
+        let (reason, at) = lock(&self.problem).clone()?;
+        (at.elapsed() < PROBLEM_LIFETIME).then_some(reason)
+    }
 }
 
 impl Agents {
-    /// Checks that the agent has a right. Returns when it must be checked again.
-    ///
-    /// # Errors
-    /// The agent lacks the right, or the server cannot find that out now.
-    pub(super) async fn authorize(
+    /// Returns whether the API server allows a question. Waits until the review has taken `patience`.
+    pub(super) async fn review(
+        self: &Arc<Self>,
+        agent: &Agent,
+        question: &Question,
+        patience: Duration,
+    ) -> Result<bool, ReviewError> {
+        let (review, start) = self.pending_review(agent, question)?;
+        timeout_at(start + patience, review).await.unwrap_or_else(|_| Err(too_slow()))
+    }
+
+    fn pending_review(
+        self: &Arc<Self>,
+        agent: &Agent,
+        question: &Question,
+    ) -> Result<(PendingReview, Instant), ReviewError> {
+        let (mut pending, key) = (lock(&agent.account.reviews.pending), question.key());
+        if pending.len() >= MAX_PENDING && !pending.contains_key(&key) {
+            return Err(failed("this account waits for too many decisions"));
+        }
+        let start = || {
+            let task = tokio::spawn(self.clone().run_review(agent.clone(), question.clone()));
+            (task.map(|ended| ended.map_err(failed)?).boxed().shared(), Instant::now())
+        };
+        Ok(pending.entry(key).or_insert_with(start).clone())
+    }
+
+    async fn run_review(self: Arc<Self>, agent: Agent, question: Question) -> Result<bool, ReviewError> {
+        let (account, asked) = (&agent.account, Instant::now());
+        let had_right = lock(&account.rights).in_outage(&question) == Some(true);
+        let result = timeout(REVIEW_TIMEOUT, self.ask_until_sure(&agent, &question, had_right)).await;
+        let result = result.unwrap_or_else(|_| Err(too_slow()));
+        lock(&account.reviews.pending).remove(&question.key());
+        let (is_new, is_withdrawal) = match &result {
+            Ok(is_allowed) => {
+                (lock(&account.rights).record(&question, *is_allowed, asked), had_right && !is_allowed)
+            }
+            Err(ReviewError::TokenRejected) => (lock(&account.rights).reject(asked), true),
+            Err(ReviewError::Failed(reason)) => {
+                *lock(&account.reviews.problem) = Some((reason.clone(), Instant::now()));
+                return result;
+            }
+        };
+        *lock(&account.reviews.problem) = None;
+        if is_new {
+            self.accounts.file.mark_changed();
+        }
+        if is_new && is_withdrawal {
+            account.reviews.withdrawals.send_replace(());
+        }
+        result
+    }
+
+    /// An API server that has just started denies everything. So an answer that takes a right away counts only if the
+    /// API server repeats it after a check.
+    async fn ask_until_sure(
         &self,
         agent: &Agent,
         question: &Question,
-    ) -> Result<Instant, KubernetesStatus> {
-        if let Some(expires) = question.current_right(agent) {
-            return Ok(expires);
+        had_right: bool,
+    ) -> Result<bool, ReviewError> {
+        match self.ask(agent, question).await {
+            Ok(false) if had_right => {}
+            Err(ReviewError::TokenRejected) if lock(&agent.account.rights).has_any() => {}
+            sure => return sure,
         }
-        match timeout(DECISION_TIMEOUT, self.decide(agent, &question.in_order())).await {
-            Ok(Ok(Some(expires))) => Ok(expires),
-            Ok(Ok(None)) => Err(question.denial(&agent.account.name)),
-            Ok(Err(Undecided::TokenRejected)) => Err(KubernetesStatus::unauthorized(
-                "the API server rejects the token; its pod or its service account may be deleted",
-            )),
-            Ok(Err(Undecided::Link(error))) => Err(question.without_decision(&error.to_string())),
-            Err(_) => Err(question.without_decision("the API server takes too long")),
+        if self.link.check().await == ApiServerHealth::Starting {
+            return Err(failed("the API server is not ready"));
         }
+        self.ask(agent, question).await
     }
 
-    /// Completes when an agent no longer has a right that it has until `expires`, or its token has expired.
-    pub(super) async fn right_lost(&self, agent: &Agent, question: &Question, mut expires: Instant) {
-        loop {
-            sleep_until(expires).await;
-            // The API server would reject the old token, which says nothing about the account.
-            if agent.token_expires <= SystemTime::now() {
-                return;
-            }
-            let Ok(renewed) = self.authorize(agent, question).await else { return };
-            expires = renewed;
-        }
-    }
-
-    /// Returns when the first allowed question expires. `None` if all are denied.
-    async fn decide(&self, agent: &Agent, questions: &[Question]) -> Result<Option<Instant>, Undecided> {
-        let _asking = agent.account.asking.lock().await;
-        let mut outcome = Ok(None);
-        for question in questions {
-            let decision = match agent.account.decision(&question.key()) {
-                Some(known) if known.expires > Instant::now() => known,
-                last => match (self.ask(agent, question).await, last) {
-                    (Ok(decision), _) => decision,
-                    (Err(Undecided::Link(LinkError::Away)), Some(last)) => {
-                        AccessDecision { expires: Instant::now() + RETRY_DELAY, ..last }
-                    }
-                    (Err(away @ Undecided::Link(LinkError::Away)), None) => {
-                        outcome = Err(away);
-                        continue;
-                    }
-                    (Err(error), _) => return Err(error),
-                },
-            };
-            if decision.is_allowed {
-                return Ok(Some(decision.expires));
-            }
-        }
-        outcome
-    }
-
-    /// Asks the API server, and stores its decision.
-    async fn ask(&self, agent: &Agent, question: &Question) -> Result<AccessDecision, Undecided> {
-        let asked = Instant::now();
-        let response = self.link.send(question.request(agent)).await.map_err(Undecided::Link)?;
-        let status = response.status();
-        if status == StatusCode::UNAUTHORIZED {
-            agent.account.forget_rights(question.resource);
-            self.accounts.file.mark_changed();
-            return Err(Undecided::TokenRejected);
-        }
-        let answer = axum::body::to_bytes(Body::new(response.into_body()), MAX_ANSWER_BYTES).await.ok();
-        let answer = answer.and_then(|text| serde_json::from_slice::<Value>(&text).ok()).unwrap_or_default();
-        let Some(is_allowed) = answer["status"]["allowed"].as_bool().filter(|_| status.is_success()) else {
-            return Err(Undecided::Link(self.link.explain(format!("status {status}")).await));
+    async fn ask(&self, agent: &Agent, question: &Question) -> Result<bool, ReviewError> {
+        let send = || self.link.send(agent, question.request(&agent.authorization));
+        let response = match send().await {
+            // A review changes nothing, so it is repeated like a read.
+            Err(_) => send().await,
+            sent => sent,
         };
-        let expires = asked + if is_allowed { random_seconds(ALLOWED_SECONDS) } else { DENIED_FOR };
-        let decision = AccessDecision { resource: question.resource.to_owned(), is_allowed, expires };
-        if agent.account.record(question.key(), decision.clone()) {
-            self.accounts.file.mark_changed();
+        let (head, body) = response.map_err(failed)?.into_parts();
+        if head.status == StatusCode::UNAUTHORIZED {
+            return Err(ReviewError::TokenRejected);
         }
-        Ok(decision)
+        let answer = axum::body::to_bytes(body, MAX_ANSWER_BYTES).await.map_err(failed)?;
+        let status = &serde_json::from_slice::<Value>(&answer).unwrap_or_default()["status"];
+        match status["allowed"].as_bool().filter(|_| head.status.is_success()) {
+            None => Err(failed(format!("the API server answers {}", head.status))),
+            Some(_) if *question == Question::TOKEN => Ok(true),
+            Some(false) if status["denied"] != true && status["evaluationError"].is_string() => {
+                Err(failed("an authorizer of the API server has failed"))
+            }
+            Some(is_allowed) => Ok(is_allowed),
+        }
     }
 }
 
-impl Question {
-    /// When the right expires that the agent is known to have. `None` if the API server may have to be asked.
-    pub(super) fn current_right(&self, agent: &Agent) -> Option<Instant> {
-        let mut known =
-            self.in_order().into_iter().filter_map(|question| agent.account.decision(&question.key()));
-        known.find(|known| known.is_allowed && known.expires > Instant::now()).map(|right| right.expires)
-    }
+fn too_slow() -> ReviewError {
+    failed("the API server takes too long")
+}
 
-    /// The questions to ask. Most agents have their rights in the whole cluster. Then one decision serves for all names.
-    fn in_order(&self) -> Vec<Self> {
-        let Self { verb, resource, subresource, .. } = *self;
-        let mut questions = vec![Self { verb, resource, subresource, ..Self::default() }, self.clone()];
-        questions.dedup();
-        questions
-    }
-
-    /// Saved decisions have this key, so its form must not change.
-    fn key(&self) -> QuestionKey {
-        let Self { verb, resource, subresource, namespace, name, label_selector, field_selector } = self;
-        let parts = json!([verb, resource, subresource, namespace, name, label_selector, field_selector]);
-        QuestionKey(URL_SAFE_NO_PAD.encode(digest(&SHA256, parts.to_string().as_bytes())))
-    }
-
-    fn request(&self, agent: &Agent) -> Request<Body> {
-        let mut attributes = json!({
-            "verb": self.verb, "version": "v1", "resource": self.resource, "subresource": self.subresource,
-            "namespace": self.namespace, "name": self.name,
-        });
-        for (field, selector) in
-            [("labelSelector", &self.label_selector), ("fieldSelector", &self.field_selector)]
-        {
-            if !selector.is_empty() {
-                attributes[field] = json!({"rawSelector": selector});
-            }
-        }
-        let review = json!({
-            "apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
-            "spec": {"resourceAttributes": attributes},
-        });
-        Request::post("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews")
-            .header(header::AUTHORIZATION, &agent.authorization)
-            .header(header::CONTENT_TYPE, "application/json")
-            .header(header::USER_AGENT, concat!("pods-api/", env!("CARGO_PKG_VERSION")))
-            .body(review.to_string().into())
-            .expect("the path and the headers are valid")
-    }
-
-    fn denial(&self, account: &str) -> KubernetesStatus {
-        let Self { verb, resource, namespace, .. } = self;
-        let scope = match &**namespace {
-            "" => "the whole cluster".to_owned(),
-            namespace => format!("the namespace {namespace:?}"),
-        };
-        KubernetesStatus::forbidden(format!(
-            "{resource} is forbidden: the service account {account} cannot {verb} {resource} in {scope}; bind it to a \
-             role that allows this"
-        ))
-    }
-
-    fn without_decision(&self, reason: &str) -> KubernetesStatus {
-        let Self { verb, resource, .. } = self;
-        let message =
-            format!("cannot find out whether this caller may {verb} {resource}: {reason}; try again later");
-        KubernetesStatus::too_many_requests(message, RETRY_DELAY)
-    }
+fn failed(reason: impl std::fmt::Display) -> ReviewError {
+    ReviewError::Failed(reason.to_string())
 }

@@ -113,16 +113,6 @@ impl NetworkAddress {
         guard: AcceptGuard,
     ) {
         let mut connections = JoinSet::new();
-        if let Some(agents) = self.agents() {
-            let sockets = sockets.clone();
-            // Until then, the files that agents depend on belong to the server that this one replaces.
-            connections.spawn(async move {
-                tokio::select! {
-                    () = started(sockets.clone()) => agents.run(watches_end(sockets.clone())).await,
-                    () = stopped(sockets.clone()) => {}
-                }
-            });
-        }
         tokio::select! {
             () = stopped(sockets.clone()) => {}
             () = self.accept(&api, &sockets, &mut connections) => {}
@@ -146,6 +136,14 @@ impl NetworkAddress {
     /// Serves each connection in a task. Never returns.
     async fn accept(&self, api: &Arc<KubernetesApi>, sockets: &Sockets, connections: &mut JoinSet<()>) {
         started(sockets.clone()).await;
+        // Until now, the state directory has belonged to the server that this one replaces.
+        if let Some(tls) = &self.tls {
+            tls.authenticator.restore();
+        }
+        if let Some(agents) = self.agents() {
+            agents.restore();
+            connections.spawn(agents.run(watches_end(sockets.clone())));
+        }
         let listener = self.bind().await;
         let mut new = NewConnections::new(max_new_connections(getrlimit(Resource::Nofile).current));
         loop {
@@ -239,7 +237,7 @@ impl TlsSecurity {
         };
         let not_identified = async {
             sleep(IDENTIFY_TIMEOUT).await;
-            if identified.get() {
+            if identified.get() || session.has_served_agent() {
                 std::future::pending::<()>().await;
             }
         };

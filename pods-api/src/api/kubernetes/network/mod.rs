@@ -17,5 +17,6 @@ pub use address::NetworkAddress;
 pub use certificates::{CertificateAuthority, CertificateError};
 pub use client_files::ClientFiles;
 pub(super) use client_files::update_file;
+pub(super) use new_connections::Identified;
 pub(crate) use new_connections::max_new_connections;
 pub use status::AddressStatus;

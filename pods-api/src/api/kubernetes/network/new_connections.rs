@@ -22,7 +22,7 @@ pub(super) struct NewConnections {
 
 /// Whether a caller's share counts a connection. The connection's task sets it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Identified(Arc<AtomicBool>);
+pub(in crate::api::kubernetes) struct Identified(Arc<AtomicBool>);
 
 #[derive(Debug)]
 struct NewConnection {
@@ -33,10 +33,10 @@ struct NewConnection {
 
 /// The most such connections with this limit of open files. The module `descriptors` reserves file descriptors for them.
 ///
-/// An agent opens a connection for each of its concurrent requests. 512 are enough for two agents that open their whole
-/// share at once.
+/// An agent opens a connection for each of its concurrent requests. 1,280 are enough for one that opens its whole share
+/// of forwarded streams at once.
 pub(crate) fn max_new_connections(open_files: Option<u64>) -> usize {
-    (open_files.unwrap_or(u64::MAX) / 8).clamp(128, 512) as usize
+    (open_files.unwrap_or(u64::MAX) / 8).clamp(128, 1280) as usize
 }
 
 impl NewConnections {
@@ -76,7 +76,7 @@ impl Identified {
         self.0.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set(&self) {
+    pub(in crate::api::kubernetes) fn set(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }

@@ -1,15 +1,16 @@
 //! Identifies the callers of a TLS connection by the tokens in their requests.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::SystemTime;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
+use tokio::time::timeout;
 
 use super::new_connections::Identified;
 use crate::access::Peer;
-use crate::api::kubernetes::agents::{Agent, Agents};
+use crate::api::kubernetes::agents::{Agent, AgentConnection, Agents, VIEW_LABEL};
 use crate::api::kubernetes::answer::{KubernetesApi, error_response};
 use crate::api::kubernetes::connection::closing;
 use crate::api::kubernetes::counters::RequestKind;
@@ -17,6 +18,13 @@ use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::{Authenticator, ServiceAccountToken, TokenError};
 use crate::pod::PodUid;
 use crate::service::{Caller, ConnectionShare, Refusal, Service};
+
+/// How long a request waits for its pod. The kubelet can start a pod before this server has received it.
+const NEW_POD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// When a client should send a token again that may work later. client-go tries ten times, which outlasts the 45 s in
+/// which this server finds a silent connection.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A TLS connection. Every request has a token, because tokens expire.
 pub(super) struct TlsSession<'a> {
@@ -30,6 +38,8 @@ pub(super) struct TlsSession<'a> {
     /// The last admitted caller, and what the connection uses of the caller's share. Nobody waits for the lock,
     /// because HTTP/1.1 has one request at a time.
     caller: Mutex<Option<(Arc<Caller>, ConnectionShare)>>,
+    /// Set by the first request of an agent.
+    of_agent: OnceLock<AgentConnection>,
 }
 
 /// Why the caller of a request is not known.
@@ -47,10 +57,22 @@ impl<'a> TlsSession<'a> {
         address: SocketAddr,
         identified: &'a Identified,
     ) -> Self {
-        Self { api, agents, authenticator, address, identified, caller: Mutex::default() }
+        Self {
+            api,
+            agents,
+            authenticator,
+            address,
+            identified,
+            caller: Mutex::default(),
+            of_agent: OnceLock::new(),
+        }
     }
 
-    /// Answers a request. The connection stays open only for an agent, and for a caller that a rule admits.
+    pub(super) fn has_served_agent(&self) -> bool {
+        self.of_agent.get().is_some()
+    }
+
+    /// Answers a request. The connection stays open only if a caller's share counts it.
     pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, ());
@@ -59,16 +81,18 @@ impl<'a> TlsSession<'a> {
             Ok((peer, token)) => (Peer { address: Some(self.address), ..peer }, self.agent(token.as_ref())),
             Err(failure) => return closing(self.answer_unidentified(&request, token.is_some(), &failure)),
         };
-        let caller = match self.caller(peer, matches!(agent, Ok(Some(_)))) {
+        if let (Ok(Some(agent)), Some(agents)) = (&agent, self.agents) {
+            let caller = self.api.service.labelled_caller(peer);
+            let connection = self.of_agent.get_or_init(|| AgentConnection::new(self.identified.clone()));
+            return agents.answer(self.api, (&caller, agent), connection, request.map(|()| body)).await;
+        }
+        let caller = match self.caller(peer) {
             Ok(caller) => caller,
             Err(refusal) => return closing(self.refuse(&refusal.into())),
         };
-        match (agent, self.agents) {
-            (Ok(Some(agent)), Some(agents)) => {
-                agents.answer(self.api, (&caller, &agent), request.map(|()| body)).await
-            }
+        match agent {
             _ if self.api.service.is_admitted(&caller) => self.api.answer(&caller, &request),
-            (Err(wrong_label), _) => closing(self.refuse(&wrong_label)),
+            Err(wrong_label) => closing(self.refuse(&wrong_label)),
             _ => closing(self.api.answer(&caller, &request)),
         }
     }
@@ -109,16 +133,15 @@ impl<'a> TlsSession<'a> {
         response
     }
 
-    /// Returns the caller of a request. If it is an agent or a rule admits it, its share counts the connection from now on.
+    /// Returns the caller of a request. If a rule admits it, its share counts the connection from now on.
     /// Otherwise the connection remains a new one, which the server closes when it needs room.
-    fn caller(&self, peer: Peer, is_agent: bool) -> Result<Arc<Caller>, Refusal> {
+    fn caller(&self, peer: Peer) -> Result<Arc<Caller>, Refusal> {
         let service = &self.api.service;
         let mut current = self.caller.lock().unwrap_or_else(PoisonError::into_inner);
         let (caller, share) = match &mut *current {
-            Some(known) if known.0.peer == peer && (is_agent || !known.0.is_admitted_by_label()) => known,
+            Some(known) if known.0.peer == peer => known,
             current => {
-                let caller =
-                    Arc::new(if is_agent { service.labelled_caller(peer) } else { service.caller(peer) });
+                let caller = Arc::new(service.caller(peer));
                 if !service.is_admitted(&caller) {
                     return Ok(caller);
                 }
@@ -163,16 +186,38 @@ impl<'a> TlsSession<'a> {
         // Before that, the server does not know the pod, and could not save the answer of the API server.
         service.require_ready()?;
         let is_pod_on_node = || service.store.load().get(token.pod.as_str()).is_some();
-        self.authenticator.verify(token, self.address.ip(), is_pod_on_node()).await?;
-        // From here on, only a caller whose token is valid learns whether the pod is on this node.
-        if !is_pod_on_node() {
-            return Err(KubernetesStatus::unauthorized(format!(
-                "the token belongs to the pod with UID {}, which is not on this node; connect to the server on its own \
-                 node, or try again if the pod is new",
-                token.pod
-            )));
+        match self.authenticator.verify(token, self.address.ip(), is_pod_on_node()).await {
+            Err(TokenError::Undecided(reason)) if self.may_be_of_agent(token) => {
+                return Err(KubernetesStatus::too_many_requests(reason, RETRY_DELAY));
+            }
+            verified => verified?,
         }
-        Ok(())
+        // From here on, only a caller whose token is valid learns whether the pod is on this node.
+        if is_pod_on_node() {
+            return Ok(());
+        }
+        let message = format!(
+            "the token belongs to the pod with UID {}, which is not on this node; connect to the server on its own \
+             node, or try again if the pod is new",
+            token.pod
+        );
+        if !self.may_be_of_agent(token) {
+            return Err(KubernetesStatus::unauthorized(message));
+        }
+        let _ = timeout(NEW_POD_TIMEOUT, self.api.notifier.until(is_pod_on_node)).await;
+        if is_pod_on_node() { Ok(()) } else { Err(KubernetesStatus::too_many_requests(message, RETRY_DELAY)) }
+    }
+
+    /// Whether the token names a pod with the label, or one that may still arrive. Clients give up after 401 and 503.
+    fn may_be_of_agent(&self, token: &ServiceAccountToken<'_>) -> bool {
+        let (pods, uid) = (self.api.service.store.load(), token.pod.as_str());
+        self.agents.is_some_and(|agents| match pods.get(uid) {
+            Some(pod) => pod.labels().contains_key(VIEW_LABEL),
+            None => {
+                pods.tombstones().get(uid).is_none()
+                    && token.may_be_new_on(&agents.node_name, SystemTime::now())
+            }
+        })
     }
 }
 

@@ -25,8 +25,8 @@ pub(crate) struct Step {
     pub(crate) revision: Revision,
     /// The pod before the event. Has the revision of the event, because clients that no longer see the pod get this
     /// state in a DELETED event.
-    pub(super) old: Option<Arc<ServedPod>>,
-    pub(super) new: Option<Arc<ServedPod>>,
+    pub(crate) old: Option<Arc<ServedPod>>,
+    pub(crate) new: Option<Arc<ServedPod>>,
     pub(crate) pods: PodsByName,
 }
 

@@ -44,9 +44,16 @@ struct AcceptedToken {
 impl AcceptedTokens {
     /// Reads the tokens that an earlier process has saved. If the file is damaged, each token is verified again.
     pub(super) fn read(state_directory: PathBuf) -> Arc<Self> {
-        let tokens = load_file(&state_directory, FILE, |text| serde_json::from_slice::<VecDeque<_>>(&text));
-        let tokens = tokens.unwrap_or_default();
-        Arc::new(Self { tokens: ArcCell::new(tokens), state_directory: Mutex::new(state_directory) })
+        let accepted = Self { tokens: ArcCell::default(), state_directory: Mutex::new(state_directory) };
+        accepted.restore();
+        Arc::new(accepted)
+    }
+
+    /// Reads the file again.
+    pub(super) fn restore(&self) {
+        let directory = self.state_directory.lock().unwrap_or_else(PoisonError::into_inner);
+        let tokens = load_file(&directory, FILE, |text| serde_json::from_slice::<VecDeque<_>>(&text));
+        self.tokens.store(Arc::new(tokens.unwrap_or_default()));
     }
 
     /// Whether the API server has accepted this token. It may have expired since then.

@@ -90,6 +90,11 @@ impl Authenticator {
         })
     }
 
+    /// Reads which tokens the server that this one replaces has accepted since this one started.
+    pub(crate) fn restore(&self) {
+        self.accepted.restore();
+    }
+
     /// The token with which the user of this server identifies itself. Only this user can read the file of the token.
     pub fn host_token(&self) -> &str {
         &self.host_token

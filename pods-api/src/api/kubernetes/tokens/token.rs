@@ -9,10 +9,13 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::pod::PodUid;
+use crate::pod::{NodeName, PodUid};
 
 /// How much the clocks of the cluster can differ. The API server allows the same difference.
 const CLOCK_SKEW: Duration = Duration::from_secs(60);
+
+/// For how long a token that names no node counts as that of a new pod.
+const NEW_FOR: Duration = Duration::from_secs(300);
 
 /// A token of a pod that has not expired. Its signature is not verified yet.
 #[derive(Debug)]
@@ -23,8 +26,11 @@ pub struct ServiceAccountToken<'a> {
     pub(super) algorithm: String,
     pub(super) key_id: String,
     pub(super) origin: TokenOrigin,
-    /// In seconds since 1970.
+    /// Both in seconds since 1970.
+    begins: u64,
     expires: u64,
+    /// Tokens name the node of their pod since Kubernetes 1.30.
+    node: Option<NodeName>,
     pub(super) signature: Vec<u8>,
     /// The pod that the token names.
     pub pod: PodUid,
@@ -69,7 +75,7 @@ impl<'a> ServiceAccountToken<'a> {
     /// # Errors
     /// It is not the token of a pod, has expired, or is not valid yet.
     pub fn read(text: &'a str, now: SystemTime) -> Result<Self, TokenError> {
-        let (token, begins) = Self::parse(text).ok_or_else(|| {
+        let token = Self::parse(text).ok_or_else(|| {
             TokenError::invalid(
                 "the bearer token is not that of a pod; use the one that Kubernetes mounts into each pod, in \
                  /var/run/secrets/kubernetes.io/serviceaccount/token, or create one with kubectl create token \
@@ -83,10 +89,10 @@ impl<'a> ServiceAccountToken<'a> {
                 now - token.expires
             )));
         }
-        if begins > now.saturating_add(CLOCK_SKEW.as_secs()) {
+        if token.begins > now.saturating_add(CLOCK_SKEW.as_secs()) {
             return Err(TokenError::invalid(format!(
                 "the token is valid only in {} s; check the clock of this node",
-                begins - now
+                token.begins - now
             )));
         }
         Ok(token)
@@ -104,8 +110,13 @@ impl<'a> ServiceAccountToken<'a> {
         SystemTime::UNIX_EPOCH + Duration::from_secs(self.expires.min(1 << 40))
     }
 
-    /// Returns the token and the time at which it becomes valid.
-    fn parse(text: &'a str) -> Option<(Self, u64)> {
+    /// Whether the token can belong to a pod of this node that the server has not received yet.
+    pub(crate) fn may_be_new_on(&self, node: &NodeName, now: SystemTime) -> bool {
+        let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+        self.node.as_ref().map_or(now.saturating_sub(self.begins) < NEW_FOR.as_secs(), |named| named == node)
+    }
+
+    fn parse(text: &'a str) -> Option<Self> {
         let (signed, signature) = text.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         let (header, claims) = (decode(header)?, decode(claims)?);
@@ -113,19 +124,19 @@ impl<'a> ServiceAccountToken<'a> {
         if !header["crit"].is_null() {
             return None;
         }
-        let token = Self {
+        Some(Self {
             text,
             signed: signed.as_bytes(),
             algorithm: header["alg"].as_str()?.to_owned(),
             key_id: header["kid"].as_str().unwrap_or_default().to_owned(),
             origin: TokenOrigin::in_claims(&claims)?,
+            begins: claims.get("nbf").map_or(Some(0), Value::as_u64)?,
+            node: claims["kubernetes.io"]["node"]["name"].as_str().map(NodeName::from),
             expires: claims["exp"].as_u64()?,
             signature: URL_SAFE_NO_PAD.decode(signature).ok()?,
             pod: PodUid::from(claims["kubernetes.io"]["pod"]["uid"].as_str()?),
             account: TokenAccount::in_claims(&claims["kubernetes.io"]),
-        };
-        let begins = claims.get("nbf").map_or(Some(0), Value::as_u64)?;
-        Some((token, begins))
+        })
     }
 }
 

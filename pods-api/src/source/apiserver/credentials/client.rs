@@ -14,33 +14,31 @@ use hyper::body::Incoming;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use kube_client::client::{Body, ConfigExt as _};
 use kube_client::{Client, Config};
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 use tokio_rustls::rustls::{self, ClientConfig};
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceBuilder, ServiceExt as _};
 use x509_parser::prelude::ASN1Time;
 
 use super::configuration::Configuration;
+use super::connections;
 use super::proxy::Proxy;
 use super::tls::{self, ClientIdentity, ServerTrust};
 use crate::pod::ArcCell;
-use crate::util::anonymous_client::{AnonymousClient, SendRequest};
+use crate::util::anonymous_client::{AnonymousClient, HttpVersion, SendRequest};
 use crate::util::causes;
+use crate::util::repeat::repeating_reads;
 
 /// The timeout for connecting, including the TLS handshake. There is no read timeout, because a watch can be silent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time between two probes of a silent connection. Without them, a forwarded watch would outlast a lost server.
+/// The time between two probes of a silent connection. HTTP/1.1 has no ping that could find a lost server.
 const KEEPALIVE: Duration = Duration::from_secs(30);
-
-/// The read buffer and the write buffer of a connection without credentials.
-const MAX_BUFFER_BYTES: usize = 64 << 10;
-
-/// How many unused connections without credentials stay open.
-const MAX_IDLE_CONNECTIONS: usize = 16;
 
 /// Opens a connection to the API server or to a proxy, with or without TLS.
 type Connector<Stream> = BoxCloneSyncService<Uri, MaybeHttpsStream<Stream>, BoxError>;
@@ -59,13 +57,16 @@ struct RequestSender {
     origin: Arc<ArcCell<String>>,
 }
 
-/// Creates a client that does not retry requests. `origin` says where the configuration is from.
+/// Creates a client. `origin` says where the configuration is from.
+///
+/// The current runtime drives the connection, whichever thread sends a request.
 pub(super) fn create(
     configuration: &Arc<Configuration>,
     identity: Option<ClientIdentity>,
     origin: Arc<ArcCell<String>>,
 ) -> Result<Client, BoxError> {
-    let http = http_builder().build(connector(configuration, identity.as_ref())?);
+    let http = connections::of_server().build(connector(configuration, identity.as_ref(), true)?);
+    let runtime = Handle::current();
     let sender = Arc::new(RequestSender { http, configuration: configuration.clone(), identity, origin });
 
     let mut config = Config::new(configuration.server.clone());
@@ -77,7 +78,12 @@ pub(super) fn create(
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer()?)
         .layer(config.extra_headers_layer()?)
-        .service_fn(move |request| sender.clone().send(request));
+        .service_fn(move |request| {
+            // Dropping the set cancels the request.
+            let mut task = JoinSet::new();
+            task.spawn_on(sender.clone().send(request), &runtime);
+            async move { task.join_next().await.expect("the set has a task")? }
+        });
     Ok(Client::new(service, config.default_namespace))
 }
 
@@ -89,23 +95,22 @@ pub(super) fn create_anonymous(configuration: &Configuration) -> Result<Anonymou
             "it has no credentials, so its server may be a proxy that adds some; name the API server".into(),
         );
     }
-    let mut http = http_builder();
-    http.http1_max_buf_size(MAX_BUFFER_BYTES).pool_max_idle_per_host(MAX_IDLE_CONNECTIONS);
-    let http = http.build::<_, axum::body::Body>(connector(configuration, None)?);
-    let send = SendRequest::new(http.map_err(|error| causes::with_causes(&error)));
-    Ok(AnonymousClient::new(configuration.server.clone(), send, &configuration.trust.authorities()))
-}
-
-fn http_builder() -> hyper_util::client::legacy::Builder {
-    let mut http = hyper_util::client::legacy::Client::builder(TokioExecutor::new());
-    http.pool_timer(TokioTimer::new());
-    http
+    let (http1, http2) = (connector(configuration, None, false)?, connector(configuration, None, true)?);
+    let create = move |version| {
+        let (connector, window_bytes) = match version {
+            HttpVersion::Http1 => (&http1, None),
+            HttpVersion::Http2 { window_bytes } => (&http2, Some(window_bytes)),
+        };
+        SendRequest::new(connections::of_agent(window_bytes).build::<_, axum::body::Body>(connector.clone()))
+    };
+    Ok(AnonymousClient::new(configuration.server.clone(), create, &configuration.trust.authorities()))
 }
 
 /// Returns the connector for the API server.
 fn connector(
     configuration: &Configuration,
     identity: Option<&ClientIdentity>,
+    offers_http2: bool,
 ) -> Result<Connector<MaybeHttpsStream<TcpIo>>, BoxError> {
     let tls = tls::client_config(&configuration.trust, identity)?;
     let transport = transport(configuration.proxy.as_ref(), &tls)?;
@@ -115,7 +120,12 @@ fn connector(
             name.clone().try_into().map_err(|_| format!("tls-server-name {name:?}: not a host name"))?;
         connector = connector.with_server_name_resolver(FixedServerNameResolver::new(name));
     }
-    let connector = connector.enable_http1().wrap_connector(transport).map_future(|connecting| async {
+    let connector = if offers_http2 {
+        connector.enable_all_versions().wrap_connector(transport)
+    } else {
+        connector.enable_http1().wrap_connector(transport)
+    };
+    let connector = connector.map_future(|connecting| async {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
         connected.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
     });
@@ -164,7 +174,8 @@ impl RequestSender {
             value.set_sensitive(true);
             request.headers_mut().insert(AUTHORIZATION, value);
         }
-        let mut response = self.http.request(request).await.map_err(|error| self.explain(&error))?;
+        let response = repeating_reads(request, Body::empty, |request| self.http.request(request)).await;
+        let mut response = response.map_err(|error| self.explain(&error))?;
         if response.status() == StatusCode::UNAUTHORIZED {
             response.extensions_mut().insert(RejectedCredentials(self.reject_credentials()));
         }

@@ -1,6 +1,8 @@
 //! What reaches the API server, and what forwarding costs the server.
 
-use std::io::{Read as _, Write as _};
+use std::io::Read;
+
+use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message};
 
 use super::*;
 
@@ -23,14 +25,20 @@ fn api_server_gets_the_token_of_the_agent_and_no_other_identity() {
     let response =
         node.send("GET http://other.example/api/v1/pods?a=b", &format!("{}\r\n\r\n", headers.join("\r\n")));
     assert_eq!(response.json(), json!({"forwarded": "/api/v1/pods"}));
-    let head =
-        node.api_server.state().requests.iter().find(|head| head.uri == "/api/v1/pods?a=b").cloned().unwrap();
+    let head = node
+        .api_server
+        .state()
+        .requests
+        .iter()
+        .find(|head| head.uri.query() == Some("a=b"))
+        .cloned()
+        .unwrap();
+    assert_eq!(head.uri.to_string(), node.api_server.url() + "/api/v1/pods?a=b");
     let mut received: Vec<_> =
         head.headers.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap())).collect();
     received.sort();
     let expected = [
         format!("authorization: Bearer {}", node.token),
-        node.api_server.url().replace("http://", "host: "),
         "impersonate-user: admin".to_owned(),
         "user-agent: agent/1".to_owned(),
         "x-forwarded-for: 127.0.0.1".to_owned(),
@@ -43,7 +51,7 @@ fn redirect_goes_to_the_client() {
     let node = Node::start("node", &[]);
     let response = node.get("/moved");
     assert!(response.code == 302 && response.headers.contains(&"location: /target".to_owned()));
-    assert!(node.api_server.state().requests.iter().all(|head| head.uri != "/target"));
+    assert_eq!(node.api_server.count("/target"), 0);
 }
 
 #[test]
@@ -58,47 +66,70 @@ fn bodies_stream_in_both_directions() {
     .unwrap();
     for piece in ["first", "other"] {
         write!(connection, "5\r\n{piece}\r\n").unwrap();
-        let mut received = Vec::new();
-        while !received.ends_with(piece.as_bytes()) {
-            let mut byte = [0];
-            connection.read_exact(&mut byte).unwrap();
-            received.extend(byte);
-        }
+        read_until(&mut connection, piece);
     }
     assert_eq!(node.send("PUT /echo", "Content-Length: 7\r\n\r\n{\"a\":1}").json(), json!({"a": 1}));
 }
 
 #[test]
-fn upgrade_is_refused_with_the_reason() {
+fn upgrade_becomes_a_tunnel() {
     let node = Node::start("node", &[]);
-    let exec = node.send(
-        "POST /api/v1/namespaces/shop/pods/web/exec",
-        "Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n",
-    );
-    assert!(message(exec).contains("does not forward exec"));
+    let (mut connection, token) = (node.tls.connect(), &node.token);
+    write!(connection, "POST /api/v1/namespaces/shop/pods/web/exec HTTP/1.1\r\n").unwrap();
+    write!(connection, "Authorization: Bearer {token}\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n")
+        .unwrap();
+    let head = read_until(&mut connection, "\r\n\r\n");
+    assert!(head.starts_with("HTTP/1.1 101") && head.contains("upgrade: SPDY/3.1"), "{head}");
+    write!(connection, "any bytes").unwrap();
+    assert_eq!(read_until(&mut connection, "bytes"), "any bytes");
+    let tunnels = || node.tls.server.metric(r#"pods_api_held{resource="forwarded_streams"}"#);
+    assert_eq!(tunnels(), Some(1.0));
+    drop(connection);
+    eventually("the end of the tunnel", TIMEOUT, || (tunnels() == Some(0.0)).then_some(()));
 }
 
 #[test]
-fn endless_bodies_that_nobody_reads_are_limited_and_keep_no_one_out() {
-    let node = Node::start("node", &["--max-connections=32", &format!("--allow=pod-uid={OTHER}")]);
-    let memory = || {
-        let status = fs::read_to_string(format!("/proc/{}/status", node.tls.server.pid())).unwrap();
-        let own = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-        own.trim().trim_end_matches(" kB").parse::<usize>().unwrap()
-    };
-    let before = memory();
-    // Each takes two of the caller's eight connections.
-    let unread: Vec<_> = (0..4).map(|_| node.get("/endless")).collect();
-    assert!(unread.iter().all(|response| response.code == 200));
-    assert_eq!(node.get("/endless").code, 429);
+fn local_watch_speaks_web_socket() {
+    let node = Node::start("node", &[]);
+    let metadata = json!({"name": "new", "namespace": "new", "annotations": {"owner": "café"}});
+    node.tls.server.write_manifest("new.json", &pod_manifest(&metadata));
+    let url = "wss://node/api/v1/namespaces/new/pods?watch=true".parse().unwrap();
+    let request =
+        ClientRequestBuilder::new(url).with_header("Authorization", format!("Bearer {}", node.token));
+    let (mut socket, _) = tungstenite::client(request, node.tls.connect()).unwrap();
+    let Message::Text(event) = socket.read().unwrap() else { panic!("JSON is text") };
+    assert_eq!(
+        serde_json::from_str::<Value>(&event).unwrap()["object"]["metadata"]["annotations"]["owner"],
+        "café"
+    );
+    socket.send(Message::Ping("a".into())).unwrap();
+    assert_eq!(socket.read().unwrap(), Message::Pong("a".into()));
+}
 
-    let (other, mut sent) = (token_of(&node.tls.issuer, OTHER), 0);
-    eventually("the server to stop reading", TIMEOUT, || {
-        assert!((0..5).all(|_| node.tls.get(&other, "/api/v1/pods").code == 200));
-        let now = node.api_server.state().endless_bytes;
-        (std::mem::replace(&mut sent, now) == now).then_some(())
-    });
-    assert!(memory() < before + (8 << 10), "{} kB more after {sent} bytes", memory() - before);
-    drop(unread);
-    eventually("the share to be free", TIMEOUT, || (node.get("/api/v1/services").code == 200).then_some(()));
+#[test]
+fn closed_connection_repeats_a_read_once_and_a_write_never() {
+    let node = Node::start("node", &[]);
+    for (method, closures, expected) in
+        [("GET", 1, (200, 2, false)), ("GET", 2, (503, 2, true)), ("POST", 1, (503, 1, false))]
+    {
+        node.api_server.state().closures = closures;
+        let before = node.api_server.count("/fragile");
+        let response = node.send(&format!("{method} /fragile"), "\r\n");
+        let may_retry = response.headers.contains(&"retry-after: 1".to_owned());
+        assert_eq!(
+            (response.code, node.api_server.count("/fragile") - before, may_retry),
+            expected,
+            "{method}"
+        );
+    }
+}
+
+fn read_until(connection: &mut impl Read, end: &str) -> String {
+    let mut received = Vec::new();
+    while !received.ends_with(end.as_bytes()) {
+        let mut byte = [0];
+        connection.read_exact(&mut byte).unwrap();
+        received.extend(byte);
+    }
+    String::from_utf8(received).unwrap()
 }

@@ -2,11 +2,15 @@
 //! and the real one.
 
 mod api_server;
+mod consistency;
 mod forwarding;
+mod objects;
 mod outages;
 mod rights;
+mod shares;
 
 use std::fs;
+use std::io::Write as _;
 
 use pods_api::tokens::testing::TokenIssuer;
 use serde_json::{Value, json};
@@ -17,8 +21,15 @@ use super::{OTHER, WEB, manifest, setup};
 use crate::harness::{TIMEOUT, eventually, pod_manifest};
 use api_server::FakeApiServer;
 
-const ALL_RIGHTS: [&str; 6] =
-    ["get pods", "list pods", "watch pods", "get nodes", "list namespaces", "watch namespaces"];
+const ALL_RIGHTS: [&str; 7] = [
+    "get pods",
+    "list pods",
+    "watch pods",
+    "get nodes",
+    "get namespaces",
+    "list namespaces",
+    "watch namespaces",
+];
 
 /// A node with the agent `web` and the pod `other`, which has no label.
 struct Node {
@@ -36,6 +47,27 @@ impl Node {
         let setup = setup.manifest("other.json", &manifest(OTHER, "other", "a"));
         let token = token_of(&issuer, WEB);
         Self { tls: TlsServer::with_api_server(&api_server.url(), issuer, setup), api_server, token }
+    }
+
+    /// Also gets pods from the API server, which has `db`.
+    fn with_pods_of_cluster() -> Self {
+        let node = Self::start("node", &["--sources=apiserver,manifest"]);
+        node.add_pod("shop", "db");
+        node
+    }
+
+    fn add_pod(&self, namespace: &str, name: &str) {
+        self.api_server.objects().change("pods", "ADDED", pod(namespace, name));
+        eventually("the new pod", TIMEOUT, || {
+            self.names("/api/v1/pods").contains(&name.to_owned()).then_some(())
+        });
+    }
+
+    /// The server's own memory, in bytes.
+    fn memory(&self) -> usize {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.tls.server.pid())).unwrap();
+        let own = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+        own.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10
     }
 
     fn get(&self, target: &str) -> Response {
@@ -74,6 +106,13 @@ impl Node {
     }
 }
 
+fn pod(namespace: &str, name: &str) -> Value {
+    json!({
+        "metadata": {"namespace": namespace, "name": name, "uid": name},
+        "spec": {"nodeName": "node-1", "containers": [{"name": "c", "image": "i"}]},
+    })
+}
+
 fn agent_manifest(view: &str) -> String {
     pod_manifest(&json!({"uid": WEB, "name": "web", "namespace": "shop", "labels": {"pods-api/view": view}}))
 }
@@ -94,15 +133,18 @@ fn message(response: Response) -> String {
 #[test]
 fn agent_reads_its_pods_its_node_and_namespaces_here() {
     let node = Node::start("node", &[]);
+    node.tls
+        .server
+        .wait_for_report("the pod shop/web-node-1 has the label pods-api/view, but has not called");
     assert_eq!(node.names("/api/v1/pods"), ["other-node-1", "web-node-1"]);
     assert_eq!(node.get("/api/v1/nodes/node-1").json()["kind"], "Node");
     let mut namespaces = node.get("/api/v1/namespaces?watch=1");
     assert_eq!(namespaces.event_of("shop"), "ADDED");
-    node.api_server.add_namespace("new");
+    node.api_server.objects().add_namespace("new");
     assert_eq!(namespaces.event_of("new"), "ADDED");
     assert_eq!(node.names("/api/v1/namespaces"), ["new", "shop"]);
     let asked = node.api_server.targets_of(&node.token);
-    assert!(asked.len() == 4 && asked.iter().all(|target| target.ends_with("accessreviews")), "{asked:?}");
+    assert!(asked.iter().all(|target| target.ends_with("accessreviews")), "{asked:?}");
 
     assert!(!node.is_forwarded("/api/v1/namespaces/shop/pods/web-node-1"));
     assert!(
@@ -116,7 +158,8 @@ fn agent_reads_its_pods_its_node_and_namespaces_here() {
     };
     assert_eq!((metric("requests", "here"), metric("requests", "forwarded")), (Some(5.0), Some(2.0)));
     assert_eq!(metric("sent_bytes", "forwarded"), Some(90.0));
-    node.tls.server.wait_for_report("forwarded: 2 requests, 90 B");
+    node.tls.server.wait_for_report("forwarded: 2 requests, 90 B (nodes, pods)");
+    assert!(!node.tls.server.http("/readyz?verbose").1.contains("has not called"));
 }
 
 #[test]

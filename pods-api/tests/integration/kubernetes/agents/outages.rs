@@ -1,4 +1,10 @@
-//! Agents while the API server is away.
+//! Agents while the API server is away or sick.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use http::StatusCode;
 
 use super::*;
 
@@ -22,6 +28,7 @@ fn agent_starts_after_a_restart_in_an_outage() {
     node.tls.server.wait_for_report("the API server is away");
 
     for (target, code) in [
+        ("/livez", 200),
         ("/api/v1/services", 503),
         ("/apis/apps/v1", 503),
         ("/api/v1/services?watch=1", 429),
@@ -33,14 +40,12 @@ fn agent_starts_after_a_restart_in_an_outage() {
         assert_eq!((response.code, has_delay), (code, code == 429), "{target}");
     }
 
-    let mut namespaces = node.get("/api/v1/namespaces?watch=1&resourceVersion=1");
+    let mut namespaces = node.get("/api/v1/namespaces?watch=1&resourceVersion=2");
     node.api_server.set_away(false);
     eventually("the watch of the server", TIMEOUT, || {
-        let state = node.api_server.state();
-        let targets = state.requests.iter().map(|head| head.uri.to_string());
-        (targets.filter(|target| target.starts_with("/api/v1/namespaces?watch")).count() == 2).then_some(())
+        (node.api_server.count("/api/v1/namespaces?watch") == 2).then_some(())
     });
-    node.api_server.add_namespace("new");
+    node.api_server.objects().add_namespace("new");
     assert_eq!(namespaces.event_of("new"), "ADDED", "the watch goes on");
     assert!(node.is_forwarded("/api/v1/services"));
 
@@ -71,18 +76,87 @@ fn damaged_files_are_replaced() {
 }
 
 #[test]
-fn api_server_that_has_not_read_its_roles_is_still_away() {
+fn api_server_that_has_not_read_its_roles_withdraws_no_right() {
     let mut node = Node::start("node", &[]);
     assert_eq!(node.get("/api/v1/pods").code, 200);
-    node.api_server.set_away(true);
     node.restart();
-    assert_eq!(node.get("/api/v1/services").code, 503);
     node.api_server.set_rights(&[]);
     node.api_server.state().is_starting = true;
-    node.api_server.set_away(false);
-    eventually("two checks", TIMEOUT, || {
-        (node.api_server.state().requests.iter().filter(|head| head.uri == "/readyz").count() > 1)
-            .then_some(())
-    });
     assert_eq!(node.get("/api/v1/pods").code, 200);
+    node.tls.server.wait_for_report("the API server is not ready");
+    assert!(node.is_forwarded("/api/v1/services"));
+}
+
+#[test]
+fn saved_answers_serve_in_an_overload_and_without_etcd() {
+    let mut node = Node::start("node", &[]);
+    let answers = |node: &Node| {
+        ["/version", "/api/v1/namespaces", "/api/v1/nodes/node-1"].map(|target| node.get(target).json())
+    };
+    let before = answers(&node);
+    assert_eq!(node.get("/api/v1/pods?watch=1").code, 200);
+
+    node.api_server.state().failure = Some(StatusCode::TOO_MANY_REQUESTS);
+    node.restart();
+    assert_eq!(answers(&node), before);
+    let mut watch = node.get("/api/v1/pods?watch=1&labelSelector=note%3Db");
+    let reviews = || node.api_server.targets_of(&node.token).len();
+    let first = reviews();
+    eventually("another review for the watch", TIMEOUT, || (reviews() > first).then_some(()));
+    node.tls.server.wait_for_report("cannot check the rights of shop/agent");
+    node.tls.server.write_manifest("other.json", &manifest(OTHER, "other", "b"));
+    assert_eq!(watch.event_of("other-node-1"), "ADDED");
+
+    node.api_server.state().lacks_etcd = true;
+    node.api_server.state().failure = None;
+    node.restart();
+    assert_eq!(answers(&node), before);
+    node.tls.server.wait_for_report("the API server cannot read its database");
+}
+
+#[test]
+fn silent_connections_are_replaced() {
+    let node = Node::with_pods_of_cluster();
+    assert_eq!(node.names("/api/v1/namespaces"), ["shop"]);
+    let requests = node.api_server.state().requests.clone();
+    let watches = requests.iter().filter(|head| head.uri.to_string().contains("watch="));
+    let connections: BTreeSet<_> = watches.map(|head| head.extensions.get::<SocketAddr>()).collect();
+    assert_eq!(connections.len(), 1, "the watches of the server share one");
+
+    let mut short = node.get("/api/v1/services?watch=1&timeoutSeconds=1");
+    let _endless = node.get("/api/v1/services?watch=1");
+    node.api_server.silence_connections();
+    node.api_server.objects().add_namespace("new");
+    node.api_server.objects().change("pods", "ADDED", pod("shop", "new"));
+    assert_eq!(short.event(), None);
+    // Pings need 45 s. Without them, the watches of the server would wait for 150 s.
+    eventually("the end of the forwarded watch", Duration::from_secs(90), || {
+        (node.api_server.count("/api/v1/namespaces?watch") > 1
+            && node.tls.server.metric(r#"pods_api_held{resource="forwarded_streams"}"#) == Some(0.0))
+        .then_some(())
+    });
+    for list in ["/api/v1/pods", "/api/v1/namespaces"] {
+        eventually(list, TIMEOUT, || node.names(list).contains(&"new".to_owned()).then_some(()));
+    }
+}
+
+#[test]
+fn five_thousand_namespaces_are_listed_once_and_in_pages() {
+    let node = Node::start("node", &[]);
+    let objects = node.api_server.objects();
+    let size: usize = (1..5000).map(|number| objects.add_namespace(&format!("team-{number}"))).sum();
+    assert_eq!(node.get("/api/v1/nodes/node-1").code, 200);
+    let before = node.memory();
+    eventually("the copies", TIMEOUT, || (!node.is_forwarded("/api/v1/namespaces/shop")).then_some(()));
+    assert_eq!(node.names("/api/v1/namespaces").len(), 5000);
+    let used = node.memory() - before;
+    assert!(used < 3 * size, "{used} B for namespaces of {size} B");
+
+    let mut watch = node.get("/api/v1/namespaces?watch=1&fieldSelector=metadata.name%3Dnew");
+    node.api_server.set_away(true);
+    node.tls.server.wait_for_report("the API server is away");
+    objects.add_namespace("new");
+    node.api_server.set_away(false);
+    assert_eq!(watch.event_of("new"), "ADDED");
+    assert_eq!(node.api_server.count("/api/v1/namespaces?limit=250"), 20);
 }

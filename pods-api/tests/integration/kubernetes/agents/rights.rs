@@ -1,6 +1,6 @@
 //! The label gives no right that the cluster does not give.
 
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 
 use http::StatusCode;
 
@@ -28,16 +28,50 @@ fn cluster_decides_about_each_verb_and_namespace() {
 }
 
 #[test]
-fn failed_review_does_not_bring_back_an_expired_right() {
+fn denial_of_one_namespace_holds_also_in_an_outage() {
+    let mut node = Node::start("node", &[]);
+    node.api_server.set_rights(&["get pods"]);
+    node.api_server.state().denied_namespace = Some("shop");
+    assert!(node.is_forwarded("/api/v1/namespaces/other/pods/any"));
+    assert_eq!(node.get("/api/v1/namespaces/shop/pods/web-node-1").code, 403);
+    node.api_server.set_away(true);
+    node.restart();
+    assert_eq!(node.get("/api/v1/namespaces/shop/pods/web-node-1").code, 403);
+    assert_eq!(node.get("/api/v1/namespaces/shop/pods/other-node-1").code, 429);
+}
+
+#[test]
+fn deleted_account_reads_nothing_even_with_a_rule() {
+    for arguments in [&[][..], &["--allow=namespace=shop"]] {
+        let mut node = Node::start("node", arguments);
+        assert_eq!(node.get("/api/v1/namespaces").code, 200);
+        let mut watch = node.get("/api/v1/pods?watch=1&labelSelector=none");
+        node.api_server.state().failure = Some(StatusCode::UNAUTHORIZED);
+        assert_eq!(node.get("/api/v1/services").code, 401);
+        assert_eq!(watch.event(), None);
+        assert_eq!(node.get("/api/v1/pods").code, 401);
+        node.api_server.set_away(true);
+        node.restart();
+        assert_eq!(["/api/v1/pods", "/api/v1/namespaces"].map(|target| node.get(target).code), [401; 2]);
+    }
+}
+
+#[test]
+fn new_server_knows_what_the_old_one_has_learned_last() {
     let mut node = Node::start("node", &[]);
     assert_eq!(node.get("/api/v1/pods").code, 200);
     node.restart();
-    for (failure, code) in [(500, 429), (429, 429), (403, 429), (401, 401)] {
-        node.api_server.state().review_failure = StatusCode::from_u16(failure).ok();
-        assert_eq!(node.get("/api/v1/pods").code, code, "after {failure}");
-    }
+    // The new server waits until it has its manifests.
+    let manifests = node.tls.server.manifests().with_file_name("later");
+    let new = node.tls.server.beside(&[&format!("--manifests={}", manifests.display())]);
+    new.wait_for_log("not taking over yet");
+    node.api_server.set_rights(&["list namespaces"]);
+    let answers = || ["/api/v1/pods", "/api/v1/namespaces", "/api"].map(|target| node.get(target).code);
+    eventually("the denial", TIMEOUT, || (answers() == [403, 200, 200]).then_some(()));
     node.api_server.set_away(true);
-    assert_eq!(node.get("/api/v1/pods").code, 429, "the 401 has dropped the right");
+    std::os::unix::fs::symlink(node.tls.server.manifests(), manifests).unwrap();
+    new.wait_for_log("took over");
+    assert_eq!(answers(), [403, 200, 200]);
 }
 
 #[test]
@@ -61,7 +95,7 @@ fn access_rule_decides_about_pods_and_none_is_forwarded() {
     assert_eq!(node.names("/api/v1/pods").len(), 2);
     assert_eq!(node.get("/api/v1/pods?watch=1").code, 403);
     assert_eq!(node.get("/api/v1/namespaces/shop/pods/web-node-1/log").code, 403);
-    assert_eq!(node.api_server.targets_of(&node.token), [""; 0]);
+    assert_eq!(node.api_server.count("/api/v1"), 0);
     assert!(node.is_forwarded("/api/v1/services"));
 }
 
@@ -76,7 +110,7 @@ fn nothing_is_forwarded_for_other_callers() {
     }
     let head = format!("GET /api/v1/services HTTP/1.0\r\nAuthorization: Bearer {}\r\n\r\n", node.token);
     assert_eq!(super::super::client::send(&node.tls.server.kubernetes_socket(), &head).code, 403);
-    assert!(node.api_server.state().requests.iter().all(|head| head.uri != "/api/v1/services"));
+    assert_eq!(node.api_server.count("/api/v1/services"), 0);
 }
 
 #[test]

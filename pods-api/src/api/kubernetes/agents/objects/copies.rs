@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::object::ClusterObject;
 use crate::api::kubernetes::agents::saved_file::shared_values;
@@ -13,7 +14,7 @@ use crate::pod::{NodeName, Revision};
 /// The size of the changes that are kept. A watch that needs an older one expires.
 const MAX_HISTORY_BYTES: usize = 2 << 20;
 
-pub(super) type ObjectsByName = OrdMap<String, Arc<ClusterObject>>;
+pub(super) type ObjectsByName = OrdMap<Box<str>, Arc<ClusterObject>>;
 
 /// The objects.
 #[derive(Debug, Default)]
@@ -26,6 +27,8 @@ pub(in crate::api::kubernetes::agents) struct ObjectCopies {
     pub(super) version: Revision,
     /// Counts how often the objects were replaced. Each replacement expires the open watches.
     pub(super) replacements: u64,
+    /// Counts the attempts that have ended as [`CopyState::Failed`]. Each ends the open watches.
+    pub(super) failures: u64,
     /// The history has all changes after this version.
     oldest: Revision,
     /// But between these two versions, objects may have come and gone unseen. A client can know them from the API server.
@@ -36,15 +39,15 @@ pub(in crate::api::kubernetes::agents) struct ObjectCopies {
 
 /// How the objects relate to those of the API server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) enum CopyState {
+pub(in crate::api::kubernetes::agents) enum CopyState {
     /// No agent has asked for them.
     #[default]
     Unused,
-    /// The first list is under way.
-    Starting,
+    /// The first list is under way, since this time.
+    Starting(Instant),
     Current,
-    /// The API server is away, so they are the best there is.
-    Kept,
+    /// The watch is interrupted for this reason. They will catch up when the API server works again.
+    Behind(String),
     /// The API server works, but this server cannot follow it.
     Failed(String),
 }
@@ -90,12 +93,13 @@ impl ObjectCopies {
         if self.node != node.as_str() {
             *self = Self { node: node.to_string(), ..Self::default() };
         }
-        self.state = CopyState::Starting;
+        self.state = CopyState::Starting(Instant::now());
         true
     }
 
-    pub(super) fn can_answer(&self) -> bool {
-        self.version != Revision::default() && matches!(self.state, CopyState::Current | CopyState::Kept)
+    /// Whether there was a list, in this process or in an earlier one.
+    pub(super) fn exist(&self) -> bool {
+        self.version != Revision::default()
     }
 
     /// Stores the result of a list. If nothing has changed, the open watches go on.

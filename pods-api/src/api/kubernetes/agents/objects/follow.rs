@@ -1,6 +1,5 @@
 //! Lists and watches one kind at the API server, with the credentials of this server.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -8,29 +7,34 @@ use futures_util::StreamExt as _;
 use http::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use serde_json::value::RawValue;
 use serde_json::{Map, Value};
-use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-use super::copies::{CopyState, ObjectCopies, ObjectsByName, by_name};
+use super::copies::{CopyState, ObjectCopies, ObjectsByName};
 use super::object::ClusterObject;
 use super::{ObjectCache, ObjectKind};
-use crate::api::kubernetes::agents::link::{ApiServerLink, LinkError};
+use crate::api::kubernetes::agents::health::ApiServerHealth;
+use crate::api::kubernetes::agents::link::ApiServerLink;
 use crate::api::kubernetes::agents::random_seconds;
 use crate::pod::Revision;
+use crate::util::dial::retry_delays;
 
-/// Enough for 50,000 namespaces.
-const MAX_LIST_BYTES: usize = 64 << 20;
 const MAX_EVENT_BYTES: usize = 16 << 20;
 
-/// How long a list can take, and how long a watch can be silent. The API server sends a bookmark every minute.
+/// How long a response can take to begin, and a page to arrive.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The delays between attempts, as in client-go.
+const FIRST_DELAY: Duration = Duration::from_millis(800);
+const MAX_DELAY: Duration = Duration::from_secs(30);
+
+/// How long a watch can be silent. The API server sends a bookmark every minute.
 const SILENCE: Duration = Duration::from_secs(150);
 
 /// A watch that ends sooner counts as a failure, so that the server does not ask in a loop.
 const MIN_WATCH: Duration = Duration::from_secs(1);
 
-/// After this many failures in a row, requests go to the API server.
+/// After this many failures in a row at an API server that is ready, watches go to the API server.
 const MAX_FAILURES: u64 = 3;
 
 /// Why a list or a watch has ended early.
@@ -39,7 +43,6 @@ pub(in crate::api::kubernetes::agents) enum Interruption {
     /// The API server no longer has the version to continue from.
     Expired,
     Forbidden,
-    Away,
     Failed(String),
 }
 
@@ -47,13 +50,6 @@ pub(in crate::api::kubernetes::agents) enum Interruption {
 struct FollowProgress {
     needs_list: bool,
     watching_since: Option<Instant>,
-}
-
-#[derive(Deserialize)]
-struct ListText<'a> {
-    metadata: Value,
-    #[serde(borrow)]
-    items: Option<Vec<&'a RawValue>>,
 }
 
 #[derive(Deserialize)]
@@ -68,48 +64,55 @@ impl ObjectCache {
     pub(in crate::api::kubernetes::agents) async fn follow(&self, link: &ApiServerLink) {
         let _ = self.copies.subscribe().wait_for(|copies| copies.state != CopyState::Unused).await;
         let (mut progress, mut failures) = (FollowProgress { needs_list: true, watching_since: None }, 0);
+        let mut delays = retry_delays(FIRST_DELAY, MAX_DELAY);
         loop {
             let ended = self.list_and_watch(link, &mut progress).await;
             let has_worked = progress.watching_since.take().is_some_and(|since| since.elapsed() >= MIN_WATCH);
             if has_worked {
-                failures = 0;
+                (failures, delays) = (0, retry_delays(FIRST_DELAY, MAX_DELAY));
             }
+            let is_forbidden = ended == Err(Interruption::Forbidden);
             let reason = match ended {
-                Ok(()) | Err(Interruption::Expired) if has_worked => continue,
-                Ok(()) | Err(Interruption::Expired) => "the API server ends each watch at once".to_owned(),
-                Err(Interruption::Failed(reason))
-                    if !matches!(link.explain(reason.clone()).await, LinkError::Away) =>
-                {
-                    reason
-                }
-                Err(Interruption::Away | Interruption::Failed(_)) => {
-                    self.set_state(CopyState::Kept);
-                    link.returned().await;
-                    // The cluster may come back from a backup, with older versions.
-                    (progress.needs_list, failures) = (true, 0);
-                    continue;
-                }
+                Ok(()) if has_worked => continue,
+                Ok(()) => "the API server ends each watch at once".to_owned(),
+                Err(Interruption::Expired) => "the API server cannot continue the watch".to_owned(),
+                Err(Interruption::Failed(reason)) => reason,
                 Err(Interruption::Forbidden) => {
-                    // An API server that has just started can refuse once. Otherwise the copies would grow old.
-                    if failures >= MAX_FAILURES && !self.copies.borrow().objects.is_empty() {
-                        self.copies
-                            .send_modify(|copies| copies.replace(ObjectsByName::new(), Revision::default()));
-                        self.file.mark_changed();
-                    }
-                    (progress.needs_list, failures) = (true, failures.max(MAX_FAILURES - 1));
                     format!(
                         "this server may not list and watch {}; grant it these verbs",
                         self.kind.resource()
                     )
                 }
             };
+            if failures < MAX_FAILURES {
+                self.set_state(CopyState::Behind(reason.clone()));
+            }
+            // Requests that fail for a lack of health start checks, too. A missing right needs no further ones.
+            let health = if failures < MAX_FAILURES { link.check().await } else { link.health() };
+            if health != ApiServerHealth::Ready {
+                // The failure says nothing about how the API server will be when it is back.
+                (failures, delays) = (0, retry_delays(FIRST_DELAY, MAX_DELAY));
+                link.pause(MAX_DELAY).await;
+                continue;
+            }
             failures += 1;
             if failures >= MAX_FAILURES {
-                self.set_state(CopyState::Failed(reason));
+                progress.needs_list |= is_forbidden;
+                self.fail(reason, is_forbidden);
             }
-            let pause = failures.saturating_mul(failures).min(30);
-            sleep(random_seconds(pause..2 * pause)).await;
+            link.pause(delays.next().unwrap_or(MAX_DELAY)).await;
         }
+    }
+
+    /// Ends the open watches. Drops the objects if the server may not read them, because they would grow old.
+    fn fail(&self, reason: String, is_forbidden: bool) {
+        self.copies.send_modify(|copies| {
+            (copies.state, copies.failures) = (CopyState::Failed(reason), copies.failures + 1);
+            if is_forbidden && copies.exist() {
+                copies.replace(ObjectsByName::new(), Revision::default());
+                self.file.mark_changed();
+            }
+        });
     }
 
     fn set_state(&self, state: CopyState) {
@@ -123,8 +126,7 @@ impl ObjectCache {
         progress: &mut FollowProgress,
     ) -> Result<(), Interruption> {
         if progress.needs_list {
-            let list = timeout(SILENCE, self.list(link)).await;
-            let (objects, version) = list.map_err(|_| failed("the list takes too long"))??;
+            let (objects, version) = self.list(link).await?;
             self.copies.send_modify(|copies| copies.replace(objects, version));
             self.file.mark_changed();
             progress.needs_list = false;
@@ -134,21 +136,16 @@ impl ObjectCache {
         watched
     }
 
-    async fn list(&self, link: &ApiServerLink) -> Result<(ObjectsByName, Revision), Interruption> {
-        let text = axum::body::to_bytes(self.get(link, "").await?, MAX_LIST_BYTES).await.map_err(failed)?;
-        let list = spawn_blocking(move || read_list(&text)).await.ok().flatten();
-        list.ok_or_else(|| failed("the list is invalid"))
-    }
-
     async fn watch(&self, link: &ApiServerLink, progress: &mut FollowProgress) -> Result<(), Interruption> {
         let (version, seconds) = (self.copies.borrow().version, random_seconds(1800..3600).as_secs());
         let query =
             format!("watch=true&allowWatchBookmarks=true&resourceVersion={version}&timeoutSeconds={seconds}");
-        let body = timeout(SILENCE, self.get(link, &query)).await.map_err(|_| failed("no response"))??;
+        let body = self.get(link, &query).await?;
         progress.watching_since = Some(Instant::now());
         self.set_state(CopyState::Current);
         let (mut pieces, mut line) = (body.into_data_stream(), Vec::new());
-        while let Ok(Some(piece)) = timeout(SILENCE, pieces.next()).await {
+        while let Ok(piece) = timeout(SILENCE, pieces.next()).await {
+            let Some(piece) = piece else { return Ok(()) };
             for part in piece.map_err(failed)?.split_inclusive(|byte| *byte == b'\n') {
                 line.extend_from_slice(part);
                 if line.len() > MAX_EVENT_BYTES {
@@ -164,19 +161,18 @@ impl ObjectCache {
                 }
             }
         }
-        Ok(())
+        // If the cluster was restored from a backup, the watch waits for a version that comes much later.
+        if self.newest_version(link).await? < self.version() { Err(Interruption::Expired) } else { Ok(()) }
     }
 
-    async fn get(&self, link: &ApiServerLink, query: &str) -> Result<Body, Interruption> {
+    pub(super) async fn get(&self, link: &ApiServerLink, query: &str) -> Result<Body, Interruption> {
         let mut target = format!("/api/v1/{}?{query}", self.kind.resource());
         if self.kind == ObjectKind::Node {
             let name = utf8_percent_encode(&self.copies.borrow().node, NON_ALPHANUMERIC).to_string();
             target = format!("{target}&fieldSelector=metadata.name%3D{name}");
         }
-        let response = link.get_as_server(&target).await.map_err(|error| match error {
-            LinkError::Away => Interruption::Away,
-            LinkError::Failed(reason) => Interruption::Failed(reason),
-        })?;
+        let response = timeout(RESPONSE_TIMEOUT, link.get_as_server(&target)).await;
+        let response = response.map_err(|_| failed("the API server does not respond"))?.map_err(failed)?;
         match response.status() {
             StatusCode::OK => Ok(response.into_body()),
             StatusCode::GONE => Err(Interruption::Expired),
@@ -208,25 +204,20 @@ pub(in crate::api::kubernetes::agents) fn apply_event(
                 copies.version.max(object.get("metadata").and_then(version_in).ok_or_else(invalid)?);
             Ok(false)
         }
-        // A new list helps after every error, also if the version is too new.
+        "ERROR" if object.get("code").is_some_and(|code| code == 429 || code == 503) => {
+            Err(failed("the API server is overloaded"))
+        }
+        // A new list helps after other errors, also if the version is too new.
         "ERROR" => Err(Interruption::Expired),
         _ => Err(invalid()),
     }
 }
 
-/// Parses one item at a time, because a tree of all of them would need much memory.
-pub(super) fn read_list(text: &[u8]) -> Option<(ObjectsByName, Revision)> {
-    let ListText { metadata, items } = serde_json::from_slice(text).ok()?;
-    let read = |item: &RawValue| ClusterObject::read(serde_json::from_str(item.get()).ok()?).map(Arc::new);
-    let objects = items.into_iter().flatten().map(read).collect::<Option<Vec<_>>>()?;
-    Some((by_name(objects), version_in(&metadata)?))
-}
-
-fn version_in(metadata: &Value) -> Option<Revision> {
+pub(super) fn version_in(metadata: &Value) -> Option<Revision> {
     metadata["resourceVersion"].as_str()?.parse().ok().map(Revision)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is an argument of `map_err`")]
-fn failed(reason: impl ToString) -> Interruption {
+pub(super) fn failed(reason: impl ToString) -> Interruption {
     Interruption::Failed(reason.to_string())
 }

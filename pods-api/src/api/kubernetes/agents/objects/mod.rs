@@ -6,11 +6,13 @@
 
 mod copies;
 mod follow;
+mod list;
 mod object;
 #[cfg(test)]
 mod tests;
 mod watch;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
@@ -19,19 +21,20 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::stream;
 use tokio::sync::watch::Sender;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 
+use super::link::PATIENCE;
 use super::saved_file::SavedFile;
 use crate::api::kubernetes::options::WatchParameters;
-use crate::pod::{NodeName, Revision, Selector};
-pub(super) use copies::ObjectCopies;
-use copies::{CopyState, SavedObjects};
+use crate::pod::{Namespace, NodeName, Revision, Selector};
+pub(super) use copies::{CopyState, ObjectCopies};
+use copies::{ObjectsByName, SavedObjects};
 pub(super) use follow::apply_event;
 pub(super) use object::ObjectKind;
 use object::{ClusterObject, ObjectFormat};
 use watch::ObjectWatch;
 
-/// How long a request waits for the first list.
+/// How long a request waits for the first list, if no objects are saved.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The copies of one kind.
@@ -53,6 +56,8 @@ pub(super) struct ObjectRequest {
     /// The resource version of the request. 0 if it has none.
     pub(super) not_older_than: Revision,
     pub(super) is_only_metadata: bool,
+    /// Namespaces that the answer must have, because pods are in them.
+    pub(super) required: BTreeSet<Namespace>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,21 +68,44 @@ pub(super) enum ObjectQuery {
 }
 
 impl ObjectCache {
-    pub(super) fn load(kind: ObjectKind, state_directory: &Path) -> Self {
-        let file = SavedFile::new(state_directory, kind.resource());
-        Self { kind, copies: Sender::new(ObjectCopies::restore(file.load::<SavedObjects>())), file }
+    pub(super) fn new(kind: ObjectKind, state_directory: &Path) -> Self {
+        Self { kind, copies: Sender::default(), file: SavedFile::new(state_directory, kind.resource()) }
     }
 
-    /// Returns the body of the answer. `None` if the API server must answer.
-    pub(super) async fn answer(&self, request: ObjectRequest, node: &NodeName) -> Option<Body> {
+    pub(super) fn restore(&self) {
+        self.copies.send_replace(ObjectCopies::restore(self.file.load::<SavedObjects>()));
+    }
+
+    /// Starts to follow the API server if this is the first request, and waits a while for the first list.
+    pub(super) async fn start(&self, node: &NodeName) -> CopyState {
         self.copies.send_if_modified(|copies| copies.start(node));
-        let mut changes = self.copies.subscribe();
-        let started = changes.wait_for(|copies| copies.state != CopyState::Starting);
-        let copies = timeout(START_TIMEOUT, started).await.ok()?.ok()?;
-        if !copies.can_answer() {
-            return None;
+        let state = || self.copies.borrow().state.clone();
+        if let CopyState::Starting(since) = state() {
+            let end = since + if self.copies.borrow().exist() { PATIENCE } else { START_TIMEOUT };
+            let _ = timeout_at(end, self.until(|| !matches!(state(), CopyState::Starting(_)))).await;
         }
-        let (version, objects) = (copies.version, copies.objects.clone());
+        state()
+    }
+
+    /// Checks a condition now and after each change of the copies. Returns when it holds.
+    pub(super) async fn until(&self, holds: impl Fn() -> bool) {
+        let mut changes = self.copies.subscribe();
+        while !holds() && changes.changed().await.is_ok() {}
+    }
+
+    /// The copies have all changes up to this version.
+    pub(super) fn version(&self) -> Revision {
+        self.copies.borrow().version
+    }
+
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.copies.borrow().objects.contains_key(name)
+    }
+
+    /// Returns the body of the answer, however old the copies are. `None` if only the API server can answer.
+    pub(super) fn answer(&self, request: ObjectRequest) -> Option<Body> {
+        let copies = Some(self.copies.borrow()).filter(|copies| copies.exist())?;
+        let (version, objects) = (copies.version, request.objects_in(&copies));
         let is_new_enough = version >= request.not_older_than;
         let format = request.format();
         match request.query {
@@ -91,7 +119,7 @@ impl ObjectCache {
             }
             // An object that is missing here can be new.
             ObjectQuery::Get => {
-                let object = objects.get(request.name.as_ref()?).filter(|_| is_new_enough)?;
+                let object = objects.get(request.name.as_deref()?).filter(|_| is_new_enough)?;
                 Some(format!("{}\n", format.object(object)).into())
             }
             ObjectQuery::List if is_new_enough => {
@@ -108,10 +136,14 @@ impl ObjectCache {
         }
     }
 
-    /// Why requests for this kind go to the API server.
+    /// Why the copies are not current.
     pub(super) fn problem(&self) -> Option<String> {
-        let CopyState::Failed(reason) = &self.copies.borrow().state else { return None };
-        Some(format!("requests for {} are forwarded, and fail in an outage: {reason}", self.kind.resource()))
+        let resource = self.kind.resource();
+        match &self.copies.borrow().state {
+            CopyState::Behind(reason) => Some(format!("the copies of {resource} may be outdated: {reason}")),
+            CopyState::Failed(reason) => Some(format!("requests for {resource} are forwarded: {reason}")),
+            _ => None,
+        }
     }
 
     pub(super) async fn keep_saved(&self, stopped: impl Future<Output = ()>) {
@@ -128,8 +160,16 @@ impl ObjectCache {
 
 impl ObjectRequest {
     fn selects(&self, object: &ClusterObject) -> bool {
-        self.name.as_ref().is_none_or(|name| *name == object.name)
-            && self.labels.matches(&"".into(), |key| object.labels.get(key).map(String::as_str))
+        self.name.as_deref().is_none_or(|name| *name == *object.name) && object.has_labels(&self.labels)
+    }
+
+    /// The objects of the copies, and the required namespaces that these lack.
+    fn objects_in(&self, copies: &ObjectCopies) -> ObjectsByName {
+        let missing = self.required.iter().filter(|name| !copies.objects.contains_key(name.as_str()));
+        let bare = missing.filter_map(|name| ClusterObject::bare_namespace(name.as_str(), copies.version));
+        let mut objects = copies.objects.clone();
+        objects.extend(bare.map(|object| (object.name.clone(), object)));
+        objects
     }
 
     fn format(&self) -> ObjectFormat {

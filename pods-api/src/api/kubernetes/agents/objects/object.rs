@@ -1,12 +1,14 @@
 //! A Node or a namespace, and its forms in JSON. No I/O.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
 
 use crate::api::kubernetes::pod_json::text_of;
-use crate::pod::Revision;
+use crate::pod::{Revision, Selector};
 use crate::wire::annotations::INITIAL_EVENTS_END;
 
 /// A kind of object that this server copies.
@@ -16,16 +18,16 @@ pub(in crate::api::kubernetes::agents) enum ObjectKind {
     Namespace,
 }
 
-/// One state of an object.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// One state of an object. It has only texts, because a cluster can have many thousands of namespaces.
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ClusterObject {
-    pub(super) name: String,
+    pub(super) name: Box<str>,
     pub(super) version: u64,
-    pub(super) labels: BTreeMap<String, String>,
+    labels: Box<RawValue>,
     /// The JSON text of the metadata.
-    metadata: String,
+    metadata: Box<str>,
     /// The JSON text after it: the other members, each after a comma, and the closing brace.
-    rest: String,
+    rest: Box<str>,
 }
 
 /// The form of the objects in one response.
@@ -50,14 +52,34 @@ impl ClusterObject {
     pub(super) fn read(mut object: Map<String, Value>) -> Option<Self> {
         let Value::Object(metadata) = object.shift_remove("metadata")? else { return None };
         object.retain(|name, _| name != "kind" && name != "apiVersion");
-        let labels = metadata.get("labels").map(Option::<BTreeMap<_, _>>::deserialize).transpose().ok()?;
+        let labels =
+            metadata.get("labels").map(Option::<BTreeMap<&str, &str>>::deserialize).transpose().ok()?;
+        let rest = if object.is_empty() { "}".to_owned() } else { text_of(object).replacen('{', ",", 1) };
+        // Copies have their exact size. A text that shrinks in place leaves a hole in the heap.
         Some(Self {
-            name: metadata.get("name")?.as_str()?.to_owned(),
+            name: metadata.get("name")?.as_str()?.into(),
             version: metadata.get("resourceVersion")?.as_str()?.parse().ok()?,
-            labels: labels.flatten().unwrap_or_default(),
-            metadata: text_of(metadata),
-            rest: if object.is_empty() { "}".to_owned() } else { text_of(object).replacen('{', ",", 1) },
+            labels: RawValue::to_owned(&to_raw_value(&labels.flatten().unwrap_or_default()).ok()?),
+            metadata: text_of(metadata).as_str().into(),
+            rest: rest.as_str().into(),
         })
+    }
+
+    /// A namespace of which only the name is known.
+    pub(super) fn bare_namespace(name: &str, version: Revision) -> Option<Arc<Self>> {
+        let labels = json!({"kubernetes.io/metadata.name": name});
+        let metadata = json!({"name": name, "resourceVersion": version.to_string(), "labels": labels});
+        let object = json!({"metadata": metadata, "spec": {}, "status": {"phase": "Active"}});
+        Self::read(serde_json::from_value(object).ok()?).map(Arc::new)
+    }
+
+    /// Whether the object has the labels that a selector asks for.
+    pub(super) fn has_labels(&self, selector: &Selector) -> bool {
+        if selector.keys().next().is_none() {
+            return true;
+        }
+        let labels: BTreeMap<String, String> = serde_json::from_str(self.labels.get()).unwrap_or_default();
+        selector.matches(&"".into(), |key| labels.get(key).map(String::as_str))
     }
 
     /// The same state with another resource version.
@@ -65,11 +87,17 @@ impl ClusterObject {
         let mut metadata: Map<String, Value> = serde_json::from_str(&self.metadata).ok()?;
         metadata.insert("resourceVersion".to_owned(), version.to_string().into());
         let (name, labels, rest) = (self.name.clone(), self.labels.clone(), self.rest.clone());
-        Some(Self { name, version: version.0, labels, metadata: text_of(metadata), rest })
+        Some(Self { name, version: version.0, labels, metadata: text_of(metadata).into(), rest })
     }
 
     pub(super) fn text_bytes(&self) -> usize {
         self.metadata.len() + self.rest.len()
+    }
+}
+
+impl PartialEq for ClusterObject {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.metadata, &self.rest) == (&other.metadata, &other.rest)
     }
 }
 

@@ -2,7 +2,7 @@ use axum::body::BodyDataStream;
 use futures_util::{FutureExt as _, StreamExt as _};
 use serde_json::{Value, json};
 
-use super::follow::read_list;
+use super::list::read_page;
 use super::*;
 use crate::api::kubernetes::options::StartAt;
 
@@ -13,7 +13,8 @@ fn namespace(name: &str, version: u64, team: &str) -> Value {
 
 fn list(cache: &ObjectCache, version: u64, items: &[Value]) {
     let text = json!({"metadata": {"resourceVersion": version.to_string()}, "items": items}).to_string();
-    let (objects, version) = read_list(text.as_bytes()).unwrap();
+    let mut objects = ObjectsByName::new();
+    let (version, _) = read_page(text.as_bytes(), &ObjectsByName::new(), &mut objects).unwrap();
     cache.copies.send_modify(|copies| copies.replace(objects, version));
 }
 
@@ -24,7 +25,7 @@ fn change(cache: &ObjectCache, kind: &str, object: &Value) {
 
 /// The namespaces `a` of the team `red` and `b` of the team `blue`, at version 10.
 fn cache() -> ObjectCache {
-    let cache = ObjectCache::load(ObjectKind::Namespace, tempfile::tempdir().unwrap().path());
+    let cache = ObjectCache::new(ObjectKind::Namespace, tempfile::tempdir().unwrap().path());
     cache.copies.send_modify(|copies| copies.state = CopyState::Current);
     list(&cache, 10, &[namespace("a", 3, "red"), namespace("b", 4, "blue")]);
     cache
@@ -38,17 +39,18 @@ fn request(query: ObjectQuery, labels: &str) -> ObjectRequest {
         labels: Selector::parse(labels).unwrap(),
         not_older_than: Revision(0),
         is_only_metadata: false,
+        required: BTreeSet::new(),
     }
 }
 
 async fn answer(cache: &ObjectCache, request: ObjectRequest) -> Option<Value> {
-    let body = cache.answer(request, &"n1".into()).await?;
+    let body = cache.answer(request)?;
     Some(serde_json::from_slice(&axum::body::to_bytes(body, usize::MAX).await.unwrap()).unwrap())
 }
 
-async fn watch(cache: &ObjectCache, start: StartAt, labels: &str) -> BodyDataStream {
+fn watch(cache: &ObjectCache, start: StartAt, labels: &str) -> BodyDataStream {
     let query = ObjectQuery::Watch(WatchParameters { start, has_bookmarks: true, timeout: None });
-    cache.answer(request(query, labels), &"n1".into()).await.unwrap().into_data_stream()
+    cache.answer(request(query, labels)).unwrap().into_data_stream()
 }
 
 /// The events that a watch has now: their types with the resource version, or with the code of an error.
@@ -87,7 +89,7 @@ async fn lists_and_gets_have_the_objects_of_the_api_server() {
 #[tokio::test]
 async fn watch_follows_objects_into_and_out_of_its_selector() {
     let cache = cache();
-    let mut red = watch(&cache, StartAt::AllPods { marks_end: true }, "team=red").await;
+    let mut red = watch(&cache, StartAt::AllPods { marks_end: true }, "team=red");
     change(&cache, "MODIFIED", &namespace("b", 11, "red"));
     change(&cache, "MODIFIED", &namespace("b", 12, "red"));
     change(&cache, "MODIFIED", &namespace("a", 13, "blue"));
@@ -97,17 +99,14 @@ async fn watch_follows_objects_into_and_out_of_its_selector() {
         events(&mut red),
         ["ADDED 3", "BOOKMARK 10", "ADDED 11", "MODIFIED 12", "DELETED 13", "DELETED 15"]
     );
-    assert_eq!(
-        events(&mut watch(&cache, StartAt::After(Revision(13)), "").await),
-        ["DELETED 14", "DELETED 15"]
-    );
-    assert_eq!(events(&mut watch(&cache, StartAt::After(Revision(9)), "").await), ["ERROR 410"]);
+    assert_eq!(events(&mut watch(&cache, StartAt::After(Revision(13)), "")), ["DELETED 14", "DELETED 15"]);
+    assert_eq!(events(&mut watch(&cache, StartAt::After(Revision(9)), "")), ["ERROR 410"]);
 }
 
 #[tokio::test]
 async fn watch_from_a_newer_version_gets_only_later_changes() {
     let cache = cache();
-    let mut ahead = watch(&cache, StartAt::After(Revision(11)), "").await;
+    let mut ahead = watch(&cache, StartAt::After(Revision(11)), "");
     change(&cache, "ADDED", &namespace("c", 11, "red"));
     change(&cache, "ADDED", &namespace("d", 12, "red"));
     assert_eq!(events(&mut ahead), ["ADDED 12"]);
@@ -116,11 +115,11 @@ async fn watch_from_a_newer_version_gets_only_later_changes() {
 #[tokio::test]
 async fn new_list_expires_watches_only_if_they_have_missed_something() {
     let cache = cache();
-    let mut open = watch(&cache, StartAt::Newest, "").await;
+    let mut open = watch(&cache, StartAt::Newest, "");
     list(&cache, 20, &[namespace("a", 3, "red"), namespace("b", 4, "blue")]);
     change(&cache, "ADDED", &namespace("c", 21, "red"));
     assert_eq!(events(&mut open), ["ADDED 21"]);
-    assert_eq!(events(&mut watch(&cache, StartAt::After(Revision(15)), "").await), ["ERROR 410"]);
+    assert_eq!(events(&mut watch(&cache, StartAt::After(Revision(15)), "")), ["ERROR 410"]);
     list(&cache, 30, &[namespace("a", 3, "red")]);
     assert_eq!(events(&mut open), ["ERROR 410"]);
 }
@@ -128,7 +127,7 @@ async fn new_list_expires_watches_only_if_they_have_missed_something() {
 #[tokio::test]
 async fn watch_that_falls_far_behind_expires() {
     let cache = cache();
-    let mut slow = watch(&cache, StartAt::Newest, "").await;
+    let mut slow = watch(&cache, StartAt::Newest, "");
     for version in 11..20 {
         change(&cache, "MODIFIED", &namespace("a", version, &"x".repeat(1 << 19)));
     }
@@ -141,7 +140,7 @@ async fn object_is_watched_from_its_own_version_and_leaves_with_its_last_selecte
     let start = StartAt::After(Revision(3));
     let query = ObjectQuery::Watch(WatchParameters { start, has_bookmarks: false, timeout: None });
     let of_one = ObjectRequest { name: Some("a".to_owned()), ..request(query, "team=red") };
-    let mut watch = cache.answer(of_one, &"n1".into()).await.unwrap().into_data_stream();
+    let mut watch = cache.answer(of_one).unwrap().into_data_stream();
     change(&cache, "MODIFIED", &namespace("a", 11, "blue"));
     let event: Value = serde_json::from_slice(&watch.next().await.unwrap().unwrap()).unwrap();
     assert_eq!(event["type"], "DELETED");

@@ -17,8 +17,9 @@ use crate::pod::Revision;
 pub(super) struct ObjectWatch {
     request: ObjectRequest,
     copies: Receiver<ObjectCopies>,
-    /// [`ObjectCopies::replacements`] at the start.
+    /// [`ObjectCopies::replacements`] and [`ObjectCopies::failures`] at the start.
     replacements: u64,
+    failures: u64,
     initial: Option<InitialObjects>,
     /// After the initial objects, the client has every change up to this version.
     version: Revision,
@@ -31,7 +32,7 @@ pub(super) struct ObjectWatch {
 struct InitialObjects {
     objects: ObjectsByName,
     /// The name of the last object that was sent.
-    last: String,
+    last: Box<str>,
     marks_end: bool,
 }
 
@@ -46,13 +47,13 @@ impl ObjectWatch {
         let (initial, version) = match parameters.start {
             StartAt::AllPods { .. } if now.version < request.not_older_than => return None,
             StartAt::AllPods { marks_end } => (
-                Some(InitialObjects { objects: now.objects.clone(), last: String::new(), marks_end }),
+                Some(InitialObjects { objects: request.objects_in(now), last: Box::default(), marks_end }),
                 now.version,
             ),
             StartAt::Newest => (None, now.version),
             StartAt::After(version) => {
                 // After a get, a client watches from the version of its object, which can be older than the history.
-                let object = request.name.as_ref().and_then(|name| now.objects.get(name));
+                let object = request.name.as_deref().and_then(|name| now.objects.get(name));
                 let is_unchanged = object.is_some_and(|object| object.version <= version.0);
                 (None, if is_unchanged { version.max(now.version) } else { version })
             }
@@ -61,6 +62,7 @@ impl ObjectWatch {
             request,
             copies,
             replacements: now.replacements,
+            failures: now.failures,
             initial,
             version,
             next_bookmark: parameters.has_bookmarks.then(|| Instant::now() + BOOKMARK_INTERVAL),
@@ -76,7 +78,7 @@ impl ObjectWatch {
             return Some(event);
         }
         // If the copies fail, the client's next watch goes to the API server.
-        while !self.has_ended && self.copies.borrow().can_answer() {
+        while !self.has_ended && self.copies.borrow().failures == self.failures {
             match self.next_change() {
                 Ok(Some(event)) => return Some(event),
                 Ok(None) => {}

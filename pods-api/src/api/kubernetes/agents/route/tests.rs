@@ -1,22 +1,42 @@
 use super::*;
+use crate::pod::Revision;
+
+const OWN_VERSION: Revision = Revision(1_800_000_000_000_000);
 
 /// Describes the route of a request, which is its method, its target and headers, separated by spaces.
 fn route(view: AgentView, has_rule: bool, request: &str) -> String {
+    let request = request.replace("OURS", &OWN_VERSION.to_string());
     let mut words = request.split(' ');
     let mut request = Request::builder().method(words.next().unwrap()).uri(words.next().unwrap());
     for (name, value) in words.map(|header| header.split_once(':').unwrap()) {
         request = request.header(name, value);
     }
-    let context = RouteContext { view, node: &"n1".into(), has_rule };
-    match Route::of(&request.body(()).unwrap(), context) {
-        Ok(Route::Pods(question) | Route::Pod(question, _) | Route::Objects(question, _)) => {
+    let context = RouteContext { view, node: &"n1".into(), has_rule, has_pod: &|_, name| name == "web" };
+    let request = request.body(()).unwrap();
+    let target = match RequestTarget::parse(&request, OWN_VERSION) {
+        Ok(target) => target,
+        Err(status) => return status.code.to_string(),
+    };
+    match Route::of(&request, &target, context) {
+        Route::Pods(question) | Route::Pod(question) | Route::Objects(question, _) => {
             let Question { verb, resource, subresource, namespace, name, label_selector, field_selector } =
                 question;
             let parts = [verb, resource, subresource, &namespace, &name, &label_selector, &field_selector];
             parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
         }
-        Ok(other) => format!("{other:?}"),
-        Err(status) => status.code.to_string(),
+        Route::Forward if target.needs_own_history() => "Expired".to_owned(),
+        route @ (Route::Forward | Route::ForwardForNode) => {
+            match target
+                .forwarded_url(request.uri(), (route != Route::Forward).then_some(context.node))
+                .unwrap()
+            {
+                url if url != *request.uri() => format!("Forward(?{})", url.query().unwrap()),
+                _ if target.watches_all_pods() => "Forward(WatchOfAllPods)".to_owned(),
+                _ if target.is_watch => "Forward(Watch)".to_owned(),
+                _ => format!("Forward({})", if target.is_long { "Stream" } else { "Request" }),
+            }
+        }
+        other => format!("{other:?}"),
     }
 }
 
@@ -33,16 +53,26 @@ fn views_differ_only_in_lists_that_do_not_select_this_node() {
             "Forward(Request)",
         ),
         (
-            "GET /api/v1/pods?watch&fieldSelector=spec.nodeName%3Dn2",
-            "watch pods spec.nodeName=n2",
-            "Forward(Watch)",
-        ),
-        (
             "GET /api/v1/watch/namespaces/shop/pods/web?fieldSelector=a",
             "watch pods shop web",
             "Forward(Watch)",
         ),
-        ("GET /api/v1/pods?continue=abc", "410", "Forward(Request)"),
+        (
+            "GET /api/v1/pods?continue=a",
+            "Forward(?continue=a&fieldSelector=spec%2EnodeName%3Dn1)",
+            "Forward(Request)",
+        ),
+        (
+            "GET /api/v1/pods accept:application/yaml",
+            "Forward(?fieldSelector=spec%2EnodeName%3Dn1)",
+            "Forward(Request)",
+        ),
+        (
+            "GET /api/v1/watch/namespaces/shop/pods/gone?resourceVersion=OURS",
+            "watch pods shop gone",
+            "Expired",
+        ),
+        ("GET /livez", "Health", "Forward(Request)"),
     ] {
         assert_eq!(route(AgentView::Node, false, request), in_node, "{request}");
         assert_eq!(route(AgentView::Cluster, false, request), in_cluster, "{request}");
@@ -74,14 +104,23 @@ fn other_requests_go_the_same_way_in_both_views() {
         ("GET /api/v1/namespaces?fieldSelector=metadata.name!%3Dshop", "Forward(Request)"),
         ("GET /api/v1/namespaces?continue=abc", "Forward(Request)"),
         (TABLE, "Forward(Request)"),
-        ("GET /api/v1/namespaces/shop/pods/web/log?follow=true", "Forward(Request)"),
+        ("GET /api/v1/namespaces/shop/pods/web/log?follow=true", "Forward(Stream)"),
         ("GET /apis/apps/v1/replicasets?watch=true", "Forward(Watch)"),
         ("PATCH /api/v1/nodes/n1", "Forward(Request)"),
         ("DELETE /api/v1/namespaces/shop/pods/web", "Forward(Request)"),
         ("GET /api/v1/pods impersonate-group:a", "Forward(Request)"),
         ("GET /api impersonate-user:a", "Forward(Request)"),
-        ("GET /api/v1/services?watch=1 upgrade:websocket", "WebSocketWatch"),
-        ("POST /api/v1/namespaces/shop/pods/web/exec upgrade:SPDY/3.1", "400"),
+        ("GET /api/v1/services?watch=1 upgrade:websocket", "Forward(Watch)"),
+        ("POST /api/v1/namespaces/shop/pods/web/exec upgrade:SPDY/3.1 connection:upgrade", "Forward(Stream)"),
+        ("GET /api/v1/pods?watch&fieldSelector=spec.nodeName%3Dn2", "Forward(Watch)"),
+        // As `kubectl wait` asks for a pod of another node.
+        ("GET /api/v1/namespaces/shop/pods?fieldSelector=metadata.name%3Dfar", "Forward(Request)"),
+        ("GET /api/v1/watch/namespaces/shop/pods/web?resourceVersion=7", "Forward(Watch)"),
+        ("GET /api/v1/namespaces/shop/pods/web?resourceVersion=7", "Forward(Request)"),
+        ("GET /api/v1/namespaces?watch=1&resourceVersion=OURS", "Expired"),
+        ("GET /api/v1/services?resourceVersion=OURS&resourceVersionMatch=Exact", "Expired"),
+        ("GET /api/v1/services?a&resourceVersion=OURS&resourceVersionMatch=NotOlderThan", "Forward(?a)"),
+        ("GET /apis/example.com/v1/things?watch=1&resourceVersion=OURS", "Forward(Watch)"),
         ("CONNECT other.example:443", "400"),
         ("OPTIONS *", "400"),
         ("GET /api/%2e%2e/other", "400"),

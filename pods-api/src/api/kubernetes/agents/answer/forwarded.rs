@@ -1,0 +1,180 @@
+//! Answers from the API server.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use http::{Method, Request, Response, StatusCode};
+use tokio::time::timeout;
+
+use super::{Answer, Exchange};
+use crate::api::kubernetes::agents::account::AnswerPlace;
+use crate::api::kubernetes::agents::body::ending_with;
+use crate::api::kubernetes::agents::discovery_copies::DiscoveryKey;
+use crate::api::kubernetes::agents::health::ApiServerHealth;
+use crate::api::kubernetes::agents::link::PATIENCE;
+use crate::api::kubernetes::agents::question::Question;
+use crate::api::kubernetes::agents::{forward, lock};
+use crate::api::kubernetes::answer::response;
+use crate::api::kubernetes::form::{Encoding, Form};
+use crate::api::kubernetes::format::PodFormat;
+use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::kubernetes::upgrade::{self, AfterUpgrade};
+use crate::pod::NodeName;
+use crate::util::anonymous_client::{LongRequest, SendError};
+
+/// How long a response can take to begin, and a watch can outlast its time. Without the pings of HTTP/2, only these
+/// find a silent connection. The API server gives up a request after a minute.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
+const WATCH_OVERTIME: Duration = Duration::from_secs(5);
+
+/// When a client should repeat a request, and a watch, that the API server has not answered.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const WATCH_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+impl Exchange<'_> {
+    /// Forwards the request. With `node`, it selects only the pods of that node.
+    pub(super) async fn forward(&mut self, body: Body, node: Option<&NodeName>) -> Answer {
+        self.admit()?;
+        if self.target.needs_own_history() {
+            return self.expired();
+        }
+        self.count_stream()?;
+        let request = self.forwarded_head(node)?.map(|()| body);
+        self.place = AnswerPlace::Forwarded;
+        self.agent.account.note_forwarded(&self.target.resource_with_part());
+        let mut response = forward::response(self.send(request).await.map_err(|error| self.failure(&error))?);
+        let status = response.status();
+        if status == StatusCode::UNAUTHORIZED {
+            // If the account is deleted, it must lose its rights here, too. The status can also be that of a proxy.
+            let _ = self.agents.review(self.agent, &Question::TOKEN, PATIENCE).await;
+        }
+        if !status.is_success() && status != StatusCode::SWITCHING_PROTOCOLS {
+            return Ok(response);
+        }
+        lock(&self.agent.account.rights).has_forwarded_right |= self.target.needs_role();
+        self.count_stream()?;
+        let end = self.target.is_watch.then(|| self.end_of_watch(node.is_none()));
+        if status == StatusCode::SWITCHING_PROTOCOLS {
+            let tunnel =
+                upgrade::tunnel(hyper::upgrade::on(&mut self.request), hyper::upgrade::on(&mut response));
+            response.extensions_mut().insert(AfterUpgrade::new(async {
+                tokio::select! {
+                    _ = tunnel => {}
+                    Some(()) = futures_util::future::OptionFuture::from(end) => {}
+                }
+            }));
+        } else if let Some(end) = end {
+            response = response.map(|body| ending_with(body, end));
+        }
+        Ok(response)
+    }
+
+    /// Forwards a read. A list or a watch of pods gets only those of this node.
+    pub(super) async fn forward_for_node(&mut self) -> Answer {
+        let is_for_pods = self.target.resource == "pods" && self.target.name.is_empty();
+        self.forward(Body::empty(), is_for_pods.then_some(&self.agent.node)).await
+    }
+
+    /// Forwards a read that a copy could answer. `None` if the API server cannot deliver, whatever the reason.
+    pub(super) async fn try_forward(&mut self) -> Option<Response<Body>> {
+        let link = &self.agents.link;
+        if link.is_away() {
+            return None;
+        }
+        let answer = timeout(PATIENCE, self.forward(Body::empty(), None)).await.inspect_err(|_| link.doubt());
+        let response = answer.ok().and_then(Result::ok);
+        let is_delivered = match response.as_ref().map(|response| response.status().as_u16()) {
+            None | Some(429 | 500..) => false,
+            Some(401 | 403) => link.check().await != ApiServerHealth::Starting,
+            Some(_) => true,
+        };
+        if !is_delivered {
+            self.place = AnswerPlace::Here;
+        }
+        response.filter(|_| is_delivered)
+    }
+
+    pub(super) async fn discovery(&mut self) -> Answer {
+        let agents = self.agents;
+        let key = DiscoveryKey::prepare(&mut self.request, &self.agent.account.uid);
+        let response = match agents.discovery.get(&key) {
+            None => self.forward(Body::empty(), None).await?,
+            Some(copy) => match self.try_forward().await {
+                Some(response) => response,
+                None => return self.admit().map(|()| copy),
+            },
+        };
+        Ok(agents.discovery.keep(key, response, |uid| agents.accounts.contains(uid)).await)
+    }
+
+    fn forwarded_head(&self, node: Option<&NodeName>) -> Result<Request<()>, KubernetesStatus> {
+        let mut head =
+            forward::request_head(self.request.clone(), &self.agent.authorization, self.agent.address);
+        let url = self.target.forwarded_url(head.uri(), node);
+        *head.uri_mut() =
+            url.ok_or_else(|| KubernetesStatus::bad_request("the field selector is too long"))?;
+        if self.target.is_long {
+            head.extensions_mut().insert(LongRequest);
+        }
+        Ok(head)
+    }
+
+    async fn send(&self, request: Request<Body>) -> Result<Response<Body>, SendError> {
+        let response = self.agents.link.send(self.agent, request);
+        // A log or a proxied service can be silent for any time.
+        if self.target.is_long && !self.target.is_watch {
+            return response.await;
+        }
+        let silent = |_| Err(SendError { reason: "it does not respond".to_owned(), is_unprocessed: false });
+        timeout(RESPONSE_TIMEOUT, response).await.unwrap_or_else(silent)
+    }
+
+    fn count_stream(&self) -> Result<(), KubernetesStatus> {
+        if self.target.is_long && self.is_admitted() {
+            let counted = self.connection.count_as_stream(self.caller);
+            counted.map_err(|limit| self.api.service.log_if_exhausted(self.caller, limit.into()))?;
+        }
+        Ok(())
+    }
+
+    /// Completes when the server stops, or the API server should have ended the watch.
+    fn end_of_watch(&self, is_for_all_nodes: bool) -> impl Future<Output = ()> + use<> {
+        let is_reported = is_for_all_nodes && self.target.watches_all_pods();
+        let reported = is_reported.then(|| self.agent.account.watches_of_all_pods.clone());
+        let end = timeout(self.target.watch_duration() + WATCH_OVERTIME, self.agents.stopped());
+        async move {
+            let _reported = reported;
+            let _ = end.await;
+        }
+    }
+
+    /// The answer to a read whose version the API server would wait for in vain.
+    fn expired(&self) -> Answer {
+        let status = KubernetesStatus::expired(
+            "this resource version is only for the pods of this node; list again without it",
+        );
+        match Form::of_request(self.request.headers(), Encoding::AsPreferred).map(PodFormat::new) {
+            Ok(format) if self.target.is_watch => {
+                Ok(response(format.media_type(true), format.error_event(&status).into()))
+            }
+            _ => Err(status),
+        }
+    }
+
+    /// The answer if the API server has not responded. It makes client-go do what it would do after the same error.
+    fn failure(&self, error: &SendError) -> KubernetesStatus {
+        let message =
+            format!("pods-api cannot forward this request to the API server: {error}; try again later");
+        if self.target.is_watch {
+            // After 429, it resumes the watch. After 503, it would list again.
+            return KubernetesStatus::too_many_requests(message, WATCH_RETRY_DELAY);
+        }
+        let status = KubernetesStatus::unavailable(message);
+        let is_repeatable = self.request.method() == Method::GET || error.is_unprocessed;
+        if is_repeatable && !self.agents.link.is_away() {
+            status.with_retry_after(RETRY_DELAY)
+        } else {
+            status
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Forwards writes, and lets later reads of the agent see them.
+
+use axum::body::Body;
+use http::{Response, header};
+use serde_json::Value;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Answer, Exchange};
+use crate::api::kubernetes::agents::body::read_up_to;
+use crate::api::kubernetes::agents::link::PATIENCE;
+use crate::api::kubernetes::agents::lock;
+use crate::api::kubernetes::agents::objects::ObjectCache;
+use crate::api::kubernetes::agents::own_writes::{OwnWrite, WriteEffect, read_object};
+use crate::api::kubernetes::pod_json::Dialect;
+use crate::api::kubernetes::timeline::PodKey;
+use crate::wire::Mask;
+
+/// The size of a response that the server reads.
+const MAX_OBJECT_BYTES: usize = 256 << 10;
+
+impl Exchange<'_> {
+    pub(super) async fn write(&mut self, body: Body) -> Answer {
+        let has_copy = match &*self.target.resource {
+            "pods" | "namespaces" => true,
+            "nodes" => self.target.name == self.agent.node.as_str(),
+            _ => false,
+        };
+        if !has_copy || self.target.is_long {
+            return self.forward(body, None).await;
+        }
+        // The write can succeed although the client leaves, or the response is lost.
+        if !self.target.name.is_empty() {
+            self.note_write(&self.target.name, None);
+        }
+        self.request.headers_mut().remove(header::ACCEPT_ENCODING);
+        let response = self.forward(body, None).await?;
+        if !response.status().is_success() || !self.target.parameters.text("dryRun").is_empty() {
+            return Ok(response);
+        }
+        let (head, body) = response.into_parts();
+        let body = read_up_to(body, MAX_OBJECT_BYTES).await;
+        let object = body.as_deref().ok().and_then(read_object).unwrap_or_default();
+        let name = object["metadata"]["name"].as_str().unwrap_or(&self.target.name);
+        let is_here = self.target.resource != "pods"
+            || name.is_empty()
+            || object["spec"]["nodeName"] == self.agent.node.as_str()
+            || self.has_pod(&self.target.namespace, name);
+        self.note_write(name, is_here.then(|| WriteEffect::of(&self.target, &object)));
+        Ok(Response::from_parts(head, body.map_or_else(|unread| unread, Body::from)))
+    }
+
+    /// Whether the agent has just tried to write the object that it gets.
+    pub(super) fn follows_own_write(&self) -> bool {
+        self.last_write(|_| true).is_some()
+    }
+
+    /// Waits a moment until a cache, or else the pods, have the agent's writes. Returns whether they do.
+    pub(super) async fn wait_for_own_writes(&self, cache: Option<&ObjectCache>) -> bool {
+        let awaited = || self.last_write(|write| write.awaited.is_some());
+        let Some(written) = awaited() else { return true };
+        let are_copied = || awaited().is_none();
+        match cache {
+            Some(cache) => timeout_at(written + PATIENCE, cache.until(are_copied)).await.is_ok(),
+            None => timeout_at(written + PATIENCE, self.api.notifier.until(are_copied)).await.is_ok(),
+        }
+    }
+
+    fn note_write(&self, name: &str, awaited: Option<WriteEffect>) {
+        let (resource, namespace) = (self.target.resource.clone(), self.target.namespace.clone());
+        let write = OwnWrite { resource, namespace, name: name.to_owned(), awaited, at: Instant::now() };
+        lock(&self.agent.pod.writes).add(write);
+    }
+
+    /// The time of the last such write that this read could miss.
+    fn last_write(&self, counts: impl Fn(&OwnWrite) -> bool) -> Option<Instant> {
+        let mut writes = lock(&self.agent.pod.writes);
+        writes.update(&self.target, |write| self.is_copied(write));
+        writes.before(&self.target).filter(|write| counts(write)).map(|write| write.at).max()
+    }
+
+    fn is_copied(&self, write: &OwnWrite) -> bool {
+        match (&write.awaited, &*write.resource) {
+            (Some(WriteEffect::Version(version)), "nodes") => self.agents.node.version() >= *version,
+            (Some(WriteEffect::Version(version)), _) => self.agents.namespaces.version() >= *version,
+            (effect, _) => {
+                effect.as_ref().is_none_or(|effect| effect.is_in(self.copy_of_pod(write).as_ref()))
+            }
+        }
+    }
+
+    fn copy_of_pod(&self, write: &OwnWrite) -> Option<Value> {
+        let key = PodKey { namespace: write.namespace.as_str().into(), name: write.name.as_str().into() };
+        let text = self.api.timeline.load().newest().pods.get(&key)?.json(&Mask::All, Dialect::ApiServer);
+        serde_json::from_slice(text.object()).ok()
+    }
+}

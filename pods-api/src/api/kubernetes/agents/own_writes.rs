@@ -1,0 +1,169 @@
+//! The recent writes of an agent to objects of which this server has copies. No I/O.
+//!
+//! At the API server, a client reads what it has written. Here, its gets of such an object are forwarded for a while,
+//! and its lists wait until the copy has the write. A forwarded get also has the API server's resource version, so the
+//! usual retry of an update succeeds.
+
+use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::target::RequestTarget;
+use crate::pod::{KUBELET_CONDITIONS, Revision};
+use crate::wire::varint::{put_length_field, values_of};
+use crate::wire::{number, pod_to_json};
+
+/// For how long gets are forwarded in any case.
+const FORWARDED_FOR: Duration = Duration::from_secs(10);
+
+/// For how long a write that the copy lacks is kept. The server finds a silent connection sooner.
+const KEPT_FOR: Duration = Duration::from_secs(60);
+
+const MAX_WRITES: usize = 1024;
+
+/// No object has a longer name.
+const MAX_NAME_BYTES: usize = 253;
+
+/// The writes, the oldest first.
+#[derive(Default)]
+pub(super) struct OwnWrites(VecDeque<OwnWrite>);
+
+/// An attempt to write. An empty name means all objects of the namespace.
+pub(super) struct OwnWrite {
+    pub(super) resource: String,
+    pub(super) namespace: String,
+    pub(super) name: String,
+    /// What the copy still lacks.
+    pub(super) awaited: Option<WriteEffect>,
+    pub(super) at: Instant,
+}
+
+/// Shows that a copy has a write.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum WriteEffect {
+    /// The copies have this version.
+    Version(Revision),
+    /// The pod has this [`digest`]. Pods have other versions here, so only their content shows the write.
+    Content { digest: u64, has_status: bool },
+    /// The pod with this UID is gone.
+    Gone(String),
+    /// The pod terminates, or is gone.
+    Evicted,
+    /// The response does not say what has changed.
+    Unknown,
+}
+
+impl OwnWrites {
+    pub(super) fn add(&mut self, mut write: OwnWrite) {
+        if write.name.len().max(write.namespace.len()) > MAX_NAME_BYTES {
+            return;
+        }
+        let is_same = |known: &OwnWrite| {
+            (&known.name, &known.namespace, &known.resource)
+                == (&write.name, &write.namespace, &write.resource)
+        };
+        if let Some(earlier) = self.0.iter().position(is_same).and_then(|index| self.0.remove(index)) {
+            write.awaited = write.awaited.or(earlier.awaited.filter(|_| earlier.at.elapsed() < KEPT_FOR));
+        }
+        if self.0.len() >= MAX_WRITES {
+            self.0.pop_front();
+        }
+        self.0.push_back(write);
+    }
+
+    /// Notes which writes before a read the copies have by now, and drops old ones.
+    pub(super) fn update(&mut self, read: &RequestTarget, is_copied: impl Fn(&OwnWrite) -> bool) {
+        self.0.retain_mut(|write| {
+            if write.awaited.is_some() && write.affects(read) && is_copied(write) {
+                write.awaited = None;
+            }
+            write.at.elapsed() < if write.awaited.is_some() { KEPT_FOR } else { FORWARDED_FOR }
+        });
+    }
+
+    /// The writes that a read could miss.
+    pub(super) fn before(&self, read: &RequestTarget) -> impl Iterator<Item = &OwnWrite> {
+        self.0.iter().filter(|write| write.affects(read))
+    }
+}
+
+impl OwnWrite {
+    fn affects(&self, read: &RequestTarget) -> bool {
+        let overlap = |one: &str, other: &str| one.is_empty() || other.is_empty() || one == other;
+        self.resource == read.resource
+            && overlap(&self.namespace, &read.namespace)
+            && overlap(&self.name, &read.name)
+    }
+}
+
+impl WriteEffect {
+    /// Concludes the effect from the object in the response to a write.
+    pub(super) fn of(target: &RequestTarget, object: &Value) -> Self {
+        let metadata = &object["metadata"];
+        match (metadata["uid"].as_str(), &*target.resource) {
+            _ if target.subresource == "eviction" => Self::Evicted,
+            (None, _) => Self::Unknown,
+            (Some(uid), "pods")
+                if metadata["deletionGracePeriodSeconds"] == 0 && metadata["finalizers"].is_null() =>
+            {
+                Self::Gone(uid.to_owned())
+            }
+            (_, "pods") => {
+                let has_status = target.subresource == "status";
+                Self::Content { digest: digest(object, has_status), has_status }
+            }
+            _ => {
+                let version = metadata["resourceVersion"].as_str().and_then(|text| text.parse().ok());
+                version.map_or(Self::Unknown, |version| Self::Version(Revision(version)))
+            }
+        }
+    }
+
+    /// Whether this state of a pod has the write. `None` is a pod that is not here.
+    pub(super) fn is_in(&self, pod: Option<&Value>) -> bool {
+        match self {
+            Self::Content { digest: written, has_status } => {
+                pod.is_some_and(|pod| digest(pod, *has_status) == *written)
+            }
+            Self::Gone(uid) => pod.is_none_or(|pod| pod["metadata"]["uid"] != *uid),
+            Self::Evicted => pod.is_none_or(|pod| pod["metadata"]["deletionTimestamp"].is_string()),
+            Self::Version(_) | Self::Unknown => false,
+        }
+    }
+}
+
+/// Reads the object in a response, as JSON or protobuf. Of other kinds than pods, protobuf gives only the metadata.
+pub(super) fn read_object(body: &[u8]) -> Option<Value> {
+    let Some(envelope) = body.strip_prefix(b"k8s\0") else { return serde_json::from_slice(body).ok() };
+    // Unknown {typeMeta = 1: TypeMeta {kind = 2}, raw = 2}
+    let (kind, object) =
+        (values_of(values_of(envelope, 1).last()?, 2).last()?, values_of(envelope, 2).last()?);
+    match kind {
+        b"Pod" => pod_to_json(object).ok(),
+        b"Node" | b"Namespace" | b"PartialObjectMetadata" => {
+            let mut pod = Vec::new();
+            put_length_field(&mut pod, number::POD_METADATA, values_of(object, number::POD_METADATA).last()?);
+            pod_to_json(&pod).ok()
+        }
+        _ => None,
+    }
+}
+
+/// A digest of what agents write in a pod. The generation stands for the spec.
+fn digest(pod: &Value, has_status: bool) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for field in ["labels", "annotations", "finalizers", "ownerReferences", "deletionTimestamp"] {
+        pod["metadata"][field].hash(&mut hasher);
+    }
+    pod["metadata"]["generation"].as_u64().unwrap_or_default().hash(&mut hasher);
+    let conditions = pod["status"]["conditions"].as_array().filter(|_| has_status).into_iter().flatten();
+    let mut others: Vec<_> =
+        conditions.map(|it| (it["type"].as_str().unwrap_or_default(), it["status"].as_str())).collect();
+    others.retain(|(kind, _)| !KUBELET_CONDITIONS.contains(kind));
+    others.sort_unstable();
+    others.hash(&mut hasher);
+    hasher.finish()
+}

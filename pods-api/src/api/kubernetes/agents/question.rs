@@ -1,0 +1,111 @@
+//! Questions about the rights of an agent. No I/O.
+//!
+//! A question is a `SelfSubjectAccessReview` with the agent's own token. Every account may send one, so this server
+//! needs no right for it, and all authorizers of the cluster apply.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::{HeaderValue, Request, header};
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::api::kubernetes::status::KubernetesStatus;
+
+/// When a client without a decision should retry.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// What a request needs a right for. Empty texts mean all.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Question {
+    pub(super) verb: &'static str,
+    pub(super) resource: &'static str,
+    pub(super) subresource: &'static str,
+    pub(super) namespace: String,
+    pub(super) name: String,
+    pub(super) label_selector: String,
+    pub(super) field_selector: String,
+}
+
+/// Identifies a question. It is a digest, so that long selectors take no memory.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct QuestionKey(String);
+
+impl Question {
+    /// Whether the API server accepts the token. Each of its decisions means yes.
+    pub(super) const TOKEN: Self = Self {
+        verb: "",
+        resource: "",
+        subresource: "",
+        namespace: String::new(),
+        name: String::new(),
+        label_selector: String::new(),
+        field_selector: String::new(),
+    };
+
+    /// The same question for the whole cluster.
+    pub(super) fn broad(&self) -> Self {
+        let Self { verb, resource, subresource, .. } = *self;
+        Self { verb, resource, subresource, ..Self::default() }
+    }
+
+    /// The right with which one request returns every object. An account that has it can read all of them anyway, so
+    /// the broad decision serves for every name. For other accounts, an authorizer can deny single objects.
+    pub(super) fn of_everything(&self) -> Self {
+        let verb = if self.verb == "get" { "list" } else { self.verb };
+        Self { verb, resource: self.resource, ..Self::default() }
+    }
+
+    /// Saved decisions have this key, so its form must not change.
+    pub(super) fn key(&self) -> QuestionKey {
+        let Self { verb, resource, subresource, namespace, name, label_selector, field_selector } = self;
+        let parts = json!([verb, resource, subresource, namespace, name, label_selector, field_selector]);
+        QuestionKey(URL_SAFE_NO_PAD.encode(digest(&SHA256, parts.to_string().as_bytes())))
+    }
+
+    pub(super) fn request(&self, authorization: &HeaderValue) -> Request<Body> {
+        let mut attributes = json!({
+            "verb": self.verb, "version": "v1", "resource": self.resource, "subresource": self.subresource,
+            "namespace": self.namespace, "name": self.name,
+        });
+        for (field, selector) in
+            [("labelSelector", &self.label_selector), ("fieldSelector", &self.field_selector)]
+        {
+            if !selector.is_empty() {
+                attributes[field] = json!({"rawSelector": selector});
+            }
+        }
+        let review = json!({
+            "apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
+            "spec": {"resourceAttributes": attributes},
+        });
+        Request::post("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews")
+            .header(header::AUTHORIZATION, authorization)
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::USER_AGENT, concat!("pods-api/", env!("CARGO_PKG_VERSION")))
+            .body(review.to_string().into())
+            .expect("the path and the headers are valid")
+    }
+
+    pub(super) fn denial(&self, account: &str) -> KubernetesStatus {
+        let Self { verb, resource, namespace, .. } = self;
+        let scope = match &**namespace {
+            "" => "the whole cluster".to_owned(),
+            namespace => format!("the namespace {namespace:?}"),
+        };
+        KubernetesStatus::forbidden(format!(
+            "{resource} is forbidden: the service account {account} cannot {verb} {resource} in {scope}; bind it to a \
+             role that allows this"
+        ))
+    }
+
+    pub(super) fn without_decision(&self, reason: &str) -> KubernetesStatus {
+        let Self { verb, resource, .. } = self;
+        let message =
+            format!("cannot find out whether this caller may {verb} {resource}: {reason}; try again later");
+        KubernetesStatus::too_many_requests(message, RETRY_DELAY)
+    }
+}
