@@ -7,10 +7,14 @@ use std::task::{Context, Poll, ready};
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use http_body::{Frame, SizeHint};
+use http::Response;
+use http_body::{Body as _, Frame, SizeHint};
 use tokio::task::JoinSet;
 
 use super::account::{Account, AnswerPlace};
+
+/// A body up to this size waits for its end before any of the response is sent.
+const SMALL_BYTES: usize = 16 << 10;
 
 /// Counts the bytes of a body in the traffic of an account.
 pub(super) struct CountedBody {
@@ -49,6 +53,15 @@ pub(super) fn ending_with(body: Body, end: impl Future<Output = ()> + Send + 'st
     let mut task = JoinSet::new();
     task.spawn(end);
     Body::from_stream(body.into_data_stream().take_until(async move { task.join_next().await }))
+}
+
+/// Waits for a small body, so that one write sends it with the head. With HTTP/2, the two arrive apart.
+pub(super) async fn in_one_piece(response: Response<Body>) -> Response<Body> {
+    if !response.size_hint().exact().is_some_and(|bytes| (1..=SMALL_BYTES as u64).contains(&bytes)) {
+        return response;
+    }
+    let (head, body) = response.into_parts();
+    Response::from_parts(head, read_up_to(body, SMALL_BYTES).await.map_or_else(|unread| unread, Body::from))
 }
 
 /// Reads a whole body. If it is longer than `limit` or fails, returns a body that does the same.

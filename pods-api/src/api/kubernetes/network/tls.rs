@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::new_connections::Identified;
 use crate::access::Peer;
@@ -26,6 +26,9 @@ const NEW_POD_TIMEOUT: Duration = Duration::from_secs(2);
 /// which this server finds a silent connection.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
+/// For how long a connection can send the same token without a new check of its signature.
+const VERIFIED_FOR: Duration = Duration::from_secs(10);
+
 /// A TLS connection. Every request has a token, because tokens expire.
 pub(super) struct TlsSession<'a> {
     api: &'a KubernetesApi,
@@ -38,6 +41,8 @@ pub(super) struct TlsSession<'a> {
     /// The last admitted caller, and what the connection uses of the caller's share. Nobody waits for the lock,
     /// because HTTP/1.1 has one request at a time.
     caller: Mutex<Option<(Arc<Caller>, ConnectionShare)>>,
+    /// The digest of the last verified token, and the time of that. Nobody waits for this lock either.
+    verified: Mutex<Option<([u8; 32], Instant)>>,
     /// Set by the first request of an agent.
     of_agent: OnceLock<AgentConnection>,
 }
@@ -64,6 +69,7 @@ impl<'a> TlsSession<'a> {
             address,
             identified,
             caller: Mutex::default(),
+            verified: Mutex::default(),
             of_agent: OnceLock::new(),
         }
     }
@@ -186,7 +192,7 @@ impl<'a> TlsSession<'a> {
         // Before that, the server does not know the pod, and could not save the answer of the API server.
         service.require_ready()?;
         let is_pod_on_node = || service.store.load().get(token.pod.as_str()).is_some();
-        match self.authenticator.verify(token, self.address.ip(), is_pod_on_node()).await {
+        match self.verify_issuer(token, is_pod_on_node()).await {
             Err(TokenError::Undecided(reason)) if self.may_be_of_agent(token) => {
                 return Err(KubernetesStatus::too_many_requests(reason, RETRY_DELAY));
             }
@@ -206,6 +212,20 @@ impl<'a> TlsSession<'a> {
         }
         let _ = timeout(NEW_POD_TIMEOUT, self.api.notifier.until(is_pod_on_node)).await;
         if is_pod_on_node() { Ok(()) } else { Err(KubernetesStatus::too_many_requests(message, RETRY_DELAY)) }
+    }
+
+    async fn verify_issuer(
+        &self,
+        token: &ServiceAccountToken<'_>,
+        is_pod_on_node: bool,
+    ) -> Result<(), TokenError> {
+        let verified = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let (digest, last) = (token.digest(), *verified());
+        if !last.is_some_and(|(known, at)| known == digest && at.elapsed() < VERIFIED_FOR) {
+            self.authenticator.verify(token, self.address.ip(), is_pod_on_node).await?;
+            *verified() = is_pod_on_node.then(|| (digest, Instant::now()));
+        }
+        Ok(())
     }
 
     /// Whether the token names a pod with the label, or one that may still arrive. Clients give up after 401 and 503.

@@ -105,6 +105,10 @@ impl<'a> ServiceAccountToken<'a> {
         Some(value)
     }
 
+    pub(crate) fn digest(&self) -> [u8; 32] {
+        digest_of(self.text)
+    }
+
     pub(crate) fn expires_at(&self) -> SystemTime {
         // The limit keeps the sum from overflowing.
         SystemTime::UNIX_EPOCH + Duration::from_secs(self.expires.min(1 << 40))

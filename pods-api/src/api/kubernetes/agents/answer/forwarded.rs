@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::{Answer, Exchange};
 use crate::api::kubernetes::agents::account::AnswerPlace;
-use crate::api::kubernetes::agents::body::ending_with;
+use crate::api::kubernetes::agents::body::{ending_with, in_one_piece};
 use crate::api::kubernetes::agents::discovery_copies::DiscoveryKey;
 use crate::api::kubernetes::agents::health::ApiServerHealth;
 use crate::api::kubernetes::agents::link::PATIENCE;
@@ -126,7 +126,9 @@ impl Exchange<'_> {
             return response.await;
         }
         let silent = |_| Err(SendError { reason: "it does not respond".to_owned(), is_unprocessed: false });
-        timeout(RESPONSE_TIMEOUT, response).await.unwrap_or_else(silent)
+        timeout(RESPONSE_TIMEOUT, async { Ok(in_one_piece(response.await?).await) })
+            .await
+            .unwrap_or_else(silent)
     }
 
     fn count_stream(&self) -> Result<(), KubernetesStatus> {
