@@ -83,6 +83,11 @@ impl Agents {
         Ok(())
     }
 
+    /// The number of open watches.
+    pub(super) fn len(&self) -> usize {
+        self.watches.len()
+    }
+
     /// Closes all watches.
     pub(super) async fn close(mut self) {
         self.watches.shutdown().await;

@@ -103,15 +103,6 @@ impl ControlPlane {
     pub(super) async fn collect_garbage(&self) -> anyhow::Result<()> {
         self.administrator().await?.get("/debug/pprof/heap?gc=1").await.map(drop)
     }
-
-    /// The number of access reviews that the API server has answered.
-    pub(super) async fn access_reviews(&self) -> anyhow::Result<u64> {
-        let metrics = self.administrator().await?.get("/metrics").await?;
-        let metrics = String::from_utf8_lossy(&metrics);
-        let requests = metrics.lines().filter(|line| line.starts_with("apiserver_request_total{"));
-        let reviews = requests.filter(|line| line.contains("resource=\"selfsubjectaccessreviews\""));
-        Ok(reviews.filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok()).sum())
-    }
 }
 
 async fn create_node(mut api: ApiConnection, number: u16, pods: u16) -> anyhow::Result<FleetNode> {

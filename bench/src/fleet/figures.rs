@@ -1,11 +1,9 @@
-//! Computes the tables of `fleet` from the measured loads, also for a larger cluster.
+//! Computes the tables of `fleet` from the measured loads.
 
 use std::ops::{Add, Mul, Sub};
 
 use crate::report::{Figures, Unit};
 
-/// The number of nodes for which the load is computed.
-const LARGE_CLUSTER: f64 = 5_000.0;
 /// The shortest time after which pods-api repeats an access review.
 const REVIEW_INTERVAL_SECONDS: f64 = 240.0;
 
@@ -29,14 +27,13 @@ pub(super) struct FleetRound {
     pub(super) moved: ApiServerLoad,
     /// The cost of one access review.
     pub(super) review: ApiServerLoad,
-    /// The number of access reviews that the agents of one node cause.
+    /// The number of access reviews that the agents of one node repeat.
     pub(super) reviews_per_node: f64,
 }
 
-/// Returns the tables of the measured loads, of the access reviews, and of the large cluster.
+/// Returns the tables of the measured loads, and of the access reviews.
 pub(super) fn tables(rounds: &[FleetRound], nodes: u16) -> Vec<Figures> {
-    let [mut measured, mut reviews, mut large] =
-        ["Load of the API server", "Access reviews", "Computed for 5,000 nodes"].map(Figures::new);
+    let [mut measured, mut reviews] = ["Load of the API server", "Access reviews"].map(Figures::new);
     let nodes = f64::from(nodes);
     for round in rounds {
         let without_fluentd = round.without_fluentd - round.without_watches;
@@ -53,28 +50,19 @@ pub(super) fn tables(rounds: &[FleetRound], nodes: u16) -> Vec<Figures> {
             measured.add(row, CPU, Unit::Percent, load.cpu_seconds * 1e2);
             measured.add(row, SENT, Unit::Bytes, load.sent_bytes);
         }
-        measured.add("moved over not moved", CPU, Unit::Factor, moved.cpu_seconds / not_moved.cpu_seconds);
-        measured.add("moved over not moved", SENT, Unit::Factor, moved.sent_bytes / not_moved.sent_bytes);
+        for (row, other) in
+            [("moved over not moved", not_moved), ("moved over not moved without Fluentd", without_fluentd)]
+        {
+            measured.add(row, CPU, Unit::Factor, moved.cpu_seconds / other.cpu_seconds);
+            measured.add(row, SENT, Unit::Factor, moved.sent_bytes / other.sent_bytes);
+        }
 
         let row = "access review";
         reviews.add(row, "CPU for one", Unit::Micros, round.review.cpu_seconds * 1e6);
         reviews.add(row, "sent for one", Unit::Bytes, round.review.sent_bytes);
         reviews.add(row, "number for each node", Unit::Count, round.reviews_per_node);
-
-        // The changes grow with the nodes. So does the number of Fluentds, each of which gets every change.
-        let growth = LARGE_CLUSTER / nodes;
-        let fluentd = not_moved - without_fluentd;
-        for (row, load) in [
-            ("not moved", without_fluentd * growth + fluentd * (growth * growth)),
-            ("not moved, without Fluentd", without_fluentd * growth),
-            ("moved", moved * growth),
-            ("access reviews, as a part of that", repeated_reviews * growth),
-        ] {
-            large.add(row, "CPUs", Unit::Factor, load.cpu_seconds);
-            large.add(row, SENT, Unit::Bytes, load.sent_bytes);
-        }
     }
-    vec![measured, reviews, large]
+    vec![measured, reviews]
 }
 
 impl Add for ApiServerLoad {
@@ -112,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_watches_of_all_pods_grow_with_the_square_of_the_nodes() {
+    fn load_of_moved_agents_includes_their_reviews() {
         let load = |sent_bytes| ApiServerLoad { cpu_seconds: 0.0, sent_bytes };
         let round = FleetRound {
             without_watches: load(1_000.0),
@@ -129,8 +117,6 @@ mod tests {
             (cell.unwrap().values[0] * 1e3).round() / 1e3
         };
         assert_eq!(sent(0, "moved over not moved"), 13.0 / 520.0);
-        assert_eq!(sent(2, "not moved"), 2_000.0 + 5_000_000.0);
-        assert_eq!(sent(2, "moved"), 1_300.0);
-        assert_eq!(sent(2, "access reviews, as a part of that"), 300.0);
+        assert_eq!(sent(0, "moved over not moved without Fluentd"), 13.0 / 20.0);
     }
 }

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use serde_json::json;
 
 use super::agents::{Agents, CHANGE_MARK};
-use super::control_plane::{ControlPlane, DAEMON_PODS};
+use super::control_plane::{ControlPlane, DAEMON_PODS, FleetNode};
 use super::figures::{self, ApiServerLoad, FleetRound};
 use super::node_server::NodeServer;
 use crate::load::{ApiConnection, ClientKind};
@@ -76,15 +76,14 @@ impl FleetRuns<'_> {
         step("moved")?;
         let servers = nodes.iter().map(|node| NodeServer::start(control_plane, node, setup));
         let servers = servers.collect::<anyhow::Result<Vec<_>>>()?;
-        let earlier_reviews = control_plane.access_reviews().await?;
         let mut agents = Agents::default();
         for (node, server) in nodes.iter().zip(&servers) {
             agents.add_fluentd(&server.endpoint, node).await?;
             agents.add_vector(&server.endpoint, node).await?;
             agents.add_collector(&server.endpoint, node).await?;
         }
-        let reviews_per_node =
-            (control_plane.access_reviews().await? - earlier_reviews) as f64 / nodes.len() as f64;
+        // The server repeats one review for each open watch.
+        let reviews_per_node = agents.len() as f64 / nodes.len() as f64;
         let moved = self.run(&mut agents, 3).await?;
         agents.close().await;
         drop(servers);
@@ -143,25 +142,36 @@ impl FleetRuns<'_> {
         Ok(())
     }
 
-    /// Returns the cost of an access review. Reviews are rare, so each needs a new connection, and has a token that
-    /// the API server has not verified in the last seconds.
+    /// Returns the mean cost of an access review. As in pods-api, those of one agent follow each other on a new
+    /// connection, with a token that the API server has not verified in the last seconds.
     async fn review(&self) -> anyhow::Result<ApiServerLoad> {
         let ControlPlane { endpoint, nodes, pid, .. } = self.control_plane;
-        let tokens =
-            nodes.iter().flat_map(|node| [&node.tokens.fluentd, &node.tokens.vector, &node.tokens.collector]);
-        let tokens: Vec<_> = tokens.collect();
-        let review = json!({"spec": {"resourceAttributes": {"verb": "watch", "resource": "pods"}}});
+        let agents = nodes.iter().flat_map(|FleetNode { tokens, .. }| {
+            [
+                (&tokens.fluentd, &["pods", "namespaces"][..]),
+                (&tokens.vector, &["pods", "nodes", "namespaces"]),
+                (&tokens.collector, &["pods", "namespaces"]),
+            ]
+        });
+        let reviews: usize = agents.clone().map(|(_, resources)| resources.len()).sum();
         self.control_plane.collect_garbage().await?;
         let load = measure(*pid, async {
-            for token in &tokens {
-                let mut api = endpoint.connect(ClientKind::Json, token).await?;
-                let answer =
-                    api.create("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", &review).await?;
-                ensure!(answer["status"]["allowed"] == true, "an agent may not watch pods: {answer}");
+            for (token, resources) in agents {
+                let mut api = endpoint.connect(ClientKind::Go, token).await?;
+                for resource in resources {
+                    let review =
+                        json!({"spec": {"resourceAttributes": {"verb": "watch", "resource": resource}}});
+                    let answer =
+                        api.create("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", &review).await?;
+                    ensure!(
+                        answer["status"]["allowed"] == true,
+                        "an agent may not watch {resource}: {answer}"
+                    );
+                }
             }
             Ok(())
         });
-        Ok(load.await? * (1.0 / tokens.len() as f64))
+        Ok(load.await? * (1.0 / reviews as f64))
     }
 }
 

@@ -140,7 +140,7 @@ impl ApiConnection {
         self.send(Method::GET, path, None).await
     }
 
-    /// Creates an object, and returns the answer. Needs [`ClientKind::Json`].
+    /// Creates an object, and returns the answer.
     pub(crate) async fn create(&mut self, path: &str, object: &Value) -> anyhow::Result<Value> {
         let answer = read(self.send(Method::POST, path, Some((JSON, object))).await?).await?;
         Ok(serde_json::from_slice(&answer)?)
@@ -163,7 +163,8 @@ impl ApiConnection {
         content: Option<(&str, &Value)>,
     ) -> anyhow::Result<Incoming> {
         let host = &self.host;
-        let mut request = Request::builder().method(&method).header(header::ACCEPT, self.accept);
+        let accept = if method == Method::POST { JSON } else { self.accept };
+        let mut request = Request::builder().method(&method).header(header::ACCEPT, accept);
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization);
         }
