@@ -1,8 +1,11 @@
 //! The directory that agents mount where Kubernetes has the files of their service account.
 //!
 //! It has `ca.crt`, with the authorities of this server and of the cluster. Agents need the second one to call the
-//! kubelet. `token` and `namespace` are links, which each pod resolves to its own files.
+//! kubelet. `token`, `namespace` and the other [`file_names`] are links, which each pod resolves to its own files.
 
+mod file_names;
+
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, symlink};
@@ -11,21 +14,32 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
+use self::file_names::FileNames;
 use super::link::ApiServerLink;
 use super::lock;
+use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::network::update_file;
 use crate::state::unless_replaced;
 
 const NAME: &str = "serviceaccount";
 const AUTHORITIES: &str = "ca.crt";
 
+/// The links that exist whatever pods the node has.
+const STANDARD_LINKS: [&str; 2] = ["token", "namespace"];
+
 /// Where an agent's pod has the volume with its token.
 const MOVED_VOLUME: &str = "/var/run/secrets/pods-api";
 
-/// How often the server checks whether the cluster has another authority.
+/// How often the server checks whether the cluster has another authority, and removes the links that no pod needs.
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
+
+/// How often the server checks that the files exist.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Changes of pods within this time cause one check. The kubelet takes longer to start a pod.
+const BATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// The pause after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -49,13 +63,21 @@ impl AccountDirectory {
         lock(&self.problem).clone()
     }
 
-    /// Writes the files, and again when they are outdated. Never returns.
-    pub(super) async fn keep_current(&self, link: &ApiServerLink) {
+    /// Writes the files, and again when they are outdated or missing. Never returns.
+    pub(super) async fn keep_current(&self, link: &ApiServerLink, api: &KubernetesApi) {
+        let mut names = FileNames::default();
         loop {
             let client = link.anonymous_client().await;
             let (path, own) = (self.path.clone(), self.authority.clone());
             let of_cluster = client.as_ref().ok().map(|client| client.authorities.clone());
-            let written = spawn_blocking(move || write(&path, &own, of_cluster.as_deref())).await;
+            let has_all_pods = api.service.require_ready().is_ok();
+            let linked = names.of(&api.service.store.load());
+            let links = linked.clone();
+            let update = move || {
+                write(&path, &own, of_cluster.as_deref(), &links)?;
+                if has_all_pods { remove_other_links(&path, &links) } else { Ok(()) }
+            };
+            let written = spawn_blocking(update).await;
             let problem = match written {
                 Ok(Err(error)) => Some(format!(
                     "agents cannot start: cannot write {}: {error}; retrying",
@@ -65,28 +87,57 @@ impl AccountDirectory {
             };
             let is_done = problem.is_none();
             *lock(&self.problem) = problem;
-            sleep(if is_done { CHECK_INTERVAL } else { RETRY_DELAY }).await;
+            if is_done {
+                self.wait_until_outdated(api, &mut names, &linked).await;
+            } else {
+                sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    /// Returns when a pod needs a new link, when a file is missing, or after [`CHECK_INTERVAL`].
+    async fn wait_until_outdated(
+        &self,
+        api: &KubernetesApi,
+        names: &mut FileNames,
+        linked: &BTreeSet<String>,
+    ) {
+        let start = Instant::now();
+        let mut publications = api.notifier.subscribe();
+        // The kernel answers this from its cache, which costs less than a wake-up of a thread for blocking calls.
+        let exists = |name: &&str| self.path.join(name).symlink_metadata().is_ok();
+        loop {
+            sleep(BATCH_DELAY).await;
+            if start.elapsed() >= CHECK_INTERVAL
+                || !STANDARD_LINKS.iter().chain([&AUTHORITIES]).all(exists)
+                || !names.of(&api.service.store.load()).is_subset(linked)
+            {
+                return;
+            }
+            let _ = timeout(REPAIR_INTERVAL, publications.next()).await;
         }
     }
 }
 
 /// A pod starts as soon as the directory exists, so a new one gets its name only when it is complete.
-fn write(path: &Path, own: &str, of_cluster: Option<&str>) -> io::Result<()> {
+fn write(path: &Path, own: &str, of_cluster: Option<&str>, links: &BTreeSet<String>) -> io::Result<()> {
     if path.exists() {
-        return fill(path, own, of_cluster);
+        fill(path, own, of_cluster, links)?;
+        // If the directory was removed meanwhile, `update_file` has created it for root alone.
+        return unless_replaced(|| fs::set_permissions(path, Permissions::from_mode(0o755)));
     }
     let new = path.with_extension("incomplete");
     unless_replaced(|| DirBuilder::new().recursive(true).mode(0o700).create(&new))?;
-    fill(&new, own, of_cluster)?;
+    fill(&new, own, of_cluster, links)?;
     unless_replaced(|| {
         fs::set_permissions(&new, Permissions::from_mode(0o755))?;
         fs::rename(&new, path)
     })
 }
 
-fn fill(directory: &Path, own: &str, of_cluster: Option<&str>) -> io::Result<()> {
-    for name in ["token", "namespace"] {
-        if !directory.join(name).is_symlink() {
+fn fill(directory: &Path, own: &str, of_cluster: Option<&str>, links: &BTreeSet<String>) -> io::Result<()> {
+    for name in STANDARD_LINKS.into_iter().chain(links.iter().map(String::as_str)) {
+        if directory.join(name).symlink_metadata().is_err() {
             unless_replaced(|| symlink(Path::new(MOVED_VOLUME).join(name), directory.join(name)))?;
         }
     }
@@ -98,9 +149,31 @@ fn fill(directory: &Path, own: &str, of_cluster: Option<&str>) -> io::Result<()>
     }
 }
 
+fn remove_other_links(directory: &Path, links: &BTreeSet<String>) -> io::Result<()> {
+    let is_needed = |name: &str| STANDARD_LINKS.contains(&name) || links.contains(name);
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_symlink() && !entry.file_name().to_str().is_some_and(is_needed) {
+            unless_replaced(|| fs::remove_file(entry.path()))?;
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_links_that_no_pod_needs_are_removed() {
+        let state = tempfile::tempdir().unwrap();
+        let path = state.path().join(NAME);
+        write(&path, "a", None, &["kept".into(), "old".into()].into()).unwrap();
+        remove_other_links(&path, &["kept".into()].into()).unwrap();
+        let names: BTreeSet<_> =
+            fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        assert_eq!(Vec::from_iter(names), ["ca.crt", "kept", "namespace", "token"]);
+    }
 
     #[test]
     fn authority_of_the_cluster_stays_while_it_is_unknown() {
@@ -113,7 +186,7 @@ mod tests {
             ("a", Some("2"), "a2"),
             ("b", None, "b"),
         ] {
-            write(&path, own, of_cluster).unwrap();
+            write(&path, own, of_cluster, &BTreeSet::new()).unwrap();
             assert_eq!(fs::read_to_string(path.join(AUTHORITIES)).unwrap(), expected);
         }
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o755);

@@ -38,6 +38,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::answer::KubernetesApi;
 pub(crate) use account::AnswerPlace;
 use accounts::Accounts;
 pub(super) use accounts::Agent;
@@ -102,14 +103,14 @@ impl Agents {
     }
 
     /// Does the work in the background until `stop` completes. Then ends all watches, and saves a last time.
-    pub(super) async fn run(self: Arc<Self>, stop: impl Future<Output = ()>) {
+    pub(super) async fn run(self: Arc<Self>, api: Arc<KubernetesApi>, stop: impl Future<Output = ()>) {
         let follow = async {
             tokio::select! {
                 () = stop => {}
                 () = self.link.check_on_demand() => {}
                 () = self.node.follow(&self.link) => {}
                 () = self.namespaces.follow(&self.link) => {}
-                () = self.directory.keep_current(&self.link) => {}
+                () = self.directory.keep_current(&self.link, &api) => {}
             }
             self.is_stopped.send_replace(true);
             self.is_saving_over.send_replace(true);

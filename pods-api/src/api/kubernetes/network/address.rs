@@ -142,7 +142,7 @@ impl NetworkAddress {
         }
         if let Some(agents) = self.agents() {
             agents.restore();
-            connections.spawn(agents.run(watches_end(sockets.clone())));
+            connections.spawn(agents.run(api.clone(), watches_end(sockets.clone())));
         }
         let listener = self.bind().await;
         let mut new = NewConnections::new(max_new_connections(getrlimit(Resource::Nofile).current));

@@ -11,6 +11,7 @@ use x509_parser::prelude::{FromDer as _, GeneralName, GeneralSubtree, X509Certif
 use crate::pod::NodeName;
 
 /// The names of the API server inside a cluster. Some clients verify one of them whatever address they connect to.
+/// The host alias of a moved pod has the same names.
 const API_SERVER: [&str; 4] =
     ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
 
