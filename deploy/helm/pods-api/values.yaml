@@ -36,6 +36,14 @@ access:
 # server read nodes and namespaces. Before Kubernetes 1.36, pods need `pods-api inject` as well.
 agents:
   enabled: false
+  # Upgrades as with surge.enabled, because moved agents depend on the server. On a full node, the second pod can preempt
+  # another pod. With false, agents get no answer for some seconds instead.
+  surge: true
+  # Leads the name kubernetes.default.svc of moved pods to the server, too (docs/injection.md). This needs kube-proxy, or
+  # a replacement that implements internalTrafficPolicy.
+  hostAlias: true
+  # The address of the Service for that, if your manifests must know it in advance. It cannot change later.
+  serviceIP: ""
 
 # The Kubernetes API over TLS at the address of each node, for agents with service account tokens
 # (docs/kubernetes-api.md).
@@ -110,7 +118,7 @@ updateStrategy:
     maxUnavailable: 10%
 # With this, an upgrade refuses no client: the new server starts beside the old one, and takes over its sockets
 # (docs/install.md). maxUnavailable above then is the number of nodes with two servers. The pod declares no port.
-# agents.enabled turns this on, too.
+# agents.enabled turns this on, too, unless agents.surge is false.
 surge:
   enabled: false
 

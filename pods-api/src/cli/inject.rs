@@ -6,7 +6,11 @@
 
 mod documents;
 mod edit;
+mod fields;
+mod host_alias;
+mod invisible;
 mod layout;
+mod obstacles;
 mod pod;
 mod render;
 #[doc(hidden)]
@@ -17,6 +21,7 @@ mod workloads;
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -54,8 +59,11 @@ pub struct Inject {
     /// Port of the servers' --kubernetes-listen
     #[arg(long, default_value_t = DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
+    /// Cluster IP of the chart's Service local-pods-api, for agents that ask kubernetes.default.svc
+    #[arg(long, value_name = "IP")]
+    service_ip: Option<IpAddr>,
     /// Undo the changes, and remove the label
-    #[arg(long, conflicts_with_all = ["view", "port"])]
+    #[arg(long, conflicts_with_all = ["view", "port", "service_ip"])]
     remove: bool,
 }
 
@@ -71,7 +79,7 @@ struct Remark {
 #[derive(Debug)]
 struct Filtered {
     output: Vec<u8>,
-    /// Why pods stay as they are.
+    /// What is not moved, and what is easy to miss.
     notes: Vec<Remark>,
 }
 
@@ -83,8 +91,11 @@ impl Inject {
         let file = name.escape_debug().to_string();
         let input = if is_stdin { read(io::stdin()) } else { File::open(&self.file).and_then(read) };
         let input = input.map_err(|source| ClientError::NoManifest { file: file.clone(), source })?;
-        let change =
-            if self.remove { Change::Remove } else { Change::Inject { view: self.view, port: self.port } };
+        let change = if self.remove {
+            Change::Remove
+        } else {
+            Change::Inject { view: self.view, port: self.port, service_ip: self.service_ip }
+        };
         let place = |remark: Remark| format!("{file}:{}: {}", remark.line, remark.message);
         let filtered = filter(&input, change).map_err(|error| ClientError::Manifest(place(error)))?;
         for note in filtered.notes {
@@ -117,8 +128,15 @@ fn read(source: impl io::Read) -> io::Result<Vec<u8>> {
 /// Applies a change to every pod in the input.
 fn filter(input: &[u8], change: Change) -> Result<Filtered, Remark> {
     let text = decode_yaml_text(input).map_err(|error| Remark::new(error.line as usize, error.message))?;
+    invisible::check_separators(&text)?;
+    let (output, notes) = filter_text(&text, change).map_err(|error| invisible::explain(&text, error))?;
+    Ok(Filtered { output: encode_like(input, &output), notes })
+}
+
+/// Returns the changed text and the notes.
+fn filter_text(text: &str, change: Change) -> Result<(String, Vec<Remark>), Remark> {
     let mut budget = Budget::new();
-    let documents = documents::parse(&text, &mut budget)?;
+    let documents = documents::parse(text, &mut budget)?;
     let accounts = Accounts::of(documents.iter().map(|document| &document.value));
 
     let (mut output, mut notes) = (String::new(), Vec::new());
@@ -127,9 +145,9 @@ fn filter(input: &[u8], change: Change) -> Result<Filtered, Remark> {
         let mut changed = document.value.clone();
         for workload in workloads::find(&document.value) {
             has_pods = true;
-            let note = workload.change(&mut changed, change, &accounts, &mut budget);
-            let note = note.map_err(|problem| document.locate(problem))?;
-            notes.extend(note.map(|note| document.locate(note)));
+            let findings = workload.change(&mut changed, change, &accounts, &mut budget);
+            let findings = findings.map_err(|problem| document.locate(problem))?;
+            notes.extend(findings.into_iter().map(|note| document.locate(note)));
         }
         if changed != document.value {
             output.push_str(&text[copied..document.range.start]);
@@ -144,7 +162,7 @@ fn filter(input: &[u8], change: Change) -> Result<Filtered, Remark> {
             "there is no pod and no workload, such as a DaemonSet; nothing has changed",
         ));
     }
-    Ok(Filtered { output: encode_like(input, &output), notes })
+    Ok((output, notes))
 }
 
 /// Encodes a text with the encoding and the byte order mark of the input. PowerShell's `>` writes UTF-16.

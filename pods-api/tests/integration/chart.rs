@@ -185,7 +185,9 @@ fn agents_get_the_listener_the_rights_and_the_policies() {
         let objects = render(kubernetes, values).unwrap();
         objects.iter().filter(|object| object["kind"].as_str().unwrap().contains("AdmissionPolicy")).count()
     };
-    assert_eq!(policies(VERSION, values), 4);
+    assert_eq!(policies(VERSION, values), 8);
+    assert_eq!(policies(VERSION, "agents: {enabled: true, hostAlias: null}"), 8);
+    assert_eq!(policies(VERSION, "agents: {enabled: true, hostAlias: false}"), 6);
     assert_eq!(policies(OLDEST_VERSION, values), 0);
     assert_eq!(policies(VERSION, "kubernetesApi: {enabled: true}"), 0);
 }
@@ -201,6 +203,7 @@ fn notes_name_the_command_where_the_cluster_has_no_policies() {
     };
     assert!(notes("agents.enabled=true").contains("pods-api inject --view node agent.yaml"));
     assert!(notes("agents.enabled=true,kubernetesApi.port=443").contains("inject --view node --port 443 "));
+    assert!(notes("agents.enabled=true").contains("set agents.surge=false."));
     // As after an upgrade with --reuse-values from a release without this value.
     assert!(!notes("agents=null").contains("pods-api inject"));
 }
@@ -231,6 +234,9 @@ fn surge_lets_two_pods_run_on_a_node() {
     }
     for (values, nodes) in [
         ("surge: {enabled: true}", json!("10%")),
+        ("agents: {enabled: true}", json!("10%")),
+        // As after an upgrade with --reuse-values from a release without this value.
+        ("agents: {enabled: true, surge: null}", json!("10%")),
         ("{surge: {enabled: true}, updateStrategy: {rollingUpdate: {maxUnavailable: 3}}}", json!(3)),
     ] {
         let daemonset = object("DaemonSet", values);
@@ -242,6 +248,8 @@ fn surge_lets_two_pods_run_on_a_node() {
             assert_eq!(container[probe]["exec"]["command"][1], "probe", "{probe}");
         }
     }
+    let without = object("DaemonSet", "agents: {enabled: true, surge: false}");
+    assert_eq!(without["spec"]["updateStrategy"]["rollingUpdate"], json!({"maxUnavailable": "10%"}));
     let monitor =
         object("PodMonitor", "{surge: {enabled: true}, podMonitor: {enabled: true}, metrics: {port: 9000}}");
     let endpoint = &monitor["spec"]["podMetricsEndpoints"][0];

@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 
 use crate::harness::{binary, root, stderr, succeed};
 
+const SERVICE_IP: &str = "--service-ip=10.96.0.77";
+
 const AGENT: &str = "\
 # The log shipper.
 apiVersion: apps/v1
@@ -75,10 +77,21 @@ spec:
               - path: namespace
                 fieldRef:
                   fieldPath: metadata.namespace
+          - configMap:
+              name: openshift-service-ca.crt
+              optional: true
       - name: pods-api-serviceaccount
         hostPath:
           path: /var/lib/pods-api/serviceaccount
           type: Directory
+      hostAliases:
+      - ip: \"10.96.0.77\"
+        hostnames:
+        - kubernetes.default.svc.cluster.local
+        - kubernetes.default.svc
+        - kubernetes.default
+        - kubernetes
+        - pods-api.invalid
 
 # The end.
 ";
@@ -99,7 +112,7 @@ stringData:
 ";
 
 /// Runs the command with this standard input.
-fn run(flags: &[&str], input: impl AsRef<[u8]>) -> Output {
+pub(crate) fn run(flags: &[&str], input: impl AsRef<[u8]>) -> Output {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(input.as_ref()).unwrap();
     file.rewind().unwrap();
@@ -127,15 +140,15 @@ fn only_the_lines_of_the_pod_change_in_each_encoding() {
     for (index, encode) in encodings.iter().enumerate() {
         let [original, injected] =
             [AGENT, INJECTED].map(|agent| encode(&[OTHERS, agent, OTHERS, agent].concat()));
-        for (flag, input, expected) in [
-            ("--view=node", &original, &injected),
-            ("--view=node", &injected, &injected),
-            ("--remove", &injected, &original),
-            ("--remove", &original, &original),
+        for (flags, input, expected) in [
+            (&["--view=node", SERVICE_IP][..], &original, &injected),
+            (&["--view=node"], &injected, &injected),
+            (&["--remove"], &injected, &original),
+            (&["--remove"], &original, &original),
         ] {
-            let output = run(&[flag], input);
+            let output = run(flags, input);
             let printed = String::from_utf8_lossy(&output.stdout);
-            assert!(output.stdout == *expected, "{flag}, encoding {index}: {}{printed}", stderr(&output));
+            assert!(output.stdout == *expected, "{flags:?}, encoding {index}: {}{printed}", stderr(&output));
             assert!(output.status.success() && output.stderr.is_empty(), "{}", stderr(&output));
         }
     }
@@ -145,12 +158,12 @@ fn only_the_lines_of_the_pod_change_in_each_encoding() {
 fn second_run_changes_view_and_port_and_covers_new_containers() {
     assert_eq!(inject(&[], INJECTED), INJECTED);
     let cluster = INJECTED.replace("view: node", "view: cluster");
-    assert_eq!(inject(&[], AGENT), cluster);
+    assert_eq!(inject(&[SERVICE_IP], AGENT), cluster);
     assert_eq!(inject(&["--view=cluster", "--port=443"], INJECTED), cluster.replace("10270", "443"));
 
     let with_init =
         |text: &str| text.replace("    spec:\n", "    spec:\n      initContainers:\n      - name: a\n");
-    assert_eq!(inject(&[], &with_init(INJECTED)), inject(&["--view=node"], &with_init(AGENT)));
+    assert_eq!(inject(&[], &with_init(INJECTED)), inject(&["--view=node", SERVICE_IP], &with_init(AGENT)));
 }
 
 #[test]
@@ -199,6 +212,9 @@ fn pods_that_cannot_be_moved_stay_with_a_note() {
         ),
         (format!("{AGENT}{account}"), "no container has a service account token"),
         (mirror.to_owned(), "mirror of a static pod"),
+        (AGENT.replace("    spec:\n", "    spec:\n      os: {name: windows}\n"), "no server runs on Windows"),
+        (AGENT.replace("apps/v1", "apps.kruise.io/v1alpha1"), "does not know this kind"),
+        (AGENT.replace("DaemonSet", "Rollout"), "Rollout \"agent\": stays as it is"),
         (OTHERS.to_owned(), "no pod and no workload"),
         (String::new(), "no pod and no workload"),
     ] {
@@ -254,9 +270,45 @@ fn errors_name_file_and_line_and_nothing_is_printed() {
     {
         assert!(stderr(&binary().args(["inject", file]).output().unwrap()).contains(message), "{file}");
     }
-    for flags in [&["--view=all"][..], &["--port=0"], &["--remove", "--view=node"]] {
+    for flags in [&["--view=all"][..], &["--port=0"], &["--service-ip=None"], &["--remove", "--view=node"]] {
         assert_eq!(run(flags, AGENT).status.code(), Some(64), "{flags:?}");
     }
+}
+
+#[test]
+fn pod_without_an_alias_gets_a_note_unless_it_wants_none() {
+    assert!(stderr(&run(&[], AGENT)).contains("give --service-ip"));
+    let choose = |choice: &str| {
+        let annotations = format!("      annotations: {{pods-api/host-alias: {choice}}}\n    spec:\n");
+        run(&[], INJECTED.replace("    spec:\n", &annotations))
+    };
+    let output = choose("'false'");
+    assert!(
+        output.stderr.is_empty() && !String::from_utf8_lossy(&output.stdout).contains("hostAliases"),
+        "{output:?}"
+    );
+    assert!(stderr(&choose("false")).contains("with quotes"));
+}
+
+#[test]
+fn invisible_characters_are_named() {
+    let space = "a non-breaking space (U+00A0); replace it";
+    for (input, cause) in [
+        (format!("{AGENT}---\n{AGENT}").replace('\n', "\r"), "lines end with CR alone"),
+        (format!("---\n{AGENT}").replace('\n', "\r"), "lines end with CR alone"),
+        (AGENT.replace(' ', "\u{A0}"), space),
+        (AGENT.replace("kind: ", "kind:\u{A0}"), space),
+        (AGENT.replace("- name", "-\u{A0}name"), space),
+        // These are valid YAML.
+        (AGENT.replace("DaemonSet", "DaemonSet\u{A0}"), space),
+        (AGENT.replace("        env", "\u{A0}       env"), "stdin:13: this line has a non-breaking space"),
+        (AGENT.replace("env", "\u{200B}env"), "an invisible character (U+200B)"),
+    ] {
+        let output = run(&[], &input);
+        assert!(!output.status.success() && stderr(&output).contains(cause), "{input:?}: {output:?}");
+    }
+    let in_text = |text: &str| text.replace("für alle", "für\u{A0}alle").replace("api.example", "5\u{A0}%");
+    assert_eq!(inject(&["--view=node", SERVICE_IP], &in_text(AGENT)), in_text(INJECTED));
 }
 
 #[test]

@@ -19,9 +19,15 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- with .Values.image.digest }}@{{ . }}{{ end }}
 {{- end }}
 
-{{- /* Not empty if a new server starts beside the old one. */}}
+{{- /* Not empty if a new server starts beside the old one. With --reuse-values, newer values can be missing. */}}
 {{- define "pods-api.hasSurge" -}}
-{{- if or (.Values.surge).enabled (.Values.agents).enabled }}true{{ end }}
+{{- $forAgents := and (.Values.agents).enabled (ne (toString .Values.agents.surge) "false") }}
+{{- if or (.Values.surge).enabled $forAgents }}true{{ end }}
+{{- end }}
+
+{{- /* Not empty if moved pods get a host alias for the names of the API server. */}}
+{{- define "pods-api.hasHostAlias" -}}
+{{- if and (.Values.agents).enabled (ne (toString .Values.agents.hostAlias) "false") }}true{{ end }}
 {{- end }}
 
 {{- /* With a surge, the DaemonSet upgrades as many nodes at a time as it would without. */}}

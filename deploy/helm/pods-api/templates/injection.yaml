@@ -4,22 +4,6 @@ manifest; change pods-api/src/cli/inject/pod.rs together with this file.
 
 A mutating policy cannot refuse a pod with a message of its own, so a validating policy does that.
 */}}
-{{- define "pods-api.labelledPods" -}}
-failurePolicy: Fail
-matchConstraints:
-  resourceRules:
-    - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}
-  objectSelector:
-    matchExpressions:
-      - {key: pods-api/view, operator: Exists}
-      # The server would ask itself for the pods.
-      - {key: app.kubernetes.io/name, operator: NotIn, values: [pods-api]}
-matchConditions:
-  # The kubelet runs a static pod from its file, whatever the mirror says.
-  - name: is-no-mirror
-    expression: "!('kubernetes.io/config.mirror' in object.metadata.?annotations.orValue({}))"
-{{- end }}
-
 {{- if include "pods-api.hasPolicies" . }}
 {{- $standard := "/var/run/secrets/kubernetes.io/serviceaccount" }}
 {{- $volume := "pods-api-serviceaccount" -}}
@@ -35,14 +19,8 @@ spec:
       expression: "!object.spec.?volumes.orValue([]).exists(volume, volume.name == '{{ $volume }}')"
   reinvocationPolicy: Never
   variables:
-    # The volumes with a token that names the pod. The API server has already added its own.
-    - name: tokens
-      expression: >-
-        object.spec.?volumes.orValue([])
-          .filter(volume, volume.?projected.?sources.orValue([])
-            .exists(source, source.?serviceAccountToken.?path.orValue('') == 'token'))
-          .map(volume, volume.name)
-    # Each container with such a volume at the standard path: its path in the pod, its variables, and the index of the mount.
+    {{- include "pods-api.podVariables" . | nindent 4 }}
+    # Each container with a token at the standard path: its path in the pod, its variables, and the index of the mount.
     - name: moved
       expression: >-
         [
@@ -63,7 +41,7 @@ spec:
     - patchType: JSONPatch
       jsonPatch:
         expression: >-
-          variables.moved.size() == 0 ? [] :
+          !variables.isMoved ? [] :
           [
             JSONPatch{op: 'add', path: '/spec/volumes/-', value: {
               'name': dyn('{{ $volume }}'),

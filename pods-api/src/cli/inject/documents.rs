@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use super::layout::LayoutNode;
 use super::pod::{self, Finding};
 use super::render::Notation;
-use super::{Remark, edit, layout, workloads};
+use super::{Remark, edit, host_alias, invisible, layout, workloads};
 use crate::wire::{self, TextError, TreeNode};
 
 /// The largest document. The API server accepts objects of 3 MiB, but a list has many.
@@ -72,7 +72,8 @@ impl Document<'_> {
     pub(super) fn rewrite(&self, changed: &Value) -> Result<String, Remark> {
         let attempt = || {
             let layout = layout::parse(&self.text, self.notation.is_json).ok()??;
-            let text = edit::apply(&self.text, self.notation, &layout, &self.value, changed, pod::is_added)?;
+            let is_added = |item: &Value| pod::is_added(item) || host_alias::is_added(item);
+            let text = edit::apply(&self.text, self.notation, &layout, &self.value, changed, is_added)?;
             // YAML has more notations than `edit` knows. So never print a text without reading it again.
             let value = to_value(&parse_tree(&text, self.notation).ok()?, &mut Budget::new()).ok()?;
             (value == *changed).then_some(text)
@@ -135,7 +136,7 @@ fn is_blank_or_comment(line: &str) -> bool {
     line.trim_start().chars().next().is_none_or(|first| first == '#')
 }
 
-/// Returns `None` for a document that is empty or has another kind. Lines count from the start of the text.
+/// Returns `None` for a document that cannot matter for pods. Lines count from the start of the text.
 fn parse_one(
     text: &mut Cow<'_, str>,
     notation: Notation,
@@ -151,15 +152,25 @@ fn parse_one(
         .map_err(|error| parse_tree(text, notation).err().map_or(error, remark))?;
     let Some(layout) = layout else { return Ok(None) };
     // Other kinds can have values that no pod has, such as `!!binary`.
-    if layout.scalar_of("kind").is_some_and(|kind| !workloads::can_matter(kind)) {
-        return Ok(None);
+    let kind = member(&layout, "kind").and_then(|kind| text.get(kind.range.clone()));
+    if kind.is_some_and(str::is_ascii)
+        && layout.scalar_of("kind").is_some_and(|kind| !workloads::can_matter(kind))
+    {
+        let has_template = ["spec", "template", "spec", "containers"].into_iter().try_fold(&layout, member);
+        let tree = has_template.and_then(|_| parse_tree(text, notation).ok());
+        return tree.map(|tree| to_value(&tree, budget).map(|value| (tree, value))).transpose();
     }
+    invisible::check_keys(text, &layout)?;
     let tree = parse_tree(text, notation).map_err(remark)?;
     let value = to_value(&tree, budget)?;
     if !value["kind"].is_string() && !value.is_array() {
         return Err(Remark::new(tree.line as usize, "this is not a Kubernetes object: it has no kind"));
     }
     Ok(Some((tree, value)))
+}
+
+fn member<'a>(node: &'a LayoutNode, key: &str) -> Option<&'a LayoutNode> {
+    node.entries().iter().rfind(|entry| entry.name() == Some(key)).map(|entry| &entry.value)
 }
 
 /// Returns the layout of a document. kubectl accepts a line within brackets at any indentation, and people often put the

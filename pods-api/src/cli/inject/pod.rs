@@ -6,10 +6,13 @@
 //! A manifest usually has no volume for the token, because the API server adds it. So this module adds an equal one.
 
 use std::collections::HashSet;
+use std::net::IpAddr;
 
 use serde_json::{Value, json};
 
 use super::documents::Budget;
+use super::fields::{items, push, remove_if_empty, remove_items};
+use super::{host_alias, obstacles};
 
 /// The label that selects what the server shows to a pod.
 pub(super) const LABEL: &str = "pods-api/view";
@@ -27,6 +30,9 @@ const PORT: &str = "KUBERNETES_SERVICE_PORT";
 /// The prefix for a container's own [`HOST`] and [`PORT`]. They stay in the manifest, so that they can be restored.
 const REPLACED: &str = "REPLACED_";
 
+/// What a container needs to be moved.
+const TOKEN: &str = "service account token in a projected volume that lists its items";
+
 const CONTAINER_LISTS: [&str; 2] = ["initContainers", "containers"];
 
 /// About the memory of the values that one container gets.
@@ -35,8 +41,16 @@ const CONTAINER_BYTES: usize = 8 << 10;
 /// What to do with each pod.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Change {
-    Inject { view: Option<AgentView>, port: u16 },
+    Inject { view: Option<AgentView>, port: u16, service_ip: Option<IpAddr> },
     Remove,
+}
+
+/// What other objects say about a pod.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Surroundings {
+    pub(super) account_has_token: bool,
+    /// Whether each node has such a pod.
+    pub(super) is_daemon: bool,
 }
 
 /// The values of [`LABEL`].
@@ -62,27 +76,27 @@ impl Finding {
     }
 }
 
-/// Changes a pod or a pod template. Returns a note if it cannot be moved and stays as it is.
+/// Changes a pod or a pod template. Returns notes about what is not moved, or is easy to miss.
 pub(super) fn change(
     pod: &mut Value,
     change: Change,
-    account_has_token: bool,
+    surroundings: Surroundings,
     budget: &mut Budget,
-) -> Result<Option<Finding>, Finding> {
+) -> Result<Vec<Finding>, Finding> {
     let containers = check_shape(pod)?;
     budget.spend(containers.len() * CONTAINER_BYTES).map_err(|message| Finding::new("", message))?;
-    let Change::Inject { view, port } = change else {
+    let Change::Inject { view, port, service_ip } = change else {
         restore(pod, &containers);
         remove_label(pod);
-        return Ok(None);
+        return Ok(Vec::new());
     };
     let metadata = &pod["metadata"];
     if metadata["labels"]["app.kubernetes.io/name"] == "pods-api" {
         let message = "this is pods-api itself, which needs the API server; leave it out of the input";
         return Err(Finding::new("/metadata/labels", message));
     }
-    if metadata["annotations"].get("kubernetes.io/config.mirror").is_some() {
-        return Ok(Some(Finding::new("", "stays as it is, because it is the mirror of a static pod")));
+    if let Some(obstacle) = obstacles::of_pod(pod) {
+        return Ok(vec![Finding::new("", format!("stays as it is, because {obstacle}"))]);
     }
     let view = match (view, &metadata["labels"][LABEL]) {
         (Some(AgentView::Node), _) => json!("node"),
@@ -98,13 +112,43 @@ pub(super) fn change(
     // Starting from the original gives the same result every time, and covers containers that were added since.
     let mut moved = pod.clone();
     restore(&mut moved, &containers);
-    if !inject(&mut moved, &containers, port, account_has_token)? {
-        let message = "stays as it is, because no container has a service account token";
-        return Ok(Some(Finding::new("/spec/automountServiceAccountToken", message)));
+    if !inject(&mut moved, &containers, port, surroundings.account_has_token)? {
+        let message = format!("stays as it is, because no container has a {TOKEN}");
+        return Ok(vec![Finding::new("/spec/automountServiceAccountToken", message)]);
+    }
+    let mut notes = container_notes(&moved, &containers);
+    let are_all_moved = containers.iter().all(|&(list, index)| has_directory(&moved["spec"][list][index]));
+    let address = service_ip.or_else(|| host_alias::address(pod));
+    notes.extend(host_alias::add(&mut moved, address, are_all_moved)?);
+    if view == "node" && !surroundings.is_daemon {
+        let message = "this is no DaemonSet, but with the view node it gets only the pods of its own node; if it \
+                       needs all pods, give --view cluster";
+        notes.push(Finding::new("/metadata/labels", message));
     }
     moved["metadata"]["labels"][LABEL] = view;
     *pod = moved;
-    Ok(None)
+    Ok(notes)
+}
+
+fn container_notes(pod: &Value, containers: &[(&str, usize)]) -> Vec<Finding> {
+    let mut notes = Vec::new();
+    for &(list, index) in containers {
+        let container = &pod["spec"][list][index];
+        let name = container["name"].as_str().unwrap_or_default();
+        let note = |text: &str| {
+            Finding::new(format!("/spec/{list}/{index}"), format!("the container {name:?} {text}"))
+        };
+        if has_directory(container) {
+            notes.extend(obstacles::of_container(container).map(note));
+        } else {
+            notes.push(note(&format!("is not moved, because it has no {TOKEN}")));
+        }
+    }
+    notes
+}
+
+fn has_directory(container: &Value) -> bool {
+    items(&container["volumeMounts"]).iter().any(|mount| mount["name"] == DIRECTORY_VOLUME)
 }
 
 /// Whether an item of a list is one that [`change`] adds.
@@ -136,6 +180,7 @@ fn check_shape(pod: &Value) -> Result<Vec<(&'static str, usize)>, Finding> {
         return Err(Finding::new("/spec", "the pod has no containers; give a whole manifest, not a patch"));
     }
     check_list("/spec/volumes")?;
+    check_list("/spec/hostAliases")?;
     let mut containers = Vec::new();
     for list in CONTAINER_LISTS {
         for index in 0..check_list(&format!("/spec/{list}"))? {
@@ -161,7 +206,7 @@ fn inject(
         return Err(Finding::new(format!("/spec/volumes/{index}"), message));
     }
     let is_automounted = spec["automountServiceAccountToken"].as_bool().unwrap_or(account_has_token);
-    let tokens = items(&spec["volumes"]).iter().filter(|volume| has_token(volume));
+    let tokens = items(&spec["volumes"]).iter().filter(|volume| obstacles::is_movable(volume));
     let tokens: HashSet<_> = tokens.map(|volume| volume["name"].clone()).collect();
     let (mut is_moved, mut needs_token) = (false, false);
     for &(list, index) in containers {
@@ -213,22 +258,23 @@ fn set_address(env: &mut Value, port: u16) {
 
 /// Undoes [`inject`], and also the admission policy. Leaves other pods as they are.
 fn restore(pod: &mut Value, containers: &[(&str, usize)]) {
+    host_alias::remove(pod);
     let spec = &mut pod["spec"];
     if !items(&spec["volumes"]).iter().any(|volume| volume["name"] == DIRECTORY_VOLUME) {
         return;
     }
-    remove_added(spec, "volumes");
+    remove_items(spec, "volumes", is_added);
     for &(list, index) in containers {
         let container = &mut spec[list][index];
-        if !items(&container["volumeMounts"]).iter().any(|mount| mount["name"] == DIRECTORY_VOLUME) {
+        if !has_directory(container) {
             continue;
         }
-        for mount in remove_added(container, "volumeMounts") {
+        for mount in remove_items(container, "volumeMounts", is_added) {
             if mount["mountPath"] == MOVED_PATH {
                 mount["mountPath"] = STANDARD_PATH.into();
             }
         }
-        for variable in remove_added(container, "env") {
+        for variable in remove_items(container, "env", is_added) {
             if let Some(name) = address_name(variable).and_then(|name| name.strip_prefix(REPLACED)) {
                 variable["name"] = name.into();
             }
@@ -244,33 +290,9 @@ fn remove_label(pod: &mut Value) {
     }
 }
 
-/// Removes the added items from a list, and returns the others.
-fn remove_added<'a>(object: &'a mut Value, key: &str) -> &'a mut [Value] {
-    if let Some(Value::Array(items)) = object.get_mut(key) {
-        items.retain(|item| !is_added(item));
-    }
-    remove_if_empty(object, key);
-    object.get_mut(key).and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
-}
-
-fn remove_if_empty(object: &mut Value, key: &str) {
-    if [json!([]), json!({})].contains(&object[key])
-        && let Value::Object(members) = object
-    {
-        members.shift_remove(key);
-    }
-}
-
 /// Returns the name of a variable if it is one of the two, with any number of prefixes.
 fn address_name(variable: &Value) -> Option<&str> {
     variable["name"].as_str().filter(|name| [HOST, PORT].contains(&name.trim_start_matches(REPLACED)))
-}
-
-/// Whether a volume has a token that names the pod. The server cannot use a token from a Secret.
-fn has_token(volume: &Value) -> bool {
-    items(&volume["projected"]["sources"])
-        .iter()
-        .any(|source| source["serviceAccountToken"]["path"] == "token")
 }
 
 fn is_in_the_way(mount: &Value) -> bool {
@@ -285,16 +307,7 @@ fn token_volume() -> Value {
         {"serviceAccountToken": {"path": "token", "expirationSeconds": 3607}},
         {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
         {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": {"fieldPath": "metadata.namespace"}}]}},
+        // The API server of OpenShift adds this file. Other clusters do not have the config map.
+        {"configMap": {"name": "openshift-service-ca.crt", "optional": true}},
     ]}})
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-fn push(list: &mut Value, item: Value) {
-    match list {
-        Value::Array(items) => items.push(item),
-        _ => *list = Value::Array(vec![item]),
-    }
 }

@@ -1,5 +1,7 @@
 //! The properties of `inject` for any input. The unit tests and the fuzz target check them.
 
+use std::net::{IpAddr, Ipv4Addr};
+
 use serde_json::Value;
 
 use super::documents::{self, Budget};
@@ -7,7 +9,9 @@ use super::pod::Change;
 use super::{DEFAULT_PORT, filter};
 use crate::wire::decode_yaml_text;
 
-const INJECT: Change = Change::Inject { view: None, port: DEFAULT_PORT };
+pub(super) const SERVICE_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 96, 0, 77));
+
+const INJECT: Change = Change::Inject { view: None, port: DEFAULT_PORT, service_ip: Some(SERVICE_IP) };
 
 /// Checks that a second run changes nothing, and that `--remove` undoes the first one. Returns whether the input is
 /// valid.

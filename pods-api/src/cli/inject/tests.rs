@@ -3,11 +3,12 @@ use proptest::sample::{Index, select};
 use serde_json::{Value, json};
 
 use super::render::{Indentation, Notation};
-use super::testing::{check, objects};
+use super::testing::{SERVICE_IP, check, objects};
 use super::*;
 use crate::wire::json_to_yaml;
 
-const INJECT: Change = Change::Inject { view: Some(AgentView::Node), port: DEFAULT_PORT };
+const INJECT: Change =
+    Change::Inject { view: Some(AgentView::Node), port: DEFAULT_PORT, service_ip: Some(SERVICE_IP) };
 
 const YAML: Notation = Notation { is_json: false, newline: "\n" };
 
@@ -70,12 +71,14 @@ fn pods() -> impl Strategy<Value = Value> {
         json!({"name": "empty", "emptyDir": {}}),
         json!({"name": "token", "projected": {"sources": [{"serviceAccountToken": {"path": "token"}}]}}),
     ]);
-    let spec = (containers.clone(), prop::option::of(containers), volumes, any::<Option<bool>>())
-        .prop_flat_map(move |(containers, init, volumes, automount)| {
+    let aliases = list(vec![json!({"ip": "10.96.0.1", "hostnames": ["kubernetes.default.svc"]})]);
+    let spec = (containers.clone(), prop::option::of(containers), volumes, aliases, any::<Option<bool>>())
+        .prop_flat_map(move |(containers, init, volumes, aliases, automount)| {
             object(vec![
                 ("containers", Some(containers)),
                 ("initContainers", init),
                 ("volumes", volumes),
+                ("hostAliases", aliases),
                 ("automountServiceAccountToken", automount.map(Value::from)),
             ])
         });

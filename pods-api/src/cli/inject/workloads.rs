@@ -5,7 +5,8 @@ use std::collections::HashSet;
 use serde_json::Value;
 
 use super::documents::Budget;
-use super::pod::{self, Change, Finding, LABEL};
+use super::fields::items;
+use super::pod::{self, Change, Finding, LABEL, Surroundings};
 
 /// The kinds that have a pod, and where they have it.
 const KINDS: [(&str, &str); 9] = [
@@ -31,6 +32,8 @@ pub(super) struct Workload<'a> {
     kind: &'a str,
     /// The JSON pointer of the pod in the document.
     pod: String,
+    /// Whether it is one of [`KINDS`]. The controller of another kind can treat its template in any way.
+    is_known: bool,
 }
 
 /// The service accounts in the input that give pods no token.
@@ -41,27 +44,34 @@ pub(super) struct Accounts<'a> {
 }
 
 impl Workload<'_> {
-    /// Changes the pod in `document`, which is a copy of the one that has this workload. Returns a note if the pod
-    /// cannot be moved and stays as it is.
+    /// Changes the pod in `document`, which is a copy of the one that has this workload. Returns the notes about it.
     pub(super) fn change(
         &self,
         document: &mut Value,
         change: Change,
         accounts: &Accounts<'_>,
         budget: &mut Budget,
-    ) -> Result<Option<Finding>, Finding> {
+    ) -> Result<Vec<Finding>, Finding> {
         let place = |finding: Finding| {
             let name = self.object["metadata"]["name"].as_str().map(|name| format!(" {name:?}"));
-            let message = format!("{}{}: {}", self.kind, name.unwrap_or_default(), finding.message);
+            let message =
+                format!("{}{}: {}", self.kind.escape_debug(), name.unwrap_or_default(), finding.message);
             Finding::new(format!("{}{}", self.pod, finding.pointer), message)
         };
+        if !self.is_known {
+            let message = "stays as it is, because inject does not know this kind in this API group";
+            return Ok(vec![place(Finding::new("", message))]);
+        }
         let mut missing = Value::Null;
         let pod = document.pointer_mut(&self.pod).unwrap_or(&mut missing);
         let account =
             ["serviceAccountName", "serviceAccount"].iter().find_map(|key| pod["spec"][key].as_str());
         let namespace = self.object["metadata"]["namespace"].as_str();
         let account_has_token = accounts.gives_token(namespace, account.unwrap_or("default"));
-        let note = pod::change(pod, change, account_has_token, budget).map_err(place)?;
+        let mut owners = items(&self.object["metadata"]["ownerReferences"]).iter();
+        let is_daemon = self.kind == "DaemonSet" || owners.any(|owner| owner["kind"] == "DaemonSet");
+        let notes =
+            pod::change(pod, change, Surroundings { account_has_token, is_daemon }, budget).map_err(place)?;
 
         let selector = &self.object["spec"]["selector"];
         let selected = selector.get("matchLabels").unwrap_or(selector).get(LABEL);
@@ -69,7 +79,7 @@ impl Workload<'_> {
             let message = format!("the selector would no longer match the pods; take {LABEL} out of it");
             return Err(place(Finding::new("/metadata/labels", message)));
         }
-        Ok(note.map(place))
+        Ok(notes.into_iter().map(place).collect())
     }
 }
 
@@ -78,7 +88,10 @@ impl<'a> Accounts<'a> {
         let mut qualified = HashSet::new();
         for document in documents {
             visit(document, "", None, &mut |object, kind, _| {
-                if kind == ACCOUNT && object["automountServiceAccountToken"] == false {
+                if kind == ACCOUNT
+                    && has_known_group(object)
+                    && object["automountServiceAccountToken"] == false
+                {
                     let metadata = &object["metadata"];
                     qualified
                         .extend(metadata["name"].as_str().map(|name| (metadata["namespace"].as_str(), name)));
@@ -108,13 +121,26 @@ pub(super) fn can_matter(kind: &str) -> bool {
 pub(super) fn find(document: &Value) -> Vec<Workload<'_>> {
     let mut workloads = Vec::new();
     visit(document, "", None, &mut |object, kind, pointer| {
-        let path = KINDS.iter().find(|&&(name, _)| name == kind);
-        workloads.extend(path.map(|(_, path)| Workload { object, kind, pod: format!("{pointer}{path}") }));
+        let known = KINDS.iter().find(|&&(name, _)| name == kind && has_known_group(object));
+        let other = object.pointer("/spec/template/spec/containers").map(|_| "/spec/template");
+        if let Some(path) = known.map(|&(_, path)| path).or(other) {
+            workloads.push(Workload {
+                object,
+                kind,
+                pod: format!("{pointer}{path}"),
+                is_known: known.is_some(),
+            });
+        }
     });
     workloads
 }
 
-/// Calls `found` with each object of the known groups, its kind and its JSON pointer. `kind` is for the items of a list
+fn has_known_group(object: &Value) -> bool {
+    let group = object["apiVersion"].as_str().and_then(|version| version.split_once('/'));
+    group.is_none_or(|(group, _)| GROUPS.contains(&group))
+}
+
+/// Calls `found` with each object, its kind and its JSON pointer. `kind` is for the items of a list
 /// such as a `PodList`, which the API server sends without one.
 fn visit<'a>(
     value: &'a Value,
@@ -128,11 +154,11 @@ fn visit<'a>(
         }
         return;
     }
-    let group = value["apiVersion"].as_str().and_then(|version| version.split_once('/'));
-    let is_known = group.is_none_or(|(group, _)| GROUPS.contains(&group));
-    let Some(kind) = value["kind"].as_str().or(kind).filter(|_| is_known) else { return };
+    let Some(kind) = value["kind"].as_str().or(kind) else { return };
     match (kind.strip_suffix("List"), value.get("items")) {
-        (Some(kind), Some(items)) => visit(items, &format!("{pointer}/items"), Some(kind), found),
+        (Some(kind), Some(items)) if has_known_group(value) => {
+            visit(items, &format!("{pointer}/items"), Some(kind), found)
+        }
         _ => found(value, kind, pointer),
     }
 }

@@ -1,6 +1,8 @@
 //! The admission policies of the chart and `pods-api inject` give the same pods. The API server only pretends to create
 //! them, so no server has to run.
 
+mod warnings;
+
 use std::fs;
 
 use pods_api_testnode::{NODE_NAME, Options, TestNode};
@@ -16,13 +18,14 @@ const MOVED_PATH: &str = "/var/run/secrets/pods-api";
 
 /// Not the default, to show that both ways follow the setting.
 const PORT: &str = "8443";
+const SERVICE_IP: &str = "10.0.0.77";
 
 /// A service account whose pods get no token unless they ask for it.
 const ACCOUNT: &str =
     "{apiVersion: v1, kind: ServiceAccount, metadata: {name: plain}, automountServiceAccountToken: false}";
 
 /// The `spec` of each pod, and the containers that must move. `STANDARD` stands for [`STANDARD_PATH`].
-const CASES: [(&str, &[&str]); 10] = [
+const CASES: [(&str, &[&str]); 17] = [
     ("containers: [{name: a}]", &["a"]),
     ("{containers: [{name: a, env: [], volumeMounts: []}], volumes: [], hostNetwork: true}", &["a"]),
     (
@@ -55,6 +58,27 @@ const CASES: [(&str, &[&str]); 10] = [
           volumes: [{name: none, emptyDir: {}}]}",
         &["b"],
     ),
+    ("{containers: [{name: a}], hostAliases: [{ip: 10.0.0.1, hostnames: [kubernetes.default.svc]}]}", &["a"]),
+    ("{containers: [{name: a}], os: {name: windows}}", &[]),
+    ("{containers: [{name: a}], nodeSelector: {kubernetes.io/os: windows}}", &[]),
+    ("{containers: [{name: a}], os: {name: linux}, nodeSelector: {kubernetes.io/os: linux}}", &["a"]),
+    (
+        "{containers: [{name: a}], affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {
+          nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/os, operator: NotIn, values: [linux]}]},
+            {matchExpressions: [{key: type, operator: In, values: [virtual-kubelet]}]}]}}}}",
+        &[],
+    ),
+    (
+        "{containers: [{name: a}], affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {
+          nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/os, operator: NotIn, values: [windows]}]}]}}}}",
+        &["a"],
+    ),
+    // The server could not know the names of the files.
+    (
+        "{containers: [{name: a, volumeMounts: [{name: own, mountPath: STANDARD}]}],
+          volumes: [{name: own, projected: {sources: [{serviceAccountToken: {path: token}}, {secret: {name: a}}]}}]}",
+        &[],
+    ),
     // A token from a Secret names no pod.
     (
         "{containers: [{name: a, volumeMounts: [{name: old, mountPath: STANDARD}]}],
@@ -72,7 +96,7 @@ fn policy_and_command_give_the_same_pods() {
     create(&node, &[], ACCOUNT).unwrap();
     let pods = CASES.map(|(spec, _)| pod(spec));
     let injected = pods.each_ref().map(|pod| {
-        let output = inject(&["--port", PORT], &format!("{ACCOUNT}\n---\n{pod}"));
+        let output = inject(&["--port", PORT, "--service-ip", SERVICE_IP], &format!("{ACCOUNT}\n---\n{pod}"));
         serde_json::from_str::<Value>(output.split_once("\n---\n").unwrap().1).unwrap()
     });
     let (untouched, by_command) = (admit_all(&node, &pods), admit_all(&node, &injected));
@@ -88,6 +112,27 @@ fn policy_and_command_give_the_same_pods() {
     }
     expect_other_pods_to_stay(&node);
     expect_refusals(&node);
+    expect_aliases(&node);
+    warnings::expect(&node);
+}
+
+fn expect_aliases(node: &TestNode) {
+    let (whole, partly) = (CASES[0].0, CASES[8].0);
+    for (spec, choice, expected) in [
+        (whole, None, true),
+        (whole, Some("false"), false),
+        (partly, None, false),
+        (partly, Some("true"), true),
+    ] {
+        let mut pod = pod(spec);
+        pod["metadata"]["annotations"] =
+            choice.iter().map(|choice| ("pods-api/host-alias", *choice)).collect();
+        let injected = |flags| serde_json::from_str::<Value>(&inject(flags, &pod.to_string())).unwrap();
+        let (with_address, without_address) = (injected(&["--service-ip", SERVICE_IP][..]), injected(&[]));
+        for pod in [admit(node, &pod).unwrap(), with_address, admit(node, &without_address).unwrap()] {
+            assert_eq!(pod["spec"]["hostAliases"][0]["ip"] == SERVICE_IP, expected, "{pod}");
+        }
+    }
 }
 
 /// Returns a pod with the label.
@@ -120,15 +165,17 @@ fn admit_all(node: &TestNode, pods: &[Value]) -> Vec<Value> {
 }
 
 fn install_policies(node: &TestNode) {
-    let values = format!("--set=agents.enabled=true,kubernetesApi.port={PORT},nodeSelector.pool=none");
+    let values = format!(
+        "--set=agents.enabled=true,agents.serviceIP={SERVICE_IP},kubernetesApi.port={PORT},nodeSelector.pool=none"
+    );
     let mut helm = node.command("helm").unwrap();
     let notes =
         succeed(helm.args(["install", "pods-api", "--namespace=kube-system", &values]).arg(chart::path()));
     assert!(notes.contains("kubectl patch daemonset"), "{notes}");
     let mut pod = pod(CASES[0].0);
-    eventually("the mutating policy to apply", TIMEOUT, || {
+    eventually("the mutating policies to apply", TIMEOUT, || {
         let admitted = admit(node, &pod).inspect_err(|error| eprintln!("{error}")).ok()?;
-        (!moved_containers(&admitted).is_empty()).then_some(())
+        (!moved_containers(&admitted).is_empty() && admitted["spec"]["hostAliases"].is_array()).then_some(())
     });
     pod["metadata"]["labels"]["pods-api/view"] = "".into();
     eventually("the validating policy to apply", TIMEOUT, || admit(node, &pod).err());
@@ -146,6 +193,8 @@ fn moved_containers(pod: &Value) -> Vec<&str> {
 /// Returns the `spec` with one name for the token's volume. The API server gives it a random one.
 fn comparable(pod: &Value) -> Value {
     let mut spec = pod["spec"].to_string().replace("pods-api-serviceaccount-token", "token");
+    // `inject` cannot know whether the API server would add this.
+    spec = spec.replace(r#",{"configMap":{"name":"openshift-service-ca.crt","optional":true}}"#, "");
     let names =
         pod["spec"]["volumes"].as_array().into_iter().flatten().filter_map(|volume| volume["name"].as_str());
     for name in names.filter(|name| name.starts_with("kube-api-access-")) {
