@@ -4,6 +4,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Result;
 use clap::Args;
+use pods_api_testnode::twins;
 
 use crate::package::ARM64_TARGET;
 use crate::setup::{self, Purpose};
@@ -37,6 +38,13 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
             in_root("go")
                 .args(["vet", "./..."])
                 .current_dir(root().join("pods-api/tests/clients/kubernetes")),
+        )?,
+        // Without cgo, as in their build, so that Go compiles the packages once.
+        status(
+            in_root("go")
+                .args(["vet", "./..."])
+                .env("CGO_ENABLED", "0")
+                .current_dir(root().join(twins::MODULE)),
         )?,
     ];
     if !arguments.lints {

@@ -7,7 +7,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
+use pods_api_testnode::twins;
 
+use crate::cache;
 use crate::setup::conda;
 use crate::shell::{cargo, in_root, root, run, target};
 
@@ -134,6 +136,15 @@ pub(super) fn install_go_packages() -> Result<()> {
         go.args(["build", &format!("-modfile={modules}"), "-o", "/dev/null", "."]);
         run(go.args(has_tools.then_some("tool")).current_dir(packages.client()))?;
         packages.record()
+    })
+}
+
+/// Compiles the real agents and kube-proxy. Without cgo, they share most packages with the build of Kubernetes.
+pub(super) fn install_twins() -> Result<()> {
+    cache::keep(&twins::directory(root()), |_, programs| {
+        let mut go = in_root("go");
+        go.args(["build", "-buildvcs=false", "-ldflags=-s -w", "-o"]).arg(programs).args(["./...", "tool"]);
+        run(go.env("CGO_ENABLED", "0").current_dir(root().join(twins::MODULE)))
     })
 }
 

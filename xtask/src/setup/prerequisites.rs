@@ -4,12 +4,12 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use pods_api_testnode::programs;
+use pods_api_testnode::{programs, twins};
 
 use crate::package::ARM64_TARGET;
 use crate::setup::clients::Packages;
 use crate::setup::{Purpose, bpf_linker, clients, conda};
-use crate::shell::{cargo, has_program, in_root, read_output, say, succeeds};
+use crate::shell::{cargo, has_program, in_root, read_output, root, say, succeeds};
 use crate::tools::{self, Tool};
 
 /// A program or package that commands need, and how to install it.
@@ -301,6 +301,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         is_present: programs::are_built,
         seconds: 600,
         installation: Installation::Other(|| Ok(programs::build(|progress| say(progress))?)),
+    },
+    Prerequisite {
+        description: "real agents and kube-proxy, for the tests of moved agents",
+        purposes: &[Purpose::Test],
+        is_present: || twins::directory(root()).is_dir(),
+        seconds: 180,
+        installation: Installation::Other(clients::install_twins),
     },
     Prerequisite {
         description: "the packages of the Go clients",

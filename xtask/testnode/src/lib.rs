@@ -31,6 +31,7 @@ mod node;
 pub mod programs;
 mod requirements;
 mod slot;
+pub mod twins;
 
 pub use child::stop_child;
 pub use component::Component;

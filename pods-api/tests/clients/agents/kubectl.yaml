@@ -9,6 +9,7 @@ metadata: {name: kubectl}
 rules:
   - {apiGroups: [''], resources: [namespaces, nodes, pods, pods/log, services], verbs: [get, list, watch]}
   - {apiGroups: [''], resources: [pods], verbs: [patch]}
+  - {apiGroups: [''], resources: [pods/attach, pods/exec, pods/portforward], verbs: [create, get]}
   - {apiGroups: [''], resources: [configmaps], verbs: [create, delete]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

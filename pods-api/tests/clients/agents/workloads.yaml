@@ -16,7 +16,7 @@ kind: Node
 metadata: {name: node-2}
 spec: {taints: [{key: simulated, effect: NoSchedule}]}
 ---
-# Prints what the test appends to /tmp/log.
+# Prints what the test appends to /tmp/log, and serves this file.
 apiVersion: v1
 kind: Pod
 metadata: {name: web, namespace: shop, annotations: {note: "größer <&>"}}
@@ -26,7 +26,7 @@ spec:
   containers:
     - name: web
       image: localhost/test:1
-      command: [/bin/sh, -c, "echo started > /tmp/log; exec tail -f /tmp/log"]
+      command: [/bin/sh, -c, "echo started > /tmp/log; httpd -p 8080 -h /tmp; exec tail -f /tmp/log"]
       ports: [{name: http, containerPort: 8080}]
       resources: {requests: {cpu: 10m, memory: 16Mi}}
 ---

@@ -1,13 +1,14 @@
 //! Unchanged agents are moved to pods-api by a label, and go on as with the API server.
 //!
 //! `tests/clients/agents` has their manifests. They first run without the label, which shows that the comparisons hold
-//! for the API server itself.
+//! for the API server itself. The [`twins`] run with and without it at the same time.
 
 mod agents;
 mod kubectl;
 mod objects;
 mod outage;
 mod rights;
+mod twins;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,14 +16,19 @@ use std::fs;
 use pods_api_testnode::{Component, Version};
 use serde_json::json;
 
-use self::agents::{AGENTS, Agent, Cluster, MANAGER, NAMESPACE, VECTOR, WATCHER, manifest, retry};
-use super::deployed;
+use self::agents::{
+    ACCOUNT, Agent, Cluster, KUBECTL, MANAGER, NAMESPACE, VECTOR, WATCHER, manifest, output, retry,
+};
+use self::twins::Twins;
+use super::{deployed, surge};
 use crate::chart;
 use crate::harness::{binary, succeed};
 
-/// Waits for a withdrawn right to expire, which takes minutes. The other test does not.
 #[test]
 fn policy_moves_agents_by_their_label() {
+    if !twins::are_installed() {
+        return;
+    }
     let Some(mut cluster) = Cluster::start(Version::Newest) else { return };
     helm(&cluster, "install", &[]);
     helm(&cluster, "upgrade", &["--set", "agents.enabled=true"]);
@@ -31,17 +37,22 @@ fn policy_moves_agents_by_their_label() {
     rights::grant(&cluster);
     cluster.apply(&manifest(WATCHER.name));
     label(&cluster, &WATCHER);
-    let withdrawal = rights::withdraw(&cluster);
+    rights::withdraw(&cluster);
 
     start_unmoved(&mut cluster);
-    AGENTS.iter().for_each(|agent| label(&cluster, agent));
+    cluster.agents().for_each(|agent| label(&cluster, agent));
     let mut tokens = expect_moved(&mut cluster);
-    // This comes before the outage, because a restart of pods-api would end the watch, too.
-    rights::expect_loss(&cluster, withdrawal);
+    let mut twins = Twins::start(&cluster);
+    // This comes before the upgrade, because a restart of pods-api would end the watch, too.
+    rights::expect_loss(&cluster);
     rights::expect_refusals(&cluster);
-    // The libraries read their token once a minute, so the manager has the renewed one by now.
-    objects::change_and_compare(&mut cluster, "minutes after the renewal");
-    outage::run(&mut cluster);
+    upgrade(&cluster);
+    twins.change_and_compare(&cluster, "handover");
+    twins.expect_restarts(&cluster, 0);
+    objects::change_and_compare(&mut cluster, "after the handover");
+    outage::run(&mut cluster, |cluster| twins.restart_in_outage(cluster));
+    twins.change_and_compare(&cluster, "outage");
+    twins.expect_restarts(&cluster, 1);
     tokens.insert(cluster.token(&WATCHER));
     rights::expect_no_trace(&cluster, &tokens);
 }
@@ -52,9 +63,12 @@ fn inject_moves_agents_on_the_oldest_kubernetes() {
     // Even the most detailed log of the code that handles requests must have no token.
     let log = r#"extraArgs=["--log=info,pods_api::api=trace,hyper=trace,kube=trace"]"#;
     helm(&cluster, "install", &["--set", "agents.enabled=true", "--set-json", log]);
+    helm(&cluster, "upgrade", &["--reuse-values", "--set", "agents.surge=false"]);
+    let authority = "--from-literal=service-ca.crt=authority";
+    cluster.kubectl(&["create", NAMESPACE, "configmap", "openshift-service-ca.crt", authority]);
     start_unmoved(&mut cluster);
     deployed::wait_until_ready(&cluster.node);
-    for agent in AGENTS.into_iter().chain([&WATCHER]) {
+    for agent in cluster.agents().chain([&WATCHER]) {
         let injected = tempfile::NamedTempFile::new().unwrap();
         let text = succeed(binary().args(["inject", "--view", agent.view]).arg(manifest(agent.name)));
         fs::write(&injected, text).unwrap();
@@ -62,13 +76,36 @@ fn inject_moves_agents_on_the_oldest_kubernetes() {
     }
     let tokens = expect_moved(&mut cluster);
     rights::expect_refusals(&cluster);
-    outage::run(&mut cluster);
+    expect_files_of_the_account(&cluster);
+    outage::run(&mut cluster, |_| ());
     rights::expect_no_trace(&cluster, &tokens);
 }
 
 fn helm(cluster: &Cluster, command: &str, arguments: &[&str]) {
     let mut helm = cluster.node.command("helm").unwrap();
     succeed(helm.args(["--namespace=kube-system", command, "pods-api"]).arg(chart::path()).args(arguments));
+}
+
+/// Lets a new server take over from the running one.
+fn upgrade(cluster: &Cluster) {
+    helm(cluster, "upgrade", &["--reuse-values", "--set", "podAnnotations.upgraded=once"]);
+    deployed::wait_until_ready(&cluster.node);
+    retry("the end of the old server", || match surge::servers(&cluster.node).len() {
+        1 => Ok(()),
+        count => Err(format!("there are {count} servers")),
+    });
+    assert!(deployed::log(&cluster.node).contains("took over the sockets of the running server"));
+}
+
+/// Checks that a pod has the files of its token's volume, also after someone has emptied the directory of the node.
+fn expect_files_of_the_account(cluster: &Cluster) {
+    let script = format!("cd {ACCOUNT} && test -s ca.crt && test -s token && cat namespace service-ca.crt");
+    let read = || output(&mut cluster.exec(KUBECTL.name, &["sh", "-c", &script]));
+    assert_eq!(read().unwrap(), "agentsauthority");
+    for entry in fs::read_dir(cluster.node.path("/var/lib/pods-api/serviceaccount")).unwrap() {
+        fs::remove_file(entry.unwrap().path()).unwrap();
+    }
+    assert_eq!(retry("the server to restore the files", read), "agentsauthority");
 }
 
 /// The API server applies a new policy only after a moment.
@@ -86,33 +123,33 @@ fn label(cluster: &Cluster, agent: &Agent) {
 }
 
 fn start_unmoved(cluster: &mut Cluster) {
-    AGENTS.iter().for_each(|agent| cluster.apply(&manifest(agent.name)));
-    AGENTS.iter().for_each(|agent| cluster.wait_for_rollout(agent));
+    cluster.agents().for_each(|agent| cluster.apply(&manifest(agent.name)));
+    cluster.agents().for_each(|agent| cluster.wait_for_rollout(agent));
     objects::change_and_compare(cluster, "before the move");
 }
 
 /// Checks the moved agents, before and after a renewal of their tokens. Returns the old and the new tokens.
 fn expect_moved(cluster: &mut Cluster) -> BTreeSet<String> {
-    AGENTS.iter().for_each(|agent| cluster.wait_for_rollout(agent));
+    cluster.agents().for_each(|agent| cluster.wait_for_rollout(agent));
     cluster.is_moved = true;
     objects::compare(cluster, "after the move");
     objects::change_and_compare(cluster, "after the move and a change");
     kubectl::write_and_follow_log(cluster);
+    kubectl::open_streams(cluster);
     expect_leader(cluster);
     expect_reports(cluster);
 
     // The kubelet keeps tokens only in memory, so it requests new ones when it starts.
-    let old = AGENTS.map(|agent| cluster.token(agent));
+    let mut tokens: BTreeSet<_> = cluster.agents().map(|agent| cluster.token(agent)).collect();
     cluster.node.restart_component(Component::Kubelet).unwrap();
-    let mut tokens = BTreeSet::from(old);
-    for agent in AGENTS {
+    for agent in cluster.agents() {
         retry(&format!("a new token for {}", agent.name), || {
             if tokens.insert(cluster.token(agent)) { Ok(()) } else { Err("it has the old one".to_owned()) }
         });
     }
     objects::change_and_compare(cluster, "after the renewal of the tokens");
     kubectl::write_and_follow_log(cluster);
-    for agent in AGENTS {
+    for agent in cluster.agents() {
         let restarts = cluster.pod_field(agent, ".status.containerStatuses[0].restartCount");
         assert_eq!(restarts, "0", "the restarts of {}", agent.name);
     }
@@ -129,7 +166,7 @@ fn expect_leader(cluster: &Cluster) {
 fn expect_reports(cluster: &Cluster) {
     let doctor = cluster.node.command("pods-api").unwrap().arg("doctor").output().unwrap();
     let doctor = String::from_utf8(doctor.stdout).unwrap();
-    for agent in AGENTS {
+    for agent in cluster.agents() {
         let name = agent.name;
         assert!(doctor.contains(&format!("agents/{name}")), "{name}:\n{doctor}");
         let (here, forwarded) = (cluster.requests(agent, "here"), cluster.requests(agent, "forwarded"));

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use pods_api_testnode::{Options, TestNode, Version, programs};
+use serde_json::Value;
 
 use crate::chart;
 use crate::clients::installed;
@@ -37,7 +38,6 @@ pub(super) const MANAGER: Agent =
     Agent { name: "manager", view: "cluster", resources: &["pods", "nodes", "namespaces"] };
 pub(super) const KUBECTL: Agent =
     Agent { name: "kubectl", view: "node", resources: &["pods", "nodes", "namespaces", "services"] };
-pub(super) const AGENTS: [&Agent; 5] = [&PROMETHEUS, &FLUENTD, &VECTOR, &MANAGER, &KUBECTL];
 /// Has no rights of its own.
 pub(super) const WATCHER: Agent = Agent { name: "watcher", view: "node", resources: &[] };
 
@@ -80,6 +80,15 @@ impl Cluster {
         Some(cluster)
     }
 
+    /// The agents of this node. With the newest version, the twins replace the imitations of Fluentd and Vector.
+    pub(super) fn agents(&self) -> impl DoubleEndedIterator<Item = &'static Agent> + use<> {
+        let agents: &[&Agent] = match self.version {
+            Version::Newest => &[&PROMETHEUS, &MANAGER, &KUBECTL],
+            Version::Oldest => &[&PROMETHEUS, &FLUENTD, &VECTOR, &MANAGER, &KUBECTL],
+        };
+        agents.iter().copied()
+    }
+
     /// Runs kubectl as the administrator, at the API server.
     #[track_caller]
     pub(super) fn kubectl(&self, arguments: &[&str]) -> String {
@@ -89,6 +98,13 @@ impl Cluster {
     #[track_caller]
     pub(super) fn apply(&self, file: &Path) {
         self.kubectl(&["apply", "--filename", file.to_str().unwrap()]);
+    }
+
+    #[track_caller]
+    pub(super) fn create(&self, object: &Value) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        serde_json::to_writer(&file, object).unwrap();
+        self.kubectl(&["create", "--filename", file.path().to_str().unwrap()]);
     }
 
     #[track_caller]
@@ -149,8 +165,12 @@ impl Cluster {
 
     /// Counts the requests of an agent with this answer since pods-api started.
     pub(super) fn requests(&self, agent: &Agent, answer: &str) -> u64 {
-        let series =
-            format!(r#"pods_api_agent_requests_total{{account="agents/{}",answer="{answer}"}} "#, agent.name);
+        self.requests_of(&format!("agents/{}", agent.name), answer)
+    }
+
+    /// Like [`Cluster::requests`], for any service account.
+    pub(super) fn requests_of(&self, account: &str, answer: &str) -> u64 {
+        let series = format!(r#"pods_api_agent_requests_total{{account="{account}",answer="{answer}"}} "#);
         let metrics = self.fetch("http://127.0.0.1:9477/metrics").unwrap();
         metrics.lines().find_map(|line| line.strip_prefix(&series)).map_or(0, |count| count.parse().unwrap())
     }
@@ -195,16 +215,8 @@ pub(super) fn output(command: &mut Command) -> Result<String, String> {
 
 /// Repeats `attempt` until it succeeds. Fails the test with its last error after [`TIMEOUT`].
 #[track_caller]
-pub(super) fn retry<T>(what: &str, attempt: impl FnMut() -> Result<T, String>) -> T {
-    retry_until(Instant::now() + TIMEOUT, what, attempt)
-}
-
-#[track_caller]
-pub(super) fn retry_until<T>(
-    deadline: Instant,
-    what: &str,
-    mut attempt: impl FnMut() -> Result<T, String>,
-) -> T {
+pub(super) fn retry<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match attempt() {
             Ok(value) => return value,

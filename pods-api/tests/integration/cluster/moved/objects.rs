@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pods_api_testnode::{NODE_NAME, Version};
 use serde_json::{Map, Value, json};
 
-use super::agents::{AGENTS, Agent, Cluster, KUBECTL, PROMETHEUS, VECTOR, output, retry};
+use super::agents::{Agent, Cluster, KUBECTL, PROMETHEUS, VECTOR, output, retry};
 
 /// The labels of a target of Prometheus that are compared, each with the field that it comes from.
 const TARGET_LABELS: [(&str, &str, &str); 9] = [
@@ -46,7 +46,7 @@ pub(super) fn change_and_compare(cluster: &mut Cluster, stage: &str) {
 #[track_caller]
 pub(super) fn compare(cluster: &Cluster, stage: &str) {
     // Prometheus is the slowest, so it comes last.
-    for agent in AGENTS.into_iter().rev() {
+    for agent in cluster.agents().rev() {
         retry(&format!("the objects of {} {stage}", agent.name), || {
             let expected = expected(cluster, agent, &of_api_server(cluster));
             let mut found = of_agent(cluster, agent)?;
@@ -62,7 +62,9 @@ pub(super) fn compare(cluster: &Cluster, stage: &str) {
 /// Fails with the first object that differs.
 pub(super) fn difference(found: &Objects, expected: &Objects) -> Result<(), String> {
     let show = |objects: &Objects, key| objects.get(key).map_or("nothing".to_owned(), Value::to_string);
-    match found.keys().chain(expected.keys()).find(|key| found.get(key) != expected.get(key)) {
+    // The twins compare their static pod, which has documented differences.
+    let mut keys = found.keys().chain(expected.keys()).filter(|(_, name)| !name.starts_with("store/static-"));
+    match keys.find(|key| found.get(key) != expected.get(key)) {
         Some(key) => {
             Err(format!("{key:?}\nfound:    {}\nexpected: {}", show(found, key), show(expected, key)))
         }
@@ -166,7 +168,7 @@ fn key(resource: &str, namespace: Option<&Value>, name: Option<&Value>) -> (Stri
 }
 
 /// Removes the documented differences from an object, and its type, which the items of a list do not have.
-fn entry(resource: &str, mut object: Value) -> ((String, String), Value) {
+pub(super) fn entry(resource: &str, mut object: Value) -> ((String, String), Value) {
     let fields = object.as_object_mut().unwrap();
     fields.retain(|name, _| name != "kind" && name != "apiVersion");
     let metadata = object["metadata"].as_object_mut().unwrap();

@@ -4,15 +4,15 @@ use std::time::Instant;
 
 use pods_api_testnode::Component;
 
-use super::agents::{Cluster, FLUENTD, KUBECTL, MANAGER, PROMETHEUS, VECTOR, output, retry};
+use super::agents::{Cluster, KUBECTL, MANAGER, PROMETHEUS, output, retry};
 use super::objects::{self, Objects};
 use crate::harness::succeed;
 
 /// The forwarded watches of Prometheus and of the manager.
 const FORWARDED_WATCHES: u64 = 5;
 
-/// Stops the API server, and starts it again.
-pub(super) fn run(cluster: &mut Cluster) {
+/// Stops the API server, and starts it again. `in_outage` runs after the restart of pods-api.
+pub(super) fn run(cluster: &mut Cluster, in_outage: impl FnOnce(&Cluster)) {
     // After this, pods-api has the objects that the agents are compared with below.
     objects::compare(cluster, "before the outage");
     let before = objects::of_api_server(cluster);
@@ -22,8 +22,10 @@ pub(super) fn run(cluster: &mut Cluster) {
     restart(cluster, &["pods-api"]);
     retry("pods-api to be ready", || cluster.fetch("http://127.0.0.1:9477/readyz"));
 
-    let agents = [&FLUENTD, &VECTOR, &PROMETHEUS];
-    restart(cluster, &agents.map(|agent| agent.name));
+    let agents: Vec<_> =
+        cluster.agents().filter(|agent| ![MANAGER.name, KUBECTL.name].contains(&agent.name)).collect();
+    restart(cluster, &agents.iter().map(|agent| agent.name).collect::<Vec<_>>());
+    in_outage(cluster);
     for agent in agents {
         let mut expected = without_changing_fields(objects::expected(cluster, agent, &before));
         if agent.name == PROMETHEUS.name {

@@ -2,16 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::time::{Duration, Instant};
 
 use pods_api_testnode::NODE_NAME;
 
-use super::agents::{ACCOUNT, Cluster, WATCHER, files, retry, retry_until};
-use crate::cluster::served::TIMEOUT;
+use super::agents::{ACCOUNT, Cluster, WATCHER, files, retry};
 use crate::harness::succeed;
-
-/// pods-api keeps a decision of the API server for at most this time.
-const DECISION_LIFETIME: Duration = Duration::from_secs(300);
 
 /// Checks that a moved pod whose account has no rights gets none of the objects that pods-api has.
 pub(super) fn expect_refusals(cluster: &Cluster) {
@@ -33,28 +28,28 @@ pub(super) fn expect_refusals(cluster: &Cluster) {
     assert!(cluster.requests(&WATCHER, "here") > 0, "the pod asks pods-api");
 }
 
-/// Lets the watcher list and watch pods. Call this before its pod starts, because pods-api also keeps denials.
+/// Lets the watcher list and watch pods.
 pub(super) fn grant(cluster: &Cluster) {
     cluster.kubectl(&["create", "clusterrole", "watcher", "--verb=list,watch", "--resource=pods"]);
     let account = "--serviceaccount=agents:watcher";
     cluster.kubectl(&["create", "clusterrolebinding", "watcher", "--clusterrole=watcher", account]);
 }
 
-/// Withdraws these rights after the watcher has used them, while its watch is open. Returns the time of that.
-pub(super) fn withdraw(cluster: &Cluster) -> Instant {
+/// Withdraws these rights after the watcher has used them, while its watch is open.
+pub(super) fn withdraw(cluster: &Cluster) {
     cluster.wait_for_rollout(&WATCHER);
     wait_for_status(cluster, "200");
     retry("the right to list pods", || expect_code(&request(cluster, "pods"), "200"));
     assert!(cluster.requests(&WATCHER, "here") > 0, "pods-api answers the watcher");
     cluster.kubectl(&["delete", "clusterrolebinding", "watcher"]);
-    Instant::now()
 }
 
-/// Waits until pods-api has ended the open watch, and refuses new requests.
-pub(super) fn expect_loss(cluster: &Cluster, withdrawal: Instant) {
-    let deadline = withdrawal + DECISION_LIFETIME + TIMEOUT;
-    retry_until(deadline, "the end of the watch", || has_status(cluster, "403"));
-    retry_until(deadline, "the loss of the right to list", || expect_code(&request(cluster, "pods"), "403"));
+/// Waits until pods-api refuses new requests. The first refused watch also ends the open one.
+pub(super) fn expect_loss(cluster: &Cluster) {
+    for path in ["pods", "pods?watch=true&timeoutSeconds=1"] {
+        retry(&format!("the loss of the right for {path}"), || expect_code(&request(cluster, path), "403"));
+    }
+    wait_for_status(cluster, "403");
 }
 
 /// Checks that none of the tokens is in the logs or the files of pods-api.

@@ -1,0 +1,117 @@
+//! Starts the pods of `tests/clients/twins/pods.yaml`, and the kube-proxy that one of them needs.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use pods_api_testnode::{NODE_NAME, TEST_IMAGE, twins};
+use serde_json::{Value, json};
+
+use super::{PROGRAMS, Twin};
+use crate::clients::installed;
+use crate::cluster::agent::KUBECTL_TIMEOUT;
+use crate::cluster::moved::agents::Cluster;
+use crate::harness::{ChildGuard, cannot_run, root, stderr};
+
+const RBAC: &str = "rbac.authorization.k8s.io/v1";
+
+/// Whether the programs are installed. If not, reports that the test cannot run.
+pub(crate) fn are_installed() -> bool {
+    let are_installed =
+        twins::directory(root()).is_dir() && installed().join("java/installed-pom.xml").exists();
+    if !are_installed {
+        cannot_run("the real agents or the packages of the Java client are missing");
+    }
+    are_installed
+}
+
+pub(super) fn start_kube_proxy(cluster: &Cluster) -> ChildGuard {
+    // The API server has the address of this Service itself. kube-proxy would block it, because it has no endpoints.
+    cluster.kubectl(&["label", "service/kubernetes", "service.kubernetes.io/service-proxy-name=none"]);
+    let mut proxy = cluster.node.command(twins::directory(root()).join("kube-proxy")).unwrap();
+    proxy.args([
+        "--kubeconfig=/etc/kubernetes/admin.conf",
+        "--proxy-mode=iptables",
+        "--hostname-override",
+        NODE_NAME,
+    ]);
+    // Leave the settings of the machine as they are.
+    proxy.args([
+        "--conntrack-max-per-core=0",
+        "--conntrack-tcp-timeout-established=0",
+        "--conntrack-tcp-timeout-close-wait=0",
+        "--oom-score-adj=0",
+    ]);
+    ChildGuard(proxy.spawn().unwrap())
+}
+
+/// Creates both pods of each program, and waits until they are ready.
+pub(super) fn start(cluster: &Cluster) -> [[Twin; 2]; 5] {
+    let descriptions = descriptions();
+    let names = |program: &str| ["moved", "unmoved"].map(|side| format!("{program}-{side}"));
+    let mut items = Vec::new();
+    for program in PROGRAMS {
+        for (name, labels) in names(program).iter().zip([json!({"pods-api/view": "node"}), json!({})]) {
+            items.extend(objects(name, &labels, &descriptions[program]));
+        }
+    }
+    cluster.create(&json!({"apiVersion": "v1", "kind": "List", "items": items}));
+    cluster.kubectl(&["wait", "--for=condition=Ready", "pods", "--all", KUBECTL_TIMEOUT]);
+    PROGRAMS.map(|program| {
+        names(program).map(|name| {
+            let address = cluster.kubectl(&["get", "pod", &name, "--output=jsonpath={.status.podIP}"]);
+            Twin { program, name, address }
+        })
+    })
+}
+
+/// Reads the file, with the paths of this machine in it.
+fn descriptions() -> Value {
+    let java =
+        stderr(&Command::new("java").args(["-XshowSettings:properties", "-version"]).output().unwrap());
+    let home = Path::new(java.lines().find_map(|line| line.trim().strip_prefix("java.home = ")).unwrap());
+    let setting = home.join("conf/net.properties").canonicalize().unwrap();
+    let mut text = fs::read_to_string(root().join(twins::MODULE).join("pods.yaml")).unwrap();
+    for (name, path) in [
+        ("$JAVA_HOME", home),
+        ("$JAVA_SETTINGS", setting.parent().unwrap()),
+        ("$JAVA_PACKAGES", &installed().join("java/packages")),
+        ("$PROGRAMS", &twins::directory(root())),
+        ("$CLIENTS", &root().join("pods-api/tests/clients")),
+    ] {
+        text = text.replace(name, path.canonicalize().unwrap().to_str().unwrap());
+    }
+    serde_saphyr::from_str(&text).unwrap()
+}
+
+/// Returns a pod, after its account and its rights.
+fn objects(name: &str, labels: &Value, description: &Value) -> [Value; 4] {
+    let mut spec = description["spec"].clone();
+    spec["serviceAccountName"] = name.into();
+    let container = &mut spec["containers"][0];
+    container["name"] = name.into();
+    container["image"] = TEST_IMAGE.into();
+    container["env"] = json!([{"name": "NODE_NAME", "value": NODE_NAME}]);
+    let push = |list: &mut Value, item: Value| {
+        *list = list.as_array().into_iter().flatten().cloned().chain([item]).collect();
+    };
+    for (index, (in_pod, on_node)) in description["files"].as_object().unwrap().iter().enumerate() {
+        let name = format!("files-{index}");
+        push(&mut spec["volumes"], json!({"name": name, "hostPath": {"path": on_node}}));
+        let mount = json!({"name": name, "mountPath": in_pod, "readOnly": true});
+        push(&mut spec["containers"][0]["volumeMounts"], mount);
+    }
+    let metadata = json!({"name": name});
+    [
+        json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata}),
+        json!({"apiVersion": RBAC, "kind": "ClusterRole", "metadata": metadata, "rules": description["rules"]}),
+        json!({
+            "apiVersion": RBAC,
+            "kind": "ClusterRoleBinding",
+            "metadata": metadata,
+            "roleRef": {"kind": "ClusterRole", "name": name},
+            "subjects": [{"kind": "ServiceAccount", "name": name, "namespace": "default"}],
+        }),
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": labels}, "spec": spec}),
+    ]
+}
