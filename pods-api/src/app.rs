@@ -131,6 +131,9 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
         let signal = signals.received().await;
         info!(signal, "stopping");
     });
+    if let Some(directory) = &config.state_directory {
+        crate::state::keep_files_of(directory);
+    }
     let (store, mut stored) = SocketStore::open();
     let has_waiting_clients = !stored.is_empty();
     // Before all other work, so that a server that cannot replace a running one fails immediately and changes nothing.

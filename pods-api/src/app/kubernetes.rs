@@ -15,11 +15,9 @@ use crate::api::kubernetes::{
 use crate::config::{Config, KubernetesTls};
 use crate::pod::ArcCell;
 use crate::service::{CheckState, ReadinessCheck, Service};
+use crate::state::AUTHORITY_DIRECTORY;
 use crate::util::anonymous_client::AnonymousClient;
 use crate::util::causes::with_causes;
-
-/// Where the server keeps its own certificate authority, in the state directory.
-const AUTHORITY: &str = "ca";
 
 /// The running server. Dropping it stops the server.
 #[derive(Debug)]
@@ -59,7 +57,7 @@ fn tls_address(
     let authority = match &tls.authority {
         Some(directory) => CertificateAuthority::read(directory).map_err(AppError::ProvidedAuthority),
         None => {
-            let directory = state.join(AUTHORITY);
+            let directory = state.join(AUTHORITY_DIRECTORY);
             CertificateAuthority::read_or_create(&directory).or_else(|error| {
                 let text = format!(
                     "the certificate authority changes with each start: {}; make {} writable, or delete it if it is \

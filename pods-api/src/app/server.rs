@@ -75,6 +75,7 @@ impl Server<'_> {
         let (mut checks, mut readiness) = (every(CHECK_INTERVAL), every(READINESS_INTERVAL));
         let mut is_ready = false;
         let mut free_memory = FreeMemory::default();
+        let mut removals = state::RemovalCheck::default();
         loop {
             tokio::select! {
                 () = &mut signal => return Ok(None),
@@ -90,6 +91,7 @@ impl Server<'_> {
                     clients.check_sockets();
                     handover_checks.notify_one();
                     free_memory.check();
+                    removals.tick();
                     store_sockets(store, clients, ports);
                     pipeline.save_revision();
                     if let Ok(ebpf) = &view.ebpf {
@@ -124,6 +126,7 @@ impl Server<'_> {
     /// Removes the sockets, unless systemd has them, and stops all threads.
     pub(super) async fn stop(mut self) {
         self.clients.health.report_stopping();
+        state::restore_files().await;
         let mut admin = None;
         if self.store.is_some() {
             // The next process may follow at once, so clients should notice as little as in a handover.

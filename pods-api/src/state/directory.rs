@@ -8,6 +8,7 @@ use std::path::Path;
 
 use tracing::{info, warn};
 
+use super::restore::keep_file;
 use super::write_gate::unless_replaced;
 
 /// Stands between the name of a file and the ID of the process that writes its new content.
@@ -26,7 +27,7 @@ pub(crate) fn replace_file(
     unless_replaced(|| write_and_rename(directory, name, write))
 }
 
-fn write_and_rename(
+pub(super) fn write_and_rename(
     directory: &Path,
     name: &str,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
@@ -44,6 +45,7 @@ fn write_and_rename(
         fs::rename(&new, directory.join(name))
     });
     replaced.inspect_err(|_| drop(fs::remove_file(&new)))?;
+    keep_file(directory, name);
     // Without this, a power failure could undo the rename.
     File::open(directory)?.sync_all()
 }
@@ -65,7 +67,7 @@ pub(super) fn try_load_file<T, E: Display>(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
     }
-    parse(bytes).map(Some).map_err(|reason| {
+    parse(bytes).inspect(|_| keep_file(directory, name)).map(Some).map_err(|reason| {
         let moved_to = directory.join(format!("{name}.unusable"));
         let outcome = match unless_replaced(|| fs::rename(&path, &moved_to)) {
             Ok(()) => format!("moved it to {}", moved_to.display()),

@@ -6,11 +6,12 @@
 //! - A revision that is greater than all that were used ([`RevisionMark`]).
 //!
 //! Other modules save their own files here with [`replace_file`], and read them with [`load_file`].
-//! After [`stop_writing`], nothing is saved.
+//! [`RemovalCheck`] restores files that someone removes. After [`stop_writing`], nothing is saved.
 
 mod directory;
 mod file;
 mod node_name;
+mod restore;
 mod revision;
 mod saver;
 mod write_gate;
@@ -20,6 +21,7 @@ pub(crate) use file::SavedPods;
 #[cfg(test)]
 pub(crate) use file::save;
 pub(crate) use node_name::{load_node_name, save_node_name};
+pub(crate) use restore::{AUTHORITY_DIRECTORY, RemovalCheck, keep_file, keep_files_of, restore_files};
 pub(crate) use revision::RevisionMark;
 pub(crate) use saver::{SaveReport, SaveTrigger, SaverWaker, StateSaver};
 pub(crate) use write_gate::{stop_writing, unless_replaced};

@@ -12,7 +12,7 @@ use std::time::SystemTime;
 use super::directory::{replace_file, try_load_file};
 use crate::pod::Revision;
 
-const FILE: &str = "revision";
+pub(super) const FILE: &str = "revision";
 
 /// How far a new mark is ahead of the newest revision. A million changes take many seconds.
 const LEAD: u64 = 1_000_000;

@@ -1,7 +1,7 @@
 //! Stops all writes to the state directory once another server has taken it over.
 //!
-//! This is the only global state of the server. The directory belongs to the whole process, and a module that saves a
-//! file cannot forget to ask.
+//! This and the open files of `restore` are the only global state of the server. The directory belongs to the whole
+//! process, and a module that saves a file cannot forget to ask.
 
 use std::io;
 use std::sync::{PoisonError, RwLock};
@@ -13,6 +13,13 @@ static MAY_WRITE: RwLock<bool> = RwLock::new(true);
 /// the new server saves its own state. `write` must not call this function again.
 pub(crate) fn unless_replaced(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let may_write = MAY_WRITE.read().unwrap_or_else(PoisonError::into_inner);
+    if *may_write { write() } else { Ok(()) }
+}
+
+/// Like [`unless_replaced`], but no other write runs at the same time.
+#[allow(clippy::readonly_write_lock, reason = "the lock keeps other writes out")]
+pub(super) fn alone_unless_replaced(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let may_write = MAY_WRITE.write().unwrap_or_else(PoisonError::into_inner);
     if *may_write { write() } else { Ok(()) }
 }
 

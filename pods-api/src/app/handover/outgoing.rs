@@ -20,7 +20,7 @@ use crate::app::{AppError, CHECK_INTERVAL, every};
 use crate::config::Config;
 use crate::net::transport::{Listener, ListenerConfig, OtherServer};
 use crate::service::ReportStatus as _;
-use crate::state::SaveTrigger;
+use crate::state::{SaveTrigger, restore_files};
 use crate::util::causes::with_causes;
 
 /// How long a new server waits for the pods to be saved.
@@ -105,6 +105,8 @@ impl OfferingServer<'_> {
         if let Some(reason) = refusal {
             return connection.send(&HandoverMessage::Refused { reason }, &[]).await.map(|()| None);
         }
+        // Without its files, the new server would create another certificate authority.
+        let _ = timeout(SAVE_TIMEOUT, restore_files()).await;
         if matches!(request, HandoverMessage::Hello { .. }) {
             info!("a new server is starting");
             if let Some(saver) = &self.saver {

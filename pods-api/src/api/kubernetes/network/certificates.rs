@@ -24,7 +24,7 @@ use x509_parser::prelude::{ASN1Time, FromDer as _, ParsedExtension, X509Certific
 use super::authority_key::AuthorityKey;
 use super::server_names::server_names;
 use crate::pod::NodeName;
-use crate::state::replace_file;
+use crate::state::{keep_file, replace_file};
 
 /// The files of a CA, named as in a Secret of the type `kubernetes.io/tls`.
 const CERTIFICATE: &str = "tls.crt";
@@ -66,7 +66,12 @@ impl CertificateAuthority {
     pub fn read_or_create(directory: &Path) -> Result<Self, CertificateError> {
         match Self::read(directory) {
             Err(CertificateError::File(_, error)) if error.kind() == io::ErrorKind::NotFound => {}
-            read => return read,
+            Err(error) => return Err(error),
+            Ok(authority) => {
+                keep_file(directory, KEY);
+                keep_file(directory, CERTIFICATE);
+                return Ok(authority);
+            }
         }
         let (certificate, key) = Self::generate()?;
         // The certificate comes last. If it is missing after a crash, the next start creates both again.

@@ -16,7 +16,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::pod::ArcCell;
-use crate::state::{remove_unfinished_files, replace_file};
+use crate::state::{keep_file, remove_unfinished_files, replace_file};
 
 const KUBECONFIG: &str = "kubeconfig";
 const AUTHORITY: &str = "ca.crt";
@@ -125,6 +125,7 @@ pub(in crate::api::kubernetes) fn update_file(
 ) -> io::Result<()> {
     let path = directory.join(name);
     if has_mode(&path, mode) && fs::read(&path).is_ok_and(|old| old == text.as_bytes()) {
+        keep_file(directory, name);
         return Ok(());
     }
     let written = replace_file(directory, name, |file| {

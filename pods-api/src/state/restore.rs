@@ -1,0 +1,132 @@
+//! Restores the files of the state directory if someone removes them while the server runs.
+//!
+//! The server keeps each file open that it has read or written, so the content outlives the name. That takes a
+//! descriptor for each file and no memory, and a module that saves a file has nothing more to do.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Seek as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::task::{JoinHandle, spawn_blocking};
+use tracing::warn;
+
+use super::directory::write_and_rename;
+use super::revision;
+use super::write_gate::alone_unless_replaced;
+
+/// The subdirectory with the server's own certificate authority.
+pub(crate) const AUTHORITY_DIRECTORY: &str = "ca";
+
+/// Users withdraw this token by removing its file. So it is only restored together with the revision.
+const HOST_TOKEN: &str = "token";
+
+/// [`RemovalCheck::tick`] looks at the files in one of this many calls.
+const TICKS_PER_CHECK: u8 = 3;
+
+/// The time that `rm -r` gets to finish. It would fail if files came back meanwhile.
+const DELAY: Duration = Duration::from_millis(500);
+
+/// Locked for a moment by each thread that reads or writes a file, and by the control thread.
+static KEPT: Mutex<KeptFiles> =
+    Mutex::new(KeptFiles { directories: Vec::new(), files: BTreeMap::new(), has_failed: false });
+
+struct KeptFiles {
+    /// Only files directly in these are kept.
+    directories: Vec<PathBuf>,
+    files: BTreeMap<PathBuf, Arc<File>>,
+    /// Whether the last attempt to restore has failed. Only the first of several failures is logged.
+    has_failed: bool,
+}
+
+/// Notices removed files, and restores them on a blocking thread.
+#[derive(Debug, Default)]
+pub(crate) struct RemovalCheck {
+    ticks: u8,
+    task: Option<JoinHandle<()>>,
+}
+
+impl RemovalCheck {
+    /// Call this every second. A timer of its own would wake the thread once more.
+    pub(crate) fn tick(&mut self) {
+        self.ticks = (self.ticks + 1) % TICKS_PER_CHECK;
+        if self.ticks == 0 && self.task.as_ref().is_none_or(JoinHandle::is_finished) && !removed().is_empty()
+        {
+            self.task = Some(spawn_blocking(|| {
+                std::thread::sleep(DELAY);
+                restore_and_log();
+            }));
+        }
+    }
+}
+
+/// Names the state directory. Call this before any file of it is read.
+pub(crate) fn keep_files_of(directory: &Path) {
+    kept().directories = vec![directory.to_owned(), directory.join(AUTHORITY_DIRECTORY)];
+}
+
+/// Keeps the current content of a file, if it belongs to the state directory.
+pub(crate) fn keep_file(directory: &Path, name: &str) {
+    if !kept().directories.iter().any(|kept| kept == directory) {
+        return;
+    }
+    let path = directory.join(name);
+    // Outdated content must not come back. Closing the old file frees its blocks, so that happens without the lock.
+    let _old = match File::open(&path) {
+        Ok(file) => kept().files.insert(path, Arc::new(file)),
+        Err(_) => kept().files.remove(&path),
+    };
+}
+
+/// Restores the removed files at once, because another server is about to read them.
+pub(crate) async fn restore_files() {
+    if !removed().is_empty() {
+        let _ = spawn_blocking(restore_and_log).await;
+    }
+}
+
+fn restore_and_log() {
+    // With no other write at the same time, old content cannot replace newer content.
+    let result = alone_unless_replaced(restore);
+    let has_failed_before = std::mem::replace(&mut kept().has_failed, result.is_err());
+    if let (Err(error), false) = (result, has_failed_before) {
+        warn!(%error, "cannot restore the removed files of --state-dir; free space, or if the directory of a mount was removed, restart the server and then its clients over TLS");
+    }
+}
+
+fn restore() -> io::Result<()> {
+    let mut removed = removed();
+    if !removed.iter().any(|(path, _)| path.ends_with(revision::FILE)) {
+        for (path, _) in removed.extract_if(.., |(path, _)| path.ends_with(HOST_TOKEN)) {
+            kept().files.remove(&path);
+        }
+    }
+    // If space runs out, the keys are back, and the next attempt does not take the token for withdrawn.
+    removed.sort_by_cached_key(|(path, file)| {
+        (!path.ends_with(HOST_TOKEN), file.metadata().map_or(0, |it| it.len()))
+    });
+    for (path, file) in &removed {
+        let Some((directory, name)) = path.parent().zip(path.file_name()) else { continue };
+        write_and_rename(directory, &name.to_string_lossy(), |output| {
+            let mut file = &**file;
+            file.rewind()?;
+            io::copy(&mut file, output).map(drop)
+        })?;
+    }
+    if !removed.is_empty() {
+        let files: Vec<_> = removed.iter().map(|(path, _)| path).collect();
+        warn!(?files, "restored removed files; to discard them, stop the server first");
+    }
+    Ok(())
+}
+
+fn removed() -> Vec<(PathBuf, Arc<File>)> {
+    let files = kept().files.clone();
+    files.into_iter().filter(|(path, _)| matches!(path.try_exists(), Ok(false))).collect()
+}
+
+fn kept() -> MutexGuard<'static, KeptFiles> {
+    KEPT.lock().unwrap_or_else(PoisonError::into_inner)
+}
