@@ -260,13 +260,14 @@ fn run_on_kubernetes_node(experiment: &str, arguments: &[&str]) -> Option<Value>
 fn soak_on_a_kubernetes_node_finds_no_wrong_pod() {
     // The logs stay, for a look at a failure.
     let results = Path::new(env!("CARGO_TARGET_TMPDIR")).join("soak");
-    let soak = ["soak", "--minutes=2", "--seed=1", "--results", results.to_str().unwrap()];
+    // This seed begins with silent and closed connections, and an API server without etcd.
+    let soak = ["soak", "--minutes=2", "--seed=1842", "--results", results.to_str().unwrap()];
     let Some(printed) = bench_on_kubernetes_node(&soak) else { return };
     for text in [" 0 findings", "resident memory", "entries in the map of cgroups"] {
         assert!(printed.contains(text), "{printed}");
     }
     assert!(!printed.contains(": 0 faults"), "{printed}");
-    let plot = std::fs::read_to_string(results.join("seed-1/soak.svg")).unwrap();
+    let plot = std::fs::read_to_string(results.join("seed-1842/soak.svg")).unwrap();
     assert_eq!(plot.matches("<polyline").count(), 4);
 }
 

@@ -15,8 +15,9 @@ use super::pods::{PodState, PodStates};
 use crate::generate::Random;
 use crate::load::{API_SERVER, ApiConnection, ClientKind, TlsEndpoint};
 
-/// The pods that are never deleted. The first one is a moved agent.
-pub(super) const LASTING: [&str; 3] = ["lasting-agent", "lasting-1", "lasting-2"];
+/// The pods that are never deleted. The first two are moved agents, with these views.
+pub(super) const LASTING: [&str; 3] = ["lasting-node", "lasting-cluster", "lasting"];
+const VIEWS: [&str; 2] = ["node", "cluster"];
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 /// The names that other pods take turns with. So a new pod can have the name of one that still terminates.
@@ -65,37 +66,41 @@ struct Changer {
 }
 
 impl Churn {
-    /// Creates the lasting pods. Also returns a token of the agent.
+    /// Creates the lasting pods. Also returns a token of each agent.
     pub(super) fn start(
         node: &TestNode,
         runtime: &Runtime,
         seed: u64,
         duration: Duration,
-    ) -> anyhow::Result<(Self, String)> {
+    ) -> anyhow::Result<(Self, [String; 2])> {
+        node.kubectl(&["create", "serviceaccount", "agent"])?;
         node.kubectl(&[
             "create",
             "clusterrolebinding",
             "soak",
             "--clusterrole=cluster-admin",
             "--serviceaccount=default:default",
+            "--serviceaccount=default:agent",
         ])?;
         let lifetime = format!("--duration={}s", duration.as_secs() + 3_600);
-        let token =
-            |binding: &[&str]| node.kubectl(&[&["create", "token", "default", &lifetime], binding].concat());
+        let token = |of: &[&str]| {
+            node.kubectl(&[&["create", "token", &lifetime], of].concat()).map(|token| token.trim().to_owned())
+        };
         let endpoint = TlsEndpoint::new(API_SERVER, node.path("/etc/kubernetes/pki/ca.crt"))?;
-        let api = ApiServer { endpoint, token: token(&[])?.trim().to_owned() };
+        let api = ApiServer { endpoint, token: token(&["default"])? };
         runtime.block_on(async {
             let mut connection = api.connect().await?;
-            for name in LASTING {
+            for (index, name) in LASTING.into_iter().enumerate() {
                 let mut pod = pod(name, "Always", RUNS);
-                if name == LASTING[0] {
-                    pod["metadata"]["labels"] = json!({"pods-api/view": "node"});
+                if let Some(view) = VIEWS.get(index) {
+                    pod["metadata"]["labels"] = json!({"pods-api/view": view});
+                    pod["spec"]["serviceAccountName"] = "agent".into();
                 }
                 connection.create(PODS, &pod).await?;
             }
             anyhow::Ok(())
         })?;
-        let agent_token = token(&["--bound-object-kind=Pod", "--bound-object-name", LASTING[0]])?;
+        let agent_token = |pod| token(&["agent", "--bound-object-kind=Pod", "--bound-object-name", pod]);
 
         let manifest = node.path("/etc/kubernetes/manifests/static.json");
         let changer = Changer {
@@ -115,7 +120,7 @@ impl Churn {
                 let _ = timeout(TIMEOUT, changer.step()).await;
             }
         });
-        Ok((churn, agent_token.trim().to_owned()))
+        Ok((churn, [agent_token(LASTING[0])?, agent_token(LASTING[1])?]))
     }
 
     pub(super) fn resume(&mut self) {

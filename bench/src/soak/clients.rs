@@ -71,15 +71,13 @@ impl Clients {
         node: &TestNode,
         runtime: &Runtime,
         server: &SoakServer,
-        agent_token: String,
+        agent_tokens: [String; 2],
     ) -> anyhow::Result<Self> {
         let (shared, mut clients) = (Arc::<SharedRecord>::default(), Vec::new());
         let grpc =
             |metadata| Protocol::Grpc(GrpcWatch::new(node.path("/run/pods-api/pods-api.sock"), metadata));
-        let agent = Informer::Agent(
-            Box::new(TlsEndpoint::new(TLS_ADDRESS.parse()?, server.authority())?),
-            agent_token,
-        );
+        let endpoint = Box::new(TlsEndpoint::new(TLS_ADDRESS.parse()?, server.authority())?);
+        let [agent, forwarded] = agent_tokens.map(|token| Informer::Agent(endpoint.clone(), token));
         for (speed, is_slow) in [("fast", false), ("slow", true)] {
             for (kind, protocol) in [
                 ("gRPC watch", grpc(None)),
@@ -90,6 +88,7 @@ impl Clients {
                     Protocol::Kubernetes(Informer::OnSocket(node.path("/run/pods-api/kubernetes.sock"))),
                 ),
                 ("moved agent", Protocol::Kubernetes(agent.clone())),
+                ("forwarded watch", Protocol::Kubernetes(forwarded.clone())),
             ] {
                 let view = Mutex::new(ClientView {
                     problem: Some("it has not started".into()),

@@ -7,12 +7,16 @@ use anyhow::Context as _;
 use pods_api_testnode::{Component, TestNode};
 use rustix::process::{Signal, kill_process};
 
+use super::api_faults::{ApiFaults, SILENCE_TIMEOUT};
 use super::server::SoakServer;
 use crate::generate::Random;
 
 /// Faults begin in this order, and end in the opposite one. The kubelet does not start without the runtime.
 const COMPONENTS: [Component; 3] = [Component::ApiServer, Component::Kubelet, Component::Containerd];
 const OF_SERVER: [Fault; 3] = [Fault::Handover, Fault::KilledInSave, Fault::Killed];
+const OF_CONNECTIONS: [Fault; 2] = [Fault::SilentConnections, Fault::ClosedConnections];
+const OTHERS: [Fault; 4] =
+    [Fault::FullDisk, Fault::Overload, Fault::NotReady, Fault::Frozen(Component::Etcd)];
 
 /// Something that goes wrong on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +29,14 @@ pub(super) enum Fault {
     Frozen(Component),
     /// It is killed, and started again at once.
     Restarted(Component),
+    /// The load balancer before the API server loses the backend of its open connections.
+    SilentConnections,
+    /// The load balancer closes its open connections under their next request.
+    ClosedConnections,
+    /// The API server answers new requests with 429.
+    Overload,
+    /// The API server answers, but is not ready, because etcd is stopped.
+    NotReady,
     /// pods-api is killed, and started again.
     Killed,
     Handover,
@@ -38,7 +50,12 @@ pub(super) struct FaultPlan {
 }
 
 impl Fault {
-    pub(super) fn begin(self, node: &mut TestNode, server: &mut SoakServer) -> anyhow::Result<()> {
+    pub(super) fn begin(
+        self,
+        node: &mut TestNode,
+        server: &mut SoakServer,
+        api: &mut ApiFaults,
+    ) -> anyhow::Result<()> {
         match self {
             Self::KilledInSave => server.kill_in_save(node),
             Self::FullDisk => server.fill_disk(),
@@ -51,18 +68,44 @@ impl Fault {
                 node.kill_component(component);
                 Ok(node.start_component(component)?)
             }
+            Self::SilentConnections => api.silence_connections(),
+            Self::ClosedConnections => api.close_connections(),
+            Self::Overload => api.begin_overload(node),
+            Self::NotReady => {
+                node.stop_component(Component::Etcd);
+                api.wait_for_readiness(false)
+            }
             Self::Killed => server.kill(node),
             Self::Handover => server.start_beside(node),
         }
     }
 
-    pub(super) fn end(self, node: &mut TestNode, server: &SoakServer) -> anyhow::Result<()> {
+    pub(super) fn end(
+        self,
+        node: &mut TestNode,
+        server: &SoakServer,
+        api: &mut ApiFaults,
+    ) -> anyhow::Result<()> {
         match self {
             Self::FullDisk => server.free_disk(),
             Self::Stopped(component) => Ok(node.start_component(component)?),
             Self::Frozen(component) => signal(node, component, Signal::CONT),
-            Self::KilledInSave | Self::Restarted(_) | Self::Killed | Self::Handover => Ok(()),
+            Self::Overload => api.end_overload(node),
+            Self::NotReady => {
+                node.start_component(Component::Etcd)?;
+                api.wait_for_readiness(true)
+            }
+            Self::KilledInSave
+            | Self::Restarted(_)
+            | Self::SilentConnections
+            | Self::ClosedConnections
+            | Self::Killed
+            | Self::Handover => Ok(()),
         }
+    }
+
+    pub(super) fn is_of_api_server(self) -> bool {
+        self.place() == Self::Stopped(Component::ApiServer).place()
     }
 
     /// The place among the faults of a round. Two with the same place do not go together.
@@ -71,6 +114,11 @@ impl Fault {
             // A save needs changes, and space.
             Self::KilledInSave => 0,
             Self::FullDisk => 1,
+            Self::SilentConnections
+            | Self::ClosedConnections
+            | Self::Overload
+            | Self::NotReady
+            | Self::Frozen(Component::Etcd) => Self::Stopped(Component::ApiServer).place(),
             Self::Stopped(component) | Self::Frozen(component) | Self::Restarted(component) => {
                 2 + COMPONENTS.iter().take_while(|other| **other != component).count()
             }
@@ -87,6 +135,10 @@ impl fmt::Display for Fault {
             Self::Stopped(component) => write!(formatter, "{component} stopped"),
             Self::Frozen(component) => write!(formatter, "{component} frozen"),
             Self::Restarted(component) => write!(formatter, "{component} restarted"),
+            Self::SilentConnections => write!(formatter, "silent connections"),
+            Self::ClosedConnections => write!(formatter, "closed connections"),
+            Self::Overload => write!(formatter, "kube-apiserver overloaded"),
+            Self::NotReady => write!(formatter, "kube-apiserver not ready"),
             Self::Killed => write!(formatter, "pods-api killed"),
             Self::Handover => write!(formatter, "handover"),
         }
@@ -99,10 +151,18 @@ impl FaultPlan {
     }
 
     /// Returns the faults of the next round in their order, and how long they last.
-    pub(super) fn next_round(&mut self, may_replace_server: bool) -> (Vec<Fault>, Duration) {
+    pub(super) fn next_round(
+        &mut self,
+        may_replace_server: bool,
+        time_left: Duration,
+    ) -> (Vec<Fault>, Duration) {
+        // That fault takes long, and must not delay the end.
+        let fits = |fault: &Fault| *fault != Fault::SilentConnections || time_left > SILENCE_TIMEOUT;
+        self.of_node.retain(fits);
         if self.of_node.is_empty() {
             let kinds = [Fault::Stopped, Fault::Frozen, Fault::Restarted];
-            self.of_node.extend(kinds.iter().flat_map(|kind| COMPONENTS.map(kind)).chain([Fault::FullDisk]));
+            self.of_node.extend(kinds.iter().flat_map(|kind| COMPONENTS.map(kind)).chain(OTHERS));
+            self.of_node.extend(OF_CONNECTIONS.into_iter().filter(fits));
         }
         if self.of_server.is_empty() {
             self.of_server.extend(OF_SERVER);
@@ -112,7 +172,8 @@ impl FaultPlan {
         if self.of_node.get(second).is_some_and(|fault| fault.place() != faults[0].place()) {
             faults.push(self.of_node.swap_remove(second));
         }
-        if may_replace_server {
+        // A new server would not have the connections that fail.
+        if may_replace_server && !faults.iter().any(|fault| OF_CONNECTIONS.contains(fault)) {
             faults.push(self.of_server.swap_remove(self.random.below(self.of_server.len())));
         }
         faults.sort_by_key(|fault| fault.place());
@@ -131,16 +192,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ten_rounds_have_every_fault_and_no_two_of_a_component() {
+    fn fifteen_rounds_have_every_fault_and_no_two_of_a_component() {
         for seed in 0..100 {
             let (mut plan, mut seen) = (FaultPlan::new(seed), BTreeSet::new());
-            for _ in 0..10 {
-                let (faults, _) = plan.next_round(true);
+            for _ in 0..15 {
+                let (faults, _) = plan.next_round(true, Duration::MAX);
                 assert!(faults.is_sorted_by(|first, second| first.place() < second.place()), "{faults:?}");
                 seen.extend(faults.iter().map(Fault::to_string));
             }
-            assert_eq!(seen.len(), 13);
-            assert!(plan.next_round(false).0.iter().all(|fault| !OF_SERVER.contains(fault)));
+            assert_eq!(seen.len(), 18);
+            let mut last = (0..15).flat_map(|_| plan.next_round(false, SILENCE_TIMEOUT).0);
+            assert!(last.all(|fault| !OF_SERVER.contains(&fault) && fault != Fault::SilentConnections));
         }
     }
 }

@@ -5,16 +5,18 @@
 //!
 //! The main thread causes the faults. It enters the node's network, and so do the threads of the clients.
 
+mod api_faults;
 mod churn;
 mod clients;
 mod faults;
 mod gauges;
 mod pods;
+mod relay;
 mod server;
 mod summary;
 
 use std::fs::{self, File};
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -25,10 +27,12 @@ use tokio::runtime::Runtime;
 
 use crate::report::text::{print, progress, progress_done};
 use crate::setup::ExperimentSetup;
+use api_faults::ApiFaults;
 use churn::Churn;
 use clients::Clients;
 use faults::{Fault, FaultPlan};
 use gauges::Gauges;
+use relay::Relay;
 use server::SoakServer;
 use summary::{QuietMoment, SoakSummary};
 
@@ -66,6 +70,7 @@ struct Soak<'a> {
     runtime: Runtime,
     churn: Churn,
     clients: Clients,
+    api: ApiFaults,
     server: SoakServer,
     node: TestNode,
     started: Instant,
@@ -89,12 +94,17 @@ pub(crate) fn soak(options: &SoakOptions) -> anyhow::Result<()> {
         .context("entering the network of the node")?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     node.install(setup.pods_api()?)?;
-    let server = SoakServer::start(&node, format!("/proc/{etcd}/root").into(), results.clone())?;
-    let (churn, agent_token) = Churn::start(&node, &runtime, seed, duration)?;
-    let clients = Clients::start(&node, &runtime, &server, agent_token)?;
+    let relay = runtime.block_on(Relay::start()).context("starting the load balancer")?;
+    // The open directory outlasts this process of etcd.
+    let root = File::open(format!("/proc/{etcd}/root"))?;
+    let server =
+        SoakServer::start(&node, format!("/proc/self/fd/{}", root.as_raw_fd()).into(), results.clone())?;
+    let (churn, agent_tokens) = Churn::start(&node, &runtime, seed, duration)?;
+    let api = ApiFaults::new(&node, runtime.handle().clone(), &server, relay, agent_tokens[0].clone())?;
+    let clients = Clients::start(&node, &runtime, &server, agent_tokens)?;
 
     let mut soak =
-        Soak { setup: &setup, runtime, churn, clients, server, node, started: Instant::now(), duration };
+        Soak { setup: &setup, runtime, churn, clients, api, server, node, started: Instant::now(), duration };
     let mut summary = SoakSummary::new(seed, (duration >= LONG).then_some(duration / 2));
     let outcome = soak.run(FaultPlan::new(seed), &mut summary);
     progress_done();
@@ -116,7 +126,8 @@ impl Soak<'_> {
         while self.started.elapsed() < self.duration {
             let may_replace_server =
                 self.duration < LONG || self.started.elapsed() < self.duration.mul_f64(WITH_NEW_SERVERS);
-            let (faults, duration) = plan.next_round(may_replace_server);
+            let (faults, duration) =
+                plan.next_round(may_replace_server, self.duration.saturating_sub(self.started.elapsed()));
             let names: Vec<_> = faults.iter().map(Fault::to_string).collect();
             let (names, seconds) = (names.join(", "), self.started.elapsed().as_secs());
             self.setup.step(&format!(
@@ -139,11 +150,14 @@ impl Soak<'_> {
         self.clients.set_slow(true);
         std::thread::sleep(duration);
         for fault in faults {
-            fault.begin(&mut self.node, &mut self.server)?;
+            fault.begin(&mut self.node, &mut self.server, &mut self.api)?;
         }
         std::thread::sleep(duration);
+        if faults.iter().any(|fault| fault.is_of_api_server()) {
+            self.api.check_agent()?;
+        }
         for fault in faults.iter().rev() {
-            fault.end(&mut self.node, &self.server)?;
+            fault.end(&mut self.node, &self.server, &mut self.api)?;
         }
         self.server.end_replaced()?;
         std::thread::sleep(duration / 2);

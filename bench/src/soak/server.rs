@@ -11,10 +11,15 @@ use anyhow::{Context as _, bail, ensure};
 use pods_api_testnode::{TestNode, stop_child};
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 
+use super::relay::RELAY_ADDRESS;
+use crate::load::API_SERVER;
+
 /// The address of the Kubernetes API over TLS.
 pub(super) const TLS_ADDRESS: &str = "127.0.0.1:10270";
 
 const STATE: &str = "var/lib/pods-api";
+/// The kubelet's credentials, with the address of the load balancer.
+const KUBECONFIG: &str = "/etc/kubernetes/pods-api.conf";
 const DISK_BYTES: u64 = 8 << 20;
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
@@ -44,6 +49,8 @@ impl SoakServer {
             .args(["-t", "tmpfs", "-o", &options, "tmpfs", &format!("/{STATE}")])
             .status()?;
         ensure!(mounted.success(), "cannot mount a file system for the state directory");
+        let direct = fs::read_to_string(node.path("/etc/kubernetes/kubelet.conf"))?;
+        fs::write(node.path(KUBECONFIG), direct.replace(&API_SERVER.ip().to_string(), RELAY_ADDRESS))?;
         let current = ServerProcess::spawn(node, logs.join("pods-api-1.log"))?;
         let mut server = Self { root, logs, started: 1, current, replaced: None };
         let authority = server.authority();
@@ -152,7 +159,7 @@ impl ServerProcess {
         }
         // With the small buffer, a burst of changes is too much for slow clients.
         command.args(["serve", "--watch-buffer=32", "--kubernetes-listen", TLS_ADDRESS]);
-        command.arg("--cgroup-root").arg(node.cgroup_root());
+        command.args(["--kubeconfig", KUBECONFIG, "--cgroup-root"]).arg(node.cgroup_root());
         let mut file = File::create(&log).with_context(|| format!("creating {}", log.display()))?;
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
         // Through a pipe, because the limit on the size of files must not apply to the log.

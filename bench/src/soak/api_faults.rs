@@ -1,0 +1,151 @@
+//! The faults of an API server that still runs, and what a moved agent can expect during them.
+
+use std::fs;
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use pods_api_testnode::{NODE_NAME, TestNode};
+use serde_json::json;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+use super::relay::{Failure, Relay};
+use super::server::{SoakServer, TLS_ADDRESS};
+use crate::load::{API_SERVER, ClientKind, TlsEndpoint};
+
+/// client-go closes a silent connection within 45 s. The rest is for a busy machine.
+pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(65);
+/// Allows for a server that starts without its sources.
+const TIMEOUT: Duration = Duration::from_secs(45);
+const POLL: Duration = Duration::from_millis(500);
+
+const FORWARDED: &str = "/api/v1/namespaces/default/configmaps";
+const AGENT: &str = "system:serviceaccount:default:agent";
+const FLOW_CONTROL: &str = "/etc/kubernetes/overload.json";
+
+pub(super) struct ApiFaults {
+    runtime: Handle,
+    relay: Relay,
+    pods_api: TlsEndpoint,
+    api_server: TlsEndpoint,
+    /// Of the agent with the view `node`.
+    token: String,
+    /// The requests that cause an overload. They end with the node at the latest.
+    endless: Vec<Child>,
+}
+
+impl ApiFaults {
+    pub(super) fn new(
+        node: &TestNode,
+        runtime: Handle,
+        server: &SoakServer,
+        relay: Relay,
+        token: String,
+    ) -> anyhow::Result<Self> {
+        let pods_api = TlsEndpoint::new(TLS_ADDRESS.parse()?, server.authority())?;
+        let api_server = TlsEndpoint::new(API_SERVER, node.path("/etc/kubernetes/pki/ca.crt"))?;
+        Ok(Self { runtime, relay, pods_api, api_server, token, endless: Vec::new() })
+    }
+
+    /// Silences the open connections. Fails unless the server gives up those on which it misses something.
+    pub(super) fn silence_connections(&self) -> anyhow::Result<()> {
+        self.relay.fail(Failure::Silence);
+        let mut has_lost = false;
+        retry(SILENCE_TIMEOUT, || {
+            let losing = self.relay.losing_connections();
+            has_lost |= losing > 0;
+            ensure!(has_lost, "no connection of the server passes the load balancer");
+            ensure!(losing == 0, "the server still waits on {losing} silent connections");
+            Ok(())
+        })
+    }
+
+    /// Closes the open connections, one of them under a forwarded get. Fails if the agent notices that.
+    pub(super) fn close_connections(&self) -> anyhow::Result<()> {
+        retry(TIMEOUT, || self.get(&self.pods_api, FORWARDED))?;
+        self.relay.fail(Failure::Close);
+        self.get(&self.pods_api, FORWARDED).context("a get was not repeated after its connection closed")
+    }
+
+    /// Makes the API server answer new requests of the node and of the agents with 429, for up to a minute.
+    pub(super) fn begin_overload(&mut self, node: &TestNode) -> anyhow::Result<()> {
+        fs::write(node.path(FLOW_CONTROL), flow_control())?;
+        node.kubectl(&["create", "--validate=false", "--filename", FLOW_CONTROL])?;
+        retry(TIMEOUT, || {
+            // A priority level without seats still runs one request. This one takes that place: its body never ends.
+            let mut kubectl = node.command("kubectl")?;
+            kubectl.args(["create", "--as", AGENT, "--raw", FORWARDED, "--filename=-"]);
+            self.endless.push(kubectl.stdin(Stdio::piped()).stderr(Stdio::null()).spawn()?);
+            retry(4 * POLL, || {
+                let answer = self.get(&self.api_server, FORWARDED);
+                ensure!(
+                    answer.is_err_and(|error| error.to_string().contains(": 429 ")),
+                    "the API server is not overloaded"
+                );
+                Ok(())
+            })
+        })
+    }
+
+    pub(super) fn end_overload(&mut self, node: &TestNode) -> anyhow::Result<()> {
+        for mut request in self.endless.drain(..) {
+            request.kill()?;
+            request.wait()?;
+        }
+        Ok(node.kubectl(&["delete", "--wait=false", "--filename", FLOW_CONTROL]).map(drop)?)
+    }
+
+    /// Waits until the API server says that it is ready, or that it is not.
+    pub(super) fn wait_for_readiness(&self, is_ready: bool) -> anyhow::Result<()> {
+        retry(2 * TIMEOUT, || {
+            let answer = self.get(&self.api_server, "/readyz");
+            ensure!(answer.is_ok() == is_ready, "the API server answers /readyz with {answer:?}");
+            Ok(())
+        })
+    }
+
+    /// Fails if an agent could not start now.
+    pub(super) fn check_agent(&self) -> anyhow::Result<()> {
+        let start =
+            || ["/livez", "/api/v1/pods"].into_iter().try_for_each(|path| self.get(&self.pods_api, path));
+        retry(TIMEOUT, start).context("an agent cannot start")
+    }
+
+    fn get(&self, server: &TlsEndpoint, path: &str) -> anyhow::Result<()> {
+        let get = async { server.connect(ClientKind::Json, &self.token).await?.get(path).await.map(drop) };
+        self.runtime
+            .block_on(async { timeout(TIMEOUT / 2, get).await.with_context(|| format!("GET {path}"))? })
+    }
+}
+
+/// A priority level that rejects what it cannot run at once, and the flow schema that leads to it.
+fn flow_control() -> String {
+    let limited = json!({"nominalConcurrencyShares": 0, "borrowingLimitPercent": 0, "limitResponse": {"type": "Reject"}});
+    let users = [AGENT, &format!("system:node:{NODE_NAME}")]
+        .map(|name| json!({"kind": "User", "user": {"name": name}}));
+    let all = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": true});
+    let schema = json!({
+        "matchingPrecedence": 50, "priorityLevelConfiguration": {"name": "overload"},
+        "rules": [{"subjects": users, "resourceRules": [all]}]
+    });
+    let specs = [
+        ("PriorityLevelConfiguration", json!({"type": "Limited", "limited": limited})),
+        ("FlowSchema", schema),
+    ];
+    let items = specs.map(|(kind, spec)| {
+        let metadata = json!({"name": "overload"});
+        json!({"apiVersion": "flowcontrol.apiserver.k8s.io/v1", "kind": kind, "metadata": metadata, "spec": spec})
+    });
+    json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string()
+}
+
+fn retry(limit: Duration, mut attempt: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let start = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if start.elapsed() < limit => std::thread::sleep(POLL),
+            result => return result,
+        }
+    }
+}
