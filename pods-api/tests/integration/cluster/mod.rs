@@ -7,6 +7,7 @@ mod agent;
 mod agent_tokens;
 mod daemonset;
 mod deployed;
+mod differential;
 mod events;
 mod follower;
 mod helm;
