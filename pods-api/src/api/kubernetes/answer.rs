@@ -56,7 +56,10 @@ impl KubernetesApi {
         caller: &Caller,
         request: &Request<B>,
     ) -> Response<Body> {
-        let parsed = ApiRequest::parse(request.method(), request.uri());
+        let mut parsed = ApiRequest::parse(request.method(), request.uri());
+        if let (Ok(ApiRequest::Pods(options)), Some(_)) = (&mut parsed, mirrors) {
+            options.mark_initial_events(request.uri());
+        }
         let kind = parsed.as_ref().map_or(RequestKind::Other, ApiRequest::kind);
         let admitted = self.service.admit_http(caller, kind.call_kind()).map_err(KubernetesStatus::from);
         let response = admitted

@@ -195,8 +195,15 @@ impl PodFormat {
     }
 
     fn put_row(&self, pod: &ServedPod, out: &mut Vec<u8>) {
-        let cells = json!(cells(&self.visible_pod(pod), &self.visible));
+        let visible = self.visible_pod(pod);
+        let cells = json!(cells(&visible, &self.visible));
         out.extend_from_slice(format!(r#"{{"cells":{cells}"#).as_bytes());
+        if let Some(phase @ ("Succeeded" | "Failed")) =
+            visible.status.and_then(|status| status.phase).as_deref()
+        {
+            let completed = json!({"type": "Completed", "status": "True", "reason": phase, "message": "The pod has ended."});
+            out.extend_from_slice(format!(r#","conditions":[{completed}]"#).as_bytes());
+        }
         if self.include_object != IncludeObject::None {
             out.extend_from_slice(br#","object":"#);
         }

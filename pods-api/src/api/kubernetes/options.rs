@@ -97,6 +97,16 @@ impl ListOptions {
             },
         })
     }
+
+    /// Marks the end of the initial events also without `sendInitialEvents`, as the API server does.
+    pub(super) fn mark_initial_events(&mut self, uri: &Uri) {
+        if let Some(WatchParameters { start: StartAt::AllPods { marks_end }, has_bookmarks: true, .. }) =
+            &mut self.watch
+        {
+            *marks_end |=
+                Parameters::parse(uri).is_ok_and(|parameters| parameters.flag("watch") == Some(true));
+        }
+    }
 }
 
 impl Parameters {

@@ -20,7 +20,8 @@ pub(super) struct RouteContext<'a> {
     pub(super) node: &'a NodeName,
     /// Whether an access rule is about the agent's pod.
     pub(super) has_rule: bool,
-    /// Whether this node has a pod in a namespace, with a name. An empty namespace means any.
+    /// Whether this node has a pod in a namespace, with a name, or had it at the request's version. An empty
+    /// namespace means any.
     pub(super) has_pod: &'a dyn Fn(&str, &str) -> bool,
 }
 
@@ -74,13 +75,15 @@ impl Route {
 
 /// Parses a request for pods with the parser of the code that answers, so that the question is about the same pods.
 /// `None` if this server cannot answer it.
-fn parse(request: &Request<()>) -> Option<ApiRequest> {
+fn parse(request: &Request<()>, target: &RequestTarget) -> Option<ApiRequest> {
     Form::of_request(request.headers(), Encoding::AsPreferred).ok()?;
-    ApiRequest::parse(request.method(), request.uri()).ok().filter(|_| !request.uri().path().contains('%'))
+    ApiRequest::parse(request.method(), request.uri())
+        .ok()
+        .filter(|_| !request.uri().path().contains('%') && !target.has_unusual_parameter())
 }
 
 fn pod(request: &Request<()>, target: &RequestTarget) -> Option<Route> {
-    let ApiRequest::Pod(key) = parse(request)? else { return None };
+    let ApiRequest::Pod(key) = parse(request, target)? else { return None };
     let question = Question {
         verb: "get",
         resource: "pods",
@@ -102,12 +105,12 @@ fn pods(request: &Request<()>, target: &RequestTarget, context: RouteContext<'_>
         _ if context.view == AgentView::Cluster => false,
         // An empty answer would say that the pod does not exist. A watch continues where its version is from.
         (None, Some(_), VersionOrigin::ApiServer) => false,
-        (None, Some(name), _) => target.needs_own_history() || (context.has_pod)(&target.namespace, name),
+        (None, Some(name), _) => (context.has_pod)(&target.namespace, name),
         (None, None, _) => true,
     };
     // A watch from a version of the API server expires, so that the client returns to this server.
     let is_for_api_server = target.version == VersionOrigin::ApiServer && !target.is_watch;
-    is_for_node.then(|| match parse(request) {
+    is_for_node.then(|| match parse(request, target) {
         Some(ApiRequest::Pods(options)) if !is_for_api_server => {
             Route::Pods(question(target, "pods", &options))
         }
@@ -124,13 +127,15 @@ fn objects(
 ) -> Option<Route> {
     let name = Some(&*target.name).filter(|name| !name.is_empty());
     let form = Form::of_request(request.headers(), Encoding::JsonIfAccepted).ok()?;
-    let options = ListOptions::parse(request.uri(), None, name, target.has_old_watch_path).ok()?;
+    let mut options = ListOptions::parse(request.uri(), None, name, target.has_old_watch_path).ok()?;
+    options.mark_initial_events(request.uri());
     let fields = options.selector.fields();
     let wanted = fields.required_name();
     let is_supported = matches!(form, Form::Pod | Form::Metadata)
         && target.namespace.is_empty()
         && target.subresource.is_empty()
         && target.version != VersionOrigin::ThisServer
+        && !target.has_unusual_parameter()
         && options.exact.is_none()
         && fields.compared_paths().count() == usize::from(wanted.is_some())
         && (kind == ObjectKind::Namespace || wanted == Some(node.as_str()));

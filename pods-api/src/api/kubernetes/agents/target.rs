@@ -133,6 +133,19 @@ impl RequestTarget {
             && self.parameters.text("fieldSelector").is_empty()
     }
 
+    /// Whether the API server reads a parameter in another way than this server does for callers without the label.
+    pub(super) fn has_unusual_parameter(&self) -> bool {
+        let (text, has) = (|name| self.parameters.text(name), |name| self.parameters.flag(name).is_some());
+        // Without the parameter `watch`, it checks a request on an old path as a list.
+        let is_checked_as_list = self.has_old_watch_path && self.parameters.flag("watch") != Some(true);
+        ["limit", "timeoutSeconds"].into_iter().any(|name| has(name) && text(name).parse::<i64>().is_err())
+            || !text("continue").is_empty()
+            || text("labelSelector").contains(['<', '>'])
+            || text("fieldSelector").contains("status.podIPs")
+            || (is_checked_as_list && has("sendInitialEvents"))
+            || (!self.is_watch && !self.name.is_empty() && has("includeObject"))
+    }
+
     /// The time within which the API server ends the watch.
     pub(super) fn watch_duration(&self) -> Duration {
         let seconds = self.parameters.text("timeoutSeconds").parse().ok().filter(|seconds| *seconds > 0);
@@ -157,7 +170,11 @@ impl RequestTarget {
             .decode_utf8_lossy()
         {
             "resourceVersion" => is_own_version,
-            "resourceVersionMatch" => is_own_version && !self.is_watch && pair.ends_with("=NotOlderThan"),
+            "resourceVersionMatch" => {
+                is_own_version
+                    && !self.is_watch
+                    && self.parameters.text("resourceVersionMatch") == "NotOlderThan"
+            }
             "fieldSelector" => node.is_some(),
             name => name.is_empty(),
         };

@@ -1,5 +1,6 @@
 //! One event with the state of all pods after it, and how each client sees them.
 
+use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::wire::Mask;
 pub(crate) type PodsByName = OrdMap<PodKey, Arc<ServedPod>>;
 
 /// Identifies a pod.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PodKey {
     pub(crate) namespace: Namespace,
     pub(crate) name: PodName,
@@ -28,6 +29,23 @@ pub(crate) struct Step {
     pub(crate) old: Option<Arc<ServedPod>>,
     pub(crate) new: Option<Arc<ServedPod>>,
     pub(crate) pods: PodsByName,
+}
+
+/// The API server sorts by the text `NAMESPACE/NAME`, in which `shop-2/` comes before `shop/`.
+impl Ord for PodKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        if self.namespace == other.namespace {
+            return self.name.cmp(&other.name);
+        }
+        let [one, other] = [self, other].map(|key| key.namespace.as_str().bytes().chain(*b"/"));
+        one.cmp(other)
+    }
+}
+
+impl PartialOrd for PodKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl Step {

@@ -86,15 +86,17 @@ impl Exchange<'_> {
         self.api.answer_with(Some(&self.agents.mirrors), self.caller, &self.request)
     }
 
-    /// Whether agents get a pod of this name. An empty namespace means any.
+    /// Whether agents get a pod of this name, now or at the version from which the request continues. An empty
+    /// namespace means any.
     pub(super) fn has_pod(&self, namespace: &str, name: &str) -> bool {
         let steps = self.api.timeline.load();
-        let pods = &steps.newest().pods;
-        let pod = match namespace {
-            "" => pods.values().find(|pod| pod.record.name().as_str() == name),
-            _ => pods.get(&PodKey { namespace: namespace.into(), name: name.into() }),
-        };
-        pod.is_some_and(|pod| !self.agents.mirrors.withholds(&pod.record, &steps))
+        let version = self.target.parameters.version().ok().flatten().filter(|_| self.target.is_watch);
+        let earlier = version.and_then(|version| steps.at(version).ok());
+        let mut pods = earlier.into_iter().chain([steps.newest()]).filter_map(|step| match namespace {
+            "" => step.pods.values().find(|pod| pod.record.name().as_str() == name),
+            _ => step.pods.get(&PodKey { namespace: namespace.into(), name: name.into() }),
+        });
+        pods.any(|pod| !self.agents.mirrors.withholds(&pod.record, &steps))
     }
 
     /// Waits a moment for what the copies lack. Returns whether they can answer as well as the API server.
