@@ -14,8 +14,8 @@ const FOREIGN_FLAGS: [&str; 2] = ["--pod-manifest-path", "--symbols"];
 const ALERTS: &str = "deploy/prometheus/alerts.yaml";
 /// A crate whose name begins like that of a metric.
 const CRATE: &str = "pods_api_common";
-/// A label whose name looks like a path.
-const LABEL: &str = "pods-api/view";
+/// A label and an annotation whose names look like paths.
+const KEYS: [&str; 2] = ["pods-api/view", "pods-api/host-alias"];
 /// A variable of the build.
 const BUILD_VARIABLE: &str = "PODS_API_BUILD_EBPF";
 
@@ -207,7 +207,11 @@ fn documented_files_exist() {
             let mut parents = directories.iter().filter(|parent| parent.join(first).is_dir()).peekable();
             let exists =
                 |parent: &PathBuf| parent.join(&code).exists() || parent.join(format!("{code}.rs")).exists();
-            if first != "target" && code != LABEL && parents.peek().is_some() && !parents.any(exists) {
+            if first != "target"
+                && !KEYS.contains(&&*code)
+                && parents.peek().is_some()
+                && !parents.any(exists)
+            {
                 missing.push(format!("`{code}`"));
             }
         }

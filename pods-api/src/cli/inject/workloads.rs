@@ -157,7 +157,7 @@ fn visit<'a>(
     let Some(kind) = value["kind"].as_str().or(kind) else { return };
     match (kind.strip_suffix("List"), value.get("items")) {
         (Some(kind), Some(items)) if has_known_group(value) => {
-            visit(items, &format!("{pointer}/items"), Some(kind), found)
+            visit(items, &format!("{pointer}/items"), Some(kind), found);
         }
         _ => found(value, kind, pointer),
     }

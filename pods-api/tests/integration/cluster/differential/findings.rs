@@ -24,7 +24,12 @@ pub(super) struct Findings {
 }
 
 impl Comparison {
-    pub(super) fn differ(&mut self, place: &str, ours: impl ToString, theirs: impl ToString) {
+    pub(super) fn differ(
+        &mut self,
+        place: &str,
+        ours: impl std::fmt::Display,
+        theirs: impl std::fmt::Display,
+    ) {
         let values = format!("  ours:   {:.600}\n  theirs: {:.600}", ours.to_string(), theirs.to_string());
         self.differences.entry(place.to_owned()).or_insert(values);
     }

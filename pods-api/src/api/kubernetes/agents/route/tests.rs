@@ -67,11 +67,7 @@ fn views_differ_only_in_lists_that_do_not_select_this_node() {
             "Forward(?fieldSelector=spec%2EnodeName%3Dn1)",
             "Forward(Request)",
         ),
-        (
-            "GET /api/v1/watch/namespaces/shop/pods/web?resourceVersion=OURS",
-            "watch pods shop web",
-            "Expired",
-        ),
+        ("GET /api/v1/watch/namespaces/shop/pods/web?resourceVersion=OURS", "watch pods shop web", "Expired"),
         ("GET /livez", "Health", "Forward(Request)"),
     ] {
         assert_eq!(route(AgentView::Node, false, request), in_node, "{request}");
