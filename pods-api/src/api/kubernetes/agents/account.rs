@@ -103,3 +103,19 @@ impl Account {
         Arc::strong_count(&self.watches_of_all_pods) > 1
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn account_in_the_first_format_is_read_and_written() {
+        let mut saved = json!({"uid": "u", "name": "shop/agent", "decisions": {"k": {"resource": "pods", "is_allowed": true}}});
+        let account: Account = serde_json::from_str(&saved.to_string()).unwrap();
+        assert!(lock(&account.rights).has_any());
+        saved["restricted"] = json!([]);
+        assert_eq!(json!(account), saved);
+    }
+}

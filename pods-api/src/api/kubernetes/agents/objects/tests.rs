@@ -146,3 +146,12 @@ async fn object_is_watched_from_its_own_version_and_leaves_with_its_last_selecte
     assert_eq!(event["type"], "DELETED");
     assert_eq!(event["object"]["metadata"], namespace("a", 11, "red")["metadata"]);
 }
+
+#[test]
+fn objects_in_the_first_format_are_read_and_written() {
+    let object = json!({"name": "a", "version": 3, "labels": {"team": "red"}, "metadata": "{}", "rest": "}"});
+    let saved = json!({"node": "n1", "version": 10, "objects": [object]}).to_string();
+    let copies = ObjectCopies::restore(serde_json::from_str(&saved).unwrap());
+    assert!(copies.objects.values().all(|object| object.has_labels(&Selector::parse("team=red").unwrap())));
+    assert_eq!(serde_json::to_string(&copies.to_saved()).unwrap(), saved);
+}

@@ -95,7 +95,7 @@ fn other_requests_go_the_same_way_in_both_views() {
         ("GET /apis/apps/v1", "Discovery"),
         ("GET /api/v1/nodes", "Forward(Request)"),
         ("GET /api/v1/nodes/n2", "Forward(Request)"),
-        ("GET /api/v1/nodes/n1/proxy/pods", "Forward(Request)"),
+        ("GET /api/v1/nodes/n1/proxy/pods", "Forward(Stream)"),
         ("GET /api/v1/namespaces?fieldSelector=status.phase%3DActive", "Forward(Request)"),
         ("GET /api/v1/namespaces?fieldSelector=metadata.name!%3Dshop", "Forward(Request)"),
         ("GET /api/v1/namespaces?continue=abc", "Forward(Request)"),
