@@ -27,7 +27,7 @@ pub(super) enum Form {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Encoding {
     JsonIfAccepted,
-    /// The one that the client names first. Go clients decode protobuf much faster.
+    /// The one that the client gives the highest `q`, or else names first. Go clients decode protobuf much faster.
     AsPreferred,
 }
 
@@ -50,12 +50,18 @@ impl Form {
         encoding: Encoding,
     ) -> Result<Self, KubernetesStatus> {
         let headers = accept.into_iter().filter(|header| !header.is_empty());
-        let mut clauses = headers.flat_map(|header| header.split(',')).peekable();
-        if clauses.peek().is_none() {
+        let mut clauses = headers.flat_map(|header| header.split(',')).collect::<Vec<_>>();
+        if clauses.is_empty() {
             return Ok(Self::Pod);
         }
+        if encoding == Encoding::AsPreferred {
+            let weight = |clause: &str| {
+                clause.split(';').find_map(|part| part.trim().strip_prefix("q=")?.parse().ok()).unwrap_or(1.0)
+            };
+            clauses.sort_by(|one, other| f32::total_cmp(&weight(other), &weight(one)));
+        }
         let is_last = |form: &Self| *form == Self::Protobuf && encoding == Encoding::JsonIfAccepted;
-        let best = clauses.filter_map(Self::of_clause).min_by_key(is_last);
+        let best = clauses.into_iter().filter_map(Self::of_clause).min_by_key(is_last);
         best.ok_or_else(KubernetesStatus::not_acceptable)
     }
 

@@ -153,10 +153,15 @@ impl PodFormat {
             Form::Metadata => partial_metadata(&metadata),
             Form::Table => {
                 let cells = cells(&Pod::default(), &Mask::All);
+                let object = match self.include_object {
+                    // The metadata marks the end of the initial events.
+                    IncludeObject::Metadata | IncludeObject::None => partial_metadata(&metadata),
+                    IncludeObject::Object => Self::new(Form::Pod).bookmark(revision, ends_initial_events),
+                };
                 json!({
                     "kind": "Table", "apiVersion": "meta.k8s.io/v1", "columnDefinitions": null,
                     "metadata": {"resourceVersion": revision.to_string()},
-                    "rows": [{"cells": cells, "object": partial_metadata(&metadata)}],
+                    "rows": [{"cells": cells, "object": object}],
                 })
             }
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use http::{Method, Request, Uri};
+use http::{Method, Request, Uri, header};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use crate::api::kubernetes::options::Parameters;
@@ -33,6 +33,8 @@ pub(super) struct RequestTarget {
     pub(super) has_old_watch_path: bool,
     /// Whether the response may never end.
     pub(super) is_long: bool,
+    /// The API server refuses such a watch, although the client also accepts JSON.
+    prefers_yaml: bool,
 }
 
 /// Whose resource version a read has.
@@ -108,6 +110,10 @@ impl RequestTarget {
                 || parameters.flag("follow") == Some(true)
                 || upgrade::protocol(request.headers()).is_some(),
             parameters,
+            prefers_yaml: request
+                .headers()
+                .get(header::ACCEPT)
+                .is_some_and(|it| it.as_bytes().starts_with(b"application/yaml")),
         })
     }
 
@@ -139,6 +145,7 @@ impl RequestTarget {
         // Without the parameter `watch`, it checks a request on an old path as a list.
         let is_checked_as_list = self.has_old_watch_path && self.parameters.flag("watch") != Some(true);
         ["limit", "timeoutSeconds"].into_iter().any(|name| has(name) && text(name).parse::<i64>().is_err())
+            || (self.is_watch && self.prefers_yaml)
             || !text("continue").is_empty()
             || text("labelSelector").contains(['<', '>'])
             || text("fieldSelector").contains("status.podIPs")
