@@ -60,7 +60,7 @@ impl Comparison {
             self.allowed.insert(Allowance::Encodings);
         } else if ours.code != theirs.code {
             let message = |answer: &Answer| answer.body["message"].as_str().unwrap_or_default().to_owned();
-            // The start of the message tells the causes apart.
+            // The start of the message distinguishes the causes.
             let cause = message(if theirs.code < 300 { ours } else { theirs }).replace(char::is_numeric, "");
             let place = format!("{} instead of {} ({cause:.18})", ours.code, theirs.code);
             self.differ(&place, message(ours), message(theirs));

@@ -185,7 +185,7 @@ pub(super) fn name_of(object: &Value) -> &str {
     places.find_map(|place| object.pointer(place)?.as_str()).unwrap_or_default()
 }
 
-/// Enough of each object to tell whether pods-api has its last change.
+/// Enough of each object to show whether pods-api has its last change.
 fn outlines(objects: &[Value]) -> Vec<String> {
     let outline = |object: &Value| {
         let (metadata, status) = (&object["metadata"], &object["status"]);
