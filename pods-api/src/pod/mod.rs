@@ -23,6 +23,7 @@ mod selector;
 mod snapshot;
 mod static_pods;
 mod stats;
+pub(crate) mod status;
 mod store;
 mod table;
 #[doc(hidden)]

@@ -18,8 +18,8 @@ use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
 use super::client::{CriClient, RuntimeVersion, subscribe};
-use super::status::{Exit, UnixNanos};
 use crate::pod::ContainerId;
+use crate::pod::status::{Exit, UnixNanos};
 
 const CONTAINERD: &str = "containerd";
 /// The containerd namespace of everything that was created through CRI.

@@ -11,7 +11,7 @@ use prost::Message as _;
 
 use super::hints::RuntimeHints;
 use super::report::RuntimeStatus;
-use super::status::{
+use crate::pod::status::{
     RuntimePod, StatusInputs, derive, divergence, names_unknown_container, runs_unknown_container,
 };
 use crate::pod::{
@@ -154,8 +154,8 @@ fn put_unknown_fields(encoded: &mut Vec<u8>, base: &[u8]) {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::super::status::testing::{RuntimeView, pod, status, view};
     use super::*;
+    use crate::pod::status::testing::{RuntimeView, pod, status, view};
     use crate::pod::{Now, ReportedStatus};
 
     fn live(view: RuntimeView) -> LivePod {

@@ -1,6 +1,6 @@
 //! Follows the container runtime, and derives each pod's status from what it shows.
 //!
-//! The `runtime` thread runs everything here except `status`, which is pure, and `live`, which the store calls.
+//! The `runtime` thread runs everything here except `live`, which the store calls.
 
 mod choice;
 mod client;
@@ -13,7 +13,6 @@ mod reconcile;
 mod report;
 mod session;
 mod source;
-mod status;
 
 pub use client::{RuntimeVersion, default_sockets};
 pub use events::EventSource;

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use super::client::ListedPod;
 use super::queue::ReadQueue;
 use super::report::KernelExitReport;
-use super::status::{Exit, RunState, RuntimePod};
+use crate::pod::status::{Exit, RunState, RuntimePod};
 use crate::pod::{ContainerId, PodUid};
 use expected::{ExpectedChange, ExpectedChanges, MAX_STATUS_LAG};
 use tracked_pod::TrackedPod;

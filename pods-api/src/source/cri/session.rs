@@ -12,7 +12,7 @@ use tonic::Status;
 use super::client::{CriClient, CriError, FirstProcess, ListedPod, Listing};
 use super::events::{self, EventSource, StreamMessage};
 use super::source::RuntimeConfig;
-use super::status::RuntimePod;
+use crate::pod::status::RuntimePod;
 use crate::pod::{ContainerId, PodUid, SandboxId};
 use crate::util::dial;
 

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use pods_api_proto::runtime::v1 as cri;
 
 use super::UID_LABEL;
+use crate::pod::status::{Container, ContainerMount, RunState, Sandbox, SandboxNetwork, UnixNanos};
 use crate::pod::{IdentityRank, KubeletIdentity, PodUid, SandboxId};
-use crate::source::cri::status::{Container, ContainerMount, RunState, Sandbox, SandboxNetwork, UnixNanos};
 use crate::wire::annotations::CONFIG_SOURCE;
 
 const POD_NAME_LABEL: &str = "io.kubernetes.pod.name";

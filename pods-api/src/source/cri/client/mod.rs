@@ -19,7 +19,7 @@ use pods_api_proto::runtime::v1 as cri;
 use prost::Message;
 use tonic::transport::Channel;
 
-use super::status::{Container, RuntimePod, Sandbox};
+use crate::pod::status::{Container, RuntimePod, Sandbox};
 use crate::pod::{ContainerId, PodUid, SandboxId};
 pub(super) use codec::subscribe;
 pub use connect::default_sockets;

@@ -7,8 +7,8 @@ use std::time::{Instant, SystemTime};
 
 use super::expected::{EXIT_LAG, ExpectedChange, MAX_STATUS_LAG};
 use super::{ChangedPod, PodTracker};
+use crate::pod::status::{Exit, RunState, RuntimePod, UnixNanos};
 use crate::pod::{ContainerId, PodUid};
-use crate::source::cri::status::{Exit, RunState, RuntimePod, UnixNanos};
 
 /// The end of a container that the runtime still shows as running.
 #[derive(Debug)]

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use super::expected::{EXIT_LAG, ExpectedChange, MAX_EXPECTED};
 use super::{ChangedPod, PodTracker, late_reason_reads};
+use crate::pod::status::Exit;
 use crate::pod::{ContainerId, PodUid};
 use crate::source::cri::events::RuntimeEvent;
-use crate::source::cri::status::Exit;
 
 impl PodTracker {
     /// Applies an event, and causes a read of the pod. Returns the pod if the event itself changes it.

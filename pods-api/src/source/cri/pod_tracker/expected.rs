@@ -8,7 +8,7 @@ use std::collections::hash_map::Entry;
 use std::time::{Duration, Instant};
 
 use crate::pod::ContainerId;
-use crate::source::cri::status::{RunState, RuntimePod};
+use crate::pod::status::{RunState, RuntimePod};
 
 /// How long the status calls may lag behind an event. If they still do not show its change after that, it is dropped.
 pub(super) const MAX_STATUS_LAG: Duration = Duration::from_secs(5);

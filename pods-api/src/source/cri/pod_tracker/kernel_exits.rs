@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use super::{ChangedPod, PodTracker};
+use crate::pod::status::{Container, RunState, RuntimePod};
 use crate::pod::{ContainerId, PodUid, SandboxId};
 use crate::source::cri::client::FirstProcess;
 use crate::source::cri::report::KernelExitReport;
-use crate::source::cri::status::{Container, RunState, RuntimePod};
 
 /// The reason with which containerd reports an exit that it has missed. Its code says nothing about the kernel's.
 const MISSED_EXIT: &str = "Unknown";

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use super::tracked_pod::TrackedPod;
 use super::{ChangedPod, InitialReads, PodTracker};
 use crate::pod::PodUid;
+use crate::pod::status::RuntimePod;
 use crate::source::cri::client::{ListedPod, Listing};
-use crate::source::cri::status::RuntimePod;
 
 /// Each list refreshes at most one in this many pods, so that the reads are spread over time.
 pub(super) const REFRESH_SHARE: usize = 10;

@@ -7,10 +7,10 @@ mod kernel_exits;
 use super::expected::{EXIT_LAG, MAX_EXPECTED};
 use super::lists::REFRESH_SHARE;
 use super::*;
+use crate::pod::status::testing::{RuntimeView, view};
+use crate::pod::status::{Sandbox, UnixNanos};
 use crate::source::cri::client::Listing;
 use crate::source::cri::events::RuntimeEvent;
-use crate::source::cri::status::testing::{RuntimeView, view};
-use crate::source::cri::status::{Sandbox, UnixNanos};
 
 const MS: Duration = Duration::from_millis(1);
 const REFRESH: Duration = Duration::from_secs(60);

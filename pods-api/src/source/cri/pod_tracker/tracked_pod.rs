@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use super::backoff;
 use super::ends::KernelEnd;
 use super::kernel_exits::FirstState;
+use crate::pod::status::{RunState, RuntimePod};
 use crate::pod::{ContainerId, PodUid};
 use crate::source::cri::client::ListedPod;
 use crate::source::cri::queue::ReadQueue;
-use crate::source::cri::status::{RunState, RuntimePod};
 
 /// The delay before a pod is read again because a container has not started yet, or because the runtime does not know
 /// its state. It doubles with each read. No event reports that a container failed to start.

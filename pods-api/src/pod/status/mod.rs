@@ -22,7 +22,7 @@ mod probes;
 mod qos;
 mod resources;
 #[cfg(test)]
-pub(super) mod testing;
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -34,7 +34,7 @@ use pods_api_proto::k8s::io::api::core::v1;
 use pods_api_proto::k8s::io::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 
-pub(super) use divergence::divergence;
+pub(crate) use divergence::divergence;
 pub(crate) use view::{
     Container, ContainerMount, Exit, RunState, RuntimePod, Sandbox, SandboxNetwork, UnixNanos,
 };

@@ -3,28 +3,28 @@
 use std::time::Instant;
 
 use super::at;
-use crate::source::cri::status::view::{
+use crate::pod::status::view::{
     Container, ContainerMount, Exit, RunState, RuntimePod, Sandbox, SandboxNetwork, UnixNanos,
 };
 
 /// Builds the runtime's view of a pod. A container belongs to the sandbox that was added last.
 #[derive(Debug, Clone, Default)]
-pub(in crate::source::cri) struct RuntimeView {
+pub(crate) struct RuntimeView {
     sandboxes: Vec<Sandbox>,
     containers: Vec<Container>,
 }
 
-pub(in crate::source::cri) fn view() -> RuntimeView {
+pub(crate) fn view() -> RuntimeView {
     RuntimeView::default()
 }
 
 impl RuntimeView {
-    pub(in crate::source::cri) fn build(self) -> RuntimePod {
+    pub(crate) fn build(self) -> RuntimePod {
         RuntimePod::new(Instant::now(), self.sandboxes, self.containers)
     }
 
     /// Adds a ready sandbox with the address 10.0.0.N. N is the number of the sandbox, starting at 1.
-    pub(in crate::source::cri) fn ready(mut self, id: &str) -> Self {
+    pub(crate) fn ready(mut self, id: &str) -> Self {
         let attempt = self.sandboxes.len() as u32;
         self.sandboxes.push(Sandbox {
             id: id.into(),
@@ -39,19 +39,19 @@ impl RuntimeView {
         self
     }
 
-    pub(in crate::source::cri) fn stopped(self, id: &str) -> Self {
+    pub(crate) fn stopped(self, id: &str) -> Self {
         self.ready(id).sandbox(|sandbox| {
             sandbox.is_ready = false;
             sandbox.ips.clear();
         })
     }
 
-    pub(in crate::source::cri) fn sandbox(mut self, change: impl FnOnce(&mut Sandbox)) -> Self {
+    pub(crate) fn sandbox(mut self, change: impl FnOnce(&mut Sandbox)) -> Self {
         change(self.sandboxes.last_mut().unwrap());
         self
     }
 
-    pub(in crate::source::cri) fn ips(self, ips: &[&str]) -> Self {
+    pub(crate) fn ips(self, ips: &[&str]) -> Self {
         self.sandbox(|sandbox| sandbox.ips = ips.iter().map(|ip| ip.parse().unwrap()).collect())
     }
 
@@ -83,21 +83,21 @@ impl RuntimeView {
     }
 
     /// Changes the last container.
-    pub(in crate::source::cri) fn with(mut self, change: impl FnOnce(&mut Container)) -> Self {
+    pub(crate) fn with(mut self, change: impl FnOnce(&mut Container)) -> Self {
         change(self.containers.last_mut().unwrap());
         self
     }
 
-    pub(in crate::source::cri) fn created(self, name: &str, id: &str) -> Self {
+    pub(crate) fn created(self, name: &str, id: &str) -> Self {
         self.container(name, id, RunState::Created)
     }
 
-    pub(in crate::source::cri) fn running(self, name: &str, id: &str) -> Self {
+    pub(crate) fn running(self, name: &str, id: &str) -> Self {
         self.container(name, id, RunState::Running)
             .with(|container| container.started_at = container.created_at)
     }
 
-    pub(in crate::source::cri) fn exited(self, name: &str, id: &str, code: i32) -> Self {
+    pub(crate) fn exited(self, name: &str, id: &str, code: i32) -> Self {
         self.running(name, id).with(|container| {
             container.state = RunState::Exited;
             container.finished_at = UnixNanos::new(
@@ -107,29 +107,29 @@ impl RuntimeView {
         })
     }
 
-    pub(in crate::source::cri) fn unknown(self, name: &str, id: &str) -> Self {
+    pub(crate) fn unknown(self, name: &str, id: &str) -> Self {
         self.container(name, id, RunState::Unknown)
     }
 
-    pub(in crate::source::cri) fn reason(self, reason: &str) -> Self {
+    pub(crate) fn reason(self, reason: &str) -> Self {
         self.with(|container| container.reason = reason.into())
     }
 
-    pub(in crate::source::cri) fn restarts(self, count: i32) -> Self {
+    pub(crate) fn restarts(self, count: i32) -> Self {
         self.with(|container| {
             container.restart_count = count;
             container.attempt = count as u32;
         })
     }
 
-    pub(in crate::source::cri) fn mounted(self, path: &str, is_recursive_read_only: bool) -> Self {
+    pub(crate) fn mounted(self, path: &str, is_recursive_read_only: bool) -> Self {
         self.with(|container| {
             container.mounts.push(ContainerMount { path: path.into(), is_recursive_read_only });
         })
     }
 
     /// Adds an exit of the last container that only an event has reported.
-    pub(in crate::source::cri) fn event_exit(self, code: i32) -> Self {
+    pub(crate) fn event_exit(self, code: i32) -> Self {
         self.with(|container| container.unconfirmed_exit = Some(Exit { code: Some(code), at: at(9_000) }))
     }
 

@@ -1,21 +1,21 @@
 //! Builds the statuses that the kubelet reports.
 
-use crate::source::cri::status::{convert, v1};
+use crate::pod::status::{convert, v1};
 
 /// Builds a status. Methods that describe a container entry apply to the one that was added last.
 #[derive(Debug, Clone, Default)]
-pub(in crate::source::cri) struct StatusBuilder {
+pub(crate) struct StatusBuilder {
     status: v1::PodStatus,
     last_is_init: bool,
 }
 
-pub(in crate::source::cri) fn status(phase: &str) -> StatusBuilder {
+pub(crate) fn status(phase: &str) -> StatusBuilder {
     let status = v1::PodStatus { phase: Some(phase.to_owned()), ..Default::default() };
     StatusBuilder { status, last_is_init: false }
 }
 
 impl StatusBuilder {
-    pub(in crate::source::cri) fn build(self) -> v1::PodStatus {
+    pub(crate) fn build(self) -> v1::PodStatus {
         self.status
     }
 
@@ -40,14 +40,14 @@ impl StatusBuilder {
     }
 
     /// Moves the last entry to the init containers.
-    pub(in crate::source::cri) fn of_init(mut self) -> Self {
+    pub(crate) fn of_init(mut self) -> Self {
         self.last_is_init = true;
         let entry = self.status.container_statuses.pop().unwrap();
         self.status.init_container_statuses.push(entry);
         self
     }
 
-    pub(in crate::source::cri) fn with(mut self, change: impl FnOnce(&mut v1::ContainerStatus)) -> Self {
+    pub(crate) fn with(mut self, change: impl FnOnce(&mut v1::ContainerStatus)) -> Self {
         let Self { status, last_is_init } = &mut self;
         let entries =
             if *last_is_init { &mut status.init_container_statuses } else { &mut status.container_statuses };
@@ -55,54 +55,54 @@ impl StatusBuilder {
         self
     }
 
-    pub(in crate::source::cri) fn change(mut self, change: impl FnOnce(&mut v1::PodStatus)) -> Self {
+    pub(crate) fn change(mut self, change: impl FnOnce(&mut v1::PodStatus)) -> Self {
         change(&mut self.status);
         self
     }
 
-    pub(in crate::source::cri) fn waiting(self, name: &str, id: &str, reason: &str) -> Self {
+    pub(crate) fn waiting(self, name: &str, id: &str, reason: &str) -> Self {
         self.entry(false, name, id, convert::waiting_state(reason, ""))
     }
 
-    pub(in crate::source::cri) fn running(self, name: &str, id: &str) -> Self {
+    pub(crate) fn running(self, name: &str, id: &str) -> Self {
         let running = v1::ContainerStateRunning { started_at: Some(convert::time_from_seconds(1_000)) };
         self.entry(false, name, id, v1::ContainerState { running: Some(running), ..Default::default() })
     }
 
-    pub(in crate::source::cri) fn terminated(self, name: &str, id: &str, code: i32, reason: &str) -> Self {
+    pub(crate) fn terminated(self, name: &str, id: &str, code: i32, reason: &str) -> Self {
         self.entry(false, name, id, terminated_state(id, code, reason))
     }
 
-    pub(in crate::source::cri) fn last(self, id: &str, code: i32, reason: &str) -> Self {
+    pub(crate) fn last(self, id: &str, code: i32, reason: &str) -> Self {
         self.with(|entry| entry.last_state = Some(terminated_state(id, code, reason)))
     }
 
-    pub(in crate::source::cri) fn restarts(self, count: i32) -> Self {
+    pub(crate) fn restarts(self, count: i32) -> Self {
         self.with(|entry| entry.restart_count = Some(count))
     }
 
-    pub(in crate::source::cri) fn started(self) -> Self {
+    pub(crate) fn started(self) -> Self {
         self.with(|entry| entry.started = Some(true))
     }
 
-    pub(in crate::source::cri) fn ready(self) -> Self {
+    pub(crate) fn ready(self) -> Self {
         self.started().with(|entry| entry.ready = Some(true))
     }
 
-    pub(in crate::source::cri) fn pod_ips(self, ips: &[&str]) -> Self {
+    pub(crate) fn pod_ips(self, ips: &[&str]) -> Self {
         self.change(|status| {
             status.pod_ip = ips.first().map(|ip| (*ip).to_owned());
             status.pod_i_ps = ips.iter().map(|ip| v1::PodIp { ip: Some((*ip).to_owned()) }).collect();
         })
     }
 
-    pub(in crate::source::cri) fn host_ips(self, ips: &[&str]) -> Self {
+    pub(crate) fn host_ips(self, ips: &[&str]) -> Self {
         self.change(|status| {
             status.host_i_ps = ips.iter().map(|ip| v1::HostIp { ip: Some((*ip).to_owned()) }).collect();
         })
     }
 
-    pub(in crate::source::cri) fn condition(self, kind: &str, value: &str, seconds: i64) -> Self {
+    pub(crate) fn condition(self, kind: &str, value: &str, seconds: i64) -> Self {
         self.change(|status| {
             status.conditions.push(v1::PodCondition {
                 r#type: Some(kind.to_owned()),

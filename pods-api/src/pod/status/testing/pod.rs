@@ -1,15 +1,15 @@
 //! Builds pods.
 
 use super::NOW;
-use crate::source::cri::status::{ApiQuantity, convert, v1};
+use crate::pod::status::{ApiQuantity, convert, v1};
 
 /// Builds a pod. Methods that describe a container apply to the one that was added last.
 #[derive(Debug, Clone, Default)]
-pub(in crate::source::cri) struct PodBuilder {
+pub(crate) struct PodBuilder {
     pod: v1::Pod,
 }
 
-pub(in crate::source::cri) fn pod() -> PodBuilder {
+pub(crate) fn pod() -> PodBuilder {
     let mut builder = PodBuilder::default();
     builder.spec().restart_policy = Some("Always".to_owned());
     builder
@@ -20,27 +20,27 @@ impl PodBuilder {
         self.pod.spec.get_or_insert_default()
     }
 
-    pub(in crate::source::cri) fn build(self) -> v1::Pod {
+    pub(crate) fn build(self) -> v1::Pod {
         self.pod
     }
 
-    pub(in crate::source::cri) fn regular(mut self, name: &str) -> Self {
+    pub(crate) fn regular(mut self, name: &str) -> Self {
         self.spec().containers.push(container(name));
         self
     }
 
-    pub(in crate::source::cri) fn init(mut self, name: &str) -> Self {
+    pub(crate) fn init(mut self, name: &str) -> Self {
         self.spec().init_containers.push(container(name));
         self
     }
 
-    pub(in crate::source::cri) fn sidecar(mut self, name: &str) -> Self {
+    pub(crate) fn sidecar(mut self, name: &str) -> Self {
         let sidecar = v1::Container { restart_policy: Some("Always".to_owned()), ..container(name) };
         self.spec().init_containers.push(sidecar);
         self
     }
 
-    pub(in crate::source::cri) fn ephemeral(mut self, name: &str) -> Self {
+    pub(crate) fn ephemeral(mut self, name: &str) -> Self {
         let common = v1::EphemeralContainerCommon {
             name: Some(name.to_owned()),
             image: Some(format!("{name}:1")),
@@ -53,7 +53,7 @@ impl PodBuilder {
     }
 
     /// Changes the last regular container, or the last init container if there is no regular one.
-    pub(in crate::source::cri) fn with(mut self, change: impl FnOnce(&mut v1::Container)) -> Self {
+    pub(crate) fn with(mut self, change: impl FnOnce(&mut v1::Container)) -> Self {
         let spec = self.spec();
         let last = match spec.containers.last_mut() {
             Some(last) => last,
@@ -63,20 +63,20 @@ impl PodBuilder {
         self
     }
 
-    pub(in crate::source::cri) fn resources(self, resources: &[(&str, &str)]) -> Self {
+    pub(crate) fn resources(self, resources: &[(&str, &str)]) -> Self {
         self.with(|container| container.resources = Some(requirements(resources)))
     }
 
-    pub(in crate::source::cri) fn startup_probe(self) -> Self {
+    pub(crate) fn startup_probe(self) -> Self {
         self.with(|container| container.startup_probe = Some(v1::Probe::default()))
     }
 
-    pub(in crate::source::cri) fn readiness_probe(self) -> Self {
+    pub(crate) fn readiness_probe(self) -> Self {
         self.with(|container| container.readiness_probe = Some(v1::Probe::default()))
     }
 
     /// Gives the container a `postStart` hook.
-    pub(in crate::source::cri) fn start_hook(self) -> Self {
+    pub(crate) fn start_hook(self) -> Self {
         self.with(|container| {
             container.lifecycle = Some(v1::Lifecycle {
                 post_start: Some(v1::LifecycleHandler::default()),
@@ -85,7 +85,7 @@ impl PodBuilder {
         })
     }
 
-    pub(in crate::source::cri) fn mount(self, path: &str, is_read_only: bool) -> Self {
+    pub(crate) fn mount(self, path: &str, is_read_only: bool) -> Self {
         self.with(|container| {
             container.volume_mounts.push(v1::VolumeMount {
                 name: Some("volume".to_owned()),
@@ -96,7 +96,7 @@ impl PodBuilder {
         })
     }
 
-    pub(in crate::source::cri) fn restart_rule(self, operator: &str, codes: &[i32]) -> Self {
+    pub(crate) fn restart_rule(self, operator: &str, codes: &[i32]) -> Self {
         self.with(|container| {
             container.restart_policy_rules.push(v1::ContainerRestartRule {
                 action: Some("Restart".to_owned()),
@@ -108,43 +108,43 @@ impl PodBuilder {
         })
     }
 
-    pub(in crate::source::cri) fn restarts_all_after(self, code: i32) -> Self {
+    pub(crate) fn restarts_all_after(self, code: i32) -> Self {
         self.restart_rule("In", &[code]).with(|container| {
             container.restart_policy_rules[0].action = Some("RestartAllContainers".to_owned());
         })
     }
 
-    pub(in crate::source::cri) fn container_policy(self, policy: &str) -> Self {
+    pub(crate) fn container_policy(self, policy: &str) -> Self {
         self.with(|container| container.restart_policy = Some(policy.to_owned()))
     }
 
-    pub(in crate::source::cri) fn policy(mut self, policy: &str) -> Self {
+    pub(crate) fn policy(mut self, policy: &str) -> Self {
         self.spec().restart_policy = Some(policy.to_owned());
         self
     }
 
-    pub(in crate::source::cri) fn host_network(mut self) -> Self {
+    pub(crate) fn host_network(mut self) -> Self {
         self.spec().host_network = Some(true);
         self
     }
 
-    pub(in crate::source::cri) fn gate(mut self, kind: &str) -> Self {
+    pub(crate) fn gate(mut self, kind: &str) -> Self {
         self.spec().readiness_gates.push(v1::PodReadinessGate { condition_type: Some(kind.to_owned()) });
         self
     }
 
-    pub(in crate::source::cri) fn deleted(mut self) -> Self {
+    pub(crate) fn deleted(mut self) -> Self {
         self.pod.metadata.get_or_insert_default().deletion_timestamp = Some(convert::time_from_seconds(NOW));
         self
     }
 
-    pub(in crate::source::cri) fn static_pod(mut self) -> Self {
+    pub(crate) fn static_pod(mut self) -> Self {
         let annotations = &mut self.pod.metadata.get_or_insert_default().annotations;
         annotations.insert("kubernetes.io/config.source".to_owned(), "file".to_owned());
         self
     }
 
-    pub(in crate::source::cri) fn generation(mut self, generation: i64) -> Self {
+    pub(crate) fn generation(mut self, generation: i64) -> Self {
         self.pod.metadata.get_or_insert_default().generation = Some(generation);
         self
     }
@@ -155,7 +155,7 @@ fn container(name: &str) -> v1::Container {
 }
 
 /// Creates requirements from pairs of `l.NAME` (a limit) or `r.NAME` (a request) and a quantity.
-pub(in crate::source::cri) fn requirements(resources: &[(&str, &str)]) -> v1::ResourceRequirements {
+pub(crate) fn requirements(resources: &[(&str, &str)]) -> v1::ResourceRequirements {
     let mut requirements = v1::ResourceRequirements::default();
     for (name, quantity) in resources {
         let quantity = ApiQuantity { string: Some((*quantity).to_owned()) };

@@ -4,14 +4,14 @@ use super::facts::PodFacts;
 use super::{Context, StatusInputs, conditions, entry, v1};
 
 /// The name of a field in metrics, and whether it differs.
-pub(in crate::source::cri) type ComparedField = (&'static str, bool);
+pub(crate) type ComparedField = (&'static str, bool);
 
 /// Compares the kubelet's status with the one derived from the runtime. A field of containers differs if it does in any
 /// of them.
 ///
 /// Returns `None` if the two cannot be compared: there is no `base`, or either `base` or the runtime's view has a newer
 /// state of a container.
-pub(in crate::source::cri) fn divergence(inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12]> {
+pub(crate) fn divergence(inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12]> {
     let base = inputs.base?;
     let facts = PodFacts::new(inputs.pod);
     if !shows_same_containers(base, inputs, &facts) {

@@ -10,55 +10,55 @@ use std::net::IpAddr;
 use super::view::{RuntimePod, UnixNanos};
 use super::{StatusInputs, derive, v1};
 
-pub(in crate::source::cri) use pod::{PodBuilder, pod, requirements};
-pub(in crate::source::cri) use status::{StatusBuilder, status};
-pub(in crate::source::cri) use text::{condition, containers, ips, transition};
-pub(in crate::source::cri) use view::{RuntimeView, view};
+pub(crate) use pod::{PodBuilder, pod, requirements};
+pub(crate) use status::{StatusBuilder, status};
+pub(crate) use text::{condition, containers, ips, transition};
+pub(crate) use view::{RuntimeView, view};
 
 /// The time at which the tests derive a status, in seconds since the epoch.
-pub(in crate::source::cri) const NOW: i64 = 10_000;
+pub(crate) const NOW: i64 = 10_000;
 
-pub(in crate::source::cri) fn at(seconds: i64) -> Option<UnixNanos> {
+pub(crate) fn at(seconds: i64) -> Option<UnixNanos> {
     UnixNanos::new(seconds * 1_000_000_000 + 999_999_999)
 }
 
 /// All inputs of one derivation.
 #[derive(Debug, Clone)]
-pub(in crate::source::cri) struct Scene {
-    pub(in crate::source::cri) pod: v1::Pod,
-    pub(in crate::source::cri) runtime: RuntimePod,
-    pub(in crate::source::cri) base: Option<v1::PodStatus>,
-    pub(in crate::source::cri) is_base_newer: bool,
-    pub(in crate::source::cri) previous: Option<v1::PodStatus>,
-    pub(in crate::source::cri) node_addresses: Vec<IpAddr>,
+pub(crate) struct Scene {
+    pub(crate) pod: v1::Pod,
+    pub(crate) runtime: RuntimePod,
+    pub(crate) base: Option<v1::PodStatus>,
+    pub(crate) is_base_newer: bool,
+    pub(crate) previous: Option<v1::PodStatus>,
+    pub(crate) node_addresses: Vec<IpAddr>,
 }
 
-pub(in crate::source::cri) fn scene(pod: PodBuilder, runtime: RuntimeView) -> Scene {
+pub(crate) fn scene(pod: PodBuilder, runtime: RuntimeView) -> Scene {
     let (pod, runtime) = (pod.build(), runtime.build());
     Scene { pod, runtime, base: None, is_base_newer: false, previous: None, node_addresses: Vec::new() }
 }
 
 impl Scene {
-    pub(in crate::source::cri) fn base(mut self, status: StatusBuilder) -> Self {
+    pub(crate) fn base(mut self, status: StatusBuilder) -> Self {
         self.base = Some(status.build());
         self
     }
 
-    pub(in crate::source::cri) fn newer_base(self, status: StatusBuilder) -> Self {
+    pub(crate) fn newer_base(self, status: StatusBuilder) -> Self {
         Self { is_base_newer: true, ..self.base(status) }
     }
 
-    pub(in crate::source::cri) fn previous(mut self, status: StatusBuilder) -> Self {
+    pub(crate) fn previous(mut self, status: StatusBuilder) -> Self {
         self.previous = Some(status.build());
         self
     }
 
-    pub(in crate::source::cri) fn node_ips(mut self, ips: &[&str]) -> Self {
+    pub(crate) fn node_ips(mut self, ips: &[&str]) -> Self {
         self.node_addresses = ips.iter().map(|ip| ip.parse().unwrap()).collect();
         self
     }
 
-    pub(in crate::source::cri) fn inputs(&self) -> StatusInputs<'_> {
+    pub(crate) fn inputs(&self) -> StatusInputs<'_> {
         StatusInputs {
             pod: &self.pod,
             base: self.base.as_ref(),
@@ -72,7 +72,7 @@ impl Scene {
         }
     }
 
-    pub(in crate::source::cri) fn derive(&self) -> v1::PodStatus {
+    pub(crate) fn derive(&self) -> v1::PodStatus {
         let status = derive(&self.inputs());
         let again = derive(&StatusInputs { previous: Some(&status), ..self.inputs() });
         assert_eq!(again, status, "the same status is derived again");
@@ -81,10 +81,10 @@ impl Scene {
 }
 
 /// A row in a table of cases: a description, the inputs, and the expected text.
-pub(in crate::source::cri) type StatusCase = (&'static str, Scene, &'static str);
+pub(crate) type StatusCase = (&'static str, Scene, &'static str);
 
 /// Derives the status of every case and compares its text. Reports all differences together.
-pub(in crate::source::cri) fn check(cases: &[StatusCase], text: impl Fn(&v1::PodStatus) -> String) {
+pub(crate) fn check(cases: &[StatusCase], text: impl Fn(&v1::PodStatus) -> String) {
     let differences: Vec<String> = cases
         .iter()
         .filter_map(|(description, scene, expected)| {

@@ -1,9 +1,9 @@
 //! Describes a status in short texts.
 
-use crate::source::cri::status::{Time, entry, v1};
+use crate::pod::status::{Time, entry, v1};
 
 /// Describes a container's status, for example `a running a1 r1 ready started last=7/Error(a0)`.
-pub(in crate::source::cri) fn describe(status: &v1::ContainerStatus) -> String {
+pub(crate) fn describe(status: &v1::ContainerStatus) -> String {
     let mut text = status.name().to_owned();
     if let Some(waiting) = entry::waiting(status) {
         text += &format!(" waiting({})", waiting.reason());
@@ -33,7 +33,7 @@ pub(in crate::source::cri) fn describe(status: &v1::ContainerStatus) -> String {
 }
 
 /// Describes the statuses of the init, regular and ephemeral containers, separated by `|`. Omits empty groups.
-pub(in crate::source::cri) fn containers(status: &v1::PodStatus) -> String {
+pub(crate) fn containers(status: &v1::PodStatus) -> String {
     let groups =
         [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses];
     let group =
@@ -42,7 +42,7 @@ pub(in crate::source::cri) fn containers(status: &v1::PodStatus) -> String {
 }
 
 /// Formats a condition as `status reason message`.
-pub(in crate::source::cri) fn condition(status: &v1::PodStatus, kind: &str) -> String {
+pub(crate) fn condition(status: &v1::PodStatus, kind: &str) -> String {
     let mut found = status.conditions.iter().filter(|condition| condition.r#type() == kind);
     let condition = found.next().unwrap_or_else(|| panic!("no condition {kind}"));
     assert!(found.next().is_none(), "condition {kind} occurs twice");
@@ -50,12 +50,12 @@ pub(in crate::source::cri) fn condition(status: &v1::PodStatus, kind: &str) -> S
 }
 
 /// When a condition last changed.
-pub(in crate::source::cri) fn transition(status: &v1::PodStatus, kind: &str) -> Option<i64> {
+pub(crate) fn transition(status: &v1::PodStatus, kind: &str) -> Option<i64> {
     let condition = status.conditions.iter().find(|condition| condition.r#type() == kind)?;
     condition.last_transition_time.map(|time: Time| time.seconds())
 }
 
-pub(in crate::source::cri) fn ips(status: &v1::PodStatus) -> Vec<&str> {
+pub(crate) fn ips(status: &v1::PodStatus) -> Vec<&str> {
     let ips: Vec<_> = status.pod_i_ps.iter().map(|pod| pod.ip()).collect();
     assert_eq!(status.pod_ip(), ips.first().copied().unwrap_or_default(), "podIP is the first of podIPs");
     ips
