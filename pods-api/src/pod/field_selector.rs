@@ -65,6 +65,11 @@ impl FieldSelector {
         Ok(Self(requirements))
     }
 
+    /// Parses the terms that this server understands, and skips the others.
+    pub(crate) fn parse_known(text: &str) -> Self {
+        Self(split_terms(text).filter_map(|term| FieldRequirement::parse(term).ok()).collect())
+    }
+
     /// Selects pods by `metadata.name`.
     pub fn of_name(name: &str) -> Self {
         let field = FIELDS.iter().position(|(path, _)| *path == NAME).expect("pods have a name");

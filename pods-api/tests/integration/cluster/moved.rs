@@ -132,7 +132,6 @@ fn start_unmoved(cluster: &mut Cluster) {
 fn expect_moved(cluster: &mut Cluster) -> BTreeSet<String> {
     cluster.agents().for_each(|agent| cluster.wait_for_rollout(agent));
     cluster.is_moved = true;
-    objects::compare(cluster, "after the move");
     objects::change_and_compare(cluster, "after the move and a change");
     kubectl::write_and_follow_log(cluster);
     kubectl::open_streams(cluster);

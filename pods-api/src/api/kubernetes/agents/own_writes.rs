@@ -46,6 +46,9 @@ pub(super) struct OwnWrite {
 pub(super) enum WriteEffect {
     /// The copies have this version.
     Version(Revision),
+    /// The copies have this version, and then lose the object. The write that removes the last finalizer returns the
+    /// version from before it.
+    RemovedAfter(Revision),
     /// The pod has this [`digest`]. Pods have other versions here, so only their content shows the write.
     Content { digest: u64, has_status: bool },
     /// The pod with this UID is gone.
@@ -117,7 +120,11 @@ impl WriteEffect {
             }
             _ => {
                 let version = metadata["resourceVersion"].as_str().and_then(|text| text.parse().ok());
-                version.map_or(Self::Unknown, |version| Self::Version(Revision(version)))
+                let is_removed = metadata["deletionTimestamp"].is_string()
+                    && metadata["finalizers"].is_null()
+                    && object["spec"]["finalizers"].is_null();
+                let effect = if is_removed { Self::RemovedAfter } else { Self::Version };
+                version.map(Revision).map_or(Self::Unknown, effect)
             }
         }
     }
@@ -130,7 +137,7 @@ impl WriteEffect {
             }
             Self::Gone(uid) => pod.is_none_or(|pod| pod["metadata"]["uid"] != *uid),
             Self::Evicted => pod.is_none_or(|pod| pod["metadata"]["deletionTimestamp"].is_string()),
-            Self::Version(_) | Self::Unknown => false,
+            Self::Version(_) | Self::RemovedAfter(_) | Self::Unknown => false,
         }
     }
 }
@@ -166,4 +173,22 @@ fn digest(pod: &Value, has_status: bool) -> u64 {
     others.sort_unstable();
     others.hash(&mut hasher);
     hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn write_that_removes_the_last_finalizer_is_a_removal() {
+        let request = http::Request::put("/api/v1/namespaces/shop/finalize").body(()).unwrap();
+        let target = RequestTarget::parse(&request, Revision(0)).unwrap();
+        let metadata =
+            json!({"uid": "u", "resourceVersion": "7", "deletionTimestamp": "2026-01-02T03:04:05Z"});
+        let effect = |spec| WriteEffect::of(&target, &json!({"metadata": metadata, "spec": spec}));
+        assert_eq!(effect(json!({"finalizers": ["kubernetes"]})), WriteEffect::Version(Revision(7)));
+        assert_eq!(effect(json!({})), WriteEffect::RemovedAfter(Revision(7)));
+    }
 }

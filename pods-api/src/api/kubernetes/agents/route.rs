@@ -97,7 +97,7 @@ fn pod(request: &Request<()>, target: &RequestTarget) -> Option<Route> {
 
 fn pods(request: &Request<()>, target: &RequestTarget, context: RouteContext<'_>) -> Option<Route> {
     let fields = match &*target.name {
-        "" => FieldSelector::parse(target.parameters.text("fieldSelector")).unwrap_or_default(),
+        "" => FieldSelector::parse_known(target.parameters.text("fieldSelector")),
         name => FieldSelector::of_name(name),
     };
     let is_for_node = match (fields.required_node(), fields.required_name(), target.version) {

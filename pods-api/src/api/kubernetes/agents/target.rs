@@ -173,6 +173,9 @@ impl RequestTarget {
         if !is_own_version && node.is_none() {
             return Some(url.clone());
         }
+        // With a version, the API server rejects the request for a next page. Any version causes that error.
+        let placeholder =
+            (is_own_version && !self.parameters.text("continue").is_empty()).then_some("resourceVersion=1");
         let is_replaced = |pair: &&str| match &*percent_decode_str(pair.split('=').next().unwrap_or_default())
             .decode_utf8_lossy()
         {
@@ -180,6 +183,7 @@ impl RequestTarget {
             "resourceVersionMatch" => {
                 is_own_version
                     && !self.is_watch
+                    && placeholder.is_none()
                     && self.parameters.text("resourceVersionMatch") == "NotOlderThan"
             }
             "fieldSelector" => node.is_some(),
@@ -193,8 +197,12 @@ impl RequestTarget {
             format!("fieldSelector={}", utf8_percent_encode(&terms, NON_ALPHANUMERIC))
         });
         let kept = url.query().unwrap_or_default().split('&').filter(|pair| !is_replaced(pair));
-        format!("{}?{}", url.path(), kept.chain(selector.as_deref()).collect::<Vec<_>>().join("&"))
-            .parse()
-            .ok()
+        format!(
+            "{}?{}",
+            url.path(),
+            kept.chain(placeholder).chain(selector.as_deref()).collect::<Vec<_>>().join("&")
+        )
+        .parse()
+        .ok()
     }
 }

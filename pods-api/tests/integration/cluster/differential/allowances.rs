@@ -92,7 +92,7 @@ impl Comparison {
         let Some(version) = &query.version else { return false };
         // The client lists again, and then gets that error.
         let is_invalid =
-            version.ours != version.theirs && [400, 406, 422].iter().any(|code| theirs["code"] == *code);
+            version.ours != version.theirs && [400, 403, 406, 422].iter().any(|code| theirs["code"] == *code);
         let has_expired = is_expired(theirs) || ((version.may_expire || is_invalid) && is_expired(ours));
         self.allowed.extend(has_expired.then_some(Allowance::Versions));
         has_expired

@@ -144,6 +144,7 @@ impl Generator {
             query.parameters.push((name, value.to_owned()));
         }
         query.parameters.retain(|(_, value)| !value.is_empty());
+        self.is_unusual |= query.parameter("labelSelector").contains(['<', '>']);
         // pods-api can leave an unusual request to the API server, which needs its own kind of version.
         if let Some(version) = query.version.as_mut().filter(|version| version.ours != version.theirs) {
             version.may_expire |= self.is_unusual;

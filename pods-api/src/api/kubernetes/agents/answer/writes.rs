@@ -79,12 +79,13 @@ impl Exchange<'_> {
     }
 
     fn is_copied(&self, write: &OwnWrite) -> bool {
-        match (&write.awaited, &*write.resource) {
-            (Some(WriteEffect::Version(version)), "nodes") => self.agents.node.version() >= *version,
-            (Some(WriteEffect::Version(version)), _) => self.agents.namespaces.version() >= *version,
-            (effect, _) => {
-                effect.as_ref().is_none_or(|effect| effect.is_in(self.copy_of_pod(write).as_ref()))
+        let cache = if write.resource == "nodes" { &self.agents.node } else { &self.agents.namespaces };
+        match &write.awaited {
+            Some(WriteEffect::Version(version)) => cache.version() >= *version,
+            Some(WriteEffect::RemovedAfter(version)) => {
+                cache.version() >= *version && !cache.contains(&write.name)
             }
+            effect => effect.as_ref().is_none_or(|effect| effect.is_in(self.copy_of_pod(write).as_ref())),
         }
     }
 

@@ -45,6 +45,7 @@ fn views_differ_only_in_lists_that_do_not_select_this_node() {
     for (request, in_node, in_cluster) in [
         ("GET /api/v1/pods?limit=500", "list pods", "Forward(Request)"),
         ("GET /api/v1/pods?watch=1", "watch pods", "Forward(WatchOfAllPods)"),
+        ("GET /api/v1/pods?fieldSelector==,spec.nodeName=n2", "Forward(Request)", "Forward(Request)"),
         ("GET /api/v1/watch/pods", "watch pods", "Forward(WatchOfAllPods)"),
         ("GET /api/v1/namespaces/shop/pods?labelSelector=a", "list pods shop a", "Forward(Request)"),
         (
@@ -118,6 +119,7 @@ fn other_requests_go_the_same_way_in_both_views() {
         ("GET /api/v1/namespaces?watch=1&resourceVersion=OURS", "Expired"),
         ("GET /api/v1/services?resourceVersion=OURS&resourceVersionMatch=Exact", "Expired"),
         ("GET /api/v1/services?a&resourceVersion=OURS&resourceVersionMatch=NotOlderThan", "Forward(?a)"),
+        ("GET /api/v1/services?continue=x&resourceVersion=OURS", "Forward(?continue=x&resourceVersion=1)"),
         ("GET /apis/example.com/v1/things?watch=1&resourceVersion=OURS", "Forward(Watch)"),
         ("CONNECT other.example:443", "400"),
         ("OPTIONS *", "400"),
