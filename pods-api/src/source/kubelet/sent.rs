@@ -29,7 +29,7 @@ impl SentKubeletPods {
         Update::Changes { source: SourceId::Upstream, pods: vec![self.record(pod)], gone: Vec::new() }
     }
 
-    /// Whether an event with this pod shows that the pod exists. If not, only a list can show it.
+    /// Whether an event with this pod shows that the pod exists. If not, only a get or a list can show it.
     ///
     /// When a pod has left the kubelet's list, the kubelet still sends events for it until its containers have stopped.
     /// These events have the type MODIFIED. If the pod has no deletion timestamp, such as a static pod or one that was
@@ -45,8 +45,7 @@ impl SentKubeletPods {
         let uids: HashSet<&PodUid> = listed.iter().map(|pod| &pod.uid).collect();
         let is_gone = |uid: &PodUid| !uids.contains(uid) && !newer.contains(uid);
         let gone: Vec<_> = self.pods.extract_if(|uid, _| is_gone(uid)).map(|(uid, _)| uid).collect();
-        self.unlisted.extend(gone.iter().cloned());
-        self.unlisted.drain(..self.unlisted.len().saturating_sub(MAX_UNLISTED));
+        self.record_unlisted(&gone);
         let pods =
             listed.iter().filter(|pod| !newer.contains(&pod.uid)).map(|pod| self.record(pod)).collect();
         if newer.is_empty() {
@@ -55,6 +54,18 @@ impl SentKubeletPods {
             // A set would remove the pods in `newer`.
             Update::Changes { source: SourceId::Upstream, pods, gone }
         }
+    }
+
+    /// Handles a pod that the kubelet no longer has.
+    pub(super) fn remove(&mut self, uid: &PodUid) -> Option<Update> {
+        let gone = vec![self.pods.remove_entry(uid)?.0];
+        self.record_unlisted(&gone);
+        Some(Update::Changes { source: SourceId::Upstream, pods: Vec::new(), gone })
+    }
+
+    fn record_unlisted(&mut self, gone: &[PodUid]) {
+        self.unlisted.extend(gone.iter().cloned());
+        self.unlisted.drain(..self.unlisted.len().saturating_sub(MAX_UNLISTED));
     }
 
     /// Records a pod and returns it for the store. A static pod keeps the time when the kubelet first saw it, because

@@ -1,15 +1,16 @@
-//! Calls the kubelet's `WatchPods` and `ListPods`.
+//! Calls the kubelet's `WatchPods`, `ListPods` and `GetPod`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
-use pods_api_proto::v1alpha1::{EventType, ListPodsRequest, WatchPodsEvent, WatchPodsRequest};
-use tonic::Streaming;
+use pods_api_proto::v1alpha1::{EventType, GetPodRequest, ListPodsRequest, WatchPodsEvent, WatchPodsRequest};
 use tonic::transport::Channel;
+use tonic::{Code, Streaming};
 
 use super::connect::{MAX_LIST_BYTES, within};
 use super::error::UpstreamError;
+use crate::pod::PodUid;
 
 const WATCH: &str = "WatchPods";
 
@@ -64,4 +65,18 @@ pub(super) async fn list(
     const LIST: &str = "ListPods";
     let response = within(LIST, timeout, client.list_pods(ListPodsRequest {})).await?;
     Ok(response.map_err(|status| UpstreamError::call(LIST, status))?.into_inner().pods)
+}
+
+/// Gets one pod. The result is empty if the kubelet does not have it.
+pub(super) async fn get(
+    mut client: PodsClient<Channel>,
+    uid: PodUid,
+    timeout: Duration,
+) -> Result<Vec<Bytes>, UpstreamError> {
+    const GET: &str = "GetPod";
+    match within(GET, timeout, client.get_pod(GetPodRequest { pod_uid: uid.to_string() })).await? {
+        Ok(response) => Ok(vec![response.into_inner().pod]),
+        Err(status) if status.code() == Code::NotFound => Ok(Vec::new()),
+        Err(status) => Err(UpstreamError::call(GET, status)),
+    }
 }

@@ -1,5 +1,5 @@
-//! The loop of the `upstream` thread: connects, reads all pods, then handles the events of the watch and repeats the
-//! list.
+//! The loop of the `upstream` thread: connects, reads all pods, then handles the events of the watch and confirms
+//! them with gets and lists.
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -16,6 +16,7 @@ use tonic::transport::Channel;
 
 use super::config::UpstreamConfig;
 use super::connect::{connect, socket_version};
+use super::doubts::Doubts;
 use super::error::UpstreamError;
 use super::list_schedule::ListSchedule;
 use super::pod::{KubeletPod, read_or_skip};
@@ -25,6 +26,7 @@ use super::watch::{self, KubeletWatch};
 use crate::pod::{ArcCell, PodUid, SourceId, Update};
 use crate::source::file_version::FileVersion;
 use crate::util::dial::retry_delays;
+use crate::wire::PodView;
 
 /// A connection that lasted for this long resets the delay between attempts to connect.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
@@ -42,12 +44,14 @@ pub(super) struct KubeletWatcher<S> {
     retry_delays: backon::ExponentialBackoff,
 }
 
-/// The latest call of `ListPods`.
-struct ListCall {
+/// The latest call of `ListPods` or `GetPod`. There is one at a time, so their answers are in order.
+struct KubeletCall {
+    /// The pod of a get.
+    uid: Option<PodUid>,
     /// Empty after the call has ended.
     task: JoinSet<Result<Vec<Bytes>, UpstreamError>>,
     started: Instant,
-    /// The pods that had an event since the call started, so the list may be older.
+    /// The pods that had an event since the call started, so the answer may be older.
     newer: HashSet<PodUid>,
 }
 
@@ -92,31 +96,43 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         drop(pods);
         self.report_connected();
         let mut schedule = ListSchedule::new(&self.config, Instant::now());
-        let mut list = ListCall { task: JoinSet::new(), started: Instant::now(), newer: HashSet::new() };
-        let hints = Arc::clone(&self.hints);
+        let mut call =
+            KubeletCall { uid: None, task: JoinSet::new(), started: Instant::now(), newer: HashSet::new() };
+        let (hints, mut doubts) = (Arc::clone(&self.hints), Doubts::default());
         loop {
+            let (due, doubted) = doubts.first().filter(|(due, _)| *due < schedule.next).unzip();
             tokio::select! {
-                event = watch.next_event() => self.apply_event(&event?, &mut schedule, &mut list.newer),
-                () = hints.notified() => schedule.list_soon(Instant::now()),
-                () = tokio::time::sleep_until(schedule.next.into()), if list.task.is_empty() => {
-                    if self.skip_list(&mut schedule) {
-                        continue;
+                event = watch.next_event() => {
+                    schedule.record_change(Instant::now());
+                    let doubted = self.apply_event(&event?, &mut call.newer);
+                    if doubted.is_some_and(|uid| !doubts.add(uid, Instant::now())) {
+                        schedule.list_soon(Instant::now());
                     }
-                    list.started = Instant::now();
-                    list.newer.clear();
-                    list.task.spawn(watch::list(client.clone(), timeout));
                 }
-                Some(result) = list.task.join_next() => {
-                    match result.expect("the task neither panics nor is aborted") {
-                        Ok(pods) => self.apply_list(&pods, &list.newer),
-                        // Other clients can exhaust the kubelet's rate limit.
-                        Err(UpstreamError::Call { status, .. }) if status.code() == Code::ResourceExhausted => {
-                            schedule.rejected(Instant::now());
-                            continue;
-                        }
-                        Err(error) => return Err(error),
+                () = hints.notified() => schedule.list_soon(Instant::now()),
+                () = tokio::time::sleep_until(due.unwrap_or(schedule.next).into()), if call.task.is_empty() => {
+                    (call.uid, call.started, call.newer) = (doubted.clone(), Instant::now(), HashSet::new());
+                    if let Some(uid) = doubted {
+                        doubts.advance(&uid, call.started);
+                        call.task.spawn(watch::get(client.clone(), uid, timeout));
+                    } else if !self.skip_list(&mut schedule) {
+                        call.task.spawn(watch::list(client.clone(), timeout));
                     }
-                    schedule.listed(Instant::now(), list.started.elapsed());
+                }
+                Some(result) = call.task.join_next() => {
+                    match (result.expect("the task neither panics nor is aborted"), &call.uid) {
+                        (Ok(_), Some(uid)) if call.newer.contains(uid) => {}
+                        (Ok(pods), Some(uid)) => self.apply_get(uid, pods.first()),
+                        (Ok(pods), None) => {
+                            self.apply_list(&pods, &call.newer);
+                            schedule.listed(Instant::now(), call.started.elapsed());
+                        }
+                        // Other clients can exhaust the kubelet's rate limit.
+                        (Err(UpstreamError::Call { status, .. }), _) if status.code() == Code::ResourceExhausted => {
+                            schedule.rejected(Instant::now());
+                        }
+                        (Err(error), _) => return Err(error),
+                    }
                 }
             }
         }
@@ -149,25 +165,29 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         client
     }
 
-    fn apply_event(
-        &mut self,
-        event: &WatchPodsEvent,
-        schedule: &mut ListSchedule,
-        newer: &mut HashSet<PodUid>,
-    ) {
-        schedule.record_change(Instant::now());
+    /// Returns the event's pod if the event does not show whether it exists. The kubelet may still list a pod after
+    /// DELETED, for example that of a finished job.
+    fn apply_event(&mut self, event: &WatchPodsEvent, newer: &mut HashSet<PodUid>) -> Option<PodUid> {
         let is_added = event.r#type() == EventType::Added;
-        if is_added || event.r#type() == EventType::Modified {
-            let Some(pod) = read_or_skip(&event.pod, &self.config) else { return };
-            if self.sent.is_proven(&pod, is_added) {
-                let update = self.sent.change(&pod);
-                newer.insert(pod.uid);
-                return self.send(update);
-            }
+        if !is_added && event.r#type() != EventType::Modified {
+            return Some(PodUid::from(&*PodView::parse(&event.pod).ok()?.uid));
         }
-        // Only a list shows whether the pod exists. The kubelet may still list it after DELETED, for example the pod of a
-        // finished job.
-        schedule.list_soon(Instant::now());
+        let pod = read_or_skip(&event.pod, &self.config)?;
+        if !self.sent.is_proven(&pod, is_added) {
+            return Some(pod.uid);
+        }
+        let update = self.sent.change(&pod);
+        newer.insert(pod.uid);
+        self.send(update);
+        None
+    }
+
+    fn apply_get(&mut self, uid: &PodUid, pod: Option<&Bytes>) {
+        let update = match pod {
+            Some(pod) => read_or_skip(pod, &self.config).map(|pod| self.sent.change(&pod)),
+            None => self.sent.remove(uid),
+        };
+        update.into_iter().for_each(|update| self.send(update));
     }
 
     fn apply_list(&mut self, pods: &[Bytes], newer: &HashSet<PodUid>) {

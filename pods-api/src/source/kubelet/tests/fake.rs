@@ -101,8 +101,9 @@ impl Pods for KubeletService {
         Ok(Response::new(response))
     }
 
-    async fn get_pod(&self, _: Request<GetPodRequest>) -> Result<Response<GetPodResponse>, Status> {
-        Err(Status::unimplemented("the source does not call it"))
+    async fn get_pod(&self, request: Request<GetPodRequest>) -> Result<Response<GetPodResponse>, Status> {
+        let pod = self.state.lock().unwrap().pods.get(&request.get_ref().pod_uid).cloned();
+        Ok(Response::new(GetPodResponse { pod: pod.ok_or_else(|| Status::not_found("no such pod"))? }))
     }
 }
 

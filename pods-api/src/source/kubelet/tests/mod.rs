@@ -32,14 +32,18 @@ struct Fixture {
 impl Fixture {
     /// Calls `prepare`, then starts the source.
     fn start(prepare: impl FnOnce(&mut FakeKubelet)) -> Self {
+        Self::listing_every(Duration::from_millis(5), prepare)
+    }
+
+    fn listing_every(interval: Duration, prepare: impl FnOnce(&mut FakeKubelet)) -> Self {
         let directory = TempDir::new().unwrap();
         let mut kubelet = FakeKubelet::new(&directory.path().join("pods-api.sock"));
         prepare(&mut kubelet);
         let config = UpstreamConfig {
             first_delay: Duration::from_millis(2),
             max_delay: Duration::from_millis(4),
-            min_list_interval: Duration::from_millis(5),
-            max_list_interval: Duration::from_millis(20),
+            min_list_interval: interval,
+            max_list_interval: 4 * interval,
             ..UpstreamConfig::new(kubelet.socket.clone())
         };
         let store = Arc::new(Mutex::new(StoredPods::default()));

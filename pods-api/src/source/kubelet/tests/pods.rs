@@ -126,3 +126,15 @@ fn hint_causes_a_list() {
     fixture.hints.list_soon();
     fixture.eventually_has(&["new"]);
 }
+
+#[test]
+fn one_pod_is_confirmed_without_a_list() {
+    let fixture = Fixture::listing_every(10 * TIMEOUT, FakeKubelet::start);
+    fixture.eventually_has(&[]);
+    fixture.kubelet.state().report(EventType::Added, &static_pod("s", "now"));
+    fixture.eventually_has(&["s"]);
+    fixture.kubelet.state().pods.clear();
+    fixture.kubelet.state().send(EventType::Deleted, &json!({"metadata": {"uid": "s"}}));
+    fixture.eventually_has(&[]);
+    assert_eq!(fixture.kubelet.state().lists, 0);
+}
