@@ -38,8 +38,8 @@ pub(super) struct FleetNode {
     pub(super) name: String,
     /// A loopback address of its own.
     pub(super) address: IpAddr,
-    /// The URL paths of the statuses of its pods, except those of pods-api and the agents.
-    pub(super) statuses: Vec<String>,
+    /// Its pods as `NAMESPACE/NAME`, except those of pods-api and the agents.
+    pub(super) pods: Vec<String>,
     pub(super) tokens: PodTokens,
 }
 
@@ -120,11 +120,11 @@ async fn create_node(mut api: ApiConnection, number: u16, pods: u16) -> anyhow::
         vector: create_daemon(&mut api, next_pod(), "vector").await?,
         collector: create_daemon(&mut api, next_pod(), "collector").await?,
     };
-    let mut statuses = Vec::new();
+    let mut names = Vec::new();
     for _ in DAEMON_PODS..pods {
-        statuses.push(create_pod(&mut api, &next_pod()).await?);
+        names.push(create_pod(&mut api, &next_pod()).await?);
     }
-    Ok(FleetNode { name, address, statuses, tokens })
+    Ok(FleetNode { name, address, pods: names, tokens })
 }
 
 fn running_pod(seed: u64, node: &str, address: IpAddr) -> Value {
@@ -132,12 +132,13 @@ fn running_pod(seed: u64, node: &str, address: IpAddr) -> Value {
     let metadata = pod["metadata"].as_object_mut().expect("a pod has metadata");
     metadata.retain(|name, _| !["uid", "resourceVersion", "creationTimestamp"].contains(&name.as_str()));
     pod["spec"]["nodeName"] = node.into();
+    pod["status"]["message"] = super::changes::message(0).into();
     pod["status"]["hostIP"] = json!(address);
     pod["status"]["hostIPs"] = json!([{"ip": address}]);
     pod
 }
 
-/// Creates a pod, and sets its status as a kubelet does. Returns the URL path of the status.
+/// Creates a pod, and sets its status as a kubelet does. Returns `NAMESPACE/NAME`.
 async fn create_pod(api: &mut ApiConnection, pod: &Value) -> anyhow::Result<String> {
     let [namespace, name] =
         ["namespace", "name"].map(|key| pod["metadata"][key].as_str().unwrap_or_default());
@@ -145,7 +146,7 @@ async fn create_pod(api: &mut ApiConnection, pod: &Value) -> anyhow::Result<Stri
     api.create(&pods, pod).await?;
     let status = format!("{pods}/{name}/status");
     api.patch(&status, &json!({"status": pod["status"]})).await?;
-    Ok(status)
+    Ok(format!("{namespace}/{name}"))
 }
 
 /// Creates the pod of an agent or of pods-api, and returns its token.

@@ -4,6 +4,7 @@
 //! [`moved`] what changes for one agent. Each runs on one thread, which enters the network namespace of the API server.
 
 mod agents;
+mod changes;
 mod control_plane;
 mod figures;
 mod node_server;

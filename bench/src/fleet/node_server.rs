@@ -40,7 +40,7 @@ impl NodeServer {
         command.arg("--socket").arg(&socket).arg("--kubernetes-socket").arg(kubernetes_socket);
         command.arg("--kubeconfig").arg(kubeconfig).arg("--state-dir").arg(&state);
         let mut process = RunningServer::spawn(PODS_API, command, socket, ServerCgroups::default())?;
-        process.wait_for_pods(node.statuses.len() + usize::from(DAEMON_PODS))?;
+        process.wait_for_pods(node.pods.len() + usize::from(DAEMON_PODS))?;
         let endpoint = process.wait_until(|_| {
             std::net::TcpStream::connect(address)?;
             TlsEndpoint::new(address, state.join("serviceaccount/ca.crt"))

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use serde_json::json;
 
-use super::agents::{Agents, CHANGE_MARK};
+use super::agents::Agents;
+use super::changes::PodChanges;
 use super::control_plane::{ControlPlane, DAEMON_PODS, FleetNode};
 use super::figures::{self, ApiServerLoad, FleetRound};
 use super::node_server::NodeServer;
-use crate::load::{ApiConnection, ClientKind};
+use crate::load::ClientKind;
 use crate::measure::{Usage, written_bytes};
 use crate::report::Experiment;
 use crate::setup::ExperimentSetup;
@@ -31,7 +32,7 @@ pub(crate) struct FleetOptions {
     /// Seconds of each of the four runs of a round [default: 10, with --quick 5].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=600))]
     seconds: Option<u32>,
-    /// Rounds [default: 3, with --quick 1].
+    /// Rounds [default: 5, with --quick 1].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: Option<u16>,
 }
@@ -48,7 +49,7 @@ struct FleetRuns<'a> {
 
 /// Starts the API server, measures, and removes it.
 pub(crate) fn fleet(options: &FleetOptions, setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
-    let (rounds, seconds) = if setup.is_quick { (1, 5) } else { (3, 10) };
+    let (rounds, seconds) = if setup.is_quick { (1, 5) } else { (5, 10) };
     let (rounds, seconds) = (options.rounds.unwrap_or(rounds), options.seconds.unwrap_or(seconds));
     let FleetOptions { nodes, pods, .. } = *options;
     setup.pods_api()?;
@@ -113,27 +114,26 @@ impl FleetRuns<'_> {
 
     /// Returns the load of a second. `receivers` is the number of watches that must get each change.
     async fn run(&mut self, agents: &mut Agents, receivers: u64) -> anyhow::Result<ApiServerLoad> {
-        let mut api = self.control_plane.administrator().await?;
+        let mut pods = PodChanges::connect().await?;
         self.control_plane.collect_garbage().await?;
-        self.change_pods(&mut api, WARM_UP_CHANGES).await?;
+        self.change_pods(&mut pods, WARM_UP_CHANGES).await?;
         agents.receive(u64::from(WARM_UP_CHANGES) * receivers).await?;
         let changes = self.changes;
         let load = measure(self.control_plane.pid, async {
-            self.change_pods(&mut api, changes).await?;
+            self.change_pods(&mut pods, changes).await?;
             agents.receive(u64::from(changes) * receivers).await
         });
         Ok(load.await? * (f64::from(CHANGES_PER_SECOND) / f64::from(changes)))
     }
 
     /// Changes the status of one pod after the other, each on the next node.
-    async fn change_pods(&mut self, api: &mut ApiConnection, changes: u32) -> anyhow::Result<()> {
+    async fn change_pods(&mut self, pods: &mut PodChanges, changes: u32) -> anyhow::Result<()> {
         let (nodes, start) = (&self.control_plane.nodes, Instant::now());
         for change in 1..=changes {
             self.setup.check_for_signal()?;
             self.sequence += 1;
-            let statuses = &nodes[self.sequence % nodes.len()].statuses;
-            let patch = json!({"status": {"message": format!("{CHANGE_MARK}: {:09}", self.sequence)}});
-            api.patch(&statuses[self.sequence / nodes.len() % statuses.len()], &patch).await?;
+            let names = &nodes[self.sequence % nodes.len()].pods;
+            pods.change(&names[self.sequence / nodes.len() % names.len()], self.sequence).await?;
             tokio::time::sleep_until(
                 (start + Duration::from_secs(change.into()) / CHANGES_PER_SECOND).into(),
             )

@@ -15,6 +15,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::client::Resumption;
@@ -121,7 +122,13 @@ impl TlsEndpoint {
 impl ApiConnection {
     /// Connects to the socket of a pods-api, like a client of [`ClientKind::Json`].
     pub(crate) async fn at_socket(path: &Path) -> anyhow::Result<Self> {
-        let (sender, connection) = http1::handshake(TokioIo::new(UnixStream::connect(path).await?)).await?;
+        Self::without_tls(UnixStream::connect(path).await?).await
+    }
+
+    pub(crate) async fn without_tls(
+        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) -> anyhow::Result<Self> {
+        let (sender, connection) = http1::handshake(TokioIo::new(socket)).await?;
         tokio::spawn(connection);
         Ok(Self {
             sender: RequestSender::Http1(sender),
