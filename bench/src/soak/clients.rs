@@ -1,15 +1,16 @@
 //! The clients of a soak. Each keeps the pods that its watch has shown, and opens a new watch after any error.
 //!
-//! Also during faults, no client may see a revision go back, or lose a pod that is never deleted.
+//! Also during faults, no client may see a revision or a status go back, or lose a pod that is never deleted.
 
 mod grpc;
 mod informer;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use pods_api::pod::testing::StatusHistory;
 use pods_api_testnode::TestNode;
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
@@ -24,6 +25,8 @@ use informer::Informer;
 const RETRY: Duration = Duration::from_millis(200);
 /// How long a slow client takes for each event.
 const SLOWNESS: Duration = Duration::from_millis(500);
+/// The kind of client whose statuses come from the API server, and are not checked.
+const FORWARDED: &str = "forwarded watch";
 
 /// All clients. They end with the runtime.
 pub(super) struct Clients {
@@ -57,6 +60,8 @@ struct ClientView {
     problem: Option<String>,
     /// The pods that have left after they had a container, since the client last got all pods.
     ended: HashSet<String>,
+    /// The statuses of each pod since then. A server that is killed can lose the last ones.
+    histories: HashMap<String, StatusHistory>,
 }
 
 /// How a client follows the pods.
@@ -88,7 +93,7 @@ impl Clients {
                     Protocol::Kubernetes(Informer::OnSocket(node.path("/run/pods-api/kubernetes.sock"))),
                 ),
                 ("moved agent", Protocol::Kubernetes(agent.clone())),
-                ("forwarded watch", Protocol::Kubernetes(forwarded.clone())),
+                (FORWARDED, Protocol::Kubernetes(forwarded.clone())),
             ] {
                 let view = Mutex::new(ClientView {
                     problem: Some("it has not started".into()),
@@ -152,7 +157,9 @@ impl Client {
         for lost in view.pods.values().filter(|pod| !pods.contains_key(&pod.uid)) {
             self.check_deletion(lost);
         }
-        *view = ClientView { pods, revision: view.revision, ..ClientView::default() };
+        *view = ClientView { revision: view.revision, ..ClientView::default() };
+        pods.values().for_each(|pod| self.check_status(&mut view, pod));
+        view.pods = pods;
     }
 
     /// Continues with the pods that the client has.
@@ -164,6 +171,7 @@ impl Client {
     fn put(&self, pod: PodState) -> bool {
         let mut view = lock(&self.view);
         let had_ended = view.ended.contains(&pod.uid);
+        self.check_status(&mut view, &pod);
         view.pods.insert(pod.uid.clone(), pod);
         had_ended
     }
@@ -171,9 +179,21 @@ impl Client {
     fn remove(&self, uid: &str) {
         let mut view = lock(&self.view);
         let Some(pod) = view.pods.remove(uid) else { return };
+        view.histories.remove(uid);
         self.check_deletion(&pod);
         if pod.has_container() && !pod.is_static {
             view.ended.insert(pod.uid);
+        }
+    }
+
+    fn check_status(&self, view: &mut ClientView, pod: &PodState) {
+        let history = view.histories.entry(pod.uid.clone()).or_default();
+        let checked = pod
+            .status
+            .as_ref()
+            .map_or_else(|| Err("it is unreadable".to_owned()), |it| history.add(it, false));
+        if let Some(problem) = checked.err().filter(|_| !self.name.ends_with(FORWARDED)) {
+            self.report(&format!("got a wrong status of the pod {} ({}): {problem}", pod.name, pod.uid));
         }
     }
 

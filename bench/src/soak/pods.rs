@@ -4,7 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use pods_api::wire::{encode_pod, parse_json};
+use pods_api_proto::k8s::io::api::core::v1;
+use prost::Message as _;
+use serde_json::{Value, json};
 
 const MIRROR: &str = "kubernetes.io/config.mirror";
 /// The start of the annotations that the kubelet adds, and pods-api, too.
@@ -15,13 +18,22 @@ const CONTAINER_FIELDS: [&str; 5] = ["containerID", "ready", "started", "restart
 pub(super) type PodStates = BTreeMap<String, PodState>;
 
 /// One pod at one time.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub(super) struct PodState {
     /// That of the static pod, if this is its mirror.
     pub(super) uid: String,
     pub(super) name: String,
     pub(super) is_static: bool,
+    /// The whole status, which is not compared. `None` if it cannot be read.
+    pub(super) status: Option<v1::PodStatus>,
     fields: BTreeMap<String, Value>,
+}
+
+impl PartialEq for PodState {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.uid, &self.name, self.is_static, &self.fields)
+            == (&other.uid, &other.name, other.is_static, &other.fields)
+    }
 }
 
 impl PodState {
@@ -60,7 +72,7 @@ impl PodState {
             add(field, &status["containerStatuses"][0][field]);
         }
         let uid = text(annotations.get(MIRROR).unwrap_or(&metadata["uid"]));
-        Self { uid, name: text(&metadata["name"]), is_static, fields }
+        Self { uid, name: text(&metadata["name"]), is_static, status: typed_status(status), fields }
     }
 
     /// The pods of a list of the Kubernetes API.
@@ -85,6 +97,11 @@ impl PodState {
     }
 }
 
+fn typed_status(status: &Value) -> Option<v1::PodStatus> {
+    let pod = parse_json(json!({"status": status}).to_string().as_bytes()).ok()?;
+    v1::Pod::decode(encode_pod(&pod).ok()?).ok()?.status
+}
+
 /// Describes the first pod in which a client differs from the API server.
 pub(super) fn first_difference(expected: &PodStates, found: &PodStates) -> Option<String> {
     let uid = expected.keys().chain(found.keys()).find(|uid| expected.get(*uid) != found.get(*uid))?;
@@ -105,8 +122,6 @@ pub(super) fn first_difference(expected: &PodStates, found: &PodStates) -> Optio
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn list(pods: &[(&str, bool)]) -> PodStates {

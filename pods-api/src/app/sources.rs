@@ -62,6 +62,7 @@ impl RunningSources {
         // Sending fails only after the store has stopped, and the sources stop before it.
         let to_store = move |update: Update| drop(updates.send(update));
         let upstream_hints = UpstreamHints::default();
+        to_store(Update::Shown(node.saved_pods.iter().flat_map(|saved| &saved.pods).cloned().collect()));
 
         let runtime = config.cri.as_ref().map(|sockets| {
             to_store(Update::Terminating(terminating_pods(node.saved_pods.as_ref())));

@@ -15,12 +15,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pods_api_proto::k8s::io::api::core::v1;
+use prost::Message as _;
 
 use super::container::ContainerRef;
 use super::id::PodUid;
 use super::kubelet_identity::KubeletIdentity;
 use super::record::Record;
-use super::reported::{ReportedStatus, names_container, status_of};
+use super::reported::{Base, BaseOrigin, ReportedStatus, names_container, status_of};
+use super::status::{begins_again, is_behind, is_early};
 use super::update::SourcePod;
 use super::writer::Now;
 use crate::wire::varint::{last_field, valid_fields, values_of};
@@ -60,12 +63,12 @@ pub trait LiveStatus: Debug + Send + Sync {
 pub struct LiveInputs<'a> {
     /// The encoded Pod of the source.
     pub pod: &'a [u8],
-    /// The status that the kubelet reported, if a source has it. Also the last such status while the pod is leaving, or
-    /// if [`LiveStatus::has_missed_start`].
+    /// The last status that the kubelet reported, even if its source no longer has the pod.
     pub base: Option<&'a ReportedStatus>,
-    /// The last status that the kubelet reported, even if its source no longer has the pod. Only the kubelet knows the
-    /// results of probes.
+    /// The same as `base`.
     pub last_base: Option<&'a ReportedStatus>,
+    /// Where `base` comes from.
+    pub origin: BaseOrigin,
     /// The encoded Pod that was served last.
     pub previous: Option<&'a [u8]>,
     /// The node's own addresses. Empty until a source reports them.
@@ -85,7 +88,10 @@ pub(super) struct LivePods {
     /// The state of every other pod. `None` until the runtime has been read completely.
     absent: Option<Arc<dyn LiveStatus>>,
     /// The last status that the kubelet reported for each pod.
-    reported: HashMap<PodUid, ReportedStatus>,
+    reported: HashMap<PodUid, Base>,
+    /// The encoded pods that clients got before a restart. `None` once the server is ready: until then, no client gets
+    /// the served ones.
+    pub(super) saved: Option<HashMap<PodUid, Bytes>>,
     /// The pods whose served status was derived from the one in `reported`, and from the current state of the runtime.
     derived: HashSet<PodUid>,
     /// Pods that have left their sources and whose containers still run.
@@ -140,8 +146,8 @@ impl LivePods {
 
     /// Replaces a copy of `pod` with this one, so that each pod is in memory once.
     pub(super) fn share(&mut self, uid: &PodUid, pod: &Bytes) {
-        if let Some(reported) = self.reported.get_mut(uid).filter(|reported| reported.pod == pod) {
-            reported.pod = pod.clone();
+        if let Some(reported) = self.reported.get_mut(uid).filter(|reported| reported.status.pod == pod) {
+            reported.status.pod = pod.clone();
         }
     }
 
@@ -166,7 +172,8 @@ impl LivePods {
         self.derived.remove(uid);
         let may_run = self.status(uid).is_some_and(|live| {
             // On a busy node, the kubelet can report a new container before this server has read it.
-            live.is_running() || self.reported.get(uid).is_some_and(|last| live.has_missed_start(last))
+            live.is_running()
+                || self.reported.get(uid).is_some_and(|last| live.has_missed_start(&last.status))
         });
         if !may_run {
             self.leaving.remove(uid);
@@ -190,19 +197,31 @@ impl LivePods {
         self.leaving.get(uid).cloned()
     }
 
-    /// Returns the pod with the status to serve: the derived one, or the one that the kubelet reported if the runtime
-    /// has not been read yet.
+    pub(super) fn base(&self, uid: &PodUid) -> Option<&Base> {
+        self.reported.get(uid)
+    }
+
+    pub(super) fn based_on_api_server(&self) -> impl Iterator<Item = PodUid> {
+        self.reported
+            .iter()
+            .filter(|(_, base)| base.origin == BaseOrigin::ApiServer)
+            .map(|(uid, _)| uid.clone())
+    }
+
+    /// Returns the pod with the status to serve.
     pub(super) fn with_live_status(
         &mut self,
         pod: SourcePod,
-        base: Option<&ReportedStatus>,
+        base: Option<Base>,
         served: Option<&Record>,
         now: Now,
     ) -> SourcePod {
-        let before = base.and_then(|base| self.reported.insert(pod.uid.clone(), base.clone()));
-        let has_same_base = base.zip(before.as_ref()).is_some_and(|(base, before)| {
-            base.received == before.received && status_of(&base.pod) == status_of(&before.pod)
+        let has_same_base = base.as_ref().zip(self.base(&pod.uid)).is_some_and(|(new, old)| {
+            (new.origin, new.status.received, status_of(&new.status.pod))
+                == (old.origin, old.status.received, status_of(&old.status.pod))
         });
+        let origin = base.as_ref().map_or(BaseOrigin::LastKnown, |base| base.origin);
+        self.reported.extend(base.map(|base| (pod.uid.clone(), base)));
         if has_same_base
             && self.derived.contains(&pod.uid)
             && let Some(status) = served.and_then(|served| status_if_relabelled(served, &pod.pod))
@@ -210,36 +229,41 @@ impl LivePods {
             return pod.with_status(status);
         }
         self.derived.remove(&pod.uid);
-        let Some(live) = self.status(&pod.uid) else {
-            // The first derived status continues the saved one, so the pod keeps that until then.
-            let saved = served.filter(|_| self.is_awaited && base.is_some()).map(Record::pod);
-            return match saved.as_ref().and_then(|saved| status_of(saved)) {
-                Some(status) => pod.with_status(status),
-                None => with_status_of(pod, base),
-            };
+        let base = self.reported.get(&pod.uid).map(|base| &base.status);
+        let report = base.map_or(&pod.pod, |base| &base.pod).clone();
+        let is_other_life = |saved: &[u8]| {
+            PodView::of_metadata(saved).is_static() && statuses_differ(&report, saved, begins_again)
         };
-        let last_base = self.reported.get(&pod.uid);
-        // Without the kubelet's last status, a container that this server has not read yet would look lost.
-        let is_needed =
-            |last: &&ReportedStatus| self.leaving.contains_key(&pod.uid) || live.has_missed_start(last);
-        let base = base.or_else(|| last_base.filter(is_needed));
-        let previous = served.map(Record::pod);
+        let previous = match &self.saved {
+            Some(saved) => saved.get(&pod.uid).map(|saved| &**saved).filter(|saved| !is_other_life(saved)),
+            None => served.map(Record::pod_bytes),
+        };
         let inputs = LiveInputs {
             pod: &pod.pod,
             base,
-            last_base,
-            previous: previous.as_deref(),
+            last_base: base,
+            origin,
+            previous,
             node_addresses: &self.node_addresses,
             now,
         };
         // Derive the status in any case, because that requests a read of containers that the runtime has not shown.
-        let counts = self.is_confirmed || !base.is_some_and(|base| names_container(&base.pod));
-        match live.status(&inputs).filter(|_| counts) {
-            Some(status) => {
-                self.derived.extend(base.map(|_| pod.uid.clone()));
-                pod.with_status(&status)
-            }
-            None => with_status_of(pod, base),
+        let derived = self.status(&pod.uid).and_then(|live| live.status(&inputs));
+        if let Some(status) =
+            derived.filter(|_| self.is_confirmed || !base.is_some_and(|base| names_container(&base.pod)))
+        {
+            self.derived.extend(base.map(|_| pod.uid.clone()));
+            return pod.with_status(&status);
+        }
+        // Without the runtime, a report counts as a whole, or waits.
+        let waits = |report: &_, shown: &_| {
+            is_behind(report, shown) || (origin != BaseOrigin::ApiServer && is_early(report, Some(shown)))
+        };
+        let own = pod.pod.clone();
+        let shown = previous.unwrap_or(&own);
+        match status_of(if statuses_differ(&report, shown, waits) { shown } else { &report }) {
+            Some(status) => pod.with_status(status),
+            None => pod,
         }
     }
 
@@ -268,12 +292,11 @@ fn status_if_relabelled<'a>(served: &'a Record, pod: &[u8]) -> Option<&'a [u8]> 
     status_of(served).filter(|_| is_same)
 }
 
-/// Returns the pod with the status that the kubelet reported, possibly through another source.
-fn with_status_of(pod: SourcePod, base: Option<&ReportedStatus>) -> SourcePod {
-    match base.filter(|base| base.pod != pod.pod).and_then(|base| status_of(&base.pod)) {
-        Some(status) => pod.with_status(status),
-        None => pod,
-    }
+/// Whether the statuses of two encoded pods differ in a certain way.
+fn statuses_differ(new: &[u8], old: &[u8], differ: impl Fn(&v1::PodStatus, &v1::PodStatus) -> bool) -> bool {
+    let decode = |pod| v1::PodStatus::decode(status_of(pod).unwrap_or_default()).ok();
+    status_of(new) != status_of(old)
+        && decode(new).zip(decode(old)).is_some_and(|(new, old)| differ(&new, &old))
 }
 
 /// Returns the pod with a deletion timestamp. A pod without one gets the end of its grace period, which starts now.

@@ -8,11 +8,11 @@
 //!   API server has the last word, see [`SourcePods::settle`].
 //! - **A static pod** is published by [`StaticPods`](super::static_pods::StaticPods) as a pod of the manifests. Here the
 //!   API server's mirror and the kubelet's list only provide its status.
-//! - **The status that the kubelet reported** comes from the kubelet. After the kubelet was disconnected, a status that
-//!   the API server reports later replaces it.
+//! - **The status that the kubelet reported** is chosen in [`base`].
 //!
 //! Pure: the store's thread calls it and applies the result.
 
+mod base;
 mod dropped;
 mod kubelet_list;
 
@@ -183,14 +183,14 @@ impl SourcePods {
         {
             return AffectedPods::new();
         }
-        // `pods` has the order of `SourceId`.
-        let [api_pods, listed, ..] = &mut self.pods;
+        let is_kubelet_away = matches!(self.kubelet, SourceConnection::Failed { .. });
+        let [api_pods, listed] = self.api_and_listed_pods();
         let mut changed = BTreeSet::new();
         for (uid, known) in api_pods.iter_mut().filter(|(_, known)| known.is_dropped) {
             known.is_dropped = false;
             changed.insert(uid.clone());
         }
-        if matches!(self.kubelet, SourceConnection::Failed { .. }) {
+        if is_kubelet_away {
             let is_gone = |uid: &PodUid, known: &mut KnownPod| {
                 !known.is_static && !known.is_dropped && !api_pods.contains_key(uid)
             };
@@ -284,44 +284,6 @@ impl SourcePods {
         }
     }
 
-    /// The status that the kubelet reported for a pod.
-    ///
-    /// Anyone who may create pods can create a mirror with the UID of another pod, so the name must agree, too.
-    pub(super) fn base(&self, pod: &SourcePod) -> Option<ReportedStatus> {
-        let of = |source| {
-            self.known(source, &pod.uid)
-                .filter(|known| (&known.pod.namespace, &known.pod.name) == (&pod.namespace, &pod.name))
-                .filter(|known| known.status.is_some())
-        };
-        let (kubelet, api_server) = (of(SourceId::Upstream), of(SourceId::ApiServer));
-        match (kubelet, api_server) {
-            (Some(kubelet), Some(api_server)) if !self.is_outdated(kubelet, api_server) => {
-                Some(kubelet.status.as_ref()?.with_conditions_from(&api_server.pod.pod))
-            }
-            // The manifest was removed, and so is the mirror soon. What it reports until then is older than what the
-            // kubelet reported last.
-            (None, Some(mirror)) if mirror.is_static && self.is_unlisted(&pod.uid) => None,
-            _ => api_server.or(kubelet)?.status.clone(),
-        }
-    }
-
-    /// Whether the API server's status is newer than the kubelet's: it arrived after the kubelet was disconnected.
-    /// While the kubelet is connected, its own status is always the newer one.
-    fn is_outdated(&self, kubelet: &KnownPod, api_server: &KnownPod) -> bool {
-        let received = |known: &KnownPod| known.status.as_ref().map(|status| status.received);
-        let last_heard = match self.kubelet {
-            SourceConnection::Connected => return false,
-            SourceConnection::Failed { since } => received(kubelet).max(Some(since)),
-            SourceConnection::Unknown => received(kubelet),
-        };
-        received(api_server) > last_heard
-    }
-
-    /// Whether the kubelet is connected and does not list this pod.
-    fn is_unlisted(&self, uid: &PodUid) -> bool {
-        self.kubelet == SourceConnection::Connected && self.known(SourceId::Upstream, uid).is_none()
-    }
-
     fn api_pod(&self, uid: &PodUid) -> Option<&KnownPod> {
         let of = |source| self.known(source, uid).filter(|known| !known.is_static && !known.is_dropped);
         of(SourceId::ApiServer).or_else(|| of(SourceId::Upstream))
@@ -330,6 +292,11 @@ impl SourcePods {
     /// Returns the current pods with these UIDs.
     pub(super) fn affected(&self, uids: impl IntoIterator<Item = PodUid>) -> AffectedPods {
         uids.into_iter().map(|uid| (uid.clone(), self.served(&uid))).collect()
+    }
+
+    fn api_and_listed_pods(&mut self) -> [&mut HashMap<PodUid, KnownPod>; 2] {
+        let indices = [SourceId::ApiServer as usize, SourceId::Upstream as usize];
+        self.pods.get_disjoint_mut(indices).expect("the sources differ")
     }
 
     fn pods_of(&self, source: SourceId) -> &HashMap<PodUid, KnownPod> {
@@ -344,7 +311,7 @@ impl SourcePods {
 impl KnownPod {
     fn new(source: SourceId, pod: SourcePod, old: Option<&Self>, now: Instant) -> Self {
         if source == SourceId::Manifest {
-            return Self { pod, is_static: false, is_dropped: false, status: None, deleted_start_time: None };
+            return Self { pod, is_static: true, is_dropped: false, status: None, deleted_start_time: None };
         }
         let deleted_start_time = old.and_then(|old| old.deleted_start_time.as_ref());
         let deleted_start_time = deleted_start_time

@@ -47,7 +47,7 @@ pub use live::{LiveInputs, LiveStatus};
 pub use locate::{Locate, Located, PodLocation};
 pub use readiness::Readiness;
 pub use record::Record;
-pub use reported::{KUBELET_CONDITIONS, ReportedStatus};
+pub use reported::{BaseOrigin, KUBELET_CONDITIONS, ReportedStatus};
 pub use selector::{Selector, SelectorError};
 pub use snapshot::Snapshot;
 pub use stats::{PUBLISH_SECONDS, PublishHistogram, StoreStats};

@@ -36,6 +36,24 @@ pub struct ReportedStatus {
     pub received: Instant,
 }
 
+/// The reported status that the served one builds on.
+#[derive(Debug)]
+pub(super) struct Base {
+    pub(super) origin: BaseOrigin,
+    pub(super) status: ReportedStatus,
+}
+
+/// Where the kubelet's status of a pod comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BaseOrigin {
+    /// The kubelet's own Pods API, which is connected.
+    Kubelet,
+    /// The API server, which is connected.
+    ApiServer,
+    /// A source that is away or no longer has the pod, or the saved pods. It can be of any age.
+    LastKnown,
+}
+
 impl ReportedStatus {
     /// Returns this status with the conditions that other programs have set in the API server. They are newer there,
     /// because the kubelet reports a change of them only together with a change of its own.

@@ -1,6 +1,9 @@
 //! Pods for tests and benchmarks of this crate.
 
+mod history;
+
 use bytes::Bytes;
+pub use history::StatusHistory;
 
 use super::id::PodUid;
 use super::update::SourcePod;

@@ -100,6 +100,8 @@ pub enum Update {
         /// All saved pods.
         pods: Vec<SourcePod>,
     },
+    /// The pods that clients got before a restart. No status goes back behind theirs. Must be the first update.
+    Shown(Vec<SourcePod>),
     /// The pods that had a deletion timestamp before a restart. Those that still run are served until they have ended,
     /// even if no source has them. Must come before the first [`Update::LiveSet`].
     Terminating(Vec<SourcePod>),

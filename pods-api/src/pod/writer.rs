@@ -149,6 +149,9 @@ impl<S: EventSink> StoreWriter<S> {
         }
         // Do this after publishing, so that a client finds all pods as soon as the server is ready.
         self.delivered.drain(..).for_each(|source| self.readiness.record_delivery(source));
+        if self.readiness.is_ready() {
+            self.live.saved = None;
+        }
     }
 
     /// Applies the changes of static pods.
@@ -196,8 +199,8 @@ impl<S: EventSink> StoreWriter<S> {
             }
         }
         for (pod, served) in added.into_iter().chain(modified) {
-            let base = self.sources.base(&pod);
-            let pod = self.live.with_live_status(pod, base.as_ref(), served.as_deref(), now);
+            let base = self.sources.base(&pod, self.live.base(&pod.uid));
+            let pod = self.live.with_live_status(pod, base, served.as_deref(), now);
             self.upsert(&pod, served.as_deref(), now);
         }
     }

@@ -39,7 +39,10 @@ impl StoredPods {
             Update::Connected(_) => return self.is_connected = true,
             Update::Disconnected(_) => return self.is_connected = false,
             Update::NodeAddresses(addresses) => return self.addresses.push(addresses),
-            other @ (Update::Terminating(_) | Update::Live { .. } | Update::LiveSet { .. }) => {
+            other @ (Update::Shown(_)
+            | Update::Terminating(_)
+            | Update::Live { .. }
+            | Update::LiveSet { .. }) => {
                 panic!("unexpected: {other:?}")
             }
         };

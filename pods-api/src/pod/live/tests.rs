@@ -1,9 +1,7 @@
 use std::sync::Mutex;
 use std::time::Instant;
 
-use pods_api_proto::k8s::io::api::core::v1;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
-use prost::Message as _;
 
 use super::*;
 use crate::pod::testing::PodSketch;
@@ -41,11 +39,7 @@ struct FixedStatus {
 impl LiveStatus for FixedStatus {
     fn status(&self, inputs: &LiveInputs<'_>) -> Option<Bytes> {
         let phase = |pod: &[u8]| v1::Pod::decode(pod).unwrap().status.unwrap_or_default().phase().to_owned();
-        let base = match (inputs.base, inputs.last_base) {
-            (Some(base), _) => format!(" base={}", phase(&base.pod)),
-            (None, Some(last)) => format!(" last={}", phase(&last.pod)),
-            (None, None) => String::new(),
-        };
+        let base = inputs.base.map(|base| format!(" base={}", phase(&base.pod))).unwrap_or_default();
         let status = v1::PodStatus { phase: Some(format!("{}{base}", self.phase)), ..Default::default() };
         (!self.phase.is_empty()).then(|| status.encode_to_vec().into())
     }
@@ -138,7 +132,7 @@ fn status_is_derived_for_pods_of_any_source_in_any_order() {
 }
 
 #[test]
-fn saved_status_stays_until_the_runtime_answers_or_is_not_awaited_any_more() {
+fn clients_wait_until_the_runtime_answers_or_is_not_awaited_any_more() {
     let set = |phase: &str| {
         let start_time = Some(Time { seconds: Some(7), nanos: None });
         let status = v1::PodStatus { phase: Some(phase.to_owned()), start_time, ..Default::default() };
@@ -149,13 +143,12 @@ fn saved_status_stays_until_the_runtime_answers_or_is_not_awaited_any_more() {
     for is_answering in [false, true] {
         let mut fixture = Fixture::new();
         assert_eq!(fixture.apply(no_answer()), [] as [&str; 0]);
-        assert_eq!(fixture.apply(set("saved")), ["added a saved"]);
-        assert_eq!(fixture.apply(set("newer")), [] as [&str; 0]);
+        assert_eq!(fixture.apply(set("newer")), ["added a newer"]);
         assert_eq!(fixture.writer.readiness.waiting_for(), ["cri"], "no other source had a status before");
         if is_answering {
             assert_eq!(fixture.live_set(&[("a", "derived", true)]), ["modified a derived base=newer"]);
         } else {
-            assert_eq!(fixture.apply(no_answer()), ["modified a newer"]);
+            assert_eq!(fixture.apply(no_answer()), [] as [&str; 0]);
         }
         assert!(fixture.writer.readiness.is_ready());
     }
@@ -260,15 +253,11 @@ fn status_is_derived_from_the_one_that_the_kubelet_reported_last() {
     assert_eq!(fixture.live_set(&[("a", "x", true)]), ["modified a x"]);
     assert_eq!(fixture.apply(set(SourceId::ApiServer, "api")), ["modified a x base=api"]);
     assert_eq!(fixture.apply(set(SourceId::Upstream, "upstream")), ["modified a x base=upstream"]);
-    // After the source has dropped the pod, only the results of probes count.
-    fixture.source(SourceId::Upstream, &[]);
-    assert_eq!(fixture.source(SourceId::ApiServer, &[]), ["modified a x last=api"]);
-    // The whole status counts while the runtime has not shown its containers.
-    assert_eq!(fixture.live(&[("a", STALE, true)]), ["modified a stale base=api"]);
-    assert_eq!(fixture.live(&[("a", "x", true)]), ["modified a x last=api"]);
-    assert_eq!(fixture.apply(set(SourceId::ApiServer, "api")), ["modified a x base=api"]);
-    fixture.source(SourceId::Manifest, &[]);
-    assert_eq!(fixture.source(SourceId::ApiServer, &[]), ["modified a x base=api deletion=1030"]);
+    assert_eq!(fixture.source(SourceId::Upstream, &[]), ["modified a x base=api"]);
+    // It stays after the sources have dropped the pod.
+    assert_eq!(fixture.source(SourceId::ApiServer, &[]), [] as [&str; 0]);
+    assert_eq!(fixture.live(&[("a", STALE, false)]), ["modified a stale base=api"]);
+    assert_eq!(fixture.source(SourceId::Manifest, &[]), ["modified a stale base=api deletion=1030"]);
 }
 
 #[test]

@@ -42,8 +42,7 @@ impl SourcePods {
         if !self.are_saved || !self.kubelet_has_api_pods() {
             return BTreeSet::new();
         }
-        // `pods` has the order of `SourceId`.
-        let [saved, listed, ..] = &mut self.pods;
+        let [saved, listed] = self.api_and_listed_pods();
         saved
             .extract_if(|uid, known| !known.is_static && !listed.contains_key(uid))
             .map(|(uid, _)| uid)

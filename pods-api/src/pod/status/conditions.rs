@@ -3,7 +3,7 @@
 use super::containers::DerivedContainer;
 use super::facts::{PodFacts, Role};
 use super::view::{RuntimePod, SandboxNetwork};
-use super::{Context, Time, convert, entry, phase, v1};
+use super::{Context, Time, convert, entry, phase, runs_unknown_container, v1};
 use crate::pod::KUBELET_CONDITIONS;
 
 const READY_TO_START: &str = "PodReadyToStartContainers";
@@ -49,7 +49,7 @@ pub(super) fn conditions(
     let containers_ready = containers_ready(containers, phase);
     let derived = [
         ready_to_start(context.facts, context.inputs.runtime),
-        initialized(containers, phase),
+        initialized(context, containers, phase),
         ready(context.facts, &containers_ready, &conditions),
         containers_ready,
         ConditionValue::yes(),
@@ -84,13 +84,17 @@ fn ready_to_start(facts: &PodFacts<'_>, runtime: &RuntimePod) -> ConditionValue 
     ConditionValue::no("PodSandboxNotReady", problem.to_owned())
 }
 
-/// Whether the kubelet's status is newer than the runtime's view, or its condition agrees with the sandbox there. A
-/// sandbox can end without a change of its containers.
+/// Whether the kubelet's condition for the sandbox agrees with the runtime's view, or is ahead of it. A sandbox can end
+/// without a change of its containers.
 pub(super) fn shows_sandbox(context: &Context<'_>, base: &v1::PodStatus) -> bool {
-    context.inputs.is_base_newer
-        || find(&base.conditions, READY_TO_START).is_none_or(|reported| {
-            (reported.status() == "True") == ready_to_start(context.facts, context.inputs.runtime).is_true
-        })
+    let Some(reported) = find(&base.conditions, READY_TO_START) else { return true };
+    let (runtime, is_final) = (context.inputs.runtime, phase::is_terminal(base.phase()));
+    let is_ready = ready_to_start(context.facts, runtime).is_true;
+    if reported.status() != "True" {
+        return !is_ready || is_final;
+    }
+    let is_new = runtime.is_absent() && !is_final && !context.facts.is_deleted;
+    is_ready || (context.inputs.is_base_newer && (is_new || runs_unknown_container(base, runtime)))
 }
 
 /// The condition `ContainersReady`. Its message names sidecars first, as in the spec.
@@ -137,20 +141,24 @@ fn ready(
     }
 }
 
-fn initialized(containers: &[DerivedContainer<'_>], phase: &str) -> ConditionValue {
+fn initialized(context: &Context<'_>, containers: &[DerivedContainer<'_>], phase: &str) -> ConditionValue {
     if phase == phase::SUCCEEDED {
         return ConditionValue { is_true: true, reason: "PodCompleted", message: String::new() };
     }
     let is_incomplete = |DerivedContainer { spec, status, .. }: &&DerivedContainer<'_>| match spec.role {
         Role::Init => !status.ready(),
-        Role::Sidecar => !status.started(),
+        // If it exits before the kubelet has seen it, the pod was never initialized.
+        Role::Sidecar => !status.started() || context.inputs.base.is_some(),
         Role::Regular | Role::Ephemeral => false,
     };
     let has_begun = |DerivedContainer { spec, status, .. }: &DerivedContainer<'_>| {
         spec.role == Role::Regular && (entry::is_running(status) || entry::terminated(status).is_some())
     };
     let incomplete: Vec<_> = containers.iter().filter(is_incomplete).map(|it| it.spec.name).collect();
-    if incomplete.is_empty() || containers.iter().any(has_begun) {
+    let mut earlier = [context.inputs.base, context.inputs.previous].into_iter().flatten();
+    let was_initialized =
+        earlier.any(|it| find(&it.conditions, INITIALIZED).is_some_and(|it| it.status() == "True"));
+    if was_initialized || incomplete.is_empty() || containers.iter().any(has_begun) {
         return ConditionValue::yes();
     }
     let message = format!("containers with incomplete status: [{}]", incomplete.join(" "));

@@ -9,8 +9,6 @@ use super::{Time, v1};
 pub(super) const COMPLETED: &str = "Completed";
 const ERROR: &str = "Error";
 pub(super) const OOM_KILLED: &str = "OOMKilled";
-/// The exit code of a process that SIGKILL has ended.
-const SIGKILL_EXIT_CODE: i32 = 137;
 /// The kubelet's reason for a container that is missing from the runtime.
 pub(super) const UNKNOWN: &str = "ContainerStatusUnknown";
 /// The kubelet's exit code with the reason [`UNKNOWN`].
@@ -55,17 +53,12 @@ pub(super) fn terminated(container: &Container, runtime_name: &str) -> v1::Conta
 }
 
 /// The runtime's reason for an exit, or else one that follows from the exit code.
-fn reason(reported: &str, exit_code: i32) -> &str {
+pub(super) fn reason(reported: &str, exit_code: i32) -> &str {
     match (reported, exit_code) {
         ("", 0) => COMPLETED,
         ("", _) => ERROR,
         (reason, _) => reason,
     }
-}
-
-/// The reason of an exit that only an event has reported. `None` after SIGKILL: the runtime may report `OOMKilled`.
-pub(super) fn early_reason(exit_code: i32) -> Option<String> {
-    (exit_code != SIGKILL_EXIT_CODE).then(|| reason("", exit_code).to_owned())
 }
 
 /// Sets the missing reason of an exit that only an event reported, after the runtime has removed the container.

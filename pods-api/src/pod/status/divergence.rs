@@ -1,7 +1,9 @@
 //! Compares a derived status with the kubelet's. This shows on real nodes whether the status rules are right.
 
+use super::choice::{Choice, Witness, choose};
+use super::entry::ContainerProgress;
 use super::facts::PodFacts;
-use super::{Context, StatusInputs, conditions, entry, v1};
+use super::{Context, StatusInputs, conditions, containers, entry, v1};
 
 /// The name of a field in metrics, and whether it differs.
 pub(crate) type ComparedField = (&'static str, bool);
@@ -19,7 +21,11 @@ pub(crate) fn divergence(inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12
     }
     // Takes the results of probes and the waiting reasons from `base`, and derives everything else from the runtime.
     let inputs = StatusInputs { previous: None, ..*inputs };
-    let derived = Context { inputs, facts: &facts, keeps_base: false }.status();
+    let context = Context { inputs, facts: &facts };
+    let derived = context.compose(containers::derive(&context, |name| {
+        let choice = choose(&inputs, name);
+        Choice { witness: choice.newest.map_or(choice.witness, Witness::Runtime), ..choice }
+    }));
     let both = entry::all(&derived).filter_map(|entry| Some((entry, entry::find(Some(base), entry.name())?)));
     let both: Vec<_> = both.collect();
     let is_missing = both.len() < facts.containers.len();
@@ -54,7 +60,11 @@ fn shows_same_containers(base: &v1::PodStatus, inputs: &StatusInputs<'_>, facts:
             let newest = inputs.runtime.named(container.name).next();
             let entry = entry::find(Some(base), container.name);
             match (newest, entry) {
-                (Some(newest), Some(entry)) => entry::shows_same_state(entry, newest),
+                (Some(newest), Some(entry)) => {
+                    newest.unconfirmed_exit.is_none()
+                        && ContainerProgress::of_container_in(entry, newest)
+                            == Some(ContainerProgress::of_container(newest))
+                }
                 (None, Some(entry)) => entry.container_id().is_empty(),
                 (newest, None) => newest.is_none(),
             }

@@ -1,7 +1,7 @@
-//! Container entries of existing statuses: which of two is newer, and which container an entry is about.
+//! Container entries of existing statuses: which container an entry is about, and how far that has come.
 
-use super::v1;
 use super::view::{Container, RunState, RuntimePod};
+use super::{Time, v1};
 
 /// How far a container has come, in the order in which it happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -9,30 +9,32 @@ pub(super) enum ContainerProgress {
     Waiting,
     Running,
     Exited,
-    /// The kubelet waits before it restarts the container, which is in `lastState`.
-    Restarting,
 }
 
 impl ContainerProgress {
     pub(super) fn of_entry(entry: &v1::ContainerStatus) -> Self {
-        if terminated(entry).is_some() {
-            Self::Exited
-        } else if is_running(entry) {
-            Self::Running
-        } else if is_waiting_after(entry, bare_id(entry.container_id())) {
-            Self::Restarting
-        } else {
-            Self::Waiting
+        match exit(entry) {
+            Some(_) => Self::Exited,
+            None if is_running(entry) => Self::Running,
+            None => Self::Waiting,
         }
     }
 
-    fn of_container(container: &Container) -> Self {
+    pub(super) fn of_container(container: &Container) -> Self {
         match container.state {
+            _ if container.unconfirmed_exit.is_some() => Self::Exited,
             // With an unknown state, the kubelet's entry counts.
             RunState::Created | RunState::Unknown => Self::Waiting,
             RunState::Running => Self::Running,
             RunState::Exited => Self::Exited,
         }
+    }
+
+    /// How far an entry shows this container. `None` if it is about another one.
+    pub(super) fn of_container_in(entry: &v1::ContainerStatus, container: &Container) -> Option<Self> {
+        let shows_exit =
+            exit(entry).is_some_and(|exit| bare_id(exit.container_id()) == container.id.as_str());
+        (shows_exit || is_about(entry, container)).then(|| Self::of_entry(entry))
     }
 }
 
@@ -52,55 +54,10 @@ pub(super) fn find<'a>(status: Option<&'a v1::PodStatus>, name: &str) -> Option<
     all(status?).find(|entry| entry.name() == name)
 }
 
-/// Returns the newer of two entries of a container: `previous`, which was served last, and `reported`, which comes from
-/// the kubelet. If both are equally new, returns `reported`.
-pub(super) fn newer<'a>(
-    previous: Option<&'a v1::ContainerStatus>,
-    reported: Option<&'a v1::ContainerStatus>,
-) -> Option<&'a v1::ContainerStatus> {
-    let progress = |entry: &v1::ContainerStatus| (entry.restart_count(), ContainerProgress::of_entry(entry));
-    match (previous, reported) {
-        (Some(previous), Some(reported)) if progress(previous) > progress(reported) => Some(previous),
-        (previous, reported) => reported.or(previous),
-    }
-}
-
-/// Whether the kubelet's entry is at least as new as the runtime's newest container of that name.
-pub(super) fn is_current(
-    entry: &v1::ContainerStatus,
-    newest: &Container,
-    runtime: &RuntimePod,
-    is_newer_than_read: bool,
-) -> bool {
-    if is_waiting_after(entry, newest.id.as_str()) {
-        return true;
-    }
-    if is_about(entry, newest) {
-        return ContainerProgress::of_entry(entry) >= ContainerProgress::of_container(newest);
-    }
-    // An entry without an ID is older than any container. One with an ID that the runtime has is about an older
-    // container.
-    names_unknown_container(entry, runtime)
-        && is_newer_than_read
-        && entry.restart_count() > newest.restart_count
-}
-
 /// Whether the entry has the ID of a container that the runtime does not have.
 pub(super) fn names_unknown_container(entry: &v1::ContainerStatus, runtime: &RuntimePod) -> bool {
     let id = bare_id(entry.container_id());
     !id.is_empty() && runtime.containers().iter().all(|container| container.id.as_str() != id)
-}
-
-/// Whether the kubelet's entry is about this container, and shows it neither earlier nor later than the runtime does.
-pub(super) fn shows_same_state(entry: &v1::ContainerStatus, container: &Container) -> bool {
-    let progress = if is_waiting_after(entry, container.id.as_str()) {
-        ContainerProgress::Exited
-    } else if is_about(entry, container) {
-        ContainerProgress::of_entry(entry)
-    } else {
-        return false;
-    };
-    progress == ContainerProgress::of_container(container) && container.unconfirmed_exit.is_none()
 }
 
 /// Whether the entry has the ID of this container.
@@ -108,16 +65,22 @@ pub(super) fn is_about(entry: &v1::ContainerStatus, container: &Container) -> bo
     bare_id(entry.container_id()) == container.id.as_str()
 }
 
-/// Whether the entry shows that this container has ended.
-pub(super) fn shows_exit(entry: &v1::ContainerStatus, container: &Container) -> bool {
-    (is_about(entry, container) && terminated(entry).is_some())
-        || is_waiting_after(entry, container.id.as_str())
+/// How the container of an entry has ended. That is in `lastState` while the kubelet waits before a restart.
+pub(super) fn exit(entry: &v1::ContainerStatus) -> Option<&v1::ContainerStateTerminated> {
+    let is_own = |last: &&v1::ContainerStateTerminated| {
+        !last.container_id().is_empty() && ["", last.container_id()].contains(&entry.container_id())
+    };
+    terminated(entry).or_else(|| waiting(entry).and(last_terminated(entry)).filter(is_own))
 }
 
-/// Whether the kubelet waits before it restarts the container `id`, as in `CrashLoopBackOff`.
-pub(super) fn is_waiting_after(entry: &v1::ContainerStatus, id: &str) -> bool {
-    let has_id = |last: &v1::ContainerStateTerminated| !id.is_empty() && bare_id(last.container_id()) == id;
-    waiting(entry).is_some() && last_terminated(entry).is_some_and(has_id)
+pub(super) fn started_at(entry: &v1::ContainerStatus) -> Option<Time> {
+    exit(entry).map_or_else(|| entry.state.as_ref()?.running.as_ref()?.started_at, |exit| exit.started_at)
+}
+
+/// Whether the kubelet has removed the container to restart the whole pod. The entry can still have its ID, but counts
+/// the next attempt.
+pub(super) fn is_reset(entry: &v1::ContainerStatus) -> bool {
+    waiting(entry).is_some_and(|waiting| waiting.reason() == "RestartingAllContainers")
 }
 
 /// A container ID without the runtime's scheme.

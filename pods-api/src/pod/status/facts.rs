@@ -27,6 +27,7 @@ pub(super) struct SpecContainer<'a> {
     pub(super) image: &'a str,
     pub(super) has_startup_probe: bool,
     pub(super) has_readiness_probe: bool,
+    pub(super) has_liveness_probe: bool,
     /// Whether the kubelet runs a `postStart` hook before the container counts as started.
     pub(super) has_start_hook: bool,
     pub(super) resources: Option<&'a v1::ResourceRequirements>,
@@ -112,6 +113,7 @@ impl<'a> SpecContainer<'a> {
             image: container.image(),
             has_startup_probe: container.startup_probe.is_some(),
             has_readiness_probe: container.readiness_probe.is_some(),
+            has_liveness_probe: container.liveness_probe.is_some(),
             has_start_hook: lifecycle.is_some_and(|lifecycle| lifecycle.post_start.is_some()),
             resources: container.resources.as_ref(),
             volume_mounts: &container.volume_mounts,
@@ -128,6 +130,7 @@ impl<'a> SpecContainer<'a> {
             image: container.image(),
             has_startup_probe: false,
             has_readiness_probe: false,
+            has_liveness_probe: false,
             has_start_hook: false,
             resources: container.resources.as_ref(),
             volume_mounts: &container.volume_mounts,

@@ -66,12 +66,17 @@ fn lost_mounts<'a>(
     (container.volume_mounts.is_empty() && !old.volume_mounts.is_empty()).then_some(&old.volume_mounts)
 }
 
+/// Whether both times are known, and `new` is later. An unknown time can be empty, or the start of 1970.
 pub(super) fn is_later(new: Option<Time>, old: Option<Time>) -> bool {
-    new.zip(old).is_some_and(|(new, old)| new.seconds() > old.seconds())
+    new.zip(old).is_some_and(|(new, old)| new.seconds() > old.seconds() && old.seconds() > 0)
 }
 
-/// Whether the two statuses have a container in common. If not, the static pod was deleted and created again with the
-/// same UID.
+/// Whether a static pod was deleted and created again between two statuses.
+pub(crate) fn begins_again(base: &v1::PodStatus, previous: &v1::PodStatus) -> bool {
+    is_later(base.start_time, previous.start_time) && !shares_container(base, previous)
+}
+
+/// Whether the two statuses have a container in common.
 fn shares_container(base: &v1::PodStatus, previous: &v1::PodStatus) -> bool {
     let known: Vec<_> = entry::all(previous).map(|entry| bare_id(entry.container_id())).collect();
     entry::all(base)

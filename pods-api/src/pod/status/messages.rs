@@ -15,7 +15,7 @@ pub(super) fn terminated(context: &Context<'_>, container: &Container) -> v1::Co
     let mut terminated = convert::terminated(container, context.inputs.runtime_name);
     let shown =
         || message_in(context.inputs.previous, container).filter(|it| it.starts_with(&*container.message));
-    if let Some(message) = message_in(context.inputs.last_base, container).or_else(shown) {
+    if let Some(message) = message_in(context.inputs.base, container).or_else(shown) {
         terminated.message = Some(message.to_owned());
     }
     terminated

@@ -1,10 +1,10 @@
 //! Derives the status of a pod from its spec, the status that the kubelet reported, the status that was served last,
 //! and the state in the container runtime.
 //!
-//! The kubelet's status (`base`) comes first. Where the runtime's state is newer, it replaces that part, and phase and
-//! conditions are derived again. Without a base, the whole status is derived. This is a function without I/O or clock,
-//! for any thread.
+//! [`choice`] decides for each container whose word counts. The other modules are the kubelet's rules. If the kubelet's
+//! word counts everywhere, its status (`base`) is served as it is. This is a function without I/O or clock.
 
+mod choice;
 mod conditions;
 mod containers;
 mod convert;
@@ -34,11 +34,15 @@ use pods_api_proto::k8s::io::api::core::v1;
 use pods_api_proto::k8s::io::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 
+pub(crate) use choice::is_behind;
 pub(crate) use divergence::divergence;
+pub(crate) use forgotten::begins_again;
+pub(crate) use phase::is_early;
 pub(crate) use view::{
     Container, ContainerMount, Exit, RunState, RuntimePod, Sandbox, SandboxNetwork, UnixNanos,
 };
 
+use super::BaseOrigin;
 use containers::DerivedContainer;
 use facts::PodFacts;
 
@@ -51,9 +55,8 @@ pub(crate) struct StatusInputs<'a> {
     pub pod: &'a v1::Pod,
     /// The status that the kubelet reported.
     pub base: Option<&'a v1::PodStatus>,
-    /// `base`, or else the last one that existed. Only the kubelet knows the results of probes.
-    pub last_base: Option<&'a v1::PodStatus>,
-    /// Whether `base` was received after `runtime` was requested. A container that only `base` has is then a new one.
+    pub origin: BaseOrigin,
+    /// Whether `base` was received after `runtime` was listed. A container that only `base` has can then be a new one.
     pub is_base_newer: bool,
     /// The status that was served last.
     pub previous: Option<&'a v1::PodStatus>,
@@ -73,13 +76,14 @@ pub(crate) struct StatusInputs<'a> {
 pub(crate) fn derive(inputs: &StatusInputs<'_>) -> v1::PodStatus {
     let facts = PodFacts::new(inputs.pod);
     // After restarts of the kubelet and of this server, only the runtime shows how long a static pod has existed.
-    let forgotten = begins_after_its_sandbox(inputs, &facts)
-        .then(|| derive(&StatusInputs { base: None, last_base: None, previous: None, ..*inputs }));
+    let forgotten = begins_after_its_sandbox(inputs, &facts).then(|| {
+        Context { inputs: StatusInputs { base: None, previous: None, ..*inputs }, facts: &facts }.status()
+    });
     let previous = forgotten.as_ref().or(inputs.previous);
     let base = inputs.base.map(|base| forgotten::restore(base, previous));
     let inputs = StatusInputs { base: base.as_deref(), ..*inputs };
-    let mut status = Context { inputs, facts: &facts, keeps_base: true }.status();
-    if phase::is_early(&inputs) {
+    let mut status = Context { inputs, facts: &facts }.status();
+    if is_early(&status, inputs.previous) {
         phase::hold_back(&mut status, &inputs, &facts);
     }
     status
@@ -99,10 +103,17 @@ fn sandbox_time(runtime: &RuntimePod, facts: &PodFacts<'_>) -> Option<Time> {
     convert::time(sandboxes.filter_map(|sandbox| sandbox.created_at).min())
 }
 
-/// Whether the kubelet's status is newer than the runtime's state and has a container that the runtime does not.
-pub(crate) fn names_unknown_container(inputs: &StatusInputs<'_>) -> bool {
+/// Whether only a new list of the runtime can confirm the derived `status`, or the kubelet's.
+pub(crate) fn needs_list(inputs: &StatusInputs<'_>, status: &v1::PodStatus) -> bool {
     let Some(base) = inputs.base.filter(|_| inputs.is_base_newer) else { return false };
-    entry::all(base).any(|entry| entry::names_unknown_container(entry, inputs.runtime))
+    let is_unlisted = |entry: &v1::ContainerStatus| {
+        let newest = inputs.runtime.named(entry.name()).next();
+        let is_unknown = entry::names_unknown_container(entry, inputs.runtime);
+        // The kubelet removes the containers of a finished pod.
+        (is_unknown && !phase::is_terminal(status.phase()))
+            || newest.is_some_and(|it| !entry::is_about(entry, it))
+    };
+    runs_unknown_container(base, inputs.runtime) || entry::all(status).any(is_unlisted)
 }
 
 /// Whether a status has a running container that the runtime does not.
@@ -115,8 +126,6 @@ pub(crate) fn runs_unknown_container(status: &v1::PodStatus, runtime: &RuntimePo
 struct Context<'a> {
     inputs: StatusInputs<'a>,
     facts: &'a PodFacts<'a>,
-    /// Whether the kubelet's entries count if the runtime has nothing newer.
-    keeps_base: bool,
 }
 
 impl Context<'_> {
@@ -125,19 +134,19 @@ impl Context<'_> {
         if let Some(base) = self.inputs.base
             && (self.is_base_terminal() || base.start_time.is_none())
             && self.inputs.runtime.is_absent()
+            && !entry::all(base).any(entry::is_running)
+            && !self.inputs.previous.is_some_and(|previous| is_behind(base, previous))
         {
             return base.clone();
         }
-        let mut containers = containers::derive(self);
-        let ips = network::pod_ips(self);
-        let current_base =
-            self.inputs.base.filter(|base| self.is_base_current(base, &containers, ips.as_deref()));
-        let phase = current_base.map_or_else(|| phase::phase(self, &containers), |base| base.phase());
-        // An exit that only an event has reported does not end the pod: the next read of the runtime does.
-        let has_exits = exit::apply(&mut containers);
-        if let Some(base) = current_base.filter(|_| !has_exits) {
-            return base.clone();
-        }
+        let containers = containers::derive(self, |name| choice::choose(&self.inputs, name));
+        let current = self.inputs.base.filter(|base| self.is_base_current(base, &containers));
+        current.cloned().unwrap_or_else(|| self.compose(containers))
+    }
+
+    /// Makes a status with these containers.
+    fn compose(&self, containers: Vec<DerivedContainer<'_>>) -> v1::PodStatus {
+        let phase = phase::phase(self, &containers);
         let mut status = self.inputs.base.cloned().unwrap_or_default();
         if status.phase() != phase {
             // Reason and message belong to the previous phase.
@@ -157,7 +166,7 @@ impl Context<'_> {
             status.allocated_resources = resources.requests.clone();
             status.resources = Some(resources);
         }
-        network::set(&mut status, self, ips);
+        network::set(&mut status, self, network::pod_ips(self));
         containers::set(&mut status, containers);
         messages::limit(&mut status);
         presence::complete(&mut status, self.inputs.base);
@@ -165,19 +174,12 @@ impl Context<'_> {
     }
 
     /// Whether the kubelet's status can be served as it is, because the runtime shows nothing newer.
-    fn is_base_current(
-        &self,
-        base: &v1::PodStatus,
-        containers: &[DerivedContainer<'_>],
-        ips: Option<&[IpAddr]>,
-    ) -> bool {
+    fn is_base_current(&self, base: &v1::PodStatus, containers: &[DerivedContainer<'_>]) -> bool {
         // A finished pod keeps its addresses, whatever its sandboxes have now.
-        let shows_ips = self.is_base_terminal() || ips.is_none_or(|ips| network::shows(base, ips));
+        let shows_ips =
+            self.is_base_terminal() || network::pod_ips(self).is_none_or(|ips| network::shows(base, &ips));
         let was_terminal = self.inputs.previous.is_some_and(|previous| phase::is_terminal(previous.phase()));
-        self.keeps_base
-            && !containers
-                .iter()
-                .any(|container| container.differs_from_base || exit::is_known_before_start(container))
+        !containers.iter().any(|container| container.differs_from_base)
             && shows_ips
             && conditions::shows_sandbox(self, base)
             && (self.is_base_terminal() || !was_terminal)
@@ -185,27 +187,6 @@ impl Context<'_> {
 
     fn is_base_terminal(&self) -> bool {
         self.inputs.base.is_some_and(|base| phase::is_terminal(base.phase()))
-    }
-
-    /// Whether a deleted pod has ended: no container or sandbox runs, and the kubelet has not reported a running one
-    /// since the runtime was read.
-    fn is_terminated(&self) -> bool {
-        let newer = self.inputs.base.filter(|_| self.inputs.is_base_newer);
-        let is_reported_running = newer.is_some_and(|base| entry::all(base).any(entry::is_running));
-        let has_ended = |container: &Container| container.state == RunState::Exited;
-        self.facts.is_deleted
-            && !is_reported_running
-            && self.was_created()
-            && self.inputs.runtime.containers().iter().all(has_ended)
-            && !self.inputs.runtime.sandboxes().iter().any(|sandbox| sandbox.is_ready)
-    }
-
-    /// Whether the runtime has, or had, any part of the pod. If not, the kubelet may still start its containers
-    /// before it notices the deletion.
-    fn was_created(&self) -> bool {
-        let statuses = [self.inputs.base, self.inputs.previous].into_iter().flatten();
-        !self.inputs.runtime.is_absent()
-            || statuses.flat_map(entry::all).any(|entry| !entry.container_id().is_empty())
     }
 
     /// `startTime`: that of the kubelet, or the last one, or else the time at which the first sandbox was created.

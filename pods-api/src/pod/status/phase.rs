@@ -2,8 +2,9 @@
 
 use super::containers::DerivedContainer;
 use super::facts::{PodFacts, Role, SpecContainer};
-use super::view::{Container, RunState};
-use super::{Context, StatusInputs, entry, exit, v1};
+use super::view::RunState;
+use super::{Context, StatusInputs, entry, v1};
+use crate::pod::BaseOrigin;
 
 pub(super) const PENDING: &str = "Pending";
 pub(super) const RUNNING: &str = "Running";
@@ -22,20 +23,9 @@ pub(super) fn phase(context: &Context<'_>, containers: &[DerivedContainer<'_>]) 
     }
     let shown = context.inputs.previous.or(context.inputs.base).map_or("", |status| status.phase());
     let counts = ContainerCounts::new(context, containers);
-    // The kubelet gives a deleted static pod no final phase.
-    let has_ended = context.is_terminated() && !context.facts.is_static;
-    let computed = counts.phase(has_ended);
-    // A deleted pod that has ended is neither pending nor running.
-    if has_ended && !is_terminal(computed) {
-        return FAILED;
-    }
-    if is_terminal(computed) && may_continue(context) {
-        return match shown {
-            PENDING => PENDING,
-            RUNNING => RUNNING,
-            _ if counts.has_initialized => RUNNING,
-            _ => PENDING,
-        };
+    let computed = counts.phase();
+    if is_terminal(computed) && !is_end_certain(context, containers, computed) {
+        return if counts.has_failed_init && shown != RUNNING { PENDING } else { RUNNING };
     }
     // A running pod becomes pending only if it starts over, as after a reboot of the node.
     if computed == PENDING && shown == RUNNING && !counts.starts_over(context) {
@@ -50,14 +40,37 @@ pub(super) fn phase(context: &Context<'_>, containers: &[DerivedContainer<'_>]) 
     computed
 }
 
-/// Whether a container may still run, or run again, although the container statuses give the pod a final phase.
-fn may_continue(context: &Context<'_>) -> bool {
-    let runtime = context.inputs.runtime;
-    // While the kubelet restarts all containers, the pod looks as if it had ended, except that its sandbox still runs.
-    let may_restart =
-        context.facts.can_restart_all() && runtime.sandboxes().iter().any(|sandbox| sandbox.is_ready);
-    // An exit that only an event has reported does not end the pod.
-    may_restart || runtime.containers().iter().any(Container::may_run)
+/// Whether the pod will end in the final phase that its containers give it now. If not, the kubelet's report decides.
+fn is_end_certain(context: &Context<'_>, containers: &[DerivedContainer<'_>], phase: &str) -> bool {
+    let (StatusInputs { runtime, base, origin, .. }, facts) = (context.inputs, context.facts);
+    // The runtime can still correct an exit that only an event has reported.
+    if runtime.containers().iter().any(|container| container.state != RunState::Exited) {
+        return false;
+    }
+    // The kubelet acts on a state that can be a second old, and restarts what it has stopped itself, whatever the code.
+    let may_start = |DerivedContainer { spec, status, .. }: &DerivedContainer<'_>| match spec.role {
+        Role::Sidecar => true,
+        Role::Ephemeral => entry::terminated(status).is_none(),
+        Role::Init | Role::Regular => {
+            (spec.has_liveness_probe || spec.has_startup_probe) && spec.restart_policy != "Never"
+        }
+    };
+    let is_edited = facts.generation > 1 + i64::from(facts.is_deleted);
+    let may_continue = is_edited || facts.can_restart_all() || containers.iter().any(may_start);
+    let has_sandbox = runtime.active_sandbox().is_some();
+    if base.is_none() {
+        return !(may_continue && has_sandbox);
+    }
+    let may_start_over = !has_sandbox && facts.spec.restart_policy() != "Never";
+    // A pod that the kubelet stops has failed, whatever its exit codes. The API server learns of that only afterwards.
+    let may_be_evicted = origin == BaseOrigin::ApiServer || facts.spec.active_deadline_seconds.is_some();
+    let is_unconfirmed = |it: &DerivedContainer<'_>| {
+        it.newest.is_none() && it.differs_from_base && entry::terminated(&it.status).is_some()
+    };
+    !(may_continue
+        || may_start_over
+        || (phase == SUCCEEDED && may_be_evicted)
+        || containers.iter().any(is_unconfirmed))
 }
 
 /// The final phase that the kubelet reported, or that was shown last. A pod never leaves a final phase.
@@ -75,14 +88,10 @@ fn reported_terminal_phase(context: &Context<'_>) -> Option<&'static str> {
 ///
 /// When the kubelet evicts a pod, or ends it after its deadline, it shows the final phase at once to callers on the
 /// node, but to the API server only after the last container has ended. This server waits for that, too.
-pub(super) fn is_early(inputs: &StatusInputs<'_>) -> bool {
-    let Some(base) = inputs.base.filter(|base| is_terminal(base.phase())) else { return false };
-    let runs = |container: &Container| {
-        container.state == RunState::Running
-            && !entry::all(base).any(|entry| entry::shows_exit(entry, container))
-    };
-    !inputs.previous.is_some_and(|previous| is_terminal(previous.phase()))
-        && inputs.runtime.containers().iter().any(runs)
+pub(crate) fn is_early(status: &v1::PodStatus, previous: Option<&v1::PodStatus>) -> bool {
+    is_terminal(status.phase())
+        && entry::all(status).any(entry::is_running)
+        && !previous.is_some_and(|previous| is_terminal(previous.phase()))
 }
 
 /// Replaces a phase that came early by the one before, with its reason and message. The conditions stay: the API server
@@ -121,16 +130,12 @@ impl ContainerCounts {
     fn new(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> Self {
         let runtime = context.inputs.runtime;
         let mut counts = Self::default();
-        for container @ DerivedContainer { spec, status, .. } in containers {
+        for DerivedContainer { spec, status, .. } in containers {
             match spec.role {
                 Role::Init => counts.add_init(spec, status),
                 Role::Sidecar => counts.add_sidecar(status),
                 Role::Regular => {
-                    if exit::is_known_before_start(container) {
-                        counts.running += 1;
-                    } else {
-                        counts.add_regular(spec, status);
-                    }
+                    counts.add_regular(spec, status);
                     counts.has_initialized |= runtime.active_sandbox().is_some_and(|active| {
                         runtime.named(spec.name).any(|container| container.sandbox == active.id)
                     });
@@ -193,8 +198,7 @@ impl ContainerCounts {
         self.pending_init > 0 || (self.pending_sidecars > 0 && !self.has_initialized)
     }
 
-    /// Computes the phase. `has_ended` means that no container restarts.
-    fn phase(&self, has_ended: bool) -> &'static str {
+    fn phase(&self) -> &'static str {
         if self.has_failed_init {
             FAILED
         } else if self.is_uninitialized() || self.waiting > 0 || self.unknown > 0 {
@@ -203,7 +207,7 @@ impl ContainerCounts {
             RUNNING
         } else if self.stopped == 0 {
             PENDING
-        } else if self.restarting > 0 && !has_ended {
+        } else if self.restarting > 0 {
             RUNNING
         } else if self.succeeded == self.stopped {
             SUCCEEDED

@@ -40,7 +40,7 @@ pub(super) fn started_and_ready(
     let is_same_container =
         |entry: &&v1::ContainerStatus| entry::is_running(entry) && entry::is_about(entry, newest);
     let previous = entry::find(context.inputs.previous, container.name).filter(is_same_container);
-    let reported = match entry::find(context.inputs.last_base, container.name) {
+    let reported = match entry::find(context.inputs.base, container.name) {
         // After its outage, the API server can have a status from before this container. Keep the last results.
         Some(old) if !entry::is_about(old, newest) => previous,
         reported => reported.filter(is_same_container),

@@ -25,7 +25,7 @@ pub(super) struct Granted<'a> {
 /// Finds what the kubelet has granted. After a resize, the spec has only what the user wants. So the spec counts only
 /// until the kubelet has reported the container.
 pub(super) fn granted<'a>(context: &Context<'a>, container: &SpecContainer<'a>) -> Granted<'a> {
-    if let Some(base) = context.inputs.last_base {
+    if let Some(base) = context.inputs.base {
         let shows_resources =
             |entry: &&v1::ContainerStatus| entry.resources.is_some() || !entry.allocated_resources.is_empty();
         // A kubelet that cannot resize containers reports them without resources.

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 
 use super::view::{RuntimePod, UnixNanos};
 use super::{StatusInputs, derive, v1};
+use crate::pod::BaseOrigin;
 
 pub(crate) use pod::{PodBuilder, pod, requirements};
 pub(crate) use status::{StatusBuilder, status};
@@ -28,6 +29,7 @@ pub(crate) struct Scene {
     pub(crate) pod: v1::Pod,
     pub(crate) runtime: RuntimePod,
     pub(crate) base: Option<v1::PodStatus>,
+    pub(crate) origin: BaseOrigin,
     pub(crate) is_base_newer: bool,
     pub(crate) previous: Option<v1::PodStatus>,
     pub(crate) node_addresses: Vec<IpAddr>,
@@ -35,7 +37,15 @@ pub(crate) struct Scene {
 
 pub(crate) fn scene(pod: PodBuilder, runtime: RuntimeView) -> Scene {
     let (pod, runtime) = (pod.build(), runtime.build());
-    Scene { pod, runtime, base: None, is_base_newer: false, previous: None, node_addresses: Vec::new() }
+    Scene {
+        pod,
+        runtime,
+        base: None,
+        origin: BaseOrigin::Kubelet,
+        is_base_newer: false,
+        previous: None,
+        node_addresses: Vec::new(),
+    }
 }
 
 impl Scene {
@@ -62,7 +72,7 @@ impl Scene {
         StatusInputs {
             pod: &self.pod,
             base: self.base.as_ref(),
-            last_base: self.base.as_ref(),
+            origin: self.origin,
             is_base_newer: self.is_base_newer,
             previous: self.previous.as_ref(),
             runtime: &self.runtime,

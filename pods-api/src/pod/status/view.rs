@@ -47,6 +47,8 @@ pub(crate) struct Sandbox {
     pub attempt: u32,
     pub created_at: Option<UnixNanos>,
     pub is_ready: bool,
+    /// Whether its runtime handler is known to run containers on the host's kernel.
+    pub is_on_host: bool,
     /// Its network namespace. `None` if the runtime does not report it.
     pub network: Option<SandboxNetwork>,
     /// Whether the runtime returned a network status, even an empty one.
@@ -112,6 +114,8 @@ pub(crate) struct Container {
     pub stop_signal: Option<Box<str>>,
     /// An exit that an event has reported and that `state` does not show yet.
     pub unconfirmed_exit: Option<Exit>,
+    /// Whether an event has reported that the OOM killer chose one of its processes.
+    pub had_oom_kill: bool,
 }
 
 impl Container {
@@ -127,6 +131,7 @@ pub(crate) struct RuntimePod {
     sandboxes: Vec<Sandbox>,
     containers: Vec<Container>,
     requested_at: Instant,
+    listed_at: Instant,
 }
 
 impl RuntimePod {
@@ -140,8 +145,15 @@ impl RuntimePod {
         mut containers: Vec<Container>,
     ) -> Self {
         sandboxes.sort_by_cached_key(|s| Reverse((s.attempt, s.created_at, s.id.clone())));
-        containers.sort_by_cached_key(|c| Reverse((c.attempt, c.created_at, c.id.clone())));
-        Self { sandboxes, containers, requested_at }
+        // In a new sandbox, the kubelet can count the attempts of a sidecar from 0 again.
+        let sandbox_of = |c: &Container| sandboxes.iter().find(|s| s.id == c.sandbox).map(|s| s.attempt);
+        containers.sort_by_cached_key(|c| Reverse((sandbox_of(c), c.attempt, c.created_at, c.id.clone())));
+        Self { sandboxes, containers, requested_at, listed_at: requested_at }
+    }
+
+    /// Records that the read has asked only for known IDs, which were last complete at `listed_at`.
+    pub(crate) fn with_ids_from(self, listed_at: Instant) -> Self {
+        Self { listed_at, ..self }
     }
 
     /// Creates a pod that the runtime does not have.
@@ -152,6 +164,19 @@ impl RuntimePod {
     /// When this view was requested from the runtime. Later changes may be missing.
     pub(crate) fn requested_at(&self) -> Instant {
         self.requested_at
+    }
+
+    /// Sandboxes and containers that were created after this time may be missing.
+    pub(crate) fn listed_at(&self) -> Instant {
+        self.listed_at
+    }
+
+    pub(crate) fn container(&self, id: &ContainerId) -> Option<&Container> {
+        self.containers.iter().find(|container| container.id == *id)
+    }
+
+    pub(crate) fn containers_mut(&mut self) -> &mut [Container] {
+        &mut self.containers
     }
 
     pub(crate) fn sandboxes(&self) -> &[Sandbox] {
@@ -186,24 +211,5 @@ impl RuntimePod {
     pub(crate) fn is_running(&self) -> bool {
         let may_run = |container: &Container| container.may_run() && container.unconfirmed_exit.is_none();
         self.sandboxes.iter().any(|sandbox| sandbox.is_ready) || self.containers.iter().any(may_run)
-    }
-
-    /// Records an exit that an event has reported. An exit with a code replaces one with another code, or without one.
-    ///
-    /// Returns false, and changes nothing, if the container's exit is known already, if its state is unknown, or if
-    /// it is not the newest container with its name.
-    pub(crate) fn record_exit(&mut self, id: &ContainerId, exit: Exit) -> bool {
-        let Some(index) = self.containers.iter().position(|container| container.id == *id) else {
-            return false;
-        };
-        let (newer, rest) = self.containers.split_at_mut(index);
-        let container = &mut rest[0];
-        let is_new = newer.iter().all(|newer| newer.name != container.name)
-            && matches!(container.state, RunState::Created | RunState::Running)
-            && container.unconfirmed_exit.is_none_or(|known| exit.code.is_some() && known.code != exit.code);
-        if is_new {
-            container.unconfirmed_exit = Some(exit);
-        }
-        is_new
     }
 }

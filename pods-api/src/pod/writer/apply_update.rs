@@ -30,6 +30,11 @@ impl<S: EventSink> StoreWriter<S> {
                 self.update_static_pods(SourceId::ApiServer, &affected);
                 affected
             }
+            Update::Shown(pods) => {
+                self.live.saved =
+                    Some(pods.into_iter().map(SourcePod::canonical).map(|it| (it.uid, it.pod)).collect());
+                AffectedPods::new()
+            }
             Update::Terminating(pods) => {
                 self.static_pods.set_removed(&pods, now.instant);
                 self.live.saved_terminating = pods.into_iter().map(SourcePod::canonical).collect();
@@ -61,7 +66,9 @@ impl<S: EventSink> StoreWriter<S> {
                     self.static_pods.disconnect_kubelet(now.instant);
                 }
                 self.accept_kubelet_list();
-                AffectedPods::new()
+                // A final phase no longer waits for the API server.
+                self.sources
+                    .affected(self.live.based_on_api_server().filter(|_| source == SourceId::ApiServer))
             }
             Update::Live { pods } => {
                 for (uid, live) in &pods {

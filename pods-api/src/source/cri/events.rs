@@ -25,7 +25,7 @@ const CONTAINERD: &str = "containerd";
 /// The containerd namespace of everything that was created through CRI.
 const KUBERNETES_NAMESPACE: &str = "k8s.io";
 const FILTERS: [&str; 2] = [
-    "namespace==k8s.io,topic~=\"^/tasks/(create|start|exit|oom|delete)$\"",
+    "namespace==k8s.io,topic~=\"^/tasks/(start|exit|oom|delete)$\"",
     "namespace==k8s.io,topic~=\"^/containers/(create|update|delete)$\"",
 ];
 /// How long a runtime has to refuse a stream. Many runtimes answer a subscription only with the first event, so a
@@ -160,7 +160,7 @@ fn containerd_event(envelope: Envelope) -> Option<RuntimeEvent> {
     let name = payload.type_url.rsplit(['.', '/']).next()?;
     let bytes = &*payload.value;
     match name {
-        "TaskCreate" | "ContainerCreate" => container_id(bytes).map(RuntimeEvent::Created),
+        "ContainerCreate" => container_id(bytes).map(RuntimeEvent::Created),
         "TaskStart" => container_id(bytes).map(RuntimeEvent::Started),
         "TaskExit" => task_exit(TaskExit::decode(bytes).ok()?),
         "TaskDelete" => task_delete(TaskDelete::decode(bytes).ok()?),

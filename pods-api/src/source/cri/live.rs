@@ -11,16 +11,11 @@ use prost::Message as _;
 
 use super::hints::RuntimeHints;
 use super::report::RuntimeStatus;
-use crate::pod::status::{
-    RuntimePod, StatusInputs, derive, divergence, names_unknown_container, runs_unknown_container,
-};
+use crate::pod::status::{RuntimePod, StatusInputs, derive, divergence, needs_list, runs_unknown_container};
 use crate::pod::{
     ContainerRef, KubeletIdentity, LiveInputs, LiveStatus, ReportedStatus, RuntimeHint, status_of,
 };
-use crate::wire::varint::Fields;
-
-/// The highest field number of PodStatus that this build knows.
-const LAST_KNOWN_STATUS_FIELD: u32 = 22;
+use crate::wire::with_future_fields;
 
 /// What all pods of one connection to the runtime share.
 #[derive(Debug, Clone)]
@@ -62,16 +57,14 @@ impl LiveStatus for LivePod {
             Ok((pod, base.map(v1::PodStatus::decode).transpose()?))
         });
         let (pod, base) = self.context.status.undecodable_pods.check(inputs.pod, decoded).ok()?;
-        let decode = |pod: &[u8]| v1::PodStatus::decode(status_of(pod)?).ok();
-        let last_base = inputs.last_base.filter(|_| base.is_none()).and_then(|last| decode(&last.pod));
-        let previous = inputs.previous.and_then(decode);
-        let base_bytes = inputs.base.filter(|_| base.is_some()).and_then(|base| status_of(&base.pod));
-        let is_base_newer = inputs.base.is_some_and(|base| base.received > self.runtime.requested_at());
+        let previous = inputs.previous.and_then(|pod| v1::PodStatus::decode(status_of(pod)?).ok());
+        let base_bytes = inputs.base.and_then(|base| status_of(&base.pod)).unwrap_or_default();
+        let received = inputs.base.map(|base| base.received);
         let inputs = StatusInputs {
             pod: &pod,
             base: base.as_ref(),
-            last_base: base.as_ref().or(last_base.as_ref()),
-            is_base_newer,
+            origin: inputs.origin,
+            is_base_newer: received > Some(self.runtime.listed_at()),
             previous: previous.as_ref(),
             runtime: &self.runtime,
             runtime_name: &self.context.runtime_name,
@@ -79,13 +72,15 @@ impl LiveStatus for LivePod {
             now: inputs.now.unix_seconds,
         };
         let status = derive(&inputs);
-        if names_unknown_container(&inputs) {
+        if needs_list(&inputs, &status) {
             // The kubelet may know a new container, or one that the runtime has removed. A new read shows which.
             let uid = pod.metadata.as_ref().map_or("", |metadata| metadata.uid());
             self.context.hints.send(RuntimeHint::UnknownContainer(uid.into()));
         }
         // Compares only a status that has just arrived: the runtime's view is usually newer than the kubelet's status.
-        if is_base_newer && let Some(fields) = divergence(&inputs) {
+        if received > Some(self.runtime.requested_at())
+            && let Some(fields) = divergence(&inputs)
+        {
             self.context.status.update(|report| {
                 report.counts.comparisons += 1;
                 for (name, differs) in fields {
@@ -93,13 +88,12 @@ impl LiveStatus for LivePod {
                 }
             });
         }
-        let base_bytes = base_bytes.unwrap_or_default();
         if base.as_ref() == Some(&status) {
             return Some(Bytes::copy_from_slice(base_bytes));
         }
-        let mut encoded = status.encode_to_vec();
-        put_unknown_fields(&mut encoded, base_bytes);
-        Some(encoded.into())
+        let encoded = status.encode_to_vec();
+        let is_all_known = base.is_none_or(|base| base.encoded_len() == base_bytes.len());
+        Some(if is_all_known { encoded } else { with_future_fields(&encoded, base_bytes) }.into())
     }
 
     fn is_running(&self) -> bool {
@@ -107,7 +101,7 @@ impl LiveStatus for LivePod {
     }
 
     fn has_missed_start(&self, reported: &ReportedStatus) -> bool {
-        reported.received > self.runtime.requested_at()
+        reported.received > self.runtime.listed_at()
             && status_of(&reported.pod)
                 .and_then(|status| v1::PodStatus::decode(status).ok())
                 .is_some_and(|status| runs_unknown_container(&status, &self.runtime))
@@ -141,22 +135,13 @@ impl LiveStatus for UnreadPod {
     }
 }
 
-/// Copies the fields that only a newer kubelet knows.
-fn put_unknown_fields(encoded: &mut Vec<u8>, base: &[u8]) {
-    for field in Fields::new(base).filter_map(Result::ok) {
-        if field.number > LAST_KNOWN_STATUS_FIELD {
-            encoded.extend_from_slice(field.raw);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
     use crate::pod::status::testing::{RuntimeView, pod, status, view};
-    use crate::pod::{Now, ReportedStatus};
+    use crate::pod::{BaseOrigin, Now, ReportedStatus};
 
     fn live(view: RuntimeView) -> LivePod {
         let status = Arc::<RuntimeStatus>::default();
@@ -183,6 +168,7 @@ mod tests {
             pod,
             base: None,
             last_base: None,
+            origin: BaseOrigin::LastKnown,
             previous: None,
             node_addresses: &[],
             now: Now { instant: Instant::now(), unix_seconds: 1 },
@@ -263,9 +249,9 @@ mod tests {
         let reported = status("Running").running("a", "a0").ready().build();
         let base = v1::Pod { status: Some(reported), ..pod.clone() };
         let base = ReportedStatus { pod: base.encode_to_vec().into(), received: Instant::now() };
-        let ready = |view, last_base| {
+        let ready = |view, base| {
             let pod = pod.encode_to_vec();
-            let inputs = LiveInputs { last_base, ..inputs(&pod) };
+            let inputs = LiveInputs { base, ..inputs(&pod) };
             let status = live(view).status(&inputs).unwrap();
             let entry = v1::PodStatus::decode(status).unwrap().container_statuses.remove(0);
             (entry.started(), entry.ready())

@@ -7,6 +7,8 @@ mod client;
 mod events;
 mod hints;
 mod live;
+#[cfg(test)]
+mod model;
 mod pod_tracker;
 mod queue;
 mod reconcile;

@@ -4,30 +4,29 @@
 //! at which it was requested, and never replaces one that was requested later. Lists show which pods have changed.
 //! Events show it earlier.
 
-mod ends;
 mod events;
 mod expected;
+mod facts;
 mod kernel_exits;
 mod lists;
+mod read_plan;
 mod tracked_pod;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use super::client::ListedPod;
+use super::client::{ListedPod, Lookup, LookupScope};
 use super::queue::ReadQueue;
 use super::report::KernelExitReport;
-use crate::pod::status::{Exit, RunState, RuntimePod};
+use crate::pod::status::{RunState, RuntimePod};
 use crate::pod::{ContainerId, PodUid};
-use expected::{ExpectedChange, ExpectedChanges, MAX_STATUS_LAG};
+use expected::{ExpectedChange, ExpectedChanges};
+use facts::ContainerFacts;
 use tracked_pod::TrackedPod;
 
 /// The delays before a pod is read again after the exit of a container. The runtime may report the reason OOMKilled late.
 const LATE_REASON_DELAYS: [Duration; 3] =
     [Duration::from_millis(250), Duration::from_secs(1), Duration::from_secs(5)];
-/// The delay before a failed read is retried. It doubles with each failure.
-const FIRST_FAILURE_RETRY: Duration = Duration::from_millis(100);
-const MAX_RETRY: Duration = Duration::from_secs(10);
 
 /// A changed pod with its new state. The state is `None` if every read of the pod has failed.
 pub(super) type ChangedPod = (PodUid, Option<RuntimePod>);
@@ -48,20 +47,23 @@ pub(super) struct PodTracker {
     pods: HashMap<PodUid, TrackedPod>,
     /// The pod of each container and sandbox.
     owners: HashMap<ContainerId, PodUid>,
-    /// Recent exits, and when they were reported.
-    exits: HashMap<ContainerId, (Exit, Instant)>,
+    facts: HashMap<ContainerId, ContainerFacts>,
     expected: ExpectedChanges,
     /// Reads that become due later.
     timers: BTreeSet<(Instant, PodUid)>,
     queue: ReadQueue<PodUid>,
     /// Containers and sandboxes whose pod is unknown.
-    lookups: ReadQueue<ContainerId>,
+    lookups: ReadQueue<Lookup>,
     /// Whether the kernel can report the exits of first processes.
     asks_for_first_processes: bool,
     /// Running containers whose first process is unknown.
     first_requests: ReadQueue<ContainerId>,
     kernel_exits: KernelExitReport,
     is_list_requested: bool,
+    /// When the last full list was requested.
+    last_list: Option<Instant>,
+    /// Whether the next list causes a read of every pod.
+    is_starting_over: bool,
     initial_reads: InitialReads,
 }
 
@@ -80,22 +82,15 @@ impl PodTracker {
         self.queue.finish(uid);
         let is_initial = matches!(self.initial_reads, InitialReads::Pending(_));
         self.finish_initial_read(uid);
+        self.add_facts(&mut pod);
         let tracked = self.pods.entry(uid.clone()).or_default();
-        (tracked.failures, tracked.needs_read) = (0, false);
+        tracked.failure_delays = None;
         if tracked.requested_at().is_some_and(|newer| newer > pod.requested_at()) {
             return None;
         }
-        self.settle_ends(uid, &pod, now);
-        let tracked = self.pods.get_mut(uid)?;
-        apply_recent_exits(&mut self.exits, &mut pod, now);
-        for id in tracked.listed.ids().filter(|id| !listed.contains(id)) {
-            self.owners.remove(&id);
-            self.exits.remove(&id);
+        if tracked.apply_list(uid, &listed, pod.listed_at(), &mut self.owners) && tracked.plan.needs_list {
+            tracked.enqueue(uid, &mut self.queue);
         }
-        for id in listed.ids() {
-            self.owners.insert(id, uid.clone());
-        }
-        tracked.listed = listed;
         // Exits before the initial read are old, and their reasons no longer change.
         let has_only_old_exits = is_initial && tracked.pod.is_none();
         if !has_only_old_exits && has_new_exit(tracked.pod.as_ref(), &pod) {
@@ -117,11 +112,11 @@ impl PodTracker {
         self.queue.fail(uid);
         self.finish_initial_read(uid);
         let tracked = self.pods.get_mut(uid)?;
-        self.timers.insert((now + backoff(FIRST_FAILURE_RETRY, tracked.failures), uid.clone()));
-        tracked.failures = tracked.failures.saturating_add(1);
+        let is_first_failure = tracked.failure_delays.is_none();
+        self.timers.insert((now + tracked.record_failure(), uid.clone()));
         // The pod was missing in an earlier list.
         tracked.pod.take_if(|pod| pod.is_absent());
-        (tracked.pod.is_none() && tracked.failures == 1).then(|| (uid.clone(), None))
+        (tracked.pod.is_none() && is_first_failure).then(|| (uid.clone(), None))
     }
 
     /// Requests a full list.
@@ -135,46 +130,49 @@ impl PodTracker {
     }
 
     /// Starts the next lookup of the pod of a container or sandbox, if there is one and a slot is free.
-    pub(super) fn next_lookup(&mut self) -> Option<ContainerId> {
-        self.lookups.next()
+    pub(super) fn next_lookup(&mut self) -> Option<Lookup> {
+        loop {
+            let lookup = self.lookups.next()?;
+            let Some(uid) = self.owners.get(&lookup.0).cloned() else { return Some(lookup) };
+            self.lookups.finish(&lookup);
+            self.request_read(&uid);
+        }
     }
 
     /// Applies the result of a lookup, and reads the pod. `None` means that the container belongs to no pod, or has
     /// been removed.
-    pub(super) fn apply_lookup(&mut self, id: &ContainerId, owner: Option<PodUid>) {
-        self.lookups.finish(id);
-        let Some(uid) = owner else { return };
-        self.pods.entry(uid.clone()).or_default();
+    pub(super) fn apply_lookup(&mut self, lookup: &Lookup, found: Option<(PodUid, ListedPod)>, now: Instant) {
+        self.lookups.finish(lookup);
+        let Some((uid, found)) = found else { return };
+        self.owners.extend(found.ids().map(|id| (id, uid.clone())));
+        self.pods.entry(uid.clone()).or_default().plan.add(found, self.last_list, now);
         self.request_read(&uid);
     }
 
     /// Requests a full list in place of a failed lookup.
-    pub(super) fn fail_lookup(&mut self, id: &ContainerId) {
-        self.lookups.finish(id);
+    pub(super) fn fail_lookup(&mut self, lookup: &Lookup) {
+        self.lookups.finish(lookup);
         self.is_list_requested = true;
     }
 
-    /// Reads a pod as soon as possible, and returns the result even if the pod has not changed.
-    pub(super) fn force_report(&mut self, uid: &PodUid) {
-        self.pods.entry(uid.clone()).or_default().needs_report = true;
+    /// Lists and reads a pod as soon as possible, and returns the result even if the pod has not changed.
+    fn force_report(&mut self, uid: &PodUid) {
+        let tracked = self.pods.entry(uid.clone()).or_default();
+        (tracked.needs_report, tracked.plan.needs_list) = (true, true);
         self.request_read(uid);
     }
 
-    /// Enqueues a read of a pod because of something that a list in progress may not show.
     fn request_read(&mut self, uid: &PodUid) {
-        let Some(tracked) = self.pods.get_mut(uid) else { return };
-        (tracked.newer_listed, tracked.has_newer_change) = (None, true);
-        tracked.enqueue(uid, &mut self.queue);
+        if let Some(tracked) = self.pods.get(uid) {
+            tracked.enqueue(uid, &mut self.queue);
+        }
     }
 
-    /// Starts the next read, if there is one and a slot is free. Also returns the pod's entry in a full list and when
-    /// that list was requested, if the entry is new enough.
+    /// Starts the next read, if there is one and a slot is free. Also returns the pod's IDs and when they were last
+    /// complete, unless the read has to list them.
     pub(super) fn next_read(&mut self) -> Option<(PodUid, Option<(Instant, ListedPod)>)> {
         let uid = self.queue.next()?;
-        let listed = self.pods.get_mut(&uid).and_then(|tracked| {
-            tracked.has_newer_change = false;
-            tracked.newer_listed.take()
-        });
+        let listed = self.pods.get_mut(&uid).and_then(|tracked| tracked.plan.begin());
         Some((uid, listed))
     }
 
@@ -182,12 +180,9 @@ impl PodTracker {
     pub(super) fn start_over(&mut self) {
         self.queue.clear();
         self.lookups.clear();
-        self.cancel_first_requests();
-        self.pods
-            .values_mut()
-            .for_each(|tracked| (tracked.needs_read, tracked.has_newer_change) = (true, false));
+        self.first_requests.clear();
         self.expected.clear();
-        self.is_list_requested = true;
+        (self.is_starting_over, self.is_list_requested) = (true, true);
     }
 
     /// Enqueues the reads that have become due.
@@ -199,9 +194,11 @@ impl PodTracker {
             }
             self.request_read(&uid);
         }
-        self.exits.retain(|_, (_, reported_at)| now.duration_since(*reported_at) <= 2 * MAX_STATUS_LAG);
-        for id in self.expected.take_due(now) {
-            self.read_pod_of(&id);
+        for (id, change) in self.expected.take_due(now) {
+            // The runtime lists a sandbox only after its start.
+            let scope =
+                if change == ExpectedChange::Created { LookupScope::Containers } else { LookupScope::All };
+            self.read_pod_of(&id, scope);
         }
     }
 
@@ -229,28 +226,10 @@ impl PodTracker {
     /// Stops expecting the changes that the pods now show.
     fn drop_visible_changes(&mut self) {
         let (owners, pods) = (&self.owners, &self.pods);
-        self.expected.retain(|id, change| match owners.get(id) {
-            Some(uid) => {
-                let pod = pods.get(uid).and_then(|tracked| tracked.pod.as_ref());
-                !pod.is_some_and(|pod| change.is_visible(pod, id))
-            }
-            // The runtime does not have this ID, or not yet.
-            None => change != ExpectedChange::Removed,
+        self.expected.retain(|id, change| {
+            let pod = owners.get(id).and_then(|uid| pods.get(uid)?.pod.as_ref());
+            !pod.is_some_and(|pod| change.is_visible(pod, id))
         });
-    }
-}
-
-/// Adds recent exits to a pod whose status calls do not show them yet. Forgets an exit when the status calls show it, and
-/// after [`MAX_STATUS_LAG`].
-fn apply_recent_exits(exits: &mut HashMap<ContainerId, (Exit, Instant)>, pod: &mut RuntimePod, now: Instant) {
-    let containers = pod.containers().iter();
-    let recent = containers.filter_map(|it| Some((it.id.clone(), it.state, *exits.get(&it.id)?)));
-    for (id, state, (exit, reported_at)) in recent.collect::<Vec<_>>() {
-        if state == RunState::Exited || now.duration_since(reported_at) >= MAX_STATUS_LAG {
-            exits.remove(&id);
-        } else {
-            pod.record_exit(&id, exit);
-        }
     }
 }
 
@@ -267,11 +246,6 @@ fn has_new_exit(last: Option<&RuntimePod>, pod: &RuntimePod) -> bool {
 /// The reads after an exit that find a late reason.
 fn late_reason_reads(uid: &PodUid, now: Instant) -> impl Iterator<Item = (Instant, PodUid)> {
     LATE_REASON_DELAYS.into_iter().map(move |delay| (now + delay, uid.clone()))
-}
-
-/// A delay that doubles with each earlier attempt, up to [`MAX_RETRY`].
-fn backoff(first: Duration, earlier_attempts: u32) -> Duration {
-    first.saturating_mul(1 << earlier_attempts.min(10)).min(MAX_RETRY)
 }
 
 #[cfg(test)]

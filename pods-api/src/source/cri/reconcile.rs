@@ -11,14 +11,14 @@ use tokio::sync::mpsc;
 
 use super::choice;
 use super::client::{CriClient, CriError};
-use super::events::{EventSource, RuntimeEvent, StreamMessage};
+use super::events::{EventSource, StreamMessage};
 use super::hints::RuntimeHints;
 use super::live::LiveContext;
 use super::pod_tracker::{ChangedPod, PodTracker};
 use super::report::RuntimeStatus;
 use super::session::{MAX_RETRY_DELAY, RuntimeSession, TaskResult, retry_delays};
 use super::source::RuntimeConfig;
-use crate::pod::{ContainerId, RuntimeHint, SourceId, Update};
+use crate::pod::{RuntimeHint, SourceId, Update};
 use crate::util::causes::with_causes;
 
 /// Connects to the runtime, and sends the store every change of a pod.
@@ -143,7 +143,6 @@ impl<S: FnMut(Update)> Reconciler<S> {
     }
 
     /// Waits for `future` while there is no connection, and shows the ends of containers that the kernel reports.
-    /// Drops the other hints, because after a reconnect every known pod is read.
     async fn wait_disconnected<T>(&mut self, future: impl Future<Output = T>) -> T {
         let mut future = std::pin::pin!(future);
         let ended = self.pods.show_all_ends();
@@ -151,21 +150,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
         loop {
             tokio::select! {
                 output = &mut future => return output,
-                Some(hint) = self.hints.recv() => match hint {
-                    RuntimeHint::Ended(id) => {
-                        self.pods.record_end(&id, None, Instant::now(), SystemTime::now());
-                        let change = self.pods.show_ends_in_pod_of(&id);
-                        self.send(change);
-                    }
-                    RuntimeHint::Exited(id, code) => {
-                        self.apply_kernel_exit(&id, code);
-                        let change = self.pods.show_ends_in_pod_of(&id);
-                        self.send(change);
-                    }
-                    // The store waits for a report of this pod, even if the runtime no longer has it.
-                    RuntimeHint::UnknownContainer(uid) => self.pods.force_report(&uid),
-                    _ => {}
-                },
+                Some(hint) = self.hints.recv() => self.apply_hint(None, hint),
             }
         }
     }
@@ -205,7 +190,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
                         self.limit_start_delay();
                     }
                 }
-                Some(hint) = self.hints.recv() => self.apply_hint(&session, hint),
+                Some(hint) = self.hints.recv() => self.apply_hint(Some(session.events()), hint),
                 () = tokio::time::sleep_until(next_due.unwrap_or(now).into()), if next_due.is_some() => {}
             }
         }
@@ -225,11 +210,11 @@ impl<S: FnMut(Update)> Reconciler<S> {
             self.status.update(|report| report.counts.reads += 1);
             session.start_read(uid, listed);
         }
-        while let Some(id) = self.pods.next_lookup() {
-            session.start_lookup(id);
+        while let Some(lookup) = self.pods.next_lookup() {
+            session.start_lookup(lookup);
         }
-        while let Some((id, sandbox)) = self.pods.next_first_process() {
-            session.ask_for_first_process(id, sandbox);
+        while let Some(id) = self.pods.next_first_process() {
+            session.ask_for_first_process(id);
         }
         self.status.update(|report| report.kernel_exits.clone_from(self.pods.kernel_exits()));
         self.send_all_when_read(session);
@@ -287,16 +272,15 @@ impl<S: FnMut(Update)> Reconciler<S> {
                 }
                 return Err(error);
             }
-            TaskResult::Lookup(id, Ok(owner)) => self.pods.apply_lookup(&id, owner),
-            TaskResult::Lookup(id, Err(error)) => {
-                self.pods.fail_lookup(&id);
+            TaskResult::Lookup(lookup, Ok(found)) => self.pods.apply_lookup(&lookup, found, now),
+            TaskResult::Lookup(lookup, Err(error)) => {
+                self.pods.fail_lookup(&lookup);
                 return Err(error);
             }
             TaskResult::FirstProcess(id, Ok(first)) => {
-                if let Some(first) = self.pods.apply_first_process(&id, first)
-                    && let Some(watcher) = &self.config.exit_watcher
-                {
-                    watcher.watch(id, first.pid);
+                self.pods.apply_first_process(&id, first.is_some(), now);
+                if let Some((first, watcher)) = first.zip(self.config.exit_watcher.as_ref()) {
+                    watcher.watch(id, first);
                 }
             }
             // The container may be gone. If the runtime is in trouble, lists and reads report that.
@@ -313,29 +297,8 @@ impl<S: FnMut(Update)> Reconciler<S> {
         Ok(())
     }
 
-    /// Requests the reads and lists that a hint makes necessary.
-    fn apply_hint(&mut self, session: &RuntimeSession, hint: RuntimeHint) {
-        match hint {
-            // With an event stream, no list is needed: the runtime reports a new pod when it is visible.
-            RuntimeHint::Appeared(pod, id) => self.pods.expect_container(&pod, &id, !session.has_events()),
-            RuntimeHint::Ended(id) => {
-                self.pods.record_end(&id, None, Instant::now(), SystemTime::now());
-                self.pods.expect_end(id, session.has_exit_events(), Instant::now());
-            }
-            RuntimeHint::Exited(id, code) => {
-                self.apply_kernel_exit(&id, code);
-                self.pods.expect_end(id, session.has_exit_events(), Instant::now());
-            }
-            RuntimeHint::OutOfMemory(id) => {
-                drop(self.pods.apply_event(RuntimeEvent::OutOfMemory(id), Instant::now()));
-            }
-            RuntimeHint::Everything => self.pods.request_list(),
-            RuntimeHint::UnknownContainer(uid) => self.pods.force_report(&uid),
-        }
-    }
-
-    fn apply_kernel_exit(&mut self, id: &ContainerId, code: i32) {
-        let change = self.pods.apply_kernel_exit(id, code, Instant::now(), SystemTime::now());
+    fn apply_hint(&mut self, events: Option<EventSource>, hint: RuntimeHint) {
+        let change = self.pods.apply_hint(hint, events, Instant::now(), SystemTime::now());
         self.send(change);
     }
 

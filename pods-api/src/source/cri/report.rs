@@ -107,23 +107,15 @@ pub struct KernelExitReport {
     pub other_code: u64,
     /// The runtime has still shown the container as running after five seconds.
     pub still_running: u64,
-    /// The runtime handlers for which the kernel's codes no longer count, because one was wrong.
+    /// Always empty: an answer about one container changes nothing for others.
     pub ignored_handlers: BTreeSet<Arc<str>>,
 }
 
 impl KernelExitReport {
     /// Describes the answers in one line.
     pub fn summary(&self) -> String {
-        let Self { confirmed, other_code, still_running, ignored_handlers } = self;
-        let text =
-            format!("exits: the runtime confirmed {confirmed}, contradicted {}", other_code + still_running);
-        if ignored_handlers.is_empty() {
-            return text;
-        }
-        format!(
-            "{text}; until pods-api restarts, exits with the runtime handlers {ignored_handlers:?} come only from the \
-             runtime"
-        )
+        let Self { confirmed, other_code, still_running, .. } = self;
+        format!("exits: the runtime confirmed {confirmed}, contradicted {}", other_code + still_running)
     }
 }
 

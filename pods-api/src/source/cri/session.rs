@@ -9,11 +9,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::client::{CriClient, CriError, FirstProcess, ListedPod, Listing};
+use super::client::{CriClient, CriError, ListedPod, Listing, Lookup};
 use super::events::{self, EventSource, StreamMessage};
 use super::source::RuntimeConfig;
 use crate::pod::status::RuntimePod;
-use crate::pod::{ContainerId, PodUid, SandboxId};
+use crate::pod::{ContainerId, Pid, PodUid};
 use crate::util::dial;
 
 /// Stream messages that can be queued. When the queue is full, events wait in the runtime.
@@ -38,8 +38,8 @@ const REFRESH_WITH_EVENTS: Duration = Duration::from_secs(600);
 pub(super) enum TaskResult {
     List(Result<Listing, CriError>),
     Read(PodUid, Result<(ListedPod, RuntimePod), CriError>),
-    Lookup(ContainerId, Result<Option<PodUid>, CriError>),
-    FirstProcess(ContainerId, Result<Option<FirstProcess>, CriError>),
+    Lookup(Lookup, Result<Option<(PodUid, ListedPod)>, CriError>),
+    FirstProcess(ContainerId, Result<Option<Pid>, CriError>),
     /// The event stream ended, or the runtime refused it.
     Stream(EventSource, Status),
 }
@@ -168,26 +168,26 @@ impl RuntimeSession {
     }
 
     /// Starts a lookup of the pod of a container or sandbox.
-    pub(super) fn start_lookup(&mut self, id: ContainerId) {
+    pub(super) fn start_lookup(&mut self, lookup: Lookup) {
         let client = self.client.clone();
         self.tasks.spawn(async move {
-            let owner = client.find_pod_of(&id).await;
-            TaskResult::Lookup(id, owner)
+            let owner = client.find_pod_of(&lookup).await;
+            TaskResult::Lookup(lookup, owner)
         });
     }
 
     /// Asks for the first process of a container.
-    pub(super) fn ask_for_first_process(&mut self, id: ContainerId, sandbox: SandboxId) {
+    pub(super) fn ask_for_first_process(&mut self, id: ContainerId) {
         let client = self.client.clone();
         self.tasks.spawn(async move {
-            let first = client.first_process(&id, &sandbox).await;
+            let first = client.first_process(&id).await;
             TaskResult::FirstProcess(id, first)
         });
     }
 
     /// How often each pod has to be read even if no change is known.
     pub(super) fn refresh_interval(&self) -> Duration {
-        if self.has_exit_events() { REFRESH_WITH_EVENTS } else { REFRESH }
+        if self.events() == EventSource::Containerd { REFRESH_WITH_EVENTS } else { REFRESH }
     }
 
     /// When the open event stream was opened. `None` if none is open.
@@ -198,20 +198,17 @@ impl RuntimeSession {
         }
     }
 
-    /// Whether an event stream is open.
-    pub(super) fn has_events(&self) -> bool {
-        self.subscribed_at().is_some()
+    /// The event stream that is open.
+    pub(super) fn events(&self) -> EventSource {
+        match self.stream {
+            StreamState::Active { source, subscribed_at: Some(_) } => source,
+            _ => EventSource::None,
+        }
     }
 
     /// Whether the runtime may still send events.
     pub(super) fn expects_events(&self) -> bool {
         !self.sources.is_empty()
-    }
-
-    /// Whether the open event stream reports exits as soon as they happen. CRI's stream reports them only when the
-    /// status calls show them.
-    pub(super) fn has_exit_events(&self) -> bool {
-        matches!(self.stream, StreamState::Active { source: EventSource::Containerd, subscribed_at: Some(_) })
     }
 
     /// Subscribes to the preferred event source if an attempt is due.

@@ -31,6 +31,7 @@ impl RuntimeView {
             attempt,
             created_at: at(100 + 100 * i64::from(attempt)),
             is_ready: true,
+            is_on_host: true,
             network: Some(SandboxNetwork::Pod),
             has_network_status: true,
             ips: vec![[10, 0, 0, attempt as u8 + 1].into()],
@@ -78,6 +79,7 @@ impl RuntimeView {
             mounts: Vec::new(),
             stop_signal: None,
             unconfirmed_exit: None,
+            had_oom_kill: false,
         });
         self
     }

@@ -52,6 +52,20 @@ fn state_is_that_of_the_newest_container() {
                 scene(a(), view().stopped("s0").exited("a", "a0", 255).ready("s1").running("a", "a1")),
                 "a running a1 r1 ready started last=255/Error(a0)",
             ),
+            (
+                "the attempts begin again in a new sandbox",
+                scene(
+                    a(),
+                    view()
+                        .stopped("s0")
+                        .exited("a", "old", 1)
+                        .restarts(2)
+                        .ready("s1")
+                        .running("a", "new")
+                        .restarts(0),
+                ),
+                "a running new r0 ready started last=1/Error(old)",
+            ),
             // The newer attempt is current, whatever the creation times and the order in the list.
             (
                 "the clock was set back",
@@ -148,18 +162,13 @@ fn container_that_disappeared_has_an_unknown_status() {
             (
                 "removed while it ran",
                 scene(pod().regular("a"), view().ready("s")).previous(was_running()),
-                "a waiting(ContainerCreating) r1 last=137/ContainerStatusUnknown()",
-            ),
-            (
-                "removed while it ran, in a deleted pod: no restart is counted",
-                scene(pod().regular("a").deleted(), view().ready("s")).previous(was_running()),
-                "a waiting(ContainerCreating) r0 last=137/ContainerStatusUnknown()",
+                "a 137/ContainerStatusUnknown a0 r0",
             ),
             (
                 "an existing lastState stays",
                 scene(pod().regular("a"), view().ready("s"))
                     .previous(was_running().restarts(1).last("a-", 2, "Error")),
-                "a waiting(ContainerCreating) r1 last=2/Error(a-)",
+                "a 137/ContainerStatusUnknown a0 r1 last=2/Error(a-)",
             ),
             (
                 "unknown state, ran before",
@@ -199,14 +208,9 @@ fn container_that_disappeared_has_an_unknown_status() {
                 "a 0/Completed a0 r0, b 0/Completed b0 r0",
             ),
             (
-                "a container without an exit, in a deleted pod that has ended",
-                scene(pod().regular("a").regular("b").deleted(), view().stopped("s").exited("a", "a0", 0)),
-                "a 0/Completed a0 r0, b 137/ContainerStatusUnknown r0",
-            ),
-            (
-                "a deleted pod that never created its container",
+                "only the kubelet knows whether it will still create the container of a deleted pod",
                 scene(pod().regular("a").deleted(), view().stopped("s")),
-                "a 137/ContainerStatusUnknown r0",
+                "a waiting(ContainerCreating) r0",
             ),
             (
                 "a deleted pod that never initialized",

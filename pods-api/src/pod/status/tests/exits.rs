@@ -77,10 +77,10 @@ fn exit_event_changes_conditions_but_not_the_phase() {
                 "Running / False ContainersNotReady containers with unready status: [a]",
             ),
             (
-                "the phase that the kubelet reported stays",
+                "a pod whose container has run is not pending",
                 scene(pod().regular("a").policy("Never"), one())
                     .base(status("Pending").running("a", "a0").pod_ips(&["10.0.0.1"])),
-                "Pending / False ContainersNotReady containers with unready status: [a]",
+                "Running / False ContainersNotReady containers with unready status: [a]",
             ),
             (
                 "an ephemeral container was the last to run",
@@ -144,31 +144,29 @@ fn unknown_exit_code_of_an_init_container_does_not_fail_its_pod() {
 }
 
 #[test]
-fn removed_container_is_not_the_last_state_of_an_earlier_one() {
+fn earlier_container_does_not_return_when_the_newest_is_removed() {
     let first = || view().ready("s").exited("a", "a0", 1);
     let both = first().exited("a", "a1", 2).with(|a1| a1.started_at = at(5_000));
     let mut after_removal = scene(pod().regular("a"), first());
     after_removal.previous = Some(scene(pod().regular("a"), both).derive());
-    assert_eq!(containers(&after_removal.derive()), "a 1/Error a0 r1");
+    assert_eq!(containers(&after_removal.derive()), "a 2/Error a1 r1 last=1/Error(a0)");
 }
 
 #[test]
-fn exit_is_recorded_once_and_only_for_the_newest_container() {
-    use super::super::Exit;
-    let exit = Exit { code: Some(1), at: None };
-    let mut runtime = view().stopped("s").exited("a", "a0", 0).running("a", "a1").build();
-    assert!(!runtime.record_exit(&"a0".into(), exit), "there is a newer container");
-    assert!(!runtime.record_exit(&"unknown".into(), exit));
-    assert!(runtime.record_exit(&"a1".into(), exit));
-    assert!(!runtime.record_exit(&"a1".into(), exit), "already recorded");
-    assert!(!runtime.record_exit(&"a1".into(), Exit { code: None, at: None }), "it says less");
-    assert!(
-        runtime.record_exit(&"a1".into(), Exit { code: Some(2), at: None }),
-        "the runtime corrects the kernel"
-    );
-    assert!(!runtime.is_running());
-    let mut runtime = view().ready("s").exited("a", "a0", 0).build();
-    assert!(!runtime.record_exit(&"a0".into(), exit), "the runtime shows the exit");
+fn exit_after_an_oom_kill_has_no_reason_that_the_runtime_replaces() {
+    let ended = || view().ready("s").running("a", "a0").event_exit(0);
+    let shown = |view| containers(&scene(pod().regular("a"), view).derive());
+    assert_eq!(shown(ended().with(|it| it.had_oom_kill = true)), "a 0/ a0 r0");
+    assert_eq!(shown(ended().reason("OOMKilled")), "a 0/OOMKilled a0 r0");
+}
+
+#[test]
+fn exit_goes_away_when_the_kubelet_restarts_all_containers() {
+    let reset = status("Running").waiting("a", "a0", "RestartingAllContainers").restarts(1);
+    let late = scene(pod().regular("a").restarts_all_after(42), view().ready("s").exited("a", "a0", 42));
+    let status =
+        late.previous(status("Running").terminated("a", "a0", 42, "Error")).newer_base(reset).derive();
+    assert_eq!(containers(&status), "a waiting(RestartingAllContainers) a0 r1");
 }
 
 #[test]
@@ -179,7 +177,7 @@ fn last_exit_stays_while_the_containers_of_a_pod_are_removed() {
     let ended =
         |phase| status(phase).terminated("a", "a1", 0, "Completed").restarts(1).last("a0", 3, "Error");
     for (scene, phase) in [
-        (scene(deleted(), left()).base(running()).previous(ended("Running")), "Succeeded"),
+        (scene(deleted(), left()).base(running()).previous(ended("Running")), "Running"),
         (scene(deleted(), left()).base(ended("Succeeded")), "Succeeded"),
         // Evicted.
         (scene(pod().regular("a"), left()).base(ended("Failed")), "Failed"),

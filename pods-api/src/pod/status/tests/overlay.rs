@@ -75,7 +75,7 @@ fn kubelets_entry_stays_if_the_runtime_shows_nothing_newer() {
             (
                 "a final status, and no container in the runtime",
                 scene(a(), view()).base(status("Failed").running("a", "a0")),
-                "a running a0 r0",
+                "a 137/ContainerStatusUnknown a0 r0",
             ),
             ("rejected at admission: there are no containers", scene(a(), view()).base(status("Failed")), ""),
         ],
@@ -129,7 +129,7 @@ fn newer_container_replaces_the_kubelets_entry() {
             (
                 "the runtime has removed it since",
                 scene(a(), view().ready("s")).base(base_running()),
-                "a waiting(ContainerCreating) r1 last=137/ContainerStatusUnknown()",
+                "a 137/ContainerStatusUnknown a0 r0",
             ),
             (
                 "the runtime has another container than the kubelet",
@@ -213,8 +213,8 @@ fn newer_state_of_the_sandbox_changes_the_conditions() {
                 "False PodSandboxNotReady pod sandbox is not ready / a running a0 r0 ready started",
             ),
             (
-                "the kubelet's status is newer",
-                scene(pod().regular("a"), sandbox_ended()).newer_base(base()),
+                "the kubelet has a container in a newer sandbox",
+                scene(pod().regular("a"), view().stopped("s")).newer_base(base()),
                 "True / a running a0 r0 ready started",
             ),
             (

@@ -2,6 +2,7 @@
 
 use super::super::testing::*;
 use super::super::v1;
+use crate::pod::BaseOrigin;
 
 #[test]
 fn phase_follows_the_containers() {
@@ -161,7 +162,10 @@ fn pod_is_pending_until_its_init_containers_have_succeeded() {
             ),
             (
                 "the exit code of a sidecar does not count",
-                scene(sidecar().policy("Never"), s().exited("s", "s0", 1).exited("a", "a0", 0)),
+                scene(
+                    sidecar().policy("Never"),
+                    view().stopped("s").exited("s", "s0", 1).exited("a", "a0", 0),
+                ),
                 "Succeeded",
             ),
             // After a reboot only the new sandbox counts.
@@ -245,14 +249,9 @@ fn final_phase_comes_after_the_last_exit_and_stays() {
                 "Running",
             ),
             (
-                "deleted, all exited 0",
+                "deleted: the kubelet gives the final phase",
                 scene(pod().regular("a").deleted(), view().stopped("s").exited("a", "a0", 0)),
-                "Succeeded",
-            ),
-            (
-                "deleted, exit 143",
-                scene(pod().regular("a").deleted(), view().stopped("s").exited("a", "a0", 143)),
-                "Failed",
+                "Running",
             ),
             (
                 "deleted, sandbox still ready",
@@ -326,4 +325,24 @@ fn pod_that_starts_over_stays_pending_between_its_init_containers() {
     let old = view().stopped("old").exited("s", "s0", 137).exited("a", "a0", 137);
     let paused = scene(pod().init("i").sidecar("s").regular("a"), old.ready("new").exited("i", "i1", 0));
     assert_eq!(paused.previous(status("Pending")).derive().phase(), "Pending");
+}
+
+#[test]
+fn final_phase_waits_for_the_kubelet_if_the_pod_may_end_otherwise() {
+    let job = || pod().regular("a").policy("OnFailure");
+    let ended = |pod, view: RuntimeView| scene(pod, view.exited("a", "a0", 0)).base(status("Running"));
+    let s = || view().ready("s");
+    check(
+        &[
+            ("a plain job", ended(job(), s()), "Succeeded"),
+            ("a sidecar is about to run", ended(job().sidecar("x"), s().exited("x", "x0", 1)), "Running"),
+            ("so is an ephemeral container", ended(job().ephemeral("e"), s()), "Running"),
+            ("stopped for a probe", ended(job().startup_probe(), s()), "Running"),
+            ("stopped for a new image", ended(job().generation(2), s()), "Running"),
+            ("stopped for a new sandbox", ended(job(), view().stopped("s")), "Running"),
+            ("evicted", Scene { origin: BaseOrigin::ApiServer, ..ended(job(), s()) }, "Running"),
+            ("nobody reports", Scene { origin: BaseOrigin::LastKnown, ..ended(job(), s()) }, "Succeeded"),
+        ],
+        |status| status.phase().to_owned(),
+    );
 }

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use pods_api_proto::runtime::v1 as cri;
 
 use super::UID_LABEL;
+use super::first_process::HOST_HANDLERS;
 use crate::pod::status::{Container, ContainerMount, RunState, Sandbox, SandboxNetwork, UnixNanos};
 use crate::pod::{IdentityRank, KubeletIdentity, PodUid, SandboxId};
 use crate::wire::annotations::CONFIG_SOURCE;
@@ -54,6 +55,7 @@ pub(super) fn sandbox(mut status: cri::PodSandboxStatus) -> Sandbox {
         attempt: status.metadata.map_or(0, |metadata| metadata.attempt),
         created_at: UnixNanos::new(status.created_at),
         is_ready: status.state == cri::PodSandboxState::SandboxReady as i32,
+        is_on_host: HOST_HANDLERS.contains(&&*status.runtime_handler),
         network,
         has_network_status: status.network.is_some(),
         ips: status
@@ -113,6 +115,7 @@ pub(super) fn container(status: cri::ContainerStatus, sandbox: SandboxId, messag
             .filter(|signal| *signal != cri::Signal::RuntimeDefault)
             .map(|signal| signal.as_str_name().trim_start_matches("SIGNAL_").into()),
         unconfirmed_exit: None,
+        had_oom_kill: false,
     }
 }
 

@@ -3,27 +3,20 @@
 //! The CRI has no field for it. But containerd, CRI-O and cri-dockerd have it in their verbose status. That also contains
 //! the container's whole configuration, so the server asks once for each container, and keeps nothing else of it.
 
-use std::sync::Arc;
-
 use pods_api_proto::runtime::v1 as cri;
 use serde::Deserialize;
 
 use super::{CriClient, CriError, call};
-use crate::pod::{ContainerId, Pid, SandboxId};
+use crate::pod::{ContainerId, Pid};
 
 /// The runtime handlers that are known to run a container's processes on the host's kernel. The empty one is the
 /// runtime's default. With gVisor or Kata, a process on the host stands for the container, and has its own exit code.
-const HOST_HANDLERS: [&str; 6] = ["", "runc", "crun", "youki", "nvidia", "nvidia-cdi"];
+pub(super) const HOST_HANDLERS: [&str; 6] = ["", "runc", "crun", "youki", "nvidia", "nvidia-cdi"];
 /// How the names of containerd's shims for such handlers begin.
 const HOST_SHIM: &str = "io.containerd.runc.";
-
-/// The process whose exit is the exit of a container.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::source::cri) struct FirstProcess {
-    pub pid: Pid,
-    /// The runtime handler of the pod.
-    pub handler: Arc<str>,
-}
+/// The runtime that names the handler of a sandbox only in its verbose status, and the place there.
+pub(super) const CRI_O: &str = "cri-o";
+const CRI_O_HANDLER: &str = "/runtimeSpec/annotations/io.kubernetes.cri-o.RuntimeHandler";
 
 /// The entry `info` of a verbose status.
 #[derive(Deserialize)]
@@ -40,24 +33,28 @@ impl CriClient {
     pub(in crate::source::cri) async fn first_process(
         &self,
         id: &ContainerId,
-        sandbox: &SandboxId,
-    ) -> Result<Option<FirstProcess>, CriError> {
-        let container = cri::ContainerStatusRequest { container_id: id.to_string(), verbose: true };
-        let sandbox = cri::PodSandboxStatusRequest { pod_sandbox_id: sandbox.to_string(), verbose: false };
-        let (container, sandbox): (cri::ContainerStatusResponse, cri::PodSandboxStatusResponse) = tokio::try_join!(
-            call(&self.channel, self.timeout, "ContainerStatus", container),
-            call(&self.channel, self.timeout, "PodSandboxStatus", sandbox),
-        )?;
-        let answers = container.info.get("info").zip(sandbox.status);
-        Ok(answers.and_then(|(info, sandbox)| parse(info, &sandbox.runtime_handler)))
+    ) -> Result<Option<Pid>, CriError> {
+        let request = cri::ContainerStatusRequest { container_id: id.to_string(), verbose: true };
+        let status: cri::ContainerStatusResponse =
+            call(&self.channel, self.timeout, "ContainerStatus", request).await?;
+        Ok(status.info.get("info").and_then(|info| parse(info)))
     }
 }
 
-fn parse(info: &str, handler: &str) -> Option<FirstProcess> {
+fn parse(info: &str) -> Option<Pid> {
     let VerboseInfo { pid, runtime_type } = serde_json::from_str(info).ok()?;
-    let is_on_host =
-        HOST_HANDLERS.contains(&handler) && runtime_type.is_none_or(|shim| shim.starts_with(HOST_SHIM));
-    Some(FirstProcess { pid: Pid::new(pid)?, handler: handler.into() }).filter(|_| is_on_host)
+    Pid::new(pid).filter(|_| runtime_type.is_none_or(|shim| shim.starts_with(HOST_SHIM)))
+}
+
+/// Returns the status of a sandbox, with its runtime handler.
+pub(super) fn with_handler(response: cri::PodSandboxStatusResponse) -> Option<cri::PodSandboxStatus> {
+    let mut status = response.status?;
+    let info =
+        response.info.get("info").and_then(|info| serde_json::from_str::<serde_json::Value>(info).ok());
+    if let Some(handler) = info.as_ref().and_then(|info| info.pointer(CRI_O_HANDLER)?.as_str()) {
+        handler.clone_into(&mut status.runtime_handler);
+    }
+    Some(status)
 }
 
 #[cfg(test)]
@@ -67,19 +64,40 @@ mod tests {
     #[test]
     fn only_processes_on_the_hosts_kernel_are_first_processes() {
         let containerd = |shim: &str| format!(r#"{{"sandboxID":"s","pid":7,"runtimeType":"{shim}"}}"#);
-        let crio = r#"{"sandboxID":"s","pid":7,"runtimeSpec":{"process":{}},"privileged":false}"#;
-        for (info, handler, expected) in [
-            (&*containerd("io.containerd.runc.v2"), "", Some(7)),
-            (crio, "crun", Some(7)),
-            (crio, "kata", None),
-            (&containerd("io.containerd.runc.v2"), "gvisor", None),
+        for (info, expected) in [
+            (&*containerd("io.containerd.runc.v2"), Some(7)),
+            (r#"{"sandboxID":"s","pid":7,"runtimeSpec":{"process":{}},"privileged":false}"#, Some(7)),
             // The default handler can be anything.
-            (&containerd("io.containerd.runsc.v1"), "", None),
-            (r#"{"pid":0}"#, "", None),
-            ("{}", "", None),
-            ("text", "", None),
+            (&containerd("io.containerd.runsc.v1"), None),
+            (r#"{"pid":0}"#, None),
+            ("{}", None),
+            ("text", None),
         ] {
-            assert_eq!(parse(info, handler).map(|first| first.pid.as_raw()), expected, "{info} {handler}");
+            assert_eq!(parse(info).map(|pid| pid.as_raw()), expected, "{info}");
+        }
+    }
+
+    #[test]
+    fn handler_comes_from_its_field_or_from_the_verbose_status() {
+        let crio = |handler: &str| {
+            format!(
+                r#"{{"runtimeSpec":{{"annotations":{{"io.kubernetes.cri-o.RuntimeHandler":"{handler}"}}}}}}"#
+            )
+        };
+        for (field, info, is_on_host) in
+            [("", "", true), ("gvisor", "", false), ("", &crio("crun"), true), ("", &crio("kata"), false)]
+        {
+            let status = Some(cri::PodSandboxStatus { runtime_handler: field.into(), ..Default::default() });
+            let response = cri::PodSandboxStatusResponse {
+                status,
+                info: [("info".into(), info.into())].into(),
+                ..Default::default()
+            };
+            assert_eq!(
+                super::super::convert::sandbox(with_handler(response).unwrap()).is_on_host,
+                is_on_host,
+                "{field} {info}"
+            );
         }
     }
 }

@@ -24,7 +24,6 @@ use crate::pod::{ContainerId, PodUid, SandboxId};
 pub(super) use codec::subscribe;
 pub use connect::default_sockets;
 pub(super) use error::CriError;
-pub(super) use first_process::FirstProcess;
 
 /// The label with the pod's UID. The kubelet sets it on every sandbox and container.
 const UID_LABEL: &str = "io.kubernetes.pod.uid";
@@ -60,6 +59,16 @@ impl ListedPod {
     }
 }
 
+/// An ID whose pod is unknown, and where to look for it.
+pub(super) type Lookup = (ContainerId, LookupScope);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum LookupScope {
+    Containers,
+    /// Sandboxes first, because a container is usually known since its creation.
+    All,
+}
+
 /// All pods that the runtime lists.
 #[derive(Debug)]
 pub(super) struct Listing {
@@ -93,66 +102,66 @@ impl CriClient {
     /// Lists the sandboxes and containers of all pods.
     pub(super) async fn list(&self) -> Result<Listing, CriError> {
         let requested_at = Instant::now();
-        Ok(Listing { requested_at, pods: self.list_pods(None, None).await? })
+        Ok(Listing { requested_at, pods: self.list_pods(BTreeMap::new()).await? })
     }
 
     /// Lists the sandboxes and containers of one pod.
     async fn list_pod(&self, uid: &PodUid) -> Result<ListedPod, CriError> {
         let selector = BTreeMap::from([(UID_LABEL.to_owned(), uid.to_string())]);
-        let sandboxes = cri::PodSandboxFilter { label_selector: selector.clone(), ..Default::default() };
-        let containers = cri::ContainerFilter { label_selector: selector, ..Default::default() };
         // A runtime that ignores the filters returns other pods too.
-        Ok(self.list_pods(Some(sandboxes), Some(containers)).await?.remove(uid).unwrap_or_default())
+        Ok(self.list_pods(selector).await?.remove(uid).unwrap_or_default())
     }
 
-    /// Finds the pod of a container or sandbox. Returns `None` if the runtime does not have the ID, or if it belongs to
+    /// Finds a container or sandbox, and its pod. Returns `None` if the runtime does not have the ID, or if it belongs to
     /// no pod.
     ///
-    /// Uses lists that are filtered by the ID. They cost the runtime far less than complete lists. A status call for an
-    /// ID that does not exist yet would add an error to the runtime's log.
-    pub(super) async fn find_pod_of(&self, id: &ContainerId) -> Result<Option<PodUid>, CriError> {
-        let sandboxes = cri::PodSandboxFilter { id: id.to_string(), ..Default::default() };
-        let containers = cri::ContainerFilter { id: id.to_string(), ..Default::default() };
-        let pods = self.list_pods(Some(sandboxes), Some(containers)).await?;
-        Ok(pods.into_iter().find(|(_, pod)| pod.contains(id)).map(|(uid, _)| uid))
+    /// Uses lists that are filtered by the ID. A status call for an ID that does not exist yet would add an error to the
+    /// runtime's log.
+    pub(super) async fn find_pod_of(
+        &self,
+        (id, scope): &Lookup,
+    ) -> Result<Option<(PodUid, ListedPod)>, CriError> {
+        let find = |sandboxes, containers| {
+            by_pod(sandboxes, containers).into_iter().find(|(_, pod)| pod.contains(id))
+        };
+        if *scope == LookupScope::All {
+            let filter = cri::PodSandboxFilter { id: id.to_string(), ..Default::default() };
+            if let Some(found) = find(self.list_sandboxes(filter).await?, Vec::new()) {
+                return Ok(Some(found));
+            }
+        }
+        let filter = cri::ContainerFilter { id: id.to_string(), ..Default::default() };
+        Ok(find(Vec::new(), self.list_containers(filter).await?))
     }
 
-    /// Lists sandboxes and containers, and groups them by pod. Skips those without a pod UID: another client of the
-    /// runtime created them.
     async fn list_pods(
         &self,
-        sandboxes: Option<cri::PodSandboxFilter>,
-        containers: Option<cri::ContainerFilter>,
+        label_selector: BTreeMap<String, String>,
     ) -> Result<BTreeMap<PodUid, ListedPod>, CriError> {
-        let (sandboxes, containers): (cri::ListPodSandboxResponse, cri::ListContainersResponse) = tokio::try_join!(
-            call(
-                &self.channel,
-                self.timeout,
-                "ListPodSandbox",
-                cri::ListPodSandboxRequest { filter: sandboxes }
-            ),
-            call(
-                &self.channel,
-                self.timeout,
-                "ListContainers",
-                cri::ListContainersRequest { filter: containers }
-            ),
-        )?;
-        let mut pods = BTreeMap::<PodUid, ListedPod>::new();
-        for sandbox in sandboxes.items {
-            let Some(uid) = convert::pod_uid(&sandbox.labels) else { continue };
-            pods.entry(uid).or_default().sandboxes.insert(sandbox.id.into(), sandbox.state);
-        }
-        for container in containers.containers {
-            let Some(uid) = convert::pod_uid(&container.labels) else { continue };
-            let entry = (container.pod_sandbox_id.into(), container.state);
-            pods.entry(uid).or_default().containers.insert(container.id.into(), entry);
-        }
-        Ok(pods)
+        let sandboxes =
+            cri::PodSandboxFilter { label_selector: label_selector.clone(), ..Default::default() };
+        let containers = cri::ContainerFilter { label_selector, ..Default::default() };
+        let (sandboxes, containers) =
+            tokio::try_join!(self.list_sandboxes(sandboxes), self.list_containers(containers))?;
+        Ok(by_pod(sandboxes, containers))
     }
 
-    /// Reads the status of a pod's sandboxes and containers. `listed` is the pod's entry in a full list, and when that
-    /// list was requested. Without it, this lists the pod first.
+    async fn list_sandboxes(&self, filter: cri::PodSandboxFilter) -> Result<Vec<cri::PodSandbox>, CriError> {
+        let request = cri::ListPodSandboxRequest { filter: Some(filter) };
+        Ok(call::<cri::ListPodSandboxResponse>(&self.channel, self.timeout, "ListPodSandbox", request)
+            .await?
+            .items)
+    }
+
+    async fn list_containers(&self, filter: cri::ContainerFilter) -> Result<Vec<cri::Container>, CriError> {
+        let request = cri::ListContainersRequest { filter: Some(filter) };
+        Ok(call::<cri::ListContainersResponse>(&self.channel, self.timeout, "ListContainers", request)
+            .await?
+            .containers)
+    }
+
+    /// Reads the status of a pod's sandboxes and containers. `listed` has their IDs, and when these were last complete.
+    /// Without it, this lists the pod first.
     ///
     /// Skips sandboxes and containers that have been removed since. Any other error fails the whole read, so that a pod
     /// never gets a status from which containers are missing.
@@ -161,22 +170,24 @@ impl CriClient {
         uid: &PodUid,
         listed: Option<(Instant, ListedPod)>,
     ) -> Result<(ListedPod, RuntimePod), CriError> {
-        let (requested_at, listed) = match listed {
+        let requested_at = Instant::now();
+        let (listed_at, listed) = match listed {
             Some(listed) => listed,
-            None => (Instant::now(), self.list_pod(uid).await?),
+            None => (requested_at, self.list_pod(uid).await?),
         };
         let (sandboxes, containers) =
             tokio::try_join!(self.read_sandboxes(&listed), self.read_containers(&listed))?;
-        Ok((listed, RuntimePod::new(requested_at, sandboxes, containers)))
+        Ok((listed, RuntimePod::new(requested_at, sandboxes, containers).with_ids_from(listed_at)))
     }
 
     async fn read_sandboxes(&self, listed: &ListedPod) -> Result<Vec<Sandbox>, CriError> {
         let mut sandboxes = Vec::new();
         for id in listed.sandboxes.keys() {
-            let request = cri::PodSandboxStatusRequest { pod_sandbox_id: id.to_string(), verbose: false };
+            let verbose = self.version.name == first_process::CRI_O;
+            let request = cri::PodSandboxStatusRequest { pod_sandbox_id: id.to_string(), verbose };
             let response: Result<cri::PodSandboxStatusResponse, _> =
                 call(&self.channel, self.timeout, "PodSandboxStatus", request).await;
-            let status = if_found(response)?.and_then(|response| response.status);
+            let status = if_found(response)?.and_then(first_process::with_handler);
             sandboxes.extend(status.map(convert::sandbox));
         }
         Ok(sandboxes)
@@ -194,6 +205,21 @@ impl CriClient {
         }
         Ok(containers)
     }
+}
+
+/// Groups sandboxes and containers by pod. Skips those without a pod UID: another client of the runtime created them.
+fn by_pod(sandboxes: Vec<cri::PodSandbox>, containers: Vec<cri::Container>) -> BTreeMap<PodUid, ListedPod> {
+    let mut pods = BTreeMap::<PodUid, ListedPod>::new();
+    for sandbox in sandboxes {
+        let Some(uid) = convert::pod_uid(&sandbox.labels) else { continue };
+        pods.entry(uid).or_default().sandboxes.insert(sandbox.id.into(), sandbox.state);
+    }
+    for container in containers {
+        let Some(uid) = convert::pod_uid(&container.labels) else { continue };
+        let entry = (container.pod_sandbox_id.into(), container.state);
+        pods.entry(uid).or_default().containers.insert(container.id.into(), entry);
+    }
+    pods
 }
 
 /// Calls a method, and waits for its response, but not longer than `timeout`.

@@ -1,107 +1,120 @@
-//! Applies the events of the runtime, and hints of the kernel: reads the pods that they are about.
+//! Applies the events of the runtime, and hints of the kernel: records their facts, and reads their pods.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
-use super::expected::{EXIT_LAG, ExpectedChange, MAX_EXPECTED};
+use super::expected::{CREATION_LAG, EXIT_LAG, ExpectedChange, MAX_EXPECTED, MIN_READ_INTERVAL};
 use super::{ChangedPod, PodTracker, late_reason_reads};
-use crate::pod::status::Exit;
-use crate::pod::{ContainerId, PodUid};
-use crate::source::cri::events::RuntimeEvent;
+use crate::pod::{ContainerId, RuntimeHint};
+use crate::source::cri::client::LookupScope;
+use crate::source::cri::events::{EventSource, RuntimeEvent};
 
 impl PodTracker {
-    /// Applies an event, and causes a read of the pod. Returns the pod if the event itself changes it.
+    /// Applies an event. Returns the pod if the event itself changes it.
     pub(in crate::source::cri) fn apply_event(
         &mut self,
         event: RuntimeEvent,
         now: Instant,
     ) -> Option<ChangedPod> {
-        let (id, change) = match event {
-            RuntimeEvent::Created(id) => (id, Some(ExpectedChange::Created)),
-            RuntimeEvent::Started(id) => (id, Some(ExpectedChange::Started)),
-            RuntimeEvent::Stopped(id) => (id, Some(ExpectedChange::Ended)),
-            RuntimeEvent::Removed(id) => (id, Some(ExpectedChange::Removed)),
-            RuntimeEvent::Updated(id) => (id, None),
-            RuntimeEvent::OutOfMemory(id) => {
-                if let Some(uid) = self.owners.get(&id) {
-                    self.timers.extend(late_reason_reads(uid, now));
-                }
-                (id, None)
+        match event {
+            RuntimeEvent::Created(id) => self.expect(id, ExpectedChange::Created, CREATION_LAG, now),
+            RuntimeEvent::Started(id) => self.read_until(id, ExpectedChange::Started, now),
+            RuntimeEvent::Stopped(id) => self.read_until(id, ExpectedChange::Ended, now),
+            RuntimeEvent::Updated(id) => self.request_read(&self.owners.get(&id)?.clone()),
+            RuntimeEvent::Removed(id) => {
+                self.expected.retain(|expected, _| *expected != id);
+                let uid = self.owners.remove(&id)?;
+                self.pods.get_mut(&uid)?.plan.remove(&id, now);
+                self.request_read(&uid);
             }
-            RuntimeEvent::Exited(id, exit) => return self.apply_exit(id, exit, now),
-        };
-        if let Some(change) = change {
-            self.expect(id.clone(), change, change.first_delay(), now);
+            RuntimeEvent::OutOfMemory(id) => {
+                // A container can cause any number of these events.
+                if !std::mem::replace(&mut self.facts_of(&id, now)?.had_oom_kill, true) {
+                    self.read_pod_of(&id, LookupScope::Containers);
+                    self.timers.extend(late_reason_reads(self.owners.get(&id)?, now));
+                }
+            }
+            RuntimeEvent::Exited(id, exit) => {
+                if let Some(facts) = self.facts_of(&id, now) {
+                    facts.exit = facts.exit.filter(|known| known.code == exit.code).or(Some(exit));
+                }
+                let Some(uid) = self.owners.get(&id).cloned() else {
+                    return self.apply_event(RuntimeEvent::Stopped(id), now);
+                };
+                self.expect(id, ExpectedChange::Ended, EXIT_LAG, now);
+                return self.show_facts(&uid);
+            }
         }
-        self.read_pod_of(&id);
         None
     }
 
-    fn apply_exit(&mut self, id: ContainerId, exit: Exit, now: Instant) -> Option<ChangedPod> {
-        // The runtime's exit replaces that of the kernel.
-        if let Some(tracked) = self.owners.get(&id).and_then(|uid| self.pods.get_mut(uid)) {
-            tracked.ends.retain(|end| end.id != id);
+    /// Applies a hint. Returns the pod if the hint itself changes it. `events` is `None` while the runtime is away.
+    pub(in crate::source::cri) fn apply_hint(
+        &mut self,
+        hint: RuntimeHint,
+        events: Option<EventSource>,
+        now: Instant,
+        time: SystemTime,
+    ) -> Option<ChangedPod> {
+        match hint {
+            RuntimeHint::Appeared(_, id) if self.owners.contains_key(&id) => {}
+            RuntimeHint::Appeared(pod, id) if self.pods.contains_key(&pod) => {
+                self.read_pod_of(&id, LookupScope::Containers)
+            }
+            // With an event stream, the runtime reports a new pod when it is visible.
+            RuntimeHint::Appeared(..) => self.is_list_requested |= events == Some(EventSource::None),
+            RuntimeHint::Ended(id) => {
+                self.record_empty_cgroup(&id, now, time);
+                return self.expect_end(id, events, now);
+            }
+            RuntimeHint::Exited(id, code) => {
+                self.record_kernel_exit(&id, code, now, time);
+                return self.expect_end(id, events, now);
+            }
+            RuntimeHint::OutOfMemory(id) => return self.apply_event(RuntimeEvent::OutOfMemory(id), now),
+            RuntimeHint::Everything => self.request_list(),
+            RuntimeHint::UnknownContainer(uid) => self.force_report(&uid),
         }
-        if self.exits.len() < MAX_EXPECTED {
-            self.exits.insert(id.clone(), (exit, now));
-        }
-        let Some(uid) = self.owners.get(&id) else {
-            return self.apply_event(RuntimeEvent::Stopped(id), now);
-        };
-        let changed = self.pods.get_mut(uid).and_then(|tracked| {
-            let pod = tracked.pod.as_mut()?;
-            pod.record_exit(&id, exit).then(|| (uid.clone(), Some(pod.clone())))
-        });
-        self.expect(id, ExpectedChange::Ended, EXIT_LAG, now);
-        changed
+        None
     }
 
-    /// Reads the pod of a container or sandbox after `delay`, and from then on until it shows the change.
-    pub(super) fn expect(&mut self, id: ContainerId, change: ExpectedChange, delay: Duration, now: Instant) {
+    /// Reads the pod of a container or sandbox that has ended until the pod shows it. Returns the pod if it has changed.
+    fn expect_end(
+        &mut self,
+        id: ContainerId,
+        events: Option<EventSource>,
+        now: Instant,
+    ) -> Option<ChangedPod> {
+        let Some(uid) = self.owners.get(&id).cloned() else {
+            // Only once, because it may have been removed already.
+            self.read_pod_of(&id, LookupScope::All);
+            return None;
+        };
+        match events {
+            None => return self.show_ends(&uid),
+            Some(EventSource::Containerd) => self.expect(id, ExpectedChange::Ended, EXIT_LAG, now),
+            Some(EventSource::Cri | EventSource::None) => self.read_until(id, ExpectedChange::Ended, now),
+        }
+        self.show_facts(&uid)
+    }
+
+    /// Reads the pod of a container or sandbox now, and from then on until it shows the change.
+    fn read_until(&mut self, id: ContainerId, change: ExpectedChange, now: Instant) {
+        self.read_pod_of(&id, LookupScope::All);
+        self.expect(id, change, MIN_READ_INTERVAL, now);
+    }
+
+    /// The same, but the first read comes after `delay`.
+    fn expect(&mut self, id: ContainerId, change: ExpectedChange, delay: Duration, now: Instant) {
         let is_kept = self.expected.insert(id, change, delay, now);
         self.is_list_requested |= !is_kept;
     }
 
     /// Reads the pod of a container or sandbox as soon as possible. Looks the pod up first if it is unknown.
-    pub(super) fn read_pod_of(&mut self, id: &ContainerId) {
+    pub(super) fn read_pod_of(&mut self, id: &ContainerId, scope: LookupScope) {
         match self.owners.get(id).cloned() {
             Some(uid) => self.request_read(&uid),
-            None if self.lookups.len() < MAX_EXPECTED => self.lookups.push(id.clone()),
+            None if self.lookups.len() < MAX_EXPECTED => self.lookups.push((id.clone(), scope)),
             None => self.is_list_requested = true,
-        }
-    }
-
-    /// Reads a pod for which the runtime is creating a container or sandbox, unless the container is known already.
-    /// If the pod is unknown and `may_list` is true, requests a list.
-    pub(in crate::source::cri) fn expect_container(
-        &mut self,
-        pod: &PodUid,
-        id: &ContainerId,
-        may_list: bool,
-    ) {
-        if self.owners.contains_key(id) {
-            return;
-        }
-        if self.pods.contains_key(pod) {
-            self.request_read(pod);
-        } else {
-            self.is_list_requested |= may_list;
-        }
-    }
-
-    /// Reads the pod of a container or sandbox that has ended until the pod shows it. Waits a little first if the
-    /// runtime reports exits too. Looks an unknown container up only once, because it may have been removed already.
-    pub(in crate::source::cri) fn expect_end(
-        &mut self,
-        id: ContainerId,
-        has_exit_events: bool,
-        now: Instant,
-    ) {
-        if !self.owners.contains_key(&id) {
-            self.read_pod_of(&id);
-        } else if has_exit_events {
-            self.expect(id, ExpectedChange::Ended, EXIT_LAG, now);
-        } else {
-            drop(self.apply_event(RuntimeEvent::Stopped(id), now));
         }
     }
 }

@@ -17,7 +17,9 @@ pub(super) const MAX_STATUS_LAG: Duration = Duration::from_secs(5);
 /// containerd reports the exit, cleans up for about 20 ms, and then reports the deletion of the task, which causes a
 /// read at once. An earlier read would not show the exit. This delay is for a runtime that stalls.
 pub(super) const EXIT_LAG: Duration = Duration::from_millis(50);
-const MIN_READ_INTERVAL: Duration = Duration::from_millis(5);
+/// The delay before a new container is looked up. containerd reports it shortly before it lists it.
+pub(super) const CREATION_LAG: Duration = Duration::from_millis(20);
+pub(super) const MIN_READ_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) const MAX_READ_INTERVAL: Duration = Duration::from_millis(500);
 /// Expected changes that are kept. A storm of events causes more of them, and a full list then finds the changes.
 pub(super) const MAX_EXPECTED: usize = 4096;
@@ -28,22 +30,12 @@ pub(super) enum ExpectedChange {
     Created,
     Started,
     Ended,
-    Removed,
 }
 
 impl ExpectedChange {
-    /// The delay before the pod is read again if it does not show the change at once.
-    pub(super) fn first_delay(self) -> Duration {
-        match self {
-            // Creating a sandbox takes long, and other events follow before it is listed.
-            Self::Created => MIN_READ_INTERVAL * 4,
-            Self::Started | Self::Ended | Self::Removed => MIN_READ_INTERVAL,
-        }
-    }
-
     /// Whether the pod shows this change of the container or sandbox `id`.
     pub(super) fn is_visible(self, pod: &RuntimePod, id: &ContainerId) -> bool {
-        let container = pod.containers().iter().find(|container| container.id == *id);
+        let container = pod.container(id);
         let sandbox = pod.sandboxes().iter().find(|sandbox| sandbox.id.as_str() == id.as_str());
         match self {
             Self::Created => container.is_some() || sandbox.is_some(),
@@ -52,7 +44,6 @@ impl ExpectedChange {
                 container.is_some_and(|it| it.state == RunState::Exited)
                     || sandbox.is_some_and(|it| !it.is_ready)
             }
-            Self::Removed => container.is_none() && sandbox.is_none(),
         }
     }
 }
@@ -104,13 +95,14 @@ impl ExpectedChanges {
     }
 
     /// Returns the containers and sandboxes whose pods are due for a read, and drops the expired changes.
-    pub(super) fn take_due(&mut self, now: Instant) -> Vec<ContainerId> {
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<(ContainerId, ExpectedChange)> {
         let mut due = Vec::new();
         self.by_id.retain(|id, expected| {
-            // An expired change causes one last read.
-            let is_expired = expected.expires_at <= now;
+            // An expired change causes one last read. A creation causes only one, because the start has an event, too.
+            let is_creation = expected.change == ExpectedChange::Created;
+            let is_expired = expected.expires_at <= now || (is_creation && expected.next_read <= now);
             if expected.next_read <= now || is_expired {
-                due.push(id.clone());
+                due.push((id.clone(), expected.change));
                 expected.delay = (expected.delay * 2).min(MAX_READ_INTERVAL);
                 expected.next_read = now + expected.delay;
             }

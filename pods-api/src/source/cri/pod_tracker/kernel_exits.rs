@@ -1,125 +1,107 @@
 //! Exits that the kernel reports with their code, and whether the runtime agrees.
 //!
-//! The runtime names the first process of each running container, and the kernel reports how that process ends. This
-//! exit is shown at once, like one from the runtime's events. The runtime has the last word: its answer replaces the
-//! exit. After it has answered with another code, the kernel's codes no longer count for that runtime handler.
+//! The runtime names the first process of each running container, and the kernel reports how that process ends. The
+//! runtime can correct the code. That says nothing about other containers: a runtime makes up a code when the process
+//! that waits for the container is killed.
 
-use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use super::{ChangedPod, PodTracker};
-use crate::pod::status::{Container, RunState, RuntimePod};
-use crate::pod::{ContainerId, PodUid, SandboxId};
-use crate::source::cri::client::FirstProcess;
+use super::PodTracker;
+use super::expected::MAX_STATUS_LAG;
+use crate::pod::status::{Exit, RunState, UnixNanos};
+use crate::pod::{ContainerId, PodUid};
 use crate::source::cri::report::KernelExitReport;
 
-/// The reason with which containerd reports an exit that it has missed. Its code says nothing about the kernel's.
-const MISSED_EXIT: &str = "Unknown";
-
 /// What is known of the first process of a container.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FirstState {
-    /// The runtime was asked, and has not answered yet.
-    Asked,
+    /// The runtime has not been asked, or has not answered.
+    Unknown,
     /// The kernel watches the process.
-    Watched { handler: Arc<str> },
+    Watched,
     /// The kernel has reported this code, and the runtime has not confirmed or contradicted it yet.
-    Exited { handler: Arc<str>, code: i32 },
-    /// The runtime has named no process, or has had its last word.
+    Exited { code: i32, at: Instant },
+    /// The runtime has named no process, or has answered to the exit.
     Done,
 }
 
 impl PodTracker {
     /// Starts the next request for a first process, if there is one and a slot is free.
-    pub(in crate::source::cri) fn next_first_process(&mut self) -> Option<(ContainerId, SandboxId)> {
+    pub(in crate::source::cri) fn next_first_process(&mut self) -> Option<ContainerId> {
         loop {
             let id = self.first_requests.next()?;
-            let tracked = self.owners.get(&id).and_then(|uid| self.pods.get(uid));
-            match tracked.and_then(|tracked| container(tracked.pod.as_ref()?, &id)) {
-                Some(container) if container.state == RunState::Running => {
-                    return Some((id, container.sandbox.clone()));
-                }
-                _ => self.first_requests.finish(&id),
+            let is_unknown = self.facts.get(&id).is_none_or(|facts| facts.first == FirstState::Unknown);
+            if is_unknown && self.running_on_host(&id).is_some() {
+                return Some(id);
             }
+            self.first_requests.finish(&id);
         }
     }
 
-    /// Applies the runtime's answer. Returns the process if the kernel should watch it.
+    /// Records whether the runtime has named a process.
     pub(in crate::source::cri) fn apply_first_process(
         &mut self,
         id: &ContainerId,
-        first: Option<FirstProcess>,
-    ) -> Option<FirstProcess> {
+        is_named: bool,
+        now: Instant,
+    ) {
         self.first_requests.finish(id);
-        let state = self.pods.get_mut(self.owners.get(id)?)?.firsts.get_mut(id)?;
-        let watched = |first: &FirstProcess| FirstState::Watched { handler: first.handler.clone() };
-        *state = first.as_ref().map_or(FirstState::Done, watched);
-        first
+        if let Some(facts) = self.facts_of(id, now) {
+            facts.first = if is_named { FirstState::Watched } else { FirstState::Done };
+        }
     }
 
     /// Records that the runtime has not answered. The next read of the pod asks again.
     pub(in crate::source::cri) fn fail_first_process(&mut self, id: &ContainerId) {
         self.first_requests.finish(id);
-        if let Some(tracked) = self.owners.get(id).and_then(|uid| self.pods.get_mut(uid)) {
-            tracked.firsts.remove(id);
-        }
     }
 
-    /// Forgets the requests of a lost connection. The first read on the next one asks again.
-    pub(super) fn cancel_first_requests(&mut self) {
-        self.first_requests.clear();
-        for tracked in self.pods.values_mut() {
-            tracked.firsts.retain(|_, state| *state != FirstState::Asked);
-        }
-    }
-
-    /// Applies the exit of a container's first process. Returns the pod if it has changed.
-    pub(in crate::source::cri) fn apply_kernel_exit(
-        &mut self,
-        id: &ContainerId,
-        code: i32,
-        now: Instant,
-        time: SystemTime,
-    ) -> Option<ChangedPod> {
-        let uid = self.owners.get(id)?.clone();
-        let tracked = self.pods.get_mut(&uid)?;
-        let state = tracked.firsts.get_mut(id)?;
-        let FirstState::Watched { handler } = state.clone() else { return None };
-        if self.kernel_exits.ignored_handlers.contains(&handler) {
-            self.record_end(id, None, now, time);
-            return None;
-        }
-        *state = FirstState::Exited { handler, code };
-        let container = container(tracked.pod.as_ref()?, id)?;
+    pub(super) fn record_kernel_exit(&mut self, id: &ContainerId, code: i32, now: Instant, time: SystemTime) {
+        let Some(facts) = self.facts.get_mut(id).filter(|facts| facts.first == FirstState::Watched) else {
+            return;
+        };
+        facts.first = FirstState::Exited { code, at: now };
         // The runtime can be faster.
-        if container.state != RunState::Running
-            || container.unconfirmed_exit.is_some_and(|it| it.code.is_some())
-        {
-            self.settle_first_processes(&uid);
-            return None;
+        if facts.exit.is_none_or(|exit| exit.code.is_none()) {
+            facts.exit = Some(Exit { code: Some(code), at: UnixNanos::from_system(time) });
         }
-        self.record_end(id, Some(code), now, time);
-        self.show_chosen_ends(&uid, |end| end.id == *id)
+        if let Some(uid) = self.owners.get(id).cloned() {
+            self.settle_first_processes(&uid);
+        }
     }
 
-    /// Compares the kernel's exits with a new read of their pod, and asks for the first processes of new containers.
+    /// Compares the kernel's exits with the last read of their pod, and asks for the first processes of new containers.
     pub(super) fn settle_first_processes(&mut self, uid: &PodUid) {
-        let Some(tracked) = self.pods.get_mut(uid).filter(|_| self.asks_for_first_processes) else { return };
-        let Some(pod) = &tracked.pod else { return };
-        tracked.firsts.retain(|id, state| {
-            let Some(container) = container(pod, id) else { return false };
-            if let FirstState::Exited { handler, code } = state
-                && judge(&mut self.kernel_exits, container, handler, *code)
-            {
-                *state = FirstState::Done;
-            }
-            true
-        });
-        for container in pod.containers().iter().filter(|container| container.state == RunState::Running) {
-            tracked.firsts.entry(container.id.clone()).or_insert_with(|| {
-                self.first_requests.push(container.id.clone());
-                FirstState::Asked
-            });
+        let pod = self.pods.get(uid).and_then(|tracked| tracked.pod.as_ref());
+        let Some(pod) = pod.filter(|_| self.asks_for_first_processes) else { return };
+        for container in pod.containers() {
+            let mut unknown = FirstState::Unknown;
+            let first = self.facts.get_mut(&container.id).map_or(&mut unknown, |facts| &mut facts.first);
+            let count = match (*first, container.state) {
+                (FirstState::Exited { code, .. }, RunState::Exited) if code == container.exit_code => {
+                    &mut self.kernel_exits.confirmed
+                }
+                (FirstState::Exited { code, .. }, RunState::Exited) => {
+                    tracing::warn!(
+                        container = %container.id,
+                        kernel = code,
+                        runtime = container.exit_code,
+                        "the container runtime reports another exit code than the kernel; showing the runtime's"
+                    );
+                    &mut self.kernel_exits.other_code
+                }
+                (FirstState::Exited { at, .. }, RunState::Running)
+                    if pod.requested_at() >= at + MAX_STATUS_LAG =>
+                {
+                    &mut self.kernel_exits.still_running
+                }
+                (FirstState::Unknown, RunState::Running) => {
+                    self.first_requests.push(container.id.clone());
+                    continue;
+                }
+                _ => continue,
+            };
+            (*count, *first) = (*count + 1, FirstState::Done);
         }
     }
 
@@ -127,30 +109,4 @@ impl PodTracker {
     pub(in crate::source::cri) fn kernel_exits(&self) -> &KernelExitReport {
         &self.kernel_exits
     }
-}
-
-/// Counts what the runtime says about an exit with this code. Returns `false` if it may still notice the exit.
-fn judge(report: &mut KernelExitReport, container: &Container, handler: &Arc<str>, code: i32) -> bool {
-    match container.state {
-        RunState::Exited if container.exit_code == code => report.confirmed += 1,
-        RunState::Exited => {
-            report.other_code += 1;
-            tracing::warn!(
-                container = %container.id,
-                kernel = code,
-                runtime = container.exit_code,
-                "the container runtime reports another exit code than the kernel; showing the runtime's"
-            );
-            if &*container.reason != MISSED_EXIT {
-                report.ignored_handlers.insert(handler.clone());
-            }
-        }
-        RunState::Running if container.unconfirmed_exit.is_none() => report.still_running += 1,
-        RunState::Created | RunState::Running | RunState::Unknown => return false,
-    }
-    true
-}
-
-fn container<'a>(pod: &'a RuntimePod, id: &ContainerId) -> Option<&'a Container> {
-    pod.containers().iter().find(|container| container.id == *id)
 }

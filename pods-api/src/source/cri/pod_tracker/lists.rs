@@ -1,9 +1,7 @@
 //! Applies full lists of the runtime: finds the pods that have to be read, and those that are gone.
 
-use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use super::tracked_pod::TrackedPod;
 use super::{ChangedPod, InitialReads, PodTracker};
 use crate::pod::PodUid;
 use crate::pod::status::RuntimePod;
@@ -32,52 +30,35 @@ impl PodTracker {
             InitialReads::Done => {}
         }
         let removed = self.remove_missing_pods(list);
+        self.facts.retain(|id, facts| self.owners.contains_key(id) || facts.known_since >= list.requested_at);
+        self.last_list = Some(list.requested_at);
         self.drop_visible_changes();
         removed
     }
 
     fn enqueue_listed_pods(&mut self, list: &Listing, refresh: Duration) {
         let requested_at = list.requested_at;
-        let mut unchanged = Vec::new();
+        let (mut unchanged, reads_all) = (Vec::new(), std::mem::take(&mut self.is_starting_over));
         for (uid, listed) in &list.pods {
             let tracked = self.pods.entry(uid.clone()).or_default();
-            let last_read = tracked.requested_at();
-            if last_read.is_some_and(|read| read > requested_at) {
-                continue;
-            }
-            match last_read {
-                Some(read) if !tracked.needs_read && tracked.listed == *listed => {
-                    if requested_at.duration_since(read) >= refresh / 2 {
-                        unchanged.push((read, uid, listed));
-                    }
-                }
-                _ => tracked.enqueue_listed(uid, requested_at, listed, &mut self.queue),
-            }
-            for id in listed.ids() {
-                self.owners.insert(id, uid.clone());
+            let has_changed = tracked.apply_list(uid, listed, requested_at, &mut self.owners);
+            match tracked.requested_at().filter(|_| !has_changed && !reads_all) {
+                Some(read) if requested_at.duration_since(read) >= refresh / 2 => unchanged.push((read, uid)),
+                Some(_) => {}
+                None => tracked.enqueue(uid, &mut self.queue),
             }
         }
-        unchanged.sort_unstable_by_key(|(read, uid, _)| (*read, *uid));
-        for (_, uid, listed) in unchanged.into_iter().take(list.pods.len().div_ceil(REFRESH_SHARE)) {
-            if let Some(tracked) = self.pods.get_mut(uid) {
-                tracked.enqueue_listed(uid, requested_at, listed, &mut self.queue);
-            }
+        unchanged.sort_unstable();
+        for (_, uid) in unchanged.into_iter().take(list.pods.len().div_ceil(REFRESH_SHARE)) {
+            self.request_read(uid);
         }
     }
 
     fn remove_missing_pods(&mut self, list: &Listing) -> Vec<ChangedPod> {
-        let is_missing = |uid: &PodUid, tracked: &TrackedPod| {
-            !list.pods.contains_key(uid)
-                && tracked.requested_at().is_none_or(|read| read <= list.requested_at)
-        };
-        let missing = self.pods.iter().filter(|(uid, tracked)| is_missing(uid, tracked));
-        let missing: HashSet<_> = missing.map(|(uid, _)| uid.clone()).collect();
-        if !missing.is_empty() {
-            // Includes containers that were only listed, because every read of their pod failed.
-            for (id, _) in self.owners.extract_if(|_, uid| missing.contains(uid)) {
-                self.exits.remove(&id);
-            }
-        }
+        let missing = self.pods.iter().filter(|(uid, tracked)| {
+            !list.pods.contains_key(*uid) && !tracked.plan.is_newer_than(list.requested_at)
+        });
+        let missing: Vec<_> = missing.map(|(uid, _)| uid.clone()).collect();
         missing.into_iter().filter_map(|uid| self.remove(uid, list.requested_at)).collect()
     }
 
@@ -87,6 +68,7 @@ impl PodTracker {
     /// until a later list, so that the result of such a read is recognized as older.
     fn remove(&mut self, uid: PodUid, requested_at: Instant) -> Option<ChangedPod> {
         let tracked = self.pods.get_mut(&uid)?;
+        tracked.apply_list(&uid, &ListedPod::default(), requested_at, &mut self.owners);
         if tracked.pod.as_ref().is_some_and(RuntimePod::is_absent) && !tracked.needs_report {
             if !self.queue.is_reading(&uid) {
                 self.pods.remove(&uid);
@@ -94,7 +76,6 @@ impl PodTracker {
             return None;
         }
         let absent = RuntimePod::absent(requested_at);
-        tracked.listed = ListedPod::default();
         tracked.needs_report = false;
         tracked.pod = Some(absent.clone());
         Some((uid, Some(absent)))

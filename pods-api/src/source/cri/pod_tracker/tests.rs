@@ -4,13 +4,17 @@ mod ends;
 mod events;
 mod kernel_exits;
 
-use super::expected::{EXIT_LAG, MAX_EXPECTED};
+use std::time::SystemTime;
+
+use super::expected::{CREATION_LAG, EXIT_LAG, MAX_EXPECTED, MAX_STATUS_LAG};
 use super::lists::REFRESH_SHARE;
+use super::tracked_pod::FIRST_FAILURE_RETRY;
 use super::*;
+use crate::pod::RuntimeHint;
 use crate::pod::status::testing::{RuntimeView, view};
-use crate::pod::status::{Sandbox, UnixNanos};
+use crate::pod::status::{Exit, Sandbox, UnixNanos};
 use crate::source::cri::client::Listing;
-use crate::source::cri::events::RuntimeEvent;
+use crate::source::cri::events::{EventSource, RuntimeEvent};
 
 const MS: Duration = Duration::from_millis(1);
 const REFRESH: Duration = Duration::from_secs(60);
@@ -53,6 +57,16 @@ impl Fixture {
     /// Starts the reads that are due. Returns their pods in order.
     fn start_reads(&mut self) -> Vec<String> {
         std::iter::from_fn(|| self.tracker.next_read()).map(|(uid, _)| uid.to_string()).collect()
+    }
+
+    /// Applies a hint. Returns the pod if it has changed.
+    fn hint(&mut self, hint: RuntimeHint, events: Option<EventSource>) -> Option<RuntimePod> {
+        self.tracker.apply_hint(hint, events, self.now, SystemTime::now())?.1
+    }
+
+    /// Reports that the cgroup of a container is empty, while containerd sends events.
+    fn empty(&mut self, id: &str) {
+        assert!(self.hint(RuntimeHint::Ended(id.into()), Some(EventSource::Containerd)).is_none());
     }
 
     /// Lists and reads one pod.
@@ -207,7 +221,7 @@ fn failed_read_keeps_the_pod_and_is_retried() {
         let now = fixture.now;
         fixture.tracker.fail_read(&"p".into(), now);
         let due = fixture.tracker.next_due().unwrap();
-        delays.push(due.duration_since(now).as_millis());
+        delays.push((due.duration_since(now) + MS / 2).as_millis());
         fixture.wait(due.duration_since(now));
         assert_eq!(fixture.start_reads(), ["p"]);
     }
@@ -265,7 +279,7 @@ fn read_in_progress_does_not_bring_a_removed_pod_back() {
     let mut fixture = Fixture::new();
     fixture.track("p", &running());
     let requested_at = fixture.now;
-    fixture.tracker.read_pod_of(&"a0".into());
+    fixture.tracker.read_pod_of(&"a0".into(), LookupScope::All);
     assert_eq!(fixture.start_reads(), ["p"]);
     assert_eq!(fixture.list(&[], requested_at + MS), ["p"]);
     assert_eq!(fixture.list(&[], requested_at + 2 * MS), [] as [&str; 0]);
@@ -291,7 +305,7 @@ fn forced_report_returns_an_unchanged_pod() {
 fn every_pod_is_read_again_after_a_reconnect() {
     let mut fixture = Fixture::new();
     fixture.track("p", &running());
-    fixture.tracker.read_pod_of(&"a0".into());
+    fixture.tracker.read_pod_of(&"a0".into(), LookupScope::All);
     assert_eq!(fixture.start_reads(), ["p"], "this read is cancelled by the reconnect");
     fixture.tracker.start_over();
     assert!(fixture.tracker.take_list_request());
@@ -314,7 +328,7 @@ fn pod_is_read_again_until_its_container_has_started() {
         let now = fixture.now;
         fixture.read("p", &created, now);
         let due = fixture.tracker.next_due().unwrap();
-        delays.push(due.duration_since(now).as_millis());
+        delays.push((due.duration_since(now) + MS / 2).as_millis());
         fixture.wait(due.duration_since(now));
         assert_eq!(fixture.start_reads(), ["p"]);
         fixture.tracker.queue.finish(&"p".into());
@@ -326,15 +340,24 @@ fn pod_is_read_again_until_its_container_has_started() {
 }
 
 #[test]
-fn read_uses_the_list_entry_unless_an_event_is_newer() {
+fn life_of_a_pod_needs_no_list_by_its_label() {
     let mut fixture = Fixture::new();
-    let now = fixture.now;
-    fixture.list(&[("p", &running())], now);
-    assert_eq!(fixture.tracker.next_read(), Some(("p".into(), Some((now, listed(&running()))))));
-    fixture.read("p", &running(), now);
-    fixture.list(&[("p", &ended(""))], now + MS);
-    fixture.tracker.read_pod_of(&"a0".into());
-    assert!(matches!(fixture.tracker.next_read(), Some((_, None))));
+    let listed_at = fixture.now;
+    fixture.list(&[], listed_at);
+    let (sandbox, container) = (view().ready("s"), ListedPod { sandboxes: [].into(), ..listed(&running()) });
+    for (event, found, ids) in [
+        (RuntimeEvent::Started("s".into()), Some(listed(&sandbox)), &sandbox),
+        (RuntimeEvent::Started("a0".into()), Some(container), &running()),
+        (RuntimeEvent::Stopped("a0".into()), None, &running()),
+        (RuntimeEvent::Removed("a0".into()), None, &sandbox),
+    ] {
+        fixture.tracker.apply_event(event, fixture.now);
+        if let Some(lookup) = fixture.tracker.next_lookup() {
+            fixture.tracker.apply_lookup(&lookup, Some(("p".into(), found.unwrap())), fixture.now);
+        }
+        assert_eq!(fixture.tracker.next_read(), Some(("p".into(), Some((listed_at, listed(ids))))));
+        fixture.tracker.queue.finish(&"p".into());
+    }
 }
 
 #[test]
@@ -342,13 +365,11 @@ fn list_entry_older_than_an_event_is_not_used() {
     let mut fixture = Fixture::new();
     fixture.track("p", &running());
     let requested_at = fixture.now;
-    fixture.wait(MS);
-    fixture.tracker.read_pod_of(&"a0".into());
+    fixture.tracker.apply_event(RuntimeEvent::Removed("a0".into()), requested_at + MS);
     fixture.list(&[("p", &ended(""))], requested_at);
     assert!(matches!(fixture.tracker.next_read(), Some((_, None))));
     fixture.tracker.queue.finish(&"p".into());
-    let now = fixture.now;
-    fixture.list(&[("p", &ended(""))], now);
+    fixture.list(&[("p", &ended(""))], requested_at + 2 * MS);
     assert!(matches!(fixture.tracker.next_read(), Some((_, Some(_)))));
 }
 

@@ -1,16 +1,19 @@
 //! One pod of the runtime, and why it has to be read again.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use super::backoff;
-use super::ends::KernelEnd;
-use super::kernel_exits::FirstState;
+use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
+
+use super::read_plan::ReadPlan;
 use crate::pod::status::{RunState, RuntimePod};
 use crate::pod::{ContainerId, PodUid};
 use crate::source::cri::client::ListedPod;
 use crate::source::cri::queue::ReadQueue;
 
+/// The delay before a failed read is retried. It doubles with each failure.
+pub(super) const FIRST_FAILURE_RETRY: Duration = Duration::from_millis(100);
+const MAX_RETRY: Duration = Duration::from_secs(10);
 /// The delay before a pod is read again because a container has not started yet, or because the runtime does not know
 /// its state. It doubles with each read. No event reports that a container failed to start.
 const FIRST_UNSETTLED_RETRY: Duration = Duration::from_millis(10);
@@ -20,26 +23,13 @@ const FIRST_UNSETTLED_RETRY: Duration = Duration::from_millis(10);
 pub(super) struct TrackedPod {
     /// The pod as last read. `None` until a read succeeds.
     pub(super) pod: Option<RuntimePod>,
-    /// The list entry that the last read was based on.
-    pub(super) listed: ListedPod,
-    /// The pod's entry in a full list after the last read, and when that list was requested. The next read uses the
-    /// entry and saves a list call, for which the runtime would go through all its containers.
-    pub(super) newer_listed: Option<(Instant, ListedPod)>,
-    /// Whether the pod may have changed after a list in progress was requested. That list does not set `newer_listed`.
-    /// Cleared when the next read starts.
-    pub(super) has_newer_change: bool,
-    /// Whether the next list causes a read even if the pod's entry has not changed.
-    pub(super) needs_read: bool,
+    pub(super) plan: ReadPlan,
     /// Whether the next read is returned even if the pod has not changed.
     pub(super) needs_report: bool,
-    /// The ends of containers that only the kernel has reported.
-    pub(super) ends: Vec<KernelEnd>,
-    /// The first processes of the containers that were seen running.
-    pub(super) firsts: BTreeMap<ContainerId, FirstState>,
-    /// Consecutive reads that failed.
-    pub(super) failures: u32,
-    /// Consecutive reads with an unsettled container: one that has not started, or whose state is unknown.
-    unsettled_reads: u32,
+    /// The next delays, while reads fail.
+    pub(super) failure_delays: Option<ExponentialBackoff>,
+    /// The next delays, while a container is unsettled: it has not started, or its state is unknown.
+    unsettled_delays: Option<ExponentialBackoff>,
     /// When the pod is read again because of an unsettled container.
     unsettled_retry: Option<Instant>,
 }
@@ -50,34 +40,49 @@ impl TrackedPod {
     }
 
     pub(super) fn enqueue(&self, uid: &PodUid, queue: &mut ReadQueue<PodUid>) {
-        if self.failures > 0 { queue.retry(uid.clone()) } else { queue.push(uid.clone()) }
+        if self.failure_delays.is_some() { queue.retry(uid.clone()) } else { queue.push(uid.clone()) }
     }
 
-    /// Enqueues a read that uses the pod's entry in a full list.
-    pub(super) fn enqueue_listed(
+    /// Applies the pod's entry in a list to the plan and to the `owners` of IDs. Returns whether it shows something new.
+    pub(super) fn apply_list(
         &mut self,
         uid: &PodUid,
-        requested_at: Instant,
         listed: &ListedPod,
-        queue: &mut ReadQueue<PodUid>,
-    ) {
-        self.newer_listed = (!self.has_newer_change).then(|| (requested_at, listed.clone()));
-        self.enqueue(uid, queue);
+        requested_at: Instant,
+        owners: &mut HashMap<ContainerId, PodUid>,
+    ) -> bool {
+        let missing: Vec<_> = self.plan.ids.ids().filter(|id| !listed.contains(id)).collect();
+        let is_new = self.plan.apply_list(listed, requested_at);
+        if is_new {
+            missing.iter().for_each(|id| drop(owners.remove(id)));
+            owners.extend(self.plan.ids.ids().map(|id| (id, uid.clone())));
+        }
+        is_new
+    }
+
+    /// Records that a read has failed. Returns the delay before the next one.
+    pub(super) fn record_failure(&mut self) -> Duration {
+        self.plan.needs_list = true;
+        next_delay(&mut self.failure_delays, FIRST_FAILURE_RETRY)
     }
 
     /// Schedules another read if a container is unsettled. Returns its time, or `None` if one is scheduled already.
     pub(super) fn schedule_unsettled_retry(&mut self, pod: &RuntimePod, now: Instant) -> Option<Instant> {
         let is_unsettled = |state| matches!(state, RunState::Created | RunState::Unknown);
         if !pod.containers().iter().any(|container| is_unsettled(container.state)) {
-            (self.unsettled_reads, self.unsettled_retry) = (0, None);
+            (self.unsettled_delays, self.unsettled_retry) = (None, None);
             return None;
         }
         if self.unsettled_retry.is_some_and(|at| at > now) {
             return None;
         }
-        let at = now + backoff(FIRST_UNSETTLED_RETRY, self.unsettled_reads);
-        self.unsettled_reads = self.unsettled_reads.saturating_add(1);
-        self.unsettled_retry = Some(at);
-        Some(at)
+        self.unsettled_retry = Some(now + next_delay(&mut self.unsettled_delays, FIRST_UNSETTLED_RETRY));
+        self.unsettled_retry
     }
+}
+
+fn next_delay(delays: &mut Option<ExponentialBackoff>, first: Duration) -> Duration {
+    let builder =
+        ExponentialBuilder::new().with_min_delay(first).with_max_delay(MAX_RETRY).without_max_times();
+    delays.get_or_insert_with(|| builder.build()).next().unwrap_or(MAX_RETRY)
 }

@@ -3,7 +3,6 @@
 mod away;
 mod kernel_exits;
 mod lifecycle;
-mod rest;
 mod starts;
 mod subscribers;
 

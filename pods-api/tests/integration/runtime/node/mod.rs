@@ -82,12 +82,6 @@ impl Node {
         self.node.kill_component(Component::Containerd);
     }
 
-    /// The process ID of containerd.
-    pub(crate) fn pid(&self) -> u32 {
-        let pid = self.node.pid(Component::Containerd).expect("containerd runs");
-        pid.as_raw_nonzero().get().unsigned_abs()
-    }
-
     /// The node's own connection.
     pub(crate) fn kubelet(&mut self) -> &mut Kubelet {
         self.kubelet.as_mut().expect("containerd runs")

@@ -35,7 +35,7 @@ fn pod_is_read_when_the_runtime_may_show_the_exit() {
     fixture.track("p", &running());
     let now = fixture.now;
     // First the kernel reports the exit, then the runtime does, and then it reports that it has cleaned up.
-    fixture.tracker.expect_end("a0".into(), true, now);
+    fixture.empty("a0");
     fixture.tracker.apply_event(exit("a0"), now + MS);
     fixture.wait(20 * MS);
     assert_eq!(fixture.start_reads(), [] as [&str; 0]);
@@ -46,35 +46,22 @@ fn pod_is_read_when_the_runtime_may_show_the_exit() {
     assert_eq!(fixture.tracker.expected.len(), 0);
 
     // An event or a hint alone causes a read in time, and a second hint does not delay it.
-    for report in [
-        (|tracker, now| drop(tracker.apply_event(exit("a0"), now))) as fn(&mut PodTracker, Instant),
-        |tracker, now| tracker.expect_end("a0".into(), true, now),
-    ] {
+    for report in
+        [(|it| drop(it.tracker.apply_event(exit("a0"), it.now))) as fn(&mut Fixture), |it| it.empty("a0")]
+    {
         let mut fixture = Fixture::new();
         fixture.track("p", &running());
-        report(&mut fixture.tracker, fixture.now);
+        report(&mut fixture);
         fixture.wait(EXIT_LAG - MS);
-        fixture.tracker.expect_end("a0".into(), true, fixture.now);
+        fixture.empty("a0");
         fixture.wait(MS);
         assert_eq!(fixture.start_reads(), ["p"]);
     }
     // Without an event stream, a hint causes a read at once.
     let mut fixture = Fixture::new();
     fixture.track("p", &running());
-    fixture.tracker.expect_end("a0".into(), false, fixture.now);
+    fixture.hint(RuntimeHint::Ended("a0".into()), Some(EventSource::None));
     assert_eq!(fixture.start_reads(), ["p"]);
-}
-
-#[test]
-fn status_calls_are_believed_when_the_exit_event_expires() {
-    let mut fixture = Fixture::new();
-    fixture.track("p", &running());
-    let now = fixture.now;
-    fixture.tracker.apply_event(exit("a0"), now);
-    fixture.wait(MAX_STATUS_LAG + MS);
-    let now = fixture.now;
-    let change = fixture.read("p", &running(), now).expect("the container runs again");
-    assert!(!shows_reported_exit(&change));
 }
 
 #[test]
@@ -82,19 +69,18 @@ fn exit_of_an_unknown_container_is_kept_until_it_is_read() {
     let mut fixture = Fixture::new();
     let now = fixture.now;
     assert!(fixture.tracker.apply_event(exit("a0"), now).is_none());
-    assert_eq!(fixture.tracker.next_lookup(), Some("a0".into()));
+    assert_eq!(fixture.tracker.next_lookup(), Some(("a0".into(), LookupScope::All)));
     fixture.list(&[("p", &running())], now + MS);
     let pod = fixture.read("p", &running(), now + MS).unwrap();
     assert!(shows_reported_exit(&pod));
 }
 
 #[test]
-fn exit_of_an_older_container_changes_nothing() {
+fn creation_causes_one_lookup_among_the_containers() {
     let mut fixture = Fixture::new();
-    fixture.track("p", &view().ready("s").running("a", "a0").running("a", "a1"));
-    let now = fixture.now;
-    assert!(fixture.tracker.apply_event(exit("a0"), now).is_none());
-    assert!(fixture.tracker.apply_event(exit("a1"), now).is_some());
+    fixture.tracker.apply_event(RuntimeEvent::Created("s".into()), fixture.now);
+    assert_eq!(fixture.wait(CREATION_LAG).tracker.next_lookup(), Some(("s".into(), LookupScope::Containers)));
+    assert_eq!(fixture.tracker.next_due(), None);
 }
 
 #[test]
@@ -105,7 +91,7 @@ fn unknown_container_is_looked_up_with_growing_delays_until_the_event_expires() 
     let mut lookups = 0;
     for _ in 0..2 * MAX_STATUS_LAG.as_millis() {
         while let Some(id) = fixture.tracker.next_lookup() {
-            fixture.tracker.apply_lookup(&id, None);
+            fixture.tracker.apply_lookup(&id, None, fixture.now);
             lookups += 1;
         }
         fixture.wait(MS);
@@ -121,17 +107,16 @@ fn pod_of_an_unknown_container_is_looked_up_and_read() {
     fixture.track("p", &running());
     let now = fixture.now;
     fixture.tracker.apply_event(RuntimeEvent::Started("b0".into()), now);
-    assert_eq!(fixture.tracker.next_lookup(), Some("b0".into()));
-    fixture.tracker.read_pod_of(&"b0".into());
+    let lookup = fixture.tracker.next_lookup().unwrap();
+    fixture.tracker.read_pod_of(&"b0".into(), LookupScope::All);
     assert_eq!(fixture.tracker.next_lookup(), None, "an ID has one lookup at a time");
-    fixture.tracker.apply_lookup(&"b0".into(), Some("q".into()));
-    assert_eq!(fixture.start_reads(), ["q"]);
     let started = view().ready("t").running("b", "b0");
+    fixture.tracker.apply_lookup(&lookup, Some(("q".into(), listed(&started))), now);
+    assert_eq!(fixture.start_reads(), ["q"]);
     assert!(fixture.read("q", &started, now).is_some());
     assert_eq!(fixture.tracker.expected.len(), 0);
-    // The container was requested again during its lookup.
-    assert_eq!(fixture.tracker.next_lookup(), Some("b0".into()));
-    fixture.tracker.fail_lookup(&"b0".into());
+    assert_eq!(fixture.tracker.next_lookup(), None, "the pod is known now");
+    fixture.tracker.fail_lookup(&lookup);
     assert!(fixture.tracker.take_list_request());
 }
 
@@ -139,7 +124,7 @@ fn pod_of_an_unknown_container_is_looked_up_and_read() {
 fn too_many_unknown_containers_cause_a_list() {
     let mut fixture = Fixture::new();
     for number in 0..=MAX_EXPECTED {
-        fixture.tracker.read_pod_of(&format!("c{number}").as_str().into());
+        fixture.tracker.read_pod_of(&format!("c{number}").as_str().into(), LookupScope::All);
     }
     assert!(fixture.tracker.take_list_request());
     assert_eq!(fixture.tracker.lookups.len(), MAX_EXPECTED);
@@ -168,8 +153,6 @@ fn change_is_expected_until_the_pod_shows_it() {
         (RuntimeEvent::Stopped, "a0", &ended(""), true),
         (RuntimeEvent::Stopped, "s", &running(), false),
         (RuntimeEvent::Stopped, "s", &stopped, true),
-        (RuntimeEvent::Removed, "a0", &running(), false),
-        (RuntimeEvent::Removed, "a1", &running(), true),
     ] {
         assert_eq!(is_visible(event, id, view), expected, "{:?}", event(id.into()));
     }
@@ -182,11 +165,11 @@ fn late_start_event_does_not_replace_the_expected_end() {
         fixture.track("p", &running());
         let now = fixture.now;
         if is_end_first {
-            fixture.tracker.expect_end("a0".into(), true, now);
+            fixture.empty("a0");
         }
         fixture.tracker.apply_event(RuntimeEvent::Started("a0".into()), now);
         if !is_end_first {
-            fixture.tracker.expect_end("a0".into(), true, now);
+            fixture.empty("a0");
         }
         assert_eq!(fixture.start_reads(), ["p"]);
         fixture.read("p", &running(), now);
@@ -198,21 +181,7 @@ fn late_start_event_does_not_replace_the_expected_end() {
 }
 
 #[test]
-fn late_end_event_does_not_replace_the_expected_removal() {
-    let mut fixture = Fixture::new();
-    fixture.track("p", &running());
-    let now = fixture.now;
-    for event in [RuntimeEvent::Stopped, RuntimeEvent::Removed, RuntimeEvent::Stopped] {
-        fixture.tracker.apply_event(event("a0".into()), now);
-    }
-    fixture.read("p", &ended(""), now);
-    assert_eq!(fixture.tracker.expected.len(), 1);
-    fixture.read("p", &view().ready("s"), now + MS);
-    assert_eq!(fixture.tracker.expected.len(), 0);
-}
-
-#[test]
-fn pod_is_read_once_more_when_the_exit_event_expires() {
+fn exit_stays_and_reads_end_if_the_runtime_never_shows_it() {
     let mut fixture = Fixture::new();
     fixture.track("p", &running());
     fixture.tracker.apply_event(exit("a0"), fixture.now);
@@ -224,6 +193,6 @@ fn pod_is_read_once_more_when_the_exit_event_expires() {
             fixture.read(&uid, &running(), now);
         }
     }
-    assert!(!shows_reported_exit(fixture.tracker.pods[&PodUid::from("p")].pod.as_ref().unwrap()));
+    assert!(shows_reported_exit(fixture.tracker.pods[&PodUid::from("p")].pod.as_ref().unwrap()));
     assert_eq!(fixture.tracker.next_due(), None);
 }

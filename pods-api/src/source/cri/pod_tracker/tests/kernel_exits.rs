@@ -1,10 +1,6 @@
 //! Tests of the exits that the kernel reports with their code.
 
-use std::time::SystemTime;
-
 use super::*;
-use crate::pod::Pid;
-use crate::source::cri::client::FirstProcess;
 
 impl Fixture {
     /// A fixture in which the kernel watches the container `a0`.
@@ -16,14 +12,13 @@ impl Fixture {
     }
 
     fn name_first_process(&mut self, id: &str) {
-        assert_eq!(self.tracker.next_first_process(), Some((id.into(), "s".into())));
-        let first = FirstProcess { pid: Pid::new(7).unwrap(), handler: "".into() };
-        assert!(self.tracker.apply_first_process(&id.into(), Some(first)).is_some());
+        assert_eq!(self.tracker.next_first_process(), Some(id.into()));
+        self.tracker.apply_first_process(&id.into(), true, self.now);
     }
 
     /// Applies an exit. Returns the code that is shown, if the pod has changed.
     fn kernel_exit(&mut self, id: &str, code: i32) -> Option<i32> {
-        let (_, pod) = self.tracker.apply_kernel_exit(&id.into(), code, self.now, SystemTime::now())?;
+        let pod = self.hint(RuntimeHint::Exited(id.into(), code), Some(EventSource::Containerd));
         pod?.containers()[0].unconfirmed_exit?.code
     }
 
@@ -49,7 +44,7 @@ fn exit_is_shown_at_once_and_stays_until_the_runtime_confirms_it() {
 }
 
 #[test]
-fn after_another_code_the_kernels_exits_are_hints() {
+fn runtime_corrects_the_code_of_one_container_only() {
     let mut fixture = Fixture::watching();
     assert_eq!(fixture.kernel_exit("a0", 2), Some(2));
     let (_, pod) = fixture.tracker.apply_event(exit("a0"), fixture.now).unwrap();
@@ -57,30 +52,17 @@ fn after_another_code_the_kernels_exits_are_hints() {
     assert!(fixture.tracker.show_all_ends().is_empty(), "the kernel's code does not come back");
     fixture.read("p", &ended("Error").running("a", "a1"), fixture.now);
     assert_eq!(fixture.answers(), [0, 1, 0]);
-    assert!(fixture.tracker.kernel_exits().summary().contains("come only from the runtime"));
-    fixture.name_first_process("a1");
-    assert_eq!(fixture.kernel_exit("a1", 2), None);
-    let (_, pod) = fixture.tracker.show_ends_in_pod_of(&"a1".into()).unwrap();
-    assert_eq!(pod.unwrap().containers()[0].unconfirmed_exit.unwrap().code, None);
-}
-
-#[test]
-fn exit_that_the_runtime_has_missed_does_not_discredit_the_kernel() {
-    let mut fixture = Fixture::watching();
-    fixture.kernel_exit("a0", 9);
-    fixture.read("p", &ended("Unknown").running("a", "a1"), fixture.now);
-    assert_eq!(fixture.answers(), [0, 1, 0]);
     fixture.name_first_process("a1");
     assert_eq!(fixture.kernel_exit("a1", 2), Some(2));
 }
 
 #[test]
-fn container_runs_again_if_the_runtime_does_not_notice_its_exit() {
+fn exit_stays_if_the_runtime_does_not_notice_it() {
     let mut fixture = Fixture::watching();
     fixture.kernel_exit("a0", 1);
     assert!(fixture.read("p", &running(), fixture.now).is_none());
     let now = fixture.wait(MAX_STATUS_LAG).now;
-    assert!(!shows_reported_exit(&fixture.read("p", &running(), now).unwrap()));
+    assert!(fixture.read("p", &running(), now).is_none());
     assert_eq!(fixture.answers(), [0, 0, 1]);
 }
 
@@ -97,10 +79,10 @@ fn late_exit_changes_nothing_and_is_compared() {
 #[test]
 fn code_replaces_an_end_without_one() {
     let mut fixture = Fixture::watching();
-    fixture.tracker.record_end(&"a0".into(), None, fixture.now, SystemTime::now());
+    fixture.empty("a0");
     assert_eq!(fixture.tracker.show_all_ends().len(), 1);
     assert_eq!(fixture.kernel_exit("a0", 3), Some(3));
-    fixture.tracker.record_end(&"a0".into(), None, fixture.now, SystemTime::now());
+    fixture.empty("a0");
     assert!(fixture.tracker.show_all_ends().is_empty());
 }
 
@@ -108,9 +90,8 @@ fn code_replaces_an_end_without_one() {
 fn exit_does_not_show_the_end_of_another_container_that_has_no_code() {
     let mut fixture = Fixture::watching();
     fixture.read("p", &running().running("b", "b0"), fixture.now);
-    fixture.tracker.record_end(&"b0".into(), None, fixture.now, SystemTime::now());
-    let (_, pod) =
-        fixture.tracker.apply_kernel_exit(&"a0".into(), 1, fixture.now, SystemTime::now()).unwrap();
+    fixture.empty("b0");
+    let pod = fixture.hint(RuntimeHint::Exited("a0".into(), 1), Some(EventSource::Containerd));
     assert_eq!(pod.unwrap().named("b").next().unwrap().unconfirmed_exit, None);
 }
 

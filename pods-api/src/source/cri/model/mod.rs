@@ -1,0 +1,105 @@
+//! A seeded model of one pod's life, which checks the invariants of `docs/pod-status.md`.
+//!
+//! Kernel, runtime, kubelet and API server are simulated. Their reports reach the real tracker and the real store late,
+//! in any order, or not at all. `MODEL_SEEDS=7..8` repeats one run.
+
+mod kubelet;
+mod kubelet_status;
+mod node;
+mod reports;
+mod runtime;
+mod server;
+mod spec;
+
+use std::collections::BTreeMap;
+
+use node::ModelNode;
+use pods_api_proto::k8s::io::api::core::v1;
+
+const MAX_STEPS: usize = 600;
+
+/// What can happen next. The faults begin with `LoseHints`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum ModelStep {
+    Kubelet,
+    WriteToApiServer,
+    Exit,
+    NoticeExit,
+    Probe,
+    ReceiveHint,
+    ReceiveEvent,
+    Call,
+    ReceiveAnswer,
+    FromRuntime,
+    FromKubelet,
+    FromApiServer,
+    List,
+    Connect,
+    Wait,
+    LoseHints,
+    LoseEvents,
+    FailRead,
+    OutOfMemory,
+    KillMonitor,
+    KillSandbox,
+    /// Of a static pod, only the mirror is deleted.
+    Delete,
+    Evict,
+    RestartRuntime,
+    RestartKubelet,
+    RestartApiServer,
+    RestartServer,
+}
+
+/// Returns the steps of one run, each as often as it is likely. So each run has other parts that are slow, and other
+/// faults.
+fn steps(random: &mut fastrand::Rng) -> Vec<ModelStep> {
+    use ModelStep::*;
+    let groups: [(&[_], [usize; 3]); 5] = [
+        (&[Kubelet, Call, ReceiveAnswer, FromRuntime], [16, 48, 64]),
+        (&[WriteToApiServer, NoticeExit, ReceiveHint, ReceiveEvent, FromKubelet, FromApiServer], [3, 16, 48]),
+        (&[Exit, Probe, List, Connect, Wait], [3, 8, 16]),
+        (&[LoseHints, LoseEvents, FailRead, OutOfMemory, KillMonitor], [0, 0, 3]),
+        (
+            &[KillSandbox, Delete, Evict, RestartRuntime, RestartKubelet, RestartApiServer, RestartServer],
+            [0, 0, 2],
+        ),
+    ];
+    let weighted = groups.iter().flat_map(|(steps, weights)| steps.iter().map(move |step| (*step, weights)));
+    weighted.flat_map(|(step, weights)| std::iter::repeat_n(step, weights[random.usize(..3)])).collect()
+}
+
+fn run(node: &mut ModelNode) -> Result<(), String> {
+    let steps = steps(&mut node.random);
+    for _ in 0..node.random.usize(..MAX_STEPS) {
+        let step = steps[node.random.usize(..steps.len())];
+        node.take(step)?;
+    }
+    node.settle()
+}
+
+#[test]
+fn status_never_goes_back() {
+    let seeds = std::env::var("MODEL_SEEDS").unwrap_or_else(|_| "0..1000".into());
+    let (first, end) = seeds.split_once("..").expect("MODEL_SEEDS is a range, such as 0..100000");
+    let mut failures = BTreeMap::<String, Vec<_>>::new();
+    for seed in first.parse::<u64>().unwrap()..end.parse().unwrap() {
+        let mut node = ModelNode::new(seed);
+        if let Err(broken) = run(&mut node) {
+            // Without the names of containers, equal failures have equal texts.
+            let kind: Vec<_> =
+                broken.split(' ').filter(|it| it.len() > 1 && !it.contains(char::is_numeric)).collect();
+            node.trace.dedup();
+            failures.entry(kind.join(" ")).or_default().push((node.trace.len(), seed, node.trace));
+        }
+    }
+    let reports = failures.iter().filter_map(|(kind, runs)| {
+        let (_, seed, trace) = runs.iter().min()?;
+        Some(format!(
+            "\n{kind}: {} seeds, of which {seed} is the shortest\n{}\n",
+            runs.len(),
+            trace.join("\n")
+        ))
+    });
+    assert!(failures.is_empty(), "{}", reports.collect::<String>());
+}

@@ -1,0 +1,129 @@
+//! The simulated container runtime, and the kernel below it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::spec::UID;
+use crate::pod::status::testing::{at, view};
+use crate::pod::status::{Container, Exit, RunState, Sandbox};
+use crate::pod::{ContainerId, RuntimeHint};
+use crate::source::cri::client::ListedPod;
+use crate::source::cri::events::RuntimeEvent;
+
+#[derive(Default)]
+pub(super) struct ModelRuntime {
+    /// Oldest first, like the containers.
+    pub(super) sandboxes: Vec<Sandbox>,
+    pub(super) containers: Vec<Container>,
+    /// The first processes that have ended, with their codes. The runtime notices that later.
+    pub(super) dead: BTreeMap<ContainerId, i32>,
+    /// The containers in which the OOM killer has ended a process.
+    pub(super) out_of_memory: BTreeSet<ContainerId>,
+    /// What the server has not received yet.
+    pub(super) events: VecDeque<RuntimeEvent>,
+    pub(super) hints: VecDeque<RuntimeHint>,
+    /// The time, in seconds since 1970.
+    pub(super) seconds: i64,
+    attempts: BTreeMap<&'static str, i32>,
+}
+
+impl ModelRuntime {
+    pub(super) fn has_sandbox(&self) -> bool {
+        self.sandboxes.last().is_some_and(|sandbox| sandbox.is_ready)
+    }
+
+    /// The containers of one name, the newest first.
+    pub(super) fn named(&self, name: &str) -> impl Iterator<Item = &Container> {
+        self.containers.iter().rev().filter(move |container| &*container.name == name)
+    }
+
+    /// The newest container of one name in the sandbox that is ready.
+    pub(super) fn active(&self, name: &str) -> Option<&Container> {
+        let sandbox = self.sandboxes.last().filter(|sandbox| sandbox.is_ready)?;
+        self.named(name).find(|container| container.sandbox == sandbox.id)
+    }
+
+    /// The containers that the runtime shows as running.
+    pub(super) fn running(&self) -> Vec<ContainerId> {
+        self.containers.iter().filter(|it| it.state == RunState::Running).map(|it| it.id.clone()).collect()
+    }
+
+    pub(super) fn run_sandbox(&mut self) {
+        let attempt = self.sandboxes.len() as u32;
+        let id = format!("sandbox{attempt}");
+        let sandbox =
+            view().ready(&id).sandbox(|it| (it.attempt, it.created_at) = (attempt, at(self.seconds)));
+        self.sandboxes.extend_from_slice(sandbox.build().sandboxes());
+        self.events.push_back(RuntimeEvent::Started(id.into()));
+    }
+
+    pub(super) fn stop_sandbox(&mut self) {
+        if let Some(sandbox) = self.sandboxes.last_mut().filter(|sandbox| sandbox.is_ready) {
+            (sandbox.is_ready, sandbox.ips) = (false, Vec::new());
+            self.events.push_back(RuntimeEvent::Stopped(sandbox.id.as_str().into()));
+        }
+    }
+
+    pub(super) fn create(&mut self, name: &'static str) {
+        let Some(sandbox) = self.sandboxes.last().filter(|sandbox| sandbox.is_ready) else { return };
+        let attempt = *self.attempts.entry(name).and_modify(|attempt| *attempt += 1).or_default();
+        let id = format!("{name}{attempt}");
+        let container = view().ready(sandbox.id.as_str()).created(name, &id).restarts(attempt);
+        self.containers
+            .extend_from_slice(container.with(|it| it.created_at = at(self.seconds)).build().containers());
+        self.events.push_back(RuntimeEvent::Created(id.into()));
+    }
+
+    /// Starts the container that was created last.
+    pub(super) fn start(&mut self) {
+        let Some(container) = self.containers.last_mut().filter(|it| it.state == RunState::Created) else {
+            return;
+        };
+        (container.state, container.started_at) = (RunState::Running, at(self.seconds));
+        self.hints.push_back(RuntimeHint::Appeared(UID.into(), container.id.clone()));
+        self.events.push_back(RuntimeEvent::Started(container.id.clone()));
+    }
+
+    pub(super) fn kill_for_memory(&mut self, id: &ContainerId) {
+        if !self.dead.contains_key(id) && self.out_of_memory.insert(id.clone()) {
+            self.hints.push_back(RuntimeHint::OutOfMemory(id.clone()));
+            self.events.push_back(RuntimeEvent::OutOfMemory(id.clone()));
+        }
+    }
+
+    pub(super) fn end_process(&mut self, id: &ContainerId, code: i32) {
+        if !self.dead.contains_key(id) {
+            self.dead.insert(id.clone(), code);
+            self.hints.extend([RuntimeHint::Exited(id.clone(), code), RuntimeHint::Ended(id.clone())]);
+        }
+    }
+
+    /// Lets the runtime notice that a first process has ended. Without the process that waits for it, the runtime makes
+    /// up a code.
+    pub(super) fn notice_end(&mut self, id: &ContainerId, has_lost_code: bool) {
+        let container = self.containers.iter_mut().find(|it| it.id == *id && it.state == RunState::Running);
+        let Some((container, code)) = container.zip(self.dead.get(id)) else { return };
+        let code = if has_lost_code { 255 } else { *code };
+        (container.state, container.exit_code, container.finished_at) =
+            (RunState::Exited, code, at(self.seconds));
+        container.reason = match code {
+            _ if self.out_of_memory.contains(id) => "OOMKilled".into(),
+            0 => "Completed".into(),
+            _ => "Error".into(),
+        };
+        let exit = Exit { code: Some(code), at: container.finished_at };
+        self.events.extend([RuntimeEvent::Exited(id.clone(), exit), RuntimeEvent::Stopped(id.clone())]);
+    }
+
+    pub(super) fn remove(&mut self, id: &ContainerId) {
+        self.containers.retain(|container| container.id != *id);
+        self.events.push_back(RuntimeEvent::Removed(id.clone()));
+    }
+
+    pub(super) fn list(&self) -> ListedPod {
+        let entry = |it: &Container| (it.id.clone(), (it.sandbox.clone(), it.state as i32));
+        ListedPod {
+            sandboxes: self.sandboxes.iter().map(|it| (it.id.clone(), i32::from(!it.is_ready))).collect(),
+            containers: self.containers.iter().map(entry).collect(),
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! What events and the kernel have reported of each container. These facts only advance, and every read gets them.
+//!
+//! An exit with a code is a fact at once. An empty cgroup is only a hint, because the runtime soon has the code. It
+//! becomes a fact if the runtime does not answer.
+
+use std::time::{Instant, SystemTime};
+
+use super::expected::{MAX_EXPECTED, MAX_STATUS_LAG};
+use super::kernel_exits::FirstState;
+use super::{ChangedPod, PodTracker};
+use crate::pod::status::{Container, Exit, RunState, RuntimePod, UnixNanos};
+use crate::pod::{ContainerId, PodUid};
+
+#[derive(Debug)]
+pub(super) struct ContainerFacts {
+    /// A later list that lacks the container drops the facts.
+    pub(super) known_since: Instant,
+    pub(super) first: FirstState,
+    pub(super) exit: Option<Exit>,
+    pub(super) had_oom_kill: bool,
+    /// When its cgroup became empty.
+    emptied: Option<(Instant, Exit)>,
+}
+
+impl PodTracker {
+    /// The facts of a container. `None` if there are too many of unknown containers.
+    pub(super) fn facts_of(&mut self, id: &ContainerId, now: Instant) -> Option<&mut ContainerFacts> {
+        let has_room = self.owners.contains_key(id) || self.facts.len() < self.owners.len() + MAX_EXPECTED;
+        let new = ContainerFacts {
+            known_since: now,
+            first: FirstState::Unknown,
+            exit: None,
+            had_oom_kill: false,
+            emptied: None,
+        };
+        has_room.then(|| self.facts.entry(id.clone()).or_insert(new))
+    }
+
+    /// The container as last read, if it ran then, and on the host's kernel. Only for such a container, the kernel knows
+    /// the end: before the start, the runtime's own processes exit in its cgroup.
+    pub(super) fn running_on_host(&self, id: &ContainerId) -> Option<&Container> {
+        let pod = self.pods.get(self.owners.get(id)?)?.pod.as_ref()?;
+        let container = pod.container(id).filter(|container| container.state == RunState::Running)?;
+        pod.sandboxes().iter().any(|it| it.id == container.sandbox && it.is_on_host).then_some(container)
+    }
+
+    pub(super) fn record_empty_cgroup(&mut self, id: &ContainerId, now: Instant, time: SystemTime) {
+        if self.running_on_host(id).is_some()
+            && let Some(facts) = self.facts_of(id, now)
+        {
+            facts.emptied.get_or_insert((now, Exit { code: None, at: UnixNanos::from_system(time) }));
+        }
+    }
+
+    /// Takes the empty cgroups of a pod for ends. Returns the pod if it has changed.
+    pub(in crate::source::cri) fn show_ends(&mut self, uid: &PodUid) -> Option<ChangedPod> {
+        let pod = self.pods.get(uid)?.pod.as_ref()?;
+        for container in pod.containers() {
+            if let Some(facts) = self.facts.get_mut(&container.id) {
+                facts.exit = facts.exit.or(facts.emptied.map(|(_, exit)| exit));
+            }
+        }
+        self.show_facts(uid)
+    }
+
+    /// The same for all pods.
+    pub(in crate::source::cri) fn show_all_ends(&mut self) -> Vec<ChangedPod> {
+        let emptied = self.facts.iter().filter(|(_, facts)| facts.emptied.is_some());
+        let uids: Vec<_> = emptied.filter_map(|(id, _)| self.owners.get(id)).cloned().collect();
+        uids.iter().filter_map(|uid| self.show_ends(uid)).collect()
+    }
+
+    /// Adds new facts to a pod. Returns the pod if it has changed.
+    pub(super) fn show_facts(&mut self, uid: &PodUid) -> Option<ChangedPod> {
+        let mut pod = self.pods.get(uid)?.pod.clone()?;
+        self.add_facts(&mut pod);
+        let old = self.pods.get_mut(uid)?.pod.replace(pod.clone())?;
+        (!old.has_same_state(&pod)).then(|| (uid.clone(), Some(pod)))
+    }
+
+    pub(super) fn add_facts(&mut self, pod: &mut RuntimePod) {
+        let requested_at = pod.requested_at();
+        for container in
+            pod.containers_mut().iter_mut().filter(|container| container.state != RunState::Exited)
+        {
+            let Some(facts) = self.facts.get_mut(&container.id) else { continue };
+            // The process has moved to another cgroup.
+            facts.emptied.take_if(|(at, _)| requested_at >= *at + MAX_STATUS_LAG);
+            (container.unconfirmed_exit, container.had_oom_kill) = (facts.exit, facts.had_oom_kill);
+        }
+    }
+}

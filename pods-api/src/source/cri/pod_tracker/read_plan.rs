@@ -1,0 +1,64 @@
+//! What the next read of a pod asks for.
+//!
+//! For every list, also one with a filter, the runtime goes through all its containers. So a read only asks for the
+//! statuses of the IDs that are known. Lookups and events keep them current between two lists.
+
+use std::time::Instant;
+
+use crate::pod::ContainerId;
+use crate::source::cri::client::ListedPod;
+
+#[derive(Debug, Default)]
+pub(super) struct ReadPlan {
+    pub(super) ids: ListedPod,
+    /// When the last list with all IDs of the pod was requested.
+    listed_at: Option<Instant>,
+    /// When an ID was last added or removed without a list.
+    edited_at: Option<Instant>,
+    /// Whether `ids` may be incomplete, so that the next read lists the pod first.
+    pub(super) needs_list: bool,
+}
+
+impl ReadPlan {
+    /// Takes the IDs from a list, unless newer ones are known. Returns whether the list shows something new.
+    pub(super) fn apply_list(&mut self, ids: &ListedPod, requested_at: Instant) -> bool {
+        if self.listed_at >= Some(requested_at) {
+            return false;
+        }
+        let differs = self.ids != *ids;
+        if self.is_newer_than(requested_at) {
+            self.needs_list |= differs;
+        } else {
+            self.listed_at = Some(requested_at);
+            if differs {
+                self.ids.clone_from(ids);
+            }
+        }
+        differs
+    }
+
+    pub(super) fn is_newer_than(&self, requested_at: Instant) -> bool {
+        self.listed_at.max(self.edited_at) > Some(requested_at)
+    }
+
+    /// Adds what a lookup has found. `last_list` is when the last full list was requested.
+    pub(super) fn add(&mut self, found: ListedPod, last_list: Option<Instant>, now: Instant) {
+        self.ids.sandboxes.extend(found.sandboxes);
+        self.needs_list |=
+            found.containers.values().any(|(sandbox, _)| !self.ids.sandboxes.contains_key(sandbox));
+        self.ids.containers.extend(found.containers);
+        (self.listed_at, self.edited_at) = (self.listed_at.or(last_list), Some(now));
+    }
+
+    pub(super) fn remove(&mut self, id: &ContainerId, now: Instant) {
+        self.ids.sandboxes.remove(id.as_str());
+        self.ids.containers.remove(id);
+        self.edited_at = Some(now);
+    }
+
+    /// Begins a read. Returns the IDs, and when they were last complete. `None` if the read has to list the pod.
+    pub(super) fn begin(&mut self) -> Option<(Instant, ListedPod)> {
+        let needs_list = std::mem::take(&mut self.needs_list);
+        self.listed_at.filter(|_| !needs_list).map(|at| (at, self.ids.clone()))
+    }
+}

@@ -1,0 +1,36 @@
+//! Keeps the fields of a later Kubernetes in a status that was decoded, changed and encoded again.
+
+use super::number;
+use super::schema::{self, Cardinality, FieldSchema, MessageSchema};
+use super::varint::{put_length_field, text_of, valid_fields, values_of};
+
+/// Returns an encoded PodStatus with those fields of `original` that the schema lacks, at every depth.
+pub(crate) fn with_future_fields(status: &[u8], original: &[u8]) -> Vec<u8> {
+    let schema = schema::pod().by_number(number::POD_STATUS).and_then(FieldSchema::message);
+    merge(schema.expect("a pod has a status"), status, original)
+}
+
+fn merge(schema: &MessageSchema, message: &[u8], original: &[u8]) -> Vec<u8> {
+    let mut merged = Vec::with_capacity(original.len());
+    let mut future =
+        valid_fields(original).filter(|field| schema.by_number(field.number).is_none()).peekable();
+    for field in valid_fields(message) {
+        while let Some(earlier) = future.next_if(|future| future.number < field.number) {
+            merged.extend(earlier.raw);
+        }
+        let inner = schema.by_number(field.number).zip(field.bytes()).and_then(|(known, value)| {
+            // The first field of an element is its name or its type.
+            let is_same = |other: &&[u8]| {
+                known.cardinality == Cardinality::Singular || text_of(other, 1) == text_of(value, 1)
+            };
+            let inner = known.message().filter(|_| known.cardinality != Cardinality::Map)?;
+            Some(merge(inner, value, values_of(original, field.number).find(is_same)?))
+        });
+        match inner {
+            Some(value) => put_length_field(&mut merged, field.number, &value),
+            None => merged.extend(field.raw),
+        }
+    }
+    merged.extend(future.flat_map(|field| field.raw));
+    merged
+}
