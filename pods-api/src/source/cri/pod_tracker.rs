@@ -145,7 +145,11 @@ impl PodTracker {
         self.lookups.finish(lookup);
         let Some((uid, found)) = found else { return };
         self.owners.extend(found.ids().map(|id| (id, uid.clone())));
-        self.pods.entry(uid.clone()).or_default().plan.add(found, self.last_list, now);
+        let plan = &mut self.pods.entry(uid.clone()).or_default().plan;
+        plan.add(found, self.last_list, now);
+        // If the start of this one was missed, so may others be.
+        plan.needs_list |=
+            lookup.1 == LookupScope::All && self.expected.get(&lookup.0) != Some(ExpectedChange::Started);
         self.request_read(&uid);
     }
 

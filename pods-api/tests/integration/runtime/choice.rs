@@ -106,6 +106,6 @@ fn empty_runtime_counts_as_soon_as_it_has_one_of_the_pods() {
     assert_eq!(fixture.served_status("p"), "Running a:running(a0) r0 ready");
     fixture.with_state(|state| state.add_pod("q", "b0"));
     eventually("the lost container to be shown", TIMEOUT, || {
-        fixture.served_status("p").contains("a:waiting(ContainerCreating) r1").then_some(())
+        fixture.served_status("p").contains("a:137/ContainerStatusUnknown(a0) r0").then_some(())
     });
 }

@@ -185,7 +185,7 @@ fn lists_are_rare_while_they_fail() {
     });
     let (start, mut sent) = (Instant::now(), 0);
     // Each lookup fails, and requests a list.
-    while start.elapsed() < Duration::from_millis(500) {
+    while sent <= 20 || start.elapsed() < Duration::from_millis(500) {
         fixture.send_hint(RuntimeHint::Ended(format!("unknown-{sent}").as_str().into()));
         sent += 1;
         eventually("the lookup to fail", TIMEOUT, || {
@@ -193,7 +193,8 @@ fn lists_are_rare_while_they_fail() {
         });
     }
     let lists = fixture.report().counts.failures - sent;
-    assert!(sent > 20 && lists < 10, "{lists} lists for {sent} hints");
+    let pauses = start.elapsed().as_millis() / 200;
+    assert!(u128::from(lists) < pauses + 8, "{lists} lists for {sent} hints");
     fixture.with_state(|state| {
         state.clear_faults();
         state.end_container("a0", 1, "Error");

@@ -62,6 +62,7 @@ fn exit_event_is_shown_before_the_status_calls_have_it() {
     fixture.with_state(|state| {
         state.add_container("a1");
     });
+    fixture.send_hint(RuntimeHint::Appeared("p".into(), "a1".into()));
     let restarted = "Running a:running(a1) r1 ready last=7/Error";
     fixture.wait_for("p", restarted);
     let history = fixture.history("p");

@@ -111,6 +111,10 @@ impl ExpectedChanges {
         due
     }
 
+    pub(super) fn get(&self, id: &ContainerId) -> Option<ExpectedChange> {
+        self.by_id.get(id).map(|expected| expected.change)
+    }
+
     /// When [`Self::take_due`] has something to return.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.by_id.values().map(|expected| expected.next_read.min(expected.expires_at)).min()

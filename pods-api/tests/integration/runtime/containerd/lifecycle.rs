@@ -169,6 +169,9 @@ fn check_init_containers(fixture: &mut ContainerdFixture) {
     fixture.wait_for(uid, &format!("Running {done} a:0/Completed($a) r0 b:137/Error($b) r0"), &ids);
     fixture.node.kill_container(&s);
     let done = "i:0/Completed($i) r0 ready s:137/Error($s) r0";
+    // The kubelet may be about to start it again.
+    fixture.wait_for(uid, &format!("Running {done} a:0/Completed($a) r0 b:137/Error($b) r0"), &ids);
+    fixture.node.kubelet().stop_sandbox(&sandbox).unwrap();
     fixture.wait_for(uid, &format!("Failed {done} a:0/Completed($a) r0 b:137/Error($b) r0"), &ids);
 }
 
