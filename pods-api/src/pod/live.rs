@@ -23,11 +23,11 @@ use super::id::PodUid;
 use super::kubelet_identity::KubeletIdentity;
 use super::record::Record;
 use super::reported::{Base, BaseOrigin, ReportedStatus, names_container, status_of};
-use super::status::{begins_again, is_behind, is_early};
+use super::status::{begins_again, hold_back, is_behind};
 use super::update::SourcePod;
 use super::writer::Now;
 use crate::wire::varint::{last_field, valid_fields, values_of};
-use crate::wire::{DecodeError, PodEdit, PodView, number};
+use crate::wire::{DecodeError, PodEdit, PodView, number, with_future_fields};
 
 /// The default of `terminationGracePeriodSeconds`.
 const DEFAULT_GRACE_PERIOD_SECONDS: i64 = 30;
@@ -232,7 +232,10 @@ impl LivePods {
         let base = self.reported.get(&pod.uid).map(|base| &base.status);
         let report = base.map_or(&pod.pod, |base| &base.pod).clone();
         let is_other_life = |saved: &[u8]| {
-            PodView::of_metadata(saved).is_static() && statuses_differ(&report, saved, begins_again)
+            PodView::of_metadata(saved).is_static()
+                && decode_status(&report)
+                    .zip(decode_status(saved))
+                    .is_some_and(|(new, old)| begins_again(&new, &old))
         };
         let previous = match &self.saved {
             Some(saved) => saved.get(&pod.uid).map(|saved| &**saved).filter(|saved| !is_other_life(saved)),
@@ -255,16 +258,7 @@ impl LivePods {
             self.derived.extend(base.map(|_| pod.uid.clone()));
             return pod.with_status(&status);
         }
-        // Without the runtime, a report counts as a whole, or waits.
-        let waits = |report: &_, shown: &_| {
-            is_behind(report, shown) || (origin != BaseOrigin::ApiServer && is_early(report, Some(shown)))
-        };
-        let own = pod.pod.clone();
-        let shown = previous.unwrap_or(&own);
-        match status_of(if statuses_differ(&report, shown, waits) { shown } else { &report }) {
-            Some(status) => pod.with_status(status),
-            None => pod,
-        }
+        with_reported_status(pod, &report, origin, previous)
     }
 
     /// The containers and sandboxes of a pod in the runtime.
@@ -292,11 +286,31 @@ fn status_if_relabelled<'a>(served: &'a Record, pod: &[u8]) -> Option<&'a [u8]> 
     status_of(served).filter(|_| is_same)
 }
 
-/// Whether the statuses of two encoded pods differ in a certain way.
-fn statuses_differ(new: &[u8], old: &[u8], differ: impl Fn(&v1::PodStatus, &v1::PodStatus) -> bool) -> bool {
-    let decode = |pod| v1::PodStatus::decode(status_of(pod).unwrap_or_default()).ok();
-    status_of(new) != status_of(old)
-        && decode(new).zip(decode(old)).is_some_and(|(new, old)| differ(&new, &old))
+/// Returns the pod with the status to serve without the runtime. The status of `report` counts as a whole, or not yet.
+fn with_reported_status(
+    pod: SourcePod,
+    report: &[u8],
+    origin: BaseOrigin,
+    previous: Option<&[u8]>,
+) -> SourcePod {
+    let Some(reported) = status_of(report) else { return pod };
+    let shown = previous.and_then(status_of);
+    let Some(mut status) = (shown != Some(reported)).then(|| decode_status(report)).flatten() else {
+        return pod.with_status(reported);
+    };
+    let previous = previous.and_then(decode_status);
+    if previous.as_ref().is_some_and(|previous| is_behind(&status, previous)) {
+        return pod.with_status(shown.unwrap_or(reported));
+    }
+    // The control plane can end the pod of a lost node, and then no exit follows.
+    if origin != BaseOrigin::ApiServer && hold_back(&mut status, previous.as_ref()) {
+        return pod.with_status(&with_future_fields(&status.encode_to_vec(), reported));
+    }
+    pod.with_status(reported)
+}
+
+fn decode_status(pod: &[u8]) -> Option<v1::PodStatus> {
+    v1::PodStatus::decode(status_of(pod)?).ok()
 }
 
 /// Returns the pod with a deletion timestamp. A pod without one gets the end of its grace period, which starts now.

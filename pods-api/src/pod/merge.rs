@@ -207,7 +207,10 @@ impl SourcePods {
                 self.api_server_activity.set_connected(true);
                 self.are_saved = false;
                 self.settle_at = Some(now + CATCH_UP_TIME);
-                self.drop_unreceived()
+                let mut uids = self.drop_unreceived();
+                // The bases that come from it are current again.
+                uids.extend(self.pods_of(source).keys().cloned());
+                self.affected(uids)
             }
             SourceId::Upstream => {
                 // From now on, the kubelet's status replaces that of the API server, and its list replaces saved pods. Other

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{AffectedPods, SourceConnection, SourcePods, is_static};
+use super::{SourceConnection, SourcePods, is_static};
 use crate::pod::id::PodUid;
 use crate::pod::update::{SourceId, SourcePod};
 
@@ -24,11 +24,12 @@ impl SourcePods {
         }
     }
 
-    /// Removes these pods from the kubelet's list, because the API server decides again.
-    pub(super) fn drop_unreceived(&mut self) -> AffectedPods {
-        let mut uids = std::mem::take(&mut self.unreceived);
-        uids.retain(|uid| self.remove(SourceId::Upstream, uid));
-        self.affected(uids)
+    /// Removes these pods from the kubelet's list, because the API server decides again. Returns their UIDs.
+    pub(super) fn drop_unreceived(&mut self) -> BTreeSet<PodUid> {
+        std::mem::take(&mut self.unreceived)
+            .into_iter()
+            .filter(|uid| self.remove(SourceId::Upstream, uid))
+            .collect()
     }
 
     /// Whether the kubelet is connected, and its list covers the pods of the API server.

@@ -63,7 +63,7 @@ fn derive_one<'a>(
     let Choice { witness, newest, last } = choice;
     let reported = entry::find(context.inputs.base, spec.name);
     let mut status = match witness {
-        Witness::Kubelet(entry) | Witness::Shown(entry) => with_late_reason(entry, newest),
+        Witness::Kubelet(entry) | Witness::Shown(entry) => with_late_reason(context, entry, newest),
         Witness::Runtime(newest) => from_runtime(context, spec, newest, reported, last),
         Witness::Nobody => last.map_or_else(|| not_created(context, spec), lost),
     };
@@ -75,8 +75,12 @@ fn derive_one<'a>(
 }
 
 /// Returns an entry with a reason that was not known when it was made: the container ran out of memory, or it was removed
-/// before the runtime gave one.
-fn with_late_reason(entry: &v1::ContainerStatus, newest: Option<&Container>) -> v1::ContainerStatus {
+/// before the runtime gave one, and no kubelet will.
+fn with_late_reason(
+    context: &Context<'_>,
+    entry: &v1::ContainerStatus,
+    newest: Option<&Container>,
+) -> v1::ContainerStatus {
     let mut status = entry.clone();
     for exit in
         [&mut status.state, &mut status.last_state].into_iter().flatten().flat_map(|it| &mut it.terminated)
@@ -85,8 +89,8 @@ fn with_late_reason(entry: &v1::ContainerStatus, newest: Option<&Container>) -> 
             Some(newest) if &*newest.reason == convert::OOM_KILLED => {
                 exit.reason = Some(convert::OOM_KILLED.to_owned())
             }
-            Some(_) => {}
-            None => convert::set_missing_reason(exit),
+            None if context.inputs.base.is_none() => convert::set_missing_reason(exit),
+            _ => {}
         }
     }
     status
@@ -170,7 +174,9 @@ fn last_terminated(
     };
     let replaced = entry::terminated(last).filter(is_earlier);
     let mut terminated = replaced.or_else(|| entry::last_terminated(last))?.clone();
-    convert::set_missing_reason(&mut terminated);
+    if context.inputs.base.is_none() {
+        convert::set_missing_reason(&mut terminated);
+    }
     // The newest container itself is in `lastState` while the kubelet waits before a restart.
     (bare_id(terminated.container_id()) != newest.id.as_str()).then_some(terminated)
 }

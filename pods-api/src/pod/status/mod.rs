@@ -37,7 +37,7 @@ use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 pub(crate) use choice::is_behind;
 pub(crate) use divergence::divergence;
 pub(crate) use forgotten::begins_again;
-pub(crate) use phase::is_early;
+pub(crate) use phase::hold_back;
 pub(crate) use view::{
     Container, ContainerMount, Exit, RunState, RuntimePod, Sandbox, SandboxNetwork, UnixNanos,
 };
@@ -83,9 +83,7 @@ pub(crate) fn derive(inputs: &StatusInputs<'_>) -> v1::PodStatus {
     let base = inputs.base.map(|base| forgotten::restore(base, previous));
     let inputs = StatusInputs { base: base.as_deref(), ..*inputs };
     let mut status = Context { inputs, facts: &facts }.status();
-    if is_early(&status, inputs.previous) {
-        phase::hold_back(&mut status, &inputs, &facts);
-    }
+    hold_back(&mut status, inputs.previous);
     status
 }
 

@@ -1,7 +1,7 @@
 //! The pod's phase.
 
 use super::containers::DerivedContainer;
-use super::facts::{PodFacts, Role, SpecContainer};
+use super::facts::{Role, SpecContainer};
 use super::view::RunState;
 use super::{Context, StatusInputs, entry, v1};
 use crate::pod::BaseOrigin;
@@ -56,7 +56,13 @@ fn is_end_certain(context: &Context<'_>, containers: &[DerivedContainer<'_>], ph
         }
     };
     let is_edited = facts.generation > 1 + i64::from(facts.is_deleted);
-    let may_continue = is_edited || facts.can_restart_all() || containers.iter().any(may_start);
+    let is_in_old_sandbox = |it: &DerivedContainer<'_>| {
+        it.newest.zip(runtime.active_sandbox()).is_some_and(|(it, active)| it.sandbox != active.id)
+    };
+    let may_continue = is_edited
+        || containers.iter().any(is_in_old_sandbox)
+        || facts.can_restart_all()
+        || containers.iter().any(may_start);
     let has_sandbox = runtime.active_sandbox().is_some();
     if base.is_none() {
         return !(may_continue && has_sandbox);
@@ -84,28 +90,23 @@ fn reported_terminal_phase(context: &Context<'_>) -> Option<&'static str> {
     })
 }
 
-/// Whether the kubelet reports a final phase although a container still runs.
+/// Replaces a final phase by the one before, with its reason and message, while a container still runs. Returns whether
+/// it did.
 ///
 /// When the kubelet evicts a pod, or ends it after its deadline, it shows the final phase at once to callers on the
-/// node, but to the API server only after the last container has ended. This server waits for that, too.
-pub(crate) fn is_early(status: &v1::PodStatus, previous: Option<&v1::PodStatus>) -> bool {
-    is_terminal(status.phase())
-        && entry::all(status).any(entry::is_running)
-        && !previous.is_some_and(|previous| is_terminal(previous.phase()))
-}
-
-/// Replaces a phase that came early by the one before, with its reason and message. The conditions stay: the API server
-/// gets them at once.
-pub(super) fn hold_back(status: &mut v1::PodStatus, inputs: &StatusInputs<'_>, facts: &PodFacts<'_>) {
-    let (phase, reason, message) = match inputs.previous {
-        Some(previous) => (previous.phase.clone(), previous.reason.clone(), previous.message.clone()),
-        None => {
-            let has_initialized =
-                facts.with_role(Role::Regular).any(|spec| inputs.runtime.named(spec.name).next().is_some());
-            (Some(if has_initialized { RUNNING } else { PENDING }.to_owned()), None, None)
-        }
-    };
-    (status.phase, status.reason, status.message) = (phase, reason, message);
+/// node, but to the API server only after the last container has ended. The conditions change at once for both.
+pub(crate) fn hold_back(status: &mut v1::PodStatus, previous: Option<&v1::PodStatus>) -> bool {
+    let is_new =
+        is_terminal(status.phase()) && !previous.is_some_and(|previous| is_terminal(previous.phase()));
+    let is_early = is_new && entry::all(status).any(entry::is_running);
+    if is_early {
+        let has_begun = status.container_statuses.iter().all(|entry| !entry.container_id().is_empty());
+        (status.phase, status.reason, status.message) = match previous {
+            Some(previous) => (previous.phase.clone(), previous.reason.clone(), previous.message.clone()),
+            None => (Some(if has_begun { RUNNING } else { PENDING }.to_owned()), None, None),
+        };
+    }
+    is_early
 }
 
 /// The number of containers in each state.

@@ -66,11 +66,12 @@ impl ModelKubelet {
 
     /// Makes a status and a plan from the state of the runtime.
     pub(super) fn sync(&mut self, spec: &ModelSpec, runtime: &ModelRuntime, random: &mut Rng) {
-        self.is_restarting_all |= spec.containers.iter().any(|it| {
-            it.rule == Some(RuleAction::RestartAll)
-                && runtime.named(it.name).next().is_some_and(|newest| newest.exit_code == RULE_CODE)
-        });
-        self.is_restarting_all &= self.ending.is_none() && !self.is_final();
+        self.is_restarting_all |= self.ending.is_none()
+            && !self.is_final()
+            && spec.containers.iter().any(|it| {
+                it.rule == Some(RuleAction::RestartAll)
+                    && runtime.named(it.name).next().is_some_and(|newest| newest.exit_code == RULE_CODE)
+            });
         self.update_status(spec, runtime);
         self.is_restarting_all &= !runtime.containers.is_empty();
         self.has_started_over |= self.is_restarting_all;
