@@ -1,27 +1,32 @@
-//! Downloads newer versions of containerd than that of Debian 12, for `cargo xtask test --runtimes all`.
+//! Downloads newer versions of containerd than that of Debian 12, into the user's cache.
 //!
 //! They come from later releases of Debian. The tests run them with the installed runc.
 
+use std::fs;
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use pods_api_testnode::architecture;
+use pods_api_testnode::programs::{CONTAINERD_SUITE, containerd_directory};
 
 use crate::cache;
 use crate::debian::Release;
-use crate::shell::target;
+use crate::shell::{in_root, run};
 
 /// The Debian releases with containerd 1.7 and 2.x.
-pub(crate) const SUITES: [&str; 2] = ["trixie", "sid"];
+pub(crate) const SUITES: [&str; 2] = ["trixie", CONTAINERD_SUITE];
 
 /// Returns the directory with the programs of a release's containerd. Downloads them if they are missing.
 pub(crate) fn programs(suite: &str) -> Result<PathBuf> {
-    let kept = target().join("containerd").join(suite);
-    let programs = kept.join("usr/bin");
-    if !programs.join("containerd").is_file() {
-        cache::keep(&kept, |work, unpacked| {
-            Release::fetch(suite, architecture(), work)?.unpack(&["containerd"], unpacked)
+    let kept = containerd_directory(suite);
+    if !kept.is_dir() {
+        cache::keep(&kept, |work, programs| {
+            let unpacked = work.join("unpacked");
+            Release::fetch(suite, architecture(), work)?.unpack(&["containerd"], &unpacked)?;
+            fs::rename(unpacked.join("usr/bin"), programs).context("moving the programs")?;
+            run(in_root(programs.join("containerd")).arg("--version"))
+                .with_context(|| format!("containerd of Debian {suite} does not run on this machine"))
         })?;
     }
-    Ok(programs)
+    Ok(kept)
 }

@@ -6,6 +6,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use pods_api_testnode::{programs, twins};
 
+use crate::containerd;
 use crate::package::ARM64_TARGET;
 use crate::setup::clients::Packages;
 use crate::setup::{Purpose, bpf_linker, clients, conda};
@@ -217,6 +218,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         is_present: || clients::prometheus().is_file(),
         seconds: 10,
         installation: Installation::Other(clients::install_prometheus),
+    },
+    Prerequisite {
+        description: "containerd 2.x, for a real node",
+        purposes: &[Purpose::Test, Purpose::Cluster],
+        is_present: programs::is_containerd_installed,
+        seconds: 15,
+        installation: Installation::Other(|| containerd::programs(programs::CONTAINERD_SUITE).map(drop)),
     },
     Prerequisite {
         description: "rustfmt",

@@ -28,6 +28,8 @@ pub(crate) fn write(slot: Slot, options: Options) -> Result<(), NodeError> {
 
 /// Test machines may lack AppArmor and huge pages, so these are disabled. Lowering the OOM score is disabled, too,
 /// because it needs a capability that containers do not have.
+///
+/// containerd 1.6 knows no later format than version 2, and 2.x converts it.
 fn containerd() -> String {
     format!(
         r#"version = 2

@@ -26,9 +26,10 @@ pub(crate) const SANDBOX_IMAGE: &str = "localhost/pause:1";
 /// A version of Kubernetes that the node can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
-    /// [`programs::VERSION`].
+    /// [`programs::VERSION`], with containerd 2.x.
     Newest,
-    /// [`programs::OLDEST_VERSION`], whose kubelet has no Pods API. Only the tests install it.
+    /// [`programs::OLDEST_VERSION`], whose kubelet has no Pods API, with the machine's containerd. Only the tests
+    /// install it.
     Oldest,
 }
 
@@ -100,6 +101,9 @@ impl TestNode {
         requirements::check_kubernetes(options.version)?;
         let mut node = Self::create(slots, options.version)?;
         configuration::write(node.slot, options)?;
+        if options.version == Version::Newest {
+            node.link_all(&programs::containerd_directory(programs::CONTAINERD_SUITE))?;
+        }
         node.launch(Component::Etcd)?;
         node.launch(Component::Containerd)?;
         credentials::create(&node.slot.state())?;
@@ -131,10 +135,7 @@ impl TestNode {
         let mut node = Self::create(&Slot::numbered(), Version::Newest)?;
         configuration::write(node.slot, Options::default())?;
         if let Some(programs) = programs {
-            let entries = fs::read_dir(programs).map_err(NodeError::at("reading", programs))?;
-            for program in entries.flatten() {
-                node.link(&program.file_name(), &program.path())?;
-            }
+            node.link_all(programs)?;
         }
         node.launch(Component::Containerd)?;
         node.load_images()?;
@@ -259,6 +260,12 @@ impl TestNode {
         let link = self.slot.state().join("bin").join(name);
         let _ = fs::remove_file(&link);
         symlink(program, &link).map_err(NodeError::at("creating", &link))
+    }
+
+    /// Puts all programs of a directory on the node's PATH.
+    fn link_all(&self, directory: &Path) -> Result<(), NodeError> {
+        let entries = fs::read_dir(directory).map_err(NodeError::at("reading", directory))?;
+        entries.flatten().try_for_each(|program| self.link(&program.file_name(), &program.path()))
     }
 
     /// Removes the node, as dropping it does. No other node takes its place until the result is dropped. Returns `None`

@@ -17,6 +17,8 @@ pub const VERSION: &str = "1.37.2";
 
 /// The oldest version of Kubernetes that pods-api supports. The README, docs/platforms.md and the chart name it, too.
 pub const OLDEST_VERSION: &str = "1.29.4";
+/// The Debian release that has containerd 2.x.
+pub const CONTAINERD_SUITE: &str = "sid";
 /// The version of Helm.
 pub const HELM_VERSION: &str = "4.2.0";
 
@@ -60,6 +62,16 @@ pub fn oldest_directory() -> PathBuf {
 /// Whether [`oldest_directory`] has all programs.
 pub fn is_oldest_installed() -> bool {
     KUBERNETES.iter().all(|program| oldest_directory().join(program).is_file())
+}
+
+/// The directory with the programs of a Debian release's containerd.
+pub fn containerd_directory(suite: &str) -> PathBuf {
+    cache_directory().join("containerd").join(suite)
+}
+
+/// Whether containerd 2.x is downloaded.
+pub fn is_containerd_installed() -> bool {
+    containerd_directory(CONTAINERD_SUITE).is_dir()
 }
 
 /// The path of Helm.

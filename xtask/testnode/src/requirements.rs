@@ -33,6 +33,9 @@ pub(crate) fn check_kubernetes(version: Version) -> Result<(), NodeError> {
     if !programs::are_built() {
         return Err(NodeError::Missing { missing: "the build of Kubernetes is missing".to_owned() });
     }
+    if version == Version::Newest && !programs::is_containerd_installed() {
+        return Err(NodeError::Missing { missing: "containerd 2.x is missing".to_owned() });
+    }
     if version == Version::Oldest && !programs::is_oldest_installed() {
         return Err(NodeError::OldestMissing);
     }

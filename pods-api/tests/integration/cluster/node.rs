@@ -12,6 +12,8 @@ use crate::harness::eventually;
 #[test]
 fn node_runs_pods_and_is_removed_completely() {
     let Some(mut node) = super::start(Options::default()) else { return };
+    let runtime = node.kubectl(&["get", "nodes", "--output=jsonpath={..containerRuntimeVersion}"]).unwrap();
+    assert!(runtime.starts_with("containerd://2."), "{runtime}");
 
     // The kubelet and the janitor of each node must leave the other one alone.
     let neighbour = TestNode::start().unwrap();

@@ -107,7 +107,16 @@ fn end_of_a_container_is_shown_without_the_container_runtime() {
         (states == ["0/1 ExitCode:137"] || states == ["0/1 ContainerStatusUnknown"]).then_some(())
     });
     served.node.start_component(Component::Containerd).unwrap();
-    served.both_show("after the outage", "web", &["0/1 Error"]);
+    // containerd 2.x can lose the code of an exit that it has missed.
+    let state = eventually("the kubelet to report the end", TIMEOUT, || {
+        let reason = served.kubectl(&[
+            "get",
+            "pod/web",
+            "--output=jsonpath={.status.containerStatuses[0].state.terminated.reason}",
+        ]);
+        matches!(reason.as_str(), "Error" | "Unknown").then(|| format!("0/1 {reason}"))
+    });
+    served.both_show("after the outage", "web", &[state.as_str()]);
 }
 
 #[test]
