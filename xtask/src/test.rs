@@ -30,9 +30,9 @@ pub(crate) struct Arguments {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Runtimes {
-    /// The installed containerd.
+    /// The installed containerd, and 2.x on nodes with the newest Kubernetes.
     Installed,
-    /// Also containerd 1.7 and 2.x, downloaded from later releases of Debian.
+    /// Also containerd 1.7 and 2.x without a kubelet, and a node with CRI-O.
     All,
 }
 
@@ -56,9 +56,12 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         for suite in containerd::SUITES {
             let mut nextest = nextest();
             nextest.env("PODS_API_TEST_CONTAINERD", containerd::programs(suite)?);
-            let tests = ["--package", "pods-api", "--filterset", "test(runtime::containerd::)"];
+            let tests = ["--workspace", "--filterset", "test(runtime::containerd::)"];
             all_passed &= status(nextest.args(tests))?.success();
         }
+        setup::ensure(Purpose::Crio)?;
+        let comparison = ["--workspace", "--filterset", "test(our_stream_contains_every_state)"];
+        all_passed &= status(nextest().env("PODS_API_TEST_CRIO", "1").args(comparison))?.success();
     }
     if !all_passed {
         // Printed before nextest, whose summary should be the last output.

@@ -7,6 +7,7 @@ mod apt;
 mod bpf_linker;
 mod clients;
 mod conda;
+mod crio;
 mod prerequisites;
 mod wheels;
 
@@ -33,6 +34,8 @@ pub(crate) enum Purpose {
     /// `cluster`, which runs a Kubernetes node.
     Cluster,
     Test,
+    /// What `test --runtimes all` needs in addition.
+    Crio,
     /// `test --quick`.
     QuickTest,
     /// `check --lints`, which does not run cargo-deny.

@@ -9,7 +9,7 @@ use pods_api_testnode::{programs, twins};
 use crate::containerd;
 use crate::package::ARM64_TARGET;
 use crate::setup::clients::Packages;
-use crate::setup::{Purpose, bpf_linker, clients, conda};
+use crate::setup::{Purpose, bpf_linker, clients, conda, crio};
 use crate::shell::{cargo, has_program, in_root, read_output, root, say, succeeds};
 use crate::tools::{self, Tool};
 
@@ -197,6 +197,16 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         seconds: 5,
         installation: Installation::Debian(&["mmdebstrap"]),
     },
+    Prerequisite {
+        description: "conmon, skopeo, jq and the headers of libseccomp, for CRI-O",
+        purposes: &[Purpose::Crio],
+        is_present: || {
+            ["conmon", "skopeo", "jq"].iter().all(|program| has_program(program))
+                && succeeds(Command::new("pkg-config").arg("libseccomp"))
+        },
+        seconds: 10,
+        installation: Installation::Debian(&["conmon", "skopeo", "jq", "libseccomp-dev", "pkg-config"]),
+    },
     // These three come first, so that a machine without micromamba fails before the long builds.
     Prerequisite {
         description: "the oldest supported version of Kubernetes, for a second kind of node",
@@ -298,7 +308,14 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "Go 1.26 or later, for the Go client tests and to build Kubernetes",
-        purposes: &[Purpose::Test, Purpose::Cluster, Purpose::Node, Purpose::Lints, Purpose::Check],
+        purposes: &[
+            Purpose::Test,
+            Purpose::Crio,
+            Purpose::Cluster,
+            Purpose::Node,
+            Purpose::Lints,
+            Purpose::Check,
+        ],
         is_present: has_go,
         seconds: 25,
         installation: Installation::Tool(&tools::GO),
@@ -309,6 +326,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         is_present: programs::are_built,
         seconds: 600,
         installation: Installation::Other(|| Ok(programs::build(|progress| say(progress))?)),
+    },
+    Prerequisite {
+        description: "CRI-O, for a third kind of node",
+        purposes: &[Purpose::Crio],
+        is_present: || pods_api_testnode::crio::directory().is_dir(),
+        seconds: 180,
+        installation: Installation::Other(crio::build),
     },
     Prerequisite {
         description: "real agents and kube-proxy, for the tests of moved agents",

@@ -21,6 +21,8 @@ pub enum Component {
     Scheduler,
     /// The container runtime. Containers continue to run while it is stopped.
     Containerd,
+    /// The container runtime of a node with [`crate::Runtime::Crio`].
+    Crio,
     /// The kubelet.
     Kubelet,
     /// `pods-api serve`. Needs [`crate::TestNode::install`].
@@ -28,7 +30,7 @@ pub enum Component {
 }
 
 impl Component {
-    /// Every component.
+    /// Every component of a node with containerd.
     pub const ALL: [Self; 7] = [
         Self::Etcd,
         Self::ApiServer,
@@ -47,6 +49,7 @@ impl Component {
             Self::ControllerManager => "kube-controller-manager",
             Self::Scheduler => "kube-scheduler",
             Self::Containerd => "containerd",
+            Self::Crio => "crio",
             Self::Kubelet => "kubelet",
             Self::PodsApi => "pods-api",
         }
@@ -92,7 +95,7 @@ impl Component {
                 "--flex-volume-plugin-dir=/var/lib/kubelet/volume-plugins",
             ],
             Self::Scheduler => &["--kubeconfig=/etc/kubernetes/scheduler.conf", "--leader-elect=false"],
-            Self::Containerd => &[],
+            Self::Containerd | Self::Crio => &[],
             Self::Kubelet => {
                 &["--kubeconfig=/etc/kubernetes/kubelet.conf", "--config=/var/lib/kubelet/config.yaml"]
             }
@@ -119,6 +122,7 @@ impl Component {
             }
             Self::ApiServer => Some(&["kubectl", "get", "--raw=/readyz"]),
             Self::Containerd => Some(&["ctr", "version"]),
+            Self::Crio => Some(&["crictl", "version"]),
             // Without --socket, the kubelet could answer.
             Self::PodsApi => Some(&["pods-api", "get", "pods", "--socket=/run/pods-api/pods-api.sock"]),
             Self::ControllerManager | Self::Scheduler => None,

@@ -62,7 +62,7 @@ fn network() -> String {
 /// The settings of kubeadm that are not the default, and settings for development machines: the kubelet must also run
 /// with cgroup v1, swap and a full disk.
 fn kubelet(slot: Slot, options: Options) -> String {
-    let cgroup_root = slot.cgroup_root();
+    let (cgroup_root, endpoint) = (slot.cgroup_root(), options.runtime.endpoint());
     // A kubelet does not start with a feature gate that it does not know.
     let of_version = match options.version {
         Version::Newest => {
@@ -74,7 +74,7 @@ fn kubelet(slot: Slot, options: Options) -> String {
         "apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 staticPodPath: /etc/kubernetes/manifests
-containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
+containerRuntimeEndpoint: {endpoint}
 cgroupDriver: cgroupfs
 cgroupRoot: {cgroup_root}
 resolvConf: /var/lib/kubelet/resolv.conf

@@ -20,6 +20,9 @@ pub enum NodeError {
     /// The oldest version of Kubernetes is not installed.
     #[error("Kubernetes {OLDEST_VERSION} is missing; run: cargo xtask setup")]
     OldestMissing,
+    /// CRI-O is not built.
+    #[error("CRI-O is missing; run: cargo xtask setup --for crio")]
+    CrioMissing,
     /// Only root can create namespaces and cgroups.
     #[error("a test node needs root")]
     NotRoot,

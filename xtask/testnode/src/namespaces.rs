@@ -22,11 +22,13 @@ pub(crate) const NODE_ADDRESS: &str = "192.0.2.1";
 pub(crate) const SERVICE_ADDRESS: &str = "10.0.0.1";
 
 /// The directories that the node does not share with the machine.
-const DIRECTORIES: [&str; 17] = [
+const DIRECTORIES: [&str; 21] = [
     "/etc/cni/net.d",
     "/etc/containerd",
+    "/etc/crio",
     "/etc/kubernetes",
     "/run/containerd",
+    "/run/containers",
     "/run/crio",
     "/run/k0s",
     "/run/k3s",
@@ -35,6 +37,8 @@ const DIRECTORIES: [&str; 17] = [
     "/run/pods-api",
     "/var/lib/cni",
     "/var/lib/containerd",
+    "/var/lib/containers",
+    "/var/lib/crio",
     "/var/lib/etcd",
     "/var/lib/kubelet",
     "/var/lib/pods-api",

@@ -13,8 +13,8 @@ use crate::error::succeed;
 use crate::janitor::Janitor;
 use crate::slot::Slot;
 use crate::{
-    Component, Image, NodeError, NodeLock, cgroups, configuration, credentials, image, namespaces, programs,
-    requirements,
+    Component, Image, NodeError, NodeLock, cgroups, configuration, credentials, crio, image, namespaces,
+    programs, requirements,
 };
 
 /// The name of the node.
@@ -33,11 +33,38 @@ pub enum Version {
     Oldest,
 }
 
+/// A container runtime that the node can have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Runtime {
+    /// containerd, in the version that [`Version`] names.
+    Containerd,
+    /// CRI-O, in [`crio::VERSION`].
+    Crio,
+}
+
+impl Runtime {
+    pub(crate) fn endpoint(self) -> &'static str {
+        match self {
+            Self::Containerd => "unix:///run/containerd/containerd.sock",
+            Self::Crio => "unix:///run/crio/crio.sock",
+        }
+    }
+
+    fn component(self) -> Component {
+        match self {
+            Self::Containerd => Component::Containerd,
+            Self::Crio => Component::Crio,
+        }
+    }
+}
+
 /// Choices for [`TestNode::start_with`].
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
     /// The version of the control plane, the kubelet and kubectl.
     pub version: Version,
+    /// The container runtime.
+    pub runtime: Runtime,
     /// Whether the kubelet serves its own Pods API if it has one, as it does by default.
     pub kubelet_pods_api: bool,
     /// Whether the kubelet evicts pods whose volumes are too large, as it does by default. It then measures them.
@@ -46,7 +73,12 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { version: Version::Newest, kubelet_pods_api: true, local_storage_limits: false }
+        Self {
+            version: Version::Newest,
+            runtime: Runtime::Containerd,
+            kubelet_pods_api: true,
+            local_storage_limits: false,
+        }
     }
 }
 
@@ -54,6 +86,7 @@ impl Default for Options {
 #[derive(Debug)]
 pub struct TestNode {
     pub(crate) slot: Slot,
+    runtime: Runtime,
     /// The processes that this process has started. `Drop` waits for them, so that no zombie remains.
     pub(crate) children: Vec<(Component, Child)>,
     /// `None` if another process owns the node.
@@ -98,14 +131,17 @@ impl TestNode {
 
     fn start_in(slots: &[Slot], options: Options) -> Result<Self, NodeError> {
         requirements::check_machine()?;
-        requirements::check_kubernetes(options.version)?;
-        let mut node = Self::create(slots, options.version)?;
+        requirements::check_kubernetes(options)?;
+        let mut node = Self::create(slots, options)?;
         configuration::write(node.slot, options)?;
-        if options.version == Version::Newest {
+        if options.runtime == Runtime::Crio {
+            node.link_all(&crio::directory())?;
+            crio::configure(&node)?;
+        } else if options.version == Version::Newest {
             node.link_all(&programs::containerd_directory(programs::CONTAINERD_SUITE))?;
         }
         node.launch(Component::Etcd)?;
-        node.launch(Component::Containerd)?;
+        node.launch(options.runtime.component())?;
         credentials::create(&node.slot.state())?;
         node.launch(Component::ApiServer)?;
         // The API server takes the longest, so the images are loaded meanwhile.
@@ -132,7 +168,7 @@ impl TestNode {
     /// See [`TestNode::start`].
     pub fn start_containerd(programs: Option<&Path>) -> Result<Self, NodeError> {
         requirements::check_machine()?;
-        let mut node = Self::create(&Slot::numbered(), Version::Newest)?;
+        let mut node = Self::create(&Slot::numbered(), Options::default())?;
         configuration::write(node.slot, Options::default())?;
         if let Some(programs) = programs {
             node.link_all(programs)?;
@@ -143,7 +179,7 @@ impl TestNode {
     }
 
     /// Waits until one of the slots is free, and creates the namespaces and directories of a node there.
-    fn create(slots: &[Slot], version: Version) -> Result<Self, NodeError> {
+    fn create(slots: &[Slot], options: Options) -> Result<Self, NodeError> {
         let lock = NodeLock::acquire_any(slots)?;
         let (slot, state) = (lock.slot, lock.slot.state());
         // If the machine was restarted, the running pods do not belong to the old node whose directory is removed
@@ -160,16 +196,21 @@ impl TestNode {
         for directory in ["bin", "log"].map(|name| state.join(name)) {
             fs::create_dir_all(&directory).map_err(NodeError::at("creating", &directory))?;
         }
-        programs::install(&state.join("bin"), version)?;
+        programs::install(&state.join("bin"), options)?;
         if slot != Slot::Main {
             cgroups::create_root(slot)?;
         }
         let keeper = namespaces::create(slot)?;
-        Ok(Self { slot, children: Vec::new(), owned: Some(Owned { lock, janitor, keeper }) })
+        Ok(Self {
+            slot,
+            runtime: options.runtime,
+            children: Vec::new(),
+            owned: Some(Owned { lock, janitor, keeper }),
+        })
     }
 
     fn load_images(&mut self) -> Result<(), NodeError> {
-        self.wait_until_ready(Component::Containerd)?;
+        self.wait_until_ready(self.runtime.component())?;
         self.load_image(image::busybox(SANDBOX_IMAGE, &["/bin/sleep", "infinity"])?)?;
         let command = ["/bin/sh", "-c", "trap exit TERM; sleep infinity & wait"];
         self.load_image(image::busybox(TEST_IMAGE, &command)?)
@@ -182,7 +223,7 @@ impl TestNode {
     /// No node is running.
     pub fn running() -> Result<Self, NodeError> {
         namespaces::find(Slot::Main).ok_or(NodeError::NotRunning)?;
-        Ok(Self { slot: Slot::Main, children: Vec::new(), owned: None })
+        Ok(Self { slot: Slot::Main, runtime: Runtime::Containerd, children: Vec::new(), owned: None })
     }
 
     /// Returns a command that runs on the node, such as `kubectl`, `ctr` or `pods-api`. Add arguments as usual.
@@ -220,7 +261,7 @@ impl TestNode {
         cgroups::processes(self.slot)
     }
 
-    /// Loads an image into containerd.
+    /// Loads an image into the container runtime.
     ///
     /// # Errors
     ///
@@ -232,12 +273,15 @@ impl TestNode {
         fs::remove_file(&archive).map_err(NodeError::at("removing", &archive))
     }
 
-    /// Loads an archive with an image into containerd.
+    /// Loads an archive with an image into the container runtime.
     ///
     /// # Errors
     ///
-    /// containerd rejects it.
+    /// The runtime rejects it.
     pub fn import_image(&self, archive: &Path) -> Result<(), NodeError> {
+        if self.runtime == Runtime::Crio {
+            return crio::import_image(self, archive);
+        }
         succeed(self.command("ctr")?.args(["--namespace", "k8s.io", "images", "import"]).arg(archive))
             .map(drop)
     }

@@ -10,7 +10,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::{NodeError, Version};
+use crate::{NodeError, Options, Version};
 
 /// The version of Kubernetes. `kubernetes/go.mod` names the same one: change both, and its `replace` lines.
 pub const VERSION: &str = "1.37.2";
@@ -81,8 +81,8 @@ pub fn helm() -> PathBuf {
 
 /// Creates in `bin` a `kubectl` and a `helm` that have the administrator's rights on the node, and a `crictl` that finds
 /// the container runtime, also in a shell. Also links the other programs of this version of Kubernetes.
-pub(crate) fn install(bin: &Path, version: Version) -> Result<(), NodeError> {
-    let kubernetes = match version {
+pub(crate) fn install(bin: &Path, options: Options) -> Result<(), NodeError> {
+    let kubernetes = match options.version {
         Version::Newest => directory(),
         Version::Oldest => oldest_directory(),
     };
@@ -91,7 +91,7 @@ pub(crate) fn install(bin: &Path, version: Version) -> Result<(), NodeError> {
         symlink(kubernetes.join(name), &link).map_err(NodeError::at("creating", &link))?;
     }
     let configuration = bin.join("crictl.yaml");
-    fs::write(&configuration, "runtime-endpoint: unix:///run/containerd/containerd.sock\n")
+    fs::write(&configuration, format!("runtime-endpoint: {}\n", options.runtime.endpoint()))
         .map_err(NodeError::at("writing", &configuration))?;
     let administrator = Path::new("/etc/kubernetes/admin.conf");
     for (name, program, variable, value) in [

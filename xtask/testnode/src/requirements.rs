@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::process::geteuid;
 
-use crate::{NodeError, Version, programs};
+use crate::{NodeError, Options, Runtime, Version, crio, programs};
 
 const PROGRAMS: [&str; 8] = ["containerd", "ctr", "runc", "flock", "ip", "nsenter", "unshare", "openssl"];
 const FILES: [&str; 2] = ["/bin/busybox", "/usr/lib/cni/bridge"];
@@ -29,9 +29,12 @@ pub fn check_machine() -> Result<(), NodeError> {
 }
 
 /// Checks whether the programs of Kubernetes are there. The oldest version uses etcd and crictl of the build.
-pub(crate) fn check_kubernetes(version: Version) -> Result<(), NodeError> {
+pub(crate) fn check_kubernetes(Options { version, runtime, .. }: Options) -> Result<(), NodeError> {
     if !programs::are_built() {
         return Err(NodeError::Missing { missing: "the build of Kubernetes is missing".to_owned() });
+    }
+    if runtime == Runtime::Crio && !crio::directory().is_dir() {
+        return Err(NodeError::CrioMissing);
     }
     if version == Version::Newest && !programs::is_containerd_installed() {
         return Err(NodeError::Missing { missing: "containerd 2.x is missing".to_owned() });

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use compare::{Comparison, StreamEvent};
 use jiff::Timestamp;
 use pods_api_proto::v1alpha1::EventType;
-use pods_api_testnode::Options;
+use pods_api_testnode::{Options, Runtime};
 use serde_json::Value;
 
 use super::events::{EventLog, NamedPod, WatchedEvent, list_pods};
@@ -20,9 +20,14 @@ use crate::harness::{eventually, root};
 
 const POLL: Duration = Duration::from_secs(1);
 
+/// The runtime of the node. `cargo xtask test --runtimes all` repeats the test with CRI-O.
+fn runtime() -> Runtime {
+    if std::env::var_os("PODS_API_TEST_CRIO").is_some() { Runtime::Crio } else { Runtime::Containerd }
+}
+
 #[test]
 fn our_stream_contains_every_state_of_the_kubelets_stream() {
-    let options = Options { local_storage_limits: true, ..Options::default() };
+    let options = Options { runtime: runtime(), local_storage_limits: true, ..Options::default() };
     let Some(mut served) = ServedNode::start(options) else { return };
     let kubelet = EventLog::watch(&served.node.path(KUBELET_SOCKET));
     player::play(&served, &kubelet, &scenarios::all());

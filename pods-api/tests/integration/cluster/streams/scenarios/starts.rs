@@ -1,8 +1,9 @@
 //! Pods that start, become ready, or cannot start.
 
-use pods_api_testnode::NODE_NAME;
+use pods_api_testnode::{NODE_NAME, Runtime};
 use serde_json::json;
 
+use super::super::runtime;
 use super::{FAIL_ONCE, RUN, SERVE, Scenario, probe, scenario, sh, wait_for};
 
 pub(super) fn probes() -> Vec<Scenario> {
@@ -146,7 +147,10 @@ pub(super) fn starts() -> Vec<Scenario> {
         scenario(
             "no-command",
             json!({"restartPolicy": "Never", "containers": [{"command": ["/absent"]}]}),
-            |pod| pod.sees("Failed 0/1 StartError"),
+            |pod| match runtime() {
+                Runtime::Containerd => pod.sees("Failed 0/1 StartError"),
+                Runtime::Crio => pod.sees("Pending 0/1 CreateContainerError"),
+            },
         ),
         scenario(
             "configured",
