@@ -5,6 +5,7 @@
 
 mod changes;
 mod ends;
+mod rules;
 mod starts;
 
 use pods_api_testnode::TEST_IMAGE;
@@ -23,7 +24,14 @@ const FAIL_ONCE: &str = "[ -e /test/failed ] || { touch /test/failed; exit 1; }"
 
 /// All scenarios. No name is the beginning of another one.
 pub(super) fn all() -> Vec<Scenario> {
-    let groups = [starts::probes(), starts::starts(), ends::ends(), changes::deletions(), changes::edits()];
+    let groups = [
+        starts::probes(),
+        starts::starts(),
+        ends::ends(),
+        rules::rules(),
+        changes::deletions(),
+        changes::edits(),
+    ];
     groups.into_iter().flatten().collect()
 }
 
