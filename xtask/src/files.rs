@@ -5,7 +5,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use pods_api_testnode::shared_libraries;
 use tempfile::TempDir;
 
 use crate::package::{self, Platform};
@@ -48,17 +47,28 @@ impl FileTree {
     /// Adds a program with its shared libraries.
     pub(crate) fn add_program(&self, from: &Path, to: impl AsRef<Path>) -> Result<()> {
         self.copy(from, to, 0o755)?;
-        for library in shared_libraries(from)? {
+        self.add_libraries(&Platform::Native, from)
+    }
+
+    /// Adds the shared libraries of a program.
+    pub(crate) fn add_libraries(&self, platform: &Platform, program: &Path) -> Result<()> {
+        for (library, source) in platform.libraries(program)? {
             if !self.path(&library).exists() {
-                self.copy(&library, &library, 0o755)?;
+                self.copy(source, library, 0o755)?;
             }
         }
         Ok(())
     }
 
     /// Adds a program that cargo has built, without its debug symbols, which would use the machine's memory.
-    pub(crate) fn add_built_program(&self, from: &Path, to: impl AsRef<Path>) -> Result<()> {
-        self.add_program(package::strip(&Platform::Native, from, None)?.path(), to)
+    pub(crate) fn add_built_program(
+        &self,
+        platform: &Platform,
+        from: &Path,
+        to: impl AsRef<Path>,
+    ) -> Result<()> {
+        self.copy(package::strip(platform, from, None)?.path(), to, 0o755)?;
+        self.add_libraries(platform, from)
     }
 
     /// Returns the archive of all files, see [`archive`].

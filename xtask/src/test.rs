@@ -7,6 +7,7 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 
 use crate::containerd;
+use crate::package::Platform;
 use crate::setup::{self, Purpose};
 use crate::shell::{cargo, exit_code, lower_priority, say, status, testing_cargo};
 use crate::vm::{self, Kernel, MachineTest};
@@ -76,7 +77,7 @@ fn run_other_tests() -> Result<bool> {
     // Both kernels without SO_PEERPIDFD, and the newest. `cargo xtask vm` also tests the one in between.
     let kernels = [Kernel::V5_10, Kernel::V6_1, Kernel::Newest].map(MachineTest::Programs);
     let tests = [&kernels[..], &[MachineTest::Node, MachineTest::CrunNode, MachineTest::Package]].concat();
-    let machines = vm::Machines::prepare(&tests);
+    let machines = vm::Machines::prepare(Platform::Native, &tests);
     // A virtual machine leaves a core idle most of the time.
     thread::scope(|scope| {
         let on_host = scope.spawn(run_doc_tests_and_models);

@@ -21,13 +21,13 @@ const SUITE: &str = "bookworm";
 pub(crate) enum Platform {
     /// That of this machine.
     Native,
-    /// arm64, on another machine. The directory contains the libraries that Debian has for it.
+    /// arm64, on another machine. The directory contains the libraries and the busybox that Debian has for it.
     Arm64(TempDir),
 }
 
 impl Platform {
     /// Finds the platform with Debian's name for its architecture, and installs what it needs.
-    pub(super) fn prepare(name: &str) -> Result<Self> {
+    pub(crate) fn prepare(name: &str) -> Result<Self> {
         setup::ensure(Purpose::Package)?;
         match name {
             _ if name == architecture() => Ok(Self::Native),
@@ -36,7 +36,7 @@ impl Platform {
                 let root = TempDir::new().context("creating a directory for the libraries")?;
                 let lists = TempDir::new().context("creating a directory for the package lists")?;
                 let release = Release::fetch(SUITE, "arm64", lists.path())?;
-                release.unpack(&["libc6", "libgcc-s1"], root.path())?;
+                release.unpack(&["libc6", "libgcc-s1", "busybox-static"], root.path())?;
                 Ok(Self::Arm64(root))
             }
             _ => {
@@ -46,7 +46,7 @@ impl Platform {
     }
 
     /// Debian's name for the architecture, which images use, too.
-    pub(super) fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Native => architecture(),
             Self::Arm64(_) => "arm64",
@@ -57,16 +57,29 @@ impl Platform {
     pub(super) fn build(&self) -> Result<PathBuf> {
         let mut cargo = testing_cargo();
         cargo.args(["build", "--release", "--package", "pods-api", "--bin", "pods-api"]);
-        let directory = match self {
+        let directory = self.select_target(&mut cargo);
+        run(&mut cargo)?;
+        Ok(directory.join("release/pods-api"))
+    }
+
+    /// Makes a command of cargo build for this platform. Returns the directory of its profiles.
+    pub(crate) fn select_target(&self, cargo: &mut Command) -> PathBuf {
+        match self {
             Self::Native => target(),
             Self::Arm64(_) => {
                 cargo.args(["--target", ARM64_TARGET]);
                 cargo.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
                 target().join(ARM64_TARGET)
             }
-        };
-        run(&mut cargo)?;
-        Ok(directory.join("release/pods-api"))
+        }
+    }
+
+    /// The path of a busybox that needs no libraries.
+    pub(crate) fn busybox(&self) -> PathBuf {
+        match self {
+            Self::Native => "/bin/busybox".into(),
+            Self::Arm64(root) => root.path().join("bin/busybox"),
+        }
     }
 
     /// A command that runs a program of this platform.
@@ -82,7 +95,7 @@ impl Platform {
     }
 
     /// The shared libraries of a program and its loader: each path on the platform, and that of the file here.
-    pub(super) fn libraries(&self, program: &Path) -> Result<Vec<(PathBuf, PathBuf)>> {
+    pub(crate) fn libraries(&self, program: &Path) -> Result<Vec<(PathBuf, PathBuf)>> {
         let (libraries, root) = match self {
             Self::Native => (shared_libraries(program)?, Path::new("/")),
             Self::Arm64(root) => {

@@ -52,6 +52,8 @@ pub(crate) enum Purpose {
     Package,
     /// `image` and `deb` with `--arch arm64`, on another machine.
     Arm64,
+    /// What `vm --arch arm64` needs in addition.
+    Arm64Vm,
 }
 
 /// Runs `cargo xtask setup`.

@@ -191,6 +191,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Debian(&["qemu-system-x86", "busybox-static"]),
     },
     Prerequisite {
+        description: "QEMU, for virtual machines with arm64",
+        purposes: &[Purpose::Arm64Vm],
+        is_present: || has_program("qemu-system-aarch64"),
+        seconds: 10,
+        installation: Installation::Debian(&["qemu-system-arm"]),
+    },
+    Prerequisite {
         description: "mmdebstrap, which creates Debian systems for virtual machines",
         purposes: &[Purpose::Test, Purpose::Vm],
         is_present: || has_program("mmdebstrap"),

@@ -39,20 +39,20 @@ impl Kernel {
         }
     }
 
-    /// Finds the kernel's image.
-    pub(super) fn image(self) -> Result<PathBuf> {
+    /// Finds the kernel's image for an architecture.
+    pub(super) fn image(self, architecture: &str) -> Result<PathBuf> {
         // It is in /boot, or in newer packages in the directory of the modules.
-        self.find("vmlinuz*")
+        self.find(architecture, "vmlinuz*")
     }
 
     /// Finds a kernel module, such as `overlay`.
     pub(super) fn module(self, name: &str) -> Result<PathBuf> {
-        self.find(&format!("{name}.ko"))
+        self.find(architecture(), &format!("{name}.ko"))
     }
 
     /// Finds a file of the kernel's packages by a pattern for its name.
-    fn find(self, name: &str) -> Result<PathBuf> {
-        let unpacked = self.unpack()?;
+    fn find(self, architecture: &str, name: &str) -> Result<PathBuf> {
+        let unpacked = self.unpack(architecture)?;
         let found = read_output(
             in_root("find").arg(&unpacked).args(["-type", "f", "-name", name, "-print", "-quit"]),
         )?;
@@ -61,12 +61,12 @@ impl Kernel {
     }
 
     /// Returns the directory with the unpacked packages of the kernel. Downloads them if they are missing.
-    fn unpack(self) -> Result<PathBuf> {
-        let kept = target().join("vm").join(self.suite());
+    fn unpack(self, architecture: &str) -> Result<PathBuf> {
+        let kept = target().join("vm").join(format!("{}-{architecture}", self.suite()));
         if !kept.is_dir() {
             cache::keep(&kept, |scratch, files| {
-                let release = Release::fetch(self.suite(), architecture(), scratch)?;
-                release.unpack(&packages(&release)?, files)
+                let release = Release::fetch(self.suite(), architecture, scratch)?;
+                release.unpack(&packages(&release, architecture)?, files)
             })?;
         }
         Ok(kept)
@@ -75,10 +75,14 @@ impl Kernel {
 
 /// Returns the packages that contain the release's current kernel, on which its metapackage depends. In newer releases,
 /// the image is in a package of its own.
-fn packages(release: &Release<'_>) -> Result<Vec<String>> {
+fn packages(release: &Release<'_>, architecture: &str) -> Result<Vec<String>> {
     let is_kernel = |name: &String| {
         let version = name.strip_prefix("linux-image-").or_else(|| name.strip_prefix("linux-binary-"));
         version.is_some_and(|version| version.starts_with(|c: char| c.is_ascii_digit()))
     };
-    Ok(release.dependencies("linux-image-cloud-amd64")?.into_iter().filter(is_kernel).collect())
+    Ok(release
+        .dependencies(&format!("linux-image-cloud-{architecture}"))?
+        .into_iter()
+        .filter(is_kernel)
+        .collect())
 }

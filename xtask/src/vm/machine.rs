@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::kernel::Kernel;
 use crate::files::FileTree;
+use crate::package::Platform;
 
 /// Seconds until `timeout` ends a machine. On an idle host, it takes a minute.
 const TIMEOUT: &str = "600";
@@ -36,28 +37,33 @@ impl MachineRun {
 }
 
 /// The files of every machine without an own init: busybox, and the script `main` that the machine runs.
-pub(super) fn files(main: &str) -> Result<FileTree> {
+pub(super) fn files(platform: &Platform, main: &str) -> Result<FileTree> {
     let files = FileTree::new()?;
     for directory in ["/proc", "/sys", "/dev", "/tmp", "/etc"] {
         fs::create_dir(files.path(directory))?;
     }
     files.add("/init", include_bytes!("init.sh"), 0o755)?;
     files.add("/main", main.as_bytes(), 0o755)?;
-    files.copy("/bin/busybox", "/bin/busybox", 0o755)?;
+    files.copy(platform.busybox(), "/bin/busybox", 0o755)?;
     Ok(files)
 }
 
 /// Boots `kernel` with the files of an archive, and waits until the machine powers itself off.
-pub(super) fn run(kernel: Kernel, files: &[u8]) -> Result<MachineRun> {
-    let image = kernel.image()?;
+pub(super) fn run(platform: &Platform, kernel: Kernel, files: &[u8]) -> Result<MachineRun> {
+    let image = kernel.image(platform.name())?;
+    let (qemu, board, cpu, console) = match platform.name() {
+        // `max` has pointer authentication, which is slow to emulate.
+        "arm64" => ("qemu-system-aarch64", "virt", "neoverse-n1", "ttyAMA0"),
+        _ => ("qemu-system-x86_64", "q35", "max", "ttyS0"),
+    };
     let directory = tempfile::Builder::new().prefix("pods-api-vm-").tempdir()?;
     let (archive, log) = (directory.path().join("initramfs"), directory.path().join("serial.log"));
     fs::write(&archive, files).context("writing the machine's files")?;
     let started = Instant::now();
     let status = Command::new("timeout")
         // Without `--foreground`, Ctrl-C would not reach QEMU.
-        .args(["--foreground", TIMEOUT, "qemu-system-x86_64"])
-        .args(["-accel", "tcg,thread=multi", "-cpu", "max", "-machine", "q35", "-smp", "2"])
+        .args(["--foreground", TIMEOUT, qemu])
+        .args(["-accel", "tcg,thread=multi", "-cpu", cpu, "-machine", board, "-smp", "2"])
         .args(["-m", MEMORY_MIB])
         .args(["-display", "none", "-monitor", "none", "-no-reboot", "-nic", "none"])
         .arg("-serial")
@@ -66,10 +72,10 @@ pub(super) fn run(kernel: Kernel, files: &[u8]) -> Result<MachineRun> {
         .arg(image)
         .arg("-initrd")
         .arg(archive)
-        .args(["-append", "console=ttyS0 quiet panic=-1 mitigations=off"])
+        .args(["-append", &format!("console={console} quiet panic=-1 mitigations=off")])
         .stdin(Stdio::null())
         .status()
-        .context("starting qemu-system-x86_64")?;
+        .with_context(|| format!("starting {qemu}"))?;
     let output = String::from_utf8_lossy(&fs::read(&log).unwrap_or_default()).into_owned();
     ensure!(status.code() != Some(124), "the machine did not power itself off within {TIMEOUT} s:\n{output}");
     ensure!(status.success(), "QEMU ended with {status}:\n{output}");

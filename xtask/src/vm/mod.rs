@@ -8,6 +8,7 @@ mod node;
 mod package;
 mod programs;
 mod system;
+mod unpacked;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -18,8 +19,9 @@ use clap::Args;
 use serde_json::Value;
 
 pub(crate) use self::kernel::Kernel;
+use crate::package::Platform;
 use crate::setup::{self, Purpose};
-use crate::shell::{lower_priority, read_output, say, target, testing_cargo};
+use crate::shell::{lower_priority, read_output, say, testing_cargo};
 
 /// The arguments of `cargo xtask vm`.
 #[derive(Args)]
@@ -33,6 +35,10 @@ pub(crate) struct Arguments {
     /// Install the Debian package in a Debian system instead.
     #[arg(long, conflicts_with_all = ["kernels", "node"])]
     package: bool,
+    /// Build for this architecture, and run the tests of the eBPF programs and the packaged program there [default
+    /// kernel: 6.1].
+    #[arg(long, value_parser = ["arm64"], conflicts_with_all = ["node", "package"])]
+    arch: Option<String>,
 }
 
 /// A test that runs in a virtual machine.
@@ -46,6 +52,8 @@ pub(crate) enum MachineTest {
     CrunNode,
     /// Installs the Debian package in a Debian system.
     Package,
+    /// Runs the program of the Debian package with this kernel.
+    Unpacked(Kernel),
 }
 
 /// Runs `cargo xtask vm`.
@@ -53,10 +61,21 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let tests = match (arguments.node, arguments.package, &arguments.kernels[..]) {
         (true, ..) => vec![MachineTest::Node, MachineTest::CrunNode],
         (_, true, _) => vec![MachineTest::Package],
+        (_, _, kernels) if arguments.arch.is_some() => {
+            let kernels = if kernels.is_empty() { &[system::KERNEL] } else { kernels };
+            kernels
+                .iter()
+                .flat_map(|kernel| [MachineTest::Programs(*kernel), MachineTest::Unpacked(*kernel)])
+                .collect()
+        }
         (_, _, []) => Kernel::ALL.map(MachineTest::Programs).to_vec(),
         (_, _, kernels) => kernels.iter().copied().map(MachineTest::Programs).collect(),
     };
-    Ok(if Machines::prepare(&tests)?.run() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let platform = match &arguments.arch {
+        Some(name) => setup::ensure(Purpose::Arm64Vm).and_then(|()| Platform::prepare(name))?,
+        None => Platform::Native,
+    };
+    Ok(if Machines::prepare(platform, &tests)?.run() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Tests in virtual machines, with the programs that they need.
@@ -67,12 +86,12 @@ pub(crate) struct Machines<'a> {
 
 impl<'a> Machines<'a> {
     /// Installs and builds what the tests need.
-    pub(crate) fn prepare(tests: &'a [MachineTest]) -> Result<Self> {
+    pub(crate) fn prepare(platform: Platform, tests: &'a [MachineTest]) -> Result<Self> {
         setup::ensure(Purpose::Vm)?;
         if tests.iter().any(MachineTest::is_node) {
             setup::ensure(Purpose::Node)?;
         }
-        Ok(Self { tests, binaries: Binaries::build()? })
+        Ok(Self { tests, binaries: Binaries::build(platform)? })
     }
 
     /// Runs the tests, each in its own machine. Returns whether all passed.
@@ -84,7 +103,9 @@ impl<'a> Machines<'a> {
         });
         // The others have minutes. The installation of the package uses only one core.
         thread::scope(|scope| {
-            let package = scope.spawn(|| self.run_each(|test| matches!(test, MachineTest::Package)));
+            let package = scope.spawn(|| {
+                self.run_each(|test| matches!(test, MachineTest::Package | MachineTest::Unpacked(_)))
+            });
             let nodes = self.run_each(MachineTest::is_node);
             package.join().expect("the thread does not panic") && nodes && programs
         })
@@ -98,7 +119,7 @@ impl<'a> Machines<'a> {
             let _ = match test {
                 MachineTest::CrunNode => system::debian(crun::PACKAGES),
                 MachineTest::Package => system::debian(&[]),
-                MachineTest::Programs(_) | MachineTest::Node => continue,
+                MachineTest::Programs(_) | MachineTest::Node | MachineTest::Unpacked(_) => continue,
             };
         }
     }
@@ -129,13 +150,14 @@ impl MachineTest {
             Self::Programs(kernel) => (kernel, programs::files(binaries)?, "run the eBPF programs"),
             Self::Node => (node::KERNEL, node::files(binaries)?, "serve a Kubernetes node with cgroup v2"),
             Self::CrunNode => (system::KERNEL, crun::files(binaries)?, "serve a node with systemd and crun"),
+            Self::Unpacked(kernel) => (kernel, unpacked::files(binaries)?, "run the packaged program"),
             Self::Package => (
                 system::KERNEL,
                 package::files(binaries)?,
                 "install, use, upgrade and remove the Debian package",
             ),
         };
-        let run = machine::run(kernel, &files)?;
+        let run = machine::run(&binaries.platform, kernel, &files)?;
         if !run.has_passed {
             println!("{}", run.output);
         }
@@ -149,22 +171,28 @@ impl MachineTest {
 
 /// Paths of the programs that run in the machines.
 struct Binaries {
+    platform: Platform,
     /// The integration tests.
     tests: PathBuf,
     server: PathBuf,
 }
 
 impl Binaries {
-    fn build() -> Result<Self> {
+    fn build(platform: Platform) -> Result<Self> {
         let mut build = testing_cargo();
         // The same build as in `cargo xtask test`, so that cargo does not build twice. It includes the server.
         build.args(["test", "--workspace", "--test", "integration", "--no-run", "--message-format", "json"]);
+        let directory = platform.select_target(&mut build);
+        if !matches!(platform, Platform::Native) {
+            // Only the machines use this build, and they get no symbols.
+            build.arg("--config=profile.dev.debug=false");
+        }
         say("building the tests");
         let messages = read_output(&mut build)?;
         let mut messages = messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let tests = messages.find(|message| message["target"]["name"] == "integration");
         let tests = tests.as_ref().and_then(|message| message["executable"].as_str());
         let tests = tests.context("cargo printed no path of the integration tests")?.into();
-        Ok(Self { tests, server: target().join("debug/pods-api") })
+        Ok(Self { platform, tests, server: directory.join("debug/pods-api") })
     }
 }

@@ -28,7 +28,7 @@ const PROGRAMS: [&str; 7] = [
 /// and its process.
 pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
     let main = format!("MODULES='{}'\n{}", MODULES.join(" "), include_str!("node/main.sh"));
-    let files = machine::files(&main)?;
+    let files = machine::files(&binaries.platform, &main)?;
     for directory in ["/mnt", "/run", "/root", "/var/lib", "/var/log"] {
         fs::create_dir_all(files.path(directory))?;
     }
@@ -36,7 +36,7 @@ pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
         files.add_program(Path::new(program), program)?;
     }
     files.add_program(&programs::directory().join("kubelet"), "/usr/bin/kubelet")?;
-    files.add_built_program(&binaries.server, "/usr/bin/pods-api")?;
+    files.add_built_program(&binaries.platform, &binaries.server, "/usr/bin/pods-api")?;
     for module in MODULES {
         files.copy(KERNEL.module(module)?, format!("/lib/modules/{module}.ko"), 0o644)?;
     }

@@ -14,10 +14,10 @@ const TESTS: &str = "kernel::events:: kernel::storm:: kernel::users:: kernel::ma
 pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
     let tests = binaries.tests.display();
     let main = format!("export CI=1 RUST_BACKTRACE=0\nexec {tests} {TESTS} --test-threads=1\n");
-    let files = machine::files(&main)?;
+    let files = machine::files(&binaries.platform, &main)?;
     // The tests expect the server at the path where cargo built it.
     for program in [&binaries.tests, &binaries.server] {
-        files.add_built_program(program, program as &Path)?;
+        files.add_built_program(&binaries.platform, program, program as &Path)?;
     }
     files.archive()
 }
