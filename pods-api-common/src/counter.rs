@@ -4,9 +4,8 @@ use core::mem::size_of;
 
 /// The value of the map `pods_counters`, one for each CPU.
 ///
-/// The first four fields count each event that passes the filters once: as sent, or by the reason for which it was
-/// lost. The last two count entries that did not fit into a full map. The event itself is sent, but later events of
-/// that cgroup or process are not.
+/// Each event that passes the filters counts once: as sent, or by the reason for which it is missing. An entry that does
+/// not get into a map counts, too.
 #[repr(C)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
@@ -22,18 +21,21 @@ pub struct Counters {
     pub tracked_full: u64,
     /// Processes that did not fit into `pods_processes`. The server finds their pods in `/proc`.
     pub processes_full: u64,
+    /// Events and entries that were left out to keep room for other pods.
+    pub over_share: u64,
 }
 
 impl Counters {
     /// Returns each reason for missing events with its count. The names are those of the metric's label.
     #[must_use]
-    pub const fn losses(&self) -> [(&'static str, u64); 5] {
+    pub const fn losses(&self) -> [(&'static str, u64); 6] {
         [
             ("ring_full", self.ring_full),
             ("path_too_long", self.path_too_long),
             ("read_failed", self.read_failed),
             ("tracked_full", self.tracked_full),
             ("processes_full", self.processes_full),
+            ("over_share", self.over_share),
         ]
     }
 
@@ -46,7 +48,7 @@ impl Counters {
 }
 
 // Without padding, the size is the sum of the fields.
-const _: () = assert!(size_of::<Counters>() == 6 * 8);
+const _: () = assert!(size_of::<Counters>() == 7 * 8);
 
 #[cfg(test)]
 mod tests {
@@ -54,13 +56,14 @@ mod tests {
 
     #[test]
     fn full_maps_do_not_count_as_lost_events() {
-        let counters = Counters { tracked_full: 8, processes_full: 16, ..Counters::default() };
+        let counters =
+            Counters { tracked_full: 8, processes_full: 16, over_share: 32, ..Counters::default() };
         assert_eq!(counters.lost(), 0);
         let counters = Counters { ring_full: 1, path_too_long: 2, read_failed: 4, ..counters };
         assert_eq!(counters.lost(), 7);
         assert_eq!(
             counters.losses().iter().map(|(_, count)| count).sum::<u64>(),
-            31,
+            63,
             "each has its own label"
         );
     }

@@ -11,11 +11,13 @@ mod cgroup;
 mod counter;
 mod event;
 mod process;
+mod tracked;
 
 pub use cgroup::{CgroupEntry, ENTRY_VERSION, EntryTooLong, FLAG_CONTAINER, FLAG_NAMED};
 pub use counter::Counters;
 pub use event::{EventHeader, EventKind, PATH_BYTES, PathEvent};
-pub use process::{ENDED_SLOTS, EndedProcess, PeerState, ProcessEntry};
+pub use process::{ENDED_KEEP_NANOS, ENDED_SLOTS, EndedProcess, PeerState, ProcessEntry};
+pub use tracked::{MAP_ENTRIES, POD_CONTAINERS, POD_PROCESSES, RecentCount, Role, TrackedCgroup};
 
 /// Names of the maps. At most 15 characters, because the kernel truncates longer names.
 pub mod map {
@@ -23,7 +25,7 @@ pub mod map {
     pub const EVENTS: &str = "pods_events";
     /// Per-CPU [`Counters`](crate::Counters), at index 0.
     pub const COUNTERS: &str = "pods_counters";
-    /// Cgroup IDs whose processes are reported.
+    /// Cgroup ID to [`TrackedCgroup`](crate::TrackedCgroup), for the cgroups whose processes are reported.
     pub const TRACKED: &str = "pods_tracked";
     /// Thread group ID to [`ProcessEntry`](crate::ProcessEntry), for processes in those cgroups.
     pub const PROCESSES: &str = "pods_processes";
@@ -33,12 +35,14 @@ pub mod map {
     pub const FIRSTS: &str = "pods_firsts";
     /// Cgroup ID to [`CgroupEntry`](crate::CgroupEntry). Other programs can read this map.
     pub const CGROUPS: &str = "pods_cgroups";
+    /// The same entries as in [`CGROUPS`], with room for [`MAP_ENTRIES`](crate::MAP_ENTRIES).
+    pub const LARGE_CGROUPS: &str = "pods_cgroups16k";
 }
 
 #[cfg(feature = "user")]
 #[allow(unsafe_code, reason = "`aya::Pod` can only be implemented with `unsafe impl`")]
 mod plain {
-    use super::{CgroupEntry, Counters, EndedProcess, ProcessEntry};
+    use super::{CgroupEntry, Counters, EndedProcess, ProcessEntry, TrackedCgroup};
 
     // SAFETY: the type is `repr(C)`, `Copy` and has no padding (asserted in its module). Every bit pattern is valid,
     // because the fields are integers and byte arrays.
@@ -52,4 +56,7 @@ mod plain {
 
     // SAFETY: as for `CgroupEntry`.
     unsafe impl aya::Pod for EndedProcess {}
+
+    // SAFETY: as for `CgroupEntry`.
+    unsafe impl aya::Pod for TrackedCgroup {}
 }

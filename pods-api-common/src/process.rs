@@ -5,12 +5,14 @@ use core::mem::size_of;
 
 /// The number of slots in the array `pods_ended`. A process uses the slot of its ID modulo this number.
 pub const ENDED_SLOTS: u32 = 32_768;
+/// How long an ended process is found, unless another one needs its ID or its slot earlier.
+pub const ENDED_KEEP_NANOS: u64 = 10_000_000_000;
 
 /// An entry of the map `pods_processes`, whose keys are thread group IDs.
 #[repr(C)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProcessEntry {
-    /// The cgroup that the process is in.
+    /// The tracked cgroup that the process is in or below.
     pub cgroup_id: u64,
 }
 

@@ -1,7 +1,8 @@
 //! Sends events to the ring buffer, and counts sent and lost events.
 //!
 //! Waking the reader costs far more than an event, because it takes an interrupt. So events of ordinary processes, of
-//! which a pod can cause any number, wait in the buffer. All other events wake the reader at once.
+//! which a pod can cause any number, wait in the buffer. They get only half of it, so that they displace no other
+//! event. All other events wake the reader at once.
 
 use core::mem::size_of;
 use core::ptr::from_ref;
@@ -19,9 +20,16 @@ const WAITING_SHARE: u64 = 16;
 #[inline(always)]
 pub fn report(kind: EventKind, cgroup_id: u64, pid: u32, value: u32) {
     let header = EventHeader { kind: kind as u32, path_bytes: 0, cgroup_id, pid, value };
-    let can_wait = matches!(kind, EventKind::ProcessExecuted | EventKind::ProcessExited)
-        && query(BPF_RB_AVAIL_DATA) < query(BPF_RB_RING_SIZE) / WAITING_SHARE;
-    let flags = if can_wait { BPF_RB_NO_WAKEUP } else { BPF_RB_FORCE_WAKEUP };
+    let mut flags = BPF_RB_FORCE_WAKEUP;
+    if matches!(kind, EventKind::ProcessAttached | EventKind::ProcessExecuted | EventKind::ProcessExited) {
+        let (used, size) = (query(BPF_RB_AVAIL_DATA), query(BPF_RB_RING_SIZE));
+        if used >= size / 2 {
+            return count(|counters| &mut counters.over_share);
+        }
+        if used < size / WAITING_SHARE {
+            flags = BPF_RB_NO_WAKEUP;
+        }
+    }
     count_outcome(EVENTS.output(header, flags.into()).is_ok());
 }
 

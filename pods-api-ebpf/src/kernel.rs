@@ -4,16 +4,18 @@
 use core::ffi::c_void;
 
 use aya_ebpf::Global;
-use aya_ebpf::helpers::generated::{bpf_get_current_cgroup_id, bpf_get_current_task};
+use aya_ebpf::helpers::generated::{bpf_get_current_task, bpf_ktime_get_ns};
 use aya_ebpf::helpers::{bpf_get_current_uid_gid, bpf_probe_read_kernel};
 use aya_ebpf::programs::RawTracePointContext;
 
 use crate::events::count;
-use crate::maps::TRACKED;
-use crate::processes;
 
 /// In `signal_struct.flags`: all threads exit with `group_exit_code` (include/linux/sched/signal.h).
 const SIGNAL_GROUP_EXIT: u32 = 4;
+/// The wait status after `SIGKILL`.
+const KILLED: u32 = 9;
+/// The size of a `struct upid`: a number and a pointer.
+const UPID_BYTES: usize = 16;
 
 macro_rules! globals {
     ($($name:ident),* $(,)?) => {
@@ -28,6 +30,8 @@ globals!(
     // Offsets of fields in bytes.
     CGROUP_KN,
     CGROUP_ROOT,
+    CGROUP_LEVEL,
+    CSS_PARENT,
     ROOT_HIERARCHY,
     KN_ID,
     TASK_PID,
@@ -49,6 +53,12 @@ globals!(
     SOCKET_SOCK,
     SOCK_PEER_PID,
     PID_TASKS,
+    TASK_THREAD_PID,
+    PID_LEVEL,
+    PID_NUMBERS,
+    UPID_NUMBER,
+    UPID_NAMESPACE,
+    NAMESPACE_REBOOT,
     // The ID of the user who creates the cgroups of pods. Root can create some, too.
     NODE_USER,
     // 1 if the tracepoint `sched_process_exit` has the argument `group_dead`.
@@ -78,10 +88,17 @@ impl Cgroup {
         read(node, &KN_ID)
     }
 
-    /// The ID of the cgroup, if it is tracked.
+    /// The cgroup above this one. A `struct cgroup` begins with its `cgroup_subsys_state`, which points to that of the
+    /// parent.
     #[inline(always)]
-    pub fn tracked_id(self) -> Option<u64> {
-        self.id().filter(|id| is_tracked(*id))
+    pub fn parent(self) -> Option<Self> {
+        non_null(read(self.0, &CSS_PARENT)?).map(Self)
+    }
+
+    /// The number of cgroups above this one.
+    #[inline(always)]
+    pub fn level(self) -> Option<u32> {
+        read(self.0, &CGROUP_LEVEL)
     }
 }
 
@@ -121,9 +138,23 @@ impl Task {
     pub fn wait_status(self) -> Option<u32> {
         let signal: *const c_void = read(self.0, &TASK_SIGNAL)?;
         if read::<u32>(signal, &SIGNAL_FLAGS)? & SIGNAL_GROUP_EXIT != 0 {
-            return read(signal, &SIGNAL_EXIT_CODE);
+            let status = read(signal, &SIGNAL_EXIT_CODE)?;
+            return Some(if status == KILLED { self.reboot_signal().unwrap_or(status) } else { status });
         }
         read(read(self.0, &TASK_LEADER)?, &TASK_EXIT_CODE)
+    }
+
+    /// If the process is the first of a PID namespace in which `reboot` was called, the signal that stands for this. The
+    /// kernel kills the process, and replaces its status only after the tracepoint (`zap_pid_ns_processes`).
+    #[inline(always)]
+    fn reboot_signal(self) -> Option<u32> {
+        let pid = non_null(read(read(self.0, &TASK_LEADER)?, &TASK_THREAD_PID)?)?;
+        let level: u32 = read(pid, &PID_LEVEL)?;
+        let innermost = pid.wrapping_byte_add(PID_NUMBERS.load() as usize + level as usize * UPID_BYTES);
+        if read::<u32>(innermost, &UPID_NUMBER)? != 1 {
+            return None;
+        }
+        read(read(innermost, &UPID_NAMESPACE)?, &NAMESPACE_REBOOT).filter(|signal| *signal != 0)
     }
 
     /// The first thread of the process that connected a UNIX socket of this task. `None` if its parent has waited for
@@ -153,15 +184,11 @@ impl Task {
     }
 }
 
-/// The ID of the current task's cgroup, if it is tracked.
-///
-/// There is no need to check the cgroups above it: if the node's user creates cgroups below that of a container, they
-/// are tracked, too.
+/// The time of `CLOCK_MONOTONIC` in nanoseconds.
 #[inline(always)]
-pub fn current_tracked_cgroup() -> Option<u64> {
+pub fn now() -> u64 {
     // SAFETY: the helper takes nothing and cannot fail.
-    let id = unsafe { bpf_get_current_cgroup_id() };
-    is_tracked(id).then_some(id)
+    unsafe { bpf_ktime_get_ns() }
 }
 
 /// Whether the exiting thread is the last one of its process. `ctx` is the context of `sched_process_exit`.
@@ -176,17 +203,15 @@ pub fn is_group_dead(ctx: &RawTracePointContext) -> Option<bool> {
     Task(ctx.arg(0)).live_threads().map(|live| live == 0)
 }
 
-/// The cgroup and the thread group ID of the process that the OOM killer has chosen, if the cgroup is tracked.
+/// The task that the OOM killer has chosen. Older kernels give only its ID, which is the error, unless it is of the
+/// current process.
 #[inline(always)]
-pub fn oom_victim(ctx: &RawTracePointContext) -> Option<(u64, u32)> {
+pub fn oom_victim(ctx: &RawTracePointContext) -> Result<Task, u32> {
     if VICTIM_IS_TASK.load() == 1 {
-        let task = Task(ctx.arg(0));
-        let id = task.cgroup()?.id()?;
-        return is_tracked(id).then_some((id, task.tgid()?));
+        return Ok(Task(ctx.arg(0)));
     }
-    let pid = ctx.arg::<u32>(0);
-    // The map can be full. The current task has exceeded the memory limit, so it is probably in the same container.
-    processes::cgroup_of(pid).or_else(current_tracked_cgroup).map(|id| (id, pid))
+    let (current, id) = (Task::current(), ctx.arg::<u32>(0));
+    if current.tid() == Some(id) || current.tgid() == Some(id) { Ok(current) } else { Err(id) }
 }
 
 /// Whether the current process can create cgroups of pods: it runs as root or as the node's user.
@@ -194,12 +219,6 @@ pub fn oom_victim(ctx: &RawTracePointContext) -> Option<(u64, u32)> {
 pub fn is_of_node_user() -> bool {
     let user = bpf_get_current_uid_gid() as u32;
     user == 0 || user == NODE_USER.load()
-}
-
-/// Whether the cgroup with this ID is tracked.
-#[inline(always)]
-pub fn is_tracked(id: u64) -> bool {
-    TRACKED.get_ptr(id).is_some()
 }
 
 /// Reads a field of a kernel structure.

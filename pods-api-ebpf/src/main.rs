@@ -9,6 +9,7 @@
 #![no_std]
 #![no_main]
 
+mod cgroups;
 mod events;
 mod kernel;
 mod maps;
@@ -19,32 +20,39 @@ use aya_ebpf::helpers::bpf_get_current_pid_tgid;
 use aya_ebpf::macros::raw_tracepoint;
 use aya_ebpf::programs::RawTracePointContext;
 use aya_log_ebpf::debug;
-use pods_api_common::{EventKind, PeerState};
+use pods_api_common::{EventKind, PATH_BYTES, PeerState};
 
 use crate::events::{count, report, report_path};
-use crate::kernel::{Cgroup, Task, current_tracked_cgroup};
-use crate::maps::{CGROUPS, FIRSTS, PROCESSES, TRACKED};
+use crate::kernel::{Cgroup, Task};
+use crate::maps::{CGROUPS, FIRSTS, LARGE_CGROUPS};
 
 /// `cgroup_mkdir(struct cgroup *cgrp, const char *path)`
 ///
 /// A new cgroup belongs to a pod if its path contains `kubepods`, as in every layout. Only this program reads the path:
 /// it adds the cgroup's ID to `pods_tracked`, in which the other programs look up their cgroups.
 ///
-/// Cgroups that other users create are ignored, even if they have such a path. Otherwise these users could fill the
-/// maps and the ring buffer.
+/// Outside of pods, cgroups that other users create are ignored, even if they have such a path. Otherwise these users
+/// could fill the maps and the ring buffer.
 #[raw_tracepoint(tracepoint = "cgroup_mkdir")]
 fn pods_mkdir(ctx: RawTracePointContext) -> Option<()> {
-    if !kernel::is_of_node_user() {
-        return None;
-    }
     let cgroup = Cgroup::of_cgroup2(ctx.arg(0))?;
-    let (event, length) = path::read(ctx.arg(1))?;
-    if !path::is_of_pods(event) {
+    // A deeper cgroup could be in a container although no owner is found.
+    if cgroup.level()? > cgroups::MAX_DEPTH {
         return None;
     }
-    let id = cgroup.id()?;
-    if TRACKED.insert(id, 1, 0).is_err() {
-        count(|counters| &mut counters.tracked_full);
+    let (id, parent) = (cgroup.id()?, cgroup.parent()?);
+    let role = path::role(ctx.arg(1))?;
+    let (event, length) = path::read(ctx.arg(1))?;
+    match cgroups::owner(parent) {
+        None if kernel::is_of_node_user() => cgroups::track(id, role, id),
+        None => return None,
+        Some(_) if kernel::is_of_node_user() && cgroups::track_container(id, parent.id()?) => {}
+        // This is no loss, because a loss makes the server read all cgroups and containers.
+        Some(_) if length >= PATH_BYTES => {
+            count(|counters| &mut counters.over_share);
+            return None;
+        }
+        Some(owner) => cgroups::admit_nested_event(owner)?,
     }
     report_path(event, length, id);
     debug!(&ctx, "cgroup {} created", id);
@@ -57,11 +65,14 @@ fn pods_mkdir(ctx: RawTracePointContext) -> Option<()> {
 /// unlimited time.
 #[raw_tracepoint(tracepoint = "cgroup_rmdir")]
 fn pods_rmdir(ctx: RawTracePointContext) -> Option<()> {
-    let id = Cgroup::of_cgroup2(ctx.arg(0))?.id()?;
-    // This fails for cgroups without an entry.
+    let cgroup = Cgroup::of_cgroup2(ctx.arg(0))?;
+    let id = cgroup.id()?;
+    // These calls fail for cgroups without an entry.
     let _ = CGROUPS.remove(id);
-    // Report only cgroups that were tracked.
-    TRACKED.remove(id).ok()?;
+    let _ = LARGE_CGROUPS.remove(id);
+    if !cgroups::untrack(id) {
+        cgroups::admit_nested_event(cgroups::owner(cgroup)?)?;
+    }
     report(EventKind::CgroupReleased, id, 0, 0);
     debug!(&ctx, "cgroup {} removed", id);
     Some(())
@@ -70,7 +81,8 @@ fn pods_rmdir(ctx: RawTracePointContext) -> Option<()> {
 /// `cgroup_notify_populated(struct cgroup *cgrp, const char *path, int val)`
 #[raw_tracepoint(tracepoint = "cgroup_notify_populated")]
 fn pods_populated(ctx: RawTracePointContext) -> Option<()> {
-    let id = Cgroup::of_cgroup2(ctx.arg(0))?.tracked_id()?;
+    let id = Cgroup::of_cgroup2(ctx.arg(0))?.id()?;
+    cgroups::entry(id)?;
     let value = u32::from(ctx.arg::<u32>(2) != 0);
     report(EventKind::CgroupPopulated, id, 0, value);
     debug!(&ctx, "cgroup {} populated {}", id, value);
@@ -84,17 +96,22 @@ fn pods_populated(ctx: RawTracePointContext) -> Option<()> {
 #[raw_tracepoint(tracepoint = "cgroup_attach_task")]
 fn pods_attach(ctx: RawTracePointContext) -> Option<()> {
     let cgroup = Cgroup::of_cgroup2(ctx.arg(0))?;
-    let id = cgroup.id()?;
     let pid = Task(ctx.arg(2)).tgid()?;
     if ctx.arg::<u8>(3) == 0 {
         return None;
     }
-    if kernel::is_tracked(id) {
-        processes::remember(pid, id);
-    } else {
-        // Without an entry, the process was not in a pod, and there is nothing to report.
-        PROCESSES.remove(pid).ok()?;
-    }
+    let id = match cgroups::owner(cgroup) {
+        // The process stays in its container.
+        Some(id) if processes::cgroup_of(pid) == Some(id) => return None,
+        Some(id) => {
+            processes::remove(pid);
+            processes::remember(pid, id);
+            id
+        }
+        None if processes::remove(pid) => cgroup.id()?,
+        // The process was not in a pod.
+        None => return None,
+    };
     report(EventKind::ProcessAttached, id, pid, 0);
     debug!(&ctx, "process {} attached to cgroup {}", pid, id);
     Some(())
@@ -110,7 +127,7 @@ fn pods_fork(ctx: RawTracePointContext) -> Option<()> {
     let pid = child.tid()?;
     processes::forget(pid);
     if child.tgid()? == pid {
-        processes::remember(pid, child.cgroup()?.tracked_id()?);
+        processes::remember(pid, cgroups::owner(child.cgroup()?)?);
     }
     Some(())
 }
@@ -120,7 +137,7 @@ fn pods_fork(ctx: RawTracePointContext) -> Option<()> {
 /// `p` is the current task.
 #[raw_tracepoint(tracepoint = "sched_process_exec")]
 fn pods_exec(ctx: RawTracePointContext) -> Option<()> {
-    let id = current_tracked_cgroup()?;
+    let id = cgroups::current_owner()?;
     let pid = current_tgid();
     // The map may have been full at the fork.
     if processes::cgroup_of(pid).is_none() {
@@ -136,13 +153,17 @@ fn pods_exec(ctx: RawTracePointContext) -> Option<()> {
 /// Fires for each thread. The process ends with its last thread, which is not always the first one.
 #[raw_tracepoint(tracepoint = "sched_process_exit")]
 fn pods_exit(ctx: RawTracePointContext) -> Option<()> {
-    let pid = current_tgid();
-    let known = processes::cgroup_of(pid);
-    // The map can be full.
-    let Some(id) = known.or_else(current_tracked_cgroup) else { return None };
     if !kernel::is_group_dead(&ctx)? {
         return None;
     }
+    let pid = current_tgid();
+    let is_known = processes::cgroup_of(pid).is_some();
+    let id = match cgroups::current_owner() {
+        Some(id) => id,
+        // The first process of a privileged container can leave its pod.
+        None if is_known || processes::is_first(pid) => Task::current().cgroup()?.id()?,
+        None => return None,
+    };
     let wait_status = Task(ctx.arg(0)).wait_status()?;
     // The server adds a first process and then reads its slot. This is the opposite order, so one side finds the exit.
     processes::record_end(pid, id, wait_status);
@@ -151,8 +172,8 @@ fn pods_exit(ctx: RawTracePointContext) -> Option<()> {
     if FIRSTS.remove(pid).is_ok() {
         report(EventKind::FirstProcessExited, id, pid, wait_status);
     }
-    if known.is_some() {
-        PROCESSES.remove(pid).ok()?;
+    if is_known && !processes::remove(pid) {
+        return None;
     }
     report(EventKind::ProcessExited, id, pid, 0);
     debug!(&ctx, "process {} of cgroup {} exited", pid, id);
@@ -162,14 +183,18 @@ fn pods_exit(ctx: RawTracePointContext) -> Option<()> {
 /// `mark_victim(struct task_struct *task, uid_t uid)`, or `mark_victim(int pid)` on older kernels.
 #[raw_tracepoint(tracepoint = "mark_victim")]
 fn pods_oom(ctx: RawTracePointContext) -> Option<()> {
-    let (id, pid) = kernel::oom_victim(&ctx)?;
+    let (id, pid) = match kernel::oom_victim(&ctx) {
+        Ok(task) => (cgroups::owner(task.cgroup()?)?, task.tgid()?),
+        Err(pid) => (processes::cgroup_of(pid)?, pid),
+    };
+    cgroups::admit_victim(id)?;
     report(EventKind::OomKilled, id, pid, 0);
     debug!(&ctx, "process {} of cgroup {} chosen by the OOM killer", pid, id);
     Some(())
 }
 
 /// Checks the process that connected a UNIX socket, and returns a [`PeerState`]. The arguments are the server's
-/// descriptor of the socket, and the ID of the cgroup in which the server expects the process.
+/// descriptor of the socket, and the ID of the tracked cgroup in or below which the server expects the process.
 ///
 /// This program is not attached. The server runs it on its own thread (`BPF_PROG_RUN`). The attribute `raw_tracepoint`
 /// would drop the result.
@@ -178,7 +203,7 @@ fn pods_oom(ctx: RawTracePointContext) -> Option<()> {
 fn pods_peer(ctx: *mut core::ffi::c_void) -> u32 {
     let ctx = RawTracePointContext::new(ctx);
     let state = match Task::current().peer_of(ctx.arg(0)) {
-        Some(peer) if peer.cgroup().and_then(Cgroup::id) == Some(ctx.arg(1)) => PeerState::InCgroup,
+        Some(peer) if peer.cgroup().and_then(cgroups::owner) == Some(ctx.arg(1)) => PeerState::InCgroup,
         Some(_) => PeerState::Elsewhere,
         None => PeerState::Unknown,
     };

@@ -1,13 +1,14 @@
 //! The maps of the programs. Their types are in the object's BTF, so `bpftool map dump` shows the names of the fields.
 //!
-//! All maps are preallocated and use five megabytes in total. Before Linux 6.1, the kernel logs a warning when a
+//! All maps are preallocated and use sixteen megabytes in total. Before Linux 6.1, the kernel logs a warning when a
 //! tracing program uses a map that allocates memory as it fills. This would also affect other programs that read
 //! `pods_cgroups`.
 
 use aya_ebpf::btf_maps::{Array, HashMap, PerCpuArray, RingBuf};
 use aya_ebpf::macros::btf_map;
 use pods_api_common::{
-    CgroupEntry, Counters, ENDED_SLOTS, EndedProcess, EventHeader, PathEvent, ProcessEntry,
+    CgroupEntry, Counters, ENDED_SLOTS, EndedProcess, EventHeader, MAP_ENTRIES, PathEvent, ProcessEntry,
+    TrackedCgroup,
 };
 
 /// The ring buffer with the events. The loader can change its size.
@@ -18,14 +19,14 @@ pub static EVENTS: RingBuf<EventHeader, { 512 * 1024 }> = RingBuf::new();
 #[btf_map(name = "pods_counters")]
 pub static COUNTERS: PerCpuArray<Counters, 1> = PerCpuArray::new();
 
-/// The IDs of the cgroups whose events are reported: those that root or the node's user has created in or below
-/// `kubepods`. The value is always 1.
+/// The cgroups whose events are reported: those that root or the node's user has created from `kubepods` down to the
+/// containers.
 #[btf_map(name = "pods_tracked")]
-pub static TRACKED: HashMap<u64, u32, 8192> = HashMap::new();
+pub static TRACKED: HashMap<u64, TrackedCgroup, { MAP_ENTRIES as usize }> = HashMap::new();
 
 /// The processes in tracked cgroups, from their fork to their exit, by thread group ID.
 #[btf_map(name = "pods_processes")]
-pub static PROCESSES: HashMap<u32, ProcessEntry, 16384> = HashMap::new();
+pub static PROCESSES: HashMap<u32, ProcessEntry, { MAP_ENTRIES as usize }> = HashMap::new();
 
 /// The processes of pods that have ended. A new process or thread with the same ID empties the slot.
 #[btf_map(name = "pods_ended")]
@@ -34,11 +35,15 @@ pub static ENDED: Array<EndedProcess, { ENDED_SLOTS as usize }> = Array::new();
 /// The first processes of containers, by thread group ID. The server adds those that the container runtime names.
 /// `pods_exit` removes them. The value is always 1.
 #[btf_map(name = "pods_firsts")]
-pub static FIRSTS: HashMap<u32, u32, 4096> = HashMap::new();
+pub static FIRSTS: HashMap<u32, u32, 8192> = HashMap::new();
 
 /// The pod of each cgroup. The server writes the entries, for other programs to read. `pods_rmdir` removes them.
 #[btf_map(name = "pods_cgroups")]
 pub static CGROUPS: HashMap<u64, CgroupEntry, 4096> = HashMap::new();
+
+/// The same entries, for nodes with more cgroups. See `source/kernel/shared_maps.rs`.
+#[btf_map(name = "pods_cgroups16k")]
+pub static LARGE_CGROUPS: HashMap<u64, CgroupEntry, { MAP_ENTRIES as usize }> = HashMap::new();
 
 /// Space to build the event of a new cgroup, which is too large for the stack. Only `pods_mkdir` uses it, and the
 /// kernel runs that program under a lock.

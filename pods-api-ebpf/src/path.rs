@@ -1,13 +1,13 @@
-//! Reads the path of a new cgroup, and checks whether it is that of a pod.
+//! Reads the path of a new cgroup, and finds its role.
 
 use aya_ebpf::helpers::generated::bpf_probe_read_kernel_str;
-use pods_api_common::{PATH_BYTES, PathEvent};
+use pods_api_common::{PATH_BYTES, PathEvent, Role};
 
 use crate::events::count;
 use crate::maps::SCRATCH;
 
-/// The text that the path of every pod contains, as one number.
-const KUBEPODS: u64 = u64::from_be_bytes(*b"kubepods");
+/// The name of a pod begins within this distance after `kubepods`.
+const REST_BYTES: usize = 256;
 
 /// Reads `path` into an event. Returns the event and the length of the path without NUL, or `PATH_BYTES` if the path
 /// may be truncated.
@@ -27,21 +27,10 @@ pub fn read(path: *const u8) -> Option<(&'static mut PathEvent, usize)> {
     Some((event, if read >= PATH_BYTES { PATH_BYTES } else { read - 1 }))
 }
 
-/// Whether `kubepods` occurs in the path.
-///
-/// The loop ends at the NUL. With the length as its end, the compiler would compare for equality, and older verifiers
-/// cannot derive a limit from that.
+/// Does what [`Role::of_path`] does, and overwrites the event. Reads the rest of the path again, because the verifier
+/// would check a loop that continues in the same buffer once for each position.
 #[inline(always)]
-pub fn is_of_pods(event: &PathEvent) -> bool {
-    let mut window: u64 = 0;
-    for byte in &event.path {
-        if *byte == 0 {
-            break;
-        }
-        window = (window << 8) | u64::from(*byte);
-        if window == KUBEPODS {
-            return true;
-        }
-    }
-    false
+pub fn role(path: *const u8) -> Option<Role> {
+    let end = Role::end_of_kubepods(&read(path)?.0.path)?;
+    Some(Role::after_kubepods(&read(path.wrapping_add(end))?.0.path[..REST_BYTES]))
 }

@@ -1,10 +1,14 @@
 //! Keeps the maps of the processes that run in pods, and of those that have ended.
 
-use aya_ebpf::helpers::generated::bpf_ktime_get_ns;
-use pods_api_common::{ENDED_SLOTS, EndedProcess, ProcessEntry};
+use pods_api_common::{ENDED_KEEP_NANOS, ENDED_SLOTS, EndedProcess, POD_PROCESSES, ProcessEntry};
 
+use crate::cgroups::pod_of;
 use crate::events::count;
-use crate::maps::{ENDED, PROCESSES};
+use crate::kernel::now;
+use crate::maps::{ENDED, FIRSTS, PROCESSES};
+
+/// A pod with more recent ends of processes takes no slot that another cgroup still needs.
+const BUSY_ENDS: u32 = 256;
 
 /// The cgroup of a process that has an entry.
 #[inline(always)]
@@ -14,31 +18,57 @@ pub fn cgroup_of(pid: u32) -> Option<u64> {
     unsafe { PROCESSES.get(pid) }.map(|entry| entry.cgroup_id)
 }
 
-/// Adds a process, or changes its cgroup.
+/// Adds a process that has no entry, unless its pod has too many.
 #[inline(always)]
 pub fn remember(pid: u32, cgroup_id: u64) {
-    if PROCESSES.insert(pid, ProcessEntry { cgroup_id }, 0).is_err() {
-        count(|counters| &mut counters.processes_full);
+    let Some(pod) = pod_of(cgroup_id) else { return };
+    if pod.processes >= POD_PROCESSES.into() {
+        return count(|counters| &mut counters.over_share);
     }
+    match PROCESSES.insert(pid, ProcessEntry { cgroup_id }, 0) {
+        Ok(()) => pod.processes += 1,
+        Err(_) => count(|counters| &mut counters.processes_full),
+    }
+}
+
+/// Removes the entry of a process. Returns whether it had one.
+#[inline(always)]
+pub fn remove(pid: u32) -> bool {
+    // A lookup is cheaper than a removal, because it takes no lock.
+    let Some(cgroup_id) = cgroup_of(pid).filter(|_| PROCESSES.remove(pid).is_ok()) else { return false };
+    if let Some(pod) = pod_of(cgroup_id) {
+        pod.processes = pod.processes.saturating_sub(1);
+    }
+    true
+}
+
+/// Whether the runtime has named this process as the first one of a container.
+#[inline(always)]
+pub fn is_first(pid: u32) -> bool {
+    FIRSTS.get_ptr(pid).is_some()
 }
 
 /// Records how a process has ended.
 #[inline(always)]
 pub fn record_end(pid: u32, cgroup_id: u64, wait_status: u32) {
-    // SAFETY: the helper takes nothing and cannot fail.
-    let now = unsafe { bpf_ktime_get_ns() };
-    if let Some(slot) = ENDED.get_ptr_mut(pid % ENDED_SLOTS) {
-        // SAFETY: the map exists as long as the program. Readers detect a concurrent write, and all bytes are valid.
-        unsafe { *slot = EndedProcess::new(pid, cgroup_id, wait_status, now) };
+    let Some(slot) = ENDED.get_ptr_mut(pid % ENDED_SLOTS) else { return };
+    // SAFETY: the map exists as long as the program. Readers detect a concurrent write, and all bytes are valid.
+    let slot = unsafe { &mut *slot };
+    let now = now();
+    let ends = pod_of(cgroup_id).and_then(|pod| pod.ends.add(now, u32::MAX)).unwrap_or(0);
+    let is_needed = slot.pid != 0 && slot.cgroup_id != cgroup_id && now < slot.ended_at + ENDED_KEEP_NANOS;
+    if ends > BUSY_ENDS && is_needed && !is_first(pid) {
+        return count(|counters| &mut counters.over_share);
     }
+    *slot = EndedProcess::new(pid, cgroup_id, wait_status, now);
 }
 
 /// Removes what is known of an earlier process with the ID that a new task has got.
 #[inline(always)]
 pub fn forget(pid: u32) {
-    // An entry remains only if its exit was missed. A lookup is cheaper than a removal, because it takes no lock.
-    if cgroup_of(pid).is_some() {
-        let _ = PROCESSES.remove(pid);
+    // An entry remains only if its exit was missed.
+    if remove(pid) {
+        let _ = FIRSTS.remove(pid);
     }
     if let Some(slot) = ENDED.get_ptr_mut(pid % ENDED_SLOTS) {
         // SAFETY: as in `record_end`.

@@ -76,7 +76,7 @@ impl StatusView {
         let status = self.reactor.status();
         let kernel = match self.kernel.report() {
             report if report.has_failed => CheckState::Failed,
-            report if report.missing_root().is_some() => CheckState::Degraded,
+            report if report.is_degraded() => CheckState::Degraded,
             _ => CheckState::Ok,
         };
         let runtime = self.sources.container_runtime.as_ref().filter(|_| self.kernel.can_watch_exits());
@@ -90,6 +90,7 @@ impl StatusView {
             (Ok(status), None) => status.summary(),
             (Err(reason), _) => format!("not used: {reason}"),
         };
+        let has_losses = self.ebpf.as_ref().is_ok_and(|status| !status.problems(Instant::now()).is_empty());
         let mut checks = self.sources();
         checks.extend(decoding::check(self.service.store.stats(), self.sources.container_runtime.as_deref()));
         checks.extend(self.sources.save.as_ref().map(|report| {
@@ -100,7 +101,7 @@ impl StatusView {
         checks.extend([
             check("kernel", kernel, self.kernel.summary(Instant::now())),
             // Without eBPF, the server works, but notices changes later.
-            check("ebpf", CheckState::Ok, ebpf),
+            check("ebpf", if has_losses { CheckState::Degraded } else { CheckState::Ok }, ebpf),
             self.listener(status.accepting),
             transport(&status, self.stage.get()),
         ]);

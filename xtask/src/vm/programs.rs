@@ -6,8 +6,9 @@ use anyhow::Result;
 
 use super::{Binaries, machine};
 
-/// Tests whose result can depend on the kernel: events, losses, pins, callers, and the memory limit of old kernels.
-const TESTS: &str = "kernel::events:: kernel::storm:: kernel::users:: kernel::maps:: kernel::pins::pins_are \
+/// Tests whose result can depend on the kernel: events, exits, losses, callers, and the memory limit of old kernels.
+const TESTS: &str = "kernel::events:: kernel::storm:: kernel::users:: kernel::maps:: kernel::exits:: \
+    kernel::shares::processes \
     kernel::unavailable::small_memory kernel::callers:: kernel::lookups:: access::kernels::";
 
 /// Returns the files of a machine that runs the tests.

@@ -24,7 +24,7 @@ const UNIT_SUFFIXES: [&str; 5] = [".slice", ".scope", ".service", ".mount", ".so
 /// The slice in which systemd lets users create cgroups with any name.
 const USERS: &str = "user.slice";
 /// The cgroup above all pods. With the systemd driver, this is a part of its name.
-pub(super) const KUBEPODS: &str = "kubepods";
+const KUBEPODS: &str = "kubepods";
 /// The cgroups between `kubepods` and the pods of two QoS classes. Other pods are directly below `kubepods`.
 const QOS_CLASSES: [&str; 2] = ["burstable", "besteffort"];
 

@@ -2,15 +2,15 @@
 //!
 //! The `kernel` thread changes its own table and publishes clones of it. The maps are persistent data structures: a
 //! clone shares their memory, and readers never wait. Cgroups that containers create below their own have a separate
-//! limit, so that a container cannot displace the cgroups of other containers.
+//! limit, and each pod has a share of both limits. So a container cannot displace the cgroups of others.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use imbl::{OrdMap, OrdSet};
 
-use super::cgroup_path::{CgroupRoot, PodPath};
+use super::cgroup_path::{CgroupRoot, PodPath, UidText};
 use crate::pod::{CgroupId, ContainerId};
 
 /// The maximum number of cgroups that the runtime created for pods and containers. Above the limit, new ones are
@@ -18,6 +18,8 @@ use crate::pod::{CgroupId, ContainerId};
 const MAX_OWN: usize = 32_768;
 /// The maximum number of cgroups that containers created below their own. Above the limit, new ones are ignored.
 const MAX_NESTED: usize = 16_384;
+/// One pod's share of each of these two limits. It includes the removed cgroups that are still kept.
+const MAX_OF_POD: usize = 1_024;
 /// The maximum number of removed cgroups in the table. Above the limit, the oldest is dropped.
 const MAX_RELEASED: usize = 8_192;
 
@@ -29,6 +31,8 @@ const CRUN_CGROUP: &str = "/container";
 pub(super) struct PodCgroup {
     /// Its path in the hierarchy.
     pub(super) path: Arc<str>,
+    /// The pod's UID as it is written in the path.
+    pod: Arc<str>,
     /// The container or sandbox that it belongs to. `None` for the pod's own cgroup.
     pub(super) container: Option<ContainerId>,
     /// Whether this cgroup is below that of the container.
@@ -47,7 +51,9 @@ impl PodCgroup {
     /// Creates an entry for a cgroup. `None` if the path names no pod.
     pub(super) fn of(path: &str, root: &CgroupRoot) -> Option<Self> {
         let pod = PodPath::parse(path, root)?;
+        let (UidText::Verbatim(uid) | UidText::Escaped(uid)) = pod.uid;
         Some(Self {
+            pod: uid.into(),
             path: path.into(),
             container: pod.container.map(ContainerId::from),
             is_nested: pod.depth > 0,
@@ -56,6 +62,11 @@ impl PodCgroup {
             is_forgeable: OnceLock::new(),
             released: None,
         })
+    }
+
+    /// The share that this cgroup counts for.
+    fn share(&self) -> (Arc<str>, bool) {
+        (self.pod.clone(), self.is_of_runtime)
     }
 
     /// Returns the container if this is the cgroup that the runtime created for it.
@@ -107,8 +118,10 @@ impl PodCgroups {
 #[derive(Debug, Default)]
 pub(super) struct CgroupTable {
     cgroups: PodCgroups,
-    /// The number of cgroups with `is_nested`.
+    /// The number of cgroups without `is_of_runtime`.
     nested: usize,
+    /// The number of cgroups in each share.
+    shares: HashMap<(Arc<str>, bool), usize>,
     /// The removed cgroups by the time of their removal.
     released: BTreeSet<(Instant, CgroupId)>,
 }
@@ -118,11 +131,20 @@ impl CgroupTable {
         &self.cgroups
     }
 
+    /// Whether new cgroups can be ignored although their pod is within its share.
+    pub(super) fn is_full(&self) -> bool {
+        !self.has_room(true) || !self.has_room(false)
+    }
+
+    fn has_room(&self, is_of_runtime: bool) -> bool {
+        if is_of_runtime { self.cgroups.len() - self.nested < MAX_OWN } else { self.nested < MAX_NESTED }
+    }
+
     pub(super) fn get(&self, id: CgroupId) -> Option<&Arc<PodCgroup>> {
         self.cgroups.get(id)
     }
 
-    /// Adds a cgroup. Returns `false` if it is known already, or if the table is full.
+    /// Adds a cgroup. Returns `false` if it is known already, or if the table or the pod's share is full.
     pub(super) fn insert(&mut self, id: CgroupId, cgroup: PodCgroup) -> bool {
         if let Some(known) = self.cgroups.by_id.get(&id) {
             if known.path == cgroup.path && known.released.is_none() {
@@ -130,15 +152,11 @@ impl CgroupTable {
             }
             self.remove(id);
         }
-        let (count, limit) = if cgroup.is_nested {
-            (self.nested, MAX_NESTED)
-        } else {
-            (self.cgroups.by_id.len() - self.nested, MAX_OWN)
-        };
-        if count >= limit {
+        if !self.has_room(cgroup.is_of_runtime) || self.shares.get(&cgroup.share()) == Some(&MAX_OF_POD) {
             return false;
         }
-        self.nested += usize::from(cgroup.is_nested);
+        *self.shares.entry(cgroup.share()).or_default() += 1;
+        self.nested += usize::from(!cgroup.is_of_runtime);
         if let Some(container) = cgroup.own_container() {
             self.cgroups.by_container.insert((container.clone(), id));
         }
@@ -191,7 +209,10 @@ impl CgroupTable {
 
     fn remove(&mut self, id: CgroupId) {
         let Some(cgroup) = self.cgroups.by_id.remove(&id) else { return };
-        self.nested -= usize::from(cgroup.is_nested);
+        self.nested -= usize::from(!cgroup.is_of_runtime);
+        if let Some((share, count @ 2..)) = self.shares.remove_entry(&cgroup.share()) {
+            self.shares.insert(share, count - 1);
+        }
         if let Some(at) = cgroup.released {
             self.released.remove(&(at, id));
         }
@@ -249,13 +270,30 @@ mod tests {
 
     #[test]
     fn container_with_many_cgroups_does_not_displace_others() {
-        let mut table = CgroupTable::default();
+        let (mut table, now) = (CgroupTable::default(), Instant::now());
+        insert(&mut table, 1 << 32, "/kubepods/pody/ended");
+        table.release(CgroupId(1 << 32), now);
         for id in 0..=MAX_NESTED as u64 {
             let has_room = insert(&mut table, id, &format!("/kubepods/podx/a/{id}"));
-            assert_eq!(has_room, id < MAX_NESTED as u64);
+            assert_eq!(has_room, id < MAX_OF_POD as u64);
+            table.release(CgroupId(id), now + Duration::from_secs(1));
+        }
+        for (id, path) in (1 << 33..).zip(["pody/b", "pody/b/below", "podx/c", "podx/c/container"]) {
+            assert!(insert(&mut table, id, &format!("/kubepods/{path}")), "{path}");
+        }
+        assert_eq!(containers(&table, ""), ["b", "c", "ended"]);
+        table.expire(now + Duration::from_secs(1), Duration::ZERO);
+        assert!(insert(&mut table, 0, "/kubepods/podx/a/0"), "the share is free again");
+    }
+
+    #[test]
+    fn many_pods_fill_the_table() {
+        let mut table = CgroupTable::default();
+        for id in 0..=MAX_NESTED as u64 {
+            assert_eq!(table.is_full(), id == MAX_NESTED as u64);
+            assert_eq!(!table.is_full(), insert(&mut table, id, &format!("/kubepods/pod{id}/a/below")));
         }
         assert!(insert(&mut table, 1 << 32, "/kubepods/pody/b"));
-        assert_eq!(containers(&table, ""), ["b"]);
     }
 
     #[test]
@@ -263,7 +301,7 @@ mod tests {
         let start = Instant::now();
         let mut table = CgroupTable::default();
         for id in 0..=MAX_RELEASED as u64 {
-            insert(&mut table, id, &format!("/kubepods/podx/{id}"));
+            insert(&mut table, id, &format!("/kubepods/pod{id}/a"));
             table.release(CgroupId(id), start);
         }
         assert_eq!((table.cgroups().len(), table.released.len()), (MAX_RELEASED, MAX_RELEASED));

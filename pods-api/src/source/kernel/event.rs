@@ -2,6 +2,8 @@
 //! kernel's map of cgroups.
 //!
 //! An event can be outdated when it arrives. Check the current state before relying on it.
+//!
+//! The event of a process names the cgroup of its container, also if the process runs in a cgroup below that.
 
 use std::os::fd::BorrowedFd;
 
@@ -55,8 +57,14 @@ pub trait Feed: Send {
 
 /// The kernel's map `pods_cgroups`, from which other programs read the pod of a cgroup.
 pub trait CgroupMap: Send {
-    /// Writes the entry of a cgroup, and makes the eBPF programs report its events. Returns `false` if the map is full.
+    /// Writes the entry of a cgroup. Returns `false` if the map is full.
     fn put(&mut self, id: CgroupId, owner: &CgroupOwner) -> bool;
+
+    /// Makes the eBPF programs report the events of a pod or a container, if they have missed its creation. Returns
+    /// `false` if their map is full.
+    fn track(&mut self, _id: CgroupId, _is_container: bool) -> bool {
+        true
+    }
 
     /// Removes the entry of a cgroup.
     fn remove(&mut self, id: CgroupId);

@@ -11,38 +11,58 @@ use std::sync::Arc;
 use aya::maps::MapData;
 
 use super::processes::ProcessMaps;
+use super::status::EbpfStatus;
 use crate::pod::{CgroupId, ContainerId, Pid};
 
 /// The exit of the process that the runtime has named as the first one of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct FirstExit {
-    pub(super) container: ContainerId,
+pub struct FirstExit {
+    /// The container.
+    pub container: ContainerId,
+    /// The cgroup of the process when the runtime named it, if that is known. A privileged process can leave it.
+    pub first_cgroup: Option<CgroupId>,
     /// The last cgroup of the process.
-    pub(super) cgroup: CgroupId,
+    pub cgroup: CgroupId,
     /// The exit code, as runtimes report it.
-    pub(super) code: i32,
+    pub code: i32,
 }
 
 /// The first processes that have not ended yet.
-pub(crate) struct ExitWatcher {
+pub struct ExitWatcher {
     /// The map `pods_firsts`. Its size limits that of `containers`.
     firsts: aya::maps::HashMap<MapData, u32, u32>,
     processes: Arc<ProcessMaps>,
-    containers: HashMap<Pid, ContainerId>,
+    status: Arc<EbpfStatus>,
+    /// The container of each process, and [`FirstExit::first_cgroup`].
+    containers: HashMap<Pid, (ContainerId, Option<CgroupId>)>,
 }
 
 impl ExitWatcher {
-    pub(super) fn new(firsts: aya::maps::HashMap<MapData, u32, u32>, processes: Arc<ProcessMaps>) -> Self {
-        Self { firsts, processes, containers: HashMap::new() }
+    pub(super) fn new(
+        firsts: aya::maps::HashMap<MapData, u32, u32>,
+        processes: Arc<ProcessMaps>,
+        status: Arc<EbpfStatus>,
+    ) -> Self {
+        Self { firsts, processes, status, containers: HashMap::new() }
     }
 
     /// Watches the first process of a container. Returns its exit if it has ended already.
     ///
     /// If the map is full, the container's end is noticed when its cgroup is empty.
-    pub(super) fn watch(&mut self, container: ContainerId, pid: Pid) -> Option<FirstExit> {
-        self.firsts.insert(pid.as_raw().cast_unsigned(), 1, 0).ok()?;
-        self.containers.insert(pid, container);
+    pub fn watch(&mut self, container: ContainerId, pid: Pid) -> Option<FirstExit> {
+        self.firsts
+            .insert(pid.as_raw().cast_unsigned(), 1, 0)
+            .inspect_err(|_| self.status.count_map_failure())
+            .ok()?;
+        self.containers.insert(pid, (container, self.processes.cgroup_of_running(pid)));
         self.take_if_ended(pid)
+    }
+
+    /// Whether a first process that has run in this cgroup still runs, there or elsewhere.
+    pub fn outlives(&self, cgroup: CgroupId) -> bool {
+        // The programs remove the entry of a process before its cgroup becomes empty.
+        let is_running = |pid: &Pid| self.firsts.get(&pid.as_raw().cast_unsigned(), 0).is_ok();
+        self.containers.iter().any(|(pid, (_, first))| *first == Some(cgroup) && is_running(pid))
     }
 
     /// The number of watched processes.
@@ -51,8 +71,9 @@ impl ExitWatcher {
     }
 
     /// Stops watching a process that has ended. `None` if its exit was returned before.
-    pub(super) fn take(&mut self, pid: Pid, cgroup: CgroupId, wait_status: u32) -> Option<FirstExit> {
-        Some(FirstExit { container: self.containers.remove(&pid)?, cgroup, code: exit_code(wait_status) })
+    pub fn take(&mut self, pid: Pid, cgroup: CgroupId, wait_status: u32) -> Option<FirstExit> {
+        let (container, first_cgroup) = self.containers.remove(&pid)?;
+        Some(FirstExit { container, first_cgroup, cgroup, code: exit_code(wait_status) })
     }
 
     /// Returns the exits whose events were lost. Also stops watching the other processes for which `is_alive` returns

@@ -6,8 +6,8 @@
 use std::error::Error;
 use std::io;
 use std::os::fd::AsFd as _;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -24,9 +24,10 @@ use super::exits::ExitWatcher;
 use super::node_user::NodeUser;
 use super::object::{EbpfProgram, PEER_PROGRAM, PROGRAMS};
 use super::offsets::{self, Globals};
-use super::pins::{Pins, PinsError};
+use super::pins::{Pins, PinsError, SharedPaths};
 use super::processes::ProcessMaps;
 use super::ring::EventRing;
+use super::shared_maps::SharedMaps;
 use super::status::{EbpfState, EbpfStatus};
 use super::thread::is_in_initial_pid_namespace;
 use super::unavailable::{self, EbpfUnavailable};
@@ -56,7 +57,7 @@ pub struct EbpfConfig {
     pub cgroup_root: CgroupRoot,
 }
 
-/// The default size of the ring buffer. It holds the events of 10,000 executions, or of 1,200 new cgroups.
+/// The default size of the ring buffer. It holds the events of 4,000 executions, or of 1,200 new cgroups.
 pub const DEFAULT_RING_BYTES: u32 = 512 << 10;
 
 /// The attached programs, and the maps that the server uses. Dropping all parts detaches the programs.
@@ -68,7 +69,8 @@ pub struct KernelPrograms {
     /// The status for metrics and readiness.
     pub status: Arc<EbpfStatus>,
     pub(crate) processes: Arc<ProcessMaps>,
-    pub(crate) exits: ExitWatcher,
+    /// Watches the first processes of containers.
+    pub exits: ExitWatcher,
 }
 
 /// Loads and attaches the programs. If that fails, logs the reason, or returns it if the configuration requires the
@@ -111,9 +113,9 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     globals.push(("NODE_USER", node_user.as_raw()));
     // The server works without pins.
     let mut pins = config.is_pinned.then(|| take_pins(is_successor)).transpose();
-    let shared_map = pins.as_ref().ok().and_then(Option::as_ref).map(|(_, shared_map)| &**shared_map);
-    let mut created = create_maps(object, &globals, config.ring_bytes, shared_map);
-    if let (Err(error), Some(_)) = (&created, shared_map) {
+    let shared_maps = pins.as_ref().ok().and_then(Option::as_ref).map(|(_, shared_maps)| &**shared_maps);
+    let mut created = create_maps(object, &globals, config.ring_bytes, shared_maps);
+    if let (Err(error), Some(_)) = (&created, shared_maps) {
         pins = Err(io::Error::other(error.to_string()).into());
         created = create_maps(object, &globals, config.ring_bytes, None);
     }
@@ -137,9 +139,9 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     let (mut processes, mut tracked) =
         (take_map(&mut ebpf, map::PROCESSES)?, take_map(&mut ebpf, map::TRACKED)?);
     let (ended, firsts) = (take_map(&mut ebpf, map::ENDED)?, take_map(&mut ebpf, map::FIRSTS)?);
-    let mut cgroups = take_map(&mut ebpf, map::CGROUPS)?;
-    let (seeded_cgroups, seeded_processes) = seed::fill(&hierarchy, node_user, &mut tracked, &mut processes);
-    seed::remove_old_entries(&mut cgroups, &tracked);
+    let (small, large) = (take_map(&mut ebpf, map::CGROUPS)?, take_map(&mut ebpf, map::LARGE_CGROUPS)?);
+    let (found, seeded_processes) = seed::fill(&hierarchy, node_user, &mut tracked, &mut processes);
+    let cgroups = SharedMaps::new(small, large, |id| found.contains(&id) || tracked.get(&id, 0).is_ok());
     let status = Arc::new(EbpfStatus {
         counters,
         ring_bytes,
@@ -147,11 +149,13 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
         pins: pins.as_ref().map(Arc::downgrade).unwrap_or_default(),
         received: Default::default(),
         map_failures: AtomicU64::new(0),
+        overflow: AtomicUsize::new(0),
+        losses: Mutex::default(),
     });
     info!(
         programs = PROGRAMS.len(),
         ring_bytes,
-        cgroups = seeded_cgroups,
+        cgroups = found.len(),
         processes = seeded_processes,
         milliseconds = started.elapsed().as_millis() as u64,
         "attached the eBPF programs"
@@ -159,7 +163,7 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     let (programs, has_initial_pids) = (Arc::new(ebpf), is_in_initial_pid_namespace());
     let readers = Arc::new(ProcessMaps { running, ended, programs: programs.clone(), has_initial_pids });
     Ok(KernelPrograms {
-        exits: ExitWatcher::new(firsts, readers.clone()),
+        exits: ExitWatcher::new(firsts, readers.clone(), status.clone()),
         processes: readers,
         ring: EventRing {
             events,
@@ -174,13 +178,13 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     })
 }
 
-/// Creates the maps, except the one at `shared_map` if it exists. Tries smaller ring buffers if there is not enough
+/// Creates the maps, except those at `shared_maps` if they exist. Tries smaller ring buffers if there is not enough
 /// memory. Returns the size of the ring buffer.
 fn create_maps(
     object: &[u8],
     globals: &Globals,
     ring_bytes: u32,
-    shared_map: Option<&Path>,
+    shared_maps: Option<&[(&'static str, PathBuf)]>,
 ) -> Result<(Ebpf, u32), EbpfUnavailable> {
     // The kernel accepts no smaller one. arm64 also has pages of 16 and 64 KiB.
     let smallest = rustix::param::page_size() as u32;
@@ -192,8 +196,8 @@ fn create_maps(
         for (name, value) in globals {
             loader.override_global(name, value, true);
         }
-        if let Some(path) = shared_map {
-            loader.map_pin_path(map::CGROUPS, path);
+        for (name, path) in shared_maps.unwrap_or_default() {
+            loader.map_pin_path(name, path.as_path());
         }
         logger::configure(&mut loader);
         match loader.load(object) {
@@ -269,20 +273,20 @@ fn share_map<T: TryFrom<Map, Error = MapError>>(ebpf: &Ebpf, name: &str) -> Resu
     Map::HashMap(MapData::from_fd(descriptor).map_err(other)?).try_into().map_err(other)
 }
 
-/// Takes the directory for pins. Also returns the path of the map that other programs read.
-fn take_pins(is_successor: bool) -> Result<(Pins, PathBuf), PinsError> {
+/// Takes the directory for pins. Also returns the paths of the maps that other programs read.
+fn take_pins(is_successor: bool) -> Result<(Pins, SharedPaths), PinsError> {
     let pins = Pins::take(is_successor)?;
-    let shared_map = pins.shared_map()?;
-    Ok((pins, shared_map))
+    let shared_maps = pins.shared_maps()?;
+    Ok((pins, shared_maps))
 }
 
-/// Pins the programs and the other maps by their names, so that other programs can open them.
+/// Pins the programs and the maps by their names, so that other programs can open them.
 fn pin(ebpf: &mut Ebpf, pins: Pins) -> Result<Pins, PinsError> {
     for (name, program) in ebpf.programs_mut() {
         program.pin(pins.path(name)).map_err(io::Error::other)?;
     }
-    for (name, map) in ebpf.maps().filter(|(name, _)| name.starts_with("pods_") && *name != map::CGROUPS) {
-        map.pin(pins.path(name)).map_err(io::Error::other)?;
+    for (name, map) in ebpf.maps().filter(|(name, _)| name.starts_with("pods_")) {
+        pins.pin_map(name, map)?;
     }
     Ok(pins)
 }

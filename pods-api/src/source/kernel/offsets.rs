@@ -14,9 +14,11 @@ pub(super) const BTF_PATH: &str = "/sys/kernel/btf/vmlinux";
 pub(super) type Globals = Vec<(&'static str, u32)>;
 
 /// The globals for offsets. Each has the offset of a field in a structure.
-const FIELDS: [(&str, &str, &str); 23] = [
+const FIELDS: [(&str, &str, &str); 31] = [
     ("CGROUP_KN", "cgroup", "kn"),
     ("CGROUP_ROOT", "cgroup", "root"),
+    ("CGROUP_LEVEL", "cgroup", "level"),
+    ("CSS_PARENT", "cgroup_subsys_state", "parent"),
     ("ROOT_HIERARCHY", "cgroup_root", "hierarchy_id"),
     ("KN_ID", "kernfs_node", "id"),
     ("TASK_PID", "task_struct", "pid"),
@@ -38,6 +40,12 @@ const FIELDS: [(&str, &str, &str); 23] = [
     ("SOCKET_SOCK", "socket", "sk"),
     ("SOCK_PEER_PID", "sock", "sk_peer_pid"),
     ("PID_TASKS", "pid", "tasks"),
+    ("TASK_THREAD_PID", "task_struct", "thread_pid"),
+    ("PID_LEVEL", "pid", "level"),
+    ("PID_NUMBERS", "pid", "numbers"),
+    ("UPID_NUMBER", "upid", "nr"),
+    ("UPID_NAMESPACE", "upid", "ns"),
+    ("NAMESPACE_REBOOT", "pid_namespace", "reboot"),
 ];
 
 const CGROUP: Argument<'_> = Argument::Structure("cgroup");
@@ -69,6 +77,9 @@ fn from_btf(bytes: &[u8]) -> Result<Globals, EbpfUnavailable> {
     let mut globals = Globals::new();
     for (name, structure, field) in FIELDS {
         globals.push((name, btf.offset(structure, field)?));
+    }
+    if btf.offset("cgroup", "self")? != 0 {
+        return Err(EbpfUnavailable::Other("this kernel's cgroups have an unknown layout".to_owned()));
     }
     for (tracepoint, expected) in TRACEPOINTS {
         if !btf.arguments(tracepoint)?.starts_with(expected) {

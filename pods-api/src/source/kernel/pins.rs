@@ -9,16 +9,16 @@
 //! A server that is about to take over pins in a directory of its own, and moves the pins when the other one has
 //! released the lock. It could not pin later, because it drops its capabilities.
 //!
-//! A loaded eBPF program uses the same map until it is loaded again. So the map that other programs read stays pinned
-//! when the server stops, and the next server continues with it. During a handover, both write the same entries.
+//! A loaded eBPF program uses the same map until it is loaded again. So the maps that other programs read stay pinned
+//! when the server stops, and the next server continues with them. During a handover, both write the same entries.
 
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use aya::maps::{MapData, MapType};
-use pods_api_common::{CgroupEntry, map};
+use aya::maps::{Map, MapData, MapType};
+use pods_api_common::{CgroupEntry, MAP_ENTRIES, map};
 use rustix::fs::{FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -27,8 +27,17 @@ const BPFFS: &str = "/sys/fs/bpf";
 const DIRECTORY: &str = "/sys/fs/bpf/pods-api";
 /// Stands between [`DIRECTORY`] and the process ID in the directory of a server that waits for it.
 const WAITING: &str = "-next-";
+/// The maps that other programs read: the name in the programs, the pin that always has the map, and its size. The pin
+/// [`map::CGROUPS`] has one of the two.
+const SHARED: [(&str, &str, u32); 2] =
+    [(map::CGROUPS, "pods_cgroups4k", 4096), (map::LARGE_CGROUPS, map::LARGE_CGROUPS, MAP_ENTRIES)];
+/// A second pin of the large map, which becomes [`map::CGROUPS`]. Unlike a new pin, a new name needs no capability.
+const SPARE: &str = "spare";
 /// `f_type` of the bpf filesystem (statfs(2)).
 const BPF_FS_MAGIC: u64 = 0xCAFE_4A11;
+
+/// The name of each map that other programs read, and the pin at which it is opened or created.
+pub(super) type SharedPaths = Vec<(&'static str, PathBuf)>;
 
 /// Why the server cannot pin.
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +52,7 @@ pub(super) enum PinsError {
     Directory(#[from] io::Error),
 }
 
-/// The locked directory. Dropping this removes the pins, except that of the map that other programs read.
+/// The locked directory. Dropping this removes the pins, except those of the maps that other programs read.
 #[derive(Debug)]
 pub(super) struct Pins {
     directory: PathBuf,
@@ -99,14 +108,51 @@ impl Pins {
         Ok(pins)
     }
 
-    /// Returns the path of the map that other programs read. If another map has this pin, removes the pin.
-    pub(super) fn shared_map(&self) -> io::Result<PathBuf> {
-        let path = self.destination.as_ref().unwrap_or(&self.directory).join(map::CGROUPS);
-        if path.exists() && !has_expected_type(&path) {
-            tracing::warn!(path = %path.display(), "replaced a pinned map of another type");
-            fs::remove_file(&path)?;
+    /// Returns the paths of the maps that other programs read. If another map has such a pin, removes the pin.
+    pub(super) fn shared_maps(&self) -> io::Result<SharedPaths> {
+        let usual = self.shared_path(map::CGROUPS);
+        let sizes = SHARED.map(|(_, _, entries)| entries);
+        let usual_entries = keep_if_expected(&usual, &sizes)?.unwrap_or(sizes[0]);
+        let path = |(name, pin, entries)| {
+            let own = self.shared_path(pin);
+            keep_if_expected(&own, &[entries])?;
+            Ok((name, if entries == usual_entries { usual.clone() } else { own }))
+        };
+        SHARED.into_iter().map(path).collect()
+    }
+
+    /// Pins a map by its name in the programs.
+    ///
+    /// The shared maps are pinned again, too: after a handover, a release removes every pin but [`map::CGROUPS`].
+    pub(super) fn pin_map(&self, name: &str, map: &Map) -> io::Result<()> {
+        let pin = SHARED.iter().find(|shared| shared.0 == name).map_or(name, |shared| shared.1);
+        // A reader must find a pin at every moment.
+        let new = self.path("new");
+        map.pin(&new).map_err(io::Error::other)?;
+        fs::rename(new, self.path(pin))?;
+        if name == map::LARGE_CGROUPS
+            && size_of_shared_map(&self.shared_path(map::CGROUPS)) != Some(MAP_ENTRIES)
+        {
+            map.pin(self.path(SPARE)).map_err(io::Error::other)?;
         }
-        Ok(path)
+        Ok(())
+    }
+
+    /// Makes the pin [`map::CGROUPS`] name the large map, unless it does.
+    pub(super) fn enlarge_shared_map(&self) -> io::Result<()> {
+        if self.path(SPARE).exists() {
+            fs::rename(self.path(SPARE), self.shared_path(map::CGROUPS))?;
+            tracing::warn!(
+                entries = MAP_ENTRIES,
+                "pods_cgroups was full and is now a larger map; load its readers again"
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the path at which other programs look for a pin.
+    fn shared_path(&self, name: &str) -> PathBuf {
+        self.destination.as_ref().unwrap_or(&self.directory).join(name)
     }
 
     /// Returns the path for the pin of a program or map.
@@ -114,11 +160,13 @@ impl Pins {
         self.directory.join(name)
     }
 
-    /// Removes all pins except that of the map that other programs read.
+    /// Removes all pins except those of the maps that other programs read.
     fn remove_own(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
-            if entry.file_name() != map::CGROUPS {
+            let name = entry.file_name();
+            let is_shared = SHARED.iter().any(|shared| name == shared.0 || name == shared.1);
+            if !is_shared || self.destination.is_some() {
                 fs::remove_file(entry.path())?;
             }
         }
@@ -126,15 +174,22 @@ impl Pins {
     }
 }
 
-/// Whether the pinned map has the type in docs/bpf-map.md.
-fn has_expected_type(path: &Path) -> bool {
-    const ENTRIES: u32 = 4096;
-    MapData::from_pin(path).and_then(|map| map.info()).is_ok_and(|info| {
-        info.map_type().is_ok_and(|kind| kind == MapType::Hash)
-            && (info.key_size(), info.value_size())
-                == (size_of::<u64>() as u32, size_of::<CgroupEntry>() as u32)
-            && (info.max_entries(), info.map_flags()) == (ENTRIES, 0)
-    })
+/// Removes a pin unless its map has the expected type and one of these sizes. Returns the size if the pin stays.
+fn keep_if_expected(path: &Path, sizes: &[u32]) -> io::Result<Option<u32>> {
+    let size = size_of_shared_map(path).filter(|size| sizes.contains(size));
+    if size.is_none() && path.exists() {
+        tracing::warn!(path = %path.display(), "replaced a pinned map of another type");
+        fs::remove_file(path)?;
+    }
+    Ok(size)
+}
+
+/// The number of entries that a pinned map can hold, if it has the type in docs/bpf-map.md.
+fn size_of_shared_map(path: &Path) -> Option<u32> {
+    let info = MapData::from_pin(path).and_then(|map| map.info()).ok()?;
+    let expected = (MapType::Hash, size_of::<u64>() as u32, size_of::<CgroupEntry>() as u32, 0);
+    ((info.map_type().ok()?, info.key_size(), info.value_size(), info.map_flags()) == expected)
+        .then(|| info.max_entries())
 }
 
 impl Drop for Pins {

@@ -9,14 +9,11 @@ use std::time::Duration;
 use aya::Ebpf;
 use aya::maps::{Array, HashMap, MapData};
 use aya::programs::{RawTracePoint, RawTracePointRunOptions, TestRun as _};
-use pods_api_common::{ENDED_SLOTS, EndedProcess, PeerState, ProcessEntry};
+use pods_api_common::{ENDED_KEEP_NANOS, ENDED_SLOTS, EndedProcess, PeerState, ProcessEntry};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::object::PEER_PROGRAM;
 use crate::pod::{CgroupId, Pid};
-
-/// How long an ended process is found, unless another one needs its ID or its slot earlier.
-const KEEP: Duration = Duration::from_secs(10);
 
 /// The maps of processes, and the program that checks peers.
 pub(crate) struct ProcessMaps {
@@ -39,7 +36,8 @@ impl ProcessMaps {
     pub(super) fn cgroup_of_ended(&self, pid: Pid) -> Option<CgroupId> {
         let end = self.end_of(pid)?;
         let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).ok()?;
-        (now < Duration::from_nanos(end.ended_at) + KEEP).then_some(CgroupId(end.cgroup_id))
+        (now < Duration::from_nanos(end.ended_at.saturating_add(ENDED_KEEP_NANOS)))
+            .then_some(CgroupId(end.cgroup_id))
     }
 
     /// How the last process with this ID has ended, if it ran in a pod.
@@ -64,7 +62,7 @@ impl ProcessMaps {
         self.check_peer(socket, CgroupId(0)) == Some(PeerState::Elsewhere as u32)
     }
 
-    /// Whether the process that connected a UNIX socket is in this cgroup now. The answer does not depend on a map.
+    /// Whether the process that connected a UNIX socket is in this container now. The answer does not depend on a map.
     pub(super) fn is_peer_in(&self, socket: BorrowedFd<'_>, cgroup: CgroupId) -> bool {
         self.check_peer(socket, cgroup) == Some(PeerState::InCgroup as u32)
     }

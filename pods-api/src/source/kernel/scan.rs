@@ -1,9 +1,11 @@
 //! Scans a whole cgroup hierarchy. The `kernel` thread does so at the start, after events were lost, and regularly.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+
+use rustix::io::Errno;
 
 use super::cgroup_path::{CgroupRoot, PodPath, leads_to_pods};
 use super::hierarchy::Hierarchy;
@@ -12,7 +14,8 @@ use crate::pod::CgroupId;
 
 /// The maximum number of directories in a scan. A node has far fewer, but users can create any number of cgroups.
 const MAX_DIRECTORIES: usize = 131_072;
-/// The maximum number of cgroups of other users in a container. A container that runs systemd can have some.
+/// The maximum number of cgroups that are read below a container, and directly below a pod. A container can create any
+/// number, and exits wait while the thread scans.
 const MAX_OF_CONTAINER: usize = 256;
 /// The maximum depth of a scan.
 const MAX_DEPTH: usize = 64;
@@ -34,6 +37,21 @@ pub(super) struct Scan {
     pub(super) above_pods: BTreeSet<PathBuf>,
     /// The first part of the hierarchy that could not be read, and the reason. `None` if the scan is complete.
     pub(super) missing: Option<String>,
+}
+
+impl Scan {
+    /// Adds the cgroup of a pod and those below it. In one layout, it is that of a container, too.
+    fn add_pod(&mut self, hierarchy: &Hierarchy, pod: &Directory, is_container: bool) -> io::Result<()> {
+        let found =
+            |cgroup: &Directory| Some(FoundCgroup { id: cgroup.id, path: hierarchy.path_of(&cgroup.path)? });
+        self.cgroups.extend(found(pod));
+        if is_container {
+            self.cgroups.extend(descendants(&pod.path)?.iter().filter_map(found));
+            return Ok(());
+        }
+        let containers = first_children(&pod.path, MAX_OF_CONTAINER)?;
+        containers.iter().try_for_each(|container| self.add_pod(hierarchy, container, true))
+    }
 }
 
 /// The directory of a cgroup.
@@ -62,8 +80,6 @@ pub(super) fn scan(hierarchy: &Hierarchy, root: &CgroupRoot) -> io::Result<Scan>
     let mut scan = Scan::default();
     let mut directories = vec![(hierarchy.mount.clone(), 0)];
     let mut count = 0;
-    // For each container, the number of its cgroups that belong to other users.
-    let mut of_containers = HashMap::<String, usize>::new();
     while let Some((directory, depth)) = directories.pop() {
         count += 1;
         if count > MAX_DIRECTORIES || depth > MAX_DEPTH {
@@ -73,7 +89,9 @@ pub(super) fn scan(hierarchy: &Hierarchy, root: &CgroupRoot) -> io::Result<Scan>
         }
         let children = match children(&directory) {
             Ok(children) => children,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::NODEV)) => {
+                continue;
+            }
             Err(error) => {
                 scan.missing.get_or_insert_with(|| format!("{}: {error}", directory.display()));
                 continue;
@@ -83,21 +101,18 @@ pub(super) fn scan(hierarchy: &Hierarchy, root: &CgroupRoot) -> io::Result<Scan>
             // `None` if the path is not UTF-8. Then it names no pod.
             let path = hierarchy.path_of(&child.path);
             let pod = path.as_deref().and_then(|path| PodPath::parse(path, root));
-            if !node_user.controls(child.owner) {
-                let Some(container) = pod.as_ref().and_then(|pod| pod.container) else { continue };
-                let of_container = of_containers.entry(container.to_owned()).or_default();
-                *of_container += 1;
-                if *of_container > MAX_OF_CONTAINER {
-                    continue;
-                }
+            let (is_pod, is_container) = (pod.is_some(), pod.is_some_and(|pod| pod.container.is_some()));
+            if !node_user.controls(child.owner) && !is_container {
+                continue;
             }
-            let is_of_pod = pod.is_some();
-            if let Some(path) = path {
-                if is_of_pod {
-                    scan.cgroups.push(FoundCgroup { id: child.id, path });
-                } else if leads_to_pods(&path, root) {
-                    add_with_parents(&mut scan.above_pods, &child.path, &hierarchy.mount);
+            if is_pod {
+                if let Err(error) = scan.add_pod(hierarchy, &child, is_container) {
+                    scan.missing.get_or_insert_with(|| format!("{}: {error}", child.path.display()));
                 }
+                continue;
+            }
+            if path.is_some_and(|path| leads_to_pods(&path, root)) {
+                add_with_parents(&mut scan.above_pods, &child.path, &hierarchy.mount);
             }
             directories.push((child.path, depth + 1));
         }
@@ -105,11 +120,38 @@ pub(super) fn scan(hierarchy: &Hierarchy, root: &CgroupRoot) -> io::Result<Scan>
     Ok(scan)
 }
 
+/// Returns the cgroups below that of a container, the highest first, as far as the limits allow.
+pub(super) fn descendants(container: &Path) -> io::Result<Vec<Directory>> {
+    let mut found = Vec::new();
+    let mut unread = VecDeque::from([(container.to_owned(), 0)]);
+    while let Some((directory, depth)) = unread.pop_front().filter(|(_, depth)| *depth < MAX_DEPTH) {
+        let children = first_children(&directory, MAX_OF_CONTAINER - found.len())?;
+        unread.extend(children.iter().map(|child| (child.path.clone(), depth + 1)));
+        found.extend(children);
+    }
+    Ok(found)
+}
+
+/// Returns up to `limit` directories in a directory of a pod. What the pod itself can cause is no error: a removal, a
+/// path that is too long, or a mode that keeps the server out.
+pub(super) fn first_children(directory: &Path, limit: usize) -> io::Result<Vec<Directory>> {
+    read_children(directory, limit).or_else(|error| match Errno::from_io_error(&error) {
+        Some(Errno::NOENT | Errno::NODEV | Errno::NAMETOOLONG | Errno::ACCESS) => Ok(Vec::new()),
+        _ => Err(error),
+    })
+}
+
 /// Returns the directories in a directory.
 pub(super) fn children(directory: &Path) -> io::Result<Vec<Directory>> {
+    read_children(directory, usize::MAX)
+}
+
+fn read_children(directory: &Path, limit: usize) -> io::Result<Vec<Directory>> {
     let mut children = Vec::new();
-    for entry in std::fs::read_dir(directory)? {
-        let entry = entry?;
+    let mut entries = std::fs::read_dir(directory)?;
+    while children.len() < limit
+        && let Some(entry) = entries.next().transpose()?
+    {
         if !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             continue;
         }
@@ -187,18 +229,33 @@ mod tests {
     }
 
     #[test]
-    fn directory_that_cannot_be_read_is_reported() {
+    fn directory_that_cannot_be_read_is_reported_unless_it_is_in_a_container() {
         let (directory, hierarchy) = tree(&["kubepods/podx/c1"]);
         // Not even root can read a path that is too long for the kernel. It must be created step by step.
-        let name = "d".repeat(250);
-        let mut parent = std::fs::File::open(directory.path()).unwrap();
-        for _ in 0..20 {
-            rustix::fs::mkdirat(&parent, &name, Mode::RWXU).unwrap();
-            parent = rustix::fs::openat(&parent, &name, OFlags::DIRECTORY, Mode::empty()).unwrap().into();
-        }
-        let scan = scan(&hierarchy, &CgroupRoot::default()).unwrap();
-        assert_eq!(scan.cgroups.len(), 2, "the rest is read");
+        let scan_with_long_path = |below: &str| {
+            let name = "d".repeat(250);
+            let mut parent = std::fs::File::open(directory.path().join(below)).unwrap();
+            for _ in 0..20 {
+                rustix::fs::mkdirat(&parent, &name, Mode::RWXU).unwrap();
+                parent = rustix::fs::openat(&parent, &name, OFlags::DIRECTORY, Mode::empty()).unwrap().into();
+            }
+            scan(&hierarchy, &CgroupRoot::default()).unwrap()
+        };
+        let before = scan_with_long_path("kubepods/podx/c1");
+        assert_eq!(before.missing, None);
+        let scan = scan_with_long_path("");
+        assert_eq!(scan.cgroups, before.cgroups, "the rest is read");
         assert!(scan.missing.unwrap().contains("name too long"));
+    }
+
+    #[test]
+    fn container_with_many_or_deep_cgroups_leaves_the_scan_short_and_complete() {
+        let mut paths: Vec<_> =
+            (0..2 * MAX_OF_CONTAINER).map(|it| format!("kubepods/podx/wide/{it}")).collect();
+        paths.push(format!("kubepods/podx/deep{}", "/d".repeat(2 * MAX_DEPTH)));
+        let (_directory, hierarchy) = tree(&paths.iter().map(String::as_str).collect::<Vec<_>>());
+        let scan = scan(&hierarchy, &CgroupRoot::default()).unwrap();
+        assert_eq!((scan.cgroups.len(), scan.missing), (3 + MAX_OF_CONTAINER + MAX_DEPTH, None));
     }
 
     #[test]
@@ -232,9 +289,9 @@ mod tests {
             give(forged);
         }
         let scan = scan(&hierarchy, &CgroupRoot::default()).unwrap();
-        let of_container = scan.cgroups.iter().filter(|found| found.path.starts_with("/kubepods/podx/c1"));
+        let of_container = scan.cgroups.iter().filter(|found| found.path.starts_with("/kubepods/podx/c1/"));
         assert_eq!(of_container.count(), MAX_OF_CONTAINER);
-        assert_eq!(scan.cgroups.len(), 2 + MAX_OF_CONTAINER, "the pod and its other container, nothing else");
+        assert_eq!(scan.cgroups.len(), 3 + MAX_OF_CONTAINER, "the pod and its containers, nothing else");
         assert_eq!((scan.above_pods.len(), scan.missing), (2, None));
         // The same user runs the node.
         let root = CgroupRoot::new("/system.slice/a.service");

@@ -3,91 +3,92 @@
 //!
 //! Runs once, after the programs are attached.
 
+use std::collections::HashSet;
 use std::fs;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use aya::maps::{HashMap, MapData};
-use pods_api_common::{CgroupEntry, ProcessEntry};
+use pods_api_common::{POD_CONTAINERS, POD_PROCESSES, ProcessEntry, Role, TrackedCgroup};
 
-use super::cgroup_path::KUBEPODS;
 use super::hierarchy::Hierarchy;
 use super::node_user::NodeUser;
-use super::scan::{Directory, children};
+use super::scan::{Directory, children, descendants, first_children};
 use super::thread::is_in_initial_pid_namespace;
 
-/// The maximum depth of the search.
+/// The maximum depth of the search for pods.
 const MAX_DEPTH: usize = 16;
+/// `BPF_NOEXIST`. Keeps the entries that the programs have written since they were attached, which are newer.
+const ONLY_NEW: u64 = 1;
 
-/// Adds the entries, and returns the number of new cgroups and processes. Like the programs, ignores cgroups that other
-/// users than root and the node's user create. `tracked` is a set, whose values are always 1.
+/// Adds the entries, by the same rules as the programs. Returns the IDs of the cgroups that it has found, also below
+/// containers, and the number of new processes.
 ///
 /// Ignores errors. They mean that a cgroup was removed, that the programs have already added an entry, or that the map
 /// is full.
 pub(super) fn fill(
     hierarchy: &Hierarchy,
     node_user: NodeUser,
-    tracked: &mut HashMap<MapData, u64, u32>,
+    tracked: &mut HashMap<MapData, u64, TrackedCgroup>,
     processes: &mut HashMap<MapData, u32, ProcessEntry>,
-) -> (usize, usize) {
-    let (mut new_cgroups, mut new_processes) = (0, 0);
+) -> (HashSet<u64>, usize) {
+    let (mut found, mut new_processes) = (HashSet::new(), 0);
     // In another PID namespace, the PIDs in `cgroup.procs` differ from those in the map.
-    let has_initial_pids = is_in_initial_pid_namespace();
-    walk(&hierarchy.mount, node_user, false, 0, &mut |cgroup| {
-        // BPF_NOEXIST. Keeps the entries that the programs have written since they were attached, which are newer.
-        const ONLY_NEW: u64 = 1;
-        let id = cgroup.id.0;
-        new_cgroups += usize::from(tracked.insert(id, 1, ONLY_NEW).is_ok());
-        if !has_initial_pids {
+    let share = if is_in_initial_pid_namespace() { POD_PROCESSES as usize } else { 0 };
+    walk(&hierarchy.mount, node_user, 0, &mut |cgroup, role| {
+        let pod = cgroup.id.0;
+        let _ = tracked.insert(pod, TrackedCgroup::new(role, pod), ONLY_NEW);
+        found.insert(pod);
+        if role != Role::Pod {
             return;
         }
-        let members = fs::read_to_string(cgroup.path.join("cgroup.procs")).unwrap_or_default();
-        for pid in members.lines().filter_map(|line| line.parse::<u32>().ok()) {
-            if processes.insert(pid, ProcessEntry { cgroup_id: id }, ONLY_NEW).is_err() {
-                continue;
-            }
-            if Path::new(&format!("/proc/{pid}")).exists() {
-                new_processes += 1;
-            } else {
-                // The process exited before it had an entry, so the programs have not removed it.
-                let _ = processes.remove(&pid);
+        let mut added = add_processes(processes, cgroup, pod, share);
+        for container in first_children(&cgroup.path, POD_CONTAINERS as usize).unwrap_or_default() {
+            // If it is new and its pod had no entry yet, the programs have taken it for a pod.
+            let _ = tracked.insert(container.id.0, TrackedCgroup::new(Role::Container, pod), 0);
+            for cgroup in [&container].into_iter().chain(&descendants(&container.path).unwrap_or_default()) {
+                found.insert(cgroup.id.0);
+                added += add_processes(processes, cgroup, container.id.0, share - added);
             }
         }
+        new_processes += added;
     });
-    (new_cgroups, new_processes)
+    (found, new_processes)
 }
 
-/// Removes the entries of cgroups that were removed while no server was running. `tracked` has all that exist.
-pub(super) fn remove_old_entries(
-    cgroups: &mut HashMap<MapData, u64, CgroupEntry>,
-    tracked: &HashMap<MapData, u64, u32>,
-) {
-    // Collect the IDs first, because removing an entry can restart the iteration.
-    let old: Vec<_> =
-        cgroups.keys().filter_map(Result::ok).filter(|id| tracked.get(id, 0).is_err()).collect();
-    for id in old {
-        // This fails if the programs have just removed the entry.
-        let _ = cgroups.remove(&id);
+/// Adds up to `limit` processes of a cgroup, as those of the tracked cgroup `owner`. Returns their number.
+fn add_processes(
+    processes: &mut HashMap<MapData, u32, ProcessEntry>,
+    cgroup: &Directory,
+    owner: u64,
+    limit: usize,
+) -> usize {
+    let members = fs::read_to_string(cgroup.path.join("cgroup.procs")).unwrap_or_default();
+    let mut added = 0;
+    for pid in members.lines().filter_map(|line| line.parse::<u32>().ok()).take(limit) {
+        if processes.insert(pid, ProcessEntry { cgroup_id: owner }, ONLY_NEW).is_err() {
+            continue;
+        }
+        if Path::new(&format!("/proc/{pid}")).exists() {
+            added += 1;
+        } else {
+            // The process exited before it had an entry, so the programs have not removed it.
+            let _ = processes.remove(&pid);
+        }
     }
+    added
 }
 
-/// Calls `found` for each cgroup of pods below `directory`.
-fn walk(
-    directory: &Path,
-    node_user: NodeUser,
-    is_of_pods: bool,
-    depth: usize,
-    found: &mut dyn FnMut(&Directory),
-) {
+/// Calls `found` for each cgroup below `directory` from `kubepods` down to the pods.
+fn walk(directory: &Path, node_user: NodeUser, depth: usize, found: &mut dyn FnMut(&Directory, Role)) {
     for child in children(directory).unwrap_or_default() {
-        let name = child.path.file_name().unwrap_or_default();
-        // The eBPF programs use the same rule.
-        let is_of_pods = is_of_pods || name.to_string_lossy().contains(KUBEPODS);
-        if is_of_pods {
-            found(&child);
+        let role = Role::of_path(child.path.as_os_str().as_bytes());
+        if let Some(role) = role {
+            found(&child, role);
         }
         // The owner of a cgroup can create others in it.
-        if depth < MAX_DEPTH && node_user.controls(child.owner) {
-            walk(&child.path, node_user, is_of_pods, depth + 1, found);
+        if role != Some(Role::Pod) && depth < MAX_DEPTH && node_user.controls(child.owner) {
+            walk(&child.path, node_user, depth + 1, found);
         }
     }
 }
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cgroups_below_kubepods_are_found() {
+    fn cgroups_from_kubepods_to_the_pods_are_found() {
         let root = tempfile::tempdir().unwrap();
         for path in ["system.slice/ssh.service", "kubelet.slice/kubelet-kubepods.slice/pod1/c1", "kubepods"] {
             fs::create_dir_all(root.path().join(path)).unwrap();
@@ -106,10 +107,10 @@ mod tests {
         let hierarchy = Hierarchy { mount: root.path().to_owned(), mounted_path: String::new(), is_v2: true };
         let node_user = NodeUser::of(&hierarchy, &CgroupRoot::default());
         let mut names = Vec::new();
-        walk(root.path(), node_user, false, 0, &mut |found| {
+        walk(root.path(), node_user, 0, &mut |found, _| {
             names.push(found.path.file_name().unwrap().to_string_lossy().into_owned());
         });
         names.sort();
-        assert_eq!(names, ["c1", "kubelet-kubepods.slice", "kubepods", "pod1"]);
+        assert_eq!(names, ["kubelet-kubepods.slice", "kubepods", "pod1"]);
     }
 }

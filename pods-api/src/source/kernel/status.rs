@@ -1,14 +1,24 @@
 //! The status of the eBPF programs, for metrics and `/readyz`. The `kernel` thread writes it, and the control thread
 //! reads it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
 
 use aya::maps::{MapData, PerCpuArray};
 use pods_api_common::{Counters, EventKind};
 
 use super::pins::Pins;
 use super::unavailable::EbpfUnavailable;
+
+/// How long a loss is reported as a problem.
+const LOSS_TIME: Duration = Duration::from_secs(60);
+/// What each kind of loss means, in the order of [`EbpfStatus::note_losses`].
+const LOSSES: [&str; 3] = [
+    "events were lost, so changes can be late; raise --ebpf-ring-bytes",
+    "a map of cgroups or containers is full, so some exits come only from the runtime; look for unused cgroups below kubepods",
+    "the map of processes is full, so new ones are looked up in /proc; look for pods with thousands of processes",
+];
 
 /// The status of the attached eBPF programs, or why the server runs without them.
 pub(crate) type EbpfState = Result<Arc<EbpfStatus>, EbpfUnavailable>;
@@ -21,10 +31,14 @@ pub struct EbpfStatus {
     pub(super) counters: PerCpuArray<MapData, Counters>,
     pub(super) ring_bytes: u32,
     pub(super) pins_problem: Option<String>,
-    /// Only the control thread locks them. They are removed with the `kernel` thread.
+    /// The control thread moves them, and the `kernel` thread changes `pods_cgroups`. They are removed with the latter.
     pub(super) pins: Weak<Mutex<Pins>>,
     pub(super) received: [AtomicU64; EventKind::ALL.len()],
     pub(super) map_failures: AtomicU64,
+    /// The entries that the small map of cgroups lacks.
+    pub(super) overflow: AtomicUsize,
+    /// The count of each of [`LOSSES`], and when it was last seen to grow. Both threads update them.
+    pub(super) losses: Mutex<[(u64, Option<Instant>); LOSSES.len()]>,
 }
 
 impl EbpfStatus {
@@ -44,7 +58,41 @@ impl EbpfStatus {
 
     /// The number of events that the programs could not send.
     pub(super) fn lost(&self) -> u64 {
-        self.counters().iter().map(Counters::lost).sum()
+        let counters = self.counters();
+        self.note_losses(&counters);
+        counters.iter().map(Counters::lost).sum()
+    }
+
+    /// Returns when each kind of loss has last occurred. What a pod loses beyond its own share is none of them.
+    fn note_losses(&self, counters: &[Counters]) -> [Option<Instant>; LOSSES.len()] {
+        let sum = |field: fn(&Counters) -> u64| counters.iter().map(field).sum::<u64>();
+        let counts = [
+            sum(|it| it.ring_full),
+            sum(|it| it.tracked_full) + self.map_failures(),
+            sum(|it| it.processes_full),
+        ];
+        let mut losses = self.losses.lock().unwrap_or_else(PoisonError::into_inner);
+        for (loss, count) in losses.iter_mut().zip(counts).filter(|(loss, count)| *count > loss.0) {
+            *loss = (count, Some(Instant::now()));
+        }
+        losses.map(|(_, at)| at)
+    }
+
+    /// The help that pods have lost in the minute before `now`, and what to do.
+    pub fn problems(&self, now: Instant) -> Vec<&'static str> {
+        let losses = LOSSES.into_iter().zip(self.note_losses(&self.counters()));
+        losses.filter(|(_, at)| at.is_some_and(|at| now < at + LOSS_TIME)).map(|(text, _)| text).collect()
+    }
+
+    /// Records how many entries the small map of cgroups lacks. With the first one, pins the large map in its place.
+    pub(super) fn set_overflow(&self, entries: usize) {
+        if self.overflow.swap(entries, Ordering::Relaxed) == 0
+            && entries > 0
+            && let Some(pins) = self.pins.upgrade()
+            && let Err(error) = pins.lock().unwrap_or_else(PoisonError::into_inner).enlarge_shared_map()
+        {
+            tracing::warn!(%error, "pods_cgroups is full and cannot be replaced; read pods_cgroups16k");
+        }
     }
 
     pub(super) fn count_received(&self, kind: EventKind) {
@@ -77,6 +125,17 @@ impl EbpfStatus {
             self.ring_bytes / 1024,
             self.lost()
         );
+        if let count @ 1.. = self.counters().iter().map(|counters| counters.over_share).sum::<u64>() {
+            text = format!("{text}, {count} left out for pods above their share");
+        }
+        for problem in self.problems(Instant::now()) {
+            text = format!("{text}; {problem}");
+        }
+        if let count @ 1.. = self.overflow.load(Ordering::Relaxed) {
+            text = format!(
+                "{text}; readers of the map with 4,096 entries miss {count} cgroups; use pods_cgroups16k"
+            );
+        }
         if let Some(problem) = &self.pins_problem {
             text = format!("{text}; not pinned: {problem}");
         }

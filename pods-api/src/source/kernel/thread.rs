@@ -184,6 +184,12 @@ impl KernelLoop {
                         .for_each(|exit| tracker.exit(exit));
                     tracker.apply(event, now, &pods);
                 }
+                // The container has left its cgroup, and has not ended.
+                KernelEvent::CgroupPopulated { id, is_populated: false }
+                    if exits.as_ref().is_some_and(|exits| exits.outlives(id)) =>
+                {
+                    count += 1;
+                }
                 _ if tracker.is_v2 => {
                     count += 1;
                     tracker.apply(event, now, &pods);
@@ -197,10 +203,15 @@ impl KernelLoop {
             });
         }
         if let Some(inotify) = inotify {
+            let had_shortage = inotify.shortage.is_some();
             inotify.drain(&mut |event| {
                 count += 1;
                 tracker.apply(event, now, &pods);
             });
+            // All processes of root share one limit of watches, also those in pods. The scan reports the shortage.
+            if inotify.shortage.is_some() && !had_shortage {
+                view.request_scan();
+            }
         }
         view.edit_report(|report| report.events_total += count);
         is_all
@@ -222,12 +233,15 @@ impl KernelLoop {
         let now = Instant::now();
         let mut problems = Vec::new();
         let found = self.scan_mounted(&mut problems);
+        let mut lacks_watches = false;
         if let Some((hierarchy, scan)) = &found {
             self.tracker.apply_scan(scan, hierarchy.is_v2, now, &self.store.load());
             if let Some(missing) = &scan.missing {
                 problems.push(format!("some cgroups could not be read: {missing}"));
             }
-            self.watch_with_inotify(hierarchy, scan, &mut problems);
+            let shortage = self.watch_with_inotify(hierarchy, scan).err();
+            lacks_watches = shortage.is_some();
+            problems.extend(shortage);
         }
         if self.has_initial_pids {
             self.tracker.sweep(is_alive);
@@ -259,6 +273,7 @@ impl KernelLoop {
             report.hierarchy = mount;
             report.root = root;
             report.problem = problem;
+            report.lacks_watches = lacks_watches;
             report.events = events;
             report.last_scan = Some(now);
             report.scans_total += 1;
@@ -293,27 +308,21 @@ impl KernelLoop {
     }
 
     /// Watches a hierarchy with inotify, unless the eBPF programs report its events.
-    fn watch_with_inotify(&mut self, hierarchy: &Hierarchy, scan: &Scan, problems: &mut Vec<String>) {
+    fn watch_with_inotify(&mut self, hierarchy: &Hierarchy, scan: &Scan) -> Result<(), String> {
+        let known = self.inotify.take().filter(|inotify| inotify.hierarchy == *hierarchy);
         if hierarchy.is_v2 && self.feed.is_some() && self.has_initial_pids {
-            self.inotify = None;
-            return;
+            return Ok(());
         }
-        if self.inotify.as_ref().is_none_or(|inotify| inotify.hierarchy != *hierarchy) {
-            self.inotify = match InotifyFeed::new(hierarchy.clone(), self.root.clone()) {
-                Ok(inotify) => Some(inotify),
-                Err(error) => {
-                    problems.push(format!("inotify: {error}; raise fs.inotify.max_user_instances"));
-                    None
-                }
-            };
-        }
-        let Some(inotify) = &mut self.inotify else { return };
+        let inotify = known.map_or_else(|| InotifyFeed::new(hierarchy.clone(), self.root.clone()), Ok);
+        let inotify =
+            inotify.map_err(|error| format!("inotify: {error}; raise fs.inotify.max_user_instances"))?;
+        let inotify = self.inotify.insert(inotify);
         inotify.update_watches(scan);
-        if let Some(error) = inotify.shortage {
-            problems.push(format!(
+        inotify.shortage.map_or(Ok(()), |error| {
+            Err(format!(
                 "not all cgroups are watched: {error}; raise fs.inotify.max_user_watches, or allow eBPF"
-            ));
-        }
+            ))
+        })
     }
 
     /// Waits for an event, a wakeup by another thread or a deadline.

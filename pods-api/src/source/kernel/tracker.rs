@@ -133,11 +133,11 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         }
     }
 
-    /// Reports the exit of a container's first process, if that process ran in the container's cgroup. Otherwise it was
-    /// something else, such as a virtual machine, and its exit code is not that of the container.
-    pub(super) fn exit(&mut self, FirstExit { container, cgroup, code }: FirstExit) {
-        let cgroup = self.cgroups.get(cgroup).filter(|_| self.is_v2);
-        if cgroup.is_some_and(|cgroup| cgroup.container.as_ref() == Some(&container)) {
+    /// Reports the exit of a container's first process, if that process has run in the container's cgroup. Otherwise it
+    /// was something else, such as a virtual machine, and its exit code is not that of the container.
+    pub(super) fn exit(&mut self, FirstExit { container, first_cgroup, cgroup, code }: FirstExit) {
+        let mut cgroups = first_cgroup.into_iter().chain([cgroup]).filter_map(|id| self.cgroups.get(id));
+        if self.is_v2 && cgroups.any(|cgroup| cgroup.container.as_ref() == Some(&container)) {
             (self.hint)(RuntimeHint::Exited(container, code));
         }
     }
@@ -168,6 +168,7 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
             (self.hint)(RuntimeHint::Everything);
         }
         if std::mem::take(&mut self.is_changed) {
+            self.view.edit_report(|report| report.is_table_full = self.cgroups.is_full());
             self.view.publish(KernelTables { cgroups: self.cgroups.cgroups().clone(), is_v2: self.is_v2 });
         }
     }
@@ -279,7 +280,10 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         let name = pods.get(pod.as_str()).map(|record| (record.namespace().clone(), record.name().clone()));
         let has_name = name.is_some();
         let map = self.map.as_mut().filter(|_| self.is_v2);
-        map.is_none_or(|map| map.put(id, &CgroupOwner { pod, container, name })) && has_name
+        map.is_none_or(|map| {
+            (cgroup.is_nested || map.track(id, container.is_some()))
+                && map.put(id, &CgroupOwner { pod, container, name })
+        }) && has_name
     }
 
     fn pod_of(&self, path: &str, pods: &Snapshot) -> Option<PodUid> {

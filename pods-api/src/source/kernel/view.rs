@@ -16,7 +16,7 @@ use crate::pod::{ArcCell, ArcCellGuard, ContainerId, Pid, WatchExits};
 use crate::util::durations::format_age;
 
 /// The most first processes that can wait for the `kernel` thread. The exits of further ones come from the runtime.
-const MAX_NEW_FIRST_PROCESSES: usize = 4096;
+const MAX_NEW_FIRST_PROCESSES: usize = 8192;
 
 /// The known cgroups at one moment.
 #[derive(Debug, Clone, Default)]
@@ -37,6 +37,10 @@ pub(crate) struct KernelReport {
     pub root: Option<PathBuf>,
     /// What does not work, and how to fix it.
     pub problem: Option<String>,
+    /// Whether inotify is needed, but cannot watch all cgroups.
+    pub lacks_watches: bool,
+    /// Whether the table of cgroups is full.
+    pub is_table_full: bool,
     /// When the whole hierarchy was last scanned.
     pub last_scan: Option<Instant>,
     /// Whether the thread has panicked.
@@ -54,6 +58,11 @@ pub(crate) struct KernelReport {
 }
 
 impl KernelReport {
+    /// Whether pods get less help from the kernel than this node can give.
+    pub(crate) fn is_degraded(&self) -> bool {
+        self.lacks_watches || self.is_table_full || self.missing_root().is_some()
+    }
+
     /// The directory of `--cgroup-root`, if it does not exist now. The kubelet may create it after the server's start.
     pub(crate) fn missing_root(&self) -> Option<&PathBuf> {
         self.root.as_ref().filter(|root| matches!(root.try_exists(), Ok(false)))
@@ -125,6 +134,11 @@ impl KernelView {
             text = format!(
                 "{text}; {} does not exist, so no process is in a pod; correct --cgroup-root, or leave it out",
                 root.display()
+            );
+        }
+        if report.is_table_full {
+            text.push_str(
+                "; there are too many cgroups, so new ones are ignored; look for pods that create many",
             );
         }
         if let Some(problem) = &report.problem {

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
-use pods_api_common::ProcessEntry;
+use pods_api_common::{ProcessEntry, TrackedCgroup};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::json;
 
@@ -15,7 +15,7 @@ use crate::cgroups::{CgroupDriver, Cgroups};
 use crate::harness::{Server, TIMEOUT, eventually};
 
 pub(super) const AGENT: &str = "7c0f6a52-0000-4000-8000-0000000000a1";
-const BANK: &str = "7c0f6a52-0000-4000-8000-0000000000b2";
+pub(super) const BANK: &str = "7c0f6a52-0000-4000-8000-0000000000b2";
 pub(super) const CONTAINER: &str = "c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00";
 const AGENT_RULE: &str = "serviceaccount=monitoring/agent";
 
@@ -143,9 +143,12 @@ fn full_maps_do_not_make_a_pod_pass_for_the_host() {
     let entry = ProcessEntry { cgroup_id: 1 };
     assert!((1 << 23..1 << 24).any(|pid| processes.insert(pid, entry, 0).is_err()));
     assert_eq!(fixture.caller_in(name, &agent), (AGENT.into(), AGENT_RULE.into()));
-    let mut tracked = fixture.mounts.map::<u64, u32>("pods_tracked");
-    assert!((1 << 40..1 << 41).any(|id| tracked.insert(id, 1, 0).is_err()));
+    let mut tracked = fixture.mounts.map::<u64, TrackedCgroup>("pods_tracked");
+    assert!((1 << 40..1 << 41).any(|id| tracked.insert(id, TrackedCgroup::default(), 0).is_err()));
     assert_eq!(fixture.caller_in(name, &fixture.container(BANK)), (BANK.into(), "namespace=bank".into()));
+    for text in ["ebpf degraded", "the map of processes is full", "a map of cgroups or containers is full"] {
+        fixture.server.wait_for_report(text);
+    }
 }
 
 #[test]

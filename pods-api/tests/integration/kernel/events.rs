@@ -1,6 +1,7 @@
 //! Tests of the events that the eBPF programs report about containers and processes.
 
 use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -139,17 +140,17 @@ fn exit_of_a_process_that_left_its_pod_is_not_reported() {
 }
 
 #[test]
-fn processes_in_nested_cgroups_are_reported() {
+fn processes_in_nested_cgroups_are_reported_with_their_container() {
     let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else { return };
     let cgroups = PodCgroups::new();
     let inner = cgroups.container().join("init.scope");
     fs::create_dir(&inner).unwrap();
     let mut child = start_in(&inner, Command::new("sh").args(["-c", "exit 0"]));
     child.wait().unwrap();
-    let inner = id(&inner);
+    let container = id(cgroups.container());
     programs.events_until("the nested process to end", |events| {
-        events.contains(&KernelEvent::ProcessExecuted(inner, pid(&child)))
-            && events.contains(&KernelEvent::ProcessExited(inner, pid(&child)))
+        events.contains(&KernelEvent::ProcessExecuted(container, pid(&child)))
+            && events.contains(&KernelEvent::ProcessExited(container, pid(&child)))
     });
 }
 
@@ -192,6 +193,27 @@ fn victim_of_the_oom_killer_is_reported_with_its_cgroup() {
     programs.events_until("the OOM killer to act", |events| {
         events.iter().any(|event| matches!(event, KernelEvent::OomKilled(cgroup, _) if *cgroup == container))
     });
+}
+
+#[test]
+fn oom_kill_of_a_whole_container_is_reported_before_its_exit() {
+    let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else { return };
+    let cgroups = PodCgroups::new();
+    let memory = MemoryLimit::on(&cgroups, 16 << 20);
+    // Cgroup v1 cannot kill a group. There, the first process itself is the victim.
+    let is_group = fs::write(memory.cgroup.join("memory.oom.group"), "1").is_ok();
+    let start = if is_group { "for i in $(seq 20); do sleep 600 & done;" } else { "exec" };
+    let mut child = programs.start_first(&cgroups);
+    fs::write(memory.cgroup.join("cgroup.procs"), child.id().to_string()).unwrap();
+    writeln!(child.stdin.as_ref().unwrap(), "{start} dd if=/dev/zero of=/dev/null bs=200M count=1; wait")
+        .unwrap();
+    child.wait().unwrap();
+    let container = id(cgroups.container());
+    let exited = KernelEvent::FirstProcessExited(container, pid(&child), 9);
+    let events = programs.events_until("the exit", |events| events.contains(&exited));
+    let is_victim = |event: &&KernelEvent| matches!(event, KernelEvent::OomKilled(id, _) if *id == container);
+    assert!(events.iter().take_while(|event| **event != exited).any(|event| is_victim(&event)), "{events:?}");
+    assert!(events.iter().filter(is_victim).count() < 20, "not each victim is an event: {events:?}");
 }
 
 /// A memory limit for the container. If the memory controller uses cgroup v1, the limit is on a separate cgroup there.

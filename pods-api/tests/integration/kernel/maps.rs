@@ -1,12 +1,14 @@
 //! Tests of the entries that the server writes to the map `pods_cgroups`.
 
+use std::time::{Duration, Instant};
+
 use pods_api::kernel::{CgroupMap as _, CgroupOwner, DEFAULT_RING_BYTES};
 use pods_api::pod::CgroupId;
 
 use super::Programs;
 
-/// The size of the map `pods_cgroups`.
-const MAX_ENTRIES: u64 = 4096;
+/// The size of the larger map. 1,000 pods of four containers have 11,000 cgroups with crun.
+const MAX_ENTRIES: u64 = 16_384;
 /// An ID that no cgroup has.
 const FIRST: u64 = 1 << 40;
 
@@ -18,6 +20,8 @@ fn entry_is_retried_if_the_map_is_full() {
     assert!((0..MAX_ENTRIES).all(&mut put));
     assert!(!put(MAX_ENTRIES) && !put(MAX_ENTRIES));
     assert_eq!(programs.0.status.map_failures(), 2);
+    assert_eq!(programs.0.status.problems(Instant::now()).len(), 1);
+    assert!(programs.0.status.problems(Instant::now() + Duration::from_secs(60)).is_empty());
     programs.0.map.remove(CgroupId(FIRST));
     assert!(programs.0.map.put(CgroupId(FIRST + MAX_ENTRIES), &entry));
 }

@@ -3,11 +3,13 @@
 
 mod callers;
 mod events;
+mod exits;
 mod lookups;
 mod maps;
 mod nested_node;
 mod pins;
 mod pod;
+mod shares;
 mod storm;
 mod unavailable;
 mod users;
@@ -15,6 +17,7 @@ mod users;
 use pods_api::kernel::{CgroupRoot, EbpfConfig, EbpfMode, Feed as _, KernelEvent, KernelPrograms};
 
 pub(crate) use self::pins::MountNamespace;
+pub(crate) use self::storm::flood;
 use crate::harness::{cannot_run, eventually};
 
 /// Whether this machine can load the programs. If not, reports the reason.

@@ -11,8 +11,9 @@ use super::can_load;
 use super::pod::{CONTAINER_ID, POD_UID, PodCgroups};
 use crate::harness::{Server, Setup, TIMEOUT, cannot_run, eventually, succeed};
 
-const MAPS: [&str; 8] = [
+const MAPS: [&str; 9] = [
     "pods_cgroups",
+    "pods_cgroups16k",
     "pods_counters",
     "pods_ended",
     "pods_events",
@@ -105,13 +106,18 @@ fn field(name: &str, text: &str) -> String {
 }
 
 fn all_names() -> Vec<String> {
-    let mut names: Vec<_> = MAPS.iter().chain(&PROGRAMS).map(|name| (*name).to_owned()).collect();
+    let mut names: Vec<_> = MAPS
+        .iter()
+        .chain(&PROGRAMS)
+        .chain(&["pods_cgroups4k", "spare"])
+        .map(|name| (*name).to_owned())
+        .collect();
     names.sort();
     names
 }
 
 #[test]
-fn only_the_shared_map_stays_pinned_when_the_server_stops() {
+fn only_the_shared_maps_stay_pinned_when_the_server_stops() {
     if !can_load() {
         return;
     }
@@ -119,7 +125,7 @@ fn only_the_shared_map_stays_pinned_when_the_server_stops() {
     let mut server = mounts.server();
     assert_eq!(mounts.pinned(), all_names(), "programs and maps are pinned, attachments are not");
     assert!(server.stop().success());
-    assert_eq!(mounts.pinned(), ["pods_cgroups"]);
+    assert_eq!(mounts.pinned(), ["pods_cgroups", "pods_cgroups16k", "pods_cgroups4k"]);
 }
 
 #[test]
@@ -250,4 +256,50 @@ fn reader_of_the_map_notices_no_handover() {
     let cgroups = PodCgroups::new();
     let id = super::pod::id(cgroups.container()).0;
     eventually("the new server to write the same map", TIMEOUT, || map.get(&id, 0).ok());
+}
+
+#[test]
+fn full_map_of_a_release_is_replaced_by_a_larger_one_and_stays_current() {
+    use pods_api_common::CgroupEntry;
+
+    if !can_load() {
+        return;
+    }
+    let mounts = MountNamespace::new();
+    let mut server = mounts.server();
+    server.stop();
+    // This leaves what a release leaves.
+    for name in ["pods_cgroups4k", "pods_cgroups16k"] {
+        fs::remove_file(mounts.pins().join(name)).unwrap();
+    }
+    let open = || mounts.map::<u64, CgroupEntry>("pods_cgroups");
+    let size =
+        || MapData::from_pin(mounts.pins().join("pods_cgroups")).unwrap().info().unwrap().max_entries();
+    let wait_for = |map: &HashMap<MapData, u64, CgroupEntry>, cgroup: &std::path::Path| {
+        eventually("the entry", TIMEOUT, || map.get(&super::pod::id(cgroup).0, 0).ok())
+    };
+    let (mut old, first) = (open(), PodCgroups::new());
+    let start = || mounts.setup().argument(&format!("--cgroup-root={}", first.path_of(first.top()))).start();
+    let mut server = start();
+    let entry = wait_for(&old, first.container());
+    assert_eq!(size(), 4096, "libbpf refuses another size than the reader has declared");
+
+    assert!((1 << 40..1 << 41).any(|id| old.insert(id, entry, 0).is_err()));
+    let second = first.pod().join("second");
+    fs::create_dir(&second).unwrap();
+    eventually("the larger map", TIMEOUT, || (size() == 16_384).then_some(()));
+    let new = open();
+    wait_for(&new, first.container());
+    wait_for(&new, &second);
+    server.wait_for_report("miss 1 cgroups");
+    fs::remove_dir(first.container()).unwrap();
+    wait_for(&old, &second);
+
+    server.stop();
+    let _server = start();
+    fs::create_dir(first.container()).unwrap();
+    for map in [&old, &new, &open()] {
+        wait_for(map, first.container());
+    }
+    assert_eq!(size(), 16_384);
 }

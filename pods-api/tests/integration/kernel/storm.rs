@@ -1,9 +1,10 @@
 //! Tests with more events than the ring buffer can hold.
 
-use std::path::PathBuf;
-use std::time::Duration;
+use std::fs;
+use std::process::{Command, Stdio};
+use std::time::Instant;
 
-use pods_api::kernel::{DEFAULT_RING_BYTES, Feed as _, KernelEvent};
+use pods_api::kernel::{Feed as _, KernelEvent};
 use pods_api_common::{CgroupEntry, Counters};
 use rustix::process::{Pid, Signal};
 
@@ -14,65 +15,60 @@ use crate::harness::{TIMEOUT, eventually};
 
 /// The smallest ring buffer.
 const RING_BYTES: u32 = 4096;
-/// The number of process events that it can hold.
-const RING_EVENTS: u64 = 128;
-/// The duration of one call of [`storm`].
-const STORM: Duration = Duration::from_secs(1);
 
-/// Executes programs in the container as fast as possible, one at a time for each CPU. Returns the number of
-/// executions.
-fn storm(cgroups: &PodCgroups) -> u64 {
-    let directory = tempfile::tempdir().unwrap();
-    let stop = directory.path().join("stop");
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let counts: Vec<_> = (0..cpus).map(|cpu| directory.path().join(cpu.to_string())).collect();
-    let start = |count: &PathBuf| {
-        // The number is limited, so that the shell ends even if the test is killed.
-        cgroups.shell(&format!(
-            "i=0; while [ ! -e {} ] && [ $i -lt 100000 ]; do /bin/true; i=$((i+1)); done; echo $i > {}",
-            stop.display(),
-            count.display()
-        ))
-    };
-    let mut shells: Vec<_> = counts.iter().map(start).collect();
-    std::thread::sleep(STORM);
-    std::fs::write(&stop, []).unwrap();
-    for shell in &mut shells {
-        assert!(shell.wait().unwrap().success());
-    }
-    let executions = counts
-        .iter()
-        .map(|count| std::fs::read_to_string(count).unwrap().trim().parse::<u64>().unwrap())
-        .sum();
-    eprintln!("{executions} executions in {STORM:?}");
-    executions
+fn sum(programs: &Programs, field: fn(&Counters) -> u64) -> u64 {
+    programs.0.status.counters().iter().map(field).sum()
 }
 
-/// Executes programs until there are more events than the smallest ring buffer can hold. On a slow machine, this takes
-/// more than one [`storm`]. Returns the number of executions.
-fn flood(cgroups: &PodCgroups) -> u64 {
-    let mut executions = 0;
-    while executions < RING_EVENTS {
-        executions += storm(cgroups);
+/// Causes more events of containers than the smallest ring buffer can hold. Returns their number.
+pub(crate) fn flood() -> u64 {
+    const CONTAINERS: u64 = 64;
+    let cgroups = PodCgroups::new();
+    for number in 0..CONTAINERS {
+        fs::create_dir(cgroups.pod().join(number.to_string())).unwrap();
     }
-    executions
+    // The events of the removals are of the smallest kind, so they leave no room.
+    cgroups.remove();
+    2 * CONTAINERS
+}
+
+/// Causes events of an ordinary process until the programs leave them out.
+fn flood_with_processes(programs: &Programs) {
+    let cgroups = PodCgroups::new();
+    let other = cgroups.pod().join("other");
+    fs::create_dir(&other).unwrap();
+    // Two of them keep both cgroups populated.
+    let places = [cgroups.container(), &other];
+    let children = [places[0], places[1], places[0]].map(|place| {
+        let child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+        fs::write(place.join("cgroup.procs"), child.id().to_string()).unwrap();
+        child
+    });
+    let is_limited = places.iter().cycle().take(20_000).any(|place| {
+        fs::write(place.join("cgroup.procs"), children[2].id().to_string()).unwrap();
+        // The pods of other tests can cause a few.
+        sum(programs, |counters| counters.over_share) > 100
+    });
+    for mut child in children {
+        child.wait().unwrap();
+    }
+    assert!(is_limited);
 }
 
 #[test]
 fn every_event_is_sent_or_counted_as_lost() {
     let Some(mut programs) = Programs::load(RING_BYTES) else { return };
-    let cgroups = PodCgroups::new();
     // The test does not read events in the meantime.
-    let executions = flood(&cgroups);
-    cgroups.remove();
+    let events = flood();
 
     let counters = programs.0.status.counters();
     let sum = |field: fn(&Counters) -> u64| counters.iter().map(field).sum::<u64>();
     let (sent, lost) = (sum(|counters| counters.sent), sum(Counters::lost));
     assert!(lost > 0);
     assert_eq!(lost, sum(|counters| counters.ring_full), "there is no other cause");
-    // Each execution causes two events. Tests that run at the same time can cause more.
-    assert!(sent + lost >= 2 * executions, "{sent} sent, {lost} lost");
+    // Tests that run at the same time can cause more.
+    assert!(sent + lost >= events, "{sent} sent, {lost} lost");
+    assert!(programs.0.status.problems(Instant::now()).concat().contains("--ebpf-ring-bytes"));
 
     let (mut read, mut losses) = (0, Vec::new());
     programs.0.ring.drain(&mut |event| match event {
@@ -88,16 +84,14 @@ fn every_event_is_sent_or_counted_as_lost() {
 }
 
 #[test]
-fn losses_are_reported_when_the_ring_buffer_is_empty() {
-    let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else { return };
-    let cgroups = PodCgroups::new();
-    let below = cgroups.container().join("below");
-    let lost = |programs: &Programs| programs.0.status.counters().iter().map(Counters::lost).sum::<u64>();
+fn processes_displace_no_event_and_losses_are_reported_when_the_ring_buffer_is_empty() {
+    // The servers of other tests have twice as much, and lose nothing.
+    let Some(mut programs) = Programs::load(256 << 10) else { return };
+    flood_with_processes(&programs);
+    flood();
+    assert_eq!(sum(&programs, Counters::lost), 0);
     // Fill the ring buffer. It holds more events than one call of `drain` reads.
-    while lost(&programs) == 0 {
-        std::fs::create_dir(&below).unwrap();
-        std::fs::remove_dir(&below).unwrap();
-    }
+    assert!((0..100).any(|_| flood() > 0 && sum(&programs, Counters::lost) > 0));
     let (mut drains, mut events) = (1, Vec::new());
     while !programs.0.ring.drain(&mut |event| events.push(event)) {
         assert!(!events.iter().any(|event| matches!(event, KernelEvent::EventsLost(..))));
@@ -125,9 +119,9 @@ fn server_scans_the_cgroups_after_lost_events() {
     let stop =
         |signal| rustix::process::kill_process(Pid::from_raw(server.pid().cast_signed()).unwrap(), signal);
     stop(Signal::STOP).unwrap();
-    let executions = flood(&cgroups);
+    let events = flood();
     let unseen = cgroups.pod().join("beef".repeat(16));
-    std::fs::create_dir(&unseen).unwrap();
+    fs::create_dir(&unseen).unwrap();
     let unseen_id = super::pod::id(&unseen).0;
     let map = mounts.map::<u64, CgroupEntry>("pods_cgroups");
     stop(Signal::CONT).unwrap();
@@ -137,11 +131,11 @@ fn server_scans_the_cgroups_after_lost_events() {
     });
     let (sent, lost) =
         (metric("pods_api_kernel_events_sent_total"), metric("pods_api_kernel_events_lost_total"));
-    assert!(lost > 0 && sent + lost >= 2 * executions, "{sent} sent, {lost} lost");
+    assert!(lost > 0 && sent + lost >= events, "{sent} sent, {lost} lost");
     eventually("all sent events to be read", TIMEOUT, || {
         let sent = metric("pods_api_kernel_events_sent_total");
         (metric("pods_api_kernel_events_read_total") == sent).then_some(())
     });
-    std::fs::remove_dir(&unseen).unwrap();
+    fs::remove_dir(&unseen).unwrap();
     assert!(server.stop().success());
 }

@@ -142,8 +142,9 @@ fn exit_counts_only_in_the_cgroups_of_its_container() {
         created(4, &format!("{C1}/container")),
         created(5, &C1.replace("c1", "c2")),
     ]);
-    for (cgroup, counts) in [(3, true), (4, true), (5, false), (6, false)] {
-        fixture.tracker.exit(FirstExit { container: "c1".into(), cgroup: CgroupId(cgroup), code: 7 });
+    for (first, cgroup, counts) in [(6, 3, true), (6, 4, true), (3, 6, true), (5, 5, false), (6, 6, false)] {
+        let (first_cgroup, cgroup) = (Some(CgroupId(first)), CgroupId(cgroup));
+        fixture.tracker.exit(FirstExit { container: "c1".into(), first_cgroup, cgroup, code: 7 });
         let expected = Vec::from_iter(counts.then(|| RuntimeHint::Exited("c1".into(), 7)));
         assert_eq!(fixture.advance(Duration::ZERO), expected, "{cgroup}");
     }

@@ -10,7 +10,7 @@ use rustix::fs::{CWD, Mode, mkfifoat};
 use super::{ContainerdFixture, Watch, on_node};
 use crate::access::SuspendedServer;
 use crate::harness::{Server, TIMEOUT, cannot_run, eventually};
-use crate::kernel::{MountNamespace, can_load};
+use crate::kernel::{MountNamespace, can_load, flood};
 use crate::runtime::node::{ContainerOptions, IMAGE, Kubelet, Node, SandboxOptions, missing};
 use crate::threads;
 
@@ -198,9 +198,8 @@ fn five_hundred_exits_from_the_kernel_agree_with_the_runtime() {
 #[test]
 fn exits_have_their_code_while_the_runtime_is_away_even_if_events_are_lost() {
     let Some((mut fixture, _mounts)) = start(&["--ebpf-ring-bytes=4KiB"]) else { return };
-    // The second container fills the ring buffer before it ends.
-    let scripts = ["exit 7", "i=0; while [ $i -lt 2000 ]; do (:); i=$((i+1)); done; exit 8"];
-    let [plain, flooding] = [0, 1].map(|number| {
+    let scripts = ["exit 7", "exit 8"];
+    let [plain, lost] = [0, 1].map(|number| {
         let mut pod = ExitingPod::create(&mut fixture, format!("exit-{number}"), false);
         pod.start(fixture.node.kubelet(), scripts[number], 0, &[]);
         pod
@@ -213,10 +212,10 @@ fn exits_have_their_code_while_the_runtime_is_away_even_if_events_are_lost() {
     fixture.server.wait_for_report("readyz check passed");
     wait_until_watched(&fixture.server, 2);
     let watch = Watch::start(&fixture.server);
-    for pod in [&plain, &flooding] {
+    for pod in [&plain, &lost] {
         watch.wait_for(&pod.uid, |text| text.contains("running("));
     }
-    let process = fixture.node.first_process(&flooding.container);
+    let process = fixture.node.first_process(&lost.container);
     fixture.node.kill_containerd();
     fixture.server.wait_for_report("no runtime answers");
 
@@ -224,12 +223,13 @@ fn exits_have_their_code_while_the_runtime_is_away_even_if_events_are_lost() {
     plain.wait_for_end(&watch, 7);
 
     let stopped = SuspendedServer::new(&fixture.server);
-    flooding.end();
+    flood();
+    lost.end();
     eventually("the container to end", TIMEOUT, || {
         (!PathBuf::from(format!("/proc/{process}")).exists()).then_some(())
     });
     drop(stopped);
-    flooding.wait_for_end(&watch, 8);
+    lost.wait_for_end(&watch, 8);
     let read = fixture.server.metric("pods_api_kernel_events_read_total{kind=\"first_process_exited\"}");
     assert_eq!(read, Some(1.0), "the event of the second exit was lost");
 }

@@ -1,0 +1,115 @@
+//! Compares the exit that the eBPF programs report for a first process with what its parent gets from `waitpid`.
+
+use std::fs;
+use std::io::Write as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::{Child, Command};
+
+use pods_api::kernel::{DEFAULT_RING_BYTES, FirstExit, KernelEvent};
+use pods_api::pod::Pid;
+
+use super::Programs;
+use super::pod::{CONTAINER_ID, PodCgroups, id, pid};
+use crate::harness::succeed;
+use crate::threads;
+
+impl Programs {
+    /// Starts a shell that waits for a script, and watches it as the container's first process.
+    pub(super) fn start_first(&mut self, cgroups: &PodCgroups) -> Child {
+        self.watch_first(cgroups, cgroups.shell("read -r script; eval \"$script\""))
+    }
+
+    fn watch_first(&mut self, cgroups: &PodCgroups, child: Child) -> Child {
+        let executed = KernelEvent::ProcessExecuted(id(cgroups.container()), pid(&child));
+        self.events_until("the shell to run", |events| events.contains(&executed));
+        assert_eq!(self.0.exits.watch(CONTAINER_ID.into(), pid(&child)), None);
+        child
+    }
+
+    /// Lets the shell run a script to its end. Checks the code of the reported exit, and returns the exit.
+    #[track_caller]
+    pub(super) fn end_first(&mut self, mut child: Child, script: &str) -> FirstExit {
+        writeln!(child.stdin.as_ref().unwrap(), "{script}").unwrap();
+        let status = child.wait().unwrap();
+        let exit = self.exit_of(pid(&child), script);
+        assert_eq!(Some(exit.code), status.code().or(status.signal().map(|signal| 128 + signal)), "{script}");
+        exit
+    }
+
+    #[track_caller]
+    fn exit_of(&mut self, process: Pid, script: &str) -> FirstExit {
+        let exit = |event: &KernelEvent| match *event {
+            KernelEvent::FirstProcessExited(cgroup, pid, status) if pid == process => Some((cgroup, status)),
+            _ => None,
+        };
+        let events = self
+            .events_until(&format!("the exit of `{script}`"), |it| it.iter().any(|it| exit(it).is_some()));
+        let (cgroup, status) = events.iter().find_map(exit).unwrap();
+        self.0.exits.take(process, cgroup, status).unwrap()
+    }
+}
+
+#[test]
+fn every_way_to_end_is_reported_with_its_code_and_its_container() {
+    let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else { return };
+    let (cgroups, scratch) = (PodCgroups::new(), tempfile::tempdir().unwrap());
+    let container = cgroups.container();
+    // As systemd does in a user namespace.
+    std::os::unix::fs::chown(container, Some(165_536), None).unwrap();
+    succeed(Command::new("mkdir").arg(container.join("init.scope")).uid(165_536));
+
+    let program = std::env::current_exe().unwrap();
+    let threads = |way| format!("{}={way} exec {}", threads::VARIABLE, program.display());
+    let below = |path: &str| format!("mkdir -p {path} && echo $$ >{path}/cgroup.procs && exit 7");
+    let mut endings = vec![
+        (threads(threads::ONE_OF_MANY), 21),
+        (threads(threads::LEADER_FIRST), 22),
+        (threads(threads::EXECUTES), 23),
+        (format!("cd {}; ulimit -c 64; kill -ABRT $$", scratch.path().display()), 134),
+        (below("init.scope"), 7),
+        (below(&"d/".repeat(20)), 7),
+        (below("kubepods/podother/c1"), 7),
+        ("mkdir t && echo threaded >t/cgroup.type && echo $$ >t/cgroup.threads && exit 8".to_owned(), 8),
+    ];
+    // From Linux 5.14 on.
+    if container.join("cgroup.kill").exists() {
+        endings.push(("echo 1 >cgroup.kill".to_owned(), 137));
+    }
+    for (script, code) in endings {
+        let child = programs.start_first(&cgroups);
+        let exit = programs.end_first(child, &format!("cd {} && {script}", container.display()));
+        assert_eq!((exit.cgroup, exit.code), (id(container), code), "{script}");
+    }
+}
+
+#[test]
+fn container_runs_until_its_first_process_ends_wherever_that_has_moved() {
+    let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else { return };
+    let cgroups = PodCgroups::new();
+    let container = id(cgroups.container());
+    for place in [cgroups.top().join("init"), cgroups.container().join("d/".repeat(40))] {
+        let child = programs.start_first(&cgroups);
+        fs::create_dir_all(&place).unwrap();
+        fs::write(place.join("cgroup.procs"), child.id().to_string()).unwrap();
+        assert!(programs.0.exits.outlives(container));
+        assert_eq!(programs.end_first(child, "exit 7").first_cgroup, Some(container));
+        assert!(!programs.0.exits.outlives(container));
+    }
+}
+
+#[test]
+fn reboot_of_a_pid_namespace_has_the_code_of_its_signal() {
+    let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else { return };
+    let cgroups = PodCgroups::new();
+    for (command, code) in [("reboot", 129), ("poweroff", 130)] {
+        let start = || {
+            // SAFETY: this only changes the PID namespace of this thread's children.
+            assert_eq!(unsafe { libc::unshare(libc::CLONE_NEWPID) }, 0);
+            // The process ID proves that the command cannot reach the machine.
+            cgroups.shell(&format!("read line; [ $$ = 1 ] && /bin/busybox {command} -nf"))
+        };
+        let child = std::thread::scope(|scope| scope.spawn(start).join().unwrap());
+        let child = programs.watch_first(&cgroups, child);
+        assert_eq!(programs.end_first(child, command).code, code);
+    }
+}
