@@ -75,6 +75,8 @@ pub struct Btf<'a> {
     strings: &'a [u8],
     /// The position of each type. The first type has the ID 1.
     positions: Vec<u32>,
+    /// The kind, the offset of the name, and the position of the few types that are searched by name.
+    searched: Vec<(u8, u32, u32)>,
 }
 
 /// The header of a type.
@@ -113,12 +115,16 @@ impl<'a> Btf<'a> {
         };
         let types = section(8)?;
         let strings = &bytes[section(16)?];
-        let mut btf = Self { bytes: &bytes[..types.end], strings, positions: Vec::new() };
+        let mut btf =
+            Self { bytes: &bytes[..types.end], strings, positions: Vec::new(), searched: Vec::new() };
         let mut at = types.start;
         while at < types.end {
             let found = btf.type_at(at)?;
             let position = u32::try_from(at).map_err(|_| malformed(at))?;
             btf.positions.push(position);
+            if matches!(found.kind, STRUCT | TYPEDEF) {
+                btf.searched.push((found.kind, found.name, position));
+            }
             let count = found.count as usize;
             at = found.rest
                 + match found.kind {
@@ -187,10 +193,10 @@ impl<'a> Btf<'a> {
 
     /// Returns the positions of the types with this name and kind.
     fn named(&self, name: &str, kind: u8) -> impl Iterator<Item = usize> {
-        self.positions.iter().map(|position| *position as usize).filter(move |position| {
-            let found = self.type_at(*position).expect("every position was read when the table was made");
-            found.kind == kind && self.name_at(found.name) == name
-        })
+        self.searched
+            .iter()
+            .filter(move |(of_type, offset, _)| *of_type == kind && self.name_at(*offset) == name)
+            .map(|(_, _, position)| *position as usize)
     }
 
     /// Returns the bit offset of a field in a structure.
