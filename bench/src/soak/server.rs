@@ -21,6 +21,7 @@ const STATE: &str = "var/lib/pods-api";
 /// The kubelet's credentials, with the address of the load balancer.
 const KUBECONFIG: &str = "/etc/kubernetes/pods-api.conf";
 const DISK_BYTES: u64 = 8 << 20;
+const PART_OF_A_POD: u64 = 500;
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -73,13 +74,19 @@ impl SoakServer {
     pub(super) fn kill_in_save(&mut self, node: &TestNode) -> anyhow::Result<()> {
         let (pid, pods) = (Pid::from_child(&self.current.child), self.state("pods"));
         wait_for("saved pods", || Ok(pods.exists()))?;
-        for (resource, bytes) in [(Resource::Core, 0), (Resource::Fsize, pods.metadata()?.len() / 2)] {
+        let journal = self.state("pods.journal");
+        let journal_bytes = || journal.metadata().map_or(0, |file| file.len());
+        let limit = (journal_bytes() + PART_OF_A_POD).min(pods.metadata()?.len() / 2);
+        for (resource, bytes) in [(Resource::Core, 0), (Resource::Fsize, limit)] {
             prlimit(Some(pid), resource, Rlimit { current: Some(bytes), maximum: Some(bytes) })?;
         }
         wait_for("the next save", || Ok(self.current.child.try_wait()?.is_some()))?;
         let status = self.current.child.wait()?;
         ensure!(status.signal() == Some(Signal::XFSZ.as_raw()), "the server has ended with {status}");
-        ensure!(self.unfinished_file()?.is_some(), "the server was not killed in a save");
+        ensure!(
+            journal_bytes() >= limit || self.unfinished_file()?.is_some(),
+            "the server was not killed in a save"
+        );
         self.start_next(node).map(drop)
     }
 

@@ -50,14 +50,14 @@ impl Pipeline {
         };
         let timeline = config.kubernetes_socket.as_ref().map(|_| PodTimeline::new(revisions.first()));
         let (timeline, recorder) = timeline.unzip();
-        let (saver, publications) = SaverWaker::new();
+        let (saver, unsaved) = SaverWaker::new();
         let sinks = (publisher, (recorder, saver));
         let (store, store_thread) = PodStore::spawn(&store_config, snapshots, meter, sinks)
             .map_err(AppError::start("the store thread"))?;
         let view = KernelView::new(programs.as_ref().map(|programs| programs.processes.clone()))
             .map_err(AppError::start("the kernel thread"))?;
         let exit_watcher = view.can_watch_exits().then(|| view.clone() as Arc<dyn WatchExits>);
-        let sources = RunningSources::start(config, node, &store, publications, exit_watcher)?;
+        let sources = RunningSources::start(config, node, &store, unsaved, exit_watcher)?;
         let (feed, map, exits) = match programs {
             Some(KernelPrograms { ring, map, exits, .. }) => {
                 (Some(Box::new(ring) as _), Some(Box::new(map) as _), Some(exits))

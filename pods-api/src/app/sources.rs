@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crossbeam::channel::Receiver;
-
 use super::AppError;
 use super::node::LocalNode;
 use crate::config::Config;
@@ -15,7 +13,7 @@ use crate::source::apiserver::{self, ApiServerConfig, ApiServerReport};
 use crate::source::cri::{RuntimeConfig, RuntimeSource, RuntimeStatus};
 use crate::source::kubelet::{self, UpstreamConfig, UpstreamHints, UpstreamReport};
 use crate::source::manifest::{ManifestConfig, ManifestReport, ManifestSource};
-use crate::state::{SaveReport, SaveTrigger, SavedPods, StateSaver};
+use crate::state::{SaveReport, SaveTrigger, SavedPods, StateSaver, UnsavedPods};
 use crate::wire::PodView;
 
 /// If the container runtime does not answer, the server starts after this time with the status from other sources.
@@ -50,12 +48,12 @@ pub(super) struct SourceReports {
 }
 
 impl RunningSources {
-    /// Starts one thread for each source, and the one that saves the pods after `publications`.
+    /// Starts one thread for each source, and the one that saves the pods.
     pub(super) fn start(
         config: &Config,
         node: LocalNode,
         store: &PodStore,
-        publications: Receiver<()>,
+        unsaved: UnsavedPods,
         exit_watcher: Option<Arc<dyn WatchExits>>,
     ) -> Result<Self, AppError> {
         let updates = store.updates();
@@ -136,7 +134,7 @@ impl RunningSources {
             let is_complete = move || {
                 may_save.load(Ordering::Relaxed) && status.load().is_synced() && served.readiness().is_ready()
             };
-            StateSaver::spawn(directory, node.name, store.clone(), publications, is_complete)
+            StateSaver::spawn(directory, node.name, store.snapshots(), unsaved, is_complete)
         });
         let saver = saver.transpose().map_err(AppError::start("the state thread"))?;
         Ok(Self { saver, may_save, manifests, container_runtime, api_server, api_server_address, upstream })

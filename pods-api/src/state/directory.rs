@@ -1,8 +1,8 @@
-//! Reads and replaces the files of the state directory, and removes those that a killed server has left.
+//! Reads and writes the files of the state directory, and removes those that a killed server has left.
 
 use std::fmt::Display;
 use std::fs::{self, DirBuilder, DirEntry, File, OpenOptions, TryLockError};
-use std::io::{self, BufWriter, Read as _};
+use std::io::{self, BufWriter, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
@@ -48,6 +48,29 @@ pub(super) fn write_and_rename(
     keep_file(directory, name);
     // Without this, a power failure could undo the rename.
     File::open(directory)?.sync_all()
+}
+
+/// Appends to a file that has `length` bytes. After a crash, the file can have any part of the new ones. Does nothing
+/// after a handover.
+pub(super) fn append_to_file(directory: &Path, name: &str, length: u64, bytes: &[u8]) -> io::Result<()> {
+    unless_replaced(|| {
+        // Opened each time, because a restored file is a copy.
+        let mut file = OpenOptions::new().append(true).open(directory.join(name))?;
+        if file.metadata()?.len() != length {
+            return Err(io::Error::other(format!("another process has changed {name}")));
+        }
+        file.write_all(bytes)?;
+        file.sync_data()
+    })
+}
+
+/// Removes a file if it exists, so that it is not restored. Does nothing after a handover.
+pub(super) fn remove_file(directory: &Path, name: &str) -> io::Result<()> {
+    unless_replaced(|| {
+        let removed = fs::remove_file(directory.join(name));
+        keep_file(directory, name);
+        removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    })
 }
 
 /// Reads and parses a file. Returns `None` if there is none.
@@ -114,8 +137,6 @@ fn is_abandoned(entry: &DirEntry) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
-
     use super::*;
 
     #[test]

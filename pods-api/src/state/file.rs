@@ -1,9 +1,11 @@
 //! The file of saved pods.
 //!
 //! It contains a line that names the format, the time, the node's name, the pods, and a CRC-32 of everything before it.
-//! The length of the name and of each pod precedes them.
+//! The length of the name and of each pod precedes them. Every release reads this format, so a rollback has pods, too.
 
+use std::fs::File;
 use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -11,6 +13,7 @@ use bytes::{Buf as _, Bytes};
 use crc32fast::Hasher;
 
 use super::directory::{replace_file, try_load_file};
+use super::journal::SavedJournal;
 use crate::pod::{Namespace, NodeName, PodName, PodUid, SourcePod};
 use crate::wire::PodView;
 
@@ -26,30 +29,49 @@ pub(crate) struct SavedPods {
     pub pods: Vec<SourcePod>,
 }
 
-/// Replaces the saved pods, each an encoded core/v1 Pod. Returns about the length of the file.
+/// Tells one file of saved pods from the others.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct PodsFileId {
+    /// Without the checksum.
+    pub(super) length: u64,
+    /// It covers the time, so it differs even if the pods are the same.
+    pub(super) checksum: u32,
+}
+
+impl PodsFileId {
+    /// Reads only the end of the file.
+    pub(super) fn read(directory: &Path) -> io::Result<Self> {
+        let (file, mut checksum) = (File::open(directory.join(FILE))?, [0; size_of::<u32>()]);
+        let length = file.metadata()?.len().saturating_sub(checksum.len() as u64);
+        file.read_exact_at(&mut checksum, length)?;
+        Ok(Self { length, checksum: u32::from_be_bytes(checksum) })
+    }
+}
+
+/// Replaces the saved pods, each an encoded core/v1 Pod.
 pub(crate) fn save<'a>(
     directory: &Path,
     node: &'a NodeName,
     pods: impl Iterator<Item = &'a [u8]>,
-) -> io::Result<u64> {
-    let mut length = 0;
+) -> io::Result<PodsFileId> {
+    let mut id = PodsFileId::default();
     replace_file(directory, FILE, |output| {
         let mut checksum = Hasher::new();
         let mut write = |bytes: &[u8]| {
             checksum.update(bytes);
-            length += bytes.len() as u64;
+            id.length += bytes.len() as u64;
             output.write_all(bytes)
         };
-        let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         write(FORMAT)?;
-        write(&since_1970.as_secs().to_be_bytes())?;
+        write(&unix_seconds().to_be_bytes())?;
         for block in std::iter::once(node.as_str().as_bytes()).chain(pods) {
             write(&(block.len() as u64).to_be_bytes())?;
             write(block)?;
         }
-        output.write_all(&checksum.finalize().to_be_bytes())
+        id.checksum = checksum.finalize();
+        output.write_all(&id.checksum.to_be_bytes())
     })?;
-    Ok(length)
+    Ok(id)
 }
 
 impl SavedPods {
@@ -58,17 +80,24 @@ impl SavedPods {
         directory.join(FILE).exists()
     }
 
-    /// Reads the saved pods of this node. Returns `None` if there are none.
+    /// Reads the saved pods of this node, with the changes in the journal. Returns `None` if there are none.
     ///
     /// # Errors
     /// The file cannot be read, is damaged, or belongs to another node. A file that was read is moved aside, so that the
     /// next save does not overwrite it and it can be examined.
     pub(crate) fn load(directory: &Path, node: &NodeName) -> Result<Option<Self>, String> {
-        try_load_file(directory, FILE, |bytes| Self::parse(bytes.into(), node))
+        // The journal comes first. If a running server replaces the file meanwhile, that has all changes.
+        let journal = SavedJournal::load(directory);
+        let file = try_load_file(directory, FILE, |bytes| Self::parse(bytes.into(), node))?;
+        let Some((mut saved, id)) = file else { return Ok(None) };
+        if let Some(journal) = journal {
+            journal.apply(id, &mut saved);
+        }
+        Ok(Some(saved))
     }
 
     /// Reads a file's content. The error says what is wrong with it.
-    fn parse(mut file: Bytes, node: &NodeName) -> Result<Self, String> {
+    fn parse(mut file: Bytes, node: &NodeName) -> Result<(Self, PodsFileId), String> {
         const CUT_OFF: &str = "it ends too early";
         if !file.starts_with(FORMAT) {
             return Err("not a file of saved pods, or one of another version".into());
@@ -79,9 +108,7 @@ impl SavedPods {
             return Err("its checksum is wrong: it was damaged or cut off".into());
         }
         file.advance(FORMAT.len());
-        let seconds = file.try_get_u64().map_err(|_| CUT_OFF)?;
-        let saved_at =
-            SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds)).ok_or("no valid time")?;
+        let saved_at = take_time(&mut file).ok_or("no valid time")?;
         let saved_node = take_block(&mut file).ok_or(CUT_OFF)?;
         if saved_node != node.as_str().as_bytes() {
             let saved_node = String::from_utf8_lossy(&saved_node);
@@ -91,16 +118,24 @@ impl SavedPods {
         while !file.is_empty() {
             pods.push(read_pod(&take_block(&mut file).ok_or(CUT_OFF)?)?);
         }
-        Ok(Self { saved_at, pods })
+        Ok((Self { saved_at, pods }, PodsFileId { length: length as u64, checksum: expected }))
     }
 }
 
-fn take_block(file: &mut Bytes) -> Option<Bytes> {
+pub(super) fn unix_seconds() -> u64 {
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+pub(super) fn take_time(file: &mut Bytes) -> Option<SystemTime> {
+    SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(file.try_get_u64().ok()?))
+}
+
+pub(super) fn take_block(file: &mut Bytes) -> Option<Bytes> {
     let length = usize::try_from(file.try_get_u64().ok()?).ok()?;
     (length <= file.len()).then(|| file.split_to(length))
 }
 
-fn read_pod(pod: &Bytes) -> Result<SourcePod, String> {
+pub(super) fn read_pod(pod: &Bytes) -> Result<SourcePod, String> {
     let view = PodView::parse(pod).map_err(|error| format!("it has a pod that cannot be read: {error}"))?;
     let (uid, namespace, name) = (&*view.uid, &*view.namespace, &*view.name);
     Ok(SourcePod::new(PodUid::from(uid), Namespace::from(namespace), PodName::from(name), pod))

@@ -1,7 +1,8 @@
 //! The state directory, which keeps data for the next start of the server:
 //!
-//! - The pods that were served last. [`StateSaver`] writes them while the server runs. At the next start, the API server
-//!   source sends them if the API server does not list pods. The store always gets those that were terminating.
+//! - The pods that were served last, in a file and a journal of later changes. [`StateSaver`] writes them while the
+//!   server runs. At the next start, the API server source sends them if the API server does not list pods. The store
+//!   always gets those that were terminating.
 //! - The node's name, if it is not the host name.
 //! - A revision that is greater than all that were used ([`RevisionMark`]).
 //!
@@ -10,10 +11,12 @@
 
 mod directory;
 mod file;
+mod journal;
 mod node_name;
 mod restore;
 mod revision;
 mod saver;
+mod unsaved;
 mod write_gate;
 
 pub(crate) use directory::{load_file, remove_unfinished_files, replace_file};
@@ -23,5 +26,6 @@ pub(crate) use file::save;
 pub(crate) use node_name::{load_node_name, save_node_name};
 pub(crate) use restore::{AUTHORITY_DIRECTORY, RemovalCheck, keep_file, keep_files_of, restore_files};
 pub(crate) use revision::RevisionMark;
-pub(crate) use saver::{SaveReport, SaveTrigger, SaverWaker, StateSaver};
+pub(crate) use saver::{SaveReport, SaveTrigger, StateSaver};
+pub(crate) use unsaved::{SaverWaker, UnsavedPods};
 pub(crate) use write_gate::{stop_writing, unless_replaced};

@@ -1,4 +1,8 @@
 //! Saves the served pods while the server runs. Runs on the thread `state`.
+//!
+//! A save appends the changed pods to the journal. To *fold* the journal is to write all pods to a new file, and to
+//! remove the journal. The saver folds it when it is as large as that file, so on average it writes each change twice.
+//! It also folds it before another server reads the pods, which may be a version that reads no journal.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,19 +10,20 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam::channel::{self, Receiver, Sender};
+use crossbeam::channel::{self, Sender};
 use tokio::sync::oneshot;
 
 use super::file;
-use crate::pod::{ArcCell, EventSink, NodeName, PodChange, PodStore, Revision, Snapshot};
+use super::journal::JournalWriter;
+use super::unsaved::UnsavedPods;
+use crate::pod::{ArcCell, NodeName, Snapshot};
 use crate::util::durations::format_age;
 
 /// How long the saver waits for further changes before it saves.
 const DELAY: Duration = Duration::from_secs(1);
 
-/// The average rate of writes to the disk. At this rate, the saver writes a few pods each second while they change, and
-/// 500 large pods every 40 s.
-const BYTES_PER_SECOND: u64 = 100 << 10;
+/// The journal is folded at this age. A version that reads no journal misses no more than this after a crash.
+const MAX_JOURNAL_AGE: Duration = Duration::from_secs(3600);
 
 /// How long the saver waits after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -50,7 +55,7 @@ impl SaveReport {
     }
 }
 
-/// Makes the thread save the pods at once. Each request is dropped when it is done.
+/// Makes the thread save the pods and fold the journal at once. Each request is dropped when it is done.
 #[derive(Debug, Clone)]
 pub(crate) struct SaveTrigger(Sender<oneshot::Sender<()>>);
 
@@ -60,24 +65,6 @@ impl SaveTrigger {
         let (request, done) = oneshot::channel();
         drop(self.0.try_send(request));
         let _ = done.await;
-    }
-}
-
-/// Wakes the thread after a publication. The channel holds one message, which stands for all further ones.
-#[derive(Debug)]
-pub(crate) struct SaverWaker(Sender<()>);
-
-impl SaverWaker {
-    /// Returns the waker for the store, and the receiver for [`StateSaver::spawn`].
-    pub(crate) fn new() -> (Self, Receiver<()>) {
-        let (sender, publications) = channel::bounded(1);
-        (Self(sender), publications)
-    }
-}
-
-impl EventSink for SaverWaker {
-    fn publish(&mut self, _: &Snapshot, _: &[Arc<PodChange>]) {
-        let _ = self.0.try_send(());
     }
 }
 
@@ -100,38 +87,42 @@ impl StateSaver {
     pub(crate) fn spawn(
         directory: PathBuf,
         node: NodeName,
-        store: PodStore,
-        publications: Receiver<()>,
+        snapshots: Arc<ArcCell<Snapshot>>,
+        unsaved: UnsavedPods,
         is_complete: impl Fn() -> bool + Send + 'static,
     ) -> io::Result<Self> {
-        let report = SaveReport { directory: directory.clone(), saved_at: None, problem: None };
-        let report = Arc::new(ArcCell::new(report));
-        let mut saver = Saver { directory, node, store, saved_revision: None, report: Arc::clone(&report) };
+        let mut saver = Saver::new(directory, node, snapshots, unsaved);
+        let report = Arc::clone(&saver.report);
         let (stop, stopped) = channel::bounded::<()>(0);
         let (trigger, requests) = channel::bounded(1);
         let thread = std::thread::Builder::new().name("state".to_owned()).spawn(move || {
-            let mut next_save = Instant::now();
-            let (mut is_stopping, mut has_store) = (false, true);
+            let mut next_save = Instant::now() + DELAY;
+            let mut publications = saver.unsaved.publications.clone();
+            let mut is_stopping = false;
             while !is_stopping {
                 let mut request = None;
-                // The channel closes if the store's thread panics. The server stops soon then.
-                let (publications, due) = if saver.is_saved() && has_store {
-                    (publications.clone(), channel::never())
+                let (changes, due) = if saver.unsaved.is_empty() {
+                    (publications.clone(), saver.fold_at().map(|at| at.max(next_save)))
                 } else {
-                    (channel::never(), channel::at(next_save.max(Instant::now() + DELAY)))
+                    (channel::never(), Some(next_save))
                 };
                 channel::select! {
                     recv(stopped) -> _ => is_stopping = true,
                     recv(requests) -> received => request = received.ok(),
-                    recv(publications) -> received => {
-                        has_store = received.is_ok();
+                    recv(changes) -> received => {
+                        // The channel closes if the store's thread panics. The server stops soon then.
+                        if received.is_err() {
+                            publications = channel::never();
+                        }
+                        next_save = Instant::now() + DELAY;
                         continue;
                     }
-                    recv(due) -> _ => {}
+                    recv(due.map_or_else(channel::never, channel::at)) -> _ => {}
                 }
-                if is_complete() && !saver.is_saved() {
-                    next_save = Instant::now() + saver.save();
-                }
+                let now = Instant::now();
+                let must_fold =
+                    is_stopping || request.is_some() || saver.fold_at().is_some_and(|at| at <= now);
+                next_save = now + if is_complete() { saver.save(must_fold) } else { DELAY };
                 drop(request);
             }
         })?;
@@ -158,32 +149,59 @@ impl Drop for StateSaver {
 struct Saver {
     directory: PathBuf,
     node: NodeName,
-    store: PodStore,
-    /// The revision of the pods in the file.
-    saved_revision: Option<Revision>,
+    snapshots: Arc<ArcCell<Snapshot>>,
+    unsaved: UnsavedPods,
+    /// `None` before the first save, and after a failure.
+    journal: Option<JournalWriter>,
     report: Arc<ArcCell<SaveReport>>,
 }
 
 impl Saver {
-    fn is_saved(&self) -> bool {
-        self.saved_revision == Some(self.store.load().revision())
+    fn new(
+        directory: PathBuf,
+        node: NodeName,
+        snapshots: Arc<ArcCell<Snapshot>>,
+        unsaved: UnsavedPods,
+    ) -> Self {
+        let report = SaveReport { directory: directory.clone(), saved_at: None, problem: None };
+        Self { directory, node, snapshots, unsaved, journal: None, report: Arc::new(ArcCell::new(report)) }
+    }
+
+    /// When the journal is too old. `None` if it is empty.
+    fn fold_at(&self) -> Option<Instant> {
+        Some(self.journal.as_ref()?.begun_at? + MAX_JOURNAL_AGE)
+    }
+
+    /// Appends to the journal if possible, or else folds it. Returns the journal for the next save.
+    fn write(&mut self, must_fold: bool) -> io::Result<JournalWriter> {
+        if let (Some(journal), Some(changed), false) = (self.journal.take(), self.unsaved.take(), must_fold) {
+            match journal.append(&self.directory, &changed) {
+                Ok(journal) => return Ok(journal),
+                Err(reason) => tracing::debug!(%reason, "folding the journal"),
+            }
+        }
+        let snapshot = self.snapshots.load_full();
+        let id = file::save(&self.directory, &self.node, snapshot.iter().map(|pod| pod.pod_bytes()))?;
+        JournalWriter::new(&self.directory, id)
     }
 
     /// Saves the pods. Returns how long to wait before the next save.
-    fn save(&mut self) -> Duration {
-        let snapshot = self.store.load_full();
-        let result = file::save(&self.directory, &self.node, snapshot.iter().map(|pod| pod.pod_bytes()));
+    fn save(&mut self, must_fold: bool) -> Duration {
+        if self.unsaved.is_empty() && !(must_fold && self.fold_at().is_some()) {
+            return DELAY;
+        }
         let mut report = (*self.report.load_full()).clone();
-        let delay = match result {
-            Ok(length) => {
-                self.saved_revision = Some(snapshot.revision());
+        let delay = match self.write(must_fold) {
+            Ok(journal) => {
+                self.journal = Some(journal);
                 report.saved_at = Some(Instant::now());
                 if report.problem.take().is_some() {
                     tracing::info!(directory = %self.directory.display(), "saved the pods again");
                 }
-                Duration::from_secs(length / BYTES_PER_SECOND)
+                DELAY
             }
             Err(error) => {
+                self.unsaved.add_all();
                 let problem = error.to_string();
                 if report.problem.as_ref() != Some(&problem) {
                     tracing::warn!(directory = %self.directory.display(), %error, "cannot save the pods, so a restart without the API server would not have them; free space, make the directory writable, or set --state-dir");
@@ -196,3 +214,6 @@ impl Saver {
         delay
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -14,7 +14,7 @@ fn start(state: &Path) -> Server {
 
 #[test]
 fn damaged_file_is_reported_once_and_kept() {
-    const FILES: [&str; 5] = ["pods", "revision", "accepted-tokens", "token-keys", "token"];
+    const FILES: [&str; 6] = ["pods", "pods.journal", "revision", "accepted-tokens", "token-keys", "token"];
     const DAMAGE: &[u8] = b"\0\xff\0\xff";
     let state = tempfile::tempdir().unwrap();
     FILES.iter().for_each(|name| fs::write(state.path().join(name), DAMAGE).unwrap());

@@ -1,0 +1,183 @@
+//! Saves the changes of a store, and loads them as the next server would.
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::pod::testing::PodSketch;
+use crate::pod::{ByteMeter, PodStore, SourceId, SourcePod, StoreConfig, StoreThread, Update};
+use crate::state::{SavedPods, SaverWaker};
+use crate::testing::eventually;
+
+const NODE: &str = "node-1";
+const PODS: usize = 20;
+
+/// A store with [`PODS`] pods, which have been saved once.
+struct SavedStore {
+    directory: TempDir,
+    saver: Saver,
+    store: PodStore,
+    _thread: StoreThread,
+}
+
+fn pod(number: usize, generation: u64) -> SourcePod {
+    PodSketch::new(&format!("{number:02}")).generation(generation).source_pod()
+}
+
+impl SavedStore {
+    fn new() -> Self {
+        let (directory, (waker, unsaved)) = (tempfile::tempdir().unwrap(), SaverWaker::new());
+        let (store, _thread) =
+            PodStore::spawn(&StoreConfig::default(), Arc::default(), ByteMeter::default(), waker).unwrap();
+        let saver = Saver::new(directory.path().to_owned(), NODE.into(), store.snapshots(), unsaved);
+        let mut saved = Self { directory, saver, store, _thread };
+        saved.save(0, 0);
+        saved
+    }
+
+    /// Serves the pods from number `first` on. Only that one has this generation.
+    fn change(&self, first: usize, generation: u64) {
+        let pods =
+            (first..first + PODS).map(|number| pod(number, if number == first { generation } else { 0 }));
+        let publications = || self.store.stats().publish_histogram().buckets.iter().sum::<u64>();
+        let before = publications();
+        self.store.updates().send(Update::Set { source: SourceId::Manifest, pods: pods.collect() }).unwrap();
+        eventually("the publication", || publications() > before);
+    }
+
+    #[track_caller]
+    fn save(&mut self, first: usize, generation: u64) {
+        self.change(first, generation);
+        self.saver.save(false);
+        assert_eq!(self.load(), self.served());
+    }
+
+    fn served(&self) -> Vec<Vec<u8>> {
+        self.store.load().iter().map(|record| record.pod_bytes().to_vec()).collect()
+    }
+
+    fn load(&self) -> Vec<Vec<u8>> {
+        let saved = SavedPods::load(self.directory.path(), &NODE.into()).unwrap().unwrap();
+        saved.pods.iter().map(|pod| pod.pod.to_vec()).collect()
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> Vec<u8> {
+        fs::read(self.path(name)).unwrap_or_default()
+    }
+
+    /// Saves one pod as a release without a journal does.
+    fn save_as_release(&self) -> Vec<Vec<u8>> {
+        let pod = pod(0, 99).pod;
+        file::save(self.directory.path(), &NODE.into(), std::iter::once(&*pod)).unwrap();
+        vec![pod.to_vec()]
+    }
+}
+
+#[test]
+fn save_writes_only_the_changed_pod_until_the_journal_is_as_large_as_the_file() {
+    let (mut store, mut folds) = (SavedStore::new(), 0);
+    for generation in 1..=PODS as u64 {
+        let (file, before) = (store.read("pods"), store.read("pods.journal"));
+        store.save(0, generation);
+        let journal = store.read("pods.journal");
+        if journal.is_empty() {
+            folds += 1;
+        } else {
+            assert_eq!(store.read("pods"), file);
+            assert!(journal.starts_with(&before) && journal.len() <= file.len());
+            assert!(journal.len() - before.len() < store.served()[0].len() + 64);
+        }
+    }
+    assert_eq!(folds, 1);
+}
+
+#[test]
+fn journal_that_is_cut_or_damaged_at_any_byte_has_the_saves_before_that() {
+    let mut store = SavedStore::new();
+    let mut saves = vec![(0, store.served())];
+    // Each save adds, changes and removes a pod.
+    for first in 1..=3 {
+        store.save(first, 1);
+        saves.push((store.read("pods.journal").len(), store.served()));
+    }
+    assert!(saves.is_sorted_by(|earlier, later| earlier.0 < later.0));
+    let journal = store.read("pods.journal");
+    for position in 0..journal.len() {
+        let (_, expected) = saves.iter().rfind(|(end, _)| *end <= position).unwrap();
+        let mut damaged = journal.clone();
+        damaged[position] ^= 0x80;
+        for content in [&journal[..position], &damaged] {
+            // Some file systems wait for the disk when a file is overwritten.
+            let _ = fs::remove_file(store.path("pods.journal"));
+            fs::write(store.path("pods.journal"), content).unwrap();
+            assert_eq!(store.load(), *expected, "at byte {position}");
+        }
+    }
+}
+
+#[test]
+fn journal_of_an_older_file_is_ignored() {
+    let mut store = SavedStore::new();
+    store.save(1, 1);
+    let journal = store.read("pods.journal");
+    store.change(2, 1);
+    store.saver.save(true);
+    fs::write(store.path("pods.journal"), journal).unwrap();
+    assert_eq!(store.load(), store.served(), "after a kill between the two steps of a fold");
+
+    store.save(3, 1);
+    assert_eq!(store.save_as_release(), store.load(), "after a rollback and an upgrade");
+}
+
+#[test]
+fn next_save_repairs_what_another_process_has_done() {
+    let faults: [fn(&SavedStore); 4] = [
+        |store| fs::remove_file(store.path("pods")).unwrap(),
+        |store| fs::remove_file(store.path("pods.journal")).unwrap(),
+        |store| fs::write(store.path("pods.journal"), "").unwrap(),
+        |store| drop(store.save_as_release()),
+    ];
+    for fault in faults {
+        let mut store = SavedStore::new();
+        store.save(1, 1);
+        fault(&store);
+        store.save(2, 1);
+    }
+}
+
+#[test]
+fn changes_of_a_failed_save_are_in_the_next_one() {
+    let mut store = SavedStore::new();
+    fs::remove_file(store.path("pods")).unwrap();
+    fs::create_dir(store.path("pods")).unwrap();
+    store.change(1, 1);
+    assert_eq!(store.saver.save(false), RETRY_DELAY);
+    fs::remove_dir(store.path("pods")).unwrap();
+    assert_eq!(store.saver.save(false), DELAY);
+    assert_eq!(store.load(), store.served());
+}
+
+#[tokio::test]
+async fn handover_and_stop_leave_all_pods_in_the_file_that_releases_read() {
+    let store = SavedStore::new();
+    let (snapshots, unsaved) = (store.store.snapshots(), store.saver.unsaved.clone());
+    unsaved.add_all();
+    let saver = StateSaver::spawn(store.path(""), NODE.into(), snapshots, unsaved, || true).unwrap();
+    saver.trigger.save().await;
+    let append = |first| {
+        store.change(first, 1);
+        eventually("the journal", || store.path("pods.journal").exists());
+    };
+    let is_folded = || !store.path("pods.journal").exists() && store.load() == store.served();
+    append(1);
+    saver.trigger.save().await;
+    assert!(is_folded());
+    append(2);
+    drop(saver);
+    assert!(is_folded());
+}
