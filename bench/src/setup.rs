@@ -14,8 +14,10 @@ use crate::report::text::progress;
 /// The program to measure, the CPUs to use, and the state of the signal handler.
 pub(crate) struct ExperimentSetup {
     pods_api: Option<PathBuf>,
-    /// The released program, with which some experiments compare.
+    /// The first released program, with which some experiments compare.
     pub(crate) release: Option<PathBuf>,
+    /// The newest released program.
+    pub(crate) last_release: Option<PathBuf>,
     pub(crate) is_quick: bool,
     /// A CPU for the server and another one for the client. `None` if this process may use only one.
     cpus: Option<(usize, usize)>,
@@ -27,6 +29,7 @@ impl ExperimentSetup {
     pub(crate) fn new(
         pods_api: Option<&Path>,
         release: Option<&Path>,
+        last_release: Option<&Path>,
         is_quick: bool,
     ) -> anyhow::Result<Self> {
         let absolute = |path: &Path| {
@@ -39,6 +42,7 @@ impl ExperimentSetup {
         Ok(Self {
             pods_api: pods_api.map(absolute).transpose()?,
             release: release.map(absolute).transpose()?,
+            last_release: last_release.map(absolute).transpose()?,
             is_quick,
             cpus: launch::cpus()?,
             interrupted,

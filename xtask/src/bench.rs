@@ -9,8 +9,9 @@ use std::time::{Instant, SystemTime};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use clap::builder::PossibleValue;
 
-use crate::release;
+use crate::release::{self, RELEASES};
 use crate::setup::{self, Purpose};
 use crate::shell::{cargo, exit_code, in_root, run, say, status, target};
 
@@ -27,7 +28,7 @@ const EXPERIMENTS: [(&str, bool); 12] = [
     ("detect", true),
     ("kernel", true),
     ("cluster", true),
-    ("footprint", true),
+    ("dense", true),
     ("informers", true),
     ("fleet", true),
     ("moved", true),
@@ -37,7 +38,7 @@ const EXPERIMENTS: [(&str, bool); 12] = [
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// Experiments to run. Results of the others from the same day are kept [default: all].
-    #[arg(value_parser = EXPERIMENTS.map(|(name, _)| name))]
+    #[arg(value_parser = EXPERIMENTS.map(|(name, _)| with_former_name(name)))]
     experiments: Vec<String>,
     /// Take less than half of the time. Shows large changes, but is not precise enough to publish.
     #[arg(long)]
@@ -53,19 +54,22 @@ pub(crate) struct Arguments {
 /// Runs the experiments and prints a report. Fails if an experiment fails or a budget is exceeded.
 pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let is_root = rustix::process::geteuid().is_root();
-    let is_wanted = |name: &str| {
-        arguments.experiments.is_empty() || arguments.experiments.iter().any(|wanted| wanted == name)
+    let is_wanted = |name: &'static str| {
+        arguments.experiments.is_empty()
+            || arguments.experiments.iter().any(|wanted| with_former_name(name).matches(wanted, false))
     };
     setup::ensure(Purpose::Bench)?;
     if is_root && is_wanted("detect") {
         setup::ensure(Purpose::Containers)?;
     }
-    if is_root && ["cluster", "footprint", "informers", "fleet", "moved"].into_iter().any(is_wanted) {
+    if is_root && ["cluster", "dense", "informers", "fleet", "moved"].into_iter().any(is_wanted) {
         setup::ensure(Purpose::Cluster)?;
     }
     run(cargo().args(["build", "--release", "--package", "pods-api", "--package", "pods-bench"]))?;
-    let needs_release = is_root && ["detect", "footprint", "kernel"].into_iter().any(is_wanted);
-    let release = needs_release.then(release::program).transpose()?;
+    let needs_release = is_root && ["detect", "dense", "kernel"].into_iter().any(is_wanted);
+    let [first, .., last] = RELEASES;
+    let release = needs_release.then(|| release::program(first)).transpose()?;
+    let last_release = (is_root && is_wanted("dense")).then(|| release::program(last)).transpose()?;
     let (started, mut failed) = (SystemTime::now(), None);
     for (name, needs_root) in EXPERIMENTS.into_iter().filter(|(name, _)| is_wanted(name)) {
         if needs_root && !is_root {
@@ -81,6 +85,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         command.arg("--ours").arg(target().join("release/pods-api")).arg("--results").arg(results());
         if let Some(release) = &release {
             command.arg("--release").arg(release);
+        }
+        if let Some(release) = &last_release {
+            command.arg("--last-release").arg(release);
         }
         if arguments.quick {
             command.arg("--quick");
@@ -106,6 +113,11 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     }
     let reported = status(&mut report)?;
     Ok(exit_code(if reported.success() { failed.unwrap_or(reported) } else { reported }))
+}
+
+/// An experiment also runs under the name that it has in the releases.
+fn with_former_name(name: &'static str) -> PossibleValue {
+    PossibleValue::new(name).aliases((name == "dense").then_some("footprint"))
 }
 
 fn bench() -> Command {

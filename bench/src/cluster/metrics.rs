@@ -1,12 +1,23 @@
-//! What the API server reports about its clients.
+//! What the API server and the kubelet report about their clients.
 
-use pods_api_testnode::TestNode;
+use anyhow::Context as _;
+use pods_api_testnode::{NODE_NAME, TestNode};
 
+const KUBELET_LISTS: &str = "kubelet_pod_requests_list_total";
 const LONG_RUNNING: &str = "apiserver_longrunning_requests{";
 
 /// The number of watches of pods that are open at the API server, from all clients.
 pub(super) fn pod_watches(node: &TestNode) -> anyhow::Result<i64> {
     Ok(count_pod_watches(&node.kubectl(&["get", "--raw=/metrics"])?))
+}
+
+/// The number of calls of ListPods that the kubelet has answered.
+pub(super) fn kubelet_lists(node: &TestNode) -> anyhow::Result<f64> {
+    let metrics = node.kubectl(&["get", &format!("--raw=/api/v1/nodes/{NODE_NAME}/proxy/metrics")])?;
+    let lines = metrics.lines().filter(|line| line.starts_with(KUBELET_LISTS));
+    let lists =
+        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).reduce(|sum, more| sum + more);
+    lists.with_context(|| format!("the kubelet has no metric {KUBELET_LISTS}"))
 }
 
 fn count_pod_watches(metrics: &str) -> i64 {

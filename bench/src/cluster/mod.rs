@@ -3,7 +3,7 @@
 //!
 //! The node is a [`TestNode`]. Nothing else on it changes pods, so a server at rest has nothing to report.
 
-mod footprint;
+mod dense;
 mod informers;
 mod lead;
 mod metrics;
@@ -19,7 +19,7 @@ use crate::load::{self, Target, Watchers, listener_of};
 use crate::measure::{Memory, Usage};
 use crate::report::{Experiment, Figures, Unit, bytes};
 use crate::setup::ExperimentSetup;
-pub(crate) use footprint::{FootprintOptions, footprint};
+pub(crate) use dense::{DenseOptions, dense};
 pub(crate) use informers::{InformerOptions, informers};
 #[cfg(test)]
 pub(crate) use workload::workload_names;

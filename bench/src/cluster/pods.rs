@@ -1,52 +1,99 @@
 //! The pods of the Kubernetes node.
 //!
-//! Most run no containers. They are bound to the node and request more CPU than it has. The kubelet rejects them: their phase becomes `Failed`,
-//! and the kubelet lists them until they are deleted.
+//! Rejected pods run no containers. They are bound to the node and request more CPU than it has. So their phase becomes
+//! `Failed`, and the kubelet lists them until they are deleted.
 
+use std::fs;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use pods_api_testnode::{NODE_NAME, TEST_IMAGE, TestNode};
+use pods_api_testnode::{Component, NODE_NAME, TEST_IMAGE, TestNode};
 use serde_json::{Value, json};
 
 use crate::generate::{self, PodPlan};
 use crate::setup::ExperimentSetup;
 
 const POD_BYTES: usize = 8_000;
+/// The environment variables of a running pod. With them, it has about 5 kB.
+const VARIABLES: usize = 36;
+/// The most pods that a kubelet runs by default.
+const DEFAULT_MAX_PODS: usize = 110;
 /// Pods that one kubectl creates. It makes about five requests a second, so several of them run at a time.
 const CHUNK: usize = 50;
 /// The time limit for the kubelet, which reports a few pods at a time.
 const TIMEOUT: Duration = Duration::from_secs(180);
-const POLL: Duration = Duration::from_millis(500);
+const POLL: Duration = Duration::from_secs(1);
 
 /// Starts a node with pods-api installed, and creates the pods.
 pub(super) fn start_node(count: usize, setup: &ExperimentSetup) -> anyhow::Result<TestNode> {
-    start_node_with(0, PodPlan { pods: count, pod_bytes: POD_BYTES }, setup)
-}
-
-/// Like [`start_node`], with small pods that run, and the planned ones that do not.
-pub(super) fn start_node_with(
-    running: usize,
-    rejected: PodPlan,
-    setup: &ExperimentSetup,
-) -> anyhow::Result<TestNode> {
-    setup.step("starting a Kubernetes node")?;
-    let node = TestNode::start()?;
-    node.install(setup.pods_api()?)?;
-    setup.step(&format!("creating {} pods", running + rejected.pods))?;
-    create(&node, &(0..running).map(running_pod).collect::<Vec<_>>(), "Running", setup)?;
-    create(&node, &rejected_pods(rejected), "Failed", setup)?;
+    let node = start_empty_node(0, setup)?;
+    create_rejected(&node, PodPlan { pods: count, pod_bytes: POD_BYTES }, setup)?;
     Ok(node)
 }
 
-fn running_pod(number: usize) -> Value {
+/// Starts a node with pods-api installed, which can run so many pods.
+pub(super) fn start_empty_node(max_pods: usize, setup: &ExperimentSetup) -> anyhow::Result<TestNode> {
+    setup.step("starting a Kubernetes node")?;
+    let mut node = TestNode::start()?;
+    node.install(setup.pods_api()?)?;
+    if max_pods > DEFAULT_MAX_PODS {
+        let path = node.path("/var/lib/kubelet/config.yaml");
+        fs::write(&path, format!("{}maxPods: {max_pods}\n", fs::read_to_string(&path)?))?;
+        node.restart_component(Component::Kubelet)?;
+        // The kubelet admits pods by what its Node says.
+        let has_room = format!("--for=jsonpath={{.status.allocatable.pods}}={max_pods}");
+        node.kubectl(&["wait", &has_room, "--timeout=120s", "node", NODE_NAME])?;
+    }
+    Ok(node)
+}
+
+pub(super) fn create_rejected(node: &TestNode, plan: PodPlan, setup: &ExperimentSetup) -> anyhow::Result<()> {
+    setup.step(&format!("creating {} pods", plan.pods))?;
+    create(node, &rejected_pods(plan), "Failed", plan.pods, setup)
+}
+
+/// Starts the pods with these numbers, after those with the lower ones. Hundreds at once would exceed the time limits
+/// of the container runtime.
+pub(super) fn create_running(
+    node: &TestNode,
+    numbers: Range<usize>,
+    setup: &ExperimentSetup,
+) -> anyhow::Result<()> {
+    for first in numbers.clone().step_by(CHUNK) {
+        let end = numbers.end.min(first + CHUNK);
+        setup.step(&format!("starting pods {} to {end} of {}", first + 1, numbers.end))?;
+        let pods: Vec<_> =
+            (first..end).map(|number| sleeping_pod(&format!("running-{number}"), 86_400)).collect();
+        create(node, &pods, "Running", end, setup)?;
+    }
+    Ok(())
+}
+
+/// Creates a pod that succeeds after a second.
+pub(super) fn create_job(node: &TestNode, name: &str) -> anyhow::Result<()> {
+    let mut pod = sleeping_pod(name, 1);
+    pod["metadata"]["labels"] = json!({"job": name});
+    pod["spec"]["restartPolicy"] = "Never".into();
+    create_part(node, &[pod])
+}
+
+/// Deletes the jobs that a failed measurement has left.
+pub(super) fn delete_jobs(node: &TestNode) -> anyhow::Result<()> {
+    node.kubectl(&["delete", "pods", "--selector=job", "--timeout=120s"])?;
+    Ok(())
+}
+
+fn sleeping_pod(name: &str, seconds: u32) -> Value {
+    let (command, env) =
+        (["sleep", &seconds.to_string()], generate::variables(VARIABLES).collect::<Vec<_>>());
     json!({
         "apiVersion": "v1",
         "kind": "Pod",
-        "metadata": {"name": format!("running-{number}")},
+        "metadata": {"name": name},
         "spec": {
             "nodeName": NODE_NAME,
-            "containers": [{"name": "main", "image": TEST_IMAGE, "command": ["sleep", "86400"]}],
+            "containers": [{"name": "main", "image": TEST_IMAGE, "command": command, "env": env}],
         },
     })
 }
@@ -62,8 +109,14 @@ fn rejected_pods(plan: PodPlan) -> Vec<Value> {
     pods
 }
 
-/// Creates pods, and waits until all of them have this phase.
-fn create(node: &TestNode, pods: &[Value], phase: &str, setup: &ExperimentSetup) -> anyhow::Result<()> {
+/// Creates pods, and waits until `count` pods of the node have this phase.
+fn create(
+    node: &TestNode,
+    pods: &[Value],
+    phase: &str,
+    count: usize,
+    setup: &ExperimentSetup,
+) -> anyhow::Result<()> {
     std::thread::scope(|scope| {
         let parts: Vec<_> = pods.chunks(CHUNK).map(|part| scope.spawn(|| create_part(node, part))).collect();
         parts.into_iter().try_for_each(|part| part.join().expect("no thread panics"))
@@ -72,8 +125,8 @@ fn create(node: &TestNode, pods: &[Value], phase: &str, setup: &ExperimentSetup)
     loop {
         setup.check_for_signal()?;
         let selector = format!("--field-selector=status.phase={phase}");
-        let (done, count) =
-            (node.kubectl(&["get", "pods", &selector, "--output=name"])?.lines().count(), pods.len());
+        // For a table, the API server sends only the metadata.
+        let done = node.kubectl(&["get", "pods", &selector, "--no-headers"])?.lines().count();
         if done == count {
             return Ok(());
         }
@@ -85,7 +138,7 @@ fn create(node: &TestNode, pods: &[Value], phase: &str, setup: &ExperimentSetup)
 fn create_part(node: &TestNode, pods: &[Value]) -> anyhow::Result<()> {
     let list = json!({"apiVersion": "v1", "kind": "List", "items": pods});
     let file = tempfile::Builder::new().prefix("pods-bench-").suffix(".json").tempfile()?;
-    serde_json::to_writer(&file, &list).context("writing the pods")?;
-    node.kubectl(&["create", "--filename", &file.path().to_string_lossy()])?;
+    fs::write(&file, list.to_string()).context("writing the pods")?;
+    node.kubectl(&["create", "--validate=false", "--filename", &file.path().to_string_lossy()])?;
     Ok(())
 }

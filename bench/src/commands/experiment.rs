@@ -17,9 +17,12 @@ pub(super) struct ExperimentCommand<O: clap::Args> {
     /// The pods-api program to measure. Some experiments can measure the comparison servers without it.
     #[arg(long, value_name = "PROGRAM")]
     ours: Option<PathBuf>,
-    /// The released pods-api program. `detect`, `footprint` and `kernel` compare with it.
+    /// The first released pods-api program. `dense`, `detect` and `kernel` compare with it.
     #[arg(long, value_name = "PROGRAM")]
     release: Option<PathBuf>,
+    /// The newest released pods-api program. `dense` compares the cost of jobs with it.
+    #[arg(long, value_name = "PROGRAM")]
+    last_release: Option<PathBuf>,
     /// Measure less, in a fraction of the time.
     #[arg(long)]
     quick: bool,
@@ -36,7 +39,12 @@ impl<O: clap::Args> ExperimentCommand<O> {
         &self,
         experiment: impl FnOnce(&O, &ExperimentSetup) -> anyhow::Result<Experiment>,
     ) -> anyhow::Result<()> {
-        let setup = ExperimentSetup::new(self.ours.as_deref(), self.release.as_deref(), self.quick)?;
+        let setup = ExperimentSetup::new(
+            self.ours.as_deref(),
+            self.release.as_deref(),
+            self.last_release.as_deref(),
+            self.quick,
+        )?;
         // Call this before the experiment pins this thread to one CPU, which would then be the only one it sees.
         let machine = Machine::this()?;
         let clock = ConditionsClock::start()?;

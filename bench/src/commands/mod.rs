@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use crate::cluster::{ClusterOptions, FootprintOptions, InformerOptions, cluster, footprint, informers};
+use crate::cluster::{ClusterOptions, DenseOptions, InformerOptions, cluster, dense, informers};
 use crate::compare::{CompareOptions, compare};
 use crate::density::{DensityOptions, density};
 use crate::detect::detect;
@@ -50,8 +50,9 @@ enum Command {
     Kernel(ExperimentCommand<()>),
     /// Experiment: compare pods-api with the kubelet on a Kubernetes node with many pods. Needs root.
     Cluster(ExperimentCommand<ClusterOptions>),
-    /// Experiment: measure the memory and the CPU time of pods-api on a Kubernetes node without clients. Needs root.
-    Footprint(ExperimentCommand<FootprintOptions>),
+    /// Experiment: measure what pods-api costs a Kubernetes node with many running pods and short jobs. Needs root.
+    #[command(alias = "footprint")]
+    Dense(ExperimentCommand<DenseOptions>),
     /// Experiment: compare pods-api with the API server, both with many informers. Needs root.
     Informers(ExperimentCommand<InformerOptions>),
     /// Experiment: measure what the API server saves when the agents of many nodes move to pods-api. Needs root.
@@ -86,7 +87,7 @@ pub(crate) fn run(line: CommandLine) -> anyhow::Result<ExitCode> {
         Command::Detect(command) => command.execute(|(), setup| detect(setup))?,
         Command::Kernel(command) => command.execute(|(), setup| kernel(setup))?,
         Command::Cluster(command) => command.execute(cluster)?,
-        Command::Footprint(command) => command.execute(footprint)?,
+        Command::Dense(command) => command.execute(dense)?,
         Command::Informers(command) => command.execute(informers)?,
         Command::Fleet(command) => command.execute(fleet)?,
         Command::Moved(command) => command.execute(moved)?,

@@ -59,13 +59,17 @@ fn static_pod(seed: u64) -> Value {
 fn fill(mut pod: Value, wanted_bytes: usize) -> Value {
     pod["metadata"]["annotations"][SEQUENCE_ANNOTATION] = "0".repeat(SEQUENCE_DIGITS).into();
     let missing = wanted_bytes.saturating_sub(encode(&pod).len());
-    let variables = (0..missing / VARIABLE_BYTES)
-        .map(|number| json!({"name": format!("VARIABLE_{number:03}"), "value": format!("{number:0>82}")}));
     pod["spec"]["containers"][0]["env"]
         .as_array_mut()
         .expect("the container has variables")
-        .extend(variables);
+        .extend(variables(missing / VARIABLE_BYTES));
     pod
+}
+
+/// Returns environment variables of [`VARIABLE_BYTES`] each.
+pub(crate) fn variables(count: usize) -> impl Iterator<Item = Value> {
+    (0..count)
+        .map(|number| json!({"name": format!("VARIABLE_{number:03}"), "value": format!("{number:0>82}")}))
 }
 
 /// Returns the UID of an encoded pod.

@@ -9,7 +9,11 @@ use procfs::process::Process;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Usage {
     at: Instant,
+    /// The time of the threads that exist.
     cpu_nanos: u64,
+    /// The time of all threads, also those that have ended. Its two parts are each rounded down to a clock tick. 0 if a
+    /// thread is left out.
+    cpu_ticks: u64,
     switches: u64,
 }
 
@@ -32,16 +36,17 @@ pub(crate) struct Memory {
 }
 
 impl Usage {
-    /// Adds up all threads of a process. Threads that have ended are not included: those of the servers run during
-    /// the whole measurement.
+    /// Adds up all threads of a process.
     pub(crate) fn of(pid: u32) -> anyhow::Result<Self> {
         Self::without_thread(pid, None)
     }
 
-    /// Like [`Usage::of`], but leaves out the thread with this name.
+    /// Like [`Usage::of`], but leaves out the thread with this name, and those that have ended.
     pub(crate) fn without_thread(pid: u32, name: Option<&str>) -> anyhow::Result<Self> {
-        let mut usage = Self { at: Instant::now(), cpu_nanos: 0, switches: 0 };
-        for task in process(pid)?.tasks()?.flatten() {
+        let process = process(pid)?;
+        let cpu_ticks = if name.is_none() { process.stat().map(|stat| stat.utime + stat.stime)? } else { 0 };
+        let mut usage = Self { at: Instant::now(), cpu_ticks, cpu_nanos: 0, switches: 0 };
+        for task in process.tasks()?.flatten() {
             // This fails if the thread has ended.
             let (Ok(scheduled), Ok(status)) = (task.schedstat(), task.status()) else { continue };
             if name == Some(&status.name) {
@@ -65,9 +70,12 @@ impl Usage {
 
     /// The difference to an earlier reading.
     pub(crate) fn since(&self, earlier: &Self) -> Cost {
+        // Both times are lower bounds. That of the threads is exact unless one has ended.
+        let ticks = self.cpu_ticks.saturating_sub(earlier.cpu_ticks + 2);
+        let with_ended = ticks * 1_000_000_000 / procfs::ticks_per_second();
         Cost {
             elapsed_nanos: (self.at - earlier.at).as_nanos() as u64,
-            cpu_nanos: self.cpu_nanos.saturating_sub(earlier.cpu_nanos),
+            cpu_nanos: self.cpu_nanos.saturating_sub(earlier.cpu_nanos).max(with_ended),
             context_switches: self.switches.saturating_sub(earlier.switches),
         }
     }
@@ -109,6 +117,11 @@ pub(crate) fn written_bytes(pid: u32) -> anyhow::Result<u64> {
     Ok(process(pid)?.io().with_context(|| format!("reading the I/O counters of process {pid}"))?.wchar)
 }
 
+/// The bytes that a process has caused to be written to disks since its start, in whole pages.
+pub(crate) fn stored_bytes(pid: u32) -> anyhow::Result<u64> {
+    Ok(process(pid)?.io().with_context(|| format!("reading the I/O counters of process {pid}"))?.write_bytes)
+}
+
 fn process(pid: u32) -> anyhow::Result<Process> {
     Process::new(i32::try_from(pid)?).with_context(|| format!("opening process {pid}"))
 }
@@ -132,6 +145,16 @@ mod tests {
                 break;
             }
         }
+    }
+
+    #[test]
+    fn thread_that_has_ended_counts() {
+        use rustix::time::{ClockId, clock_gettime};
+        let before = Usage::of_this_process().unwrap();
+        std::thread::spawn(|| while clock_gettime(ClockId::ThreadCPUTime).tv_nsec < 100_000_000 {})
+            .join()
+            .unwrap();
+        assert!(Usage::of_this_process().unwrap().since(&before).cpu_nanos >= 50_000_000);
     }
 
     #[test]

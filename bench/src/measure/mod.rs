@@ -7,7 +7,7 @@ mod meter;
 mod statistics;
 
 pub(crate) use cgroup::ServerCgroups;
-pub(crate) use cost::{Cost, Memory, Usage, written_bytes};
+pub(crate) use cost::{Cost, Memory, Usage, stored_bytes, written_bytes};
 pub(crate) use latency::{Latency, LatencySummary};
 pub(crate) use meter::{Costs, Meter};
 pub(crate) use statistics::{Spread, fit_exponent};

@@ -1,0 +1,109 @@
+//! Runs short jobs at a fixed rate, and measures their cost. A job is a pod that runs for a second, and is then deleted.
+
+use std::path::Path;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use pods_api_testnode::Component;
+
+use super::saved_age::{CreatedPod, longest_unsaved};
+use super::{DenseNode, state_directory};
+use crate::cluster::{metrics, pods};
+use crate::measure::{Usage, stored_bytes};
+use crate::report::Unit;
+
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// A job is deleted so many intervals after its creation, or else when it has ended. With this margin, each measurement
+/// takes the same time, so each includes the same cost at rest.
+const LIFE_INTERVALS: u16 = 3;
+
+/// What one series of jobs has cost.
+pub(super) struct JobCosts {
+    /// The CPU time of containerd in microseconds.
+    pub(super) runtime: f64,
+    /// The share of a CPU that it used before the jobs.
+    pub(super) runtime_at_rest: f64,
+    /// The CPU time of the server in microseconds. 0 without a server.
+    pub(super) server: f64,
+}
+
+/// Runs the jobs beside the server with this name and program, and adds a row to the table of the jobs.
+pub(super) fn measure(
+    node: &mut DenseNode<'_>,
+    row: &str,
+    server: Option<(&'static str, &Path)>,
+) -> anyhow::Result<JobCosts> {
+    node.setup.step(&format!("{row}: at rest"))?;
+    pods::delete_jobs(&node.node)?;
+    let runtime = node.node.pid(Component::Containerd).context("containerd has ended")?;
+    let runtime = runtime.as_raw_pid().cast_unsigned();
+    let server = server.map(|(name, program)| node.start_server(name, program)).transpose()?;
+    // After its start, a server reads its sources more often.
+    node.wait(node.period / 6)?;
+    let rest = Usage::of(runtime)?;
+    node.wait(node.period)?;
+    let runtime_at_rest = Usage::of(runtime)?.since(&rest).utilisation();
+
+    let read_server = || {
+        let pid = server.as_ref().map(|server| server.target.pid);
+        pid.map(|pid| anyhow::Ok((Usage::of(pid)?, stored_bytes(pid)?))).transpose()
+    };
+    let lists = metrics::kubelet_lists(&node.node)?;
+    let (runtime_before, before) = (Usage::of(runtime)?, read_server()?);
+    let state = server.as_ref().map(|server| node.node.path(state_directory(server.name)));
+    let (created, pods) = mpsc::channel();
+    let age = std::thread::spawn(move || state.map(|state| longest_unsaved(&state, &pods)));
+    run_jobs(node, row, move |pod| drop(created.send(pod)))?;
+    let (runtime, after) = (Usage::of(runtime)?.since(&runtime_before), read_server()?);
+    let age = age.join().expect("the thread does not panic");
+    let lists = metrics::kubelet_lists(&node.node)? - lists;
+
+    let mut costs = JobCosts { runtime: runtime.micros_per(1), runtime_at_rest, server: 0.0 };
+    let mut figures = vec![
+        ("duration", Unit::Micros, runtime.elapsed().as_secs_f64() * 1e6),
+        ("CPU of containerd", Unit::Micros, costs.runtime),
+        ("lists at the kubelet", Unit::Count, lists),
+    ];
+    if let (Some((cpu_before, stored_before)), Some((cpu, stored)), Some(age)) = (before, after, age) {
+        costs.server = cpu.since(&cpu_before).micros_per(1);
+        figures.extend([
+            ("CPU of the server", Unit::Micros, costs.server),
+            ("written", Unit::Bytes, (stored - stored_before) as f64),
+            ("age of the saved pods", Unit::Micros, age.as_secs_f64() * 1e6),
+        ]);
+    }
+    figures.push(("containerd at rest", Unit::Percent, runtime_at_rest * 1e2));
+    figures.iter().for_each(|&(column, unit, value)| node.job_costs.add(row, column, unit, value));
+    let shown: Vec<_> =
+        figures.iter().map(|(column, unit, value)| format!("{column} {}", unit.format(*value))).collect();
+    node.setup.step(&format!("{row}: {}", shown.join(", ")))?;
+    Ok(costs)
+}
+
+/// Creates each job, and deletes it after it has succeeded.
+fn run_jobs(node: &DenseNode<'_>, row: &str, on_created: impl Fn(CreatedPod)) -> anyhow::Result<()> {
+    let name = |number: u16| format!("short-job-{number:03}");
+    // A short period is for a check that everything works.
+    let (start, interval) = (Instant::now(), INTERVAL.min(node.period));
+    for step in 0..node.jobs + LIFE_INTERVALS {
+        if step < node.jobs {
+            node.setup.step(&format!("{row}: job {} of {}", step + 1, node.jobs))?;
+            pods::create_job(&node.node, &name(step))?;
+            on_created(CreatedPod { name: name(step), at: Instant::now() });
+        }
+        if let Some(ended) = step.checked_sub(LIFE_INTERVALS) {
+            let pod = format!("pod/{}", name(ended));
+            node.node.kubectl(&[
+                "wait",
+                "--for=jsonpath={.status.phase}=Succeeded",
+                "--timeout=120s",
+                &pod,
+            ])?;
+            node.node.kubectl(&["delete", "--wait=false", &pod])?;
+        }
+        node.wait_until(start + interval * u32::from(step + 1))?;
+    }
+    Ok(())
+}

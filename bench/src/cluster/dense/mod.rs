@@ -1,0 +1,201 @@
+//! Measures what pods-api costs a Kubernetes node with many running pods, on which no client asks for anything. The work
+//! that it causes in containerd, the kubelet and the disk counts, too.
+//!
+//! The same [`jobs`] run with a tenth of the pods, and then with all of them: without a server, with pods-api, and with
+//! the last release. The [`footprint`] comes last, because its changes keep the kubelet busy for a while.
+
+mod footprint;
+mod jobs;
+mod saved_age;
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use pods_api_testnode::TestNode;
+
+use super::{KUBELET_SOCKET, STEP, pods};
+use crate::generate::PodPlan;
+use crate::launch::RunningServer;
+use crate::measure::ServerCgroups;
+use crate::report::{Experiment, Figures, PODS_API, Unit};
+use crate::setup::ExperimentSetup;
+use jobs::JobCosts;
+
+const REJECTED_POD_BYTES: usize = 7_000;
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(300);
+const RATIO: &str = "ratio";
+
+/// Options of `dense`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct DenseOptions {
+    /// Pods that run [default: 400, with --quick 100].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    running: Option<u16>,
+    /// Short jobs of each measurement, one every 3 s [default: 20, with --quick 5].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
+    jobs: Option<u16>,
+    /// Further pods after the jobs, which run no containers.
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=5_000))]
+    pods: u16,
+    /// Rounds at rest and of changed labels [default: 2, with --quick 1].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
+    rounds: Option<u16>,
+    /// Seconds of a round at rest. The default is the interval at which the servers list their sources.
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    seconds: u64,
+}
+
+/// The node, and what has been measured on it.
+struct DenseNode<'a> {
+    node: TestNode,
+    /// The number of its pods, without jobs.
+    pods: usize,
+    /// The number of jobs of each measurement.
+    jobs: u16,
+    /// The length of a round at rest.
+    period: Duration,
+    job_costs: Figures,
+    ratios: Figures,
+    notes: Vec<String>,
+    setup: &'a ExperimentSetup,
+}
+
+/// Starts a node, measures, and removes the node.
+pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
+    let (running, jobs, rounds) = if setup.is_quick { (100, 5, 1) } else { (400, 20, 2) };
+    let (running, jobs) = (usize::from(options.running.unwrap_or(running)), options.jobs.unwrap_or(jobs));
+    let rejected = PodPlan { pods: options.pods.into(), pod_bytes: REJECTED_POD_BYTES };
+    let mut node = DenseNode {
+        node: pods::start_empty_node(running + usize::from(jobs), setup)?,
+        pods: 0,
+        jobs,
+        period: Duration::from_secs(options.seconds),
+        job_costs: Figures::new("Jobs"),
+        ratios: Figures::new("Ratios"),
+        notes: Vec::new(),
+        setup,
+    };
+    node.compare_jobs(running)?;
+    let costs = footprint::measure(&mut node, rejected, options.rounds.unwrap_or(rounds));
+    let costs = node.note_failure("the footprint", costs)?;
+
+    let title = format!("A Kubernetes node with {running} running pods and {jobs} short jobs");
+    let mut experiment = Experiment::new("dense", title);
+    experiment.tables = [node.job_costs, node.ratios].into_iter().chain(costs).collect();
+    experiment.notes = node.notes;
+    Ok(experiment)
+}
+
+impl DenseNode<'_> {
+    fn compare_jobs(&mut self, running: usize) -> anyhow::Result<()> {
+        let (setup, program) = (self.setup, self.setup.pods_api()?);
+        self.run_pods(running.div_ceil(10))?;
+        // The kubelet reports a running pod once more at its first periodic sync, after 60 to 90 s. Each measurement of
+        // jobs begins with another period at rest.
+        self.wait(self.period * 2)?;
+        let few = self.measure_jobs("pods-api, a tenth of the pods", Some(("few", program)))?;
+        self.run_pods(running)?;
+        // Without a server, these reports cost nothing that is measured.
+        self.wait(self.period / 3)?;
+        let without = self.measure_jobs("no server", None)?;
+        let ours = self.measure_jobs(PODS_API, Some(("all", program)))?;
+        let release = match &setup.last_release {
+            Some(release) => self.measure_jobs("last release", Some(("last", release)))?,
+            None => None,
+        };
+        let Some(ours) = ours else { return Ok(()) };
+        if let Some(without) = without {
+            self.add_ratio("containerd during the jobs, over no server", ours.runtime / without.runtime);
+            let added = (ours.runtime_at_rest - without.runtime_at_rest) * 1e2;
+            self.job_costs.add(PODS_API, "added to containerd at rest", Unit::Percent, added);
+        }
+        for (name, other) in [("the last release", release), ("a tenth of the pods", few)] {
+            if let Some(other) = other {
+                self.add_ratio(&format!("CPU during the jobs, over {name}"), ours.server / other.server);
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts pods until so many run.
+    fn run_pods(&mut self, count: usize) -> anyhow::Result<()> {
+        pods::create_running(&self.node, std::mem::replace(&mut self.pods, count)..count, self.setup)?;
+        self.setup.step("waiting until the kubelet is at rest")
+    }
+
+    fn measure_jobs(
+        &mut self,
+        row: &str,
+        server: Option<(&'static str, &Path)>,
+    ) -> anyhow::Result<Option<JobCosts>> {
+        let costs = jobs::measure(self, row, server);
+        self.note_failure(row, costs)
+    }
+
+    /// Continues after a measurement that has failed, because the pods have taken minutes to start.
+    fn note_failure<T>(&mut self, what: &str, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+        if let Err(error) = &result {
+            let note = format!("{what}: not measured to the end: {error:#}");
+            self.setup.step(&note)?;
+            self.notes.push(note);
+        }
+        Ok(result.ok())
+    }
+
+    fn add_ratio(&mut self, row: &str, ratio: f64) {
+        self.ratios.add(row, RATIO, Unit::Factor, ratio);
+    }
+
+    /// Starts a server with everything that the default one has, but at paths of its own.
+    fn start_server(&self, name: &'static str, program: &Path) -> anyhow::Result<RunningServer> {
+        let directory = format!("/run/pods-api/{name}");
+        std::fs::create_dir_all(self.node.path(&directory))?;
+        let socket = format!("{directory}/pods-api.sock");
+        let mut command = self.node.command(program)?;
+        command.args([
+            "serve",
+            "--admin=127.0.0.1:0",
+            "--socket",
+            &socket,
+            "--kubelet-socket",
+            KUBELET_SOCKET,
+        ]);
+        command.arg(format!("--kubernetes-socket={directory}/kubernetes.sock"));
+        command.args(["--state-dir", &state_directory(name)]);
+        let mut server =
+            RunningServer::spawn(name, command, self.node.path(&socket), ServerCgroups::default())?;
+        server.wait_for_pods(self.pods)?;
+        Ok(server)
+    }
+
+    /// Waits until no pod has changed for this time.
+    fn wait_for_last_change(&self, quiet: Duration) -> anyhow::Result<()> {
+        let versions =
+            || self.node.kubectl(&["get", "pods", "--output=jsonpath={.items[*].metadata.resourceVersion}"]);
+        let (deadline, mut last) = (Instant::now() + CHANGE_TIMEOUT, versions()?);
+        loop {
+            self.wait(quiet)?;
+            if std::mem::replace(&mut last, versions()?) == last {
+                return Ok(());
+            }
+            ensure!(Instant::now() < deadline, "pods still change after {CHANGE_TIMEOUT:?}");
+        }
+    }
+
+    fn wait(&self, period: Duration) -> anyhow::Result<()> {
+        self.wait_until(Instant::now() + period)
+    }
+
+    fn wait_until(&self, end: Instant) -> anyhow::Result<()> {
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            self.setup.check_for_signal()?;
+            std::thread::sleep(left.min(STEP));
+        }
+        Ok(())
+    }
+}
+
+fn state_directory(server: &str) -> String {
+    format!("/var/lib/pods-api/{server}")
+}
