@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::id::UidPrefix;
 use super::mask_cache::MaskCache;
 use super::record::Record;
+use crate::net::pages::concat_in_pages;
 use crate::wire::Mask;
 
 /// The maximum number of pods in a chunk. A change copies this many `Arc`s.
@@ -39,13 +40,16 @@ impl Chunk {
         self.position(uid).ok().map(|index| &self.records[index])
     }
 
-    /// The pods with the fields in `mask`, encoded as elements of a ListPodsResponse.
+    /// The pods with the fields in `mask`, encoded as elements of a ListPodsResponse. Sockets need no copy of them.
     pub(super) fn body(&self, mask: &Mask) -> Bytes {
         self.bodies.get_or_make(mask, || {
-            // The length is known only without a mask.
-            let mut body = Vec::with_capacity(if mask.is_all() { self.bytes } else { 0 });
+            if mask.is_all() {
+                let elements: Vec<_> = self.records.iter().map(|record| record.list_element()).collect();
+                return concat_in_pages(&elements);
+            }
+            let mut body = Vec::new();
             self.records.iter().for_each(|record| record.append_list_element(mask, &mut body));
-            body.into()
+            concat_in_pages(&[body])
         })
     }
 

@@ -141,6 +141,11 @@ impl SnapshotCursor {
         cursor
     }
 
+    /// The pods of the current chunk, and the index of the one that was returned last.
+    pub(crate) fn current_chunk(&self) -> Option<(&[Arc<Record>], usize)> {
+        Some((self.chunk.as_ref()?.1.records(), self.index.checked_sub(1)?))
+    }
+
     fn next_chunk(&mut self) {
         let key = self.chunk.take().map(|(key, _)| key);
         self.chunk =

@@ -4,10 +4,15 @@ use std::sync::Arc;
 
 use super::entry::{LogEntry, is_selected};
 use super::history::MissedChanges;
+use super::hub::HubState;
 use super::message::EventMessage;
 use super::registry::ViewLog;
 use super::start_cache::StartCache;
+use super::sync_pages::PagedMessages;
 use crate::pod::{ByteMeter, Selector, SnapshotCursor};
+
+/// With so many starting watches, pages save more than they cost.
+const MIN_WATCHES_FOR_PAGES: usize = 3;
 
 /// What a watch sends before the changes in its view's log.
 #[derive(Debug)]
@@ -15,6 +20,8 @@ pub(super) struct WatchStart {
     content: StartContent,
     /// Messages that other starting watches share. `None` if the messages are slices of the records.
     cache: Option<Arc<StartCache>>,
+    /// The messages for the current chunk of the snapshot, if they are in pages.
+    paged: Option<Arc<PagedMessages>>,
 }
 
 #[derive(Debug)]
@@ -26,9 +33,15 @@ pub(super) enum StartContent {
 }
 
 impl WatchStart {
-    pub(super) fn new(content: StartContent, log: &ViewLog, meter: &ByteMeter) -> Self {
-        let is_masked = !log.view.mask().is_all();
-        Self { content, cache: is_masked.then(|| log.start_cache.join(meter)) }
+    pub(super) fn new(
+        content: StartContent,
+        log: &ViewLog,
+        selector: Option<&Selector>,
+        meter: &ByteMeter,
+    ) -> Self {
+        let sends_all_pods = selector.is_none() && matches!(content, StartContent::Pods(_));
+        let shares = sends_all_pods || !log.view.mask().is_all();
+        Self { content, cache: shares.then(|| log.start_cache.join(meter)), paged: None }
     }
 
     /// Returns the next message. `None` after the last one.
@@ -36,18 +49,30 @@ impl WatchStart {
         &mut self,
         log: &ViewLog,
         selector: Option<&Selector>,
-        meter: &ByteMeter,
+        hub: &HubState,
     ) -> Option<EventMessage> {
-        let (view, cache) = (&log.view, self.cache.as_deref());
+        let (view, cache) = (&log.view, self.cache.as_ref());
         match &mut self.content {
             StartContent::Pods(pods) => {
                 let record = pods.find(|record| is_selected(selector, record))?;
-                Some(cache.map_or_else(|| view.added(&record), |cache| cache.added(view, &record)))
+                let shared = match (cache, pods.current_chunk()) {
+                    (Some(cache), _) if !view.mask().is_all() => Some(cache.added(view, &record)),
+                    (Some(cache), Some((chunk, index))) => {
+                        if index == 0 {
+                            let pages = (Arc::strong_count(cache) >= MIN_WATCHES_FOR_PAGES)
+                                .then_some(&hub.sync_pages);
+                            self.paged = cache.paged(chunk, || pages?.write(view, chunk));
+                        }
+                        self.paged.as_ref().and_then(|paged| paged.get(index))
+                    }
+                    _ => None,
+                };
+                Some(shared.unwrap_or_else(|| view.added(&record)))
             }
             StartContent::Changes(changes) => changes.find_map(|change| {
                 let entry = match cache {
                     Some(cache) => cache.missed(view, &change),
-                    None => LogEntry::new(view.event(&change), &change, meter).map(Arc::new),
+                    None => LogEntry::new(view.event(&change), &change, &hub.meter).map(Arc::new),
                 }?;
                 entry.kind_for(selector).map(|kind| entry.message(view, kind))
             }),

@@ -1,15 +1,16 @@
 //! Messages that the watches of a view share while they start.
 //!
 //! After a restart, a thousand clients may ask for the same fields of the same pods, or miss the same changes. Each pod
-//! and each change is then encoded once, not a thousand times. Watches of whole pods do not need this, because their
-//! messages are slices of the records. The messages are dropped when no watch of the view is starting any more. Until
-//! then they count as memory that slow watches keep.
+//! and each change is then encoded once, not a thousand times. The messages are dropped when no watch of the view is
+//! starting any more. Until then they count as memory that slow watches keep. Whole pods need no encoding, but their
+//! watches share [`PagedMessages`].
 
 use std::sync::{Arc, Weak};
 
 use super::entry::LogEntry;
 use super::message::EventMessage;
 use super::sync::Mutex;
+use super::sync_pages::PagedMessages;
 use super::view::View;
 use crate::pod::{ArcCell, ByteMeter, Charge, PodChange, PodUid, Record, Revision};
 
@@ -24,6 +25,8 @@ pub(super) struct StartCache {
     added: SharedMap<PodUid, Arc<CachedMessage>>,
     /// The log entry for each missed change. `None` if the change needs none in this view.
     missed: SharedMap<Revision, Option<Arc<LogEntry>>>,
+    /// The messages of each chunk of whole pods, by its first pod.
+    paged: SharedMap<PodUid, Arc<PagedMessages>>,
     meter: ByteMeter,
 }
 
@@ -54,7 +57,7 @@ impl CurrentStartCache {
         let mut current = self.0.lock().expect("no holder panics");
         current.upgrade().unwrap_or_else(|| {
             let (added, missed) = (SharedMap::new(), SharedMap::new());
-            let cache = Arc::new(StartCache { added, missed, meter: meter.clone() });
+            let cache = Arc::new(StartCache { added, missed, paged: SharedMap::new(), meter: meter.clone() });
             *current = Arc::downgrade(&cache);
             cache
         })
@@ -73,6 +76,19 @@ impl StartCache {
         cached.message.clone()
     }
 
+    /// Returns the ADDED messages of a chunk that another watch has written, or else the result of `write`.
+    pub(super) fn paged(
+        &self,
+        chunk: &[Arc<Record>],
+        write: impl FnOnce() -> Option<PagedMessages>,
+    ) -> Option<Arc<PagedMessages>> {
+        let first = chunk.first()?.uid();
+        self.paged
+            .get(first)
+            .filter(|paged| paged.are_of(chunk))
+            .or_else(|| Some(self.paged.insert(first, Arc::new(write()?))))
+    }
+
     /// Returns the log entry for a missed change.
     pub(super) fn missed(&self, view: &View, change: &Arc<PodChange>) -> Option<Arc<LogEntry>> {
         let encode = || LogEntry::new(view.event(change), change, &self.meter).map(Arc::new);
@@ -87,10 +103,15 @@ impl<K: Clone + Eq + std::hash::Hash, V: Clone> SharedMap<K, V> {
 
     /// Returns the value of a key. Creates it if there is none, or if `is_current` rejects it.
     fn get_or_insert(&self, key: &K, is_current: impl Fn(&V) -> bool, create: impl FnOnce() -> V) -> V {
-        if let Some(value) = self.0.load().get(key).filter(|value| is_current(value)) {
-            return value.clone();
-        }
-        let value = create();
+        self.get(key).filter(is_current).unwrap_or_else(|| self.insert(key, create()))
+    }
+
+    fn get(&self, key: &K) -> Option<V> {
+        self.0.load().get(key).cloned()
+    }
+
+    /// Stores a value unless the map is full, and returns it.
+    fn insert(&self, key: &K, value: V) -> V {
         self.0.update(|values| {
             let mut values = values.clone();
             if values.len() < MAX_MESSAGES {

@@ -136,7 +136,7 @@ impl Watcher {
             match &mut self.phase {
                 WatchPhase::Starting(start) => {
                     let selector = self.selector.as_deref();
-                    if let Some(message) = start.next(&self.log, selector, &self.hub.meter) {
+                    if let Some(message) = start.next(&self.log, selector, &self.hub) {
                         return self.count_sent(message);
                     }
                     let is_initial_sync = start.is_initial_sync();

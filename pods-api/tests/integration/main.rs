@@ -23,6 +23,7 @@ mod leaderless;
 mod lookup;
 mod names;
 mod operation;
+mod pages;
 mod protocol;
 mod raw;
 mod release;

@@ -66,7 +66,7 @@ impl Answer {
     }
 
     /// Splits the body into the messages that are complete, and the rest.
-    fn split(&self) -> (Vec<&[u8]>, &[u8]) {
+    pub(crate) fn split(&self) -> (Vec<&[u8]>, &[u8]) {
         let (mut messages, mut rest) = (Vec::new(), &*self.body);
         while let Some(([compressed, length @ ..], tail)) = rest.split_first_chunk::<5>() {
             assert_eq!(*compressed, 0, "the server does not compress messages");

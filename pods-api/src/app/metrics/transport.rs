@@ -35,6 +35,9 @@ pub(crate) fn transport(scrape: &mut Scrape<'_>, status: &ReactorStatus) -> fmt:
     )?;
     sum("pods_api_received_bytes", "Bytes received from clients", |counters| counters.bytes_received)?;
     sum("pods_api_sent_bytes", "Bytes sent to clients", |counters| counters.bytes_sent)?;
+    sum("pods_api_sent_without_copy_bytes", "Bytes sent to clients as references to pages", |counters| {
+        counters.bytes_sent_as_pages
+    })?;
     sum("pods_api_worker_system_calls", "System calls that move bytes or wait", |counters| {
         counters.system_calls
     })?;

@@ -120,7 +120,9 @@ impl ClientAcceptor {
         }
         for _ in 0..self.sockets.len() {
             let listening = self.sockets.pop_front()?;
-            let accepted = rustix::net::accept_with(&listening.socket, SocketFlags::CLOEXEC);
+            // `splice` has no flag that keeps a socket from blocking.
+            let accepted =
+                rustix::net::accept_with(&listening.socket, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK);
             if !(listening.is_replaced && matches!(accepted, Err(Errno::AGAIN))) {
                 self.sockets.push_back(listening);
             }

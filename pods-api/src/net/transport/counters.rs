@@ -102,6 +102,8 @@ counters! {
     bytes_received,
     /// Sent bytes.
     bytes_sent,
+    /// The sent bytes of which the socket got no copy.
+    bytes_sent_as_pages,
     /// System calls that transfer bytes or wait.
     system_calls,
     /// Rounds of the worker's loop.

@@ -12,14 +12,13 @@ use super::counters::{TransportCounters, WorkerCounter};
 /// The most pieces that one system call sends.
 const VECTORS: usize = 64;
 
-/// Sends `outgoing` until everything is sent or the socket is full. Returns the number of bytes.
+/// Sends `outgoing` until everything is sent or the socket is full.
 pub(super) fn send_directly(
     socket: BorrowedFd<'_>,
     outgoing: &mut Outgoing,
     counters: &TransportCounters<WorkerCounter>,
-) -> Result<usize, Errno> {
+) -> Result<(), Errno> {
     let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-    let mut sent = 0;
     while !outgoing.is_empty() {
         let mut vectors = [IoSlice::new(&[]); VECTORS];
         let (mut count, mut offered) = (0, 0);
@@ -33,7 +32,6 @@ pub(super) fn send_directly(
         match rustix::net::sendmsg(socket, &vectors[..count], &mut no_control, flags) {
             Ok(length) => {
                 outgoing.advance(length);
-                sent += length;
                 counters.bytes_sent.add(length);
                 // The socket is full if it has not taken everything.
                 if length < offered {
@@ -45,5 +43,5 @@ pub(super) fn send_directly(
             Err(cause) => return Err(cause),
         }
     }
-    Ok(sent)
+    Ok(())
 }

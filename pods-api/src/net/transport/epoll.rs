@@ -19,6 +19,7 @@ use super::counters::{CloseReason, SharedCounters, TransportCounters, WorkerCoun
 use super::direct_send::send_directly;
 use super::driver::{Driver, Handler, OrphanedConnection, Received, Sending, Slot};
 use super::notifier::WorkerNotifier;
+use super::page_send::{PageSender, UnsentBytes};
 
 /// The most events that one call returns.
 const EVENTS: usize = 1024;
@@ -34,6 +35,7 @@ pub(super) struct EpollDriver {
     events: Vec<Event>,
     sockets: Slab<EpollSocket>,
     listening: Vec<Arc<OwnedFd>>,
+    pages: PageSender,
     counters: SharedCounters,
 }
 
@@ -77,10 +79,17 @@ impl EpollSocket {
     }
 
     /// Sends `outgoing` until everything is sent or the socket is full.
-    fn send(&mut self, counters: &TransportCounters<WorkerCounter>) -> Result<usize, Errno> {
-        let sent = send_directly(self.socket.as_fd(), &mut self.outgoing, counters)?;
+    fn send(
+        &mut self,
+        pages: &mut PageSender,
+        counters: &TransportCounters<WorkerCounter>,
+    ) -> Result<usize, Errno> {
+        let before = self.outgoing.len();
+        if pages.send(self.socket.as_fd(), &mut self.outgoing, counters) == UnsentBytes::Copy {
+            send_directly(self.socket.as_fd(), &mut self.outgoing, counters)?;
+        }
         self.is_blocked = !self.outgoing.is_empty();
-        Ok(sent)
+        Ok(before - self.outgoing.len())
     }
 }
 
@@ -94,6 +103,7 @@ impl EpollDriver {
             events: Vec::with_capacity(EVENTS),
             sockets: Slab::new(),
             listening: Vec::new(),
+            pages: PageSender::new(),
             counters,
         })
     }
@@ -150,7 +160,7 @@ impl EpollDriver {
             }
             return;
         }
-        match socket.send(&self.counters) {
+        match socket.send(&mut self.pages, &self.counters) {
             // Do not update the interest yet, because a connection whose socket was full often has more to send soon.
             Ok(sent) => handler.on_sent(slot, sent, !socket.is_blocked),
             Err(error) => handler.on_end(slot, CloseReason::of_error(error)),
@@ -210,7 +220,7 @@ impl Driver for EpollDriver {
 
     fn send(&mut self, slot: Slot) -> Result<Sending, Errno> {
         let socket = &mut self.sockets[slot.index()];
-        socket.send(&self.counters)?;
+        socket.send(&mut self.pages, &self.counters)?;
         if !socket.is_blocked {
             return Ok(Sending::Done);
         }

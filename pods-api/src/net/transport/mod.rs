@@ -13,6 +13,7 @@ mod epoll;
 mod listener;
 mod notifier;
 mod operation;
+mod page_send;
 mod probe;
 mod protocol;
 mod reactor;

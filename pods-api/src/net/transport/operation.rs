@@ -33,6 +33,8 @@ pub(super) enum RingOperation {
     Receive(Slot),
     /// A send of a connection.
     Send(Slot),
+    /// A poll of a connection whose socket has no room for more pages. It takes the place of a send.
+    Writable(Slot),
     /// A multishot poll of a connection that is half closed, for the other half.
     Hangup(Slot),
     /// The cancellation of all operations of a connection.
@@ -52,6 +54,7 @@ impl RingOperation {
             Self::Hangup(slot) => (4, slot.0),
             Self::Cancel(slot) => (5, slot.0),
             Self::StopListening => (6, 0),
+            Self::Writable(slot) => (7, slot.0),
         };
         (kind << 32) | u64::from(number)
     }
@@ -67,6 +70,7 @@ impl RingOperation {
             4 => Self::Hangup(Slot(number)),
             5 => Self::Cancel(Slot(number)),
             6 => Self::StopListening,
+            7 => Self::Writable(Slot(number)),
             _ => unreachable!("the kernel returns user data unchanged"),
         }
     }
@@ -176,6 +180,11 @@ impl RingSocket {
         opcode::PollAdd::new(self.fd(), libc::POLLHUP as u32).multi(true).build()
     }
 
+    /// Waits until the socket is writable, or the peer has closed its side.
+    pub(super) fn writable_entry(&self) -> squeue::Entry {
+        opcode::PollAdd::new(self.fd(), libc::POLLOUT as u32).build()
+    }
+
     /// Cancels all operations on the socket.
     pub(super) fn cancel_entry(&self) -> squeue::Entry {
         opcode::AsyncCancel2::new(CancelBuilder::fd(self.fd()).all()).build()
@@ -231,6 +240,7 @@ mod tests {
                 RingOperation::Listen(number),
                 RingOperation::Receive(slot),
                 RingOperation::Send(slot),
+                RingOperation::Writable(slot),
                 RingOperation::Hangup(slot),
                 RingOperation::Cancel(slot),
                 RingOperation::StopListening,

@@ -22,6 +22,7 @@ use super::direct_send::send_directly;
 use super::driver::{Driver, Handler, OrphanedConnection, Received, Sending, Slot};
 use super::notifier::WorkerNotifier;
 use super::operation::{Completion, RingOperation, RingSocket, poll_entry};
+use super::page_send::{PageSender, UnsentBytes};
 use super::probe::{RingError, check_operations, errno, set_up};
 
 /// The completions that one connection can have at a time: one each of its receive, its send, the poll for its end, and
@@ -51,6 +52,7 @@ pub(super) struct UringDriver {
     completions: Vec<Completion>,
     /// The number of completions that the kernel has dropped.
     overflows: u32,
+    pages: PageSender,
     counters: SharedCounters,
 }
 
@@ -75,6 +77,7 @@ impl UringDriver {
             is_deferred,
             completions: Vec::new(),
             overflows: 0,
+            pages: PageSender::new(),
             counters,
         };
         driver.poll_notifier();
@@ -201,6 +204,24 @@ impl UringDriver {
         self.start(slot, RingOperation::Send(slot), RingSocket::send_entry);
     }
 
+    /// Sends pages at once, because the ring would need another thread for that. Starts an operation for the rest.
+    fn send_outgoing(&mut self, slot: Slot, copies_at_once: bool) -> Result<Sending, Errno> {
+        let socket = &mut self.sockets[slot.index()];
+        if self.pages.send(socket.socket.as_fd(), &mut socket.outgoing, &self.counters) == UnsentBytes::Wait {
+            socket.is_sending = true;
+            self.start(slot, RingOperation::Writable(slot), |socket| socket.writable_entry());
+            return Ok(Sending::Started);
+        }
+        if copies_at_once {
+            send_directly(socket.socket.as_fd(), &mut socket.outgoing, &self.counters)?;
+        }
+        if socket.outgoing.is_empty() {
+            return Ok(Sending::Done);
+        }
+        self.start_send(slot);
+        Ok(Sending::Started)
+    }
+
     fn start_hangup(&mut self, slot: Slot) {
         self.start(slot, RingOperation::Hangup(slot), |socket| socket.hangup_entry());
     }
@@ -223,6 +244,7 @@ impl UringDriver {
             RingOperation::Listen(number) => self.complete_listen(number, has_more, handler),
             RingOperation::Receive(slot) => self.complete_receive(slot, result, handler),
             RingOperation::Send(slot) => self.complete_send(slot, result, handler),
+            RingOperation::Writable(slot) => self.complete_writable(slot, result, handler),
             RingOperation::Hangup(slot) => self.complete_hangup(slot, result, has_more, handler),
             RingOperation::Cancel(slot) => self.finish_operation(slot),
         }
@@ -278,6 +300,27 @@ impl UringDriver {
             Err(Errno::CANCELED) => {}
             Err(Errno::INTR | Errno::AGAIN) => self.start_send(slot),
             Err(error) => handler.on_end(slot, CloseReason::of_error(error)),
+        }
+        self.finish_operation(slot);
+    }
+
+    fn complete_writable(&mut self, slot: Slot, result: Result<u32, Errno>, handler: &mut impl Handler) {
+        let socket = &mut self.sockets[slot.index()];
+        socket.is_sending = false;
+        let before = socket.outgoing.len();
+        match result {
+            _ if socket.is_removed => {}
+            // By `abandon`, so the connection may continue.
+            Err(Errno::CANCELED) => {}
+            Ok(events) if events & libc::POLLOUT as u32 != 0 => match self.send_outgoing(slot, true) {
+                Ok(sending) => {
+                    let sent = before - self.sockets[slot.index()].outgoing.len();
+                    handler.on_sent(slot, sent, sending == Sending::Done);
+                }
+                Err(error) => handler.on_end(slot, CloseReason::of_error(error)),
+            },
+            // After the peer has closed its side, each poll completes at once. A send still waits.
+            _ => self.start_send(slot),
         }
         self.finish_operation(slot);
     }
@@ -343,16 +386,13 @@ impl Driver for UringDriver {
     }
 
     fn send(&mut self, slot: Slot) -> Result<Sending, Errno> {
-        self.start_send(slot);
-        Ok(Sending::Started)
+        self.send_outgoing(slot, false)
     }
 
     /// A plain system call costs less than one that submits a single operation, and its completion needs no round of the
     /// worker's loop.
     fn send_alone(&mut self, slot: Slot) -> Result<Sending, Errno> {
-        let socket = &mut self.sockets[slot.index()];
-        send_directly(socket.socket.as_fd(), &mut socket.outgoing, &self.counters)?;
-        if socket.outgoing.is_empty() { Ok(Sending::Done) } else { self.send(slot) }
+        self.send_outgoing(slot, true)
     }
 
     fn remove(&mut self, slot: Slot) {

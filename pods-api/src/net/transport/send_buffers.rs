@@ -28,7 +28,7 @@ const LARGE_BYTES: usize = 212_992;
 pub(super) const MAX_MEDIUM: usize = 128;
 
 /// The size of a medium buffer, for SO_SNDBUF. It takes the answers to eight calls of GetPod with one write.
-const MEDIUM_BYTES: usize = 32 * 1024;
+pub(super) const MEDIUM_BYTES: usize = 32 * 1024;
 
 /// How long to wait before the next search for an empty buffer, when the last one has found none.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(10);

@@ -25,6 +25,7 @@ fn daemonset_serves_every_pod_to_the_agents_that_its_rules_admit() {
     let sources = ["source/apiserver ok: ", "source/manifest ok: ", "source/cri ok: "];
     expect_checks(&node, &[&sources[..], &["kernel ok: ", "ebpf ok: ", "transport ok: "]].concat());
     deployed::expect_token_reviews(&node);
+    deployed::expect_sends_without_copy(&node);
 
     // The default address, which the image sets, needs no socket.
     let version = "exec --namespace=kube-system daemonset/pods-api -- pods-api version --socket=/missing";

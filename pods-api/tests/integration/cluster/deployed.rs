@@ -8,7 +8,8 @@ use pods_api_testnode::TestNode;
 use serde_json::json;
 
 use super::agent::KUBECTL_TIMEOUT;
-use crate::harness::{BINARY, root, succeed};
+use super::served::TIMEOUT;
+use crate::harness::{BINARY, eventually, root, succeed};
 
 /// Selects the pod of the DaemonSet.
 pub(super) const SELECTOR: &str = "--selector=app.kubernetes.io/name=pods-api";
@@ -68,6 +69,22 @@ pub(super) fn expect_token_reviews(node: &TestNode) {
     let answer =
         node.kubectl(&["create", account, url, "--filename", review.path().to_str().unwrap()]).unwrap();
     assert!(answer.contains("system:serviceaccount:default:default"), "{answer}");
+}
+
+/// Checks that the server's container may send a large list without a copy.
+#[track_caller]
+pub(super) fn expect_sends_without_copy(node: &TestNode) {
+    let padding = format!("padding={}", "x".repeat(100_000));
+    node.kubectl(&["annotate", "pods", "--namespace=kube-system", SELECTOR, &padding]).unwrap();
+    let list = "exec --namespace=kube-system daemonset/pods-api -- pods-api get pods -A --output=json";
+    eventually("a list without a copy", TIMEOUT, || {
+        node.kubectl(&list.split(' ').collect::<Vec<_>>()).unwrap();
+        let url = "http://127.0.0.1:9477/metrics";
+        let metrics = succeed(node.command("/bin/busybox").unwrap().args(["wget", "-qO-", url]));
+        let sent =
+            metrics.lines().find_map(|line| line.strip_prefix("pods_api_sent_without_copy_bytes_total "));
+        (sent.unwrap().parse::<f64>().unwrap() > 0.0).then_some(())
+    });
 }
 
 /// Checks that the server reports these parts as working.

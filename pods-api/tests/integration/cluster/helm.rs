@@ -55,6 +55,7 @@ fn chart_is_installed_upgraded_and_uninstalled() {
     expect_checks(&node, &["source/apiserver ok: ", "source/cri ok: ", "ebpf ok: "]);
     let log = deployed::log(&node);
     assert!(log.contains(RUNTIME_SOCKET) && !log.contains("io_uring is not available"), "{log}");
+    deployed::expect_sends_without_copy(&node);
     succeed(node.command("curl").unwrap().args([
         "--fail",
         "--noproxy",

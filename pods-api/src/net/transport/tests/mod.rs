@@ -2,6 +2,7 @@
 
 mod fairness;
 mod lifecycle;
+mod pages;
 mod serving;
 mod stress;
 mod work;
@@ -24,6 +25,7 @@ use super::{
     Accept, CallerId, CloseReason, DriverKind, Listener, ListenerConfig, Outgoing, Protocol, Reactor,
     ReactorConfig, ReactorStatus, TransportMode, WorkBudget,
 };
+use crate::net::pages::concat_in_pages;
 use crate::testing::{TIMEOUT, eventually};
 
 /// Runs each test with both drivers.
@@ -201,6 +203,8 @@ struct TestProtocol {
 const COMMAND_BYTES: usize = 5;
 /// Sends this many bytes of the pattern.
 const SEND: u8 = b's';
+/// Like [`SEND`], from pages that need no copy.
+const SEND_PAGES: u8 = b'm';
 /// Makes [`SEND`] send pieces of at most this many bytes.
 const SET_PIECE: u8 = b'c';
 /// Echoes all that follows.
@@ -271,6 +275,7 @@ impl TestProtocol {
                     from += length;
                 }
             }
+            SEND_PAGES => self.output.push_back(concat_in_pages(&[pattern(0, number as usize)])),
             SET_PIECE => self.piece = number,
             ECHO => self.is_echo = true,
             WATCH => self.watched = Some(u64::MAX),

@@ -1,0 +1,210 @@
+//! Sends references to pages instead of copies, for both drivers.
+//!
+//! `vmsplice` puts the references into the worker's pipe, and `splice` moves them to the socket. Only the memory of
+//! `net/pages` may go this way. So the few other bytes between, such as frame headers, are first copied into such memory.
+//! All connections of the worker share the pipe, so **it is empty after each send**.
+
+#![allow(unsafe_code, reason = "hands addresses to the kernel")]
+
+use std::io::{self, PipeReader, PipeWriter, Read as _};
+use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::ptr::null_mut;
+
+use rustix::io::{Errno, ioctl_fionbio};
+use rustix::net::sockopt::socket_send_buffer_size;
+
+use super::Outgoing;
+use super::counters::{TransportCounters, WorkerCounter};
+use super::probe::errno;
+use super::send_buffers::MEDIUM_BYTES;
+use crate::net::pages::{AppendOnlyPages, SealedPages};
+
+/// For fewer bytes, the additional system calls cost more than a copy.
+const MIN_BYTES: usize = 16 * 1024;
+
+/// The size of the pipe. Each piece of a page counts as a whole one, so this is enough for one turn of a connection.
+const PIPE_BYTES: usize = 512 * 1024;
+
+/// The size of each mapping for the bytes between the pages.
+const COPIES_BYTES: usize = 128 * 1024;
+
+/// The most pieces that one system call takes.
+const VECTORS: usize = 128;
+
+/// Sends pages for one worker.
+#[derive(Debug)]
+pub(super) struct PageSender {
+    /// `None` if the kernel refuses one of the system calls.
+    pipe: Option<(PipeReader, PipeWriter)>,
+    /// Copies of the bytes between the pages. When it is full, a new mapping replaces it.
+    copies: Option<AppendOnlyPages>,
+}
+
+/// What to do with the bytes that [`PageSender::send`] has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum UnsentBytes {
+    /// Copy them into the socket, if there are any.
+    Copy,
+    /// Try again when the socket is writable.
+    Wait,
+}
+
+impl PageSender {
+    pub(super) fn new() -> Self {
+        let pipe = open_pipe().inspect_err(|error| {
+            tracing::info!(%error, "large answers are copied, which takes more CPU time; raise the sysctl fs.pipe-user-pages-soft, and restart the server");
+        });
+        Self { pipe: pipe.ok(), copies: None }
+    }
+
+    /// Sends from the start of `outgoing` while that consists of pages. The socket must not block.
+    pub(super) fn send(
+        &mut self,
+        socket: BorrowedFd<'_>,
+        outgoing: &mut Outgoing,
+        counters: &TransportCounters<WorkerCounter>,
+    ) -> UnsentBytes {
+        if self.pipe.is_none() || !starts_with_pages(outgoing) {
+            return UnsentBytes::Copy;
+        }
+        match self.fill_socket(socket, outgoing, counters) {
+            Ok(unsent) => unsent,
+            Err(Errno::AGAIN) => UnsentBytes::Wait,
+            Err(error @ (Errno::PERM | Errno::ACCESS | Errno::NOSYS | Errno::INVAL | Errno::NOTTY)) => {
+                tracing::info!(%error, "large answers are copied, which takes more CPU time; allow vmsplice and splice in the seccomp profile");
+                self.pipe = None;
+                UnsentBytes::Copy
+            }
+            // If the connection has failed, the copy reports that.
+            Err(_) => UnsentBytes::Copy,
+        }
+    }
+
+    fn fill_socket(
+        &mut self,
+        socket: BorrowedFd<'_>,
+        outgoing: &mut Outgoing,
+        counters: &TransportCounters<WorkerCounter>,
+    ) -> Result<UnsentBytes, Errno> {
+        // Only the few connections with a larger buffer may keep pages. The kernel doubles the size.
+        let buffer = socket_send_buffer_size(socket)?;
+        if buffer < 2 * MEDIUM_BYTES {
+            return Ok(UnsentBytes::Copy);
+        }
+        // Offer only what the socket takes, because the rest must be read from the pipe. A sixteenth is for the kernel's
+        // own structures. A socket is writable when three quarters are free, so one without room is not.
+        let mut room = (buffer - buffer / 16).saturating_sub(used_bytes(socket)?);
+        while room >= MIN_BYTES {
+            counters.system_calls.add(2);
+            let offered = self.fill_pipe(outgoing, room.min(PIPE_BYTES))?;
+            let sent = self.empty_pipe(socket, offered)?;
+            outgoing.advance(sent);
+            counters.bytes_sent.add(sent);
+            counters.bytes_sent_as_pages.add(sent);
+            if sent == 0 || !starts_with_pages(outgoing) {
+                return Ok(UnsentBytes::Copy);
+            }
+            room = if sent < offered { 0 } else { room - sent };
+        }
+        Ok(UnsentBytes::Wait)
+    }
+
+    /// Puts at most `limit` bytes into the pipe. Returns how many.
+    fn fill_pipe(&mut self, outgoing: &Outgoing, limit: usize) -> Result<usize, Errno> {
+        if self.copies.as_ref().is_none_or(|copies| copies.free_bytes() < max_copied(limit)) {
+            self.copies = AppendOnlyPages::new(COPIES_BYTES);
+        }
+        let (Some((_, pipe)), Some(copies)) = (&self.pipe, &mut self.copies) else {
+            return Err(Errno::NOMEM);
+        };
+        let mut vectors = smallvec::SmallVec::<[libc::iovec; VECTORS]>::new();
+        for (piece, is_sealed) in pieces(outgoing, limit).take(VECTORS) {
+            let piece = if is_sealed { piece } else { copies.append(piece).ok_or(Errno::NOMEM)? };
+            match vectors.last_mut() {
+                Some(last) if last.iov_base.addr() + last.iov_len == piece.as_ptr().addr() => {
+                    last.iov_len += piece.len()
+                }
+                _ => vectors
+                    .push(libc::iovec { iov_base: piece.as_ptr().cast_mut().cast(), iov_len: piece.len() }),
+            }
+        }
+        // SAFETY: the vectors refer to `outgoing` and `copies`, which outlive the call. This is the pipe's end for
+        // writing, so the kernel only reads them.
+        count(unsafe {
+            libc::vmsplice(pipe.as_raw_fd(), vectors.as_ptr(), vectors.len(), libc::SPLICE_F_NONBLOCK)
+        })
+    }
+
+    /// Moves the `length` bytes in the pipe to the socket. Returns how many it has taken, and drops the others.
+    fn empty_pipe(&mut self, socket: BorrowedFd<'_>, length: usize) -> Result<usize, Errno> {
+        let (pipe, _) = self.pipe.as_mut().ok_or(Errno::BADF)?;
+        let (from, to) = (pipe.as_raw_fd(), socket.as_raw_fd());
+        // A closed connection raises SIGPIPE, which Rust programs ignore.
+        // SAFETY: both descriptors are open, and without offsets the call uses no memory of this process.
+        let sent =
+            count(unsafe { libc::splice(from, null_mut(), to, null_mut(), length, libc::SPLICE_F_NONBLOCK) });
+        let left = length - sent.unwrap_or(0);
+        if let Err(error) = pipe.read_exact(&mut vec![0; left]) {
+            tracing::warn!(%error, "cannot empty the pipe of a worker, so it copies large answers from now on");
+            self.pipe = None;
+        }
+        sent
+    }
+}
+
+fn starts_with_pages(outgoing: &Outgoing) -> bool {
+    outgoing.len() >= MIN_BYTES
+        && pieces(outgoing, MIN_BYTES).map(|(piece, _)| piece.len()).sum::<usize>() == MIN_BYTES
+}
+
+/// Returns the first `limit` bytes in pieces, each with whether it is in sealed pages.
+///
+/// Ends early if too many bytes are not, or if the pages of the pieces are more than twice as large as the pieces. The
+/// socket counts only the bytes, but keeps whole pages, and a client can ask for small pieces with its windows.
+fn pieces(outgoing: &Outgoing, limit: usize) -> impl Iterator<Item = (&[u8], bool)> {
+    let (sealed, page) = (SealedPages::load(), rustix::param::page_size());
+    let (mut bytes, mut copied, mut kept, mut last_page) = (0, 0, 0, 0);
+    outgoing.chunks().map_while(move |chunk| {
+        let piece = Some(&chunk[..chunk.len().min(limit - bytes)]).filter(|piece| !piece.is_empty())?;
+        let (is_sealed, start) = (sealed.contains(piece), piece.as_ptr().addr());
+        bytes += piece.len();
+        if is_sealed {
+            let (first, last) = (start / page, (start + piece.len() - 1) / page);
+            kept += (last - first + usize::from(first != last_page)) * page;
+            last_page = last;
+        } else {
+            copied += piece.len();
+        }
+        (copied <= max_copied(bytes) && kept + copied <= 2 * bytes + MIN_BYTES / 2)
+            .then_some((piece, is_sealed))
+    })
+}
+
+/// How many of so many bytes may be outside of sealed pages. Their copy needs new pages, which cost more than the socket's.
+fn max_copied(bytes: usize) -> usize {
+    2048 + bytes / 8
+}
+
+fn open_pipe() -> io::Result<(PipeReader, PipeWriter)> {
+    let (reader, writer) = io::pipe()?;
+    ioctl_fionbio(&reader, true)?;
+    // SAFETY: the descriptor is open, and this command takes an integer.
+    count(unsafe { libc::fcntl(writer.as_raw_fd(), libc::F_SETPIPE_SZ, PIPE_BYTES as libc::c_int) })?;
+    Ok((reader, writer))
+}
+
+/// The part of its send buffer that a socket uses.
+fn used_bytes(socket: BorrowedFd<'_>) -> Result<usize, Errno> {
+    let mut used: libc::c_int = 0;
+    // SAFETY: the descriptor is open, and this request writes one integer.
+    count(unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut used) })?;
+    Ok(used as usize)
+}
+
+/// Converts the result of a system call.
+fn count(result: impl TryInto<usize>) -> Result<usize, Errno> {
+    result.try_into().map_err(|_| errno(&io::Error::last_os_error()))
+}
+
+#[cfg(test)]
+mod tests;
