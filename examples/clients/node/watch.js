@@ -20,18 +20,18 @@ const Pod = schemas['k8s.io.api.core.v1.Pod'];
 async function watch(pods) {
   const client = new v1alpha1.Pods(`unix:${socket}`, grpc.credentials.createInsecure());
   try {
-    const sent = new Set();
+    const unsent = new Set(pods.keys());
     for await (const event of client.WatchPods({})) {
       if (event.type === 'INITIAL_SYNC_COMPLETE') {
         // Pods that were not sent have left the node since the last watch.
-        for (const uid of pods.keys()) if (!sent.has(uid)) remove(pods, uid);
+        for (const uid of unsent) remove(pods, uid);
         continue;
       }
       const pod = Pod.deserialize(event.pod);
       if (event.type === 'DELETED') {
         remove(pods, pod.metadata.uid);
       } else {
-        sent.add(pod.metadata.uid);
+        unsent.delete(pod.metadata.uid);
         update(pods, pod);
       }
     }

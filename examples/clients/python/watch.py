@@ -15,18 +15,18 @@ SOCKET = os.environ.get("PODS_API_SOCKET", "/run/pods-api/pods-api.sock")
 def watch(pods):
     """Keeps `pods`, a dictionary by UID, current until the watch ends."""
     with grpc.insecure_channel(f"unix:{SOCKET}") as channel:
-        sent = set()
+        unsent = set(pods)
         for event in api_pb2_grpc.PodsStub(channel).WatchPods(api_pb2.WatchPodsRequest()):
             if event.type == api_pb2.INITIAL_SYNC_COMPLETE:
                 # Pods that were not sent have left the node since the last watch.
-                for uid in pods.keys() - sent:
+                for uid in unsent:
                     remove(pods, uid)
                 continue
             pod = Pod.FromString(event.pod)
             if event.type == api_pb2.DELETED:
                 remove(pods, pod.metadata.uid)
             else:
-                sent.add(pod.metadata.uid)
+                unsent.discard(pod.metadata.uid)
                 update(pods, pod)
 
 
