@@ -79,15 +79,16 @@ impl Clients {
         agent_tokens: [String; 2],
     ) -> anyhow::Result<Self> {
         let (shared, mut clients) = (Arc::<SharedRecord>::default(), Vec::new());
-        let grpc =
-            |metadata| Protocol::Grpc(GrpcWatch::new(node.path("/run/pods-api/pods-api.sock"), metadata));
+        let grpc = |configure: fn(_) -> _| {
+            Protocol::Grpc(GrpcWatch::new(node.path("/run/pods-api/pods-api.sock"), configure))
+        };
         let endpoint = Box::new(TlsEndpoint::new(TLS_ADDRESS.parse()?, server.authority())?);
         let [agent, forwarded] = agent_tokens.map(|token| Informer::Agent(endpoint.clone(), token));
         for (speed, is_slow) in [("fast", false), ("slow", true)] {
             for (kind, protocol) in [
-                ("gRPC watch", grpc(None)),
-                ("gRPC watch that resumes", grpc(Some((grpc::RESUME, "0")))),
-                ("gRPC watch that coalesces", grpc(Some(("x-pods-api-slow", "coalesce")))),
+                ("gRPC watch", grpc(|watch| watch.resume(false))),
+                ("gRPC watch that resumes", grpc(|watch| watch)),
+                ("gRPC watch that coalesces", grpc(|watch| watch.resume(false).coalesce(true))),
                 (
                     "informer",
                     Protocol::Kubernetes(Informer::OnSocket(node.path("/run/pods-api/kubernetes.sock"))),

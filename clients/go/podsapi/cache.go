@@ -1,0 +1,134 @@
+package podsapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// A Cache keeps the pods of the node in memory. It is safe for concurrent use.
+//
+// While the server is away, the cache keeps its pods, and connects again with a backoff. Then it gets the changes that it
+// has missed, or replaces all pods in one step.
+//
+// The methods that find one pod allocate nothing. They also find deleted pods for a minute, at most the last 4,096.
+type Cache struct {
+	// Guards the other fields. The watch writes them, and handlers take changes from their queues.
+	mutex  sync.RWMutex
+	store  store
+	health health
+}
+
+// health says whether a cache is current.
+type health struct {
+	problem error
+	// Whether callers should not wait for the end of the problem.
+	lasts bool
+	// Closed when the cache has a newer value.
+	replaced chan struct{}
+}
+
+// StartCache starts a cache, which follows the server until ctx ends. It is empty at first: see [Cache.WaitForSync].
+func StartCache(ctx context.Context, options Options) *Cache {
+	c := newCache()
+	w := &watch{
+		cache:   c,
+		sockets: options.sockets(),
+		mask:    options.mask(indexedFields()...),
+		logger:  cmp.Or(options.Logger, slog.Default()),
+	}
+	go w.run(ctx)
+	return c
+}
+
+func newCache() *Cache {
+	return &Cache{
+		store:  store{queues: map[*queue]struct{}{}},
+		health: health{problem: errors.New("the server has not sent all pods yet"), replaced: make(chan struct{})},
+	}
+}
+
+// WaitForSync waits until the cache is not stale. It fails at once after a refusal, or if the cache has ended. If ctx
+// ends first, the error also says why the cache is stale.
+func (c *Cache) WaitForSync(ctx context.Context) error {
+	for {
+		health := c.currentHealth()
+		if health.problem == nil || health.lasts {
+			return health.problem
+		}
+		select {
+		case <-health.replaced:
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", ctx.Err(), health.problem)
+		}
+	}
+}
+
+// Stale returns nil while the cache follows the server, and otherwise the reason why it does not. A server that hangs
+// is noticed within 30 seconds.
+func (c *Cache) Stale() error { return c.currentHealth().problem }
+
+// List returns the pods of the node in the order of their UIDs, without deleted ones. Do not change the pods.
+func (c *Cache) List() []*corev1.Pod {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.store.pods()
+}
+
+// ByUID finds a pod by its UID.
+func (c *Cache) ByUID(uid types.UID) (Match, bool) {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.store.uids[uid].match()
+}
+
+// ByName finds a pod by its name. It prefers a pod that is not deleted, and then one that does not terminate.
+func (c *Cache) ByName(namespace, name string) (Match, bool) {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.store.names.best(types.NamespacedName{Namespace: namespace, Name: name}).match()
+}
+
+// ByContainerID finds a pod and its container by the whole ID, with or without a scheme such as "containerd://". It also
+// finds the last 32 former containers that the cache has seen in each pod. Only [Client.Lookup] finds sandboxes.
+func (c *Cache) ByContainerID(id string) (Match, bool) {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.store.byContainerID(withoutScheme(id))
+}
+
+// ByIP finds the pod that has an address, and prefers one that does not terminate. If no pod has it, ByIP finds the last
+// one that has released it within a minute.
+//
+// It finds nothing if the address does not identify one pod. That is always so for pods on the host's network.
+func (c *Cache) ByIP(ip netip.Addr) (Match, bool) {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.store.byIP(canonical(ip))
+}
+
+func (c *Cache) update(change func(*store)) {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	change(&c.store)
+}
+
+func (c *Cache) currentHealth() health {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.health
+}
+
+func (c *Cache) setHealth(problem error, lasts bool) {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	close(c.health.replaced)
+	c.health = health{problem: problem, lasts: lasts, replaced: make(chan struct{})}
+}

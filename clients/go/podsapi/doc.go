@@ -1,0 +1,26 @@
+// Package podsapi gives an agent the pods of its Kubernetes node.
+//
+// A [Cache] keeps the pods in memory, finds them by UID, name, container ID and address, and reports their changes:
+//
+//	pods := podsapi.StartCache(ctx, podsapi.Options{})
+//	if err := pods.WaitForSync(ctx); err != nil {
+//		return err
+//	}
+//	if found, ok := pods.ByContainerID(id); ok {
+//		fmt.Println(found.Pod.Name, found.ContainerName)
+//	}
+//
+// A [Client] asks the server what only the server knows, such as the pod of a process.
+//
+// # At the kubelet
+//
+// On a node without pods-api, a cache uses the kubelet's own Pods API. The kubelet ignores [Options.Fields]. Its watch
+// misses some changes, such as new labels, so the cache reads all pods again at least every 30 seconds. The calls of a
+// client fail with [ErrUnsupported].
+//
+// # Errors
+//
+// Errors of the server have a gRPC code, which [google.golang.org/grpc/status.Code] returns. A refusal is an error that
+// lasts until somebody changes the agent or the server: an invalid mask, a denial by the access rules, or a missing
+// permission for the socket.
+package podsapi

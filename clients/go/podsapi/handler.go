@@ -1,0 +1,109 @@
+package podsapi
+
+import (
+	"container/list"
+	"context"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// A Handler receives the changes of a [Cache]. Each function can be nil. They may read the cache, which can be ahead of
+// them, and must not change the pods.
+type Handler struct {
+	// OnAdd gets a pod that is new to the handler.
+	OnAdd func(pod *corev1.Pod)
+	// OnUpdate gets the state that the handler has got last, and the new one.
+	OnUpdate func(old, pod *corev1.Pod)
+	// OnDelete gets the last state of a pod that has left the node.
+	OnDelete func(pod *corev1.Pod)
+}
+
+// Handle calls OnAdd for each pod, and then the handler's function for each change, all in the calling goroutine. It
+// returns only with an error: when ctx or the cache has ended, or after a refusal. Several handlers can run at once.
+//
+// A slow handler delays nobody else, and holds at most one change for each pod. So it skips states that are over, and
+// pods that have come and gone in the meantime.
+func (c *Cache) Handle(ctx context.Context, handler Handler) error {
+	q := &queue{waiting: map[types.UID]*list.Element{}, filled: make(chan struct{}, 1)}
+	c.update(func(s *store) {
+		for _, pod := range s.pods() {
+			q.push(change{pod: pod})
+		}
+		s.queues[q] = struct{}{}
+	})
+	defer c.update(func(s *store) { delete(s.queues, q) })
+
+	for ctx.Err() == nil {
+		c.mutex.Lock()
+		next, ok := q.pop()
+		health := c.health
+		c.mutex.Unlock()
+		switch {
+		case ok:
+			handler.call(next)
+		case health.lasts:
+			return health.problem
+		default:
+			select {
+			case <-q.filled:
+			case <-health.replaced:
+			case <-ctx.Done():
+			}
+		}
+	}
+	return ctx.Err()
+}
+
+func (h Handler) call(c change) {
+	switch {
+	case c.deleted && h.OnDelete != nil:
+		h.OnDelete(c.pod)
+	case c.old == nil && h.OnAdd != nil:
+		h.OnAdd(c.pod)
+	case c.old != nil && !c.deleted && h.OnUpdate != nil:
+		h.OnUpdate(c.old, c.pod)
+	}
+}
+
+// A change leads from the state that a handler knows to the newest one. old is nil if it does not know the pod.
+type change struct {
+	old, pod *corev1.Pod
+	deleted  bool
+}
+
+// A queue has the changes that wait for one handler, in the order of each pod's first one. The cache's mutex guards it.
+type queue struct {
+	changes list.List
+	waiting map[types.UID]*list.Element
+	// The watch wakes the handler with this.
+	filled chan struct{}
+}
+
+func (q *queue) push(c change) {
+	element := q.waiting[c.pod.UID]
+	if element == nil {
+		q.waiting[c.pod.UID] = q.changes.PushBack(c)
+	} else if c.old = element.Value.(change).old; c.old == nil && c.deleted {
+		q.remove(element)
+	} else {
+		element.Value = c
+	}
+	select {
+	case q.filled <- struct{}{}:
+	default:
+	}
+}
+
+func (q *queue) pop() (change, bool) {
+	if q.changes.Len() == 0 {
+		return change{}, false
+	}
+	return q.remove(q.changes.Front()), true
+}
+
+func (q *queue) remove(element *list.Element) change {
+	c := q.changes.Remove(element).(change)
+	delete(q.waiting, c.pod.UID)
+	return c
+}

@@ -1,0 +1,190 @@
+package podsapi
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+const (
+	// How long a deleted pod and a released address are still found.
+	retention = time.Minute
+	// If more pods are deleted within that time, the oldest are evicted early.
+	maxDeleted = 4096
+)
+
+// A store has the pods and their indexes, and adds each change to the queues of the handlers. It does no I/O or locking.
+type store struct {
+	uids       map[types.UID]*entry
+	names      index[types.NamespacedName]
+	containers index[string]
+	addresses  index[netip.Addr]
+	// The deleted pods, oldest first. They are still in the indexes, unless their UID has come back.
+	deleted   []*entry
+	evictions int
+	queues    map[*queue]struct{}
+}
+
+// An index has the entries of each key, oldest first.
+type index[K comparable] map[K][]*entry
+
+func (i index[K]) set(key K, e *entry, present bool) {
+	entries := slices.DeleteFunc(i[key], func(other *entry) bool { return other == e })
+	if present {
+		entries = append(entries, e)
+	}
+	if len(entries) == 0 {
+		delete(i, key)
+	} else {
+		i[key] = entries
+	}
+}
+
+// best returns the newest entry of the highest rank, or nil.
+func (i index[K]) best(key K) (best *entry) {
+	for _, e := range i[key] {
+		if !e.expired() && (best == nil || e.rank() >= best.rank()) {
+			best = e
+		}
+	}
+	return best
+}
+
+func (s *store) setIndexed(e *entry, present bool) {
+	s.names.set(types.NamespacedName{Namespace: e.pod.Namespace, Name: e.pod.Name}, e, present)
+	for _, c := range e.containers {
+		s.containers.set(c.id, e, present)
+	}
+	for ip := range e.addresses() {
+		s.addresses.set(ip, e, present)
+	}
+}
+
+// replace makes these the pods of the node. It must be the first change of a store.
+func (s *store) replace(entries []*entry) {
+	if s.uids == nil {
+		s.uids = make(map[types.UID]*entry, len(entries))
+		s.names = make(index[types.NamespacedName], len(entries))
+		s.containers = make(index[string], len(entries))
+		s.addresses = make(index[netip.Addr], len(entries))
+	} else {
+		// Deletions come first, because a new pod can have the name of an old one.
+		listed := uidsOf(entries)
+		for uid := range s.uids {
+			if !listed[uid] {
+				s.remove(uid)
+			}
+		}
+	}
+	for _, e := range entries {
+		s.put(e)
+	}
+}
+
+func uidsOf(entries []*entry) map[types.UID]bool {
+	uids := make(map[types.UID]bool, len(entries))
+	for _, e := range entries {
+		uids[e.pod.UID] = true
+	}
+	return uids
+}
+
+func (s *store) put(e *entry) {
+	next := change{pod: e.pod}
+	var former []container
+	if old := s.uids[e.pod.UID]; old != nil {
+		if !old.deleted() {
+			if old.hash == e.hash {
+				return
+			}
+			next.old = old.pod
+		}
+		former = old.containers
+		s.setIndexed(old, false)
+	}
+	e.findContainers(former)
+	s.uids[e.pod.UID] = e
+	s.setIndexed(e, true)
+	s.finish(next)
+}
+
+func (s *store) remove(uid types.UID) {
+	if e := s.uids[uid]; e != nil && !e.deleted() {
+		e.deletedAt = time.Now()
+		s.deleted = append(s.deleted, e)
+		s.finish(change{old: e.pod, pod: e.pod, deleted: true})
+	}
+}
+
+// finish reports a change, and evicts deleted pods.
+func (s *store) finish(c change) {
+	for queue := range s.queues {
+		queue.push(c)
+	}
+	for len(s.deleted) > maxDeleted || (len(s.deleted) > 0 && s.deleted[0].expired()) {
+		if e := s.deleted[0]; s.uids[e.pod.UID] == e {
+			delete(s.uids, e.pod.UID)
+			s.setIndexed(e, false)
+		}
+		s.deleted[0] = nil
+		s.deleted = s.deleted[1:]
+		s.evictions++
+	}
+	// Deleted keys leave marks in a map, which make it grow slowly although its length stays the same.
+	if s.evictions >= maxDeleted {
+		s.evictions = 0
+		s.uids, s.names = maps.Collect(maps.All(s.uids)), maps.Collect(maps.All(s.names))
+		s.containers, s.addresses = maps.Collect(maps.All(s.containers)), maps.Collect(maps.All(s.addresses))
+	}
+}
+
+// pods returns those that are not deleted, in the order of their UIDs.
+func (s *store) pods() []*corev1.Pod {
+	pods := make([]*corev1.Pod, 0, len(s.uids))
+	for _, e := range s.uids {
+		if !e.deleted() {
+			pods = append(pods, e.pod)
+		}
+	}
+	slices.SortFunc(pods, func(a, b *corev1.Pod) int { return cmp.Compare(a.UID, b.UID) })
+	return pods
+}
+
+func (s *store) byContainerID(id string) (Match, bool) {
+	e := s.containers.best(id)
+	m, ok := e.match()
+	if ok {
+		c := e.containers[slices.IndexFunc(e.containers, func(c container) bool { return c.id == id })]
+		m.ContainerID, m.ContainerName = c.id, c.name
+	}
+	return m, ok
+}
+
+func (s *store) byIP(ip netip.Addr) (Match, bool) {
+	var owner, former *entry
+	var latest time.Time
+	ambiguous := false
+	for _, e := range s.addresses[ip] {
+		switch at, released := e.released(); {
+		case released:
+			if time.Since(at) <= retention && !at.Before(latest) {
+				former, latest = e, at
+			}
+		case owner == nil || e.rank() > owner.rank():
+			owner, ambiguous = e, false
+		case e.rank() == owner.rank():
+			ambiguous = true
+		}
+	}
+	if ambiguous {
+		return Match{}, false
+	}
+	m, ok := cmp.Or(owner, former).match()
+	m.AddressReleased = ok && owner == nil
+	return m, ok
+}

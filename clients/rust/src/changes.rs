@@ -1,0 +1,92 @@
+//! The changes that wait for one reader, at most one for each pod.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use crate::{Error, Pod, PodExt as _};
+
+/// A change of a [`Cache`](crate::Cache).
+#[derive(Debug, Clone, PartialEq)]
+pub enum Change {
+    /// The pod is new to the reader.
+    Added(Arc<Pod>),
+    /// The pod has changed.
+    Modified {
+        /// The state that the reader has got last.
+        old: Arc<Pod>,
+        /// The new state.
+        new: Arc<Pod>,
+    },
+    /// The pod has left the node. This is its last state.
+    Deleted(Arc<Pod>),
+}
+
+impl Change {
+    /// The newest state of the pod.
+    pub fn pod(&self) -> &Arc<Pod> {
+        let (Self::Added(pod) | Self::Modified { new: pod, .. } | Self::Deleted(pod)) = self;
+        pod
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ChangeQueue {
+    /// Numbered in the order of each pod's first change.
+    waiting: BTreeMap<u64, Waiting>,
+    numbers: HashMap<String, u64>,
+    next_number: u64,
+    /// Follows the changes.
+    refusal: Option<Error>,
+    reader: Option<Waker>,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    /// The state that the reader has.
+    known: Option<Arc<Pod>>,
+    last: Change,
+}
+
+impl ChangeQueue {
+    pub(crate) fn push(&mut self, change: Change) {
+        let uid = change.pod().uid();
+        self.next_number += 1;
+        let number = self.numbers.remove(uid).unwrap_or(self.next_number);
+        let known = match (self.waiting.remove(&number), &change) {
+            (Some(earlier), _) => earlier.known,
+            (None, Change::Added(_)) => None,
+            (None, Change::Modified { old, .. } | Change::Deleted(old)) => Some(old.clone()),
+        };
+        if known.is_some() || !matches!(change, Change::Deleted(_)) {
+            self.numbers.insert(uid.to_owned(), number);
+            self.waiting.insert(number, Waiting { known, last: change });
+            self.wake();
+        }
+    }
+
+    /// Notes why the cache is stale. The reader learns only of a refusal.
+    pub(crate) fn set_problem(&mut self, problem: Option<&Error>) {
+        self.refusal = problem.filter(|error| error.is_refusal()).cloned();
+        self.wake();
+    }
+
+    pub(crate) fn poll(&mut self, context: &Context<'_>) -> Poll<Result<Change, Error>> {
+        let Some((_, Waiting { known, last })) = self.waiting.pop_first() else {
+            self.reader = Some(context.waker().clone());
+            return self.refusal.take().map_or(Poll::Pending, |refusal| Poll::Ready(Err(refusal)));
+        };
+        self.numbers.remove(last.pod().uid());
+        Poll::Ready(Ok(match (known, last) {
+            (_, deleted @ Change::Deleted(_)) => deleted,
+            (Some(old), last) => Change::Modified { old, new: last.pod().clone() },
+            (None, last) => Change::Added(last.pod().clone()),
+        }))
+    }
+
+    fn wake(&mut self) {
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The calls that only pods-api has.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pods_api_proto::podsapi::v1::node_client::NodeClient;
+use pods_api_proto::podsapi::v1::{LookupRequest, NamespacedName, WhoAmIRequest, lookup_request};
+use prost::Message as _;
+use tokio::sync::Mutex;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::options::Connector;
+use crate::{Error, Match, Options, Pod};
+
+const LONGEST_WAIT: Duration = Duration::from_secs(60);
+
+/// The calling process as the server sees it.
+pub use pods_api_proto::podsapi::v1::WhoAmIResponse as Identity;
+
+/// Identifies a pod in [`Client::lookup`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Key<'a> {
+    /// `metadata.uid`.
+    Uid(&'a str),
+    /// The namespace and the name.
+    Name(&'a str, &'a str),
+    /// The ID of a container or a sandbox, or a unique prefix of it.
+    ContainerId(&'a str),
+    /// A process ID of the host. A pod sees these IDs only with `hostPID`.
+    Pid(u32),
+    /// A path below the cgroup mount, or a line of `/proc/PID/cgroup`.
+    CgroupPath(&'a str),
+    /// A result of `bpf_get_current_cgroup_id`.
+    CgroupId(u64),
+    /// An address of the pod.
+    Ip(IpAddr),
+}
+
+/// Calls pods-api. It connects when needed, and does not repeat a failed call. Clones share the connection.
+///
+/// Calls have no time limit. Use [`tokio::time::timeout`] for one.
+#[derive(Debug, Clone)]
+pub struct Client {
+    connector: Arc<Connector>,
+    /// Calls wait at this lock while one of them connects.
+    channel: Arc<Mutex<Option<Channel>>>,
+}
+
+impl Client {
+    /// Creates a client. The server need not run yet.
+    pub fn new(options: Options) -> Self {
+        Self { connector: Arc::new(Connector::new(options)), channel: Arc::default() }
+    }
+
+    /// Finds a pod, and waits up to `wait` for it to appear. The server waits for a minute at most.
+    ///
+    /// The server limits the rate of lookups. Use a [`Cache`](crate::Cache) for each packet or line of a log.
+    ///
+    /// # Errors
+    ///
+    /// The server is away, is the kubelet, or rejects the call, for example because several pods have the key.
+    pub async fn lookup(&self, key: Key<'_>, wait: Duration) -> Result<Option<Match>, Error> {
+        let wait = wait.min(LONGEST_WAIT).try_into().ok();
+        let request = self.connector.request(LookupRequest { key: Some(encode(key)), wait })?;
+        let found = match self.node().await?.lookup(request).await {
+            Ok(found) => found.into_inner(),
+            Err(status) if status.code() == Code::NotFound => return Ok(None),
+            Err(status) => return Err(self.fail(status).await),
+        };
+        let pod = Pod::decode(found.pod).map_err(|error| Error::Call(Status::internal(error.to_string())))?;
+        let optional = |text: String| (!text.is_empty()).then(|| text.into());
+        Ok(Some(Match {
+            pod: Arc::new(pod),
+            container_id: optional(found.container_id),
+            container_name: optional(found.container_name),
+            is_deleted: found.deleted,
+            is_address_released: found.address_released,
+        }))
+    }
+
+    /// Describes the calling process and its pod. It needs no access rule.
+    ///
+    /// # Errors
+    ///
+    /// The server is away or is the kubelet, or the caller is at its rate limit.
+    pub async fn who_am_i(&self) -> Result<Identity, Error> {
+        match self.node().await?.who_am_i(WhoAmIRequest {}).await {
+            Ok(identity) => Ok(identity.into_inner()),
+            Err(status) => Err(self.fail(status).await),
+        }
+    }
+
+    async fn node(&self) -> Result<NodeClient<Channel>, Error> {
+        let mut shared = self.channel.lock().await;
+        let channel = match &*shared {
+            Some(channel) => channel.clone(),
+            None => shared.insert(self.connector.connect(|endpoint| endpoint).await?).clone(),
+        };
+        Ok(NodeClient::new(channel).max_decoding_message_size(usize::MAX))
+    }
+
+    /// Lets the next call choose the socket again, if this one has not reached pods-api.
+    async fn fail(&self, status: Status) -> Error {
+        if matches!(status.code(), Code::Unavailable | Code::Unimplemented) {
+            *self.channel.lock().await = None;
+        }
+        if status.code() == Code::Unimplemented { Error::Unsupported } else { Error::Call(status) }
+    }
+}
+
+fn encode(key: Key<'_>) -> lookup_request::Key {
+    use lookup_request::Key as Field;
+    match key {
+        Key::Uid(uid) => Field::PodUid(uid.into()),
+        Key::Name(namespace, name) => {
+            Field::Name(NamespacedName { namespace: namespace.into(), name: name.into() })
+        }
+        Key::ContainerId(id) => Field::ContainerId(id.into()),
+        Key::Pid(pid) => Field::Pid(pid.cast_signed()),
+        Key::CgroupPath(path) => Field::CgroupPath(path.into()),
+        Key::CgroupId(id) => Field::CgroupId(id),
+        Key::Ip(ip) => Field::PodIp(ip.to_canonical().to_string()),
+    }
+}

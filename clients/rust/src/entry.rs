@@ -1,0 +1,121 @@
+//! One state of a pod in the store, and the keys by which it is found.
+
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant, SystemTime};
+
+use crate::k8s::io::api::core::v1::ContainerStatus;
+use crate::{Match, Pod};
+
+/// How long a deleted pod and a released address are still found.
+pub(crate) const RETENTION: Duration = Duration::from_secs(60);
+/// How many containers an entry remembers after they have left the pod's status.
+const MAX_FORMER_CONTAINERS: usize = 32;
+
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) pod: Arc<Pod>,
+    pub(crate) containers: Vec<Container>,
+    /// The store sets it when the pod leaves the node.
+    pub(crate) deleted_at: OnceLock<Instant>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Container {
+    pub(crate) id: Arc<str>,
+    pub(crate) name: Arc<str>,
+}
+
+/// Of pods with the same key, the highest is found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rank {
+    Deleted,
+    Terminating,
+    Active,
+}
+
+impl Entry {
+    /// Notes the containers in the status, and the newest of the former ones.
+    pub(crate) fn new(pod: Arc<Pod>, former: &[Container]) -> Self {
+        let mut containers = Vec::new();
+        for status in statuses(&pod) {
+            let last = status.last_state.as_ref().and_then(|state| state.terminated.as_ref());
+            let ids = [status.container_id(), last.map_or("", |last| last.container_id())];
+            for id in ids.map(without_scheme).into_iter().filter(|id| !id.is_empty()) {
+                containers.push(Container { id: id.into(), name: status.name().into() });
+            }
+        }
+        let former = former.iter().filter(|container| !containers.contains(container));
+        containers.extend(former.take(MAX_FORMER_CONTAINERS).cloned().collect::<Vec<_>>());
+        Self { pod, containers, deleted_at: OnceLock::new() }
+    }
+
+    /// The addresses that identify the pod. On the host's network, it shares them with the node.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let is_on_host = self.pod.spec.as_ref().is_some_and(|spec| spec.host_network());
+        let texts = self.pod.status.iter().filter(move |_| !is_on_host).flat_map(|status| &status.pod_i_ps);
+        texts.filter_map(|text| Some(text.ip().parse::<IpAddr>().ok()?.to_canonical()))
+    }
+
+    /// How long ago the pod has given up its addresses. `None` if it still has them.
+    pub(crate) fn released_for(&self, now: Instant) -> Option<Duration> {
+        if !self.pod.status.as_ref().is_some_and(|status| matches!(status.phase(), "Succeeded" | "Failed")) {
+            return self.deleted_at.get().map(|deleted| now - *deleted);
+        }
+        let ends = statuses(&self.pod).filter_map(|status| {
+            status.state.as_ref()?.terminated.as_ref()?.finished_at?.seconds?.try_into().ok()
+        });
+        let end = Duration::from_secs(ends.max().unwrap_or(0));
+        Some(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(end))
+    }
+
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.deleted_at.get().is_some()
+    }
+
+    pub(crate) fn is_expired(&self, now: Instant) -> bool {
+        self.deleted_at.get().is_some_and(|deleted| now - *deleted > RETENTION)
+    }
+
+    pub(crate) fn rank(&self) -> Rank {
+        match &self.pod.metadata {
+            _ if self.is_deleted() => Rank::Deleted,
+            Some(metadata) if metadata.deletion_timestamp.is_some() => Rank::Terminating,
+            _ => Rank::Active,
+        }
+    }
+
+    pub(crate) fn to_match(&self) -> Match {
+        Match {
+            pod: self.pod.clone(),
+            container_id: None,
+            container_name: None,
+            is_deleted: self.is_deleted(),
+            is_address_released: false,
+        }
+    }
+}
+
+/// The mask of the fields that this module reads.
+pub(crate) fn indexed_fields() -> String {
+    let mut mask = "metadata.deletionTimestamp,spec.hostNetwork,status.phase,status.podIPs".to_owned();
+    for list in ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"] {
+        for field in
+            ["name", "containerID", "lastState.terminated.containerID", "state.terminated.finishedAt"]
+        {
+            mask.extend([",status.", list, ".", field]);
+        }
+    }
+    mask
+}
+
+pub(crate) fn without_scheme(id: &str) -> &str {
+    id.split_once("://").map_or(id, |(_, id)| id)
+}
+
+fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    let lists = pod.status.iter().flat_map(|status| {
+        [&status.container_statuses, &status.init_container_statuses, &status.ephemeral_container_statuses]
+    });
+    lists.flatten()
+}

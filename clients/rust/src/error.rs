@@ -1,0 +1,65 @@
+//! The errors of this crate, and which of them a retry can cure.
+
+use std::error::Error as _;
+use std::io;
+use std::iter::successors;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tonic::{Code, Status};
+
+/// Why a call has failed, or why a cache is stale.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The socket cannot be opened.
+    #[error("cannot connect to {}: {cause}; {}", socket.display(), advice(cause))]
+    Connect {
+        /// The path of the socket.
+        socket: PathBuf,
+        /// The error of the system.
+        cause: Arc<io::Error>,
+    },
+    /// The call was rejected, or its connection has broken.
+    #[error("{}", describe(.0))]
+    Call(Status),
+    /// The server is the kubelet, and only pods-api has the call.
+    #[error("the kubelet does not have this call; install pods-api on the node")]
+    Unsupported,
+    /// The first sync of a cache has neither ended nor failed.
+    #[error("the server has not sent all pods yet")]
+    NotSynced,
+}
+
+impl Error {
+    /// Whether the error lasts until somebody changes the agent or the server. Examples are an invalid mask, a denial
+    /// by the access rules, and a missing permission for the socket.
+    pub fn is_refusal(&self) -> bool {
+        match self {
+            Self::Connect { cause, .. } => {
+                matches!(cause.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput)
+            }
+            Self::Call(status) => matches!(
+                status.code(),
+                Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented
+            ),
+            Self::Unsupported => true,
+            Self::NotSynced => false,
+        }
+    }
+}
+
+fn describe(status: &Status) -> String {
+    // A status with a source is not from the server. Its message calls each broken connection a protocol error.
+    match successors(status.source(), |error| (*error).source()).last() {
+        Some(cause) => format!("the connection to the server has broken: {cause}"),
+        None => format!("{} ({:?})", status.message(), status.code()),
+    }
+}
+
+fn advice(cause: &io::Error) -> &'static str {
+    match cause.kind() {
+        io::ErrorKind::PermissionDenied => "run as root, or set --socket-group of the server",
+        _ => "check that pods-api runs, and that this directory is mounted",
+    }
+}

@@ -1,0 +1,49 @@
+//! Gives an agent the pods of its Kubernetes node.
+//!
+//! - A [`Cache`] keeps the pods in memory, finds them by UID, name, container ID and address, and reports their
+//!   [`Changes`].
+//! - A [`Client`] asks the server what only the server knows, such as the pod of a process.
+//! - A [`Watch`] has the events behind a cache, for an agent that stores the pods in its own way.
+//!
+//! ```no_run
+//! use pods_api_client::{Cache, Options, PodExt as _};
+//!
+//! # async fn example(id: &str) -> Result<(), pods_api_client::Error> {
+//! let pods = Cache::start(Options::default().fields(["metadata.labels"]));
+//! pods.wait_for_sync(std::time::Duration::from_secs(30)).await?;
+//! if let Some(found) = pods.by_container_id(id) {
+//!     println!("{} {:?}", found.pod.name(), found.pod.labels());
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # At the kubelet
+//!
+//! On a node without pods-api, a cache uses the kubelet's own Pods API. The kubelet ignores [`Options::fields`]. Its
+//! watch misses some changes, such as new labels, so the cache reads all pods again at least every 30 seconds. The calls
+//! of a client fail with [`Error::Unsupported`].
+
+#![forbid(unsafe_code)]
+
+mod cache;
+mod changes;
+mod client;
+mod entry;
+mod error;
+mod options;
+mod pod;
+mod store;
+mod watch;
+
+pub use cache::{Cache, Changes};
+pub use changes::Change;
+pub use client::{Client, Identity, Key};
+pub use error::Error;
+pub use options::Options;
+pub use pod::{Match, PodExt};
+/// The types of the fields of a [`Pod`].
+pub use pods_api_proto::k8s;
+pub use pods_api_proto::k8s::io::api::core::v1::Pod;
+pub use tonic::{Code, Status};
+pub use watch::{Event, Watch};

@@ -1,0 +1,146 @@
+//! The pods of a cache and their indexes. No I/O and no locks.
+
+use std::borrow::Borrow;
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::hash::Hash;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::entry::{Entry, RETENTION, without_scheme};
+use crate::{Change, Match, Pod, PodExt as _};
+
+/// If more pods are deleted within [`RETENTION`], the oldest are evicted early.
+const MAX_DELETED: usize = 4096;
+
+#[derive(Debug, Default)]
+pub(crate) struct Store {
+    uids: BTreeMap<String, Arc<Entry>>,
+    /// Without the namespace, so that a read need not build a key.
+    names: Index<String>,
+    containers: Index<Arc<str>>,
+    addresses: Index<IpAddr>,
+    /// The deleted pods, oldest first. They are still in the indexes, unless their UID has come back.
+    deleted: VecDeque<Arc<Entry>>,
+}
+
+/// The entries of each key, oldest first.
+type Index<K> = HashMap<K, Vec<Arc<Entry>>>;
+
+impl Store {
+    /// Makes these the pods of the node.
+    pub(crate) fn replace(&mut self, pods: Vec<Arc<Pod>>, now: Instant) -> Vec<Change> {
+        let listed: HashSet<_> = pods.iter().map(|pod| pod.uid()).collect();
+        let gone: Vec<_> = self.pods().filter(|pod| !listed.contains(pod.uid())).collect();
+        // Deletions come first, because a new pod can have the name of an old one.
+        let mut changes: Vec<_> = gone.iter().filter_map(|pod| self.remove(pod.uid(), now)).collect();
+        changes.extend(pods.into_iter().filter_map(|pod| self.put(pod, now)));
+        changes
+    }
+
+    pub(crate) fn put(&mut self, pod: Arc<Pod>, now: Instant) -> Option<Change> {
+        self.evict(now);
+        let old = self.uids.get(pod.uid());
+        let change = match old.filter(|old| !old.is_deleted()) {
+            Some(old) if old.pod == pod => return None,
+            Some(old) => Change::Modified { old: old.pod.clone(), new: pod.clone() },
+            None => Change::Added(pod.clone()),
+        };
+        let entry = Arc::new(Entry::new(pod, old.map_or(&[], |old| &old.containers)));
+        self.set_indexed(&entry, true);
+        if let Some(old) = self.uids.insert(entry.pod.uid().to_owned(), entry) {
+            self.set_indexed(&old, false);
+        }
+        Some(change)
+    }
+
+    pub(crate) fn remove(&mut self, uid: &str, now: Instant) -> Option<Change> {
+        let entry = self.uids.get(uid)?;
+        entry.deleted_at.set(now).ok()?;
+        let change = Change::Deleted(entry.pod.clone());
+        self.deleted.push_back(entry.clone());
+        self.evict(now);
+        Some(change)
+    }
+
+    fn evict(&mut self, now: Instant) {
+        loop {
+            let is_full = self.deleted.len() > MAX_DELETED;
+            let Some(entry) = self.deleted.pop_front_if(|entry| is_full || entry.is_expired(now)) else {
+                return;
+            };
+            if self.uids.get(entry.pod.uid()).is_some_and(|current| Arc::ptr_eq(current, &entry)) {
+                self.uids.remove(entry.pod.uid());
+                self.set_indexed(&entry, false);
+            }
+        }
+    }
+
+    fn set_indexed(&mut self, entry: &Arc<Entry>, is_present: bool) {
+        set(&mut self.names, entry.pod.name().to_owned(), entry, is_present);
+        for container in &entry.containers {
+            set(&mut self.containers, container.id.clone(), entry, is_present);
+        }
+        for ip in entry.addresses() {
+            set(&mut self.addresses, ip, entry, is_present);
+        }
+    }
+
+    /// The pods that are not deleted, in the order of their UIDs.
+    pub(crate) fn pods(&self) -> impl Iterator<Item = Arc<Pod>> {
+        self.uids.values().filter(|entry| !entry.is_deleted()).map(|entry| entry.pod.clone())
+    }
+
+    pub(crate) fn by_uid(&self, uid: &str, now: Instant) -> Option<Match> {
+        Some(self.uids.get(uid).filter(|entry| !entry.is_expired(now))?.to_match())
+    }
+
+    pub(crate) fn by_name(&self, namespace: &str, name: &str, now: Instant) -> Option<Match> {
+        let entries = find(&self.names, name, now).filter(|entry| entry.pod.namespace() == namespace);
+        Some(entries.max_by_key(|entry| entry.rank())?.to_match())
+    }
+
+    pub(crate) fn by_container_id(&self, id: &str, now: Instant) -> Option<Match> {
+        let id = without_scheme(id);
+        let entry = find(&self.containers, id, now).max_by_key(|entry| entry.rank())?;
+        let container = entry.containers.iter().find(|container| *container.id == *id)?.clone();
+        let container_name = Some(container.name).filter(|name| !name.is_empty());
+        Some(Match { container_id: Some(container.id), container_name, ..entry.to_match() })
+    }
+
+    pub(crate) fn by_ip(&self, ip: IpAddr, now: Instant) -> Option<Match> {
+        let ip = ip.to_canonical();
+        let entries = || find(&self.addresses, &ip, now);
+        let owners = || entries().filter(|entry| entry.released_for(now).is_none());
+        if let Some(owner) = owners().max_by_key(|entry| entry.rank()) {
+            return (owners().filter(|entry| entry.rank() == owner.rank()).count() == 1)
+                .then(|| owner.to_match());
+        }
+        let last = entries().rev().min_by_key(|entry| entry.released_for(now))?;
+        (last.released_for(now)? <= RETENTION).then(|| Match { is_address_released: true, ..last.to_match() })
+    }
+}
+
+fn set<K: Hash + Eq>(index: &mut Index<K>, key: K, entry: &Arc<Entry>, is_present: bool) {
+    let mut entries = index.remove(&key).unwrap_or_default();
+    entries.retain(|other| !Arc::ptr_eq(other, entry));
+    entries.extend(is_present.then(|| entry.clone()));
+    if !entries.is_empty() {
+        index.insert(key, entries);
+    }
+}
+
+fn find<'a, K, Q>(
+    index: &'a Index<K>,
+    key: &Q,
+    now: Instant,
+) -> impl DoubleEndedIterator<Item = &'a Arc<Entry>>
+where
+    K: Hash + Eq + Borrow<Q>,
+    Q: Hash + Eq + ?Sized,
+{
+    index.get(key).into_iter().flatten().filter(move |entry| !entry.is_expired(now))
+}
+
+#[cfg(test)]
+mod tests;
