@@ -283,6 +283,7 @@ fn informers_on_a_kubernetes_node_follow_both_servers() {
         };
         assert!(cell("CPU of a first sync") > 0.0 && cell("CPU of an event with one informer") > 0.0);
     }
+    assert_budgets_are_measured(&informers);
 }
 
 /// The value of a cell in the tables of an experiment with one round.

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Component, TestNode};
 
+use super::caches::caches;
 use super::pods;
 use crate::load::Informers;
 use crate::measure::{Cost, Memory, Usage};
@@ -91,6 +92,8 @@ pub(crate) fn informers(options: &InformerOptions, setup: &ExperimentSetup) -> a
     let title = format!("{informers} informers on a Kubernetes node with {pods} pods");
     let mut experiment = Experiment::new("informers", title);
     experiment.tables.push(figures);
+    // These rounds take a fraction of a second.
+    experiment.tables.push(caches(&mut node, pods, 3 * rounds, setup)?);
     Ok(experiment)
 }
 

@@ -3,6 +3,7 @@
 //!
 //! The node is a [`TestNode`]. Nothing else on it changes pods, so a server at rest has nothing to report.
 
+mod caches;
 mod dense;
 mod informers;
 mod lead;

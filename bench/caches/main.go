@@ -1,0 +1,111 @@
+// Fills one cache with the pods of a node, and prints as JSON what that has cost this process.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"flag"
+	"log"
+	"os"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/tools/clientcmd"
+	"pods-api/clients/go/podsapi"
+)
+
+var (
+	kubeconfig = flag.String("kubeconfig", "", "run an informer of client-go with this configuration")
+	node       = flag.String("node", "", "the node of the informer")
+	socket     = flag.String("socket", "", "run the cache of the library at this socket")
+	mask       = flag.String("mask", "", "the field mask of the library")
+)
+
+type cost struct {
+	Pods        int     `json:"pods"`
+	Micros      int64   `json:"micros"`
+	HeapBytes   uint64  `json:"heap_bytes"`
+	Allocations float64 `json:"allocations"`
+}
+
+func main() {
+	flag.Parse()
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	defer cancel()
+	run := library
+	if *kubeconfig != "" {
+		run = informer
+	}
+	check(json.NewEncoder(os.Stdout).Encode(run(ctx)))
+}
+
+func library(ctx context.Context) cost {
+	var pods *podsapi.Cache
+	result := measure(func() {
+		pods = podsapi.StartCache(ctx, podsapi.Options{Socket: *socket, Fields: strings.Split(*mask, ",")})
+		check(pods.WaitForSync(ctx))
+	})
+	listed := pods.List()
+	result.Pods = len(listed)
+	id := listed[0].Status.ContainerStatuses[0].ContainerID
+	result.Allocations = testing.AllocsPerRun(1000, func() {
+		if _, ok := pods.ByContainerID(id); !ok {
+			log.Fatalf("the container %s is not found", id)
+		}
+	})
+	return result
+}
+
+// The informer gets protobuf, which costs it less than JSON, and has no index of containers or addresses.
+func informer(ctx context.Context) cost {
+	config, err := clientcmd.BuildConfigFromFlags("", *kubeconfig)
+	check(err)
+	config.ContentType = "application/vnd.kubernetes.protobuf"
+	onNode := informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.FieldSelector = "spec.nodeName=" + *node })
+	factory := informers.NewSharedInformerFactoryWithOptions(kubernetes.NewForConfigOrDie(config), 0, onNode)
+	pods := factory.Core().V1().Pods().Informer()
+	result := measure(func() {
+		go pods.RunWithContext(ctx)
+		cache.WaitForCacheSync(ctx.Done(), pods.HasSynced)
+		check(ctx.Err())
+	})
+	result.Pods = len(pods.GetStore().ListKeys())
+	return result
+}
+
+// measure returns the CPU time of all threads during sync, and the heap that stays in use after it.
+func measure(sync func()) cost {
+	heap := liveHeap()
+	start := cpuTime()
+	sync()
+	spent := cpuTime() - start
+	return cost{Micros: spent.Microseconds(), HeapBytes: liveHeap() - heap}
+}
+
+func cpuTime() time.Duration {
+	var usage syscall.Rusage
+	check(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
+func liveHeap() uint64 {
+	// Pools are emptied by the second collection.
+	runtime.GC()
+	runtime.GC()
+	var memory runtime.MemStats
+	runtime.ReadMemStats(&memory)
+	return memory.HeapAlloc
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}

@@ -1,0 +1,113 @@
+//! Measures what a cache of the node's pods costs an agent in Go: that of the client library at pods-api, and an
+//! informer of client-go at the API server. Each measurement is a new process of the program in `bench/caches`.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use pods_api::wire::testing::plausible_json;
+use pods_api_testnode::{Component, NODE_NAME, TestNode};
+use serde_json::json;
+
+use crate::launch::RunningServer;
+use crate::measure::ServerCgroups;
+use crate::report::{Figures, PODS_API, Unit};
+use crate::setup::ExperimentSetup;
+
+const LIBRARY: &str = "Go library";
+const INFORMER: &str = "informer";
+const DIRECTORY: &str = "/run/pods-api/caches";
+/// The pods that one kubectl changes. It limits its rate, so several run at a time.
+const CHUNK: usize = 50;
+
+/// What the program prints.
+#[derive(serde::Deserialize)]
+struct CacheCost {
+    pods: usize,
+    micros: f64,
+    heap_bytes: f64,
+    allocations: f64,
+}
+
+/// Measures both caches in turn. Stops the kubelet, so nothing else can be measured on the node afterwards.
+pub(super) fn caches(
+    node: &mut TestNode,
+    pods: usize,
+    rounds: u16,
+    setup: &ExperimentSetup,
+) -> anyhow::Result<Figures> {
+    setup.step("building the caches in Go")?;
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let directory = tempfile::Builder::new().prefix("pods-bench-").tempdir()?;
+    let program = directory.path().join("caches");
+    output(
+        Command::new("go")
+            .args(["build", "-buildvcs=false", "-o"])
+            .arg(&program)
+            .current_dir(sources.join("caches")),
+    )?;
+    let page = std::fs::read_to_string(sources.join("../docs/field-masks.md"))?;
+    let mask = page.lines().find_map(|line| line.strip_prefix("| Log shipper | `")?.strip_suffix("` |"));
+    let mask = mask.context("docs/field-masks.md has no mask for a log shipper")?;
+
+    // Rejected pods have no containers and addresses, so the library would have little to decode and to index.
+    setup.step("giving each pod the status of one that runs")?;
+    for component in [Component::PodsApi, Component::ControllerManager, Component::Kubelet] {
+        node.stop_component(component);
+    }
+    report_running(node, pods)?;
+    std::fs::create_dir_all(node.path(DIRECTORY))?;
+    let socket = format!("{DIRECTORY}/pods-api.sock");
+    let mut command = node.command(setup.pods_api()?)?;
+    command.args(["serve", "--sources=apiserver", "--cri-socket=none", "--ebpf=off", "--socket", &socket]);
+    command.arg(format!("--state-dir={DIRECTORY}/state"));
+    let mut server = RunningServer::spawn(PODS_API, command, node.path(&socket), ServerCgroups::default())?;
+    server.wait_for_pods(pods)?;
+
+    let measure = |arguments: [&str; 4]| {
+        let cost: CacheCost = serde_json::from_slice(&output(node.command(&program)?.args(arguments))?)?;
+        ensure!(cost.pods == pods, "the cache with {arguments:?} has {} of {pods} pods", cost.pods);
+        Ok(cost)
+    };
+    let mut figures = Figures::new("Caches in Go");
+    for round in 1..=rounds {
+        setup.step(&format!("round {round} of {rounds}: caches in Go"))?;
+        let library = measure(["--socket", &socket, "--mask", mask])?;
+        let informer = measure(["--kubeconfig", "/etc/kubernetes/admin.conf", "--node", NODE_NAME])?;
+        for (column, unit, ours, theirs) in [
+            ("CPU of the agent's first sync", Unit::Micros, library.micros, informer.micros),
+            ("heap", Unit::Bytes, library.heap_bytes, informer.heap_bytes),
+        ] {
+            figures.add(LIBRARY, column, unit, ours);
+            figures.add(INFORMER, column, unit, theirs);
+            figures.add(&format!("{LIBRARY} over {INFORMER}"), column, Unit::Factor, ours / theirs);
+        }
+        figures.add(LIBRARY, "allocations of a read by container ID", Unit::Count, library.allocations);
+    }
+    Ok(figures)
+}
+
+fn report_running(node: &TestNode, pods: usize) -> anyhow::Result<()> {
+    let statuses = (0..pods as u64).map(|seed| plausible_json(seed, 1)).map(|pod| {
+        let metadata = json!({"name": pod["metadata"]["name"]});
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "status": pod["status"]})
+    });
+    let statuses: Vec<_> = statuses.collect();
+    let apply = |pods| {
+        let file = tempfile::Builder::new().prefix("pods-bench-").tempfile()?;
+        std::fs::write(&file, json!({"apiVersion": "v1", "kind": "List", "items": pods}).to_string())?;
+        let mut kubectl = node.command("kubectl")?;
+        kubectl.args(["apply", "--server-side", "--force-conflicts", "--subresource=status", "--filename"]);
+        output(kubectl.arg(file.path())).map(drop)
+    };
+    std::thread::scope(|scope| {
+        let parts: Vec<_> = statuses.chunks(CHUNK).map(|part| scope.spawn(move || apply(part))).collect();
+        parts.into_iter().try_for_each(|part| part.join().expect("no thread panics"))
+    })
+}
+
+fn output(command: &mut Command) -> anyhow::Result<Vec<u8>> {
+    let output = command.output().with_context(|| format!("starting {command:?}"))?;
+    ensure!(output.status.success(), "{command:?} has failed: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(output.stdout)
+}
