@@ -13,6 +13,9 @@ use crate::shell::{cargo, exit_code, in_root, read_output, root, status};
 /// Files that are older than their check, and do not pass it.
 const UNCHECKED_SCRIPTS: [&str; 2] = ["xtask/src/vm/node/main.sh", "xtask/testnode/src/janitor.sh"];
 const UNCHECKED_PYTHON: &str = "pods-api/tests/clients/python/client.py";
+/// They use the same versions of their dependencies, so that Go reads these once.
+const GO_MODULES: [&str; 4] =
+    ["bench/caches", "clients/go", "examples/clients/go", "pods-api/tests/clients/kubernetes"];
 
 /// The arguments of `cargo xtask check`.
 #[derive(Args)]
@@ -34,11 +37,6 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         status(&mut clippy_for_arm64())?,
         status(in_root("shellcheck").arg("--shell=sh").args(scripts()?))?,
         status(in_root("ruff").args(["check", "--no-cache", "--extend-exclude", UNCHECKED_PYTHON]))?,
-        status(
-            in_root("go")
-                .args(["vet", "./..."])
-                .current_dir(root().join("pods-api/tests/clients/kubernetes")),
-        )?,
         // Without cgo, as in their build, so that Go compiles the packages once.
         status(
             in_root("go")
@@ -47,6 +45,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
                 .current_dir(root().join(twins::MODULE)),
         )?,
     ];
+    for module in GO_MODULES {
+        stages.push(status(in_root("go").args(["vet", "./..."]).current_dir(root().join(module)))?);
+    }
     if !arguments.lints {
         // Not `advisories`, which needs a git repository (see .cargo/deny.toml).
         let rules = ["check", "--hide-inclusion-graph", "bans", "licenses", "sources"];

@@ -119,7 +119,6 @@ fn grpc_go_is_served_with_its_default_options() {
     });
 }
 
-// The form of the address in the documentation for Rust clients.
 #[test]
 fn tonic_is_served_by_its_unix_address() {
     let server = Setup::new().examples().start();

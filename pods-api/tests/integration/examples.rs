@@ -85,13 +85,11 @@ fn copy_of(program: &str) -> TempDir {
     let copy = tempfile::Builder::new().prefix("pods-api-test-").tempdir().unwrap();
     std::os::unix::fs::symlink(root().join("proto"), copy.path().join("proto")).unwrap();
     let path = Path::new("examples/clients").join(program);
-    // Other directories have packages that somebody has installed there.
-    for directory in [path.clone(), path.join("lookup")].iter().filter(|it| root().join(it).exists()) {
-        fs::create_dir_all(copy.path().join(directory)).unwrap();
-        for entry in fs::read_dir(root().join(directory)).unwrap().map(Result::unwrap) {
-            if entry.file_type().unwrap().is_file() {
-                fs::copy(entry.path(), copy.path().join(directory).join(entry.file_name())).unwrap();
-            }
+    fs::create_dir_all(copy.path().join(&path)).unwrap();
+    for entry in fs::read_dir(root().join(&path)).unwrap().map(Result::unwrap) {
+        // Directories have packages that somebody has installed there.
+        if entry.file_type().unwrap().is_file() {
+            fs::copy(entry.path(), copy.path().join(&path).join(entry.file_name())).unwrap();
         }
     }
     copy
@@ -146,9 +144,30 @@ fn go_examples_follow_the_pods_over_a_restart_and_find_the_pod_of_a_process() {
     if !installed().join("go/installed-example-go.sum").exists() {
         return cannot_run("Go or the packages of its example are missing");
     }
-    let copy = copy_of("go");
-    check("Go", copy.path());
-    check_lookup("### Lookup in Go", copy.path());
+    check("Go", root());
+    check_lookup("### Lookup in Go", root());
+}
+
+#[test]
+fn go_library_passes_its_tests_under_the_race_detector() {
+    if !installed().join("go/installed-example-go.sum").exists() {
+        return cannot_run("Go or the packages of its library are missing");
+    }
+    // `cargo xtask check` runs go vet. Here it would read all dependencies once more.
+    let test = ["test", "-race", "-vet=off", "-count=1", "./podsapi"];
+    succeed(Command::new("go").args(test).current_dir(root().join("clients/go")));
+}
+
+/// Builds the program `agent` in an empty directory, with the commands of the documentation.
+pub(crate) fn new_go_project() -> TempDir {
+    let project = tempfile::Builder::new().prefix("pods-api-test-").tempdir().unwrap();
+    let mut shell = Command::new("bash");
+    shell
+        .args(["-e", "-c", &commands("docs/libraries.md", "## Go")])
+        .current_dir(&project)
+        .env("CLONE", root());
+    succeed(&mut shell);
+    project
 }
 
 #[test]
@@ -187,19 +206,15 @@ fn has_lines(program: &str, quote: &str) -> bool {
 
 /// The pages that quote the programs and print commands.
 fn documentation() -> String {
-    let pages = ["docs/cli.md", "docs/grpc.md"];
+    let pages = ["docs/cli.md", "docs/grpc.md", "docs/libraries.md"];
     pages.map(|page| fs::read_to_string(root().join(page)).unwrap()).concat()
 }
 
 #[test]
 fn quotes_in_the_documentation_are_lines_of_the_programs() {
     let documentation = documentation();
-    let programs = [
-        ("go", "go/main.go"),
-        ("python", "python/watch.py"),
-        ("js", "node/watch.js"),
-        ("rust", "rust/src/main.rs"),
-    ];
+    let programs =
+        [("go", "go/address/main.go"), ("js", "node/watch.js"), ("rust", "rust/src/bin/address.rs")];
     for (language, file) in programs {
         let program = fs::read_to_string(root().join("examples/clients").join(file)).unwrap();
         let quotes: Vec<_> = documentation.split(&format!("```{language}\n")).skip(1).collect();

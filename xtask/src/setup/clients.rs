@@ -35,8 +35,21 @@ pub(super) const NODE: Packages = Packages {
     installed: || NODE.client().join("node_modules/installed-package-lock.json"),
 };
 
+/// Its tests run under the race detector, for which Go compiles all packages again.
+const GO_LIBRARY: &str = "clients/go/podsapi";
+
 /// The last two are the same program with two versions of the packages.
-pub(super) const GO: [Packages; 5] = [
+pub(super) const GO: [Packages; 7] = [
+    Packages {
+        client: GO_LIBRARY,
+        list: "../go.sum",
+        installed: || target().join("clients/go/installed-library-go.sum"),
+    },
+    Packages {
+        client: "bench/caches",
+        list: "go.sum",
+        installed: || target().join("clients/go/installed-caches-go.sum"),
+    },
     Packages {
         client: "pods-api/tests/clients/go",
         list: "go.sum",
@@ -131,10 +144,15 @@ pub(super) fn install_node_packages() -> Result<()> {
 pub(super) fn install_go_packages() -> Result<()> {
     GO.iter().filter(|packages| !packages.are_installed()).try_for_each(|packages| {
         let modules = packages.list.replace(".sum", ".mod");
-        let has_tools = fs::read_to_string(packages.client().join(&modules))?.contains("\ntool ");
         let mut go = in_root("go");
-        go.args(["build", &format!("-modfile={modules}"), "-o", "/dev/null", "."]);
-        run(go.args(has_tools.then_some("tool")).current_dir(packages.client()))?;
+        go.args(if packages.client == GO_LIBRARY {
+            &["test", "-c", "-race", "-vet=off"][..]
+        } else {
+            &["build"]
+        });
+        run(go
+            .args([&format!("-modfile={modules}"), "-o", "/dev/null", "."])
+            .current_dir(packages.client()))?;
         packages.record()
     })
 }

@@ -14,6 +14,7 @@ mod helm;
 mod injection;
 mod kubelet;
 mod kubernetes_api;
+mod libraries;
 mod lifecycle;
 mod moved;
 mod node;

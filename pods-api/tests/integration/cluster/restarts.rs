@@ -4,6 +4,7 @@ use pods_api_testnode::{Component, NODE_NAME, Options, TEST_IMAGE};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::events::EventLog;
+use super::libraries::check_libraries;
 use super::served::{SOCKET, ServedNode, TIMEOUT};
 use crate::harness::{eventually, stderr};
 
@@ -80,10 +81,11 @@ fn restart_without_the_api_server_serves_the_same_pods() {
 }
 
 #[test]
-fn restart_without_the_container_runtime_serves_the_pods_of_the_other_sources() {
+fn libraries_follow_restarts_and_one_without_the_runtime_serves_the_pods_of_the_other_sources() {
     let Some(mut served) = ServedNode::start(Options::default()) else { return };
     served.kubectl(&["run", "web", "--image", TEST_IMAGE]);
     served.both_show("before the outage", "web", &["1/1 Running"]);
+    check_libraries(&mut served);
     served.node.stop_component(Component::Containerd);
     served.node.restart_component(Component::PodsApi).unwrap();
     assert_eq!(served.printed_states("web"), ["1/1 Running"]);

@@ -1,0 +1,70 @@
+//! The same agent with each client library. It answers questions with JSON, and with a string after an error.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{ChildStdout, Command, Stdio};
+use std::time::Duration;
+
+use pods_api::wire::pod_to_json;
+use pods_api_client::{Cache, Client, Error, Key, Options, PodExt as _};
+use prost::Message as _;
+use serde_json::{Value, json};
+use tokio::runtime::Handle;
+
+use crate::harness::{ChildGuard, root, succeed};
+
+pub(super) enum LibraryAgent {
+    Go(ChildGuard, BufReader<ChildStdout>),
+    Rust(Cache, Client),
+}
+
+impl LibraryAgent {
+    pub(super) fn in_go(program: &Path, socket: &Path, mask: &str) -> Self {
+        let mut command = Command::new(program);
+        command.arg(mask).env("PODS_API_SOCKET", socket).env("GORACE", "halt_on_error=1");
+        let mut child = ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+        let answers = BufReader::new(child.0.stdout.take().unwrap());
+        Self::Go(child, answers)
+    }
+
+    pub(super) fn in_rust(socket: &Path, mask: &str) -> Self {
+        let options = Options::default().socket(socket).fields([mask]);
+        Self::Rust(Cache::start(options.clone()), Client::new(options))
+    }
+
+    pub(super) fn ask(&mut self, question: &str, key: &str) -> Value {
+        match self {
+            Self::Go(child, answers) => {
+                writeln!(child.0.stdin.as_ref().unwrap(), "{question} {key}").unwrap();
+                serde_json::from_str(&answers.lines().next().expect("the agent runs").unwrap()).unwrap()
+            }
+            Self::Rust(cache, client) => {
+                let answer = Handle::current().block_on(answer(cache, client, question, key));
+                answer.unwrap_or_else(|error| error.to_string().into())
+            }
+        }
+    }
+}
+
+pub(super) fn build_go_agent(directory: &Path) -> PathBuf {
+    let (mut go, program) = (Command::new("go"), directory.join("testagent"));
+    go.args(["build", "-race", "-buildvcs=false", "-ldflags=-w", "-o"]).arg(&program);
+    succeed(go.current_dir(root().join("clients/go/internal/testagent")));
+    program
+}
+
+async fn answer(cache: &Cache, client: &Client, question: &str, key: &str) -> Result<Value, Error> {
+    let found = match question {
+        "list" => {
+            let pods = cache.list().into_iter().map(|pod| pod_to_json(&pod.encode_to_vec()).unwrap());
+            return cache.stale().map_or(Ok(pods.collect()), Err);
+        }
+        "rule" => return Ok(client.who_am_i().await?.rule.into()),
+        "ip" => cache.by_ip(key.parse().unwrap()),
+        "container" => cache.by_container_id(key),
+        "pid" => client.lookup(Key::Pid(key.parse().unwrap()), Duration::ZERO).await?,
+        _ => panic!("unknown question {question}"),
+    };
+    let Some(found) = found else { return Ok(Value::Null) };
+    Ok(json!([found.pod.name(), found.container_name.as_deref().unwrap_or_default(), found.is_deleted]))
+}
