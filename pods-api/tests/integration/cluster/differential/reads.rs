@@ -74,6 +74,8 @@ fn read(world: &World, server: &Endpoint, query: &Query, target: &str) -> (Answe
         for member in ["items", "rows"] {
             if let Some(items) = earlier[member].as_array() {
                 let more = answer.body[member].as_array().into_iter().flatten();
+                // Only the API server gives pages. It can repeat one if a field selector names the namespace.
+                let more = more.filter(|item| !items.contains(item));
                 answer.body[member] = items.iter().chain(more).cloned().collect();
             }
         }
