@@ -87,7 +87,7 @@ fn with_late_reason(
     {
         match newest.filter(|newest| bare_id(exit.container_id()) == newest.id.as_str()) {
             Some(newest) if &*newest.reason == convert::OOM_KILLED => {
-                exit.reason = Some(convert::OOM_KILLED.to_owned())
+                exit.reason = Some(convert::OOM_KILLED.to_owned());
             }
             None if context.inputs.base.is_none() => convert::set_missing_reason(exit),
             _ => {}

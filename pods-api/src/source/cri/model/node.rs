@@ -92,7 +92,7 @@ impl ModelNode {
             }
             (ModelStep::NoticeExit, Some(id)) => self.runtime.notice_end(&id, false),
             (ModelStep::Probe, Some(id)) if !self.kubelet.ready.remove(&id) => {
-                self.kubelet.ready.extend([id])
+                self.kubelet.ready.extend([id]);
             }
             (ModelStep::ReceiveHint, _) => self.receive_hint()?,
             (ModelStep::ReceiveEvent, _) => {
@@ -108,7 +108,7 @@ impl ModelNode {
                 self.server.receive_answer(index, step == ModelStep::FailRead, self.now);
             }
             (ModelStep::FromRuntime | ModelStep::FromKubelet | ModelStep::FromApiServer, _) => {
-                self.update_store(step)?
+                self.update_store(step)?;
             }
             (ModelStep::List, _) => self.server.tracker.request_list(),
             (ModelStep::Connect, _) => self.connect(),
@@ -127,7 +127,7 @@ impl ModelNode {
             }
             // Without any report of the kubelet, a static pod that has lost its sandbox looks as if it had ended.
             (ModelStep::KillSandbox, _) if !self.spec.is_static || self.spec.policy == "Always" => {
-                self.runtime.stop_sandbox()
+                self.runtime.stop_sandbox();
             }
             (ModelStep::Delete, _) if self.spec.is_static => {
                 let new_mirror = encode(&self.pod, &status("Pending").build());

@@ -138,7 +138,7 @@ impl ModelServer {
             TaskResult::List(Ok(list)) => changed = self.tracker.apply_list(&list, Duration::from_secs(600)),
             TaskResult::Read(uid, _) if fails => changed.extend(self.tracker.fail_read(&uid, now.instant)),
             TaskResult::Read(uid, Ok(read)) => {
-                changed.extend(self.tracker.apply_read(&uid, read, now.instant))
+                changed.extend(self.tracker.apply_read(&uid, read, now.instant));
             }
             TaskResult::Lookup(lookup, Ok(found)) => self.tracker.apply_lookup(&lookup, found, now.instant),
             TaskResult::FirstProcess(id, Ok(first)) => {

@@ -58,7 +58,7 @@ impl PodTracker {
         match hint {
             RuntimeHint::Appeared(_, id) if self.owners.contains_key(&id) => {}
             RuntimeHint::Appeared(pod, id) if self.pods.contains_key(&pod) => {
-                self.read_pod_of(&id, LookupScope::Containers)
+                self.read_pod_of(&id, LookupScope::Containers);
             }
             // With an event stream, the runtime reports a new pod when it is visible.
             RuntimeHint::Appeared(..) => self.is_list_requested |= events == Some(EventSource::None),
