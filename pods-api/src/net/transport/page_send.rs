@@ -122,7 +122,7 @@ impl PageSender {
             let piece = if is_sealed { piece } else { copies.append(piece).ok_or(Errno::NOMEM)? };
             match vectors.last_mut() {
                 Some(last) if last.iov_base.addr() + last.iov_len == piece.as_ptr().addr() => {
-                    last.iov_len += piece.len()
+                    last.iov_len += piece.len();
                 }
                 _ => vectors
                     .push(libc::iovec { iov_base: piece.as_ptr().cast_mut().cast(), iov_len: piece.len() }),

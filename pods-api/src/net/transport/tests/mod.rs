@@ -275,7 +275,7 @@ impl TestProtocol {
                     from += length;
                 }
             }
-            SEND_PAGES => self.output.push_back(concat_in_pages(&[pattern(0, number as usize)])),
+            SEND_PAGES => self.output.push_back(concat_in_pages(&[pattern(0, number)])),
             SET_PIECE => self.piece = number,
             ECHO => self.is_echo = true,
             WATCH => self.watched = Some(u64::MAX),
