@@ -65,7 +65,8 @@ fn is_end_certain(context: &Context<'_>, containers: &[DerivedContainer<'_>], ph
         || containers.iter().any(may_start);
     let has_sandbox = runtime.active_sandbox().is_some();
     if base.is_none() {
-        return !(may_continue && has_sandbox);
+        // A read can miss a container that began just before the sandbox ended. But a static pod may never get a report.
+        return !may_continue || (facts.is_static && !has_sandbox);
     }
     let may_start_over = !has_sandbox && facts.spec.restart_policy() != "Never";
     // A pod that the kubelet stops has failed, whatever its exit codes. The API server learns of that only afterwards.

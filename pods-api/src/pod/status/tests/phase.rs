@@ -163,7 +163,7 @@ fn pod_is_pending_until_its_init_containers_have_succeeded() {
             (
                 "the exit code of a sidecar does not count",
                 scene(
-                    sidecar().policy("Never"),
+                    sidecar().policy("Never").static_pod(),
                     view().stopped("s").exited("s", "s0", 1).exited("a", "a0", 0),
                 ),
                 "Succeeded",
@@ -305,9 +305,10 @@ fn pod_does_not_end_while_all_its_containers_restart() {
     check(
         &[
             ("the containers were removed", scene(both(), view().ready("s")).previous(ran()), "Running"),
+            ("the sandbox has stopped", scene(both(), ended(view().stopped("s"))).previous(ran()), "Running"),
             (
-                "the sandbox has stopped",
-                scene(both(), ended(view().stopped("s"))).previous(ran()),
+                "the sandbox of a static pod has stopped",
+                scene(both().static_pod(), ended(view().stopped("s"))).previous(ran()),
                 "Succeeded",
             ),
             (

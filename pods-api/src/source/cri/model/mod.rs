@@ -80,10 +80,12 @@ fn run(node: &mut ModelNode) -> Result<(), String> {
 
 #[test]
 fn status_never_goes_back() {
+    /// A rare run: a sidecar starts between the list and the read of a pod that has no report yet.
+    const MISSED_SIDECAR: u64 = 26_616;
     let seeds = std::env::var("MODEL_SEEDS").unwrap_or_else(|_| "0..1000".into());
     let (first, end) = seeds.split_once("..").expect("MODEL_SEEDS is a range, such as 0..100000");
     let mut failures = BTreeMap::<String, Vec<_>>::new();
-    for seed in first.parse::<u64>().unwrap()..end.parse().unwrap() {
+    for seed in (first.parse::<u64>().unwrap()..end.parse().unwrap()).chain([MISSED_SIDECAR]) {
         let mut node = ModelNode::new(seed);
         if let Err(broken) = run(&mut node) {
             // Without the names of containers, equal failures have equal texts.
