@@ -6,10 +6,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use pods_api::http2::frame::{self, FrameKind, flag};
-use pods_api::http2::hpack::{Decoder, Encoder, FieldSink, huffman};
-use pods_api::http2::{Connection, ConnectionEvent, FieldBlock, Http2Config, StreamId};
-use pods_api::transport::Outgoing;
+use pods_api::net::http2::frame::{self, FrameKind, flag};
+use pods_api::net::http2::hpack::{Decoder, Encoder, FieldSink, huffman};
+use pods_api::net::http2::{Connection, ConnectionEvent, FieldBlock, Http2Config, StreamId};
+use pods_api::net::transport::Outgoing;
 
 /// The header fields of a gRPC client in Go. The first request has them as literals, the later ones as table indexes.
 const FIELDS: [(&str, &str); 7] = [

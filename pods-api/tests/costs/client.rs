@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use pods_api::access::testing::NoProcesses;
 use pods_api::access::{Policy, RateConfig, ResourceLimits, Shares};
-use pods_api::grpc::{GrpcConnection, GrpcServer};
-use pods_api::http2::hpack::Encoder;
+use pods_api::api::grpc::{GrpcConnection, GrpcServer};
+use pods_api::net::http2::hpack::Encoder;
+use pods_api::net::transport::{Accept as _, Outgoing, Protocol as _, WorkBudget};
 use pods_api::pod::{ArcCell, ByteMeter, PodStore, SourceId, SourcePod, StoreConfig, Update};
 use pods_api::service::{RefusalLog, Service};
-use pods_api::transport::{Accept as _, Outgoing, Protocol as _, WorkBudget};
 use pods_api::watch::Hub;
 use pods_api_proto::k8s::io::api::core::v1::{Container, EnvVar, Pod, PodSpec};
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;

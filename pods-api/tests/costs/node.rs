@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pods_api::http2::hpack::{Decoder, FieldSink, huffman};
+use pods_api::net::http2::hpack::{Decoder, FieldSink, huffman};
 use pods_api::pod::{ArcCell, ByteMeter, Now, SourceId, StoreConfig, StoreWriter, Update};
 use pods_api::watch::{Contract, Hub, Next, Publisher, View, WatchOptions, Watcher};
 use pods_api::wire::Mask;

@@ -44,7 +44,7 @@ fn every_thread_keeps_only_the_necessary_capabilities() {
             // If the eBPF programs are loaded, some kernels require CAP_BPF for access to their maps.
             let (_, report) = server.http("/readyz?verbose");
             let needs_bpf = report.contains("[+]ebpf ok: attached")
-                && pods_api::kernel::does_map_access_need_capability();
+                && pods_api::source::kernel::does_map_access_need_capability();
             let kept = if needs_bpf { kept | BPF } else { kept };
             for set in ["CapPrm", "CapEff", "CapBnd"] {
                 assert_eq!(of_each_thread(&server, set), only(format!("{kept:016x}")), "{set}");

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use pods_api::kernel::{DEFAULT_RING_BYTES, KernelEvent};
 use pods_api::pod::Pid;
+use pods_api::source::kernel::{DEFAULT_RING_BYTES, KernelEvent};
 use pods_api_testnode::cgroups::mount;
 
 use super::Programs;

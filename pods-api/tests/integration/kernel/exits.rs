@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, Command};
 
-use pods_api::kernel::{DEFAULT_RING_BYTES, FirstExit, KernelEvent};
 use pods_api::pod::Pid;
+use pods_api::source::kernel::{DEFAULT_RING_BYTES, FirstExit, KernelEvent};
 
 use super::Programs;
 use super::pod::{CONTAINER_ID, PodCgroups, id, pid};

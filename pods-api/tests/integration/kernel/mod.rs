@@ -14,7 +14,7 @@ mod storm;
 mod unavailable;
 mod users;
 
-use pods_api::kernel::{CgroupRoot, EbpfConfig, EbpfMode, Feed as _, KernelEvent, KernelPrograms};
+use pods_api::source::kernel::{CgroupRoot, EbpfConfig, EbpfMode, Feed as _, KernelEvent, KernelPrograms};
 
 pub(crate) use self::pins::MountNamespace;
 pub(crate) use self::storm::flood;
@@ -25,7 +25,7 @@ use crate::harness::{cannot_run, eventually};
 pub(crate) fn can_load() -> bool {
     let problem = if !rustix::process::geteuid().is_root() {
         "not root"
-    } else if !pods_api::kernel::is_built_with_ebpf() {
+    } else if !pods_api::source::kernel::is_built_with_ebpf() {
         "built without eBPF"
     } else {
         return true;
@@ -50,7 +50,7 @@ impl Programs {
             is_pinned: false,
             cgroup_root: CgroupRoot::default(),
         };
-        Some(Self(pods_api::kernel::load(&config).unwrap_or_else(|refusal| panic!("{refusal}"))))
+        Some(Self(pods_api::source::kernel::load(&config).unwrap_or_else(|refusal| panic!("{refusal}"))))
     }
 
     /// Reads events until `enough` returns `true`. Returns the events.

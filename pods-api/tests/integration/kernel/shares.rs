@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use aya::maps::{Array, Map, MapData};
-use pods_api::kernel::{DEFAULT_RING_BYTES, KernelEvent};
+use pods_api::source::kernel::{DEFAULT_RING_BYTES, KernelEvent};
 use pods_api_common::{Counters, ENDED_SLOTS, EndedProcess, POD_PROCESSES, ProcessEntry, TrackedCgroup};
 
 use super::callers::{AGENT, BANK, Fixture};

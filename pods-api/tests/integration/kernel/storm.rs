@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use pods_api::kernel::{Feed as _, KernelEvent};
+use pods_api::source::kernel::{Feed as _, KernelEvent};
 use pods_api_common::{CgroupEntry, Counters};
 use rustix::process::{Pid, Signal};
 

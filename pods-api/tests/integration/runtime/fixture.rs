@@ -8,7 +8,7 @@ use pods_api::pod::{
     ArcCell, ByteMeter, ChangeKind, EventSink, PodChange, PodStore, RuntimeHint, Snapshot, SourceId,
     SourcePod, StoreConfig, StoreThread, Update,
 };
-use pods_api::runtime::{RuntimeConfig, RuntimeReport, RuntimeSource};
+use pods_api::source::cri::{RuntimeConfig, RuntimeReport, RuntimeSource};
 use pods_api_proto::k8s::io::api::core::v1;
 use prost::Message as _;
 use tempfile::TempDir;

@@ -12,7 +12,7 @@ mod short;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pods_api::compare::{Difference, differences, find_rule, has_early_phase};
+use pods_api::cli::compare::{Difference, differences, find_rule, has_early_phase};
 use serde_json::Value;
 
 pub(super) use lifetime::StreamEvent;

@@ -12,7 +12,7 @@ mod shares;
 use std::fs;
 use std::io::Write as _;
 
-use pods_api::tokens::testing::TokenIssuer;
+use pods_api::api::kubernetes::tokens::testing::TokenIssuer;
 use serde_json::{Value, json};
 
 use super::client::{Response, exchange};
