@@ -4,6 +4,17 @@
 //! At this *quiet moment*, every client must have the pods of the API server.
 //!
 //! The main thread causes the faults. It enters the node's network, and so do the threads of the clients.
+//!
+//! The soak fails in these cases:
+//!
+//! - No quiet moment comes within four minutes.
+//! - A client sees a revision or a status go back, loses a pod that is never deleted, or gets a pod again after its
+//!   end.
+//! - During a fault of the API server, a moved agent does not get `/livez` and its pods within 45 s.
+//! - The server waits on a silent connection for more than 65 s, or a forwarded get fails because its connection
+//!   closed.
+//! - The server exits, a saved file is damaged, or an unfinished one stays.
+//! - Resident memory or descriptors grow by more than 10% in the second half of a run of 20 minutes or more.
 
 mod api_faults;
 mod churn;

@@ -8,6 +8,11 @@
 //! Unsafe: rustix reads credentials into a type whose process ID cannot be 0, but the kernel reports 0 for a process of
 //! another PID namespace. And rustix supports neither SO_PEERPIDFD nor SO_PEERGROUPS. So this module reads the socket
 //! options itself.
+//!
+//! Other proofs do not work. The kernel does not record when a connection was made, so a start time only helps for a
+//! process that is older than the server. `sock_diag` does not find a peer in another network namespace. A hook on
+//! `connect` needs fentry or LSM programs, which some hosts refuse. And to show that no process with this ID has ended
+//! since the listen queue was last empty, the server would need a timer, and would still refuse some callers by chance.
 #![allow(unsafe_code)]
 
 use std::fmt;

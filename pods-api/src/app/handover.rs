@@ -12,6 +12,21 @@
 //!
 //! Until `Take`, the running server goes on if anything fails. The two never accept at the same time, because clients
 //! would then see revisions go back. In between, clients wait in the queues of the sockets.
+//!
+//! The handover has these rules:
+//!
+//! - A new server with wrong credentials is ready with the saved pods. So the running one refuses while a source works
+//!   for it, but not for the new one.
+//! - The new server has higher revisions, because it started later. If a third one has served in between, the new one
+//!   exits, and its next start has higher ones.
+//! - A connection that was just accepted may send its first request within 3 s. Many clients do not retry a call whose
+//!   connection closes at once.
+//! - HTTP/1.1 has no GOAWAY. So for half a second before the handover, and for every watch, the response says that the
+//!   connection closes. Watches end half a second later, so that their clients do not try an idle connection at the
+//!   moment when it closes.
+//! - Afterwards, the old server idles and counts as ready. If it exited, the kubelet would start it again, and it would
+//!   take the sockets back. If it failed its probe, a rollback to its version would wait for ever. It exits once no
+//!   server is left.
 
 pub(super) mod incoming;
 mod message;

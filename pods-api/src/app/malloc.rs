@@ -1,4 +1,7 @@
 //! Makes the allocator of glibc return memory to the kernel. Does nothing with another C library.
+//!
+//! glibc keeps the free pages between allocations. Even so, mimalloc and jemalloc have a much larger heap with their
+//! default settings, and save little CPU time.
 
 #![allow(unsafe_code, reason = "the C library has the only interface")]
 

@@ -2,6 +2,9 @@
 //!
 //! Each thread has its own capabilities, and cannot change those of others. So the main thread drops them while it is
 //! the only one. Later threads inherit the rest, and cannot get more.
+//!
+//! `CAP_DAC_OVERRIDE` is dropped even if the runtime's socket needs it, because it allows writing every file of the
+//! node. Connecting first would help only until the runtime restarts.
 
 use rustix::io::Errno;
 use rustix::process::{Gid, getegid, getgroups};

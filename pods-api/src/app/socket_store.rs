@@ -3,6 +3,9 @@
 //! systemd holds them while the service restarts, also after a crash, and passes them to the next process. Meanwhile,
 //! clients wait in their queues. The server gets the same signal for a restart and for a stop, so it never removes the
 //! files of the sockets.
+//!
+//! With a socket unit, paths and modes would be configured in two places, and systemd could not leave the kubelet's
+//! path to a kubelet.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd as _, OwnedFd};

@@ -1,4 +1,7 @@
 //! The stage of this process in an upgrade, and the thread `probe`, which answers `pods-api probe` by it.
+//!
+//! During an upgrade, two pods share the admin port. So a probe finds its own process by an abstract socket that is
+//! named after the mount namespace.
 
 use std::io::{self, Write as _};
 use std::os::unix::net::UnixListener;

@@ -2,6 +2,9 @@
 //!
 //! After a change of one pod, only its chunk of the list is encoded again. Published chunks are immutable: the store's
 //! thread changes a copy.
+//!
+//! Smaller chunks would make it slow to collect and send a list. Larger ones would take long to encode after each
+//! change. If two readers list a new chunk at the same time, both encode it, and neither waits.
 
 use std::sync::Arc;
 

@@ -6,6 +6,13 @@
 //!
 //! The history exists whether or not there are watches. Its memory is not part of `--max-pinned-bytes`. Like every log,
 //! it also keeps up to a segment of entries that all readers have passed.
+//!
+//! A ring buffer behind a lock would make the store wait while watches copy from it. The logs of the views cannot serve
+//! as the history either: they exist only while a watch has that view, so they are empty just when all clients
+//! reconnect.
+//!
+//! An expired revision fails the call, with the code that etcd uses for a compacted one. If the server sent all pods
+//! instead, the client would not know that it must forget the others.
 
 use std::sync::Arc;
 

@@ -12,6 +12,9 @@
 //! The reader misses an event if the publisher got the logs before the watch was added, or appended the event before the
 //! reader was created. In both cases, the snapshot and the history already have the change. If a change is both there
 //! and in the log, the watch skips the event in the log.
+//!
+//! Sequentially consistent fences could replace the lock, but they are harder to understand, and faster only when a
+//! watch is opened.
 
 use std::sync::Arc;
 use std::task::Waker;

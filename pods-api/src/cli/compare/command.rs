@@ -183,7 +183,7 @@ mod tests {
         let text = comparison.describe();
         assert!(text.starts_with("shop/web, UID u\n  status.phase\n    kubelet   \"Running\"\n"), "{text}");
         assert!(text.contains("\n\npods compared: 1, unexpected differences: 1\n"), "{text}");
-        assert!(text.contains("\n  first-sight (1): Each server notes"), "{text}");
+        assert!(text.contains("\n  first-sight (1): The kubelet notes"), "{text}");
         let json = serde_json::to_value(&comparison).unwrap();
         let expected = json!({
             "pod": "shop/web", "uid": "u", "field": "status.phase", "kubelet": "Running", "ours": "Pending",

@@ -21,7 +21,8 @@ pub struct ExpectedDifference {
 static RULES: [ExpectedDifference; 8] = [
     ExpectedDifference {
         name: "first-sight",
-        reason: "Each server notes in the annotation `kubernetes.io/config.seen` when it first saw the pod.",
+        reason: "The kubelet notes in the annotation `kubernetes.io/config.seen` when it first saw a pod. For a \
+                 pod of the API server, pods-api has the creation time there.",
         covers: |difference| difference.field == "metadata.annotations.`kubernetes.io/config.seen`",
     },
     ExpectedDifference {

@@ -6,6 +6,10 @@
 //!
 //! It accepts one client in each round of its loop. So clients that connect in large numbers do not delay connected
 //! ones, and those that wait need no descriptors of the server.
+//!
+//! At `--max-connections`, it accepts and refuses clients, so that they get an error instead of a timeout. Without free
+//! descriptors or memory, it leaves them in the backlog: such a shortage usually passes quickly, and a refused gRPC
+//! client would back off for up to two minutes.
 
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;

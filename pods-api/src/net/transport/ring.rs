@@ -3,6 +3,16 @@
 //! Only the worker's thread submits operations (IORING_SETUP_SINGLE_ISSUER), and the kernel does its deferred work in
 //! the calls of this thread (IORING_SETUP_DEFER_TASKRUN). So the kernel transfers nothing while the worker is busy with
 //! its connections, and does not interrupt it.
+//!
+//! If a ring fails, its worker continues with epoll. With deferred work, the completion queue then has all earlier
+//! transfers, so the connections stay. Without it, only those without an operation in progress do.
+//!
+//! The driver does not use these features:
+//!
+//! - Multishot receives and accepts, which take all that clients offer before the worker can serve others.
+//! - Direct descriptors, because reading the credentials of a peer needs a real one.
+//! - `MSG_WAITALL`, which hides whether a slow peer makes progress.
+//! - One wait for a send and the next request, which misses the request if the send does not complete at once.
 
 #![allow(unsafe_code, reason = "hands operations to the kernel")]
 

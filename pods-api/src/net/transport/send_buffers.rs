@@ -3,7 +3,10 @@
 //! A client that does not read keeps its send buffer full of kernel memory, so a thousand connections must have small
 //! ones. But a list of 3 MB costs three times the CPU time through a small buffer, mostly for waking both sides. So at
 //! most [`MAX_LARGE`] connections of a worker have a large buffer, and [`MAX_MEDIUM`] a medium one. A connection keeps
-//! its buffer until that is nearly empty and another connection needs one. `docs/design.md` has the reasons.
+//! its buffer until that is nearly empty and another connection needs one.
+//!
+//! The contents of a buffer that was taken earlier would stay in memory without being counted. Sizes do not adapt to
+//! how a client behaves, because a thousand clients could first behave well and then stall.
 
 use std::collections::VecDeque;
 use std::os::fd::BorrowedFd;

@@ -3,6 +3,17 @@
 //!
 //! [`choice`] decides for each container whose word counts. The other modules are the kubelet's rules. If the kubelet's
 //! word counts everywhere, its status (`base`) is served as it is. This is a function without I/O or clock.
+//!
+//! The fields come from these places, the first choice first:
+//!
+//! - `ready` and `started`, with probes or a `postStart` hook: the base, or the last there was, if it is about this
+//!   very container and that runs; false.
+//! - Waiting reasons: the base, until a newer container has started; `ContainerCreating` or `PodInitializing`.
+//! - `lastState`: the runtime's second newest container; what was shown before.
+//! - The `message` of an exit: the base, if it is about this container; the kubelet's files; what was shown before.
+//! - Resources: the base, with the runtime's limits and CPU shares while the container runs; the spec.
+//! - `podIPs`: the newest sandbox, if it is ready; what was shown before.
+//! - `hostIPs`, `qosClass` and `startTime`: the base; the Node, the spec and the sandboxes.
 
 mod choice;
 mod conditions;

@@ -2,6 +2,11 @@
 //!
 //! [`Credentials::find`] runs before the process drops its capabilities, because the kubeconfig can belong to another
 //! user. Then the thread of the source owns the [`Credentials`].
+//!
+//! This module builds the connections itself, because kube-client rejects what kubectl accepts: certificates of version
+//! 1, empty entries of `NO_PROXY`, empty fields, and missing files in `KUBECONFIG`. kube-client also keeps a plugin's
+//! token after the API server has rejected it, and hides the token of a kubeconfig from the reader of the cluster's
+//! keys. Here, an error can name the file or the proxy at fault.
 
 mod client;
 mod configuration;

@@ -5,6 +5,9 @@
 //!
 //! The timeline has no step for the moment at which that changes. Each watch sends the event itself, as a
 //! *correction*.
+//!
+//! The server invents no namespace for such a pod, because it may have no right to read namespaces, and then forwards
+//! their lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,4 +1,8 @@
 //! The public keys of the cluster, which verify service account tokens without the API server.
+//!
+//! ring verifies the signatures, as it does for rustls. A crate for JWT would bring a second implementation of the same
+//! algorithms, and `jsonwebtoken` cannot read an expiry while `serde_json` keeps the precision of numbers. The name of
+//! the algorithm comes from the key, never from the token.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,4 +1,9 @@
 //! Decodes field blocks (RFC 7541 sections 3 and 6).
+//!
+//! The decoder of h2 is not public. loona-hpack 0.4.3 builds its Huffman table again for each string, so a small
+//! request could block a worker. httlib-hpack 0.1.3 panics on some invalid blocks, and accepts others. This decoder
+//! also validates a field only once, when it enters the dynamic table, and reports whether a block changed that table.
+//! If not, the connection does not decode the same bytes again.
 
 use super::table::{DynamicTable, STATIC};
 use super::{DEFAULT_TABLE_SIZE, HpackError, huffman, integer};

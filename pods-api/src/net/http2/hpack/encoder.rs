@@ -4,7 +4,7 @@
 use super::{integer, table};
 
 /// Encodes one field block. Does not use Huffman coding: on a local socket, it would cost more than the bytes that it
-/// saves (`docs/design.md`).
+/// saves.
 #[derive(Debug, Default)]
 pub struct Encoder {
     block: Vec<u8>,
