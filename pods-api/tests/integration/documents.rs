@@ -11,6 +11,12 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap()
 }
 
+/// Returns the Markdown files in a directory of the repository.
+pub(crate) fn pages_in(directory: &str) -> Vec<PathBuf> {
+    let files = std::fs::read_dir(root().join(directory)).unwrap().map(|entry| entry.unwrap().path());
+    files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
+}
+
 /// Returns the code blocks of a language below a heading.
 pub(crate) fn code_blocks(page: &str, heading: &str, language: &str) -> Vec<String> {
     let text = read(page);
@@ -24,6 +30,16 @@ pub(crate) fn commands(page: &str, heading: &str) -> String {
     let blocks = code_blocks(page, heading, "console");
     let commands = blocks[0].lines().map(|line| line.strip_prefix("$ ").expect("each line is a command"));
     commands.collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn manual_stays_short() {
+    let pages = pages_in("docs").into_iter().chain([root().join("README.md")]);
+    let words: usize =
+        pages.map(|page| std::fs::read_to_string(page).unwrap().split_whitespace().count()).sum();
+    assert!(words <= 25_000, "the manual has {words} words; move details into comments beside their code");
+    let lines = read("docs/performance.md").lines().count();
+    assert!(lines <= 150, "docs/performance.md has {lines} lines; leave details to the report of the bench");
 }
 
 #[test]

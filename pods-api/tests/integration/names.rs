@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::documents::pages_in;
 use crate::harness::{BINARY, Setup, root};
 
 /// Flags of other programs that the documentation names without their commands.
@@ -16,8 +17,8 @@ const ALERTS: &str = "deploy/prometheus/alerts.yaml";
 const CRATE: &str = "pods_api_common";
 /// A label and an annotation whose names look like paths.
 const KEYS: [&str; 2] = ["pods-api/view", "pods-api/host-alias"];
-/// A variable of the build.
-const BUILD_VARIABLE: &str = "PODS_API_BUILD_EBPF";
+/// The variables of the build.
+const BUILD_VARIABLES: [&str; 2] = ["PODS_API_BUILD_EBPF", "PODS_API_BUILD_COMMIT"];
 
 /// A page of the documentation.
 struct Page {
@@ -26,11 +27,9 @@ struct Page {
 }
 
 impl Page {
-    /// Returns the README files and the pages in `docs/`.
+    /// Returns the pages at the top level, in `docs/`, and beside the example clients.
     fn all() -> Vec<Self> {
-        let docs = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
-        let readmes = ["README.md", "examples/clients/README.md"].map(|path| root().join(path));
-        let pages = docs.filter(|path| path.extension() == Some(OsStr::new("md"))).chain(readmes);
+        let pages = ["", "docs", "examples/clients"].into_iter().flat_map(pages_in);
         pages.map(|path| Self { text: fs::read_to_string(&path).unwrap(), path }).collect()
     }
 
@@ -142,7 +141,7 @@ fn documented_flags_and_variables_exist() {
     let path = search_path();
     let help = help(&path, &["pods-api"]) + &help(&path, &["xtask"]);
     let flags: BTreeSet<_> = words(&help, "--", "-").into_iter().chain(FOREIGN_FLAGS).collect();
-    let variables: BTreeSet<_> = words(&help, "PODS_API_", "_").into_iter().chain([BUILD_VARIABLE]).collect();
+    let variables: BTreeSet<_> = words(&help, "PODS_API_", "_").into_iter().chain(BUILD_VARIABLES).collect();
     assert!(flags.len() > 40 && variables.len() > 20, "{flags:?}\n{variables:?}");
     check_pages(|page| {
         let code = page.inline_code();
@@ -219,8 +218,20 @@ fn documented_files_exist() {
     });
 }
 
-/// Returns the page about metrics, made from the names and help texts of a server with every source and socket.
-fn metrics_page() -> String {
+/// Returns the names of a metric's labels, as in `{a,b}`. `None` if the scrape has no sample of the metric.
+fn labels(scrape: &str, name: &str) -> Option<String> {
+    let sample = scrape.lines().find_map(|line| {
+        let rest = line.strip_prefix(name)?.trim_start_matches("_count");
+        rest.starts_with([' ', '{']).then_some(rest)
+    })?;
+    // Each second part is the value of a label.
+    let names: String = sample.split('"').step_by(2).collect();
+    Some(names.split_once(' ')?.0.replace('=', "").replace("{}", ""))
+}
+
+/// Returns the page about metrics, made from the names and help texts of a server with every source and socket. A metric
+/// without a sample keeps the labels that it has in `old_page`.
+fn metrics_page(old_page: &str) -> String {
     let files = tempfile::tempdir().unwrap();
     let path = |name: &str| files.path().join(name).display().to_string();
     // The sources need not answer.
@@ -244,13 +255,17 @@ fn metrics_page() -> String {
             help = text.trim_end_matches('.');
         } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|line| line.split_once(' '))
         {
-            rows.insert(format!("| `{name}` | {kind} | {help} |\n"));
+            let old_labels = || {
+                let (_, rest) = old_page.split_once(&format!("| `{name}{{"))?;
+                Some(format!("{{{}", rest.split_once('`')?.0))
+            };
+            let labels = labels(&scrape, name).or_else(old_labels).unwrap_or_default();
+            rows.insert(format!("| `{name}{labels}` | {kind} | {help} |\n"));
         }
     }
     let introduction = "# Metrics
 
-`http://127.0.0.1:9477/metrics` has these metrics. Some have [alerts](operation.md#alerts). A test compares this page
-with the server, and prints how to update it.
+`http://127.0.0.1:9477/metrics` has these metrics, with the labels in braces. Some have [alerts](operation.md#alerts).
 
 | Metric | Type | Meaning |
 |---|---|---|
@@ -260,9 +275,10 @@ with the server, and prints how to update it.
 
 #[test]
 fn metrics_page_is_current_and_documented_metrics_exist() {
-    let page = metrics_page();
     let committed = root().join("docs/metrics.md");
-    if fs::read_to_string(&committed).ok().as_ref() != Some(&page) {
+    let old_page = fs::read_to_string(&committed).unwrap();
+    let page = metrics_page(&old_page);
+    if old_page != page {
         let new = Path::new(env!("CARGO_TARGET_TMPDIR")).join("metrics.md");
         fs::write(&new, &page).unwrap();
         panic!("the metrics have changed; run: cp {} {}", new.display(), committed.display());

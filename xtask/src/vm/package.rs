@@ -14,12 +14,12 @@ pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
     let directory = tempfile::tempdir().context("creating a directory")?;
     let program = package::strip(&Platform::Native, &binaries.server, None)?;
     let package = deb::create(&Platform::Native, &program, directory.path(), "none")?;
-    // The path in a checkout, at which the command of the README expects the package.
+    // The path in a checkout, at which the command of the manual expects the package.
     let name = package.file_name().context("the package has no name")?;
     let package_path = format!("/target/packages/{}", name.display());
-    let readme = fs::read(root().join("README.md")).context("reading README.md")?;
+    let page = fs::read(root().join("docs/install.md")).context("reading docs/install.md")?;
     let files = FileTree::new()?;
-    files.add("/README.md", &readme, 0o644)?;
+    files.add("/install.md", &page, 0o644)?;
     files.add(package_path, &fs::read(package).context("reading the package")?, 0o644)?;
     files.add("/etc/kubernetes/manifests/web.yaml", include_bytes!("node/web.yaml"), 0o644)?;
     system::with(&[], &files, include_str!("package/check.sh"))

@@ -11,8 +11,10 @@ use tempfile::{NamedTempFile, TempDir};
 
 use super::deployed::expect_checks;
 use super::served::TIMEOUT;
+use crate::chart;
 use crate::checkout::{self, Foreground};
 use crate::clients::installed;
+use crate::documents::code_blocks;
 use crate::harness::{BINARY, cannot_run, eventually, root, succeed};
 
 /// The pod that the examples name.
@@ -104,6 +106,20 @@ spec: {{containers: [{{name: etcd, image: '{TEST_IMAGE}', command: [httpd, -f]}}
         *server = Some(Background::start(self.shell(&format!("{command}\nwait")).stdout(Stdio::null())));
     }
 
+    /// Creates the DaemonSet that the README moves. Its pod watches pods, and logs the status of each response.
+    fn create_agent(&self) {
+        let watcher = fs::read_to_string(root().join("pods-api/tests/clients/agents/watcher.yaml")).unwrap();
+        let agent = watcher.replace("watcher", "fluentd").replace("namespace: agents", "namespace: default");
+        fs::write(self.directory.path().join("agent.yaml"), agent).unwrap();
+        for command in [
+            "kubectl create clusterrole fluentd --verb list,watch --resource pods",
+            "kubectl create clusterrolebinding fluentd --clusterrole fluentd --serviceaccount default:fluentd",
+            "kubectl create --filename agent.yaml",
+        ] {
+            succeed(&mut self.shell(command));
+        }
+    }
+
     /// Returns the help of each command, and then that of the program.
     fn help_texts(&self) -> Vec<String> {
         let program = self.run("pods-api --help");
@@ -144,7 +160,7 @@ fn printed_commands_work_as_printed() {
     }
     let Some(terminal) = Terminal::open() else { return };
     terminal.node.link("grpcurl".as_ref(), &grpcurl).unwrap();
-    // The README comes first, because it starts the server that the other examples need.
+    // The pages come first, because they start the server that the other examples need.
     let mut commands = ["pods-api", "grpcurl", "curl"].map(printed_commands).concat();
     commands.extend(terminal.help_texts().iter().flat_map(|help| examples(help)));
     for start in
@@ -179,16 +195,32 @@ fn daemonset_is_installed_as_printed() {
     if let Err(error) = check_machine() {
         return cannot_run(&error.to_string());
     }
+    if !chart::has_helm() {
+        return;
+    }
     // Build first, because an idle node takes CPU time from the compiler.
     let image = format!("packages/pods-api-{}-{}.tar", env!("CARGO_PKG_VERSION"), architecture());
     let image = checkout::create("cargo xtask image", &image);
     let Some(terminal) = Terminal::open() else { return };
+    terminal.create_agent();
     terminal.node.import_image(&image).unwrap();
-    terminal.run(&format!("kubectl get pod --namespace kube-system {POD}"));
+    let blocks = code_blocks("README.md", "## Quick start", "console");
+    let [_run, installation, lookup] = &blocks[..] else { panic!("{blocks:?}") };
+
     // As if pasted: no command is repeated, and none waits for the reader.
-    let script = printed_commands("kubectl").join(" && ");
-    let output = succeed(&mut terminal.shell(&script));
-    assert!(output.contains(POD), "{script}: {output}");
+    let commands: Vec<_> = installation.lines().map(|line| line.strip_prefix("$ ").unwrap()).collect();
+    succeed(&mut terminal.shell(&commands.join(" && ")));
+    terminal.run(
+        "/bin/busybox wget -qO- http://127.0.0.1:9477/metrics \
+         | grep '^pods_api_agent_requests_total.*default/fluentd.*here.* [1-9]'",
+    );
+    terminal.run("kubectl logs daemonset/fluentd | grep '^HTTP/1.1 200'");
+
+    let (command, example) = lookup.strip_prefix("# ").unwrap().split_once('\n').unwrap();
+    let found = terminal.run(command);
+    let [columns, example] =
+        [&*found, example].map(|table| table.lines().next().unwrap().split_whitespace().collect::<Vec<_>>());
+    assert!(found.contains(POD) && columns == example, "{command}: {found}");
     // No other test runs the optimized program on a node.
     expect_checks(&terminal.node, &["source/apiserver ok: ", "source/cri ok: ", "ebpf ok: "]);
 }

@@ -6,9 +6,9 @@ pid() { systemctl show --property=MainPID --value pods-api; }
 in_service() { nsenter --target "$(pid)" --mount -- "$@"; }
 fails() { if "$@"; then return 1; fi; }
 
-# The command of the README.
+# The command of docs/install.md.
 cd /
-sh -c "$(grep '^# apt install ' README.md | cut -c3-)"
+sh -c "$(grep '^# apt install ' install.md | cut -c3-)"
 systemctl is-enabled pods-api
 systemctl is-active pods-api
 systemd-analyze verify --recursive-errors=no /usr/lib/systemd/system/pods-api.service
