@@ -1,7 +1,9 @@
 //! How soon a watch reports the end of a container, and whether it reports ends that did not happen.
 //!
-//! A real containerd runs the containers. The bench kills one at a time, at random moments. It compares the time at
-//! which the process has ended, which its pidfd reports, with the time of the event.
+//! A real containerd runs the containers. The bench kills one at a time, at random moments. It times each event from
+//! the kill, and from the end of the process, which its pidfd reports. The budgets use the second time, because the
+//! server has no part in how long a process takes to end. With eBPF it is often negative: the kernel reports an exit
+//! before it has cleaned up after the process.
 
 mod container_killer;
 #[path = "../../../pods-api/tests/integration/runtime/node/mod.rs"]
@@ -53,8 +55,10 @@ const DETECTIONS: [Detection; 6] = [
     },
     Detection { name: RELEASE, arguments: EBPF_ALONE, kills: 30 },
 ];
-/// The ways whose medians are compared.
-const RATIOS: [(&str, &str); 3] = [("eBPF", "events"), ("eBPF", "inotify"), ("default", "eBPF")];
+/// The median of a way may be at most this multiple of that of another. The figure is the excess over this limit,
+/// because a ratio of times that can be negative says nothing.
+const LIMITS: [(&str, f64, &str); 3] =
+    [("eBPF", 0.5, "events"), ("eBPF", 0.05, "inotify"), ("default", 1.1, "eBPF")];
 
 /// Measures each way. If one is not available, a note says why.
 pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
@@ -62,6 +66,7 @@ pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     let title = "From the end of a container to the event at a watch";
     let mut experiment = Experiment::new("detect", title.to_owned());
     let (mut figures, mut lines) = (Figures::new("Noticed by"), Vec::new());
+    let mut after_end = Figures::new("After the pidfd has reported the end (negative: before)");
     let mut medians = HashMap::new();
     for Detection { name, arguments, kills } in DETECTIONS {
         let program = match (name, &setup.release) {
@@ -76,8 +81,19 @@ pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
             Ok(reports) => {
                 let ((missing, latency), false_reports) = (reports.outcome(), &reports.false_reports);
                 figures.add(name, "containers", Unit::Count, kills as f64);
-                medians.insert(name, latency.p50 as f64);
-                figures.add_latency(name, &latency);
+                for (percentile, nanos) in
+                    [(50, latency.p50), (90, latency.p90), (99, latency.p99), (100, latency.max)]
+                {
+                    let Some(micros) = reports.micros_after_end(percentile) else { continue };
+                    figures.add(
+                        name,
+                        &format!("p{percentile} from the kill"),
+                        Unit::Micros,
+                        nanos as f64 / 1e3,
+                    );
+                    after_end.add(name, &format!("p{percentile}"), Unit::Micros, micros);
+                }
+                medians.extend(reports.micros_after_end(50).map(|median| (name, median)));
                 figures.add(name, "not reported", Unit::Count, missing as f64);
                 figures.add(name, "false reports", Unit::Count, false_reports.len() as f64);
                 lines.push(PlotLine::percentiles(name, &latency));
@@ -87,14 +103,21 @@ pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
             Err(error) => experiment.notes.push(format!("{name} was not measured: {error:#}")),
         }
     }
-    let mut ratios = Figures::new("Medians compared");
-    for (way, other) in RATIOS {
+    let mut compared = Figures::new("Medians after the end, compared");
+    for (way, factor, other) in LIMITS {
         if let Some((median, other_median)) = medians.get(way).zip(medians.get(other)) {
-            ratios.add(&format!("{way} over {other}"), "ratio", Unit::Factor, median / other_median);
+            // No event has to arrive before the end.
+            let limit = factor * other_median.max(0.0);
+            compared.add(
+                &format!("{way} beyond {factor} times {other}"),
+                "excess",
+                Unit::Micros,
+                median - limit,
+            );
         }
     }
-    experiment.tables = vec![figures, ratios];
-    let title = "Latency by percentile".to_owned();
+    experiment.tables = vec![figures, after_end, compared];
+    let title = "Latency from the kill, by percentile".to_owned();
     experiment.plots.push(Plot { title, x: PlotAxis::Percentile, unit: Unit::Micros, lines });
     Ok(experiment)
 }

@@ -1,7 +1,7 @@
 //! Compares what a watch reports about containers with what happened to them. No I/O.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::v1alpha1::EventType;
@@ -80,20 +80,30 @@ impl Reports {
         self.containers.get(container).is_some_and(|history| history.end_reported.is_some())
     }
 
-    /// Returns the number of killed containers whose end was not reported, and the latency of the others.
+    /// Returns the number of killed containers whose end was not reported, and the latency of the others from the kill.
     pub(super) fn outcome(&self) -> (usize, LatencySummary) {
         let (mut missing, mut latency) = (0, Latency::new());
         for history in self.containers.values() {
-            let Some(ended) = history.ended else { continue };
+            let Some(killed) = history.killed else { continue };
             match history.end_reported {
-                // The report can arrive before this process notices the end.
-                Some(reported) => {
-                    latency.record(reported.saturating_duration_since(ended).max(Duration::from_nanos(1)));
-                }
+                Some(reported) => latency.record(reported - killed),
                 None => missing += 1,
             }
         }
         (missing, latency.summary())
+    }
+
+    /// Returns a percentile of the time from the end of the process to the report, which is negative if the report came
+    /// first. `None` without reports.
+    pub(super) fn micros_after_end(&self, percentile: usize) -> Option<f64> {
+        let delays = self.containers.values().filter_map(|history| {
+            let killed = history.killed?;
+            let micros = |at: Instant| (at - killed).as_nanos() as f64 / 1e3;
+            Some(micros(history.end_reported?) - micros(history.ended?))
+        });
+        let mut delays: Vec<_> = delays.collect();
+        delays.sort_by(f64::total_cmp);
+        delays.get((delays.len() * percentile).div_ceil(100).checked_sub(1)?).copied()
     }
 }
 
@@ -125,6 +135,8 @@ pub(super) fn read_event(kind: EventType, pod: Pod, at: Instant) -> Vec<Report> 
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     fn add(reports: &mut Reports, container: &str, state: ReportedState, at: Instant) {
@@ -132,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn latency_starts_at_the_end_of_the_process() {
+    fn report_is_timed_from_the_kill_and_from_the_end_of_the_process() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         let mut reports = Reports::default();
@@ -146,7 +158,11 @@ mod tests {
         reports.record_kill("b", at(30), at(31));
         let (missing, latency) = reports.outcome();
         assert_eq!((missing, latency.count, reports.false_reports.len()), (1, 1, 0));
-        assert!(latency.p50.abs_diff(3_000_000) < 10_000, "{}", latency.p50);
+        assert!(latency.p50.abs_diff(4_000_000) < 10_000, "{}", latency.p50);
+        reports.record_kill("c", at(40), at(43));
+        add(&mut reports, "c", ReportedState::Ended, at(41));
+        assert_eq!([50, 99].map(|percentile| reports.micros_after_end(percentile)), [Some(-2e3), Some(3e3)]);
+        assert_eq!(Reports::default().micros_after_end(50), None);
     }
 
     #[test]
