@@ -13,7 +13,7 @@ use clap::builder::PossibleValue;
 
 use crate::release::{self, RELEASES};
 use crate::setup::{self, Purpose};
-use crate::shell::{cargo, exit_code, in_root, run, say, status, target};
+use crate::shell::{cargo, exit_code, in_root, read_output, run, say, status, target};
 
 const DOCUMENT: &str = "docs/performance.md";
 
@@ -43,7 +43,7 @@ pub(crate) struct Arguments {
     /// Take less than half of the time. Shows large changes, but is not precise enough to publish.
     #[arg(long)]
     quick: bool,
-    /// Write the results into the tables of docs/performance.md.
+    /// Write the results into docs/performance.md and its plot. All results of the day must be of one build.
     #[arg(long)]
     publish: bool,
     /// Compare with the older results in this directory.
@@ -66,6 +66,10 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         setup::ensure(Purpose::Cluster)?;
     }
     run(cargo().args(["build", "--release", "--package", "pods-api", "--package", "pods-bench"]))?;
+    // Sources without git can be measured, but not published.
+    let commit =
+        read_output(in_root("git").args(["describe", "--always", "--dirty", "--abbrev=8", "--exclude=*"]));
+    let commit = if arguments.publish { Some(commit?) } else { commit.ok() };
     let needs_release = is_root && ["detect", "dense", "kernel"].into_iter().any(is_wanted);
     let [first, .., last] = RELEASES;
     let release = needs_release.then(|| release::program(first)).transpose()?;
@@ -83,6 +87,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
             _ => command.arg(name),
         };
         command.arg("--ours").arg(target().join("release/pods-api")).arg("--results").arg(results());
+        if let Some(commit) = &commit {
+            command.args(["--commit", commit.trim()]);
+        }
         if let Some(release) = &release {
             command.arg("--release").arg(release);
         }
@@ -106,7 +113,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     report.arg("report").arg(newest_results(started)?);
     report.args(["--budgets", "bench/budgets.toml"]);
     if arguments.publish {
-        report.args(["--document", DOCUMENT]);
+        report.args(["--document", DOCUMENT, "--published", "bench/published.toml"]);
     }
     if let Some(old) = &arguments.against {
         report.arg("--against").arg(old);

@@ -17,6 +17,9 @@ pub(super) struct ExperimentCommand<O: clap::Args> {
     /// The pods-api program to measure. Some experiments can measure the comparison servers without it.
     #[arg(long, value_name = "PROGRAM")]
     ours: Option<PathBuf>,
+    /// The commit from which that program was built.
+    #[arg(long)]
+    commit: Option<String>,
     /// The first released pods-api program. `dense`, `detect` and `kernel` compare with it.
     #[arg(long, value_name = "PROGRAM")]
     release: Option<PathBuf>,
@@ -47,7 +50,7 @@ impl<O: clap::Args> ExperimentCommand<O> {
         )?;
         // Call this before the experiment pins this thread to one CPU, which would then be the only one it sees.
         let machine = Machine::this()?;
-        let clock = ConditionsClock::start()?;
+        let clock = ConditionsClock::start(self.ours.as_deref(), self.commit.clone())?;
         let results = experiment(&self.options, &setup);
         progress_done();
         let results = Experiment { conditions: clock.finish()?, ..results? };

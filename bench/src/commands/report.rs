@@ -1,12 +1,12 @@
 //! `pods-bench report`: shows stored results, and compares them with budgets and older results.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context as _;
 
 use crate::report::text::print;
-use crate::report::{self, BudgetOutcome, Budgets, Run};
+use crate::report::{self, BudgetOutcome, Budgets, Published, Run};
 
 pub(super) const RUN_FILE: &str = "run.json";
 const PAGE_FILE: &str = "index.html";
@@ -22,9 +22,12 @@ pub(super) struct ReportOptions {
     /// File with budgets. The exit code is 1 if one is missed.
     #[arg(long, value_name = "FILE")]
     budgets: Option<PathBuf>,
-    /// Markdown document whose tables to replace with those of the results.
+    /// Markdown document whose tables to replace with those of the results, which must be of one build.
     #[arg(long, value_name = "FILE")]
     document: Option<PathBuf>,
+    /// File that chooses the figures of the document and of its plot.
+    #[arg(long, value_name = "FILE", requires = "document")]
+    published: Option<PathBuf>,
 }
 
 pub(super) fn report(options: &ReportOptions) -> anyhow::Result<ExitCode> {
@@ -50,20 +53,25 @@ pub(super) fn report(options: &ReportOptions) -> anyhow::Result<ExitCode> {
         .with_context(|| format!("writing {}", page.display()))?;
     print(&format!("\nThe same as a page: {}\n", page.display()));
     if let Some(path) = &options.document {
-        let document =
-            std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
-        let updated = report::update_document(&document, &run)
-            .with_context(|| format!("updating {}", path.display()))?;
-        std::fs::write(path, updated).with_context(|| format!("writing {}", path.display()))?;
+        let published = options.published.as_deref().map(Published::read).transpose()?.unwrap_or_default();
+        publish(path, &run, &published).with_context(|| format!("updating {}", path.display()))?;
     }
     let is_missed = findings.iter().any(|finding| finding.outcome == BudgetOutcome::Missed);
     Ok(if is_missed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
+/// Updates a document and its plot. Changes neither if a figure is missing.
+fn publish(document: &Path, run: &Run, published: &Published) -> anyhow::Result<()> {
+    let updated = report::update_document(&std::fs::read_to_string(document)?, run, published)?;
+    if let Some(plot) = &published.plot {
+        let path = document.with_file_name(&plot.file);
+        std::fs::write(&path, plot.draw(run)?).with_context(|| format!("writing {}", path.display()))?;
+    }
+    Ok(std::fs::write(document, updated)?)
+}
+
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     #[test]

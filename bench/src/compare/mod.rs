@@ -165,6 +165,8 @@ fn compare_transports(workloads: &[WorkloadResult]) -> Option<Figures> {
     (!logarithms.is_empty()).then_some(figures)
 }
 
+/// Adds the memory of the process, and the peak of its cgroup. That has the socket buffers, but not the pages of files
+/// that another cgroup has read first, so it can be lower. Only rows with the same number of pods have had the same loads.
 fn add_memory(memory: &mut Figures, server: &RunningServer, pods: usize) -> anyhow::Result<()> {
     let row = format!("{}, {pods} pods", server.name);
     let used = server.memory()?;

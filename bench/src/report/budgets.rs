@@ -160,14 +160,10 @@ impl FigureBudget {
     }
 }
 
-/// Formats the median, and the range if there are several values.
+/// Formats the median, and the range if its ends differ.
 pub(super) fn with_range(spread: &Spread, format: impl Fn(f64) -> String) -> String {
-    let Spread { median, min, max } = *spread;
-    if min == max {
-        format(median)
-    } else {
-        format!("{} ({} to {})", format(median), format(min), format(max))
-    }
+    let [median, min, max] = [spread.median, spread.min, spread.max].map(format);
+    if min == max { median } else { format!("{median} ({min} to {max})") }
 }
 
 #[cfg(test)]

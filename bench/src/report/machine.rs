@@ -1,14 +1,15 @@
 //! The machine of a run, and what else used it during an experiment.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use procfs::{CpuInfo, Current as _, CurrentSI as _, KernelStats, LoadAverage, Meminfo};
 use serde::{Deserialize, Serialize};
 
 use super::units::bytes;
 
-/// A machine and the bench's build.
+/// The hardware and the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Machine {
     pub(crate) cpu: String,
@@ -24,6 +25,10 @@ pub(crate) struct Machine {
 pub(crate) struct Conditions {
     /// The start in UTC, as in RFC 3339.
     pub(crate) started: String,
+    /// When the measured program was written. This distinguishes builds, also those of the same commit.
+    pub(crate) built: Option<SystemTime>,
+    /// The commit of the measured program.
+    pub(crate) commit: Option<String>,
     /// Whether the bench was built with optimisation.
     pub(crate) is_optimised: bool,
     /// The load average of the last minute before the start.
@@ -71,7 +76,10 @@ impl Conditions {
             notes.push("the bench and its comparison servers were built without optimisation".to_owned());
         }
         if self.load > 0.5 {
-            notes.push(format!("other programs used the machine before the start (load {})", self.load));
+            notes.push(format!(
+                "another experiment or program ran in the minute before the start (load {})",
+                self.load
+            ));
         }
         if self.steal > 0.02 {
             notes.push(format!("the hypervisor took {:.0}% of the CPU time", self.steal * 1e2));
@@ -83,14 +91,17 @@ impl Conditions {
 /// Measures the [`Conditions`] of an experiment.
 pub(crate) struct ConditionsClock {
     started: jiff::Timestamp,
+    built: Option<SystemTime>,
+    commit: Option<String>,
     load: f32,
     stolen: f64,
 }
 
 impl ConditionsClock {
-    pub(crate) fn start() -> anyhow::Result<Self> {
+    pub(crate) fn start(program: Option<&Path>, commit: Option<String>) -> anyhow::Result<Self> {
+        let built = program.map(|program| program.metadata()?.modified()).transpose()?;
         let load = LoadAverage::current()?.one;
-        Ok(Self { started: jiff::Timestamp::now(), load, stolen: stolen_seconds()? })
+        Ok(Self { started: jiff::Timestamp::now(), built, commit, load, stolen: stolen_seconds()? })
     }
 
     /// The date of the start.
@@ -102,6 +113,8 @@ impl ConditionsClock {
         let seconds = jiff::Timestamp::now().duration_since(self.started).as_secs_f64();
         Ok(Conditions {
             started: self.started.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+            built: self.built,
+            commit: self.commit.clone(),
             is_optimised: !cfg!(debug_assertions),
             load: self.load,
             steal: (stolen_seconds()? - self.stolen) / seconds,

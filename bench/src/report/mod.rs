@@ -6,6 +6,7 @@ mod document;
 mod machine;
 mod page;
 mod plot;
+mod published;
 mod ratio;
 mod results;
 mod tables;
@@ -19,6 +20,7 @@ pub(crate) use budgets::{BudgetOutcome, Budgets};
 pub(crate) use document::update_document;
 pub(crate) use machine::{ConditionsClock, Machine};
 pub(crate) use page::page;
+pub(crate) use published::Published;
 pub(crate) use ratio::ComparedFigure;
 pub(crate) use results::{
     Experiment, Figures, PODS_API, Plot, PlotAxis, PlotLine, Run, Sample, WorkloadResult,

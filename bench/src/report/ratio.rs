@@ -31,11 +31,11 @@ impl ComparedFigure {
         }
     }
 
-    fn of(self, sample: &Sample) -> f64 {
+    pub(super) fn micros(self, sample: &Sample) -> f64 {
         match self {
             Self::Cpu => sample.cpu_micros,
-            Self::P50 => sample.latency.p50 as f64,
-            Self::P99 => sample.latency.p99 as f64,
+            Self::P50 => sample.latency.p50 as f64 / 1e3,
+            Self::P99 => sample.latency.p99 as f64 / 1e3,
         }
     }
 }
@@ -51,7 +51,7 @@ pub(crate) struct Ratio {
 impl Ratio {
     pub(crate) fn new(of: &ServerResult, to: &ServerResult, compared: ComparedFigure) -> Option<Self> {
         let pairs = of.samples.iter().zip(&to.samples);
-        let rounds: Vec<f64> = pairs.map(|(of, to)| compared.of(of) / compared.of(to)).collect();
+        let rounds: Vec<f64> = pairs.map(|(of, to)| compared.micros(of) / compared.micros(to)).collect();
         Some(Self { spread: Spread::of(&rounds)?, rounds })
     }
 

@@ -12,7 +12,7 @@ use super::machine::{Conditions, Machine};
 use super::units::Unit;
 use crate::measure::{Costs, LatencySummary, Spread};
 
-/// Increase this with each change that older files do not have.
+/// Increase this with each change after which older files cannot be read.
 const FORMAT: u32 = 2;
 
 /// The name of the server under test.

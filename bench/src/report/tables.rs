@@ -37,11 +37,12 @@ impl Experiment {
     /// A figure with a row for each workload, and a column for each server. After the figure of another server is the
     /// ratio of the first one to it.
     pub(super) fn table_of(&self, compared: ComparedFigure) -> TextTable {
-        let (head, figure): (_, fn(&Sample) -> f64) = match compared {
-            ComparedFigure::Cpu => ("CPU time of the server", |sample| sample.cpu_micros),
-            ComparedFigure::P50 => ("Latency, p50", |sample| sample.latency.p50 as f64 / 1e3),
-            ComparedFigure::P99 => ("Latency, p99", |sample| sample.latency.p99 as f64 / 1e3),
+        let head = match compared {
+            ComparedFigure::Cpu => "CPU time of the server",
+            ComparedFigure::P50 => "Latency, p50",
+            ComparedFigure::P99 => "Latency, p99",
         };
+        let figure = |sample: &Sample| compared.micros(sample);
         let mut servers: Vec<&str> = Vec::new();
         for result in self.workloads.iter().flat_map(|workload| &workload.servers) {
             if !servers.contains(&result.server.as_str()) {
@@ -103,7 +104,7 @@ fn cost(value: f64) -> String {
     if value > 0.0 { micros(value) } else { "too small".to_owned() }
 }
 
-fn median(result: &ServerResult, figure: fn(&Sample) -> f64, format: impl Fn(f64) -> String) -> String {
+fn median(result: &ServerResult, figure: impl Fn(&Sample) -> f64, format: impl Fn(f64) -> String) -> String {
     result.spread(figure).map_or_else(String::new, |spread| format(spread.median))
 }
 

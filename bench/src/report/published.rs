@@ -1,0 +1,193 @@
+//! Fills the texts and draws the plot of `bench/published.toml`, which also describes how they name a figure.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use minijinja::Environment;
+use minijinja::value::Serde;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::budgets::with_range;
+use super::ratio::ComparedFigure;
+use super::results::{Experiment, PODS_API, Run, WorkloadResult};
+use super::units::Unit;
+use crate::measure::Spread;
+
+/// The figures that a document shows.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Published {
+    pub(crate) plot: Option<RatioPlot>,
+    /// Texts by name, with the names of figures in braces.
+    pub(super) blocks: BTreeMap<String, String>,
+}
+
+/// Ratios as bars.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RatioPlot {
+    /// The name of the SVG file, which is beside the document.
+    pub(crate) file: PathBuf,
+    title: String,
+    /// The work, the alternative, and the name of the ratio.
+    bars: Vec<[String; 3]>,
+}
+
+impl Published {
+    pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
+        let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
+        toml::from_str(&text).with_context(|| format!("decoding {}", path.display()))
+    }
+}
+
+impl RatioPlot {
+    /// Returns the plot as SVG.
+    pub(crate) fn draw(&self, run: &Run) -> anyhow::Result<String> {
+        let mut ratios = Vec::new();
+        for [.., name] in &self.bars {
+            let (unit, ratio) = figure(run, name)?;
+            ensure!(unit == Unit::Factor, "{name:?} is not a ratio");
+            ratios.push(ratio);
+        }
+        let longest = ratios.iter().map(|ratio| ratio.max).fold(1.0, f64::max);
+        let length = |ratio: f64| format!("{:.1}%", ratio.max(0.0) / longest * 1e2);
+        let percent = |ratio: f64| Unit::Percent.format(ratio * 1e2);
+        let bars = self.bars.iter().zip(ratios).map(|([work, alternative, _], ratio)| {
+            let value = upper_bound(&ratio, percent).unwrap_or_else(|| percent(ratio.median));
+            json!({
+                "work": work, "alternative": alternative, "value": value,
+                "median": length(ratio.median), "min": length(ratio.min), "max": length(ratio.max),
+            })
+        });
+        let plot = json!({"title": self.title, "whole": length(1.0), "bars": bars.collect::<Vec<_>>()});
+        Ok(Environment::new().render_named_str("ratios.xml", include_str!("ratios.xml"), Serde(plot))? + "\n")
+    }
+}
+
+/// Replaces each name in braces with its value.
+pub(super) fn fill(text: &str, run: &Run) -> anyhow::Result<String> {
+    let mut parts = text.split('{');
+    let mut filled = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (name, rest) = part.split_once('}').with_context(|| format!("{part:?} has no closing brace"))?;
+        let value = if name == "run" {
+            describe(run)?
+        } else if name.contains(';') {
+            let (unit, spread) = figure(run, name)?;
+            let format = |value| unit.format(value);
+            upper_bound(&spread, format).unwrap_or_else(|| with_range(&spread, format))
+        } else {
+            let Experiment { title, notes, .. } = experiment(run, name)?;
+            notes.iter().fold(title.clone(), |text, note| format!("{text}; {note}"))
+        };
+        filled.extend([&value, rest]);
+    }
+    Ok(filled)
+}
+
+/// Describes a cost that was negative in a round, because the load that is subtracted from it varies by more.
+fn upper_bound(cost: &Spread, format: impl Fn(f64) -> String) -> Option<String> {
+    let bound = || {
+        if cost.max > 0.0 { format!("at most {}", format(cost.max)) } else { "too small to measure".into() }
+    };
+    (cost.min < 0.0).then(bound)
+}
+
+/// Names the commit and the machine. Fails unless the bench was a release build.
+fn describe(run: &Run) -> anyhow::Result<String> {
+    let conditions = || run.experiments.iter().map(|experiment| &experiment.conditions);
+    let commit = conditions().find_map(|conditions| conditions.commit.as_ref());
+    let commit = commit.filter(|_| conditions().all(|conditions| conditions.is_optimised));
+    let commit = commit
+        .context("the results are not of a release build of a known commit: use `cargo xtask bench`")?;
+    Ok(format!("a release build of commit {commit}, on {}", run.machine))
+}
+
+pub(super) fn experiment<'a>(run: &'a Run, name: &str) -> anyhow::Result<&'a Experiment> {
+    run.experiment(name).with_context(|| format!("the results lack {name}: run that experiment, too"))
+}
+
+fn figure(run: &Run, name: &str) -> anyhow::Result<(Unit, Spread)> {
+    let parts = <[&str; 3]>::try_from(name.split("; ").collect::<Vec<_>>()).ok();
+    let [source, row, column] = parts.with_context(|| format!("{name:?} is not EXPERIMENT; ROW; COLUMN"))?;
+    let experiment = experiment(run, source)?;
+    let mut cells = experiment.tables.iter().flat_map(|table| &table.cells);
+    let found = match cells.find(|cell| cell.row == row && cell.column == column) {
+        Some(cell) => Spread::of(&cell.values).map(|spread| (cell.unit, spread)),
+        None => experiment.workload(row).and_then(|workload| figure_of_workload(workload, column)),
+    };
+    found.with_context(|| format!("the results lack the figure {name:?}"))
+}
+
+fn figure_of_workload(workload: &WorkloadResult, column: &str) -> Option<(Unit, Spread)> {
+    let (name, rest) = column.split_once(' ')?;
+    let compared = ComparedFigure::ALL.into_iter().find(|compared| compared.name() == name)?;
+    match rest.split_once(' ')? {
+        ("of", server) => {
+            let result = workload.servers.iter().find(|result| result.server == server)?;
+            Some((Unit::Micros, result.spread(|sample| compared.micros(sample))?))
+        }
+        ("over", server) => Some((Unit::Factor, workload.ratio(PODS_API, server, compared)?.spread)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::testing::example;
+
+    #[test]
+    fn names_are_replaced_by_their_figures() {
+        for (text, filled) in [
+            ("{cluster}: {cluster; 100 clients; CPU}.", "On a Kubernetes node: 0.200%."),
+            ("{compare; get; CPU of pods-api}", "20.0 µs (16.0 µs to 24.0 µs)"),
+            ("{compare; get; p99 of tonic}", "30.0 µs"),
+            ("{compare; get; CPU over tonic}", "0.500 (0.400 to 0.600)"),
+        ] {
+            assert_eq!(fill(text, &example()).unwrap(), filled);
+        }
+        for text in
+            ["{other}", "{cluster; 7 clients; CPU}", "{compare; get; CPU of x}", "{compare; get}", "{cluster"]
+        {
+            assert!(fill(text, &example()).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn negative_cost_is_not_printed() {
+        let mut run = example();
+        for (values, filled) in [([-0.1, 0.3], "at most 0.300%"), ([-0.2, -0.1], "too small to measure")] {
+            run.experiments[1].tables[0].cells[0].values = values.into();
+            assert_eq!(fill("{cluster; no clients; CPU}", &run).unwrap(), filled);
+        }
+    }
+
+    #[test]
+    fn only_a_release_build_of_a_known_commit_is_described() {
+        let described = |commit: Option<&str>, is_optimised| {
+            let mut run = example();
+            for Experiment { conditions, .. } in &mut run.experiments {
+                (conditions.commit, conditions.is_optimised) = (commit.map(str::to_owned), is_optimised);
+            }
+            fill("{run}", &run)
+        };
+        assert!(described(Some("abc"), true).unwrap().contains("commit abc"));
+        assert!(described(Some("abc"), false).is_err() && described(None, true).is_err());
+    }
+
+    #[test]
+    fn bar_is_as_long_as_its_ratio() {
+        let draw = |name: &str| {
+            let bars = vec![["a < b", "tonic", name].map(str::to_owned)];
+            RatioPlot { file: PathBuf::new(), title: String::new(), bars }.draw(&example())
+        };
+        let svg = draw("compare; get; CPU over tonic").unwrap();
+        for part in ["a &lt; b", r#"width="50.0%""#, r#"x1="40.0%" x2="60.0%""#, ">50.0%<"] {
+            assert!(svg.contains(part), "{part} is missing in\n{svg}");
+        }
+        assert!(draw("compare; get; CPU of tonic").is_err());
+    }
+}
