@@ -36,6 +36,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn name_that_a_release_has_saved_is_read() {
+        let state = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release/2a2dcc82/state");
+        let saved = std::fs::read(state.join(FILE)).unwrap();
+        assert_eq!(parse(&saved), Some(("host-1".to_owned(), "node-1".into())));
+    }
+
+    #[test]
     fn name_counts_only_on_the_host_that_saved_it() {
         let directory = tempfile::tempdir().unwrap();
         let (directory, name) = (directory.path(), NodeName::from("i-0abc"));

@@ -38,11 +38,11 @@ const KUBERNETES_ROUTES: [&str; 17] = [
     "/version",
 ];
 
-/// Everything that a program offers.
-pub(crate) fn by(program: &Path) -> Lines {
+/// Everything that a program offers with the recorded state of a release.
+pub(crate) fn by(program: &Path, release: &Path) -> Lines {
     let mut lines = Lines::new();
     add_command(program, &[], &mut lines);
-    let (server, _files) = super::start(program);
+    let (server, _files) = super::start(program, release);
     lines.extend(ADMIN_ROUTES.map(|path| format!("route admin {path} {}", server.http(path).0)));
     let socket = server.kubernetes_socket();
     lines
