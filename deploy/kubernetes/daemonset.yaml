@@ -86,14 +86,14 @@ spec:
               host: 127.0.0.1
               path: /healthz
               port: admin
-          # The server uses about 37 MB with 500 pods, and 53 MB after many changes. Slow clients can use up to twice
-          # --max-pinned-bytes more; lower that before you lower the limit.
+          # Slow clients can use twice --max-pinned-bytes, by default 512 MiB. The rest of the limit is for the server
+          # and its pods. Lower that flag before you lower the limit.
           resources:
             requests:
               cpu: 5m
               memory: 56Mi
             limits:
-              memory: 512Mi
+              memory: 768Mi
           securityContext:
             runAsUser: 0
             readOnlyRootFilesystem: true
@@ -105,7 +105,7 @@ spec:
               # --socket-group; without that flag, the server drops CHOWN when it starts.
               add: [SYS_PTRACE, BPF, PERFMON, CHOWN]
             # Recent container runtimes refuse io_uring in their default profile. Then the server uses epoll, which
-            # needs more CPU time. deploy/seccomp has a profile that allows io_uring.
+            # costs about the same. deploy/seccomp has a profile that allows io_uring.
             seccompProfile:
               type: RuntimeDefault
             # SELinux keeps other containers from the node's sockets and files. A node without SELinux ignores this.

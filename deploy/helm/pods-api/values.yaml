@@ -12,14 +12,14 @@ image:
 # For example, [{name: registry}].
 imagePullSecrets: []
 
-# The server uses about 37 MB with 500 pods, and 53 MB after many changes. Slow clients can use up to twice
-# --max-pinned-bytes more; lower that before you lower the limit.
+# Slow clients can use twice --max-pinned-bytes, by default 512 MiB. The rest of the limit is for the server
+# and its pods. Lower that flag before you lower the limit.
 resources:
   requests:
     cpu: 5m
     memory: 56Mi
   limits:
-    memory: 512Mi
+    memory: 768Mi
 
 # Who may call, and what they see (docs/access.md).
 access:
@@ -82,12 +82,12 @@ seLinux:
   type: spc_t
 
 seccomp:
-  # Recent container runtimes refuse io_uring in their default profile, and the server then needs more CPU time. Copy
+  # Recent container runtimes refuse io_uring in their default profile, and the server then uses epoll. Copy
   # deploy/seccomp/pods-api.json to the directory `seccomp` below kubelet.rootDirectory on every node, and set this to
   # pods-api.json. On a node without the file, the container does not start.
   localhostProfile: ""
 
-# The admin listener, in the network of the node. It has the metrics and the probes, and shows no pods.
+# The admin listener, in the network of the node. It has the metrics and the probes, and can name static pods.
 metrics:
   port: 9477
   # 127.0.0.1, or for all addresses 0.0.0.0 or "[::]". The default is 0.0.0.0 with a PodMonitor, and otherwise 127.0.0.1.

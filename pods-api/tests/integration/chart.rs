@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use pods_api::access::ResourceLimits;
 use pods_api_testnode::programs::{self, OLDEST_VERSION, VERSION};
 use serde_json::{Value, json};
 
@@ -89,6 +90,12 @@ fn manifests_are_the_defaults_of_the_chart() {
     let container = daemonset.pointer_mut(CONTAINER).unwrap();
     container["securityContext"]["appArmorProfile"] = json!({"type": "Unconfined"});
     assert_eq!(container["image"], concat!("localhost/pods-api:", env!("CARGO_PKG_VERSION")));
+    let limit = container["resources"]["limits"]["memory"].as_str().unwrap();
+    let limit_bytes = limit.strip_suffix("Mi").unwrap().parse::<usize>().unwrap() << 20;
+    assert!(
+        limit_bytes >= 2 * ResourceLimits::default().bytes + (256 << 20),
+        "slow clients can exceed {limit}"
+    );
     for version in ["1.30.0-eks-7f9249a", VERSION] {
         assert_eq!(comparable(render(version, "").unwrap()), manifests, "{version}");
     }
