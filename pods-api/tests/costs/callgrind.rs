@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::process::Command;
 
+use tempfile::TempDir;
+
 /// The numbers of each function.
 #[derive(Debug, Default)]
 pub(crate) struct Profile {
@@ -18,10 +20,29 @@ struct FunctionCost {
 
 /// Runs one test under callgrind. The environment variable is set during this run.
 pub(crate) fn profile(test: &str, variable: &str) -> Profile {
+    let directory = run(test, variable, &[]);
+    Profile::parse(&std::fs::read_to_string(directory.path().join("callgrind.out")).unwrap())
+}
+
+/// As [`profile`], but returns the instructions of each call of one function. `function` is its whole path.
+pub(crate) fn instructions_of_each_call(test: &str, variable: &str, function: &str) -> Vec<u64> {
+    let directory =
+        run(test, variable, &[format!("--zero-before={function}"), format!("--dump-after={function}")]);
+    (1..)
+        .map_while(|call| {
+            std::fs::read_to_string(directory.path().join(format!("callgrind.out.{call}"))).ok()
+        })
+        .map(|dump| dump.lines().find_map(|line| line.strip_prefix("totals: ")?.parse().ok()).unwrap())
+        .collect()
+}
+
+/// Returns the directory with the output of callgrind.
+fn run(test: &str, variable: &str, options: &[String]) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("callgrind.out");
     let output = Command::new("valgrind")
         .arg("--tool=callgrind")
+        .args(options)
         .arg(format!("--callgrind-out-file={}", file.display()))
         .arg(std::env::current_exe().unwrap())
         .args(["--exact", test])
@@ -29,7 +50,7 @@ pub(crate) fn profile(test: &str, variable: &str) -> Profile {
         .output()
         .expect("valgrind is installed by cargo xtask setup --for test");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Profile::parse(&std::fs::read_to_string(file).unwrap())
+    directory
 }
 
 impl Profile {

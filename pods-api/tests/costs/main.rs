@@ -10,6 +10,7 @@ mod allocations;
 mod callgrind;
 mod client;
 mod node;
+mod yaml;
 
 use client::{Client, Exchange};
 use node::{Node, Step};

@@ -201,16 +201,6 @@ fn depth_is_limited() {
 }
 
 #[test]
-fn repetitive_text_is_parsed_in_linear_time() {
-    for text in ["[", "{", "- ", "? ", "a: ", "&a ", "*a ", "'", "|\n", "a: b\n", "{? a", "%a\n", "- - a\n"] {
-        for prefix in ["", "[", "{", "- |\n  "] {
-            // In quadratic time this would take minutes, and the test runner would stop it.
-            let _ = parse_yaml(format!("{prefix}{}", text.repeat((32 << 10) / text.len())).as_bytes());
-        }
-    }
-}
-
-#[test]
 fn tabs_are_allowed_except_in_the_indentation() {
     fails("a:\n\tb: 1\n", 2, 2, "a tab in the indentation; YAML allows only spaces");
     fails("a:\n  - b: 1\n\tc: 2\n", 2, 8, "found a tab");
