@@ -29,6 +29,7 @@ mod timeline;
 pub mod tokens;
 mod upgrade;
 mod watch;
+mod watch_timer;
 
 #[doc(hidden)]
 pub use agents::fuzzing;

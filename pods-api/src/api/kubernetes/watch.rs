@@ -2,12 +2,12 @@
 //!
 //! A watch is a position in the timeline. It takes the next event when the client has read the last one, so it keeps no
 //! events in memory. If the timeline no longer has the position, the client gets the error `Expired` and lists again.
+//!
+//! That error is an event, as from the API server. Some clients repeat a request with the HTTP status 410 for ever.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::Instant;
 
 use super::agents::{MirrorFilter, Mirrors};
 use super::format::PodFormat;
@@ -17,14 +17,9 @@ use super::publications::Publications;
 use super::served_pod::ServedPod;
 use super::status::KubernetesStatus;
 use super::timeline::{NotInHistory, PodKey, PodTimeline};
+use super::watch_timer::WatchTimer;
 use crate::pod::{ChangeKind, Record, Revision};
 use crate::service::Selection;
-
-/// How often a client that understands bookmarks gets one while there are no events for it.
-pub(super) const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
-
-/// How long a watch takes at most. Clients ask for 5 to 10 minutes.
-pub(super) const MAX_DURATION: Duration = Duration::from_secs(3600);
 
 /// An open watch.
 #[derive(Debug)]
@@ -38,9 +33,7 @@ pub(super) struct PodWatch {
     progress: WatchProgress,
     /// The client has every event up to this revision.
     revision: Revision,
-    has_bookmarks: bool,
-    next_bookmark: Instant,
-    end: Instant,
+    timer: WatchTimer,
     /// Whether an object was sent: the first table has the column definitions.
     has_sent: bool,
     open: OpenWatch,
@@ -73,7 +66,6 @@ impl PodWatch {
             StartAt::After(revision) => (WatchProgress::Live, revision),
         };
         open.set_revision(revision);
-        let now = Instant::now();
         Self {
             timeline,
             publications,
@@ -82,9 +74,7 @@ impl PodWatch {
             format,
             progress,
             revision,
-            has_bookmarks: parameters.has_bookmarks,
-            next_bookmark: now + BOOKMARK_INTERVAL,
-            end: now + parameters.timeout.map_or(MAX_DURATION, |timeout| timeout.min(MAX_DURATION)),
+            timer: WatchTimer::start(parameters),
             has_sent: false,
             open,
         }
@@ -116,7 +106,6 @@ impl PodWatch {
                     return Some(self.format.error_event(&KubernetesStatus::from(expired)));
                 }
             }
-            let wake_at = if self.has_bookmarks { self.next_bookmark.min(self.end) } else { self.end };
             tokio::select! {
                 is_open = self.publications.next() => {
                     if !is_open {
@@ -125,11 +114,11 @@ impl PodWatch {
                     }
                 }
                 Some(()) = async { self.filter.as_mut()?.changed().await } => {}
-                () = tokio::time::sleep_until(wake_at) => {
-                    if Instant::now() >= self.end {
+                alarm = self.timer.elapsed() => {
+                    if alarm.ends {
                         self.progress = WatchProgress::Ended;
                     }
-                    if self.has_bookmarks {
+                    if alarm.sends_bookmark {
                         return Some(self.bookmark(false));
                     }
                 }
@@ -184,15 +173,17 @@ impl PodWatch {
         self.format.event(kind.as_str(), &self.format.object(pod, is_first))
     }
 
-    fn bookmark(&mut self, ends_initial_events: bool) -> Bytes {
-        self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
+    fn bookmark(&self, ends_initial_events: bool) -> Bytes {
         self.format.bookmark_event(self.revision, ends_initial_events)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use serde_json::Value;
+    use tokio::time::Instant;
 
     use super::super::form::Form;
     use super::super::open_watch::WatchDescription;
@@ -222,16 +213,16 @@ mod tests {
         let selection = Selection::everything();
         let mut watch = PodWatch::new(timeline, notifier.subscribe(), parameters, selection, format, open);
         for _ in 0..2 {
-            assert!(watch.next_bookmark <= Instant::now() + Duration::from_secs(60));
+            assert!(watch.timer.next_bookmark.unwrap() <= Instant::now() + Duration::from_secs(60));
             // Let the minute be over.
-            watch.next_bookmark = Instant::now();
+            watch.timer.next_bookmark = Some(Instant::now());
             let bytes = watch.next().await.unwrap();
             let event: Value = serde_json::from_slice(&bytes).unwrap();
             assert_eq!(
                 (&event["type"], &event["object"]["metadata"]["resourceVersion"]),
                 (&"BOOKMARK".into(), &"7".into())
             );
-            assert!(watch.next_bookmark > Instant::now());
+            assert!(watch.timer.next_bookmark.unwrap() > Instant::now());
         }
     }
 }

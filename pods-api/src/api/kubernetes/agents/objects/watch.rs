@@ -4,13 +4,12 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use tokio::sync::watch::Receiver;
-use tokio::time::{Instant, sleep_until};
 
 use super::ObjectRequest;
 use super::copies::{ObjectCopies, ObjectsByName, VersionExpired};
 use crate::api::kubernetes::options::{StartAt, WatchParameters};
 use crate::api::kubernetes::status::KubernetesStatus;
-use crate::api::kubernetes::watch::{BOOKMARK_INTERVAL, MAX_DURATION};
+use crate::api::kubernetes::watch_timer::WatchTimer;
 use crate::pod::Revision;
 
 /// An open watch.
@@ -23,9 +22,7 @@ pub(super) struct ObjectWatch {
     initial: Option<InitialObjects>,
     /// After the initial objects, the client has every change up to this version.
     version: Revision,
-    /// `None` if the client does not understand bookmarks.
-    next_bookmark: Option<Instant>,
-    end: Instant,
+    timer: WatchTimer,
     has_ended: bool,
 }
 
@@ -65,9 +62,7 @@ impl ObjectWatch {
             failures: now.failures,
             initial,
             version,
-            next_bookmark: parameters.has_bookmarks.then(|| Instant::now() + BOOKMARK_INTERVAL),
-            end: Instant::now()
-                + parameters.timeout.map_or(MAX_DURATION, |timeout| timeout.min(MAX_DURATION)),
+            timer: WatchTimer::start(parameters),
             has_ended: false,
         })
     }
@@ -91,10 +86,9 @@ impl ObjectWatch {
             }
             tokio::select! {
                 changed = self.copies.changed() => self.has_ended = changed.is_err(),
-                () = sleep_until(self.next_bookmark.map_or(self.end, |next| next.min(self.end))) => {
-                    self.has_ended = Instant::now() >= self.end;
-                    if let Some(next) = &mut self.next_bookmark {
-                        *next = Instant::now() + BOOKMARK_INTERVAL;
+                alarm = self.timer.elapsed() => {
+                    self.has_ended = alarm.ends;
+                    if alarm.sends_bookmark {
                         return Some(self.bookmark(false));
                     }
                 }
