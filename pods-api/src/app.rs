@@ -25,6 +25,7 @@ mod server;
 mod socket_store;
 mod sockets;
 mod sources;
+mod speed;
 mod stage;
 mod status_view;
 mod telemetry;

@@ -22,7 +22,7 @@
 //! | 7 | [`pod`] | The one writer: merges the sources, and publishes snapshots |
 //! | 8 | [`net`] | Sockets with io_uring or epoll, and HTTP/2 |
 //! | 9 | [`wire`] | Pods as protobuf, JSON and YAML, and field masks |
-//! | 9 | [`util`] | Threads, connections to other servers, and texts for errors and durations |
+//! | 9 | [`util`] | Threads, connections to other servers, histograms, and texts for errors and durations |
 
 #![deny(unsafe_code)]
 #![allow(rustdoc::private_intra_doc_links, reason = "the table has the private modules, too")]
@@ -43,6 +43,8 @@ mod testing;
 mod util;
 pub mod watch;
 pub mod wire;
+
+pub use util::commit::set_commit;
 
 // The paths that these modules have in release 0.1.0.
 #[doc(hidden)]

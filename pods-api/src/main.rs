@@ -39,6 +39,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    pods_api::set_commit(pods_api_commit::commit!());
     if cli::complete(Program::command) {
         return ExitCode::SUCCESS;
     }

@@ -13,6 +13,7 @@ use super::kubernetes::KubernetesEndpoint;
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
 use super::sources::SourceReports;
+use super::speed;
 use super::stage::{SharedStage, Stage};
 use crate::api::grpc::GrpcServer;
 use crate::app::metrics;
@@ -22,6 +23,7 @@ use crate::pod::{SourceId, shows_running_container};
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
 use crate::source::kernel::{EbpfState, KernelView};
 use crate::source::kubelet::UpstreamLink;
+use crate::util::commit::commit;
 
 /// The reports of all modules.
 pub(super) struct StatusView {
@@ -237,9 +239,14 @@ impl StatusView {
 impl ReportStatus for StatusView {
     fn status(&self) -> ServerStatus {
         let link = self.sources.upstream.as_ref().map(|source| source.load().link);
+        let kubernetes = self.kubernetes.as_ref().and_then(Weak::upgrade);
+        let requests = kubernetes.as_ref().map(|kubernetes| kubernetes.server.requests());
+        let mut checks = self.checks();
+        checks.push(speed::check(self.server.counters(), requests, self.service.store.stats()));
         ServerStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            checks: self.checks(),
+            commit: commit().to_owned(),
+            checks,
             is_kubelet_connected: matches!(link, Some(UpstreamLink::Connected(_))),
         }
     }

@@ -83,6 +83,7 @@ mod tests {
         let status = ServerStatus {
             checks: vec![check("source/cri", CheckState::Degraded), check("ebpf", CheckState::Ok)],
             version: "1.0.0".into(),
+            commit: String::new(),
             is_kubelet_connected: false,
         };
         let lines = "degraded  source/cri  detail\nok        ebpf        detail\n";

@@ -59,7 +59,7 @@ pub enum Command {
     Kubeconfig(kubeconfig::PrintKubeconfig),
     /// Print manifests so that their pods use the pods-api of their node as their API server
     Inject(inject::Inject),
-    /// Print the version of this program, and of the server on this machine
+    /// Print the version and the commit of this program, and of the server on this machine
     Version(version::Version),
     /// Print a script with which a shell completes commands, namespaces and pods
     #[command(after_help = completion::EXAMPLES)]

@@ -151,7 +151,8 @@ mod tests {
         for is_kubelet_connected in [false, true] {
             let (name, detail) = ("source/apiserver".to_owned(), String::new());
             let checks = vec![ReadinessCheck { name, state: CheckState::Degraded, detail }];
-            let status = ServerStatus { version: String::new(), checks, is_kubelet_connected };
+            let status =
+                ServerStatus { version: String::new(), commit: String::new(), checks, is_kubelet_connected };
             let notes: String = notes(&status).collect();
             assert_eq!(notes.contains("READY can be wrong"), !is_kubelet_connected, "{notes}");
         }

@@ -1,27 +1,77 @@
-//! `version`: prints the version of this program, and of the server if one answers.
-
-use std::io::{self, Write as _};
+//! `version`: prints the version and the commit of this program, and of the server if one answers.
 
 use clap::Args;
+use serde::Serialize;
 
 use super::error::ClientError;
-use super::output::print_note;
+use super::output::{ReportFormat, print_note};
 use super::status::StatusAddress;
+use crate::service::ServerStatus;
 use crate::util::causes::with_causes;
+use crate::util::commit::{UNKNOWN_COMMIT, commit};
 
 /// The arguments of `version`.
 #[derive(Debug, Args)]
 pub struct Version {
     #[command(flatten)]
     server: StatusAddress,
+    /// How to print the result. With text, the commits go to standard error
+    #[arg(short, long, value_enum, default_value_t)]
+    output: ReportFormat,
 }
 
 impl Version {
     pub(super) fn run(&self) -> Result<(), ClientError> {
-        writeln!(io::stdout(), "client {}", env!("CARGO_PKG_VERSION"))?;
-        match self.server.status() {
-            Ok(status) => Ok(writeln!(io::stdout(), "server {}", status.version)?),
-            Err(error) => print_note(&with_causes(&error)),
+        let status = self.server.status();
+        let builds = Builds {
+            client: Build { version: env!("CARGO_PKG_VERSION"), commit: commit() },
+            server: status.as_ref().ok().map(Build::of_server),
+        };
+        self.output.print(&builds, |builds| {
+            builds.iter().map(|(name, build)| format!("{name} {}\n", build.version)).collect()
+        })?;
+        if matches!(self.output, ReportFormat::Text) {
+            // Scripts read the lines above, so standard output has nothing else.
+            for (name, build) in builds.iter() {
+                print_note(&format!("commit of the {name}: {}", build.commit))?;
+            }
         }
+        status.map(drop).or_else(|error| print_note(&with_causes(&error)))
+    }
+}
+
+#[derive(Serialize)]
+struct Builds<'a> {
+    client: Build<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    server: Option<Build<'a>>,
+}
+
+impl Builds<'_> {
+    fn iter(&self) -> impl Iterator<Item = (&str, Build<'_>)> {
+        [("client", self.client)].into_iter().chain(self.server.map(|server| ("server", server)))
+    }
+}
+
+#[derive(Clone, Copy, Serialize)]
+struct Build<'a> {
+    version: &'a str,
+    commit: &'a str,
+}
+
+impl<'a> Build<'a> {
+    fn of_server(ServerStatus { version, commit, .. }: &'a ServerStatus) -> Self {
+        Self { version, commit: if commit.is_empty() { UNKNOWN_COMMIT } else { commit } }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commit_of_an_older_server_is_unknown() {
+        let status = serde_json::from_str(r#"{"version": "0.1.0", "checks": []}"#).unwrap();
+        assert_eq!(Build::of_server(&status).commit, "unknown");
     }
 }

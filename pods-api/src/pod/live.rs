@@ -13,13 +13,14 @@ use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use pods_api_proto::k8s::io::api::core::v1;
 use prost::Message as _;
 
 use super::container::ContainerRef;
-use super::id::PodUid;
+use super::id::{ContainerId, PodUid};
 use super::kubelet_identity::KubeletIdentity;
 use super::record::Record;
 use super::reported::{Base, BaseOrigin, ReportedStatus, names_container, status_of};
@@ -49,6 +50,11 @@ pub trait LiveStatus: Debug + Send + Sync {
 
     /// The pod's containers and sandboxes in the runtime.
     fn containers(&self) -> Vec<ContainerRef> {
+        Vec::new()
+    }
+
+    /// The last exit of each container of the spec, with its time.
+    fn last_exits(&self) -> Vec<(&ContainerId, SystemTime)> {
         Vec::new()
     }
 
@@ -264,6 +270,10 @@ impl LivePods {
     /// The containers and sandboxes of a pod in the runtime.
     pub(super) fn containers(&self, uid: &PodUid) -> Vec<ContainerRef> {
         self.statuses.get(uid).map(|status| status.containers()).unwrap_or_default()
+    }
+
+    pub(super) fn last_exits(&self, uid: &PodUid) -> Vec<(&ContainerId, SystemTime)> {
+        self.statuses.get(uid).map(|status| status.last_exits()).unwrap_or_default()
     }
 
     fn status(&self, uid: &PodUid) -> Option<&Arc<dyn LiveStatus>> {

@@ -7,6 +7,7 @@ mod change;
 mod chunk;
 mod cluster;
 mod container;
+mod exit_delay;
 mod field_selector;
 mod hint;
 mod id;

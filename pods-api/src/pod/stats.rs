@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::change::ChangeKind;
 use super::undecodable::Undecodable;
+use crate::util::histogram::DurationHistogram;
 
 /// The upper bounds of the buckets of [`PublishHistogram`], in seconds. One more bucket has no upper bound.
 pub const PUBLISH_SECONDS: [f64; 8] = [0.000_01, 0.000_05, 0.000_1, 0.000_5, 0.001, 0.005, 0.025, 0.1];
@@ -19,6 +20,8 @@ pub struct StoreStats {
     /// The pods that these two sources have skipped. Their threads record them.
     pub(crate) undecodable_api_pods: Arc<Undecodable>,
     pub(crate) undecodable_kubelet_pods: Arc<Undecodable>,
+    /// The time from the exit of a container to the first event that shows it.
+    pub(crate) exit_delays: DurationHistogram,
     is_runtime_confirmed: AtomicBool,
     publish_buckets: [AtomicU64; PUBLISH_SECONDS.len() + 1],
     publish_nanoseconds: AtomicU64,

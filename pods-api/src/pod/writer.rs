@@ -6,7 +6,7 @@
 mod apply_update;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use jiff::Timestamp;
 
@@ -15,6 +15,7 @@ use super::arc_cell::ArcCell;
 use super::byte_meter::ByteMeter;
 use super::change::PodChange;
 use super::container::ContainerRef;
+use super::exit_delay::NewExits;
 use super::id::{PodUid, Revision};
 use super::live::LivePods;
 use super::merge::{AffectedPods, SourcePods};
@@ -89,6 +90,7 @@ pub struct StoreWriter<S> {
     tombstones_kept_for: Duration,
     revision: Revision,
     changes: Vec<Arc<PodChange>>,
+    exits: NewExits,
     /// Whether a container or sandbox was added to the index, which has to be published although no pod has changed.
     is_reindexed: bool,
     /// The sources whose complete set of pods is in the next publication. Readiness needs the first one of each.
@@ -121,6 +123,7 @@ impl<S: EventSink> StoreWriter<S> {
             tombstones_kept_for: config.tombstones_kept_for,
             revision,
             changes: Vec::new(),
+            exits: NewExits::default(),
             is_reindexed: false,
             delivered: Vec::new(),
             published,
@@ -134,6 +137,9 @@ impl<S: EventSink> StoreWriter<S> {
     /// Applies updates in order, and publishes the result once.
     pub fn apply(&mut self, updates: impl IntoIterator<Item = Update>, now: Now) {
         let start = Instant::now();
+        if !self.readiness.is_ready() {
+            self.exits.ignore_until(SystemTime::now());
+        }
         for update in updates {
             let affected = self.apply_update(update, now);
             self.update_table(affected, now);
@@ -254,6 +260,9 @@ impl<S: EventSink> StoreWriter<S> {
                 return;
             }
         };
+        if let Some(served) = served {
+            self.exits.add(&self.live.last_exits(&pod.uid), served.pod_bytes(), &pod.pod);
+        }
         self.revision = revision;
         self.namesakes += usize::from(served.is_none() && shares_name);
         self.share(&record);
@@ -311,6 +320,7 @@ impl<S: EventSink> StoreWriter<S> {
         let snapshot = Arc::new(Snapshot::new(self.revision, self.table.clone(), self.tombstones.clone()));
         self.published.store(snapshot.clone());
         self.sink.publish(&snapshot, &self.changes);
+        self.exits.record_delays(&self.stats.exit_delays);
         self.changes.clear();
         self.stats.count_publication(start.elapsed());
     }

@@ -20,6 +20,9 @@ pub trait ReportStatus: Send + Sync {
 pub struct ServerStatus {
     /// The version of pods-api.
     pub version: String,
+    /// The commit that the server was built from. Empty in version 0.1.0.
+    #[serde(default)]
+    pub commit: String,
     /// The state of each part of the server.
     pub checks: Vec<ReadinessCheck>,
     /// Whether the server watches the kubelet's Pods API. If not, only the API server has the results of probes.
@@ -90,6 +93,7 @@ impl From<ServerStatus> for StatusResponse {
         };
         Self {
             version: status.version,
+            commit: status.commit,
             checks: status.checks.into_iter().map(convert).collect(),
             kubelet_connected: status.is_kubelet_connected,
         }
@@ -109,6 +113,7 @@ impl From<StatusResponse> for ServerStatus {
         };
         Self {
             version: response.version,
+            commit: response.commit,
             checks: response.checks.into_iter().map(convert).collect(),
             is_kubelet_connected: response.kubelet_connected,
         }

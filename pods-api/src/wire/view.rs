@@ -112,16 +112,15 @@ impl<'a> PodView<'a> {
     /// containers that have ended. An ID can occur several times. Malformed fields are skipped.
     pub fn containers(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
         container_statuses(self.status).flat_map(|container| {
-            let states = [number::CONTAINER_STATE, number::CONTAINER_LAST_STATE];
-            let ended = states
-                .into_iter()
-                .flat_map(|state| values_of(container, state))
-                .flat_map(|state| values_of(state, number::STATE_TERMINATED))
-                .map(|terminated| text_of(terminated, number::TERMINATED_CONTAINER_ID));
-            let ids = ended.chain([text_of(container, number::CONTAINER_ID)]);
+            let ids = ended_ids(container).chain([text_of(container, number::CONTAINER_ID)]);
             let name = text_of(container, number::CONTAINER_NAME);
             ids.map(without_scheme).filter(|id| !id.is_empty()).map(move |id| (name, id))
         })
+    }
+
+    /// Whether the status has the exit of a container. `id` is without the scheme of the runtime.
+    pub(crate) fn shows_exit(&self, id: &str) -> bool {
+        container_statuses(self.status).flat_map(ended_ids).any(|ended| without_scheme(ended) == id)
     }
 
     fn read_metadata(&mut self, metadata: &'a [u8]) -> Result<(), DecodeError> {
@@ -223,6 +222,15 @@ fn lossy_text(bytes: &[u8]) -> Cow<'_, str> {
 
 fn parse_ip(text: &[u8]) -> Option<IpAddr> {
     std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// The IDs of the containers whose exits an encoded ContainerStatus has.
+fn ended_ids(container: &[u8]) -> impl Iterator<Item = &str> {
+    [number::CONTAINER_STATE, number::CONTAINER_LAST_STATE]
+        .into_iter()
+        .flat_map(|state| values_of(container, state))
+        .flat_map(|state| values_of(state, number::STATE_TERMINATED))
+        .map(|terminated| text_of(terminated, number::TERMINATED_CONTAINER_ID))
 }
 
 #[cfg(test)]

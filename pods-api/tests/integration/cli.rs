@@ -291,6 +291,23 @@ fn versions_of_client_and_server_are_printed() {
 }
 
 #[test]
+fn version_and_metrics_show_the_commit() {
+    let server = serve_web();
+    let json = succeed(&mut server.client_command(&["version", "-o", "json"]));
+    let builds = json.parse::<serde_json::Value>().unwrap();
+    assert_eq!(builds["client"], builds["server"]);
+    let commit = builds["server"]["commit"].as_str().unwrap();
+    let mut git = Command::new("git");
+    git.current_dir(env!("CARGO_MANIFEST_DIR")).args(["rev-parse", "--show-prefix"]);
+    if git.output().is_ok_and(|output| output.stdout == b"pods-api/\n") {
+        assert_ne!(commit, "unknown");
+    }
+    let notes = format!("commit of the client: {commit}\ncommit of the server: {commit}\n");
+    assert_eq!(stderr(&server.client_of_admin(&["version"])), notes);
+    assert_eq!(server.metric(&format!("pods_api_commit_info{{commit=\"{commit}\"}}")), Some(1.0));
+}
+
+#[test]
 fn wrong_usage_exits_with_64() {
     for arguments in [&["get"][..], &["lookup"], &["get", "pods", "-o", "xml"], &["get", "pods", "--nope"]] {
         let output = binary().args(arguments).output().unwrap();

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use crate::harness::{BINARY, Setup, TIMEOUT, binary, eventually, is_root, stderr, succeed};
+use crate::kubernetes::client::get;
 
 /// Runs a server that must fail to start.
 fn serve(socket: &Path, arguments: &[&str]) -> Output {
@@ -213,6 +214,28 @@ fn metrics_can_be_scraped() {
     let last = text.lines().rfind(|line| line.starts_with("pods_api_publish_seconds_bucket{")).unwrap();
     let count = text.lines().find_map(|line| line.strip_prefix("pods_api_publish_seconds_count ")).unwrap();
     assert_eq!(last, format!("pods_api_publish_seconds_bucket{{le=\"+Inf\"}} {count}"));
+}
+
+#[test]
+fn metrics_and_doctor_show_the_durations_of_calls_but_not_of_watches() {
+    let server = Setup::new().examples().kubernetes().start();
+    for command in [&["get", "pods", "-A"][..], &["get", "watches"]] {
+        assert!(server.client(command).status.success());
+    }
+    for path in ["pods?watch=true", "pods", "namespaces/default/pods/web-node-1"] {
+        assert_eq!(get(&server.kubernetes_socket(), &format!("/api/v1/{path}")).code, 200);
+    }
+    for (api, label, line) in [
+        ("grpc", r#"method="ListPods""#, "gRPC ListPods: p50 "),
+        ("grpc", r#"method="Watchers""#, "gRPC Watchers: p50 "),
+        ("kubernetes", r#"request="list""#, "Kubernetes API list: p50 "),
+        ("kubernetes", r#"request="get""#, "Kubernetes API get: p50 "),
+    ] {
+        let name = format!("pods_api_{api}_request_duration_seconds_count{{{label}}}");
+        assert_eq!(eventually(&name, TIMEOUT, || server.metric(&name)), 1.0, "{name}");
+        let text = String::from_utf8(server.client(&["doctor"]).stdout).unwrap();
+        assert!(text.contains(line) && !text.contains("watch: p50"), "{text}");
+    }
 }
 
 #[test]

@@ -39,6 +39,9 @@ use state::CallState;
 pub(super) struct Calls {
     /// Wakes the connection's worker.
     waker: Waker,
+    /// When the worker last read from the connection. It reads again only after it has handled all requests, so the
+    /// duration of a call starts here, and includes the wait for its turn. The worker has read the clock anyway.
+    pub(super) received_at: Instant,
     last_mask: LastMask,
     heads: ResponseHeads,
     caller: Arc<Caller>,
@@ -71,11 +74,12 @@ impl OpenCall {
 }
 
 impl Calls {
-    pub(super) fn new(server: Arc<GrpcServer>, caller: Arc<Caller>, waker: Waker) -> Self {
+    pub(super) fn new(server: Arc<GrpcServer>, caller: Arc<Caller>, waker: Waker, now: Instant) -> Self {
         Self {
             server,
             caller,
             waker,
+            received_at: now,
             last_mask: LastMask::default(),
             heads: ResponseHeads::default(),
             open: StreamMap::default(),
@@ -101,7 +105,13 @@ impl Calls {
                 CallState::Request(WorkerRequest::new(api, method, metadata, head))
             }
             Route::Tower(method) => {
-                let call = self.server.call_tower(method, head, &self.caller, self.waker.clone())?;
+                let call = self.server.call_tower(
+                    method,
+                    head,
+                    &self.caller,
+                    self.waker.clone(),
+                    self.received_at,
+                )?;
                 CallState::Tower(call)
             }
         };
@@ -294,7 +304,9 @@ impl Calls {
             CallState::Watch(watch) => counters.count(watch.api, Method::Watch, code),
             // Calls of health and reflection have no method, and are not counted.
             CallState::Tower(call) => {
-                call.method.into_iter().for_each(|method| counters.count(Api::Node, method, code));
+                if let Some(method) = call.method {
+                    counters.count_timed(Api::Node, method, code, call.received_at);
+                }
             }
         }
         Some(call)

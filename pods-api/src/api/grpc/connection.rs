@@ -52,7 +52,7 @@ impl GrpcConnection {
         if share.must_close() {
             http2.receive_end(now);
         }
-        let calls = Calls::new(server.clone(), caller.clone(), waker);
+        let calls = Calls::new(server.clone(), caller.clone(), waker, now);
         Self { server, caller, share, sending: 0, serves_calls_first: false, calls, http2 }
     }
 
@@ -146,6 +146,7 @@ impl Protocol for GrpcConnection {
     }
 
     fn receive(&mut self, bytes: &[u8], now: Instant) {
+        self.calls.received_at = now;
         self.http2.receive(bytes, now);
     }
 

@@ -1,13 +1,15 @@
-//! Counts the calls that have ended, by service, method and status.
+//! Counts the calls that have ended, by service, method and status, and records their durations.
 //!
 //! The workers write to a fixed table of atomics, which a scrape reads. Counting a call is one relaxed addition.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 use tonic::Code;
 
 use super::status::GO_CODE_NAMES;
 use crate::service::CallKind;
+use crate::util::histogram::{DurationHistogram, RecordedDurations};
 
 /// A gRPC service for pods. Its text is the value of the label `server_api_version`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -93,24 +95,40 @@ impl Method {
     }
 }
 
-/// The number of calls that have ended, by service, method and status code.
+/// The number of calls that have ended, by service, method and status code, and their durations.
 #[derive(Debug, Default)]
-pub struct RequestCounters([[[AtomicU64; GO_CODE_NAMES.len()]; Method::ALL.len()]; Api::ALL.len()]);
+pub struct RequestCounters {
+    ended: [[[AtomicU64; GO_CODE_NAMES.len()]; Method::ALL.len()]; Api::ALL.len()],
+    durations: [DurationHistogram; Method::ALL.len()],
+}
 
 impl RequestCounters {
     /// Counts a call at its end. Calls that the access policy refuses are not requests, so they are not counted here,
     /// even if only their message showed that they must be refused.
     pub(super) fn count(&self, api: Api, method: Method, code: Code) {
         if code != Code::PermissionDenied {
-            self.0[api as usize][method as usize][code as usize].fetch_add(1, Ordering::Relaxed);
+            self.ended[api as usize][method as usize][code as usize].fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    /// Counts a call that ends now, and records the time since the worker read its request, unless it is a watch.
+    pub(super) fn count_timed(&self, api: Api, method: Method, code: Code, received_at: Instant) {
+        self.count(api, method, code);
+        if code != Code::PermissionDenied && method != Method::Watch {
+            self.durations[method as usize].record(received_at.elapsed());
+        }
+    }
+
+    /// The name and the durations of each method.
+    pub(crate) fn durations(&self) -> impl Iterator<Item = (&'static str, RecordedDurations)> {
+        Method::ALL.into_iter().map(|method| (method.as_str(), self.durations[method as usize].read()))
     }
 
     /// Every combination that has occurred, with the name of the status code in Go, and the number of calls.
     pub fn iter(&self) -> impl Iterator<Item = (Api, Method, &'static str, u64)> {
         Api::ALL.into_iter().flat_map(move |api| {
             Method::ALL.into_iter().flat_map(move |method| {
-                let counts = self.0[api as usize][method as usize].iter().zip(GO_CODE_NAMES);
+                let counts = self.ended[api as usize][method as usize].iter().zip(GO_CODE_NAMES);
                 counts.filter_map(move |(count, code)| {
                     let count = count.load(Ordering::Relaxed);
                     (count > 0).then_some((api, method, code, count))

@@ -55,6 +55,7 @@ impl GrpcServer {
         head: &RequestHead,
         caller: &Arc<Caller>,
         waker: Waker,
+        received_at: Instant,
     ) -> Result<TowerCall, Status> {
         let malformed = |what: &str| Status::new(Code::Internal, format!("malformed {what}"));
         let uri = Uri::try_from(head.path()).map_err(|_| malformed("path"))?;
@@ -69,7 +70,7 @@ impl GrpcServer {
         *request.uri_mut() = uri;
         *request.headers_mut() = headers;
         request.extensions_mut().insert(caller.clone());
-        Ok(self.tower.call(request, waker, method))
+        Ok(self.tower.call(request, waker, method, received_at))
     }
 }
 

@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -62,6 +63,8 @@ pub(super) enum ResponsePart {
 pub(super) struct TowerCall {
     /// The method of podsapi.v1.Node. `None` for other services.
     pub(super) method: Option<Method>,
+    /// When the worker read the request.
+    pub(super) received_at: Instant,
     /// The memory that the call can need on the control thread.
     pub(super) expected_bytes: usize,
     reader: MessageReader,
@@ -79,7 +82,13 @@ impl Tower {
     /// Starts a call whose `head` has the path, the metadata and extensions the service needs. `waker` is woken
     /// whenever [`TowerCall::next`] has something new.
     #[must_use]
-    pub(super) fn call(&self, head: Request<()>, waker: Waker, method: Option<Method>) -> TowerCall {
+    pub(super) fn call(
+        &self,
+        head: Request<()>,
+        waker: Waker,
+        method: Option<Method>,
+        received_at: Instant,
+    ) -> TowerCall {
         let (request_queue, expected_bytes) = match method {
             // These have one request message, and a small answer.
             Some(Method::Lookup | Method::WhoAmI) => (1, SMALL_CALL_BYTES),
@@ -109,6 +118,7 @@ impl Tower {
         task.spawn_on(respond, &self.runtime);
         TowerCall {
             method,
+            received_at,
             expected_bytes,
             reader: MessageReader::default(),
             has_message: false,

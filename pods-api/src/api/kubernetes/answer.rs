@@ -9,9 +9,10 @@ use axum::response::IntoResponse as _;
 use futures_util::stream;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use serde_json::Value;
+use tokio::time::Instant;
 
 use super::agents::Mirrors;
-use super::counters::{KubernetesRequestCounters, RequestKind};
+use super::counters::{KubernetesRequestCounters, RequestKind, RequestTimer};
 use super::discovery;
 use super::form::{Encoding, Form};
 use super::format::PodFormat;
@@ -45,8 +46,13 @@ pub(super) struct KubernetesApi {
 
 impl KubernetesApi {
     /// Answers a request of `caller`. Does not look at the request's body.
-    pub(super) fn answer<B>(&self, caller: &Caller, request: &Request<B>) -> Response<Body> {
-        self.answer_with(None, caller, request)
+    pub(super) fn answer<B>(
+        &self,
+        caller: &Caller,
+        request: &Request<B>,
+        received_at: Instant,
+    ) -> Response<Body> {
+        self.answer_with(None, caller, request, received_at)
     }
 
     /// As [`KubernetesApi::answer`]. With `mirrors`, the caller is an agent, and gets pods as the API server has them.
@@ -55,6 +61,7 @@ impl KubernetesApi {
         mirrors: Option<&Arc<Mirrors>>,
         caller: &Caller,
         request: &Request<B>,
+        received_at: Instant,
     ) -> Response<Body> {
         let mut parsed = ApiRequest::parse(request.method(), request.uri());
         if let (Ok(ApiRequest::Pods(options)), Some(_)) = (&mut parsed, mirrors) {
@@ -62,8 +69,9 @@ impl KubernetesApi {
         }
         let kind = parsed.as_ref().map_or(RequestKind::Other, ApiRequest::kind);
         let admitted = self.service.admit_http(caller, kind.call_kind()).map_err(KubernetesStatus::from);
+        let timer = || RequestTimer { requests: self.requests.clone(), kind, received_at };
         let response = admitted
-            .and_then(|()| self.try_answer(caller, parsed?, request.headers(), mirrors))
+            .and_then(|()| self.try_answer(caller, parsed?, request.headers(), mirrors, timer()))
             .unwrap_or_else(|status| error_response(&status));
         self.requests.count(kind, response.status().as_u16());
         response
@@ -87,6 +95,7 @@ impl KubernetesApi {
         request: ApiRequest,
         headers: &HeaderMap,
         mirrors: Option<&Arc<Mirrors>>,
+        timer: RequestTimer,
     ) -> Result<Response<Body>, KubernetesStatus> {
         // Discovery works, so that kubectl reaches the request for pods and prints this reason.
         if headers.contains_key("impersonate-user") && !matches!(request, ApiRequest::Document(_)) {
@@ -96,14 +105,14 @@ impl KubernetesApi {
         }
         match request {
             ApiRequest::Document(document) => Ok(self.document(document)),
-            ApiRequest::Pods(options) => self.pods(caller, *options, headers, mirrors),
+            ApiRequest::Pods(options) => self.pods(caller, *options, headers, mirrors, timer),
             ApiRequest::Pod(key) => self.pod(caller, &key, headers, mirrors),
             ApiRequest::KubeletPods => {
                 let reader = self.service.reader(caller)?;
                 let selection = reader.selection(Selector::default())?;
                 let list =
                     PodList::new(&self.timeline, None, selection, format(&reader, Form::KubeletPod), None)?;
-                Ok(json_response(Body::from_stream(stream::iter(list))))
+                Ok(json_response(list_body(list, timer)))
             }
         }
     }
@@ -132,6 +141,7 @@ impl KubernetesApi {
         options: ListOptions,
         headers: &HeaderMap,
         mirrors: Option<&Arc<Mirrors>>,
+        timer: RequestTimer,
     ) -> Result<Response<Body>, KubernetesStatus> {
         let reader = self.service.reader(caller)?;
         let format =
@@ -145,7 +155,7 @@ impl KubernetesApi {
             None => {
                 let list =
                     PodList::new(&self.timeline, options.exact, selection, format, mirrors.map(Arc::as_ref))?;
-                Body::from_stream(stream::iter(list))
+                list_body(list, timer)
             }
         };
         Ok(response(media_type, body))
@@ -248,6 +258,13 @@ fn negotiate(
     let encoding = if mirrors.is_some() { Encoding::AsPreferred } else { Encoding::JsonIfAccepted };
     let mirror_owner = mirrors.map(|mirrors| mirrors.owner());
     Ok(PodFormat { mirror_owner, ..format(reader, Form::of_request(headers, encoding)?) })
+}
+
+/// The pods of a list are encoded while it is sent, so the body keeps the timer.
+fn list_body(list: PodList, timer: RequestTimer) -> Body {
+    Body::from_stream(stream::iter(list.inspect(move |_| {
+        let _running = &timer;
+    })))
 }
 
 pub(super) fn json_response(body: Body) -> Response<Body> {

@@ -13,6 +13,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_io_timeout::TimeoutStream;
 
 use super::answer::{KubernetesApi, error_response};
@@ -55,8 +56,8 @@ pub(super) async fn serve(
         let mut share = share.lock().unwrap_or_else(PoisonError::into_inner);
         api.service.update_connection(&caller, &mut share);
         let response = match api.service.check_share(&caller, &share) {
-            Ok(()) if stays_open => api.answer(&caller, &request),
-            Ok(()) => closing(api.answer(&caller, &request)),
+            Ok(()) if stays_open => api.answer(&caller, &request, Instant::now()),
+            Ok(()) => closing(api.answer(&caller, &request, Instant::now())),
             Err(refusal) => closing(error_response(&KubernetesStatus::from(refusal))),
         };
         std::future::ready(response)

@@ -1,9 +1,12 @@
-//! Counts answered requests, by kind and HTTP status, for metrics.
+//! Counts answered requests, by kind and HTTP status, and records their durations.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::time::Instant;
 
 use crate::service::CallKind;
+use crate::util::histogram::{DurationHistogram, RecordedDurations};
 
 /// A kind of request. Its text is the value of the label `request`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,6 +24,8 @@ pub enum RequestKind {
 }
 
 impl RequestKind {
+    const ALL: [Self; 5] = [Self::List, Self::Get, Self::Watch, Self::KubeletPods, Self::Other];
+
     /// The label's value.
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -48,6 +53,9 @@ impl RequestKind {
 pub struct KubernetesRequestCounters {
     /// Locked by the http thread for each request, and by a scrape.
     answered: Mutex<BTreeMap<(RequestKind, u16), u64>>,
+    durations: [DurationHistogram; RequestKind::ALL.len()],
+    /// The time until the API server begins to answer. The rest, such as a log, may never end.
+    pub(super) forwarded_durations: DurationHistogram,
 }
 
 impl KubernetesRequestCounters {
@@ -55,9 +63,35 @@ impl KubernetesRequestCounters {
         *self.answered.lock().unwrap_or_else(PoisonError::into_inner).entry((kind, code)).or_default() += 1;
     }
 
+    /// Records the duration of a request that this server has answered now, unless it is a watch.
+    pub(super) fn record_duration(&self, kind: RequestKind, received_at: Instant) {
+        if kind != RequestKind::Watch {
+            self.durations[kind as usize].record(received_at.elapsed());
+        }
+    }
+
+    /// The name and the durations of each kind of request.
+    pub(crate) fn durations(&self) -> impl Iterator<Item = (&'static str, RecordedDurations)> {
+        let own = RequestKind::ALL.map(|kind| (kind.as_str(), self.durations[kind as usize].read()));
+        own.into_iter().chain([("forwarded", self.forwarded_durations.read())])
+    }
+
     /// Every combination that has occurred, with its number of requests.
     #[must_use]
     pub fn answered(&self) -> BTreeMap<(RequestKind, u16), u64> {
         self.answered.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Records the duration of a request when it is dropped.
+pub(super) struct RequestTimer {
+    pub(super) requests: Arc<KubernetesRequestCounters>,
+    pub(super) kind: RequestKind,
+    pub(super) received_at: Instant,
+}
+
+impl Drop for RequestTimer {
+    fn drop(&mut self) {
+        self.requests.record_duration(self.kind, self.received_at);
     }
 }

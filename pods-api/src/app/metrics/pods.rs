@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::Scrape;
+use super::scrape::DURATION_SECONDS;
 use crate::pod::{ChangeKind, PUBLISH_SECONDS, PodStore};
 use crate::watch::Hub;
 
@@ -65,6 +66,14 @@ pub(crate) fn store(scrape: &mut Scrape<'_>, store: &PodStore, undecodable: u64)
         ChangeKind::ALL.map(|kind| ([("type", kind.as_str())], stats.events(kind))),
     )?;
     scrape.counter("pods_api_pods_rejected", "Pods from sources that did not decode", undecodable)?;
+    let exits = stats.exit_delays.read();
+    scrape.histogram(
+        "pods_api_exit_delay_seconds",
+        "Time from the exit of a container to the first event that shows it",
+        &DURATION_SECONDS,
+        &exits.counts_by(&DURATION_SECONDS),
+        exits.sum,
+    )?;
     let publish = stats.publish_histogram();
     scrape.histogram(
         "pods_api_publish_seconds",

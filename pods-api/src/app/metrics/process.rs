@@ -7,6 +7,7 @@ use procfs::ProcError;
 use procfs::process::{LimitValue, Process};
 
 use super::Scrape;
+use crate::util::commit::commit;
 
 /// Whether each part of the server works.
 pub(crate) fn checks<'a>(
@@ -31,6 +32,9 @@ pub(crate) fn log(scrape: &mut Scrape<'_>, dropped_lines: u64) -> fmt::Result {
 pub(crate) fn process(scrape: &mut Scrape<'_>, started: Instant) -> fmt::Result {
     let version = [([("version", env!("CARGO_PKG_VERSION"))], 1)];
     scrape.gauges("pods_api_build_info", "The version of the server; always 1", version)?;
+    // Not a label of the metric above, because scripts can match its whole line.
+    let help = "The commit that the server was built from; always 1";
+    scrape.gauges("pods_api_commit_info", help, [([("commit", commit())], 1)])?;
     scrape.gauge("pods_api_uptime_seconds", "Time since the start", started.elapsed().as_secs_f64())?;
     let read = || -> Result<_, ProcError> {
         let process = Process::myself()?;

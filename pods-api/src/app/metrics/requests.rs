@@ -43,6 +43,12 @@ pub(crate) fn requests(scrape: &mut Scrape<'_>, requests: &RequestCounters) -> f
         "[ALPHA] Cumulative number of WatchPods requests that ended",
         count(Some(Method::Watch)),
     )?;
+    scrape.histograms(
+        "pods_api_grpc_request_duration_seconds",
+        "Time from reading a gRPC request until its answer is ready to send; without watches",
+        "method",
+        requests.durations(),
+    )?;
     let node = requests
         .iter()
         .filter(|(api, ..)| *api == Api::Node)
@@ -55,6 +61,12 @@ pub(crate) fn kubernetes_requests(
     scrape: &mut Scrape<'_>,
     requests: &KubernetesRequestCounters,
 ) -> fmt::Result {
+    scrape.histograms(
+        "pods_api_kubernetes_request_duration_seconds",
+        "Time from reading a request of the Kubernetes API until its answer is ready to send; without watches",
+        "request",
+        requests.durations(),
+    )?;
     let answered = requests.answered().into_iter().map(|((kind, code), count)| {
         ([("request", kind.as_str().to_owned()), ("code", code.to_string())], count)
     });

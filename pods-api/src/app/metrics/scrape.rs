@@ -5,11 +5,18 @@ use std::time::Duration;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
-    DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeLabelSet, EncodeMetric as _, NoLabelSet,
+    DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeLabelSet, EncodeMetric as _,
+    MetricEncoder, NoLabelSet,
 };
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+
+use crate::util::histogram::RecordedDurations;
+
+/// The upper bounds of the buckets for calls and exits. Each has at most two digits, as [`RecordedDurations`] needs.
+pub(super) const DURATION_SECONDS: [f64; 13] =
+    [1e-5, 3e-5, 1e-4, 3e-4, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0];
 
 /// Writes the metrics of one scrape. All methods fail only if the text cannot be written.
 #[derive(Debug)]
@@ -68,12 +75,24 @@ impl Scrape<'_> {
         counts: &[u64],
         sum: Duration,
     ) -> fmt::Result {
-        let bounds = bounds.iter().copied().chain([f64::INFINITY]);
-        let buckets: Vec<_> = bounds.zip(counts.iter().copied()).collect();
-        let total = counts.iter().sum();
-        self.encoder
-            .encode_descriptor(name, help, None, MetricType::Histogram)?
-            .encode_histogram::<NoLabelSet>(sum.as_secs_f64(), total, &buckets, None)
+        let encoder = self.encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        encode_histogram(encoder, bounds, counts, sum)
+    }
+
+    /// Writes a histogram for each value of `label` that has durations.
+    pub(super) fn histograms(
+        &mut self,
+        name: &str,
+        help: &str,
+        label: &str,
+        samples: impl Iterator<Item = (&'static str, RecordedDurations)>,
+    ) -> fmt::Result {
+        let mut family = self.encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        for (value, durations) in samples.filter(|(_, durations)| durations.count() > 0) {
+            let (labels, counts) = ([(label, value)], durations.counts_by(&DURATION_SECONDS));
+            encode_histogram(family.encode_family(&labels)?, &DURATION_SECONDS, &counts, durations.sum)?;
+        }
+        Ok(())
     }
 }
 
@@ -90,6 +109,17 @@ impl<F: Fn(&mut Scrape<'_>) -> fmt::Result + Send + Sync + 'static> Collector fo
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         self.0(&mut Scrape { encoder })
     }
+}
+
+fn encode_histogram(
+    mut encoder: MetricEncoder<'_>,
+    bounds: &[f64],
+    counts: &[u64],
+    sum: Duration,
+) -> fmt::Result {
+    let bounds = bounds.iter().copied().chain([f64::INFINITY]);
+    let buckets: Vec<_> = bounds.zip(counts.iter().copied()).collect();
+    encoder.encode_histogram::<NoLabelSet>(sum.as_secs_f64(), counts.iter().sum(), &buckets, None)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use pods_api_proto::runtime::v1::{LinuxContainerResources, LinuxContainerUser};
 
@@ -24,6 +24,10 @@ impl UnixNanos {
     /// Converts a time of the system's clock. Returns `None` if it is out of range.
     pub(crate) fn from_system(time: SystemTime) -> Option<Self> {
         Self::new(time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_nanos().try_into().ok()?)
+    }
+
+    fn to_system(self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_nanos(self.0.unsigned_abs())
     }
 
     /// Whole seconds since the epoch. Times in the API have no fractions.
@@ -195,6 +199,17 @@ impl RuntimePod {
     /// The containers with one name, newest first.
     pub(crate) fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Container> {
         self.containers.iter().filter(move |container| &*container.name == name)
+    }
+
+    /// The last exit of the containers of each name, with its time. Older exits can leave a status and return to it.
+    pub(crate) fn last_exits(&self) -> Vec<(&ContainerId, SystemTime)> {
+        let exited_at = |it: &Container| it.unconfirmed_exit.and_then(|exit| exit.at).or(it.finished_at);
+        let exits = self.containers.iter().filter_map(|container| {
+            let time = exited_at(container)?;
+            let last = self.named(&container.name).find(|other| exited_at(other).is_some())?;
+            (last.id == container.id).then(|| (&container.id, time.to_system()))
+        });
+        exits.collect()
     }
 
     /// Whether both views show the same state, even if they were requested at different times.

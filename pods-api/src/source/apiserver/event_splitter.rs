@@ -1,36 +1,26 @@
 //! Splits the body of a watch into events. No I/O.
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::response::{MalformedResponse, MediaType};
+use crate::util::event_buffer::EventBuffer;
 
-/// The longest event that is accepted.
-///
-/// By default, etcd stores objects of up to 1.5 MiB, and the API server accepts 3 MiB. Some clusters raise the limit of
-/// etcd, and JSON encodes some characters in six bytes. 16 MiB is enough for both.
-pub(super) const MAX_EVENT_BYTES: usize = 16 << 20;
-
-/// In a protobuf watch, a big-endian length of four bytes precedes each event.
-const LENGTH_BYTES: usize = 4;
-
-/// Buffers the body of a watch and returns its events. Buffers at most [`MAX_EVENT_BYTES`] and one piece of the body.
+/// Buffers the body of a watch and returns its events.
 #[derive(Debug)]
 pub struct EventSplitter {
     media_type: MediaType,
-    buffer: BytesMut,
-    /// The number of bytes that were searched for a line break.
-    searched: usize,
+    buffer: EventBuffer,
 }
 
 impl EventSplitter {
     /// Creates a splitter for one body.
     pub fn new(media_type: MediaType) -> Self {
-        Self { media_type, buffer: BytesMut::new(), searched: 0 }
+        Self { media_type, buffer: EventBuffer::default() }
     }
 
     /// Appends the next piece of the body.
     pub fn push(&mut self, piece: &[u8]) {
-        self.buffer.extend_from_slice(piece);
+        self.buffer.push(piece);
     }
 
     /// Whether the buffer is empty. If the body ends otherwise, its last event is incomplete.
@@ -41,54 +31,20 @@ impl EventSplitter {
     /// Returns the next event, or `None` if it is not complete yet.
     ///
     /// # Errors
-    /// The event is longer than [`MAX_EVENT_BYTES`].
+    /// The event is longer than 16 MiB.
     pub fn next_event(&mut self) -> Result<Option<Bytes>, MalformedResponse> {
-        match self.media_type {
-            MediaType::Protobuf => self.next_frame(),
-            MediaType::Json => self.next_line(),
-        }
+        let event = match self.media_type {
+            MediaType::Protobuf => self.buffer.next_frame(),
+            MediaType::Json => self.buffer.next_line(),
+        };
+        event.map_err(|error| MalformedResponse::new(error.to_string()))
     }
-
-    fn next_frame(&mut self) -> Result<Option<Bytes>, MalformedResponse> {
-        let Some(length) = self.buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
-        let length = u32::from_be_bytes(*length) as usize;
-        check_length(length)?;
-        if self.buffer.len() - LENGTH_BYTES < length {
-            return Ok(None);
-        }
-        self.buffer.advance(LENGTH_BYTES);
-        Ok(Some(self.buffer.split_to(length).freeze()))
-    }
-
-    /// Each JSON event is one line. JSON escapes line breaks in strings.
-    fn next_line(&mut self) -> Result<Option<Bytes>, MalformedResponse> {
-        while let Some(at) = memchr::memchr(b'\n', &self.buffer[self.searched..]) {
-            let line = self.buffer.split_to(self.searched + at).freeze();
-            self.buffer.advance(1);
-            self.searched = 0;
-            check_length(line.len())?;
-            if !line.trim_ascii().is_empty() {
-                return Ok(Some(line));
-            }
-        }
-        self.searched = self.buffer.len();
-        check_length(self.buffer.len())?;
-        Ok(None)
-    }
-}
-
-fn check_length(length: usize) -> Result<(), MalformedResponse> {
-    if length > MAX_EVENT_BYTES {
-        return Err(MalformedResponse::new(format!(
-            "an event of {length} bytes; at most {MAX_EVENT_BYTES} are accepted"
-        )));
-    }
-    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::util::event_buffer::MAX_EVENT_BYTES;
 
     fn split(media_type: MediaType, body: &[u8], piece: usize) -> Vec<Bytes> {
         let mut splitter = EventSplitter::new(media_type);

@@ -1,7 +1,6 @@
 //! The requests for the pods of this node: lists, streaming lists and watches.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::time::{Duration, Instant};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -139,7 +138,7 @@ async fn open(
     query: &str,
 ) -> Result<ApiServerWatch, ApiServerError> {
     // The server closes the watch after this time. It is random, so that the nodes do not reconnect at the same time.
-    let seconds = 300 + RandomState::new().build_hasher().finish() % 300;
+    let seconds = fastrand::u64(300..600);
     let path = pods_path(config);
     let target = format!("{path}&watch=1&allowWatchBookmarks=true&timeoutSeconds={seconds}&{query}");
     let body = api.get(&target, ACCEPT_PODS, "watch pods").await?;

@@ -4,6 +4,7 @@
 //! which shares only the report and the hint queue with the `runtime` thread.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use pods_api_proto::k8s::io::api::core::v1;
@@ -13,7 +14,8 @@ use super::hints::RuntimeHints;
 use super::report::RuntimeStatus;
 use crate::pod::status::{RuntimePod, StatusInputs, derive, divergence, needs_list, runs_unknown_container};
 use crate::pod::{
-    ContainerRef, KubeletIdentity, LiveInputs, LiveStatus, ReportedStatus, RuntimeHint, status_of,
+    ContainerId, ContainerRef, KubeletIdentity, LiveInputs, LiveStatus, ReportedStatus, RuntimeHint,
+    status_of,
 };
 use crate::wire::with_future_fields;
 
@@ -113,6 +115,10 @@ impl LiveStatus for LivePod {
         let containers = self.runtime.containers().iter();
         let containers = containers.map(|it| ContainerRef { id: it.id.clone(), name: Some(it.name.clone()) });
         sandboxes.chain(containers).collect()
+    }
+
+    fn last_exits(&self) -> Vec<(&ContainerId, SystemTime)> {
+        self.runtime.last_exits()
     }
 
     fn kubelet_identity(&self) -> Option<&KubeletIdentity> {

@@ -57,7 +57,6 @@ impl Calls {
             },
         };
         let code = outcome.as_ref().err().map_or(Code::Ok, |status| status.code);
-        self.server.counters().count(api, method, code);
         match outcome {
             Ok(PodsResponse { revision, parts }) => {
                 self.heads.send(http2, stream, revision);
@@ -68,6 +67,7 @@ impl Calls {
             }
             Err(status) => response::send_error(http2, stream, &status),
         }
+        self.server.counters().count_timed(api, method, code, self.received_at);
     }
 
     /// Passes a lookup that has no answer yet to its tower service.
@@ -81,7 +81,8 @@ impl Calls {
     ) {
         budget.spend(TOWER_CALL_COST);
         let head = head.expect("a lookup keeps its head");
-        match self.server.call_tower(Some(Method::Lookup), &head, &self.caller, self.waker.clone()) {
+        let waker = self.waker.clone();
+        match self.server.call_tower(Some(Method::Lookup), &head, &self.caller, waker, self.received_at) {
             Ok(call) => {
                 self.insert(stream, CallState::Tower(call));
                 self.receive_data(http2, stream, &message::framed(message), true, budget);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use http::{Method, Request, Response, StatusCode};
+use tokio::time::Instant;
 
 use super::account::AnswerPlace;
 use super::accounts::Agent;
@@ -33,6 +34,7 @@ struct Exchange<'a> {
     agent: &'a Agent,
     connection: &'a AgentConnection,
     request: Request<()>,
+    received_at: Instant,
     target: RequestTarget,
     place: AnswerPlace,
     /// Whether `api` has answered, which counts its requests itself.
@@ -62,6 +64,7 @@ impl Agents {
         (caller, agent): (&Caller, &Agent),
         connection: &AgentConnection,
         request: Request<Body>,
+        received_at: Instant,
     ) -> Response<Body> {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, ());
@@ -80,6 +83,7 @@ impl Agents {
             agent,
             connection,
             request,
+            received_at,
             target,
             place,
             is_counted: false,
@@ -123,6 +127,13 @@ impl Exchange<'_> {
         let (account, place) = (self.agent.account.clone(), self.place);
         if !self.is_counted {
             self.api.requests.count(RequestKind::Other, response.status().as_u16());
+            match place {
+                _ if self.target.is_watch => {}
+                AnswerPlace::Here => self.api.requests.record_duration(RequestKind::Other, self.received_at),
+                AnswerPlace::Forwarded => {
+                    self.api.requests.forwarded_durations.record(self.received_at.elapsed());
+                }
+            }
         }
         account.count_request(place);
         let response = response.map(|body| Body::new(CountedBody { body, account, place }));

@@ -31,7 +31,6 @@ mod route;
 mod saved_file;
 mod target;
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -162,8 +161,7 @@ fn is_set(flag: &watch::Sender<bool>) -> impl Future<Output = ()> + use<> {
 
 /// Returns a random time in a range, so that the servers of a cluster do not ask at the same moment.
 fn random_seconds(range: std::ops::Range<u64>) -> Duration {
-    let spread = RandomState::new().hash_one(()) % ((range.end - range.start) * 1000);
-    Duration::from_secs(range.start) + Duration::from_millis(spread)
+    Duration::from_millis(fastrand::u64(range.start * 1000..range.end * 1000))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -80,6 +80,7 @@ impl<'a> TlsSession<'a> {
 
     /// Answers a request. The connection stays open only if a caller's share counts it.
     pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
+        let received_at = Instant::now();
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, ());
         let token = bearer_token(request.headers());
@@ -90,16 +91,17 @@ impl<'a> TlsSession<'a> {
         if let (Ok(Some(agent)), Some(agents)) = (&agent, self.agents) {
             let caller = self.api.service.labelled_caller(peer);
             let connection = self.of_agent.get_or_init(|| AgentConnection::new(self.identified.clone()));
-            return agents.answer(self.api, (&caller, agent), connection, request.map(|()| body)).await;
+            let request = request.map(|()| body);
+            return agents.answer(self.api, (&caller, agent), connection, request, received_at).await;
         }
         let caller = match self.caller(peer) {
             Ok(caller) => caller,
             Err(refusal) => return closing(self.refuse(&refusal.into())),
         };
         match agent {
-            _ if self.api.service.is_admitted(&caller) => self.api.answer(&caller, &request),
+            _ if self.api.service.is_admitted(&caller) => self.api.answer(&caller, &request, received_at),
             Err(wrong_label) => closing(self.refuse(&wrong_label)),
-            _ => closing(self.api.answer(&caller, &request)),
+            _ => closing(self.api.answer(&caller, &request, received_at)),
         }
     }
 

@@ -9,6 +9,7 @@ mod authenticator;
 mod cluster_keys;
 mod reviews;
 mod rights;
+#[doc(hidden)]
 pub mod testing;
 #[cfg(test)]
 mod tests;

@@ -25,6 +25,8 @@ fn api_server_gets_the_token_of_the_agent_and_no_other_identity() {
     let response =
         node.send("GET http://other.example/api/v1/pods?a=b", &format!("{}\r\n\r\n", headers.join("\r\n")));
     assert_eq!(response.json(), json!({"forwarded": "/api/v1/pods"}));
+    let timed = r#"pods_api_kubernetes_request_duration_seconds_count{request="forwarded"}"#;
+    assert_eq!(node.tls.server.metric(timed), Some(1.0));
     let head = node
         .api_server
         .state()

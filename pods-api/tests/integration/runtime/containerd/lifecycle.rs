@@ -22,6 +22,7 @@ fn status_follows_a_real_containerd() {
     let admin = fixture.server.admin().unwrap().to_string();
     let report = succeed(binary().args(["doctor", "--admin", &admin]));
     assert!(report.contains("events: containerd"), "{report}");
+    assert!(report.contains("exit to event: p50 "), "{report}");
     assert_eq!(fixture.server.metric("pods_api_status_comparisons_total"), Some(0.0), "there is no kubelet");
 }
 
@@ -43,6 +44,9 @@ fn run_script(fixture: &mut ContainerdFixture, uid: &str, policy: &str, script: 
 }
 
 fn check_exits(fixture: &mut ContainerdFixture) {
+    let count_exits =
+        |fixture: &ContainerdFixture| fixture.server.metric("pods_api_exit_delay_seconds_count").unwrap();
+    let earlier_exits = count_exits(fixture);
     let (_, a) = run_script(fixture, "exit-0", "Never", "echo done > /dev/termination-log");
     let ids = [("a", &*a)];
     fixture.wait_for("exit-0", "Succeeded a:0/Completed($a) r0", &ids);
@@ -65,6 +69,7 @@ fn check_exits(fixture: &mut ContainerdFixture) {
     let (_, a) = fixture.run_pod("exec", "Always", FOREVER);
     let ids = [("a", &*a)];
     fixture.wait_for("exec", "Running a:running($a) r0 ready", &ids);
+    assert_eq!(count_exits(fixture) - earlier_exits, 2.0, "each exit counts once");
     let events = fixture.watch.history("exec").len();
     fixture.node.execute(&a, "exit 0");
     // The next event is that of the container's end.

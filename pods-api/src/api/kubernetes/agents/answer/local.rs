@@ -83,7 +83,7 @@ impl Exchange<'_> {
 
     pub(super) fn answer_here(&mut self) -> Response<Body> {
         (self.is_counted, self.place) = (true, AnswerPlace::Here);
-        self.api.answer_with(Some(&self.agents.mirrors), self.caller, &self.request)
+        self.api.answer_with(Some(&self.agents.mirrors), self.caller, &self.request, self.received_at)
     }
 
     /// Whether agents get a pod of this name, now or at the version from which the request continues. An empty

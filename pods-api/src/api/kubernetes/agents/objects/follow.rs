@@ -1,4 +1,7 @@
 //! Lists and watches one kind at the API server, with the credentials of this server.
+//!
+//! Unlike the source of pods, this loop retries by the health of the API server, and after a few failures lets the
+//! requests of agents go there.
 
 use std::time::Duration;
 
@@ -18,8 +21,7 @@ use crate::api::kubernetes::agents::link::ApiServerLink;
 use crate::api::kubernetes::agents::random_seconds;
 use crate::pod::Revision;
 use crate::util::dial::retry_delays;
-
-const MAX_EVENT_BYTES: usize = 16 << 20;
+use crate::util::event_buffer::EventBuffer;
 
 /// How long a response can take to begin, and a page to arrive.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -143,21 +145,15 @@ impl ObjectCache {
         let body = self.get(link, &query).await?;
         progress.watching_since = Some(Instant::now());
         self.set_state(CopyState::Current);
-        let (mut pieces, mut line) = (body.into_data_stream(), Vec::new());
+        let (mut pieces, mut events) = (body.into_data_stream(), EventBuffer::default());
         while let Ok(piece) = timeout(SILENCE, pieces.next()).await {
             let Some(piece) = piece else { return Ok(()) };
-            for part in piece.map_err(failed)?.split_inclusive(|byte| *byte == b'\n') {
-                line.extend_from_slice(part);
-                if line.len() > MAX_EVENT_BYTES {
-                    return Err(failed("an event is too large"));
-                }
-                if part.ends_with(b"\n") {
-                    let mut has_changed = Ok(false);
-                    self.copies.send_modify(|copies| has_changed = apply_event(copies, &line));
-                    if has_changed? {
-                        self.file.mark_changed();
-                    }
-                    line = Vec::new();
+            events.push(&piece.map_err(failed)?);
+            while let Some(line) = events.next_line().map_err(failed)? {
+                let mut has_changed = Ok(false);
+                self.copies.send_modify(|copies| has_changed = apply_event(copies, &line));
+                if has_changed? {
+                    self.file.mark_changed();
                 }
             }
         }
