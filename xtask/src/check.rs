@@ -1,4 +1,4 @@
-//! `cargo xtask check`: checks formatting, lints, and the rules for dependencies.
+//! `cargo xtask check`: checks formatting, lints, the Rust docs, and the rules for dependencies.
 
 use std::process::{Command, ExitCode};
 
@@ -8,14 +8,23 @@ use pods_api_testnode::twins;
 
 use crate::package::ARM64_TARGET;
 use crate::setup::{self, Purpose};
-use crate::shell::{cargo, exit_code, in_root, read_output, root, status};
+use crate::shell::{cargo, exit_code, in_root, read_output, root, status, target};
 
 /// Files that are older than their check, and do not pass it.
 const UNCHECKED_SCRIPTS: [&str; 2] = ["xtask/src/vm/node/main.sh", "xtask/testnode/src/janitor.sh"];
 const UNCHECKED_PYTHON: &str = "pods-api/tests/clients/python/client.py";
 /// They use the same versions of their dependencies, so that Go reads these once.
-const GO_MODULES: [&str; 4] =
-    ["bench/caches", "clients/go", "examples/clients/go", "pods-api/tests/clients/kubernetes"];
+const GO_MODULES: [&str; 5] = [
+    "bench/caches",
+    "clients/go",
+    "examples/clients/go",
+    "pods-api/tests/clients/go",
+    "pods-api/tests/clients/kubernetes",
+];
+
+/// Separate workspaces, because they are built for another target, or with other flags.
+const EBPF: &str = "--manifest-path=pods-api-ebpf/Cargo.toml";
+const FUZZ: &str = "--manifest-path=pods-api/fuzz/Cargo.toml";
 
 /// The arguments of `cargo xtask check`.
 #[derive(Args)]
@@ -31,10 +40,21 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     // Run all stages even if one fails, so that one run shows every failure.
     let mut stages = vec![
         status(cargo().args(["fmt", "--all", "--check"]))?,
-        // The eBPF programs are a separate workspace, because they are built for another target.
-        status(cargo().args(["fmt", "--manifest-path", "pods-api-ebpf/Cargo.toml", "--check"]))?,
-        status(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?,
-        status(&mut clippy_for_arm64())?,
+        status(cargo().args(["fmt", EBPF, "--check"]))?,
+        status(cargo().args(["fmt", FUZZ, "--check"]))?,
+        status(&mut clippy(&["--workspace", "--all-targets"]))?,
+        // For this machine, because rustup's stable compiler has no `core` for BPF.
+        status(&mut clippy(&[EBPF, "--config=profile.dev.panic='abort'"]))?,
+        status(&mut clippy_for_arm64("--package=pods-api"))?,
+        // The fuzz targets have the dependencies of the server alone, which the stage before has checked.
+        status(&mut clippy_for_arm64(FUZZ))?,
+        // `--examples` selects the features of `--all-targets`, so that cargo checks no dependency again.
+        status(
+            cargo()
+                .args(["doc", "--workspace", "--lib", "--examples", "--no-deps"])
+                .env("RUSTDOCFLAGS", "-D warnings"),
+        )?,
+        status(in_root("shellcheck").arg(".ci/run"))?,
         status(in_root("shellcheck").arg("--shell=sh").args(scripts()?))?,
         status(in_root("ruff").args(["check", "--no-cache", "--extend-exclude", UNCHECKED_PYTHON]))?,
         // Without cgo, as in their build, so that Go compiles the packages once.
@@ -51,7 +71,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     if !arguments.lints {
         // Not `advisories`, which needs a git repository (see .cargo/deny.toml).
         let rules = ["check", "--hide-inclusion-graph", "bans", "licenses", "sources"];
-        stages.push(status(cargo().args(["deny", "--config", ".cargo/deny.toml"]).args(rules))?);
+        stages.push(status(deny().args(rules))?);
     }
     let failed = stages.iter().find(|status| !status.success());
     Ok(failed.map_or(ExitCode::SUCCESS, |status| exit_code(*status)))
@@ -62,11 +82,25 @@ fn scripts() -> Result<Vec<String>> {
     Ok(scripts.lines().filter(|script| !UNCHECKED_SCRIPTS.contains(script)).map(str::to_owned).collect())
 }
 
-/// Checks that the server compiles for arm64. A check links nothing, so it needs no C compiler for arm64: `true`
-/// replaces the tools that would compile the C code of dependencies.
-fn clippy_for_arm64() -> Command {
+/// cargo-deny, with the rules of this project.
+pub(crate) fn deny() -> Command {
+    let mut deny = cargo();
+    deny.args(["deny", "--config", ".cargo/deny.toml"]);
+    deny
+}
+
+fn clippy(arguments: &[&str]) -> Command {
     let mut clippy = cargo();
-    clippy.args(["clippy", "--package", "pods-api", "--target", ARM64_TARGET, "--", "-D", "warnings"]);
-    clippy.envs([("CC_aarch64_unknown_linux_gnu", "true"), ("AR_aarch64_unknown_linux_gnu", "true")]);
+    // All workspaces share their compiled dependencies.
+    clippy.env("CARGO_TARGET_DIR", target()).arg("clippy").args(arguments).args(["--", "-D", "warnings"]);
+    clippy
+}
+
+/// Checks that a package compiles for arm64, with the code that only fuzz targets use. A check links nothing, so it needs
+/// no C compiler for arm64: `true` replaces the tools that would compile the C code of dependencies.
+fn clippy_for_arm64(package: &str) -> Command {
+    let mut clippy = clippy(&[package, "--target", ARM64_TARGET]);
+    clippy.env("RUSTFLAGS", "--cfg fuzzing");
+    clippy.envs(["CC", "CXX", "AR"].map(|tool| (format!("{tool}_aarch64_unknown_linux_gnu"), "true")));
     clippy
 }

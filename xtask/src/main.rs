@@ -46,7 +46,7 @@ enum Command {
     Cluster(cluster::Arguments),
     /// Runs every test.
     Test(test::Arguments),
-    /// Tests upgrades from the release, and rollbacks to it. Builds the release first.
+    /// Tests upgrades from the earlier releases, and rollbacks to them. Builds them first.
     Upgrade,
     /// Checks on a real node with random faults that no client has a wrong pod, and that the server does not grow.
     Soak(soak::Arguments),
@@ -62,6 +62,8 @@ enum Command {
     Image(package::Arguments),
     /// Creates a Debian package.
     Deb(package::Arguments),
+    /// Runs the checks that CI leaves out, and writes the files of a release.
+    Release(release::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -70,7 +72,7 @@ fn main() -> ExitCode {
         Command::Run(arguments) => run::execute(&arguments),
         Command::Cluster(arguments) => cluster::execute(&arguments),
         Command::Test(arguments) => test::execute(&arguments),
-        Command::Upgrade => upgrade::execute(),
+        Command::Upgrade => upgrade::run().map(|()| ExitCode::SUCCESS),
         Command::Soak(arguments) => soak::execute(&arguments),
         Command::Check(arguments) => check::execute(&arguments),
         Command::Vm(arguments) => vm::execute(&arguments),
@@ -78,6 +80,7 @@ fn main() -> ExitCode {
         Command::Bench(arguments) => bench::execute(&arguments),
         Command::Image(arguments) => package::execute_image(&arguments),
         Command::Deb(arguments) => package::execute_deb(&arguments),
+        Command::Release(arguments) => Ok(release::execute(&arguments)),
     };
     outcome.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");

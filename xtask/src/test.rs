@@ -3,7 +3,7 @@
 use std::process::{Command, ExitCode};
 use std::thread;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 
 use crate::containerd;
@@ -21,6 +21,9 @@ pub(crate) struct Arguments {
     /// Run only the tests that need no containers, eBPF, virtual machines or other languages.
     #[arg(long, conflicts_with = "runtimes")]
     quick: bool,
+    /// Run only the tests that --quick leaves out.
+    #[arg(long, conflicts_with = "quick")]
+    remaining: bool,
     /// The container runtimes to test with.
     #[arg(long, value_enum, default_value_t = Runtimes::Installed)]
     runtimes: Runtimes,
@@ -42,7 +45,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     if arguments.quick {
         return run_quick_tests(&arguments.nextest);
     }
-    if arguments.nextest.is_empty() {
+    if arguments.nextest.is_empty() && !arguments.remaining {
         say(
             "all tests take 35 to 70 minutes on two cores; `cargo xtask test --quick` runs most of them in minutes",
         );
@@ -54,22 +57,45 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         all_passed &= run_other_tests()?;
     }
     if arguments.runtimes == Runtimes::All {
-        for suite in containerd::SUITES {
-            let mut nextest = nextest();
-            nextest.env("PODS_API_TEST_CONTAINERD", containerd::programs(suite)?);
-            let tests = ["--workspace", "--filterset", "test(runtime::containerd::)"];
-            all_passed &= status(nextest.args(tests))?.success();
-        }
-        setup::ensure(Purpose::Crio)?;
-        let comparison = ["--workspace", "--filterset", "test(our_stream_contains_every_state)"];
-        all_passed &= status(nextest().env("PODS_API_TEST_CRIO", "1").args(comparison))?.success();
+        all_passed &= run_with_other_runtimes().inspect_err(|error| say(format_args!("{error:#}"))).is_ok();
     }
     if !all_passed {
         // Printed before nextest, whose summary should be the last output.
         say("a stage above failed; the exit status will be a failure even if all tests below pass");
     }
-    let last = status(nextest().arg("--workspace").args(&arguments.nextest))?;
+    let mut nextest = nextest();
+    if arguments.remaining {
+        // `default()` is the filter of the profile, so each test is in exactly one of the two runs.
+        nextest.args(["--profile", "quick", "--ignore-default-filter", "--filterset", "not default()"]);
+    }
+    let last = status(nextest.args(&arguments.nextest))?;
     Ok(if last.success() && !all_passed { ExitCode::FAILURE } else { exit_code(last) })
+}
+
+/// Runs the tests that `--runtimes all` adds, also after a failure.
+pub(crate) fn run_with_other_runtimes() -> Result<()> {
+    setup::ensure(Purpose::Test)?;
+    setup::ensure(Purpose::Crio)?;
+    let mut failed = Vec::new();
+    for suite in containerd::SUITES {
+        let mut tests = integration_tests("runtime::containerd::");
+        if !status(tests.env("PODS_API_TEST_CONTAINERD", containerd::programs(suite)?))?.success() {
+            failed.push(format!("the containerd of Debian {suite}"));
+        }
+    }
+    if !status(integration_tests("our_stream_contains_every_state").env("PODS_API_TEST_CRIO", "1"))?.success()
+    {
+        failed.push("CRI-O".to_owned());
+    }
+    ensure!(failed.is_empty(), "tests failed with {}", failed.join(" and "));
+    Ok(())
+}
+
+/// A command that runs the integration tests whose names contain `filter`. A test that cannot run fails.
+pub(crate) fn integration_tests(filter: &str) -> Command {
+    let mut nextest = nextest();
+    nextest.env("CI", "true").args(["--test", "integration", filter]);
+    nextest
 }
 
 /// Runs the tests that nextest cannot run. Returns whether all passed.
@@ -120,13 +146,13 @@ fn run_quick_tests(arguments: &[String]) -> Result<ExitCode> {
 fn nextest() -> Command {
     const THREADS: &str = "NEXTEST_TEST_THREADS";
     let mut nextest = testing_cargo();
-    nextest.args(["nextest", "run"]);
+    nextest.args(["nextest", "run", "--workspace"]);
     if std::env::var_os(THREADS).is_none() {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         nextest.env(THREADS, (cores + WAITING_TESTS).to_string());
     }
     if std::env::var_os("CI").is_some() {
-        nextest.args(["--profile", "ci"]);
+        nextest.env("NEXTEST_PROFILE", "ci");
     }
     nextest
 }

@@ -1,31 +1,23 @@
 //! `cargo xtask upgrade`: tests upgrades from the releases, and rollbacks to them, on a real node.
 
-use std::process::ExitCode;
+use anyhow::{Result, ensure};
 
-use anyhow::Result;
-
-use crate::release::{self, RELEASES, ReleaseBuild};
+use crate::release::{self, RELEASES};
 use crate::setup::{self, Purpose};
-use crate::shell::{exit_code, status, testing_cargo};
+use crate::shell::status;
+use crate::test::integration_tests;
 
-/// Runs `cargo xtask upgrade`.
-pub(crate) fn execute() -> Result<ExitCode> {
+/// Runs the tests with each release, also after a failure.
+pub(crate) fn run() -> Result<()> {
     setup::ensure(Purpose::Test)?;
+    let mut failed = Vec::new();
     for commit in RELEASES {
-        let mut nextest = testing_cargo();
-        // With `CI`, a test that cannot run fails.
-        nextest.env("PODS_API_TEST_RELEASE", release::files(commit, ReleaseBuild::Debug)?).env("CI", "true");
-        nextest.args(["nextest", "run", "--workspace", "--run-ignored", "only"]);
-        // The recorded files and the test of the DaemonSet are those of the first release, which has no handover.
-        if commit == RELEASES[0] {
-            nextest.arg("cluster::upgrade::");
-        } else {
-            nextest.arg("cluster::upgrade::each_version").env("PODS_API_TEST_LATER_RELEASE", "true");
-        }
-        let ended = status(&mut nextest)?;
-        if !ended.success() {
-            return Ok(exit_code(ended));
+        let mut tests = integration_tests("cluster::upgrade::");
+        tests.args(["--run-ignored", "only"]).env("PODS_API_TEST_RELEASE", release::files(commit)?);
+        if !status(&mut tests)?.success() {
+            failed.push(commit);
         }
     }
-    Ok(ExitCode::SUCCESS)
+    ensure!(failed.is_empty(), "tests failed with the release {}", failed.join(" and "));
+    Ok(())
 }

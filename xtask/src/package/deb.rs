@@ -90,9 +90,11 @@ Description: Kubelet Pods API for local programs
 
 /// Adds the README, the pages to which it links, and the licences.
 fn add_documentation(files: &FileTree) -> Result<()> {
-    let mut pages = vec![PathBuf::from("README.md")];
-    for page in fs::read_dir(root().join("docs"))? {
-        pages.push(Path::new("docs").join(page?.file_name()));
+    let mut pages = Vec::new();
+    for directory in ["", "docs"] {
+        for page in fs::read_dir(root().join(directory))? {
+            pages.push(Path::new(directory).join(page?.file_name()));
+        }
     }
     for page in pages
         .iter()

@@ -3,6 +3,7 @@
 pub(crate) mod deb;
 mod image;
 mod licences;
+pub(crate) mod materials;
 mod platform;
 
 use std::collections::BTreeMap;
@@ -13,16 +14,20 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use pods_api_testnode::architecture;
+use pods_api_testnode::programs::helm;
 use tempfile::NamedTempFile;
 
 pub(crate) use self::platform::{ARM64_TARGET, Platform};
-use crate::shell::{run, say, target};
+use crate::setup::{self, Purpose};
+use crate::shell::{in_root, read_output, run, say, target};
 
 /// All packages of the workspace have the same version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The arguments of `cargo xtask image` and `cargo xtask deb`.
 #[derive(Args)]
+// The arguments of `cargo xtask release` contain these, and would have a group of the same name.
+#[group(skip)]
 pub(crate) struct Arguments {
     /// Create the files for this architecture [default: that of this machine]. With amd64,arm64, one image has both.
     #[arg(long, value_parser = ["amd64", "arm64"], value_delimiter = ',')]
@@ -76,6 +81,26 @@ pub(crate) fn execute_deb(arguments: &Arguments) -> Result<ExitCode> {
         report(&deb::create(&program.platform, &program.file, &output, "xz")?)?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Creates all files of a release, and `SHA256SUMS` for them.
+pub(crate) fn create_all(arguments: &Arguments) -> Result<()> {
+    setup::ensure(Purpose::Release)?;
+    let (programs, output) = prepare(arguments)?;
+    let mut files = vec![image::create(&programs, &output)?];
+    for Program { platform, file } in &programs {
+        files.push(deb::create(platform, file, &output, "xz")?);
+        files.push(output.join(file_name(platform.name(), "debug")));
+    }
+    run(in_root(helm()).args(["package", "deploy/helm/pods-api", "--destination"]).arg(&output))?;
+    files.push(output.join(format!("pods-api-{VERSION}.tgz")));
+    files.extend(materials::create(&output)?);
+
+    let names = files.iter().filter_map(|file| file.file_name());
+    let sums = read_output(in_root("sha256sum").current_dir(&output).args(names))?;
+    let list = output.join("SHA256SUMS");
+    fs::write(&list, sums).with_context(|| format!("writing {}", list.display()))?;
+    files.iter().chain([&list]).try_for_each(|file| report(file))
 }
 
 /// Builds the programs unless the arguments name them. Returns them and the directory for the files, into which it

@@ -54,6 +54,8 @@ pub(crate) enum Purpose {
     Arm64,
     /// What `vm --arch arm64` needs in addition.
     Arm64Vm,
+    /// The chart and the bills of materials of `release`.
+    Release,
 }
 
 /// Runs `cargo xtask setup`.

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use pods_api_testnode::{programs, twins};
 
 use crate::containerd;
-use crate::package::ARM64_TARGET;
+use crate::package::{ARM64_TARGET, materials};
 use crate::setup::clients::Packages;
 use crate::setup::{Purpose, bpf_linker, clients, conda, crio};
 use crate::shell::{cargo, has_program, in_root, read_output, root, say, succeeds};
@@ -223,8 +223,8 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Other(conda::install_oldest_kubernetes),
     },
     Prerequisite {
-        description: "Helm, for the tests of the chart",
-        purposes: &[Purpose::Test],
+        description: "Helm, to test and package the chart",
+        purposes: &[Purpose::Test, Purpose::Release],
         is_present: || programs::helm().is_file(),
         seconds: 10,
         installation: Installation::Other(conda::install_helm),
@@ -298,6 +298,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         is_present: || has_program("cargo-fuzz"),
         seconds: 10,
         installation: Installation::Tool(&tools::FUZZ),
+    },
+    Prerequisite {
+        description: "cargo-sbom, which writes the bills of materials",
+        purposes: &[Purpose::Release],
+        is_present: || has_program("cargo-sbom"),
+        seconds: 60,
+        installation: Installation::Other(materials::install_tool),
     },
     Prerequisite {
         description: "bpf-linker, which links the eBPF programs",

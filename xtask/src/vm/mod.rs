@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::thread;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use serde_json::Value;
 
@@ -76,6 +76,14 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         None => Platform::Native,
     };
     Ok(if Machines::prepare(platform, &tests)?.run() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Does what `cargo xtask vm --arch arm64` does.
+pub(crate) fn run_on_arm64() -> Result<()> {
+    let arguments =
+        Arguments { kernels: Vec::new(), node: false, package: false, arch: Some("arm64".into()) };
+    ensure!(execute(&arguments)? == ExitCode::SUCCESS, "a virtual machine failed; its output is above");
+    Ok(())
 }
 
 /// Tests in virtual machines, with the programs that they need.

@@ -11,26 +11,14 @@ use crate::shell::{in_root, run, say, target, testing_cargo};
 /// The commit of each release, the oldest first.
 pub(crate) const RELEASES: [&str; 2] = ["90467359", "2a2dcc82"];
 
-/// How the release is built.
-#[derive(Clone, Copy)]
-pub(crate) enum ReleaseBuild {
-    Optimized,
-    /// Faster to build, and enough for tests.
-    Debug,
-}
-
 /// Returns the optimized program of a release. Builds it if it is missing.
 pub(crate) fn program(commit: &str) -> Result<PathBuf> {
-    Ok(files(commit, ReleaseBuild::Optimized)?.join("pods-api"))
+    Ok(files(commit)?.join("pods-api"))
 }
 
 /// Returns a directory with the program `pods-api` and the directory `deploy` of a release. Creates it if it is missing.
-pub(crate) fn files(commit: &str, build: ReleaseBuild) -> Result<PathBuf> {
-    let (suffix, profile, output) = match build {
-        ReleaseBuild::Optimized => ("", "release", "release/pods-api"),
-        ReleaseBuild::Debug => ("-debug", "dev", "debug/pods-api"),
-    };
-    let kept = target().join(format!("releases/{commit}{suffix}"));
+pub(crate) fn files(commit: &str) -> Result<PathBuf> {
+    let kept = target().join("releases").join(commit);
     if !kept.is_dir() {
         say(format_args!("building the release {commit}, which takes about ten minutes, once"));
         cache::keep(&kept, |scratch, files| {
@@ -42,10 +30,33 @@ pub(crate) fn files(commit: &str, build: ReleaseBuild) -> Result<PathBuf> {
             let built = scratch.join("target");
             let mut build = testing_cargo();
             build.current_dir(&source).env("CARGO_TARGET_DIR", &built).env("CARGO_BUILD_BUILD_DIR", &built);
-            run(build.args(["build", "--profile", profile, "--locked", "--package", "pods-api"]))?;
+            run(build.args(["build", "--release", "--locked", "--package", "pods-api"]))?;
             fs::rename(source.join("deploy"), files.join("deploy")).context("keeping the manifests")?;
-            fs::rename(built.join(output), files.join("pods-api")).context("keeping the program")
+            fs::rename(built.join("release/pods-api"), files.join("pods-api")).context("keeping the program")
         })?;
     }
     Ok(kept)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shell::root;
+
+    /// A node does not pull an image whose tag it has, and apt does not upgrade to the same version.
+    #[test]
+    fn version_exceeds_that_of_each_release() {
+        let numbers = |version: &str| -> Vec<u32> {
+            version.trim().split(['.', '-']).take(3).map(|number| number.parse().unwrap()).collect()
+        };
+        for commit in RELEASES {
+            let released =
+                fs::read_to_string(root().join(format!("pods-api/tests/release/{commit}/version")));
+            let released = released.expect("`cargo xtask upgrade` has recorded the release");
+            assert!(
+                numbers(env!("CARGO_PKG_VERSION")) > numbers(&released),
+                "raise the version above {released}"
+            );
+        }
+    }
 }
