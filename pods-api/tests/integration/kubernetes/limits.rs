@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use super::client::{get, send};
 use super::{OTHER, WEB, manifest, setup};
-use crate::harness::{ChildGuard, TIMEOUT, eventually, succeed};
+use crate::harness::{ChildGuard, TIMEOUT, eventually, is_root, succeed};
 
 /// Another caller than this program.
 fn curl(socket: &Path, target: &str) -> Command {
@@ -19,6 +19,10 @@ fn curl(socket: &Path, target: &str) -> Command {
 
 #[test]
 fn hostile_clients_get_an_error_and_do_not_disturb_others() {
+    // Only the programs of root are separate callers.
+    if !is_root() {
+        return;
+    }
     let server = setup().manifest("web.json", &manifest(WEB, "web", "a")).start();
     let socket = server.kubernetes_socket();
     let watch = curl(&socket, "/api/v1/pods?watch=1").stdout(Stdio::piped()).spawn().unwrap();

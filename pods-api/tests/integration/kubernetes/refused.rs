@@ -14,7 +14,7 @@ use tonic::Code;
 use super::client::get;
 use super::tls::TlsServer;
 use super::{OTHER, WEB, manifest, setup};
-use crate::harness::{BINARY, Server, TIMEOUT, command_without_flags, eventually, stderr, succeed};
+use crate::harness::{BINARY, Server, TIMEOUT, command_without_flags, eventually, is_root, stderr, succeed};
 use crate::raw::{LIST, RawClient};
 
 /// Waits for a line of the log that has all these parts.
@@ -85,6 +85,10 @@ fn callers_without_a_rule_hold_no_connections_of_the_sockets() {
 
 #[test]
 fn connection_beyond_the_limit_of_the_server_gets_the_reason_and_is_counted() {
+    // Only the programs of root are separate callers.
+    if !is_root() {
+        return;
+    }
     let server = setup().arguments(&["--max-connections=2", "--caller-share=100"]).start();
     let _open = [(); 2].map(|()| connection_after_list(&server, Code::Ok));
     let refusal = stderr(&server.client(&["get", "pods", "-A"]));
