@@ -114,6 +114,9 @@ impl Client {
         client.serve(&hello);
         let watch = client.request("/v1alpha1.Pods/WatchPods", &[], None);
         client.serve(&watch);
+        // A thread allocates the buckets for durations once, so that is no part of a call either.
+        let get = client.request(GET, &GetPodRequest { pod_uid: uid(0) }.encode_to_vec(), None);
+        client.serve(&get);
         client
     }
 
