@@ -15,16 +15,17 @@ mod tracked_pod;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use super::client::{ListedPod, Lookup, LookupScope};
+use super::client::{KnownPod, ListedPod, Lookup, LookupScope};
 use super::queue::ReadQueue;
 use super::report::KernelExitReport;
 use crate::pod::status::{RunState, RuntimePod};
 use crate::pod::{ContainerId, PodUid};
 use expected::{ExpectedChange, ExpectedChanges};
 use facts::ContainerFacts;
+use read_plan::ChangedPart;
 use tracked_pod::TrackedPod;
 
-/// The delays before a pod is read again after the exit of a container. The runtime may report the reason OOMKilled late.
+/// The delays before a pod is read again after a container has failed. The runtime may report the reason OOMKilled late.
 const LATE_REASON_DELAYS: [Duration; 3] =
     [Duration::from_millis(250), Duration::from_secs(1), Duration::from_secs(5)];
 
@@ -50,7 +51,7 @@ pub(super) struct PodTracker {
     facts: HashMap<ContainerId, ContainerFacts>,
     expected: ExpectedChanges,
     /// Reads that become due later.
-    timers: BTreeSet<(Instant, PodUid)>,
+    timers: BTreeSet<(Instant, PodUid, ChangedPart)>,
     queue: ReadQueue<PodUid>,
     /// Containers and sandboxes whose pod is unknown.
     lookups: ReadQueue<Lookup>,
@@ -59,6 +60,8 @@ pub(super) struct PodTracker {
     /// Running containers whose first process is unknown.
     first_requests: ReadQueue<ContainerId>,
     kernel_exits: KernelExitReport,
+    /// Whether an event stream of the runtime is open.
+    pub(super) has_events: bool,
     is_list_requested: bool,
     /// When the last full list was requested.
     last_list: Option<Instant>,
@@ -89,15 +92,15 @@ impl PodTracker {
             return None;
         }
         if tracked.apply_list(uid, &listed, pod.listed_at(), &mut self.owners) && tracked.plan.needs_list {
-            tracked.enqueue(uid, &mut self.queue);
+            tracked.enqueue(uid, ChangedPart::Anything, &mut self.queue);
         }
         // Exits before the initial read are old, and their reasons no longer change.
         let has_only_old_exits = is_initial && tracked.pod.is_none();
-        if !has_only_old_exits && has_new_exit(tracked.pod.as_ref(), &pod) {
+        if !has_only_old_exits && has_new_failure(tracked.pod.as_ref(), &pod) {
             self.timers.extend(late_reason_reads(uid, now));
         }
-        let retry = tracked.schedule_unsettled_retry(&pod, now);
-        self.timers.extend(retry.map(|at| (at, uid.clone())));
+        let retry = tracked.schedule_unsettled_retry(&pod, self.has_events, now);
+        self.timers.extend(retry.map(|(at, changed)| (at, uid.clone(), changed)));
         let has_changed = !tracked.pod.as_ref().is_some_and(|old| old.has_same_state(&pod));
         let is_reported = std::mem::take(&mut tracked.needs_report) || has_changed;
         let report = is_reported.then(|| (uid.clone(), Some(pod.clone())));
@@ -113,7 +116,7 @@ impl PodTracker {
         self.finish_initial_read(uid);
         let tracked = self.pods.get_mut(uid)?;
         let is_first_failure = tracked.failure_delays.is_none();
-        self.timers.insert((now + tracked.record_failure(), uid.clone()));
+        self.timers.insert((now + tracked.record_failure(), uid.clone(), ChangedPart::Anything));
         // The pod was missing in an earlier list.
         tracked.pod.take_if(|pod| pod.is_absent());
         (tracked.pod.is_none() && is_first_failure).then(|| (uid.clone(), None))
@@ -135,7 +138,7 @@ impl PodTracker {
             let lookup = self.lookups.next()?;
             let Some(uid) = self.owners.get(&lookup.0).cloned() else { return Some(lookup) };
             self.lookups.finish(&lookup);
-            self.request_read(&uid);
+            self.request_read(&uid, ChangedPart::Id(lookup.0));
         }
     }
 
@@ -146,11 +149,17 @@ impl PodTracker {
         let Some((uid, found)) = found else { return };
         self.owners.extend(found.ids().map(|id| (id, uid.clone())));
         let plan = &mut self.pods.entry(uid.clone()).or_default().plan;
+        // A new sandbox replaces the others.
+        let changed = if found.sandboxes.is_empty() {
+            ChangedPart::Id(lookup.0.clone())
+        } else {
+            ChangedPart::Anything
+        };
         plan.add(found, self.last_list, now);
         // If the start of this one was missed, so may others be.
         plan.needs_list |=
             lookup.1 == LookupScope::All && self.expected.get(&lookup.0) != Some(ExpectedChange::Started);
-        self.request_read(&uid);
+        self.request_read(&uid, changed);
     }
 
     /// Requests a full list in place of a failed lookup.
@@ -163,21 +172,21 @@ impl PodTracker {
     fn force_report(&mut self, uid: &PodUid) {
         let tracked = self.pods.entry(uid.clone()).or_default();
         (tracked.needs_report, tracked.plan.needs_list) = (true, true);
-        self.request_read(uid);
+        self.request_read(uid, ChangedPart::Anything);
     }
 
-    fn request_read(&mut self, uid: &PodUid) {
-        if let Some(tracked) = self.pods.get(uid) {
-            tracked.enqueue(uid, &mut self.queue);
+    fn request_read(&mut self, uid: &PodUid, changed: ChangedPart) {
+        if let Some(tracked) = self.pods.get_mut(uid) {
+            tracked.enqueue(uid, changed, &mut self.queue);
         }
     }
 
-    /// Starts the next read, if there is one and a slot is free. Also returns the pod's IDs and when they were last
-    /// complete, unless the read has to list them.
-    pub(super) fn next_read(&mut self) -> Option<(PodUid, Option<(Instant, ListedPod)>)> {
+    /// Starts the next read, if there is one and a slot is free. Also returns what is known of the pod, unless the read
+    /// has to list it.
+    pub(super) fn next_read(&mut self) -> Option<(PodUid, Option<KnownPod>)> {
         let uid = self.queue.next()?;
-        let listed = self.pods.get_mut(&uid).and_then(|tracked| tracked.plan.begin());
-        Some((uid, listed))
+        let known = self.pods.get_mut(&uid).and_then(|tracked| tracked.plan.begin(tracked.pod.as_ref()));
+        Some((uid, known))
     }
 
     /// Starts over with a new connection: the next list causes a read of every pod, because another runtime may answer.
@@ -191,12 +200,12 @@ impl PodTracker {
 
     /// Enqueues the reads that have become due.
     pub(super) fn advance(&mut self, now: Instant) {
-        while let Some((at, uid)) = self.timers.pop_first() {
+        while let Some((at, uid, changed)) = self.timers.pop_first() {
             if at > now {
-                self.timers.insert((at, uid));
+                self.timers.insert((at, uid, changed));
                 break;
             }
-            self.request_read(&uid);
+            self.request_read(&uid, changed);
         }
         for (id, change) in self.expected.take_due(now) {
             // The runtime lists a sandbox only after its start.
@@ -208,7 +217,7 @@ impl PodTracker {
 
     /// When [`Self::advance`] has something to do.
     pub(super) fn next_due(&self) -> Option<Instant> {
-        let timer = self.timers.first().map(|(at, _)| *at);
+        let timer = self.timers.first().map(|(at, ..)| *at);
         [timer, self.expected.next_due()].into_iter().flatten().min()
     }
 
@@ -237,19 +246,21 @@ impl PodTracker {
     }
 }
 
-/// Whether a container has exited since the last read, and may still get the reason OOMKilled.
-fn has_new_exit(last: Option<&RuntimePod>, pod: &RuntimePod) -> bool {
+/// Whether a container has failed since the last read, and may still get the reason OOMKilled. If it has succeeded
+/// although the kernel killed one of its processes, the event of that kill causes the reads.
+fn has_new_failure(last: Option<&RuntimePod>, pod: &RuntimePod) -> bool {
     let old = last.map_or(&[][..], RuntimePod::containers);
     pod.containers().iter().any(|container| {
         container.state == RunState::Exited
+            && container.exit_code != 0
             && &*container.reason != "OOMKilled"
             && !old.iter().any(|old| old.id == container.id && old.state == RunState::Exited)
     })
 }
 
 /// The reads after an exit that find a late reason.
-fn late_reason_reads(uid: &PodUid, now: Instant) -> impl Iterator<Item = (Instant, PodUid)> {
-    LATE_REASON_DELAYS.into_iter().map(move |delay| (now + delay, uid.clone()))
+fn late_reason_reads(uid: &PodUid, now: Instant) -> impl Iterator<Item = (Instant, PodUid, ChangedPart)> {
+    LATE_REASON_DELAYS.into_iter().map(move |delay| (now + delay, uid.clone(), ChangedPart::Anything))
 }
 
 #[cfg(test)]

@@ -198,6 +198,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
 
     /// Starts the subscriptions, lists, reads and lookups that are due.
     fn start_due_work(&mut self, session: &mut RuntimeSession, now: Instant) {
+        self.pods.has_events = session.events() != EventSource::None;
         self.pods.advance(now);
         session.subscribe_if_due(now);
         let dropped_hints = self.status.update(|report| report.counts.hints_dropped);
@@ -206,9 +207,9 @@ impl<S: FnMut(Update)> Reconciler<S> {
             session.request_list(now);
         }
         session.list_if_due(now);
-        while let Some((uid, listed)) = self.pods.next_read() {
+        while let Some((uid, known)) = self.pods.next_read() {
             self.status.update(|report| report.counts.reads += 1);
-            session.start_read(uid, listed);
+            session.start_read(uid, known);
         }
         while let Some(lookup) = self.pods.next_lookup() {
             session.start_lookup(lookup);

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::client::{CriClient, CriError, ListedPod, Listing, Lookup};
+use super::client::{CriClient, CriError, KnownPod, ListedPod, Listing, Lookup};
 use super::events::{self, EventSource, StreamMessage};
 use super::source::RuntimeConfig;
 use crate::pod::status::RuntimePod;
@@ -159,10 +159,10 @@ impl RuntimeSession {
     }
 
     /// Starts a read of one pod. See [`CriClient::read`].
-    pub(super) fn start_read(&mut self, uid: PodUid, listed: Option<(Instant, ListedPod)>) {
+    pub(super) fn start_read(&mut self, uid: PodUid, known: Option<KnownPod>) {
         let client = self.client.clone();
         self.tasks.spawn(async move {
-            let result = client.read(&uid, listed).await;
+            let result = client.read(&uid, known).await;
             TaskResult::Read(uid, result)
         });
     }

@@ -59,6 +59,43 @@ impl ListedPod {
     }
 }
 
+/// What a read of a pod does not have to ask for.
+#[derive(Debug)]
+pub(super) struct KnownPod {
+    pub(super) ids: ListedPod,
+    /// When `ids` were last complete.
+    pub(super) listed_at: Instant,
+    /// The statuses that are still current.
+    pub(super) sandboxes: Vec<Sandbox>,
+    pub(super) containers: Vec<Container>,
+}
+
+impl KnownPod {
+    pub(super) fn new(ids: ListedPod, listed_at: Instant) -> Self {
+        Self { ids, listed_at, sandboxes: Vec::new(), containers: Vec::new() }
+    }
+
+    /// The IDs whose statuses the read asks for.
+    pub(super) fn unread(&self) -> ListedPod {
+        let mut unread = self.ids.clone();
+        unread.sandboxes.retain(|id, _| self.sandboxes.iter().all(|it| it.id != *id));
+        unread.containers.retain(|id, _| self.containers.iter().all(|it| it.id != *id));
+        unread
+    }
+
+    /// Adds these statuses, and returns the result of the read.
+    pub(super) fn complete(
+        mut self,
+        requested_at: Instant,
+        (sandboxes, containers): (Vec<Sandbox>, Vec<Container>),
+    ) -> (ListedPod, RuntimePod) {
+        self.sandboxes.extend(sandboxes);
+        self.containers.extend(containers);
+        let pod = RuntimePod::new(requested_at, self.sandboxes, self.containers);
+        (self.ids, pod.with_ids_from(self.listed_at))
+    }
+}
+
 /// An ID whose pod is unknown, and where to look for it.
 pub(super) type Lookup = (ContainerId, LookupScope);
 
@@ -160,24 +197,23 @@ impl CriClient {
             .containers)
     }
 
-    /// Reads the status of a pod's sandboxes and containers. `listed` has their IDs, and when these were last complete.
-    /// Without it, this lists the pod first.
+    /// Reads the status of a pod's sandboxes and containers. Without `known`, this lists the pod first.
     ///
     /// Skips sandboxes and containers that have been removed since. Any other error fails the whole read, so that a pod
     /// never gets a status from which containers are missing.
     pub(super) async fn read(
         &self,
         uid: &PodUid,
-        listed: Option<(Instant, ListedPod)>,
+        known: Option<KnownPod>,
     ) -> Result<(ListedPod, RuntimePod), CriError> {
         let requested_at = Instant::now();
-        let (listed_at, listed) = match listed {
-            Some(listed) => listed,
-            None => (requested_at, self.list_pod(uid).await?),
+        let known = match known {
+            Some(known) => known,
+            None => KnownPod::new(self.list_pod(uid).await?, requested_at),
         };
-        let (sandboxes, containers) =
-            tokio::try_join!(self.read_sandboxes(&listed), self.read_containers(&listed))?;
-        Ok((listed, RuntimePod::new(requested_at, sandboxes, containers).with_ids_from(listed_at)))
+        let unread = known.unread();
+        let statuses = tokio::try_join!(self.read_sandboxes(&unread), self.read_containers(&unread))?;
+        Ok(known.complete(requested_at, statuses))
     }
 
     async fn read_sandboxes(&self, listed: &ListedPod) -> Result<Vec<Sandbox>, CriError> {

@@ -14,7 +14,7 @@ use crate::pod::{
     ArcCell, ByteMeter, ContainerId, Now, Pid, RuntimeHint, Snapshot, SourceId, StoreConfig, StoreWriter,
     Update,
 };
-use crate::source::cri::client::{Listing, LookupScope};
+use crate::source::cri::client::{KnownPod, Listing, LookupScope};
 use crate::source::cri::events::RuntimeEvent;
 use crate::source::cri::live::LiveContext;
 use crate::source::cri::pod_tracker::{ChangedPod, PodTracker};
@@ -103,6 +103,7 @@ impl ModelServer {
         if !self.is_connected {
             return;
         }
+        self.tracker.has_events = self.has_events;
         self.tracker.advance(now.instant);
         let is_listing = self.answers.iter().any(|answer| matches!(answer, TaskResult::List(_)));
         if !is_listing && self.tracker.take_list_request() {
@@ -111,13 +112,13 @@ impl ModelServer {
             self.answers.push(TaskResult::List(Ok(Listing { requested_at: now.instant, pods })));
             self.last_list = now;
         }
-        while let Some((uid, listed)) = self.tracker.next_read() {
-            let (listed_at, listed) = listed.unwrap_or_else(|| (now.instant, runtime.list()));
-            let sandboxes = runtime.sandboxes.iter().filter(|it| listed.sandboxes.contains_key(&it.id));
-            let containers = runtime.containers.iter().filter(|it| listed.contains(&it.id));
-            let pod =
-                RuntimePod::new(now.instant, sandboxes.cloned().collect(), containers.cloned().collect());
-            self.answers.push(TaskResult::Read(uid, Ok((listed, pod.with_ids_from(listed_at)))));
+        while let Some((uid, known)) = self.tracker.next_read() {
+            let known = known.unwrap_or_else(|| KnownPod::new(runtime.list(), now.instant));
+            let unread = known.unread();
+            let sandboxes = runtime.sandboxes.iter().filter(|it| unread.sandboxes.contains_key(&it.id));
+            let containers = runtime.containers.iter().filter(|it| unread.contains(&it.id));
+            let statuses = (sandboxes.cloned().collect(), containers.cloned().collect());
+            self.answers.push(TaskResult::Read(uid, Ok(known.complete(now.instant, statuses))));
         }
         while let Some((id, scope)) = self.tracker.next_lookup() {
             let mut found = runtime.list();

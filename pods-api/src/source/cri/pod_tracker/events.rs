@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use super::expected::{CREATION_LAG, EXIT_LAG, ExpectedChange, MAX_EXPECTED, MIN_READ_INTERVAL};
-use super::{ChangedPod, PodTracker, late_reason_reads};
+use super::{ChangedPart, ChangedPod, PodTracker, late_reason_reads};
 use crate::pod::{ContainerId, RuntimeHint};
 use crate::source::cri::client::LookupScope;
 use crate::source::cri::events::{EventSource, RuntimeEvent};
@@ -19,12 +19,14 @@ impl PodTracker {
             RuntimeEvent::Created(id) => self.expect(id, ExpectedChange::Created, CREATION_LAG, now),
             RuntimeEvent::Started(id) => self.read_until(id, ExpectedChange::Started, now),
             RuntimeEvent::Stopped(id) => self.read_until(id, ExpectedChange::Ended, now),
-            RuntimeEvent::Updated(id) => self.request_read(&self.owners.get(&id)?.clone()),
+            RuntimeEvent::Updated(id) => {
+                self.request_read(&self.owners.get(&id)?.clone(), ChangedPart::Id(id))
+            }
             RuntimeEvent::Removed(id) => {
                 self.expected.retain(|expected, _| *expected != id);
                 let uid = self.owners.remove(&id)?;
                 self.pods.get_mut(&uid)?.plan.remove(&id, now);
-                self.request_read(&uid);
+                self.request_read(&uid, ChangedPart::Id(id));
             }
             RuntimeEvent::OutOfMemory(id) => {
                 // A container can cause any number of these events.
@@ -112,7 +114,7 @@ impl PodTracker {
     /// Reads the pod of a container or sandbox as soon as possible. Looks the pod up first if it is unknown.
     pub(super) fn read_pod_of(&mut self, id: &ContainerId, scope: LookupScope) {
         match self.owners.get(id).cloned() {
-            Some(uid) => self.request_read(&uid),
+            Some(uid) => self.request_read(&uid, ChangedPart::Id(id.clone())),
             None if self.lookups.len() < MAX_EXPECTED => self.lookups.push((id.clone(), scope)),
             None => self.is_list_requested = true,
         }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{ChangedPod, InitialReads, PodTracker};
+use super::{ChangedPart, ChangedPod, InitialReads, PodTracker};
 use crate::pod::PodUid;
 use crate::pod::status::RuntimePod;
 use crate::source::cri::client::{ListedPod, Listing};
@@ -45,12 +45,12 @@ impl PodTracker {
             match tracked.requested_at().filter(|_| !has_changed && !reads_all) {
                 Some(read) if requested_at.duration_since(read) >= refresh / 2 => unchanged.push((read, uid)),
                 Some(_) => {}
-                None => tracked.enqueue(uid, &mut self.queue),
+                None => tracked.enqueue(uid, ChangedPart::Anything, &mut self.queue),
             }
         }
         unchanged.sort_unstable();
         for (_, uid) in unchanged.into_iter().take(list.pods.len().div_ceil(REFRESH_SHARE)) {
-            self.request_read(uid);
+            self.request_read(uid, ChangedPart::Anything);
         }
     }
 

@@ -2,11 +2,24 @@
 //!
 //! For every list, also one with a filter, the runtime goes through all its containers. So a read only asks for the
 //! statuses of the IDs that are known. Lookups and events keep them current between two lists.
+//!
+//! Ready sandboxes and ended containers hardly change. A read for an event keeps those that the event does not name. It
+//! asks for all other containers, so that their states belong to one moment.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use crate::pod::ContainerId;
-use crate::source::cri::client::ListedPod;
+use crate::pod::status::{RunState, RuntimePod};
+use crate::source::cri::client::{KnownPod, ListedPod};
+
+/// What may have changed since the last read of a pod.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ChangedPart {
+    Anything,
+    /// One container or sandbox.
+    Id(ContainerId),
+}
 
 #[derive(Debug, Default)]
 pub(super) struct ReadPlan {
@@ -17,6 +30,7 @@ pub(super) struct ReadPlan {
     edited_at: Option<Instant>,
     /// Whether `ids` may be incomplete, so that the next read lists the pod first.
     pub(super) needs_list: bool,
+    pub(super) changed: BTreeSet<ChangedPart>,
 }
 
 impl ReadPlan {
@@ -56,9 +70,18 @@ impl ReadPlan {
         self.edited_at = Some(now);
     }
 
-    /// Begins a read. Returns the IDs, and when they were last complete. `None` if the read has to list the pod.
-    pub(super) fn begin(&mut self) -> Option<(Instant, ListedPod)> {
-        let needs_list = std::mem::take(&mut self.needs_list);
-        self.listed_at.filter(|_| !needs_list).map(|at| (at, self.ids.clone()))
+    /// Begins the read after the one that returned `last`. Returns `None` if it has to list the pod.
+    pub(super) fn begin(&mut self, last: Option<&RuntimePod>) -> Option<KnownPod> {
+        let (needs_list, changed) = (std::mem::take(&mut self.needs_list), std::mem::take(&mut self.changed));
+        let mut known = KnownPod::new(self.ids.clone(), self.listed_at.filter(|_| !needs_list)?);
+        if let Some(last) = last.filter(|_| !changed.contains(&ChangedPart::Anything)) {
+            let is_kept = |id: ContainerId| self.ids.contains(&id) && !changed.contains(&ChangedPart::Id(id));
+            let ended = last.containers().iter().filter(|it| it.state == RunState::Exited);
+            known.containers.extend(ended.filter(|it| is_kept(it.id.clone())).cloned());
+            // A sandbox can become ready without an event.
+            let ready = last.sandboxes().iter().filter(|it| it.is_ready);
+            known.sandboxes.extend(ready.filter(|it| is_kept(it.id.as_str().into())).cloned());
+        }
+        Some(known)
     }
 }

@@ -340,23 +340,28 @@ fn pod_is_read_again_until_its_container_has_started() {
 }
 
 #[test]
-fn life_of_a_pod_needs_no_list_by_its_label() {
+fn each_step_of_a_pod_asks_for_one_status() {
     let mut fixture = Fixture::new();
-    let listed_at = fixture.now;
-    fixture.list(&[], listed_at);
+    fixture.list(&[], fixture.now);
     let (sandbox, container) = (view().ready("s"), ListedPod { sandboxes: [].into(), ..listed(&running()) });
-    for (event, found, ids) in [
-        (RuntimeEvent::Started("s".into()), Some(listed(&sandbox)), &sandbox),
-        (RuntimeEvent::Started("a0".into()), Some(container), &running()),
-        (RuntimeEvent::Stopped("a0".into()), None, &running()),
-        (RuntimeEvent::Removed("a0".into()), None, &sandbox),
+    let succeeded = view().ready("s").exited("a", "a0", 0);
+    for (event, found, asked, state) in [
+        (RuntimeEvent::Started("s".into()), Some(listed(&sandbox)), &["s"][..], &sandbox),
+        (RuntimeEvent::Started("a0".into()), Some(container), &["a0"], &running()),
+        (RuntimeEvent::Stopped("a0".into()), None, &["a0"], &succeeded),
+        (RuntimeEvent::Updated("s".into()), None, &["s"], &succeeded),
+        (RuntimeEvent::Removed("a0".into()), None, &[], &sandbox),
     ] {
-        fixture.tracker.apply_event(event, fixture.now);
+        let now = fixture.wait(MS).now;
+        fixture.tracker.apply_event(event, now);
         if let Some(lookup) = fixture.tracker.next_lookup() {
-            fixture.tracker.apply_lookup(&lookup, Some(("p".into(), found.unwrap())), fixture.now);
+            fixture.tracker.apply_lookup(&lookup, Some(("p".into(), found.unwrap())), now);
         }
-        assert_eq!(fixture.tracker.next_read(), Some(("p".into(), Some((listed_at, listed(ids))))));
-        fixture.tracker.queue.finish(&"p".into());
+        let known = fixture.tracker.next_read().unwrap().1.expect("no list by the pod's label");
+        assert!(known.ids.ids().eq(listed(state).ids()));
+        assert_eq!(known.unread().ids().map(|id| id.to_string()).collect::<Vec<_>>(), asked);
+        fixture.read("p", state, now);
+        assert_eq!(fixture.tracker.next_due(), None);
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
 
-use super::read_plan::ReadPlan;
+use super::read_plan::{ChangedPart, ReadPlan};
 use crate::pod::status::{RunState, RuntimePod};
 use crate::pod::{ContainerId, PodUid};
 use crate::source::cri::client::ListedPod;
@@ -17,6 +17,8 @@ const MAX_RETRY: Duration = Duration::from_secs(10);
 /// The delay before a pod is read again because a container has not started yet, or because the runtime does not know
 /// its state. It doubles with each read. No event reports that a container failed to start.
 const FIRST_UNSETTLED_RETRY: Duration = Duration::from_millis(10);
+/// The same while an event reports each successful start. Most starts take less time.
+const FIRST_UNSETTLED_RETRY_WITH_EVENTS: Duration = Duration::from_millis(150);
 
 /// The last known state of a pod, and why it has to be read again.
 #[derive(Debug, Default)]
@@ -39,7 +41,8 @@ impl TrackedPod {
         self.pod.as_ref().map(RuntimePod::requested_at)
     }
 
-    pub(super) fn enqueue(&self, uid: &PodUid, queue: &mut ReadQueue<PodUid>) {
+    pub(super) fn enqueue(&mut self, uid: &PodUid, changed: ChangedPart, queue: &mut ReadQueue<PodUid>) {
+        self.plan.changed.insert(changed);
         if self.failure_delays.is_some() { queue.retry(uid.clone()) } else { queue.push(uid.clone()) }
     }
 
@@ -66,18 +69,24 @@ impl TrackedPod {
         next_delay(&mut self.failure_delays, FIRST_FAILURE_RETRY)
     }
 
-    /// Schedules another read if a container is unsettled. Returns its time, or `None` if one is scheduled already.
-    pub(super) fn schedule_unsettled_retry(&mut self, pod: &RuntimePod, now: Instant) -> Option<Instant> {
+    /// Schedules another read if a container is unsettled. Returns `None` if one is scheduled already.
+    pub(super) fn schedule_unsettled_retry(
+        &mut self,
+        pod: &RuntimePod,
+        has_events: bool,
+        now: Instant,
+    ) -> Option<(Instant, ChangedPart)> {
         let is_unsettled = |state| matches!(state, RunState::Created | RunState::Unknown);
-        if !pod.containers().iter().any(|container| is_unsettled(container.state)) {
+        let Some(unsettled) = pod.containers().iter().find(|container| is_unsettled(container.state)) else {
             (self.unsettled_delays, self.unsettled_retry) = (None, None);
             return None;
-        }
+        };
         if self.unsettled_retry.is_some_and(|at| at > now) {
             return None;
         }
-        self.unsettled_retry = Some(now + next_delay(&mut self.unsettled_delays, FIRST_UNSETTLED_RETRY));
-        self.unsettled_retry
+        let first = if has_events { FIRST_UNSETTLED_RETRY_WITH_EVENTS } else { FIRST_UNSETTLED_RETRY };
+        let at = self.unsettled_retry.insert(now + next_delay(&mut self.unsettled_delays, first));
+        Some((*at, ChangedPart::Id(unsettled.id.clone())))
     }
 }
 
