@@ -1,8 +1,8 @@
 //! Gives larger send buffers to the connections that have much to send.
 //!
 //! A client that does not read keeps its send buffer full of kernel memory, so a thousand connections must have small
-//! ones. But a list of 3 MB costs three times the CPU time through a small buffer, mostly for waking both sides. So at
-//! most [`MAX_LARGE`] connections of a worker have a large buffer, and [`MAX_MEDIUM`] a medium one. A connection keeps
+//! ones. But a list of 3 MB costs three times the CPU time through a small buffer, mostly for waking both sides. So a
+//! worker has [`MAX_HUGE`] huge buffers, [`MAX_LARGE`] large ones and [`MAX_MEDIUM`] medium ones. A connection keeps
 //! its buffer until that is nearly empty and another connection needs one.
 //!
 //! The contents of a buffer that was taken earlier would stay in memory without being counted. Sizes do not adapt to
@@ -18,13 +18,23 @@ use rustix::net::sockopt::set_socket_send_buffer_size;
 
 use super::driver::{Driver, Slot};
 
+/// The most send buffers of a worker that take a long list without a wait. Each wait costs about as much as sending
+/// 300 kB without a copy.
+pub(super) const MAX_HUGE: usize = 2;
+
+/// Only a list fills so much of a connection's turn.
+const HUGE_FROM: usize = 224 * 1024;
+
+/// The size of a huge buffer, for SO_SNDBUF. The kernel limits it to `net.core.wmem_max`.
+const HUGE_BYTES: usize = 1 << 20;
+
 /// The most large send buffers of a worker.
 pub(super) const MAX_LARGE: usize = 16;
 
 /// A connection with more bytes to send than this gets a large buffer. A medium buffer has less space.
 const LARGE_FROM: usize = 64 * 1024;
 
-/// The size of a large buffer, for SO_SNDBUF. The kernel limits it to `net.core.wmem_max`, whose default this is.
+/// The size of a large buffer, for SO_SNDBUF. Before Linux 6.18, this is the default of `net.core.wmem_max`.
 const LARGE_BYTES: usize = 212_992;
 
 /// The most medium send buffers of a worker.
@@ -42,8 +52,8 @@ const MAX_SEARCHED: usize = 16;
 /// The send buffers of a worker that are larger than usual.
 #[derive(Debug)]
 pub(super) struct SendBuffers {
-    large: BufferPool,
-    medium: BufferPool,
+    /// The largest size first.
+    pools: [BufferPool; 3],
     usual_bytes: usize,
 }
 
@@ -51,6 +61,8 @@ pub(super) struct SendBuffers {
 #[derive(Debug)]
 struct BufferPool {
     bytes: usize,
+    /// A connection needs one if it has more bytes to send than this.
+    from: usize,
     max_holders: usize,
     /// The connections that have one. A search begins at the front.
     holders: VecDeque<Slot>,
@@ -60,31 +72,38 @@ struct BufferPool {
 
 impl SendBuffers {
     pub(super) fn new(usual_bytes: usize) -> Self {
-        let pool = |bytes, max_holders| BufferPool {
+        let pool = |bytes, from, max_holders| BufferPool {
             bytes,
+            from,
             max_holders,
             holders: VecDeque::new(),
             exhausted_at: None,
         };
-        Self { large: pool(LARGE_BYTES, MAX_LARGE), medium: pool(MEDIUM_BYTES, MAX_MEDIUM), usual_bytes }
+        let pools = [
+            pool(HUGE_BYTES, HUGE_FROM, MAX_HUGE),
+            pool(LARGE_BYTES, LARGE_FROM, MAX_LARGE),
+            pool(MEDIUM_BYTES, 0, MAX_MEDIUM),
+        ];
+        Self { pools, usual_bytes }
     }
 
     /// Gives a larger buffer to a connection that sends `length` bytes, if it needs one and one is available.
     pub(super) fn assign(&mut self, slot: Slot, length: usize, now: Instant, driver: &impl Driver) {
         // The kernel doubles the size.
-        if length <= 2 * self.usual_bytes || self.large.holders.contains(&slot) {
+        if length <= 2 * self.usual_bytes {
             return;
         }
-        if length > LARGE_FROM && self.large.assign(slot, self.usual_bytes, now, driver) {
-            self.medium.holders.retain(|holder| *holder != slot);
-        } else if !self.medium.holders.contains(&slot) {
-            self.medium.assign(slot, self.usual_bytes, now, driver);
+        let mut pools = self.pools.iter_mut();
+        while let Some(pool) = pools.next().filter(|pool| !pool.holders.contains(&slot)) {
+            if length > pool.from && pool.assign(slot, self.usual_bytes, now, driver) {
+                return pools.for_each(|smaller| smaller.holders.retain(|holder| *holder != slot));
+            }
         }
     }
 
     /// Removes a connection that closes.
     pub(super) fn remove(&mut self, slot: Slot) {
-        for pool in [&mut self.large, &mut self.medium] {
+        for pool in &mut self.pools {
             pool.holders.retain(|holder| *holder != slot);
         }
     }

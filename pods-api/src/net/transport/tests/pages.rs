@@ -5,7 +5,7 @@ use std::net::Shutdown;
 use super::*;
 use crate::net::transport::testing::{Helper, helper_directory, refuse};
 
-const LENGTH: usize = 2 << 20;
+const LENGTH: usize = 4 << 20;
 
 /// Asks for pages, and waits for the first ones.
 fn start_answer(server: &Server) -> UnixStream {

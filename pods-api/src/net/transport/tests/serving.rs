@@ -4,7 +4,7 @@ use std::net::Shutdown;
 use std::thread;
 
 use super::*;
-use crate::net::transport::send_buffers::{MAX_LARGE, MAX_MEDIUM};
+use crate::net::transport::send_buffers::{MAX_HUGE, MAX_LARGE, MAX_MEDIUM};
 
 over_both_drivers! {
     fn pieces_of_any_size_are_transferred_in_order(transport) {
@@ -199,7 +199,13 @@ over_both_drivers! {
             sent() - start
         };
         // The bytes that stalled connections have taken. The first ones have a large buffer, the last ones a small one.
+        // The kernel can limit the size.
+        let (probe, _) = UnixStream::pair().unwrap();
+        rustix::net::sockopt::set_socket_send_buffer_size(&probe, 1 << 20).unwrap();
+        let huge_bytes = rustix::net::sockopt::socket_send_buffer_size(&probe).unwrap() as u64;
+        let huge = stall(MAX_HUGE, huge_bytes * 9 / 10);
         let large = stall(MAX_LARGE, 384 << 10);
+        assert!(huge + large <= 1024 * (2100 * MAX_HUGE + 450 * MAX_LARGE) as u64, "{huge} and {large} bytes");
         let medium = stall(MAX_MEDIUM, 48 << 10);
         let small = stall(MAX_LARGE, 24 << 10);
         assert!(medium <= 65 * 1024 * MAX_MEDIUM as u64, "{medium} bytes in the medium ones");
