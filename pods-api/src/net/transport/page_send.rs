@@ -11,7 +11,6 @@ use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::ptr::null_mut;
 
 use rustix::io::{Errno, ioctl_fionbio};
-use rustix::net::sockopt::socket_send_buffer_size;
 
 use super::Outgoing;
 use super::counters::{TransportCounters, WorkerCounter};
@@ -70,7 +69,7 @@ impl PageSender {
         match self.fill_socket(socket, outgoing, counters) {
             Ok(unsent) => unsent,
             Err(Errno::AGAIN) => UnsentBytes::Wait,
-            Err(error @ (Errno::PERM | Errno::ACCESS | Errno::NOSYS | Errno::INVAL | Errno::NOTTY)) => {
+            Err(error @ (Errno::PERM | Errno::ACCESS | Errno::NOSYS | Errno::INVAL | Errno::NOPROTOOPT)) => {
                 tracing::info!(%error, "large answers are copied, which takes more CPU time; allow vmsplice and splice in the seccomp profile");
                 self.pipe = None;
                 UnsentBytes::Copy
@@ -87,13 +86,13 @@ impl PageSender {
         counters: &TransportCounters<WorkerCounter>,
     ) -> Result<UnsentBytes, Errno> {
         // Only the few connections with a larger buffer may keep pages. The kernel doubles the size.
-        let buffer = socket_send_buffer_size(socket)?;
+        let (buffer, used) = send_buffer(socket)?;
         if buffer < 2 * MEDIUM_BYTES {
             return Ok(UnsentBytes::Copy);
         }
         // Offer only what the socket takes, because the rest must be read from the pipe. A sixteenth is for the kernel's
         // own structures. A socket is writable when three quarters are free, so one without room is not.
-        let mut room = (buffer - buffer / 16).saturating_sub(used_bytes(socket)?);
+        let mut room = (buffer - buffer / 16).saturating_sub(used);
         while room >= MIN_BYTES {
             counters.system_calls.add(2);
             let offered = self.fill_pipe(outgoing, room.min(PIPE_BYTES))?;
@@ -193,12 +192,17 @@ fn open_pipe() -> io::Result<(PipeReader, PipeWriter)> {
     Ok((reader, writer))
 }
 
-/// The part of its send buffer that a socket uses.
-fn used_bytes(socket: BorrowedFd<'_>) -> Result<usize, Errno> {
-    let mut used: libc::c_int = 0;
-    // SAFETY: the descriptor is open, and this request writes one integer.
-    count(unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut used) })?;
-    Ok(used as usize)
+/// Returns the size of a socket's send buffer, and how much of it is in use.
+fn send_buffer(socket: BorrowedFd<'_>) -> Result<(usize, usize), Errno> {
+    let mut memory = [0_u32; 4];
+    let (fd, mut length) = (socket.as_raw_fd(), size_of_val(&memory) as libc::socklen_t);
+    // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes.
+    count(unsafe {
+        libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_MEMINFO, memory.as_mut_ptr().cast(), &raw mut length)
+    })?;
+    // SK_MEMINFO_WMEM_ALLOC and SK_MEMINFO_SNDBUF of linux/sock_diag.h.
+    let [_, _, used, size] = memory;
+    Ok((size as usize, used as usize))
 }
 
 /// Converts the result of a system call.
