@@ -4,8 +4,11 @@
 use libfuzzer_sys::fuzz_target;
 use pods_api::net::http2::hpack::{Decoder, Encoder, FieldSink, HpackError, huffman};
 
+/// Names and values.
+type Fields = Vec<(Vec<u8>, Vec<u8>)>;
+
 #[derive(Default)]
-struct Collect(Vec<(Vec<u8>, Vec<u8>)>);
+struct Collect(Fields);
 
 impl FieldSink for Collect {
     type Mark = (usize, usize);
@@ -23,10 +26,7 @@ impl FieldSink for Collect {
     }
 }
 
-fn decode(
-    decoder: &mut Decoder<(usize, usize)>,
-    block: &[u8],
-) -> Result<Vec<(Vec<u8>, Vec<u8>)>, HpackError> {
+fn decode(decoder: &mut Decoder<(usize, usize)>, block: &[u8]) -> Result<Fields, HpackError> {
     let mut fields = Collect::default();
     decoder.decode(block, &mut fields).map(|()| fields.0)
 }
