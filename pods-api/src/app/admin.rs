@@ -1,4 +1,5 @@
-//! The admin listener: /metrics, /healthz, /readyz and /status. Shows no pod data.
+//! The admin listener: /metrics, /healthz, /readyz and /status. Of pods, it shows only the names of static ones that
+//! have problems.
 //!
 //! Has its own thread, because every user of the machine can connect, and must not delay the calls of clients.
 

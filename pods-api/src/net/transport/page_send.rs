@@ -193,7 +193,7 @@ fn open_pipe() -> io::Result<(PipeReader, PipeWriter)> {
 }
 
 /// Returns the size of a socket's send buffer, and how much of it is in use.
-fn send_buffer(socket: BorrowedFd<'_>) -> Result<(usize, usize), Errno> {
+pub(super) fn send_buffer(socket: BorrowedFd<'_>) -> Result<(usize, usize), Errno> {
     let mut memory = [0_u32; 4];
     let (fd, mut length) = (socket.as_raw_fd(), size_of_val(&memory) as libc::socklen_t);
     // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes.

@@ -43,7 +43,7 @@ pub struct ReactorConfig {
     pub max_connections: usize,
     /// A connection is closed if its peer reads nothing for this time, while there is data to read.
     ///
-    /// The server notices that a slow peer reads only when the send buffer is three quarters empty.
+    /// The server notices that a slow peer reads when it has read 256 KiB, or three quarters of a small send buffer.
     pub send_stall: Duration,
     /// The usual send buffer of a connection in bytes, for SO_SNDBUF. The kernel doubles this value. A few connections
     /// that have much to send get a larger buffer.

@@ -8,6 +8,9 @@ use super::counters::CloseReason;
 use super::driver::{Handler, Slot};
 use super::turns::{QueueId, Turns};
 
+/// A peer that has freed so much of its send buffer has not stalled, although a huge buffer is not writable yet.
+const PROGRESS_BYTES: usize = 256 * 1024;
+
 /// The least time between two timers of a connection, so that one whose deadline stays in the past cannot occupy the
 /// worker.
 const TIMER_INTERVAL: Duration = Duration::from_millis(1);
@@ -27,6 +30,8 @@ pub(super) struct WorkerConnection<P> {
     pub(super) waits_for_socket: bool,
     /// While bytes are being sent, the time of the last progress.
     pub(super) sending_since: Option<Instant>,
+    /// How much of the send buffer was free at that time.
+    free_bytes: usize,
     /// The queue of the caller.
     queue: QueueId,
     is_queued: bool,
@@ -82,6 +87,7 @@ impl<P: Protocol> ConnectionTable<P> {
             is_woken: false,
             waits_for_socket: false,
             sending_since: None,
+            free_bytes: 0,
             is_queued: false,
             wakeable: None,
             timer: None,
@@ -216,8 +222,9 @@ impl<P: Protocol> ConnectionTable<P> {
         self.timers.first().map(|(timer, _)| *timer)
     }
 
-    /// Queues the connections whose timers have expired. Their turns set new timers.
-    pub(super) fn expire(&mut self) {
+    /// Queues the connections whose timers have expired. Their turns set new timers. `free_bytes` returns the room in a
+    /// send buffer.
+    pub(super) fn expire(&mut self, free_bytes: impl Fn(Slot) -> usize) {
         let now = self.now;
         while let Some(&(timer, slot)) = self.timers.first()
             && timer <= now
@@ -229,8 +236,13 @@ impl<P: Protocol> ConnectionTable<P> {
             if connection.closing.is_none()
                 && connection.stalls_at(send_stall).is_some_and(|deadline| deadline <= now)
             {
-                connection.closing = Some(CloseReason::Stalled);
-                connection.protocol.record_stall();
+                let before = std::mem::replace(&mut connection.free_bytes, free_bytes(slot));
+                if connection.free_bytes >= before + PROGRESS_BYTES {
+                    connection.sending_since = Some(now);
+                } else {
+                    connection.closing = Some(CloseReason::Stalled);
+                    connection.protocol.record_stall();
+                }
             }
             self.enqueue(slot);
         }
@@ -264,12 +276,12 @@ impl<P: Protocol> Handler for ConnectionTable<P> {
         let now = self.now;
         let Some(connection) = self.get_mut(slot) else { return };
         if is_complete {
-            connection.sending_since = None;
+            (connection.sending_since, connection.free_bytes) = (None, 0);
             if connection.waits_for_socket {
                 self.enqueue(slot);
             }
         } else if bytes > 0 {
-            connection.sending_since = Some(now);
+            (connection.sending_since, connection.free_bytes) = (Some(now), 0);
         }
     }
 

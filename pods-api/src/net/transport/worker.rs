@@ -15,6 +15,7 @@ use super::counters::{CloseReason, SharedCounters};
 use super::driver::{Driver, OrphanedConnection, RECEIVE_BYTES, Slot};
 use super::epoll::EpollDriver;
 use super::notifier::WorkerNotifier;
+use super::page_send::send_buffer;
 use super::ring::UringDriver;
 use super::send_buffers::SendBuffers;
 use super::state::{ReactorPhase, ReactorState};
@@ -89,7 +90,9 @@ impl<A: Accept> Worker<A> {
                 self.table.wake();
             }
             self.accept_client(driver);
-            self.table.expire();
+            self.table.expire(|slot| {
+                send_buffer(driver.socket(slot)).map_or(0, |(size, used)| size.saturating_sub(used))
+            });
             self.take_turns(driver)?;
             if self.is_draining && self.table.open() == 0 && !self.state.has_connection(self.index) {
                 return self.finish(driver);
