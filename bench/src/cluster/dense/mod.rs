@@ -2,7 +2,7 @@
 //! that it causes in containerd, the kubelet and the disk counts, too.
 //!
 //! The same [`jobs`] run with a tenth of the pods, and then with all of them: without a server, with pods-api, and with
-//! the last release. The [`footprint`] comes last, because its changes keep the kubelet busy for a while.
+//! the last release beside it. The [`footprint`] comes last, because its changes keep the kubelet busy for a while.
 
 mod footprint;
 mod jobs;
@@ -100,20 +100,20 @@ impl DenseNode<'_> {
         self.wait(self.period / 3)?;
         let without = self.measure_jobs("no server", None)?;
         let ours = self.measure_jobs(PODS_API, Some(("all", program)))?;
-        let release = match &setup.last_release {
-            Some(release) => self.measure_jobs("last release", Some(("last", release)))?,
-            None => None,
-        };
+        if let Some(release) = &setup.last_release {
+            let ratio = jobs::compare_with(self, release);
+            if let Some(ratio) = self.note_failure("last release", ratio)? {
+                self.add_ratio("CPU during the jobs, over the last release", ratio);
+            }
+        }
         let Some(ours) = ours else { return Ok(()) };
         if let Some(without) = without {
             self.add_ratio("containerd during the jobs, over no server", ours.runtime / without.runtime);
             let added = (ours.runtime_at_rest - without.runtime_at_rest) * 1e2;
             self.job_costs.add(PODS_API, "added to containerd at rest", Unit::Percent, added);
         }
-        for (name, other) in [("the last release", release), ("a tenth of the pods", few)] {
-            if let Some(other) = other {
-                self.add_ratio(&format!("CPU during the jobs, over {name}"), ours.server / other.server);
-            }
+        if let Some(few) = few {
+            self.add_ratio("CPU during the jobs, over a tenth of the pods", ours.server / few.server);
         }
         Ok(())
     }
