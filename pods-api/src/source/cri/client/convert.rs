@@ -103,11 +103,12 @@ pub(super) fn container(status: cri::ContainerStatus, sandbox: SandboxId, messag
         image_ref: status.image_ref.into(),
         resources: status.resources.and_then(|resources| resources.linux),
         user: status.user.and_then(|user| user.linux),
+        // `into_iter` would keep the allocation of the much larger mounts of CRI.
         mounts: status
             .mounts
-            .into_iter()
+            .iter()
             .map(|mount| ContainerMount {
-                path: mount.container_path.into(),
+                path: mount.container_path.as_str().into(),
                 is_recursive_read_only: mount.recursive_read_only,
             })
             .collect(),

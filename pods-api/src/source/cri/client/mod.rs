@@ -9,6 +9,7 @@ mod convert;
 mod denial;
 mod error;
 mod first_process;
+mod lists;
 mod message;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use crate::pod::{ContainerId, PodUid, SandboxId};
 pub(super) use codec::subscribe;
 pub use connect::default_sockets;
 pub(super) use error::CriError;
+use lists::{ContainerList, SandboxList, by_pod};
 
 /// The label with the pod's UID. The kubelet sets it on every sandbox and container.
 const UID_LABEL: &str = "io.kubernetes.pod.uid";
@@ -89,6 +91,9 @@ impl KnownPod {
         requested_at: Instant,
         (sandboxes, containers): (Vec<Sandbox>, Vec<Container>),
     ) -> (ListedPod, RuntimePod) {
+        // Most pods have one of each, and `extend` would make room for four.
+        self.sandboxes.reserve_exact(sandboxes.len());
+        self.containers.reserve_exact(containers.len());
         self.sandboxes.extend(sandboxes);
         self.containers.extend(containers);
         let pod = RuntimePod::new(requested_at, self.sandboxes, self.containers);
@@ -159,16 +164,16 @@ impl CriClient {
         (id, scope): &Lookup,
     ) -> Result<Option<(PodUid, ListedPod)>, CriError> {
         let find = |sandboxes, containers| {
-            by_pod(sandboxes, containers).into_iter().find(|(_, pod)| pod.contains(id))
+            by_pod(&sandboxes, &containers).into_iter().find(|(_, pod)| pod.contains(id))
         };
         if *scope == LookupScope::All {
             let filter = cri::PodSandboxFilter { id: id.to_string(), ..Default::default() };
-            if let Some(found) = find(self.list_sandboxes(filter).await?, Vec::new()) {
+            if let Some(found) = find(self.list_sandboxes(filter).await?, ContainerList::default()) {
                 return Ok(Some(found));
             }
         }
         let filter = cri::ContainerFilter { id: id.to_string(), ..Default::default() };
-        Ok(find(Vec::new(), self.list_containers(filter).await?))
+        Ok(find(SandboxList::default(), self.list_containers(filter).await?))
     }
 
     async fn list_pods(
@@ -180,21 +185,17 @@ impl CriClient {
         let containers = cri::ContainerFilter { label_selector, ..Default::default() };
         let (sandboxes, containers) =
             tokio::try_join!(self.list_sandboxes(sandboxes), self.list_containers(containers))?;
-        Ok(by_pod(sandboxes, containers))
+        Ok(by_pod(&sandboxes, &containers))
     }
 
-    async fn list_sandboxes(&self, filter: cri::PodSandboxFilter) -> Result<Vec<cri::PodSandbox>, CriError> {
+    async fn list_sandboxes(&self, filter: cri::PodSandboxFilter) -> Result<SandboxList, CriError> {
         let request = cri::ListPodSandboxRequest { filter: Some(filter) };
-        Ok(call::<cri::ListPodSandboxResponse>(&self.channel, self.timeout, "ListPodSandbox", request)
-            .await?
-            .items)
+        call(&self.channel, self.timeout, "ListPodSandbox", request).await
     }
 
-    async fn list_containers(&self, filter: cri::ContainerFilter) -> Result<Vec<cri::Container>, CriError> {
+    async fn list_containers(&self, filter: cri::ContainerFilter) -> Result<ContainerList, CriError> {
         let request = cri::ListContainersRequest { filter: Some(filter) };
-        Ok(call::<cri::ListContainersResponse>(&self.channel, self.timeout, "ListContainers", request)
-            .await?
-            .containers)
+        call(&self.channel, self.timeout, "ListContainers", request).await
     }
 
     /// Reads the status of a pod's sandboxes and containers. Without `known`, this lists the pod first.
@@ -241,21 +242,6 @@ impl CriClient {
         }
         Ok(containers)
     }
-}
-
-/// Groups sandboxes and containers by pod. Skips those without a pod UID: another client of the runtime created them.
-fn by_pod(sandboxes: Vec<cri::PodSandbox>, containers: Vec<cri::Container>) -> BTreeMap<PodUid, ListedPod> {
-    let mut pods = BTreeMap::<PodUid, ListedPod>::new();
-    for sandbox in sandboxes {
-        let Some(uid) = convert::pod_uid(&sandbox.labels) else { continue };
-        pods.entry(uid).or_default().sandboxes.insert(sandbox.id.into(), sandbox.state);
-    }
-    for container in containers {
-        let Some(uid) = convert::pod_uid(&container.labels) else { continue };
-        let entry = (container.pod_sandbox_id.into(), container.state);
-        pods.entry(uid).or_default().containers.insert(container.id.into(), entry);
-    }
-    pods
 }
 
 /// Calls a method, and waits for its response, but not longer than `timeout`.

@@ -20,7 +20,7 @@ impl PodTracker {
             RuntimeEvent::Started(id) => self.read_until(id, ExpectedChange::Started, now),
             RuntimeEvent::Stopped(id) => self.read_until(id, ExpectedChange::Ended, now),
             RuntimeEvent::Updated(id) => {
-                self.request_read(&self.owners.get(&id)?.clone(), ChangedPart::Id(id))
+                self.request_read(&self.owners.get(&id)?.clone(), ChangedPart::Id(id));
             }
             RuntimeEvent::Removed(id) => {
                 self.expected.retain(|expected, _| *expected != id);
