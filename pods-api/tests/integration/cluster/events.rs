@@ -19,7 +19,7 @@ use crate::harness::eventually;
 use crate::runtime::node::{connect, executor};
 
 /// The kubelet reports this limit for a pod without one on a node with cgroup v1, some time after its start.
-const NO_MEMORY_LIMIT: &str = "9007199254740988Ki";
+pub(super) const NO_MEMORY_LIMIT: &str = "9007199254740988Ki";
 
 /// An event of a watch.
 #[derive(Debug, Clone)]
@@ -52,6 +52,14 @@ impl NamedPod {
     /// The pod as `kubectl get -o json` prints it: without empty fields.
     pub(super) fn to_json(&self) -> Value {
         pod_to_json(&self.content.encode_to_vec()).unwrap()
+    }
+
+    /// Removes [`NO_MEMORY_LIMIT`], for a comparison with the same pod at another time.
+    pub(super) fn without_late_limit(mut self) -> Self {
+        if let Some(resources) = self.content.status.as_mut().and_then(|status| status.resources.as_mut()) {
+            resources.limits.retain(|_, limit| limit.string() != NO_MEMORY_LIMIT);
+        }
+        self
     }
 
     /// The fields in which a later state of the pod differs, each as one line.

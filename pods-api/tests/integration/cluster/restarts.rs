@@ -3,7 +3,7 @@
 use pods_api_testnode::{Component, NODE_NAME, Options, TEST_IMAGE};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::events::EventLog;
+use super::events::{EventLog, NamedPod};
 use super::libraries::check_libraries;
 use super::served::{SOCKET, ServedNode, TIMEOUT};
 use crate::harness::{eventually, stderr};
@@ -57,10 +57,13 @@ fn restart_without_the_api_server_serves_the_same_pods() {
     // In a long outage, the controller manager would report the pods as not ready.
     served.node.stop_component(Component::ControllerManager);
     served.node.stop_component(Component::ApiServer);
-    let before = served.pods();
+    let pods = |served: &ServedNode| -> Vec<_> {
+        served.pods().into_iter().map(NamedPod::without_late_limit).collect()
+    };
+    let before = pods(&served);
     served.node.restart_component(Component::PodsApi).unwrap();
     eventually("the pods as they were before the restart", TIMEOUT, || {
-        (served.pods() == before).then_some(())
+        (pods(&served) == before).then_some(())
     });
     let output = served.command("pods-api").args(["get", "pods"]).output().unwrap();
     assert!(stderr(&output).contains("no changes arrive from the API server"), "{output:?}");

@@ -14,6 +14,7 @@ pub(super) use self::pods::are_installed;
 use self::reports::Report;
 use super::agents::{Cluster, output, retry};
 use crate::cluster::agent::KUBECTL_TIMEOUT;
+use crate::cluster::events::NO_MEMORY_LIMIT;
 use crate::harness::{ChildGuard, succeed};
 
 const PROGRAMS: [&str; 5] = ["k8sattributes", "vlagent", "kube-state-metrics", "fabric8", "by-name"];
@@ -101,7 +102,10 @@ impl Twins {
         }
         for ([moved, _], before) in self.pairs.iter().zip(&self.reports) {
             retry(&format!("the report of {} in the outage", moved.name), || {
-                reports::compare(&reports::read(cluster, moved, &self.subjects)?, before)
+                let mut now = reports::read(cluster, moved, &self.subjects)?;
+                // The kubelet can have added this since the last comparison.
+                now.retain(|entry| before.contains(entry) || !entry.1.contains(NO_MEMORY_LIMIT));
+                reports::compare(&now, before)
             });
             if moved.program == "kube-state-metrics" {
                 cluster.fetch(&format!("http://{}:8080/livez", moved.address)).expect("its probe succeeds");
