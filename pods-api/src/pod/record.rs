@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::SmallVec;
@@ -50,7 +51,13 @@ pub struct Record {
     modified_at: u8,
     get_at: u8,
     pod_at: u8,
-    _charge: Charge,
+    owner: BufferOwner,
+}
+
+/// The record that counts a buffer in the meter. An `Arc<Charge>` would cost every change one more allocation.
+enum BufferOwner {
+    This { _charge: Charge },
+    Earlier(Arc<Record>),
 }
 
 impl Record {
@@ -98,9 +105,29 @@ impl Record {
             modified_at: small(event_head),
             get_at: small(2 * event_head),
             pod_at: small(pod_at),
-            _charge: meter.charge(buffer.len()),
+            owner: BufferOwner::This { _charge: meter.charge(buffer.len()) },
             buffer: buffer.freeze(),
         })
+    }
+
+    /// Returns a record that also knows the containers and sandboxes in `live`. It shares the bytes of this one, which
+    /// the history keeps in memory.
+    pub(super) fn with_containers(self: &Arc<Self>, live: &[ContainerRef]) -> Self {
+        let owner = match &self.owner {
+            BufferOwner::This { .. } => self,
+            BufferOwner::Earlier(owner) => owner,
+        };
+        Self {
+            uid: self.uid.clone(),
+            namespace: self.namespace.clone(),
+            name: self.name.clone(),
+            labels: self.labels.clone(),
+            pod_ips: self.pod_ips.clone(),
+            containers: containers_of(&self.view(), live, &self.containers),
+            buffer: self.buffer.clone(),
+            owner: BufferOwner::Earlier(owner.clone()),
+            ..**self
+        }
     }
 
     /// `metadata.uid`.
@@ -282,6 +309,21 @@ mod tests {
         let record = record_of(&source, 1);
         assert_eq!(*record.labels(), [("a".into(), "1".into()), ("b".into(), "2".into())].into());
         assert_eq!(record.pod_ips(), ["10.0.0.7".parse::<IpAddr>().unwrap()]);
+    }
+
+    #[test]
+    fn further_containers_neither_copy_a_pod_nor_count_it_again() {
+        let meter = ByteMeter::default();
+        let source = PodSketch::new("u-1").source_pod();
+        let mut record = Arc::new(Record::new(&source, &[], None, Revision(1), &meter).unwrap());
+        let address = record.pod_bytes().as_ptr();
+        for _ in 0..3 {
+            let next = Arc::new(record.with_containers(&[]));
+            assert_eq!((next.pod_bytes().as_ptr(), meter.bytes()), (address, next.held_bytes()));
+            record = next;
+        }
+        drop(record);
+        assert_eq!(meter.bytes(), 0);
     }
 
     #[test]

@@ -14,7 +14,6 @@ use super::activity::ApiServerActivity;
 use super::arc_cell::ArcCell;
 use super::byte_meter::ByteMeter;
 use super::change::PodChange;
-use super::container::ContainerRef;
 use super::exit_delay::NewExits;
 use super::id::{PodUid, Revision};
 use super::live::LivePods;
@@ -207,7 +206,7 @@ impl<S: EventSink> StoreWriter<S> {
         for (pod, served) in added.into_iter().chain(modified) {
             let base = self.sources.base(&pod, self.live.base(&pod.uid));
             let pod = self.live.with_live_status(pod, base, served.as_deref(), now);
-            self.upsert(&pod, served.as_deref(), now);
+            self.upsert(&pod, served.as_ref(), now);
         }
     }
 
@@ -234,12 +233,14 @@ impl<S: EventSink> StoreWriter<S> {
     }
 
     /// Adds or modifies a pod. `served` is its current record. Without a difference, there is no change.
-    fn upsert(&mut self, pod: &SourcePod, served: Option<&Record>, now: Now) {
+    fn upsert(&mut self, pod: &SourcePod, served: Option<&Arc<Record>>, now: Now) {
         let containers = self.live.containers(&pod.uid);
         if let Some(old) = served.filter(|old| old.pod_bytes() == pod.pod) {
             self.share(old);
             if containers.iter().any(|container| !old.containers().contains(container)) {
-                self.reindex(pod, &containers, old);
+                // The status does not show these, such as a new sandbox. So only the index changes, without an event.
+                self.table.insert(&Arc::new(old.with_containers(&containers)));
+                self.is_reindexed = true;
             }
             return;
         }
@@ -249,9 +250,9 @@ impl<S: EventSink> StoreWriter<S> {
         // A static pod can return with its UID.
         let left = || {
             let left = &self.tombstones.get(pod.uid.as_str())?.record;
-            ((left.namespace(), left.name()) == (&pod.namespace, &pod.name)).then_some(&**left)
+            ((left.namespace(), left.name()) == (&pod.namespace, &pod.name)).then_some(left)
         };
-        let old = served.or_else(left);
+        let old = served.or_else(left).map(Arc::as_ref);
         let record = match Record::new(pod, &containers, old, revision, &self.meter) {
             Ok(record) => Arc::new(record),
             Err(error) => {
@@ -288,15 +289,6 @@ impl<S: EventSink> StoreWriter<S> {
     /// another one, which takes two events. So this leaves out one revision for the first of them.
     fn next_revision(&self, shares_name: bool) -> Revision {
         Revision(self.revision.0 + 1 + u64::from(shares_name))
-    }
-
-    /// Adds containers and sandboxes to the index that the pod's status does not have, such as a new sandbox. The pod
-    /// itself has not changed, so there is no event.
-    fn reindex(&mut self, pod: &SourcePod, containers: &[ContainerRef], old: &Record) {
-        if let Ok(record) = Record::new(pod, containers, Some(old), old.revision(), &self.meter) {
-            self.table.insert(&Arc::new(record));
-            self.is_reindexed = true;
-        }
     }
 
     fn delete(&mut self, uid: &PodUid, now: Now) {
