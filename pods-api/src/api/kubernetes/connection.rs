@@ -67,7 +67,7 @@ pub(super) async fn serve(
 }
 
 /// Answers requests until the client closes the connection, the server stops, or a limit is reached. After a
-/// stop, answers the request that has begun, or the first one of a new connection. `idle` limits the time without a
+/// stop, answers the request that has arrived, or the first one of a new connection. `idle` limits the time without a
 /// complete request. After a response that switches the protocol, runs its [`AfterUpgrade`].
 pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
     socket: impl AsyncRead + AsyncWrite + Send + 'static,
@@ -93,6 +93,8 @@ pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
     let stopped = async {
         let _ = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, first_request.notified()).await;
         stopped(sockets.clone()).await;
+        // A busy thread may not have read a request that has arrived. This lets tokio poll the socket once more.
+        tokio::task::yield_now().await;
     };
     let mut socket = TimeoutStream::new(socket);
     socket.set_write_timeout(Some(STALL_TIMEOUT));
@@ -107,6 +109,7 @@ pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
     let mut connection = std::pin::pin!(connection.with_upgrades());
     // Only the client can cause errors, so they are ignored.
     let served = tokio::select! {
+        biased;
         served = &mut connection => served,
         () = stopped => {
             connection.as_mut().graceful_shutdown();
@@ -124,4 +127,34 @@ pub(super) fn closing(mut response: Response<Body>) -> Response<Body> {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::UnixStream;
+    use tokio::sync::watch;
+
+    use super::super::server::Listening;
+    use super::*;
+
+    #[tokio::test]
+    async fn request_that_is_unread_at_the_stop_is_answered() {
+        const REQUEST: &[u8] = b"GET / HTTP/1.1\r\n\r\n";
+        // An unbiased `select!` would pass half of the rounds.
+        for _ in 0..20 {
+            let (mut client, socket) = UnixStream::pair().unwrap();
+            let (server, sockets) = watch::channel(Listening::default());
+            let answer = |_| std::future::ready(Response::new(Body::from("!")));
+            tokio::spawn(serve_requests(socket, IDLE_TIMEOUT, answer, sockets));
+            client.write_all(REQUEST).await.unwrap();
+            while client.read_u8().await.unwrap() != b'!' {}
+
+            assert_eq!(client.try_write(REQUEST).unwrap(), REQUEST.len());
+            drop(server);
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.unwrap();
+            assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        }
+    }
 }
