@@ -20,7 +20,7 @@ use pods_api_proto::runtime::v1 as cri;
 use prost::Message;
 use tonic::transport::Channel;
 
-use crate::pod::status::{Container, RuntimePod, Sandbox};
+use crate::pod::status::{Container, RunState, RuntimePod, Sandbox};
 use crate::pod::{ContainerId, PodUid, SandboxId};
 pub(super) use codec::subscribe;
 pub use connect::default_sockets;
@@ -83,6 +83,19 @@ impl KnownPod {
         unread.sandboxes.retain(|id, _| self.sandboxes.iter().all(|it| it.id != *id));
         unread.containers.retain(|id, _| self.containers.iter().all(|it| it.id != *id));
         unread
+    }
+
+    /// Drops the kept sandboxes if one of the containers that were just read has ended. Returns their IDs, to read them.
+    ///
+    /// An exit can end a pod only in a ready sandbox: the kubelet also stops containers because their sandbox has died,
+    /// and then starts the pod again.
+    pub(super) fn take_outdated_sandboxes(&mut self, read: &[Container]) -> ListedPod {
+        let mut outdated = ListedPod::default();
+        if read.iter().any(|container| container.state == RunState::Exited) {
+            let ready = cri::PodSandboxState::SandboxReady as i32;
+            outdated.sandboxes.extend(self.sandboxes.drain(..).map(|sandbox| (sandbox.id, ready)));
+        }
+        outdated
     }
 
     /// Adds these statuses, and returns the result of the read.
@@ -208,13 +221,15 @@ impl CriClient {
         known: Option<KnownPod>,
     ) -> Result<(ListedPod, RuntimePod), CriError> {
         let requested_at = Instant::now();
-        let known = match known {
+        let mut known = match known {
             Some(known) => known,
             None => KnownPod::new(self.list_pod(uid).await?, requested_at),
         };
         let unread = known.unread();
-        let statuses = tokio::try_join!(self.read_sandboxes(&unread), self.read_containers(&unread))?;
-        Ok(known.complete(requested_at, statuses))
+        let (mut sandboxes, containers) =
+            tokio::try_join!(self.read_sandboxes(&unread), self.read_containers(&unread))?;
+        sandboxes.extend(self.read_sandboxes(&known.take_outdated_sandboxes(&containers)).await?);
+        Ok(known.complete(requested_at, (sandboxes, containers)))
     }
 
     async fn read_sandboxes(&self, listed: &ListedPod) -> Result<Vec<Sandbox>, CriError> {

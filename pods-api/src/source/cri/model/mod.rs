@@ -82,10 +82,12 @@ fn run(node: &mut ModelNode) -> Result<(), String> {
 fn status_never_goes_back() {
     /// A rare run: a sidecar starts between the list and the read of a pod that has no report yet.
     const MISSED_SIDECAR: u64 = 26_616;
+    /// Another one: a sandbox dies without an event, and the container that the kubelet then stops exits with 0.
+    const DEAD_SANDBOX: u64 = 18_479;
     let seeds = std::env::var("MODEL_SEEDS").unwrap_or_else(|_| "0..1000".into());
     let (first, end) = seeds.split_once("..").expect("MODEL_SEEDS is a range, such as 0..100000");
     let mut failures = BTreeMap::<String, Vec<_>>::new();
-    for seed in (first.parse::<u64>().unwrap()..end.parse().unwrap()).chain([MISSED_SIDECAR]) {
+    for seed in (first.parse::<u64>().unwrap()..end.parse().unwrap()).chain([MISSED_SIDECAR, DEAD_SANDBOX]) {
         let mut node = ModelNode::new(seed);
         if let Err(broken) = run(&mut node) {
             // Without the names of containers, equal failures have equal texts.

@@ -113,11 +113,13 @@ impl ModelServer {
             self.last_list = now;
         }
         while let Some((uid, known)) = self.tracker.next_read() {
-            let known = known.unwrap_or_else(|| KnownPod::new(runtime.list(), now.instant));
-            let unread = known.unread();
+            let mut known = known.unwrap_or_else(|| KnownPod::new(runtime.list(), now.instant));
+            let mut unread = known.unread();
+            let containers: Vec<_> =
+                runtime.containers.iter().filter(|it| unread.contains(&it.id)).cloned().collect();
+            unread.sandboxes.extend(known.take_outdated_sandboxes(&containers).sandboxes);
             let sandboxes = runtime.sandboxes.iter().filter(|it| unread.sandboxes.contains_key(&it.id));
-            let containers = runtime.containers.iter().filter(|it| unread.contains(&it.id));
-            let statuses = (sandboxes.cloned().collect(), containers.cloned().collect());
+            let statuses = (sandboxes.cloned().collect(), containers);
             self.answers.push(TaskResult::Read(uid, Ok(known.complete(now.instant, statuses))));
         }
         while let Some((id, scope)) = self.tracker.next_lookup() {

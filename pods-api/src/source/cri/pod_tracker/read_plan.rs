@@ -4,7 +4,8 @@
 //! statuses of the IDs that are known. Lookups and events keep them current between two lists.
 //!
 //! Ready sandboxes and ended containers hardly change. A read for an event keeps those that the event does not name. It
-//! asks for all other containers, so that their states belong to one moment.
+//! asks for all other containers, so that their states belong to one moment. If one of these has ended, it asks for the
+//! sandboxes, too.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
