@@ -100,7 +100,8 @@ fn check_failures(fixture: &mut ContainerdFixture) {
 }
 
 fn check_restarts(fixture: &mut ContainerdFixture) {
-    let (sandbox, first) = run_script(fixture, "restart", "Always", "exit 3");
+    // A termination message would be a second event, because only the read after the exit has it.
+    let (sandbox, first) = run_script(fixture, "restart", "Always", ": > /dev/termination-log; exit 3");
     let ids = [("a", &*first)];
     fixture.wait_for("restart", "Running a:3/Error($a) r0", &ids);
     let second = fixture
