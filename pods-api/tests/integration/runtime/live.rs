@@ -95,6 +95,26 @@ fn late_reason_replaces_the_first_one() {
 }
 
 #[test]
+fn read_that_finds_an_exit_also_finds_a_dead_sandbox() {
+    let fixture = Fixture::new(|state| {
+        state.add_pod("p", "a0");
+        state.has_native_events = false;
+    })
+    .start(NEVER);
+    let mut job = with_container("a0", 0);
+    job.spec.as_mut().unwrap().restart_policy = Some("OnFailure".to_owned());
+    fixture.set_pods(&[job]);
+    fixture.wait_ready();
+    fixture.with_state(|state| {
+        state.sandboxes[0].state = cri::PodSandboxState::SandboxNotready as i32;
+        state.end_container("a0", 0, "Completed");
+    });
+    fixture.send_hint(RuntimeHint::Ended("a0".into()));
+    // The kubelet can start the pod again, in a new sandbox.
+    fixture.wait_for("p", "Running a:0/Completed(a0) r0");
+}
+
+#[test]
 fn pod_is_deleted_after_its_containers_have_ended() {
     let fixture = Fixture::with_one_running(OFTEN);
     fixture.set_pods(&[]);
