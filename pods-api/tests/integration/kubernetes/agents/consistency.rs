@@ -52,6 +52,26 @@ fn get_after_a_conflict_has_the_version_of_the_api_server() {
 }
 
 #[test]
+fn watch_from_before_the_copies_expires_only_without_the_api_server() {
+    let node = Node::start("node", &[]);
+    let objects = node.api_server.objects();
+    objects.add_namespace("new");
+    let [early, covered] = ["shop", "new"].map(|name| {
+        format!(
+            "/api/v1/namespaces?watch=1&resourceVersion={}",
+            version(&objects.get("namespaces", name).unwrap())
+        )
+    });
+    for (watch, is_forwarded) in [(&early, true), (&covered, false)] {
+        assert_eq!(node.get(watch).code, 200);
+        assert_eq!(node.api_server.targets_of(&node.token).contains(watch), is_forwarded, "{watch}");
+    }
+    // The client then lists the copies.
+    node.api_server.set_away(true);
+    assert_eq!(node.get(&early).event().unwrap().1["reason"], "Expired");
+}
+
+#[test]
 fn static_pod_looks_like_a_mirror_and_needs_its_namespace() {
     const LIST: &str = "/api/v1/namespaces/lost/pods";
     let mut node = Node::with_pods_of_cluster();

@@ -104,6 +104,7 @@ impl Exchange<'_> {
         let cache = self.agents.cache(request.kind);
         let has_required = || request.required.iter().all(|name| cache.contains(name.as_str()));
         match (cache.start(&self.agent.node).await, request.query) {
+            _ if cache.lacks_history_for(request) => false,
             (CopyState::Current, ObjectQuery::Get) => has_required() && !self.follows_own_write(),
             (CopyState::Current, query) => {
                 let _ = timeout(NAMESPACE_TIMEOUT, cache.until(has_required)).await;

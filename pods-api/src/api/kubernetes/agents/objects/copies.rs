@@ -11,7 +11,7 @@ use super::object::ClusterObject;
 use crate::api::kubernetes::agents::saved_file::shared_values;
 use crate::pod::{NodeName, Revision};
 
-/// The size of the changes that are kept. A watch that needs an older one expires.
+/// The size of the changes that are kept. An open watch that needs an older one expires.
 const MAX_HISTORY_BYTES: usize = 2 << 20;
 
 pub(super) type ObjectsByName = OrdMap<Box<str>, Arc<ClusterObject>>;

@@ -25,7 +25,7 @@ use tokio::time::timeout_at;
 
 use super::link::PATIENCE;
 use super::saved_file::SavedFile;
-use crate::api::kubernetes::options::WatchParameters;
+use crate::api::kubernetes::options::{StartAt, WatchParameters};
 use crate::pod::{Namespace, NodeName, Revision, Selector};
 pub(super) use copies::{CopyState, ObjectCopies};
 use copies::{ObjectsByName, SavedObjects};
@@ -102,6 +102,15 @@ impl ObjectCache {
         self.copies.borrow().objects.contains_key(name)
     }
 
+    /// Whether the request is a watch that needs changes which the copies do not have. It would expire here.
+    pub(super) fn lacks_history_for(&self, request: &ObjectRequest) -> bool {
+        let ObjectQuery::Watch(WatchParameters { start: StartAt::After(version), .. }) = request.query else {
+            return false;
+        };
+        let copies = self.copies.borrow();
+        copies.changes_after(request.start_in(&copies, version)).is_err()
+    }
+
     /// Returns the body of the answer, however old the copies are. `None` if only the API server can answer.
     pub(super) fn answer(&self, request: ObjectRequest) -> Option<Body> {
         let copies = Some(self.copies.borrow()).filter(|copies| copies.exist())?;
@@ -161,6 +170,14 @@ impl ObjectCache {
 impl ObjectRequest {
     fn selects(&self, object: &ClusterObject) -> bool {
         self.name.as_deref().is_none_or(|name| *name == *object.name) && object.has_labels(&self.labels)
+    }
+
+    /// Where in the history a watch from this version begins.
+    fn start_in(&self, copies: &ObjectCopies, version: Revision) -> Revision {
+        // After a get, a client watches from the version of its object, which can be older than the history.
+        let object = self.name.as_deref().and_then(|name| copies.objects.get(name));
+        let is_unchanged = object.is_some_and(|object| object.version <= version.0);
+        if is_unchanged { version.max(copies.version) } else { version }
     }
 
     /// The objects of the copies, and the required namespaces that these lack.

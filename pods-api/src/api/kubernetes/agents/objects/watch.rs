@@ -48,12 +48,7 @@ impl ObjectWatch {
                 now.version,
             ),
             StartAt::Newest => (None, now.version),
-            StartAt::After(version) => {
-                // After a get, a client watches from the version of its object, which can be older than the history.
-                let object = request.name.as_deref().and_then(|name| now.objects.get(name));
-                let is_unchanged = object.is_some_and(|object| object.version <= version.0);
-                (None, if is_unchanged { version.max(now.version) } else { version })
-            }
+            StartAt::After(version) => (None, request.start_in(now, version)),
         };
         Some(Self {
             request,
