@@ -9,7 +9,7 @@ use std::path::Path;
 use tracing::{info, warn};
 
 use super::restore::keep_file;
-use super::write_gate::unless_replaced;
+use super::write_gate::{alone_unless_replaced, unless_replaced};
 
 /// Stands between the name of a file and the ID of the process that writes its new content.
 const UNFINISHED: &str = ".new-";
@@ -118,10 +118,18 @@ pub(crate) fn remove_unfinished_files(directory: &Path) {
     let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let is_directory = |entry: &DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
     let below = entries(directory).filter(is_directory).flat_map(|entry| entries(&entry.path()));
-    for path in entries(directory).chain(below).filter(is_abandoned).map(|entry| entry.path()) {
-        match fs::remove_file(&path) {
-            Ok(()) => info!(?path, "removed a file that an earlier server did not finish"),
-            Err(error) => warn!(?path, %error, "cannot remove a file that an earlier server did not finish"),
+    for entry in entries(directory).chain(below).filter(is_abandoned) {
+        let path = entry.path();
+        // A new file has no lock for a moment. So look again when this server's own writes have ended.
+        let removed = alone_unless_replaced(|| {
+            if is_abandoned(&entry) {
+                fs::remove_file(&path)?;
+                info!(?path, "removed a file that an earlier server did not finish");
+            }
+            Ok(())
+        });
+        if let Err(error) = removed {
+            warn!(?path, %error, "cannot remove a file that an earlier server did not finish");
         }
     }
 }
@@ -140,16 +148,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_that_is_being_written_is_not_removed() {
+    fn file_that_another_server_writes_is_not_removed() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
         fs::write(directory.join("pods.new-1"), "of a killed server").unwrap();
-        let written = replace_file(directory, "pods", |file| {
+        let written = write_and_rename(directory, "pods", |file| {
             remove_unfinished_files(directory);
             file.write_all(b"complete")
         });
         written.unwrap();
         let names: Vec<_> = fs::read_dir(directory).unwrap().map(|file| file.unwrap().file_name()).collect();
         assert_eq!(names, ["pods"]);
+    }
+
+    #[test]
+    fn own_file_is_not_removed_before_it_has_its_lock() {
+        let directory = tempfile::tempdir().unwrap();
+        let new = directory.path().join("pods.new-1");
+        let written = std::thread::scope(|scope| {
+            unless_replaced(|| {
+                fs::write(&new, "complete")?;
+                scope.spawn(|| remove_unfinished_files(directory.path()));
+                // On a slow machine, the test can miss a removal, but cannot fail without one.
+                std::thread::sleep(std::time::Duration::from_millis(100));
+                fs::rename(&new, directory.path().join("pods"))
+            })
+        });
+        written.unwrap();
     }
 }
