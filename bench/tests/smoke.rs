@@ -353,6 +353,7 @@ fn dense_kubernetes_node_has_a_figure_for_each_budget() {
 fn clients_on_a_kubernetes_node_share_one_watch() {
     let arguments = ["--pods=20", "--clients=5", "--seconds=1", "--timed-pods=2"];
     let Some(cluster) = run_on_kubernetes_node("cluster", &arguments) else { return };
+    assert_eq!(cluster["notes"], Value::Array(Vec::new()), "a part of the experiment has failed");
     let cells = |table: usize| cluster["tables"][table]["cells"].as_array().unwrap().iter();
     let watches = cells(1).filter(|cell| cell["column"] == "watches at the API server");
     assert!(watches.map(|cell| &cell["values"][0]).eq([&Value::from(1.0); 2]), "{cluster}");

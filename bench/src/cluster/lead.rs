@@ -21,6 +21,8 @@ const PREFIX: &str = "lead-";
 const SEED: u64 = 1;
 /// The time limit for the measurement. The node starts the pods one after the other.
 const TIMEOUT: Duration = Duration::from_secs(180);
+/// The fewest changes of each kind to compare. A busy kubelet misses some, and they come again after a restart.
+const MIN_CHANGES: usize = 2;
 const POLL: Duration = Duration::from_millis(100);
 
 /// A kind of change, in the order in which a pod goes through them.
@@ -72,12 +74,13 @@ impl FirstObservations {
             self.0.entry((change, object)).or_insert(at);
         }
     }
+}
 
-    /// How many pods have shown a change. Their containers restart, so one pod can show it several times.
-    fn count_pods(&self, change: Change) -> usize {
-        let pods = self.0.keys().filter(|(other, _)| *other == change).map(|(_, (uid, _))| uid);
-        pods.collect::<HashSet<_>>().len()
-    }
+/// The number of pods for which both servers have shown the same change. Their containers restart, so one pod can show
+/// it several times.
+fn count_pods([ours, kubelet]: &[FirstObservations; 2], change: Change) -> usize {
+    let shared = ours.0.keys().filter(|key| key.0 == change && kubelet.0.contains_key(key));
+    shared.map(|(_, (uid, _))| uid).collect::<HashSet<_>>().len()
 }
 
 /// By how much `ours` was earlier, for every change that both servers have shown.
@@ -142,12 +145,12 @@ pub(super) fn lead(
 ) -> anyhow::Result<Figures> {
     let mut watches = [EventWatch::open(ours, read_event)?, EventWatch::open(kubelet, read_event)?];
     let mut observations = [FirstObservations::default(), FirstObservations::default()];
-    let mut wait_for = |change| {
+    let mut wait_for = |change, count| {
         let deadline = Instant::now() + TIMEOUT;
-        while observations.iter().any(|observations| observations.count_pods(change) < count) {
+        while count_pods(&observations, change) < count {
             setup.check_for_signal()?;
-            let counts = observations.each_ref().map(|observations| observations.count_pods(change));
-            ensure!(Instant::now() < deadline, "{}: {counts:?} of {count} after {TIMEOUT:?}", change.name());
+            let shown = count_pods(&observations, change);
+            ensure!(Instant::now() < deadline, "{}: {shown} of {count} after {TIMEOUT:?}", change.name());
             for (watch, observations) in watches.iter_mut().zip(&mut observations) {
                 while let Some(observed) = watch.next(Instant::now() + POLL)? {
                     observations.add(observed);
@@ -161,9 +164,11 @@ pub(super) fn lead(
     let file = tempfile::Builder::new().prefix("pods-bench-").suffix(".json").tempfile()?;
     serde_json::to_writer(&file, &json!({"apiVersion": "v1", "kind": "List", "items": pods}))?;
     node.kubectl(&["create", "--filename", &file.path().to_string_lossy()])?;
-    wait_for(Change::Exit)?;
+    wait_for(Change::Exit, count)?;
+    // This one comes after a start and a readiness.
+    wait_for(Change::NotReady, count.min(MIN_CHANGES))?;
     node.kubectl(&["delete", "pods", "--selector=app=lead", "--wait=false"])?;
-    wait_for(Change::PodRemoved)?;
+    wait_for(Change::PodRemoved, count)?;
     Ok(leads(&observations[0], &observations[1]))
 }
 

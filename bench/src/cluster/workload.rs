@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use pods_api_testnode::TestNode;
+use tonic::Code;
 
 use crate::client::EncodedCall;
 use crate::load::{self, RequestPace, RequestPlan, Target, Watchers};
@@ -15,6 +16,8 @@ use crate::setup::ExperimentSetup;
 // Both servers accept at most 100 calls a second, in bursts of 10. The rates stay below that.
 const GETS_PER_SECOND: f64 = 80.0;
 const LISTS_PER_SECOND: f64 = 20.0;
+/// If the machine pauses, the calls that have become due exceed a burst. That measurement is repeated.
+const MAX_ATTEMPTS: usize = 20;
 /// The number of watches that are opened at the same time.
 const FIRST_SYNCS: usize = 20;
 /// The most pods that are deleted at a time. The kubelet sends several events for each pod, and ends a watch for which
@@ -71,7 +74,14 @@ pub(crate) fn workload_names() -> Vec<String> {
 
 fn request(server: &Target, calls: Vec<EncodedCall>, rate: f64, period: Duration) -> anyhow::Result<Sample> {
     let plan = RequestPlan::new(calls, RequestPace::Open { rate, is_poisson: false }, period);
-    load::request(server, &RequestPlan { streams: 4, ..plan })?.sample()
+    let plan = RequestPlan { streams: 4, ..plan };
+    for _ in 0..MAX_ATTEMPTS {
+        let outcome = load::request(server, &plan)?;
+        if !outcome.failed.keys().eq([&Code::ResourceExhausted]) {
+            return outcome.sample();
+        }
+    }
+    bail!("{MAX_ATTEMPTS} attempts exceeded the server's rate limit: is the machine busy?")
 }
 
 impl NodeCalls {
@@ -108,10 +118,11 @@ pub(super) fn events(
     setup: &ExperimentSetup,
 ) -> anyhow::Result<[Sample; 2]> {
     let mut runs = Vec::new();
-    for watched in servers {
+    // The kubelet sends no DELETED for a rejected pod if its housekeeping runs before the pod's worker.
+    for (watched, reported) in servers.iter().zip([pods, pods.min(1)]) {
         let mut watchers = Watchers::open(watched, clients, 1)?;
         watchers.sync(SYNC_TIMEOUT)?;
-        let run = delete_pods(node, servers, &mut watchers, pods, setup);
+        let run = delete_pods(node, servers, &mut watchers, pods, reported, setup);
         runs.push(run.with_context(|| format!("watching {}", watched.socket.display()))?);
     }
     let sample = |server: usize| {
@@ -133,24 +144,26 @@ struct Deletion {
     spread: Latency,
 }
 
+/// Deletes `pods` pods, and waits until each watch has the deletions of `reported` of them, and no more follow.
 fn delete_pods(
     node: &TestNode,
     servers: &[Target; 2],
     watchers: &mut Watchers,
     pods: usize,
+    reported: usize,
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Deletion> {
     let names = node.kubectl(&["get", "pods", "--output=name"])?;
     let names: Vec<_> = names.lines().take(pods).collect();
-    let awaited = names.len() * watchers.all().len();
+    let awaited = reported * watchers.all().len();
     let usage =
         || anyhow::Ok([Usage::of(servers[0].pid)?, Usage::of(servers[1].pid)?, Usage::of_this_process()?]);
     let before = usage()?;
     node.kubectl(&[&["delete", "--wait=false"], &names[..]].concat())?;
     let start = Instant::now();
     let (mut deliveries, mut deletions, mut arrivals) = (0, 0, HashMap::new());
-    let mut end = None;
-    while end.is_none_or(|end| Instant::now() < end) {
+    let mut last_deletion = start;
+    while deletions < awaited || last_deletion.elapsed() < SETTLE {
         setup.check_for_signal()?;
         ensure!(watchers.ended() == 0, "{} watches have ended", watchers.ended());
         ensure!(
@@ -159,14 +172,14 @@ fn delete_pods(
         );
         watchers.receive(STEP, &mut |delivery| {
             deliveries += 1;
-            deletions += usize::from(delivery.is_deletion);
+            if delivery.is_deletion {
+                deletions += 1;
+                last_deletion = delivery.at;
+            }
             // All watches receive the same changes in the same order, so a change has the same number in each.
             let (_, last) = arrivals.entry(delivery.number).or_insert((delivery.at, delivery.at));
             *last = delivery.at;
         })?;
-        if deletions >= awaited {
-            end.get_or_insert_with(|| Instant::now() + SETTLE);
-        }
     }
     let after = usage()?;
     let [ours, kubelet, client] = [0, 1, 2].map(|index| after[index].since(&before[index]));
