@@ -218,9 +218,10 @@ impl ContainerCounts {
         }
     }
 
-    /// Whether the pod runs its init containers again in a new sandbox.
+    /// Whether the pod runs its init containers again: in a new sandbox, or after `RestartAllContainers`.
     fn starts_over(&self, context: &Context<'_>) -> bool {
+        let sandbox = context.inputs.runtime.active_sandbox();
         self.is_uninitialized()
-            && context.inputs.runtime.active_sandbox().is_some_and(|active| active.attempt > 0)
+            && sandbox.is_some_and(|active| active.attempt > 0 || context.facts.can_restart_all())
     }
 }

@@ -322,6 +322,15 @@ fn pod_does_not_end_while_all_its_containers_restart() {
 }
 
 #[test]
+fn pod_is_pending_while_a_restart_of_all_containers_repeats_its_init_container() {
+    let phase =
+        |pod| scene(pod, view().ready("s").running("i", "i1")).previous(status("Running")).derive().phase;
+    let plain = || pod().init("i").regular("a");
+    assert_eq!(phase(plain().restarts_all_after(42)).unwrap(), "Pending");
+    assert_eq!(phase(plain()).unwrap(), "Running");
+}
+
+#[test]
 fn pod_that_starts_over_stays_pending_between_its_init_containers() {
     let old = view().stopped("old").exited("s", "s0", 137).exited("a", "a0", 137);
     let paused = scene(pod().init("i").sidecar("s").regular("a"), old.ready("new").exited("i", "i1", 0));
