@@ -7,7 +7,7 @@ use pods_api_proto::runtime::v1 as cri;
 use tonic::Code;
 
 use super::fake::Fault;
-use super::fixture::{CALL_TIMEOUT, Fixture, NEVER, OFTEN, pod};
+use super::fixture::{Fixture, NEVER, OFTEN, pod};
 use crate::harness::{TIMEOUT, eventually};
 
 #[test]
@@ -114,7 +114,7 @@ fn pod_keeps_its_status_if_a_call_fails() {
 }
 
 #[test]
-fn hanging_calls_block_no_other_call() {
+fn hanging_read_does_not_block_the_start() {
     let fixture = Fixture::new(|state| {
         state.add_pod("p", "a0");
         state.add_pod("q", "b0");
@@ -126,21 +126,38 @@ fn hanging_calls_block_no_other_call() {
     fixture.wait_ready();
     fixture.wait_for("q", "Running a:running(b0) r0 ready");
     assert_eq!(fixture.served_status("p"), "", "the pod has not been read, and its source has no status");
+    fixture.with_state(|state| state.clear_faults());
+    fixture.wait_for("p", "Running a:running(a0) r0 ready");
+}
+
+#[test]
+fn hanging_calls_block_no_event_and_no_other_call() {
+    let fixture = Fixture::new(|state| {
+        state.add_pod("p", "a0");
+        state.add_pod("q", "b0");
+    })
+    // What waits for a hanging call then waits for ever.
+    .start_with(|config| config.call_timeout = NEVER);
+    fixture.set_pods(&[pod("p"), pod("q")]);
+    fixture.wait_ready();
     fixture.wait_for_events();
-    // Events and reads still work while lists hang too.
-    fixture.with_state(|state| {
-        state.set_fault("ListPodSandbox", Fault::Hang);
-    });
-    let start = Instant::now();
+    for (fault, call, hint) in [
+        ("ContainerStatus a0", "ContainerStatus", RuntimeHint::Ended("a0".into())),
+        ("ListPodSandbox", "ListPodSandbox", RuntimeHint::Everything),
+    ] {
+        let before = fixture.with_state(|state| {
+            state.set_fault(fault, Fault::Hang);
+            state.calls[call]
+        });
+        fixture.send_hint(hint);
+        eventually("the call to hang", TIMEOUT, || (fixture.calls(call) > before).then_some(()));
+    }
     fixture.with_state(|state| {
         state.end_container("b0", 137, "Error");
         state.send_exit("b0", "b0", 137);
     });
-    fixture.wait_for("q", "Running a:137/(b0) r0");
-    assert!(start.elapsed() < CALL_TIMEOUT, "the event waited for a hanging call");
-    fixture.with_state(|state| state.clear_faults());
+    // Only the event causes a read, and only a read has the reason.
     fixture.wait_for("q", "Running a:137/Error(b0) r0");
-    fixture.wait_for("p", "Running a:running(a0) r0 ready");
 }
 
 #[test]

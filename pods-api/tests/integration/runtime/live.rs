@@ -54,8 +54,10 @@ fn exit_event_is_shown_before_the_status_calls_have_it() {
     });
     assert_eq!(fixture.served_status("p"), "Running a:7/Error(a0) r0");
     // When they return the exit, this causes no second event.
-    fixture.with_state(|state| state.end_container("a0", 7, "Error"));
-    let reads = fixture.calls("ContainerStatus");
+    let reads = fixture.with_state(|state| {
+        state.end_container("a0", 7, "Error");
+        state.calls["ContainerStatus"]
+    });
     eventually("reads that return the exit", TIMEOUT, || {
         (fixture.calls("ContainerStatus") > reads + 1).then_some(())
     });

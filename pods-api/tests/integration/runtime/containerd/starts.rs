@@ -12,7 +12,7 @@ use pods_api_proto::podsapi::v1::{LookupRequest, LookupResponse};
 use pods_api_testnode::cgroups::mount;
 use prost::Message as _;
 
-use super::ContainerdFixture;
+use super::{ContainerdFixture, FOREVER};
 use crate::harness::{Server, Setup, TIMEOUT, cannot_run, eventually};
 use crate::runtime::node::{self, ContainerOptions, IMAGE, Node, SandboxOptions, missing};
 
@@ -36,7 +36,6 @@ fn every_container_is_found_by_its_process_from_its_first_instruction_on() {
         .argument("--rate-limit-burst=1000000");
     let mut fixture = ContainerdFixture::with_node(Node::start(), setup);
     let has_process_events = fixture.server.http("/readyz?verbose").1.contains("events: eBPF");
-    let command = &["/bin/busybox", "sleep", "0.3"];
     fixture.write_pod(UID, &format!("restartPolicy: Always, containers: [{{name: a, image: '{IMAGE}'}}]"));
     let sandbox = fixture.node.run_sandbox(UID, &format!("{UID}-node-1"), 0, SandboxOptions::default());
     let answer =
@@ -50,7 +49,7 @@ fn every_container_is_found_by_its_process_from_its_first_instruction_on() {
     for attempt in 0..count {
         let container = fixture
             .node
-            .create_container(&sandbox, &ContainerOptions { attempt, ..ContainerOptions::new("a", command) });
+            .create_container(&sandbox, &ContainerOptions { attempt, ..ContainerOptions::new("a", FOREVER) });
         let (server, cgroup_root, id) =
             (fixture.server.socket(), fixture.node.cgroup_root(), container.clone());
         let watching = thread::spawn(move || {
@@ -100,10 +99,9 @@ fn every_container_is_found_by_its_process_from_its_first_instruction_on() {
     let hints: u32 = hints.and_then(|count| count.parse().ok()).expect("hints are counted");
     assert!(hints >= 2 * count, "{hints} hints of {count} containers that came up and ended");
     // The status has the name.
-    let last = fixture.node.run_container(
-        &sandbox,
-        &ContainerOptions { attempt: count, ..ContainerOptions::new("a", super::FOREVER) },
-    );
+    let last = fixture
+        .node
+        .run_container(&sandbox, &ContainerOptions { attempt: count, ..ContainerOptions::new("a", FOREVER) });
     eventually("the container's name", TIMEOUT, || {
         let answer = ask(&fixture.server, Key::ContainerId(last.clone())).unwrap();
         (answer.container_name == "a").then_some(())
