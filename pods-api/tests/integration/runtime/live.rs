@@ -1,10 +1,13 @@
 //! The status follows the runtime, through lists and events, and the kubelet where its status is newer.
 
+use std::time::Duration;
+
 use pods_api::pod::RuntimeHint;
 use pods_api_proto::k8s::io::api::core::v1;
 use pods_api_proto::k8s::io::apimachinery::pkg::api::resource::Quantity;
 use pods_api_proto::runtime::v1 as cri;
 
+use super::fake::Fault;
 use super::fixture::{Fixture, NEVER, OFTEN, pod};
 use crate::harness::{TIMEOUT, eventually};
 
@@ -98,22 +101,30 @@ fn late_reason_replaces_the_first_one() {
 
 #[test]
 fn read_that_finds_an_exit_also_finds_a_dead_sandbox() {
-    let fixture = Fixture::new(|state| {
-        state.add_pod("p", "a0");
-        state.has_native_events = false;
-    })
-    .start(NEVER);
-    let mut job = with_container("a0", 0);
-    job.spec.as_mut().unwrap().restart_policy = Some("OnFailure".to_owned());
-    fixture.set_pods(&[job]);
-    fixture.wait_ready();
-    fixture.with_state(|state| {
-        state.sandboxes[0].state = cri::PodSandboxState::SandboxNotready as i32;
-        state.end_container("a0", 0, "Completed");
-    });
-    fixture.send_hint(RuntimeHint::Ended("a0".into()));
-    // The kubelet can start the pod again, in a new sandbox.
-    fixture.wait_for("p", "Running a:0/Completed(a0) r0");
+    for ends_during_a_read in [false, true] {
+        let fixture = Fixture::new(|state| state.add_pod("p", "a0")).start_with(|config| {
+            (config.list_interval, config.call_timeout, config.follow_events) = (NEVER, NEVER, false);
+        });
+        let mut job = with_container("a0", 0);
+        job.spec.as_mut().unwrap().restart_policy = Some("OnFailure".to_owned());
+        fixture.set_pods(&[job]);
+        fixture.wait_ready();
+        if ends_during_a_read {
+            let before = fixture.with_state(|state| {
+                state.set_fault("ContainerStatus", Fault::Late(Duration::from_millis(500)));
+                state.calls["ContainerStatus"]
+            });
+            fixture.send_hint(RuntimeHint::UnknownContainer("p".into()));
+            eventually("a full read", TIMEOUT, || (fixture.calls("ContainerStatus") > before).then_some(()));
+        }
+        fixture.with_state(|state| {
+            state.sandboxes[0].state = cri::PodSandboxState::SandboxNotready as i32;
+            state.end_container("a0", 0, "Completed");
+        });
+        fixture.send_hint(RuntimeHint::Ended("a0".into()));
+        // The kubelet can start the pod again, in a new sandbox.
+        fixture.wait_for("p", "Running a:0/Completed(a0) r0");
+    }
 }
 
 #[test]

@@ -225,10 +225,11 @@ impl CriClient {
             Some(known) => known,
             None => KnownPod::new(self.list_pod(uid).await?, requested_at),
         };
-        let unread = known.unread();
-        let (mut sandboxes, containers) =
-            tokio::try_join!(self.read_sandboxes(&unread), self.read_containers(&unread))?;
-        sandboxes.extend(self.read_sandboxes(&known.take_outdated_sandboxes(&containers)).await?);
+        let mut unread = known.unread();
+        let containers = self.read_containers(&unread).await?;
+        // Sandboxes come last, so that one which is shown as ready was so after each exit.
+        unread.sandboxes.extend(known.take_outdated_sandboxes(&containers).sandboxes);
+        let sandboxes = self.read_sandboxes(&unread).await?;
         Ok(known.complete(requested_at, (sandboxes, containers)))
     }
 
