@@ -66,16 +66,18 @@ fn progress(pod: &Value) -> BTreeMap<&str, Progress> {
     let progress = containers(pod).map(|container| {
         let state = &container["state"];
         let ended = &container["lastState"]["terminated"]["containerID"];
+        // The kubelet counts this restart before the next container exists.
+        let is_removed = state["waiting"]["reason"] == "RestartingAllContainers";
         let activity = if state["running"].is_object() {
             Activity::Runs
         } else if state["terminated"].is_object() {
             Activity::HasEnded
-        } else if ended.is_string() && container["containerID"] == *ended {
+        } else if is_removed || (ended.is_string() && container["containerID"] == *ended) {
             Activity::WaitsForRestart
         } else {
             Activity::Starts
         };
-        let restarts = container["restartCount"].as_i64().unwrap_or_default();
+        let restarts = container["restartCount"].as_i64().unwrap_or_default() - i64::from(is_removed);
         (container["name"].as_str().unwrap_or_default(), (restarts, activity))
     });
     progress.collect()

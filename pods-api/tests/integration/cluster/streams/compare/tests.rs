@@ -107,6 +107,23 @@ fn our_stream_may_lack_short_states_only() {
 }
 
 #[test]
+fn wait_for_a_restart_of_all_containers_begins_with_its_report() {
+    let restarted = |state| {
+        let mut pod = container(&state)?;
+        pod["status"]["containerStatuses"][0]["restartCount"] = 1.into();
+        Some(pod)
+    };
+    let waits = restarted(json!({"waiting": {"reason": "RestartingAllContainers"}}));
+    let problem = "pod status.containerStatuses[a]: missing in our stream";
+    for (start, expected) in [(25, "short-states"), (26, problem)] {
+        let runs = restarted(json!({"running": {"startedAt": time(start).to_string()}}));
+        let kubelet =
+            [event(20, EventType::Modified, waits.clone()), event(start, EventType::Modified, runs)];
+        assert_eq!(compare_events(&kubelet, &kubelet[1..]), [expected], "started after {start} s");
+    }
+}
+
+#[test]
 fn final_phase_may_come_later_if_a_container_still_runs() {
     let state = |phase: &str, state: &str, ready: &str| {
         let mut pod = container(&json!({state: {"startedAt": START}})).unwrap();
