@@ -285,12 +285,12 @@ fn pod_that_cannot_be_read_is_not_deleted() {
 fn change_before_the_subscription_is_found_by_a_second_list() {
     let fixture = Fixture::new(|state| {
         state.add_pod("p", "a0");
-        // The runtime subscribes so late that the server already considers the stream open.
-        state.set_fault("Subscribe", Fault::Late(Duration::from_secs(2)));
+        // The runtime has not subscribed yet when the server already considers the stream open.
+        state.set_fault("Subscribe", Fault::Hang);
     });
     let fixture = fixture.start_with(|config| {
         (config.list_interval, config.list_interval_with_events) = (NEVER, NEVER);
-        config.second_list = Duration::from_millis(900);
+        config.second_list = Duration::from_secs(4);
     });
     fixture.set_pods(&[pod("p")]);
     fixture.wait_for("p", "Running a:running(a0) r0 ready");

@@ -107,8 +107,8 @@ fn expired_page_causes_a_new_list() {
 
 #[test]
 fn streaming_list_that_does_not_end_is_replaced_by_pages() {
-    // Some proxies drop the bookmark that ends the initial events.
-    let config = ApiServerConfig { response_timeout: Duration::from_millis(500), ..quick_config() };
+    // Some proxies drop the bookmark that ends the initial events. The limit also applies to the page.
+    let config = ApiServerConfig { response_timeout: Duration::from_secs(3), ..quick_config() };
     let fixture = Fixture::with_config(config, |cluster| {
         cluster.drops_initial_bookmark = true;
         cluster.create("a");
