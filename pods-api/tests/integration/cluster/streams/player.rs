@@ -153,6 +153,8 @@ impl Player<'_> {
 
     /// Writes an empty file, which the containers see in `/test`.
     pub(super) fn write(&self, file: &str) {
+        // The kubelet reports a new pod before it creates the directory.
+        fs::create_dir_all(self.served.node.path(directory(self.name))).unwrap();
         fs::write(self.file(file), "").unwrap();
     }
 
