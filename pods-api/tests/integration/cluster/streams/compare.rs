@@ -75,7 +75,13 @@ impl Comparison {
         self.leave_out("terminating-pods", &mut kubelet, |state| {
             terminating.is_some_and(|since| state.at > since) && !is_terminating(state.pod)
         });
-        self.leave_out("earlier-end", &mut kubelet, |state| ours.deleted.is_some_and(|end| state.at > end));
+        // The kubelet reports the end of a terminating pod again, and deletes it at once. That can reach pods-api first.
+        let has_ended = |pod: &Value| {
+            matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")) && !has_early_phase(pod)
+        };
+        let ended = kubelet.states.iter().find(|state| is_terminating(state.pod) && has_ended(state.pod));
+        let end = ours.deleted.map(|deleted| ended.map_or(deleted, |state| state.at.min(deleted)));
+        self.leave_out("earlier-end", &mut kubelet, |state| end.is_some_and(|end| state.at > end));
         self.leave_out("short-states", &mut kubelet, |state| is_short(state, &ours.states));
 
         let is_early: Vec<_> = kubelet.states.iter().map(|state| has_early_phase(state.pod)).collect();

@@ -143,6 +143,17 @@ fn final_phase_may_come_later_if_a_container_still_runs() {
 }
 
 #[test]
+fn deletion_may_overtake_only_the_second_report_of_an_end() {
+    let [runs, ended, again] = [("Running", 1), ("Failed", 1), ("Failed", 2)].map(|(phase, generation)| {
+        let status = json!({"phase": phase, "observedGeneration": generation});
+        Some(json!({"metadata": {"deletionTimestamp": START}, "status": status}))
+    });
+    let kubelet = [runs.clone(), ended.clone(), again, None];
+    assert_eq!(compare(&kubelet, &[runs.clone(), ended, None]), ["earlier-end"]);
+    assert_eq!(compare(&kubelet, &[runs.clone(), runs, None])[0], "pod status.phase: missing in our stream");
+}
+
+#[test]
 fn finished_pod_is_not_deleted() {
     let pods = [pod("Running", [0, 0]), pod("Succeeded", [0, 0])];
     let deleted = [&pods[..], &[None]].concat();
