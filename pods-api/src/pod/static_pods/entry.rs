@@ -243,13 +243,8 @@ impl StaticPod {
             tracing::debug!(namespace = %identity.namespace, name = %identity.name, uid = %identity.uid, "using the UID that the kubelet gave to this static pod");
         }
         // Keep the bytes of a pod that has not changed. Other bytes would cause an event.
-        let listed = listed(&identity.uid).map(|listed| &listed.pod);
-        let shown = match old {
-            Some(old) => old.pod.as_ref(),
-            // The kubelet can list a pod before this server has read its manifest.
-            None => listed.filter(|pod| self.published.as_ref() == Some(&pod.uid)),
-        };
-        let pod = match listed {
+        let shown = old.and_then(|old| old.pod.as_ref());
+        let pod = match listed(&identity.uid).map(|listed| &listed.pod) {
             Some(new) if shown.is_none_or(|shown| !is_equal(shown, new)) => {
                 Some(new).filter(|new| !is_equal(new, &with_identity(manifest, identity)))
             }

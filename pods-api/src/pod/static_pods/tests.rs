@@ -245,18 +245,6 @@ fn listed_pod_that_is_equal_to_the_manifest_is_no_change() {
 }
 
 #[test]
-fn manifest_that_is_equal_to_the_listed_pod_is_no_change() {
-    let mut fixture = Fixture::new();
-    assert_eq!(fixture.list(&listed("kubelet", "etcd-n", "1")), ["kubelet"]);
-    let before = fixture.published.clone();
-    fixture.set_manifests(&[manifest("provisional", "etcd-n", "1")]);
-    assert_eq!(fixture.published, before);
-    fixture.unlist("kubelet");
-    assert_eq!(fixture.published, before);
-    assert_eq!(fixture.set_manifests(&[]), NO_PODS);
-}
-
-#[test]
 fn pod_that_stays_after_an_edit_is_no_change() {
     // The kubelet lists the version before the edit, or already the one after it.
     for version in ["1", "2"] {
