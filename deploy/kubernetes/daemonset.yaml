@@ -49,7 +49,7 @@ spec:
       hostNetwork: true
       containers:
         - name: pods-api
-          image: localhost/pods-api:0.2.0
+          image: localhost/pods-api:0.3.0
           args: [serve]
           env:
             - name: PODS_API_NODE_NAME
