@@ -149,7 +149,7 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     }
     let mut node = LocalNode::discover(config)?;
     let addresses = kubernetes::addresses(config, &node)?;
-    ports.kubernetes = addresses.iter().map(NetworkAddress::port).collect();
+    ports.kubernetes = addresses.all.iter().map(NetworkAddress::port).collect();
     ports.adopt(&mut stored);
     drop(stored);
     let (ebpf, programs) =

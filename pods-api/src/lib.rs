@@ -12,17 +12,18 @@
 //! | 1 | [`app`] | Starts and stops the server, and reports its health, metrics and log |
 //! | 1 | [`cli`] | The commands that ask a server: `get`, `lookup`, `doctor` and others |
 //! | 2 | [`config`] | Turns flags into the configuration of the other modules |
-//! | 3 | [`api`] | The protocols for clients: gRPC and the Kubernetes API |
-//! | 3 | [`source`] | Follows the API server, the kubelet, the manifests, the container runtime and the kernel |
-//! | 4 | [`service`] | Admits calls, and selects the pods and fields that a caller sees |
-//! | 5 | [`watch`] | Sends each change to each gRPC watch, once and in order |
-//! | 6 | [`access`] | Identifies callers, and has their rules, shares and rate limits |
-//! | 6 | [`state`] | Saves pods and the revision for the next start |
-//! | 7 | [`columns`] | The columns of `kubectl get pods` |
-//! | 7 | [`pod`] | The one writer: merges the sources, and publishes snapshots |
-//! | 8 | [`net`] | Sockets with io_uring or epoll, and HTTP/2 |
-//! | 9 | [`wire`] | Pods as protobuf, JSON and YAML, and field masks |
-//! | 9 | [`util`] | Threads, connections to other servers, histograms, and texts for errors and durations |
+//! | 3 | [`proxy`] | Serves pods with the label `pods-api/view`, from the cache or from the API server |
+//! | 4 | [`api`] | The protocols for clients: gRPC and the Kubernetes API |
+//! | 4 | [`source`] | Follows the API server, the kubelet, the manifests, the container runtime and the kernel |
+//! | 5 | [`service`] | Admits calls, and selects the pods and fields that a caller sees |
+//! | 6 | [`watch`] | Sends each change to each gRPC watch, once and in order |
+//! | 7 | [`access`] | Identifies callers, and has their rules, shares and rate limits |
+//! | 7 | [`state`] | Saves pods and the revision for the next start |
+//! | 8 | [`columns`] | The columns of `kubectl get pods` |
+//! | 8 | [`pod`] | The one writer: merges the sources, and publishes snapshots |
+//! | 9 | [`net`] | Sockets with io_uring or epoll, and HTTP/2 |
+//! | 10 | [`wire`] | Pods as protobuf, JSON and YAML, and field masks |
+//! | 10 | [`util`] | Threads, connections to other servers, histograms, and texts for errors and durations |
 
 #![deny(unsafe_code)]
 #![allow(rustdoc::private_intra_doc_links, reason = "the table has the private modules, too")]
@@ -35,6 +36,7 @@ mod columns;
 pub mod config;
 pub mod net;
 pub mod pod;
+mod proxy;
 pub mod service;
 pub mod source;
 mod state;

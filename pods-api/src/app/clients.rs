@@ -9,14 +9,13 @@ use tracing::warn;
 use super::AppError;
 use super::health::Health;
 use super::kubelet_socket::KubeletSocket;
-use super::kubernetes::KubernetesEndpoint;
+use super::kubernetes::{KubernetesEndpoint, TcpAddresses};
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
 use super::reflection::with_reflection;
 use super::sockets::{Listeners, NamedSockets};
 use crate::access::{Policy, Shares};
 use crate::api::grpc::GrpcServer;
-use crate::api::kubernetes::NetworkAddress;
 use crate::config::Config;
 use crate::net::transport::{Listener, Reactor, ReactorConfig, ShutdownOutcome};
 use crate::service::{RefusalLog, Service};
@@ -47,7 +46,7 @@ impl ClientServer {
         config: &Config,
         shares: Shares,
         pipeline: &Pipeline,
-        addresses: Vec<NetworkAddress>,
+        addresses: TcpAddresses,
     ) -> Result<Self, AppError> {
         warn_of_hidden_identities(&config.policy);
         let locator = Arc::new(Locator::new(

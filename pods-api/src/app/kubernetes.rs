@@ -10,10 +10,11 @@ use super::node::{ApiServerAccess, LocalNode};
 use super::own_socket::OwnSocket;
 use crate::api::kubernetes::tokens::{ApiServerConnection, Authenticator};
 use crate::api::kubernetes::{
-    Agents, CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline, ReachApiServer,
+    CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline,
 };
 use crate::config::{Config, KubernetesTls};
 use crate::pod::ArcCell;
+use crate::proxy::{AgentProxy, ReachApiServer};
 use crate::service::{CheckState, ReadinessCheck, Service};
 use crate::state::AUTHORITY_DIRECTORY;
 use crate::util::anonymous_client::AnonymousClient;
@@ -24,8 +25,16 @@ use crate::util::causes::with_causes;
 pub(super) struct KubernetesEndpoint {
     pub(super) server: KubernetesServer,
     /// `None` without an address for TLS.
-    pub(super) agents: Option<Arc<Agents>>,
+    pub(super) agents: Option<Arc<AgentProxy>>,
     socket: OwnSocket,
+}
+
+/// The TCP addresses, before the server starts.
+#[derive(Default)]
+pub(super) struct TcpAddresses {
+    pub(super) all: Vec<NetworkAddress>,
+    /// Serves agents at the address for TLS, if there is one.
+    proxy: Option<Arc<AgentProxy>>,
 }
 
 /// Connects to the API server with the current credentials.
@@ -37,12 +46,12 @@ struct SharedAccess {
 
 /// Prepares the TCP addresses. Reads keys and credentials that can belong to other users, so this runs before the
 /// process drops its capabilities.
-pub(super) fn addresses(config: &Config, node: &LocalNode) -> Result<Vec<NetworkAddress>, AppError> {
-    let mut addresses = Vec::new();
+pub(super) fn addresses(config: &Config, node: &LocalNode) -> Result<TcpAddresses, AppError> {
+    let mut addresses = TcpAddresses::default();
     if let (Some(socket), Some(tls)) = (&config.kubernetes_socket, &config.kubernetes_tls) {
-        addresses.push(tls_address(tls, socket, node, ApiServerAccess::find(config)?)?);
+        addresses = tls_address(tls, socket, node, ApiServerAccess::find(config)?)?;
     }
-    addresses.extend(config.kubernetes_http.map(NetworkAddress::without_tls));
+    addresses.all.extend(config.kubernetes_http.map(NetworkAddress::without_tls));
     Ok(addresses)
 }
 
@@ -51,7 +60,7 @@ fn tls_address(
     socket: &Path,
     node: &LocalNode,
     access: ApiServerAccess,
-) -> Result<NetworkAddress, AppError> {
+) -> Result<TcpAddresses, AppError> {
     let state = &tls.state_directory;
     let mut caveat = None;
     let authority = match &tls.authority {
@@ -74,16 +83,17 @@ fn tls_address(
     .for_node(&node.name);
     let access =
         Arc::new(SharedAccess { own: Mutex::new(access), source_client: node.source_client.clone() });
-    let agents = Agents::new(
+    let proxy = Arc::new(AgentProxy::new(
         access.clone(),
         (node.name.clone(), node.facts.subscribe()),
         state,
         authority.certificate(),
-    );
+    ));
     let authenticator = Authenticator::new(state.clone(), Box::new(move || access.connect()))
         .map_err(|source| AppError::HostToken { directory: state.clone(), source })?;
     let files = ClientFiles::new(socket, state.clone()).with_caveat(caveat);
-    Ok(NetworkAddress::with_tls(tls.address, &authority, authenticator, files)?.with_agents(agents))
+    let address = NetworkAddress::with_tls(tls.address, &authority, authenticator, files)?;
+    Ok(TcpAddresses { all: vec![address.with_agents(proxy.clone())], proxy: Some(proxy) })
 }
 
 impl SharedAccess {
@@ -111,12 +121,12 @@ impl ReachApiServer for SharedAccess {
 impl KubernetesEndpoint {
     pub(super) fn start(
         path: &Path,
-        addresses: Vec<NetworkAddress>,
+        addresses: TcpAddresses,
         service: Arc<Service>,
         timeline: PodTimeline,
     ) -> Result<Self, AppError> {
         let socket = OwnSocket::new(path.to_owned());
-        let agents = addresses.iter().find_map(NetworkAddress::agents);
+        let TcpAddresses { all: addresses, proxy: agents } = addresses;
         let server = KubernetesServer::spawn_waiting(path.to_owned(), addresses, service, timeline);
         Ok(Self { server: server.map_err(AppError::start("the http thread"))?, agents, socket })
     }

@@ -15,6 +15,7 @@ mod journal;
 mod node_name;
 mod restore;
 mod revision;
+pub(crate) mod saved_file;
 mod saver;
 mod unsaved;
 mod write_gate;

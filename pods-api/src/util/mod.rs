@@ -10,3 +10,10 @@ pub(crate) mod histogram;
 pub(crate) mod lifecycle;
 pub(crate) mod probe;
 pub(crate) mod repeat;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Locks a mutex, even if a thread has panicked while it held the lock.
+pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -65,9 +65,11 @@ fn production_files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Returns the other modules of the library that a file uses, each with the line. Ignores unit tests at the end.
+/// Returns the other modules of the library that a file uses, each with the line. Ignores what is at the end: unit
+/// tests, and the one re-export that keeps a path of a release.
 fn imports(source: &str) -> Vec<(usize, &str)> {
     let (source, _) = source.split_once("\n#[cfg(test)]\nmod ").unwrap_or((source, ""));
+    let source = source.strip_suffix("pub use crate::proxy::fuzzing;\n").unwrap_or(source);
     let lines = source.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with("//"));
     lines
         .flat_map(|(index, line)| line.split("crate::").skip(1).map(move |path| (index + 1, path)))

@@ -11,12 +11,12 @@ use http::{HeaderMap, Request, Response, StatusCode, header};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::agents::Mirrors;
 use super::counters::{KubernetesRequestCounters, RequestKind, RequestTimer};
 use super::discovery;
 use super::form::{Encoding, Form};
 use super::format::PodFormat;
 use super::list::PodList;
+use super::mirrors::Mirrors;
 use super::open_watch::{OpenWatch, WatchDescription};
 use super::options::{ListOptions, WatchParameters};
 use super::publications::WatchNotifier;
@@ -37,16 +37,16 @@ const JSON: &str = "application/json";
 
 /// What requests are answered from. All connections share it.
 #[derive(Debug)]
-pub(super) struct KubernetesApi {
-    pub(super) service: Arc<Service>,
-    pub(super) timeline: PodTimeline,
-    pub(super) notifier: WatchNotifier,
-    pub(super) requests: Arc<KubernetesRequestCounters>,
+pub(crate) struct KubernetesApi {
+    pub(crate) service: Arc<Service>,
+    pub(crate) timeline: PodTimeline,
+    pub(crate) notifier: WatchNotifier,
+    pub(crate) requests: Arc<KubernetesRequestCounters>,
 }
 
 impl KubernetesApi {
     /// Answers a request of `caller`. Does not look at the request's body.
-    pub(super) fn answer<B>(
+    pub(crate) fn answer<B>(
         &self,
         caller: &Caller,
         request: &Request<B>,
@@ -56,7 +56,7 @@ impl KubernetesApi {
     }
 
     /// As [`KubernetesApi::answer`]. With `mirrors`, the caller is an agent, and gets pods as the API server has them.
-    pub(super) fn answer_with<B>(
+    pub(crate) fn answer_with<B>(
         &self,
         mirrors: Option<&Arc<Mirrors>>,
         caller: &Caller,
@@ -78,7 +78,7 @@ impl KubernetesApi {
     }
 
     /// Answers a request that needs no token. `None` for all others.
-    pub(super) fn answer_public<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
+    pub(crate) fn answer_public<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
         let Ok(ApiRequest::Document(document @ (Document::Version | Document::Health | Document::Readiness))) =
             ApiRequest::parse(request.method(), request.uri())
         else {
@@ -267,17 +267,17 @@ fn list_body(list: PodList, timer: RequestTimer) -> Body {
     })))
 }
 
-pub(super) fn json_response(body: Body) -> Response<Body> {
+pub(crate) fn json_response(body: Body) -> Response<Body> {
     response(JSON, body)
 }
 
-pub(super) fn response(media_type: &'static str, body: Body) -> Response<Body> {
+pub(crate) fn response(media_type: &'static str, body: Body) -> Response<Body> {
     let headers = [(header::CONTENT_TYPE, media_type), (header::CACHE_CONTROL, "no-cache, private")];
     (headers, body).into_response()
 }
 
 /// The response for a failed request.
-pub(super) fn error_response(status: &KubernetesStatus) -> Response<Body> {
+pub(crate) fn error_response(status: &KubernetesStatus) -> Response<Body> {
     let code = StatusCode::from_u16(status.code).expect("each status has the code of an HTTP error");
     let retry_after =
         status.retry_after_seconds().map(|seconds| [(header::RETRY_AFTER, seconds.to_string())]);

@@ -122,7 +122,7 @@ pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
 }
 
 /// Closes the connection after the response, unless that switches the protocol.
-pub(super) fn closing(mut response: Response<Body>) -> Response<Body> {
+pub(crate) fn closing(mut response: Response<Body>) -> Response<Body> {
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }

@@ -38,7 +38,7 @@ impl RequestKind {
         }
     }
 
-    pub(super) fn call_kind(self) -> CallKind {
+    pub(crate) fn call_kind(self) -> CallKind {
         match self {
             Self::List | Self::KubeletPods => CallKind::List,
             Self::Get => CallKind::Get,
@@ -55,16 +55,16 @@ pub struct KubernetesRequestCounters {
     answered: Mutex<BTreeMap<(RequestKind, u16), u64>>,
     durations: [DurationHistogram; RequestKind::ALL.len()],
     /// The time until the API server begins to answer. The rest, such as a log, may never end.
-    pub(super) forwarded_durations: DurationHistogram,
+    pub(crate) forwarded_durations: DurationHistogram,
 }
 
 impl KubernetesRequestCounters {
-    pub(super) fn count(&self, kind: RequestKind, code: u16) {
+    pub(crate) fn count(&self, kind: RequestKind, code: u16) {
         *self.answered.lock().unwrap_or_else(PoisonError::into_inner).entry((kind, code)).or_default() += 1;
     }
 
     /// Records the duration of a request that this server has answered now, unless it is a watch.
-    pub(super) fn record_duration(&self, kind: RequestKind, received_at: Instant) {
+    pub(crate) fn record_duration(&self, kind: RequestKind, received_at: Instant) {
         if kind != RequestKind::Watch {
             self.durations[kind as usize].record(received_at.elapsed());
         }
@@ -84,10 +84,10 @@ impl KubernetesRequestCounters {
 }
 
 /// Records the duration of a request when it is dropped.
-pub(super) struct RequestTimer {
-    pub(super) requests: Arc<KubernetesRequestCounters>,
-    pub(super) kind: RequestKind,
-    pub(super) received_at: Instant,
+pub(crate) struct RequestTimer {
+    pub(crate) requests: Arc<KubernetesRequestCounters>,
+    pub(crate) kind: RequestKind,
+    pub(crate) received_at: Instant,
 }
 
 impl Drop for RequestTimer {

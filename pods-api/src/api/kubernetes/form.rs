@@ -10,7 +10,7 @@ use super::status::KubernetesStatus;
 
 /// The form in which pods are sent. All but one are JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
+pub(crate) enum Form {
     /// Whole objects.
     Pod,
     /// Only their `metadata`, as `PartialObjectMetadata`.
@@ -25,7 +25,7 @@ pub(super) enum Form {
 
 /// How the server chooses between JSON and protobuf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Encoding {
+pub(crate) enum Encoding {
     JsonIfAccepted,
     /// The one that the client gives the highest `q`, or else names first. Go clients decode protobuf much faster.
     AsPreferred,
@@ -33,7 +33,7 @@ pub(super) enum Encoding {
 
 impl Form {
     /// As [`Form::negotiate`], with the headers of a request.
-    pub(super) fn of_request(headers: &HeaderMap, encoding: Encoding) -> Result<Self, KubernetesStatus> {
+    pub(crate) fn of_request(headers: &HeaderMap, encoding: Encoding) -> Result<Self, KubernetesStatus> {
         // A value that is not text names no form.
         Self::negotiate(
             headers.get_all(header::ACCEPT).iter().map(|value| value.to_str().unwrap_or("?")),

@@ -19,23 +19,23 @@ use crate::wire::annotations::INITIAL_EVENTS_END;
 
 /// The form of the pods in one response.
 #[derive(Debug, Clone)]
-pub(super) struct PodFormat {
-    pub(super) form: Form,
-    pub(super) include_object: IncludeObject,
+pub(crate) struct PodFormat {
+    pub(crate) form: Form,
+    pub(crate) include_object: IncludeObject,
     /// The fields that the caller may see.
-    pub(super) visible: Mask,
+    pub(crate) visible: Mask,
     /// Set if static pods are shown as mirrors, which this Node owns.
-    pub(super) mirror_owner: Option<NodeUid>,
+    pub(crate) mirror_owner: Option<NodeUid>,
 }
 
 impl PodFormat {
     /// Shows all fields.
-    pub(super) fn new(form: Form) -> Self {
+    pub(crate) fn new(form: Form) -> Self {
         Self { form, include_object: IncludeObject::Metadata, visible: Mask::All, mirror_owner: None }
     }
 
     /// The content type of the response.
-    pub(super) fn media_type(&self, is_watch: bool) -> &'static str {
+    pub(crate) fn media_type(&self, is_watch: bool) -> &'static str {
         match self.form {
             Form::Protobuf if is_watch => protobuf::WATCH_MEDIA_TYPE,
             Form::Protobuf => protobuf::MEDIA_TYPE,
@@ -44,7 +44,7 @@ impl PodFormat {
     }
 
     /// The bytes before the items of a list. Only protobuf needs `items`, for their length.
-    pub(super) fn list_start<'a>(
+    pub(crate) fn list_start<'a>(
         &self,
         revision: Revision,
         items: impl Iterator<Item = &'a ServedPod>,
@@ -70,12 +70,12 @@ impl PodFormat {
     }
 
     /// The bytes between two items of a list, and after the last one.
-    pub(super) fn list_separator_and_end(&self) -> (&'static [u8], &'static [u8]) {
+    pub(crate) fn list_separator_and_end(&self) -> (&'static [u8], &'static [u8]) {
         if self.form == Form::Protobuf { (b"", b"") } else { (b",", b"]}\n") }
     }
 
     /// Appends an item of a list.
-    pub(super) fn put_item(&self, pod: &ServedPod, out: &mut Vec<u8>) {
+    pub(crate) fn put_item(&self, pod: &ServedPod, out: &mut Vec<u8>) {
         let mirror = self.mirror(pod);
         let pod = mirror.as_ref().unwrap_or(pod);
         match self.form {
@@ -90,7 +90,7 @@ impl PodFormat {
     }
 
     /// One pod as an object of its own. Tables have column definitions if `is_first`: clients keep them.
-    pub(super) fn object(&self, pod: &ServedPod, is_first: bool) -> Bytes {
+    pub(crate) fn object(&self, pod: &ServedPod, is_first: bool) -> Bytes {
         let mirror = self.mirror(pod);
         let pod = mirror.as_ref().unwrap_or(pod);
         let mut text = Vec::new();
@@ -109,13 +109,13 @@ impl PodFormat {
     }
 
     /// The body of a response with one pod.
-    pub(super) fn body(&self, pod: &ServedPod) -> Bytes {
+    pub(crate) fn body(&self, pod: &ServedPod) -> Bytes {
         let object = self.object(pod, true);
         if self.form == Form::Protobuf { object } else { [&object, &b"\n"[..]].concat().into() }
     }
 
     /// An event of a watch. In JSON, it is one line.
-    pub(super) fn event(&self, kind: &str, object: &[u8]) -> Bytes {
+    pub(crate) fn event(&self, kind: &str, object: &[u8]) -> Bytes {
         if self.form == Form::Protobuf {
             return protobuf::event(kind, object);
         }
@@ -123,7 +123,7 @@ impl PodFormat {
     }
 
     /// The event that ends a watch with an error.
-    pub(super) fn error_event(&self, status: &KubernetesStatus) -> Bytes {
+    pub(crate) fn error_event(&self, status: &KubernetesStatus) -> Bytes {
         let object = match self.form {
             Form::Protobuf => protobuf::status(status),
             _ => status.to_json().to_string().into(),
@@ -132,7 +132,7 @@ impl PodFormat {
     }
 
     /// The event that says that the client has received every event up to `revision`.
-    pub(super) fn bookmark_event(&self, revision: Revision, ends_initial_events: bool) -> Bytes {
+    pub(crate) fn bookmark_event(&self, revision: Revision, ends_initial_events: bool) -> Bytes {
         let mut object = Bytes::from(self.bookmark(revision, ends_initial_events).to_string());
         if self.form == Form::Protobuf {
             object = protobuf::pod_object(&protobuf::from_json(&object));

@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 
-use super::agents::{Mirrors, WithheldPods};
 use super::format::PodFormat;
+use super::mirrors::{Mirrors, WithheldPods};
 use super::timeline::{NotInHistory, PodKey, PodTimeline};
 use crate::pod::{Record, Revision};
 use crate::service::Selection;

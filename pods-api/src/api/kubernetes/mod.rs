@@ -7,35 +7,37 @@
 //! One thread serves all connections: those of a UNIX socket, and those of TCP addresses if the user has configured
 //! some. The store's thread appends each change to a [`PodTimeline`], which all requests read.
 
-mod agents;
-mod answer;
-mod connection;
-mod counters;
+pub(crate) mod agents;
+pub(crate) mod answer;
+pub(crate) mod connection;
+pub(crate) mod counters;
 mod discovery;
-mod form;
-mod format;
+pub(crate) mod form;
+pub(crate) mod format;
 mod list;
-mod network;
+pub(crate) mod mirrors;
+pub(crate) mod network;
 mod open_watch;
-mod options;
-mod pod_json;
-mod protobuf;
-mod publications;
-mod request;
+pub(crate) mod options;
+pub(crate) mod pod_json;
+pub(crate) mod protobuf;
+pub(crate) mod publications;
+pub(crate) mod request;
 mod served_pod;
 mod server;
-mod status;
-mod timeline;
+pub(crate) mod status;
+pub(crate) mod timeline;
 pub mod tokens;
-mod upgrade;
+pub(crate) mod upgrade;
 mod watch;
-mod watch_timer;
+pub(crate) mod watch_timer;
 
-#[doc(hidden)]
-pub use agents::fuzzing;
-pub(crate) use agents::{Agents, AnswerPlace, ReachApiServer};
 pub use counters::{KubernetesRequestCounters, RequestKind};
 pub(crate) use network::max_new_connections;
 pub use network::{AddressStatus, CertificateAuthority, CertificateError, ClientFiles, NetworkAddress};
 pub use server::KubernetesServer;
 pub use timeline::{PodTimeline, Recorder};
+
+// The path that the fuzz targets of the releases use.
+#[doc(hidden)]
+pub use crate::proxy::fuzzing;

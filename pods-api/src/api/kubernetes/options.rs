@@ -11,29 +11,29 @@ use crate::pod::{FieldSelector, Namespace, Revision, Selector};
 
 /// Which pods a client asks for, and how. Parameters that have no effect here, such as `limit`, are not kept.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct ListOptions {
+pub(crate) struct ListOptions {
     /// Selects by namespace, labels and fields.
-    pub(super) selector: Selector,
+    pub(crate) selector: Selector,
     /// The pods at this revision and no other. Only for lists.
-    pub(super) exact: Option<Revision>,
+    pub(crate) exact: Option<Revision>,
     /// `None` for a list.
-    pub(super) watch: Option<WatchParameters>,
-    pub(super) include_object: IncludeObject,
+    pub(crate) watch: Option<WatchParameters>,
+    pub(crate) include_object: IncludeObject,
 }
 
 /// How a watch begins and ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct WatchParameters {
-    pub(super) start: StartAt,
+pub(crate) struct WatchParameters {
+    pub(crate) start: StartAt,
     /// Whether the client understands bookmarks.
-    pub(super) has_bookmarks: bool,
+    pub(crate) has_bookmarks: bool,
     /// When the client wants the watch to end.
-    pub(super) timeout: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
 }
 
 /// The first events of a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum StartAt {
+pub(crate) enum StartAt {
     /// All current pods. If asked for, a bookmark marks their end.
     AllPods { marks_end: bool },
     /// The next change.
@@ -44,7 +44,7 @@ pub(super) enum StartAt {
 
 /// What each row of a table contains of its pod.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum IncludeObject {
+pub(crate) enum IncludeObject {
     #[default]
     Metadata,
     Object,
@@ -52,14 +52,14 @@ pub(super) enum IncludeObject {
 }
 
 /// The parameters of a request by name, as text.
-pub(super) struct Parameters(HashMap<String, String>);
+pub(crate) struct Parameters(HashMap<String, String>);
 
 impl ListOptions {
     /// Parses the query of a request. `namespace`, `name` and `is_watch` are what its path says.
     ///
     /// # Errors
     /// A value that cannot be understood, or a combination that the API server rejects.
-    pub(super) fn parse(
+    pub(crate) fn parse(
         uri: &Uri,
         namespace: Option<&str>,
         name: Option<&str>,
@@ -99,7 +99,7 @@ impl ListOptions {
     }
 
     /// Marks the end of the initial events also without `sendInitialEvents`, as the API server does.
-    pub(super) fn mark_initial_events(&mut self, uri: &Uri) {
+    pub(crate) fn mark_initial_events(&mut self, uri: &Uri) {
         if let Some(WatchParameters { start: StartAt::AllPods { marks_end }, has_bookmarks: true, .. }) =
             &mut self.watch
         {
@@ -110,7 +110,7 @@ impl ListOptions {
 }
 
 impl Parameters {
-    pub(super) fn parse(uri: &Uri) -> Result<Self, KubernetesStatus> {
+    pub(crate) fn parse(uri: &Uri) -> Result<Self, KubernetesStatus> {
         let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri)
             .map_err(|error| KubernetesStatus::bad_request(error.body_text()))?;
         // The first value of a parameter counts, as in the API server.
@@ -118,17 +118,17 @@ impl Parameters {
     }
 
     /// The value of a parameter. Empty if it is absent.
-    pub(super) fn text(&self, name: &str) -> &str {
+    pub(crate) fn text(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
 
     /// Everything but `false` and `0` is true, also an empty value, as in the API server.
-    pub(super) fn flag(&self, name: &str) -> Option<bool> {
+    pub(crate) fn flag(&self, name: &str) -> Option<bool> {
         self.0.get(name).map(|value| !value.eq_ignore_ascii_case("false") && value != "0")
     }
 
     /// The resource version. `None` if the client has none: `0` means any.
-    pub(super) fn version(&self) -> Result<Option<Revision>, KubernetesStatus> {
+    pub(crate) fn version(&self) -> Result<Option<Revision>, KubernetesStatus> {
         let text = self.text("resourceVersion");
         if text.is_empty() {
             return Ok(None);

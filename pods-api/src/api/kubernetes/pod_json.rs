@@ -23,7 +23,7 @@ const TYPE: &str = r#"{"kind":"Pod","apiVersion":"v1","#;
 
 /// Whose form a pod has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Dialect {
+pub(crate) enum Dialect {
     /// The API server's: the kubelet's annotations are only on static pods.
     ApiServer,
     /// The kubelet's.
@@ -32,7 +32,7 @@ pub(super) enum Dialect {
 
 /// The JSON text of one state of a pod. Clones share it.
 #[derive(Debug, Clone)]
-pub(super) struct PodJson {
+pub(crate) struct PodJson {
     text: Bytes,
     metadata_end: usize,
 }
@@ -40,7 +40,7 @@ pub(super) struct PodJson {
 impl PodJson {
     /// Converts the fields of a pod that are in `visible`. `revision` becomes its resource version, which every client
     /// needs. With an `owner`, the pod looks like a mirror.
-    pub(super) fn new(
+    pub(crate) fn new(
         record: &Record,
         revision: Revision,
         visible: &Mask,
@@ -67,24 +67,24 @@ impl PodJson {
     }
 
     /// The whole object.
-    pub(super) fn object(&self) -> &Bytes {
+    pub(crate) fn object(&self) -> &Bytes {
         &self.text
     }
 
     /// The object without its type, as items of lists are: everything after the opening brace.
-    pub(super) fn list_item(&self) -> &[u8] {
+    pub(crate) fn list_item(&self) -> &[u8] {
         &self.text[TYPE.len()..]
     }
 
     /// The member `"metadata":{…}`.
-    pub(super) fn metadata(&self) -> &[u8] {
+    pub(crate) fn metadata(&self) -> &[u8] {
         &self.text[TYPE.len()..self.metadata_end]
     }
 }
 
 /// Writes an object. Escapes the line separators of Unicode as the API server does, because some clients split the
 /// events of a watch at them.
-pub(super) fn text_of(object: Map<String, Value>) -> String {
+pub(crate) fn text_of(object: Map<String, Value>) -> String {
     let text = Value::Object(object).to_string();
     if text.is_ascii() { text } else { text.replace('\u{2028}', r"\u2028").replace('\u{2029}', r"\u2029") }
 }

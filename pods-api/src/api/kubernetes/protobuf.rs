@@ -11,7 +11,7 @@ use crate::pod::Revision;
 use crate::wire::varint::{length_field_len, put_length_field, put_length_head, put_varint_field, values_of};
 use crate::wire::{Mask, encode_pod, number, parse_json};
 
-pub(super) const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
+pub(crate) const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
 pub(super) const WATCH_MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 
 /// Encodes the fields of a pod that are in `visible`.

@@ -10,7 +10,7 @@ use super::timeline::PodTimeline;
 
 /// Wakes the watches.
 #[derive(Debug)]
-pub(super) struct WatchNotifier {
+pub(crate) struct WatchNotifier {
     /// The value is false once the server stops.
     watches: Sender<bool>,
     /// Notified for each new watch. The relay waits for it while there is none.
@@ -19,15 +19,15 @@ pub(super) struct WatchNotifier {
 
 /// Waits for publications, for one watch.
 #[derive(Debug)]
-pub(super) struct Publications(Receiver<bool>);
+pub(crate) struct Publications(Receiver<bool>);
 
 impl WatchNotifier {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { watches: Sender::new(true), subscription: Notify::new() }
     }
 
     /// Wakes the watches after each publication of the timeline. Never returns.
-    pub(super) async fn relay(&self, timeline: &PodTimeline) {
+    pub(crate) async fn relay(&self, timeline: &PodTimeline) {
         loop {
             // Without watches, publications do not wake this thread.
             while self.watches.receiver_count() == 0 {
@@ -40,18 +40,18 @@ impl WatchNotifier {
     }
 
     /// Ends all watches, including watches that are opened later.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.watches.send_replace(false);
     }
 
     /// Checks a condition now and after each publication. Returns when it holds, or the server stops.
-    pub(super) async fn until(&self, holds: impl Fn() -> bool) {
+    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
         let mut publications = self.subscribe();
         while !holds() && publications.next().await {}
     }
 
     /// Subscribes a watch. Call this before reading the timeline, so that the watch misses no publication.
-    pub(super) fn subscribe(&self) -> Publications {
+    pub(crate) fn subscribe(&self) -> Publications {
         let publications = Publications(self.watches.subscribe());
         self.subscription.notify_one();
         publications
@@ -60,7 +60,7 @@ impl WatchNotifier {
 
 impl Publications {
     /// Waits for the next publication. Returns false when the server stops.
-    pub(super) async fn next(&mut self) -> bool {
+    pub(crate) async fn next(&mut self) -> bool {
         *self.0.borrow() && self.0.changed().await.is_ok() && *self.0.borrow()
     }
 }

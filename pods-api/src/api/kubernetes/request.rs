@@ -8,7 +8,7 @@ use super::timeline::PodKey;
 
 /// What a client asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum ApiRequest {
+pub(crate) enum ApiRequest {
     /// A document about this server.
     Document(Document),
     /// A list or a watch of pods, in one namespace or in all.
@@ -20,7 +20,7 @@ pub(super) enum ApiRequest {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Document {
+pub(crate) enum Document {
     CoreVersions,
     CoreResources,
     Groups,
@@ -80,7 +80,7 @@ impl ApiRequest {
     ///
     /// # Errors
     /// The answer to a request that this server does not serve.
-    pub(super) fn parse(method: &Method, uri: &Uri) -> Result<Self, KubernetesStatus> {
+    pub(crate) fn parse(method: &Method, uri: &Uri) -> Result<Self, KubernetesStatus> {
         let path = uri.path().strip_prefix('/').unwrap_or_default();
         let segments: Vec<_> = path.strip_suffix('/').unwrap_or(path).split('/').collect();
         let of_pods = |namespace: Option<&str>, name: Option<&str>, is_watch: bool| {

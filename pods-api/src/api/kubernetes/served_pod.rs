@@ -13,9 +13,9 @@ static METADATA: LazyLock<Mask> = LazyLock::new(|| Mask::parse("metadata").expec
 
 /// One state of a pod, and its JSON once a client has asked for it.
 #[derive(Debug)]
-pub(super) struct ServedPod {
-    pub(super) record: Arc<Record>,
-    pub(super) revision: Revision,
+pub(crate) struct ServedPod {
+    pub(crate) record: Arc<Record>,
+    pub(crate) revision: Revision,
     /// Set if the pod is shown as a mirror, which this Node owns.
     owner: Option<NodeUid>,
     /// The JSON by the fields that callers may see, for each [`Dialect`].
@@ -25,7 +25,7 @@ pub(super) struct ServedPod {
 }
 
 impl ServedPod {
-    pub(super) fn new(record: Arc<Record>, revision: Revision) -> Self {
+    pub(crate) fn new(record: Arc<Record>, revision: Revision) -> Self {
         Self {
             record,
             revision,
@@ -36,19 +36,19 @@ impl ServedPod {
     }
 
     /// The same pod with the annotation and the owner of a mirror. `None` if it is not static.
-    pub(super) fn to_mirror(&self, owner: &NodeUid) -> Option<Self> {
+    pub(crate) fn to_mirror(&self, owner: &NodeUid) -> Option<Self> {
         let mirror = || Self { owner: Some(owner.clone()), ..Self::new(self.record.clone(), self.revision) };
         self.record.is_static().then(mirror)
     }
 
     /// The JSON text with the fields in `visible`. Made for the first client that needs it.
-    pub(super) fn json(&self, visible: &Mask, dialect: Dialect) -> PodJson {
+    pub(crate) fn json(&self, visible: &Mask, dialect: Dialect) -> PodJson {
         let make = || PodJson::new(&self.record, self.revision, visible, dialect, self.owner.as_ref());
         self.json[dialect as usize].get_or_make(visible, make)
     }
 
     /// An encoded pod that has only the metadata in `visible`. It is made from JSON, so that both forms agree.
-    pub(super) fn encoded_metadata(&self, visible: &Mask) -> Bytes {
+    pub(crate) fn encoded_metadata(&self, visible: &Mask) -> Bytes {
         self.encoded_metadata.get_or_make(visible, || {
             let json = PodJson::new(
                 &self.record,

@@ -8,12 +8,12 @@ use crate::pod::PodName;
 
 /// An error response. Clients decide by `code` and `reason` whether to retry, list again or give up.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct KubernetesStatus {
-    pub(super) code: u16,
-    pub(super) reason: &'static str,
-    pub(super) message: String,
+pub(crate) struct KubernetesStatus {
+    pub(crate) code: u16,
+    pub(crate) reason: &'static str,
+    pub(crate) message: String,
     /// When the same request can succeed.
-    pub(super) retry_after: Option<Duration>,
+    pub(crate) retry_after: Option<Duration>,
     /// The pod that does not exist.
     missing_pod: Option<PodName>,
 }
@@ -23,34 +23,34 @@ impl KubernetesStatus {
         Self { code, reason, message: message.into(), retry_after: None, missing_pod: None }
     }
 
-    pub(super) fn bad_request(message: impl Into<String>) -> Self {
+    pub(crate) fn bad_request(message: impl Into<String>) -> Self {
         Self::new(400, "BadRequest", message)
     }
 
     /// The caller has not identified itself.
-    pub(super) fn unauthorized(message: impl Into<String>) -> Self {
+    pub(crate) fn unauthorized(message: impl Into<String>) -> Self {
         Self::new(401, "Unauthorized", message)
     }
 
-    pub(super) fn forbidden(message: impl Into<String>) -> Self {
+    pub(crate) fn forbidden(message: impl Into<String>) -> Self {
         Self::new(403, "Forbidden", message)
     }
 
-    pub(super) fn not_found(message: impl Into<String>) -> Self {
+    pub(crate) fn not_found(message: impl Into<String>) -> Self {
         Self::new(404, "NotFound", message)
     }
 
     /// Clients distinguish this from an unknown path by the details.
-    pub(super) fn pod_not_found(name: &PodName) -> Self {
+    pub(crate) fn pod_not_found(name: &PodName) -> Self {
         Self { missing_pod: Some(name.clone()), ..Self::not_found(format!("pods {name:?} not found")) }
     }
 
-    pub(super) fn method_not_allowed() -> Self {
+    pub(crate) fn method_not_allowed() -> Self {
         let message = "this server is read-only: pods can be listed, read and watched";
         Self::new(405, "MethodNotAllowed", message)
     }
 
-    pub(super) fn not_acceptable() -> Self {
+    pub(crate) fn not_acceptable() -> Self {
         Self::new(
             406,
             "NotAcceptable",
@@ -59,34 +59,34 @@ impl KubernetesStatus {
     }
 
     /// The client must list again: its resource version is not in the history.
-    pub(super) fn expired(message: impl Into<String>) -> Self {
+    pub(crate) fn expired(message: impl Into<String>) -> Self {
         Self::new(410, "Expired", message)
     }
 
     /// A combination of parameters that the API server rejects, too.
-    pub(super) fn invalid(message: impl Into<String>) -> Self {
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::new(422, "Invalid", message)
     }
 
-    pub(super) fn too_many_requests(message: impl Into<String>, retry_after: Duration) -> Self {
+    pub(crate) fn too_many_requests(message: impl Into<String>, retry_after: Duration) -> Self {
         Self { retry_after: Some(retry_after), ..Self::new(429, "TooManyRequests", message) }
     }
 
-    pub(super) fn unavailable(message: impl Into<String>) -> Self {
+    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
         Self::new(503, "ServiceUnavailable", message)
     }
 
     /// Makes client-go repeat the request.
-    pub(super) fn with_retry_after(self, delay: Duration) -> Self {
+    pub(crate) fn with_retry_after(self, delay: Duration) -> Self {
         Self { retry_after: Some(delay), ..self }
     }
 
     /// The value of `Retry-After`, rounded up to whole seconds.
-    pub(super) fn retry_after_seconds(&self) -> Option<u64> {
+    pub(crate) fn retry_after_seconds(&self) -> Option<u64> {
         self.retry_after.map(|delay| delay.as_secs() + u64::from(delay.subsec_nanos() > 0))
     }
 
-    pub(super) fn to_json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let mut status = json!({
             "kind": "Status",
             "apiVersion": "v1",

@@ -23,8 +23,8 @@ use tokio::sync::Notify;
 
 use crate::pod::{ArcCell, EventSink, PodChange, Revision, Snapshot};
 use namesakes::Namesakes;
-pub(super) use step::{PodKey, Step};
-pub(super) use steps::{NotInHistory, Steps};
+pub(crate) use step::{PodKey, Step};
+pub(crate) use steps::{NotInHistory, Steps};
 
 /// The newest steps, for readers on all threads.
 #[derive(Debug, Clone)]
@@ -52,12 +52,12 @@ impl PodTimeline {
     }
 
     /// The newest steps. Keep them only for a moment, because they keep their pods in memory.
-    pub(super) fn load(&self) -> Arc<Steps> {
+    pub(crate) fn load(&self) -> Arc<Steps> {
         self.newest.load_full()
     }
 
     /// Waits for the next publication, or returns at once if there was one since the last call. Only one task can wait.
-    pub(super) async fn next_publication(&self) {
+    pub(crate) async fn next_publication(&self) {
         self.publication.notified().await;
     }
 }

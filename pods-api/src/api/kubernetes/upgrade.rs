@@ -34,15 +34,15 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 ///
 /// Nobody waits for the lock. Extensions must be `Clone` and `Sync`.
 #[derive(Clone)]
-pub(super) struct AfterUpgrade(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
+pub(crate) struct AfterUpgrade(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
 
 impl AfterUpgrade {
     /// The result of `work` is dropped, because only the peers can cause errors.
-    pub(super) fn new(work: impl Future + Send + 'static) -> Self {
+    pub(crate) fn new(work: impl Future + Send + 'static) -> Self {
         Self(Arc::new(Mutex::new(Some(work.map(drop).boxed()))))
     }
 
-    pub(super) async fn run(&self) {
+    pub(crate) async fn run(&self) {
         let work = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(work) = work {
             work.await;
@@ -51,13 +51,13 @@ impl AfterUpgrade {
 }
 
 /// The protocol to which a request or a response switches.
-pub(super) fn protocol(headers: &HeaderMap) -> Option<&HeaderValue> {
+pub(crate) fn protocol(headers: &HeaderMap) -> Option<&HeaderValue> {
     let lists = headers.get_all(header::CONNECTION).iter().filter_map(|list| list.to_str().ok());
     let mut options = lists.flat_map(|list| list.split(','));
     headers.get(header::UPGRADE).filter(|_| options.any(|it| it.trim().eq_ignore_ascii_case("upgrade")))
 }
 
-pub(super) fn asks_for_web_socket(headers: &HeaderMap) -> bool {
+pub(crate) fn asks_for_web_socket(headers: &HeaderMap) -> bool {
     protocol(headers).is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
@@ -65,7 +65,7 @@ pub(super) fn asks_for_web_socket(headers: &HeaderMap) -> bool {
 ///
 /// # Errors
 /// The request is no valid handshake.
-pub(super) fn web_socket(
+pub(crate) fn web_socket(
     request: &mut Request<()>,
     watch: Response<Body>,
 ) -> Result<Response<Body>, KubernetesStatus> {
@@ -81,7 +81,7 @@ pub(super) fn web_socket(
 }
 
 /// Copies bytes in both directions until one side closes.
-pub(super) async fn tunnel(client: OnUpgrade, server: OnUpgrade) -> Result<(), BoxError> {
+pub(crate) async fn tunnel(client: OnUpgrade, server: OnUpgrade) -> Result<(), BoxError> {
     let (from_client, to_client) = tokio::io::split(TokioIo::new(client.await?));
     let (from_server, to_server) = tokio::io::split(TokioIo::new(server.await?));
     let [up, down] =

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::agents::{MirrorFilter, Mirrors};
 use super::format::PodFormat;
+use super::mirrors::{MirrorFilter, Mirrors};
 use super::open_watch::OpenWatch;
 use super::options::{StartAt, WatchParameters};
 use super::publications::Publications;

@@ -14,20 +14,20 @@ const MAX_DURATION: Duration = Duration::from_secs(3600);
 
 /// The deadlines of one watch.
 #[derive(Debug)]
-pub(super) struct WatchTimer {
+pub(crate) struct WatchTimer {
     /// `None` if the client does not understand bookmarks.
-    pub(super) next_bookmark: Option<Instant>,
+    pub(crate) next_bookmark: Option<Instant>,
     end: Instant,
 }
 
 /// What a watch has to do when its timer elapses. If both are set, the bookmark is its last event.
-pub(super) struct WatchAlarm {
-    pub(super) sends_bookmark: bool,
-    pub(super) ends: bool,
+pub(crate) struct WatchAlarm {
+    pub(crate) sends_bookmark: bool,
+    pub(crate) ends: bool,
 }
 
 impl WatchTimer {
-    pub(super) fn start(parameters: WatchParameters) -> Self {
+    pub(crate) fn start(parameters: WatchParameters) -> Self {
         let now = Instant::now();
         Self {
             next_bookmark: parameters.has_bookmarks.then(|| now + BOOKMARK_INTERVAL),
@@ -36,7 +36,7 @@ impl WatchTimer {
     }
 
     /// Waits for the next deadline. Dropping the future changes nothing.
-    pub(super) async fn elapsed(&mut self) -> WatchAlarm {
+    pub(crate) async fn elapsed(&mut self) -> WatchAlarm {
         sleep_until(self.next_bookmark.map_or(self.end, |next| next.min(self.end))).await;
         let now = Instant::now();
         self.next_bookmark = self.next_bookmark.map(|_| now + BOOKMARK_INTERVAL);

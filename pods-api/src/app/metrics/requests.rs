@@ -6,7 +6,8 @@ use std::fmt;
 use super::Scrape;
 use crate::access::{Resource, Scope, Shares};
 use crate::api::grpc::{Api, Method, RequestCounters};
-use crate::api::kubernetes::{Agents, AnswerPlace, KubernetesRequestCounters};
+use crate::api::kubernetes::KubernetesRequestCounters;
+use crate::proxy::{AgentProxy, AnswerPlace};
 use crate::service::{RefusalLog, RefusalReason};
 
 /// Requests by status code: the kubelet's metrics, and ours for podsapi.v1.Node.
@@ -78,8 +79,8 @@ pub(crate) fn kubernetes_requests(
 }
 
 /// Requests of pods with the label `pods-api/view`.
-pub(crate) fn agents(scrape: &mut Scrape<'_>, agents: Option<&Agents>) -> fmt::Result {
-    let accounts = agents.map(Agents::traffic).unwrap_or_default();
+pub(crate) fn agents(scrape: &mut Scrape<'_>, agents: Option<&AgentProxy>) -> fmt::Result {
+    let accounts = agents.map(AgentProxy::traffic).unwrap_or_default();
     let samples = || {
         accounts.iter().flat_map(|(account, traffic)| {
             let labels = |place: AnswerPlace| [("account", account.as_str()), ("answer", place.as_str())];

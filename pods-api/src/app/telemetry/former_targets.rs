@@ -1,8 +1,9 @@
-//! Lets `--log` name modules by the paths that they have in release 0.1.0.
+//! Lets `--log` name modules by the paths that they have in the releases.
 
 /// The former and the current path of each module that has moved and logs. A longer path comes before its prefix.
-const MOVED: [(&str, &str); 13] = [
+const MOVED: [(&str, &str); 14] = [
     ("admin", "app::admin"),
+    ("api::kubernetes::agents", "proxy"),
     ("descriptors", "app::descriptors"),
     ("grpc", "api::grpc"),
     ("http", "api::kubernetes"),

@@ -61,7 +61,7 @@ fn policy_moves_agents_by_their_label() {
 fn inject_moves_agents_on_the_oldest_kubernetes() {
     let Some(mut cluster) = Cluster::start(Version::Oldest) else { return };
     // Even the most detailed log of the code that handles requests must have no token.
-    let log = r#"extraArgs=["--log=info,pods_api::api=trace,hyper=trace,kube=trace"]"#;
+    let log = r#"extraArgs=["--log=info,pods_api::api=trace,pods_api::proxy=trace,hyper=trace,kube=trace"]"#;
     helm(&cluster, "install", &["--set", "agents.enabled=true", "--set-json", log]);
     helm(&cluster, "upgrade", &["--reuse-values", "--set", "agents.surge=false"]);
     let authority = "--from-literal=service-ca.crt=authority";

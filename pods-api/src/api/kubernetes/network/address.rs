@@ -21,7 +21,7 @@ use super::new_connections::{Identified, NewConnections, max_new_connections};
 use super::status::AddressStatus;
 use super::tls::TlsSession;
 use crate::access::Peer;
-use crate::api::kubernetes::agents::Agents;
+use crate::api::kubernetes::agents::ServeAgents;
 use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::connection;
 use crate::api::kubernetes::server::{
@@ -44,7 +44,7 @@ pub struct NetworkAddress {
     tls: Option<Arc<TlsSecurity>>,
     status: Arc<AddressStatus>,
     /// `None` if the label of a pod has no effect here.
-    agents: Option<Arc<Agents>>,
+    agents: Option<Arc<dyn ServeAgents>>,
 }
 
 /// Encrypts the traffic, and identifies callers by their tokens.
@@ -79,12 +79,8 @@ impl NetworkAddress {
     }
 
     /// Also serves pods that have the label `pods-api/view`. Only for an address with TLS.
-    pub(crate) fn with_agents(self, agents: Agents) -> Self {
-        Self { agents: Some(Arc::new(agents)), ..self }
-    }
-
-    pub(crate) fn agents(&self) -> Option<Arc<Agents>> {
-        self.agents.clone()
+    pub(crate) fn with_agents(self, agents: Arc<dyn ServeAgents>) -> Self {
+        Self { agents: Some(agents), ..self }
     }
 
     /// Serves every process of this machine at a port, without encryption. Access rules for unknown callers apply.
@@ -140,9 +136,8 @@ impl NetworkAddress {
         if let Some(tls) = &self.tls {
             tls.authenticator.restore();
         }
-        if let Some(agents) = self.agents() {
-            agents.restore();
-            connections.spawn(agents.run(api.clone(), watches_end(sockets.clone())));
+        if let Some(agents) = self.agents.clone() {
+            connections.spawn(agents.start(api.clone(), Box::pin(watches_end(sockets.clone()))));
         }
         let listener = self.bind().await;
         let mut new = NewConnections::new(max_new_connections(getrlimit(Resource::Nofile).current));
@@ -161,7 +156,7 @@ impl NetworkAddress {
                 Some(tls) => {
                     let identified = Identified::default();
                     let serve = tls.clone().serve(
-                        (api.clone(), self.agents()),
+                        (api.clone(), self.agents.clone()),
                         socket,
                         client,
                         identified.clone(),
@@ -212,7 +207,7 @@ impl TlsSecurity {
     /// certificate. Ignores other errors of the connection, because only the client can cause them.
     async fn serve(
         self: Arc<Self>,
-        (api, agents): (Arc<KubernetesApi>, Option<Arc<Agents>>),
+        (api, agents): (Arc<KubernetesApi>, Option<Arc<dyn ServeAgents>>),
         socket: TcpStream,
         client: SocketAddr,
         identified: Identified,

@@ -117,12 +117,7 @@ impl FilesProblem {
 }
 
 /// Writes a file unless it is current.
-pub(in crate::api::kubernetes) fn update_file(
-    directory: &Path,
-    name: &str,
-    text: &str,
-    mode: u32,
-) -> io::Result<()> {
+pub(crate) fn update_file(directory: &Path, name: &str, text: &str, mode: u32) -> io::Result<()> {
     let path = directory.join(name);
     if has_mode(&path, mode) && fs::read(&path).is_ok_and(|old| old == text.as_bytes()) {
         keep_file(directory, name);

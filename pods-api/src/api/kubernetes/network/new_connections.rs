@@ -22,7 +22,7 @@ pub(super) struct NewConnections {
 
 /// Whether a caller's share counts a connection. The connection's task sets it.
 #[derive(Debug, Clone, Default)]
-pub(in crate::api::kubernetes) struct Identified(Arc<AtomicBool>);
+pub(crate) struct Identified(Arc<AtomicBool>);
 
 #[derive(Debug)]
 struct NewConnection {
@@ -76,7 +76,7 @@ impl Identified {
         self.0.load(Ordering::Relaxed)
     }
 
-    pub(in crate::api::kubernetes) fn set(&self) {
+    pub(crate) fn set(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }

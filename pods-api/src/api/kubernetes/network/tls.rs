@@ -1,7 +1,8 @@
 //! Identifies the callers of a TLS connection by the tokens in their requests.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
@@ -10,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use super::new_connections::Identified;
 use crate::access::Peer;
-use crate::api::kubernetes::agents::{Agent, AgentConnection, Agents, VIEW_LABEL};
+use crate::api::kubernetes::agents::{AgentSession, AnswerAgent, ServeAgents, VIEW_LABEL};
 use crate::api::kubernetes::answer::{KubernetesApi, error_response};
 use crate::api::kubernetes::connection::closing;
 use crate::api::kubernetes::counters::RequestKind;
@@ -32,7 +33,7 @@ const VERIFIED_FOR: Duration = Duration::from_secs(10);
 /// A TLS connection. Every request has a token, because tokens expire.
 pub(super) struct TlsSession<'a> {
     api: &'a KubernetesApi,
-    agents: Option<&'a Arc<Agents>>,
+    agents: Option<&'a Arc<dyn ServeAgents>>,
     authenticator: &'a Authenticator,
     /// The address of the client.
     address: SocketAddr,
@@ -43,8 +44,9 @@ pub(super) struct TlsSession<'a> {
     caller: Mutex<Option<(Arc<Caller>, ConnectionShare)>>,
     /// The digest of the last verified token, and the time of that. Nobody waits for this lock either.
     verified: Mutex<Option<([u8; 32], Instant)>>,
-    /// Set by the first request of an agent.
-    of_agent: OnceLock<AgentConnection>,
+    of_agent: Option<Box<dyn AgentSession>>,
+    /// Only the task of the connection uses it.
+    has_served_agent: AtomicBool,
 }
 
 /// Why the caller of a request is not known.
@@ -57,7 +59,7 @@ struct Unidentified {
 impl<'a> TlsSession<'a> {
     pub(super) fn new(
         api: &'a KubernetesApi,
-        agents: Option<&'a Arc<Agents>>,
+        agents: Option<&'a Arc<dyn ServeAgents>>,
         authenticator: &'a Authenticator,
         address: SocketAddr,
         identified: &'a Identified,
@@ -70,12 +72,13 @@ impl<'a> TlsSession<'a> {
             identified,
             caller: Mutex::default(),
             verified: Mutex::default(),
-            of_agent: OnceLock::new(),
+            of_agent: agents.map(|agents| agents.clone().open(identified.clone())),
+            has_served_agent: AtomicBool::new(false),
         }
     }
 
     pub(super) fn has_served_agent(&self) -> bool {
-        self.of_agent.get().is_some()
+        self.has_served_agent.load(Ordering::Relaxed)
     }
 
     /// Answers a request. The connection stays open only if a caller's share counts it.
@@ -84,31 +87,36 @@ impl<'a> TlsSession<'a> {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, ());
         let token = bearer_token(request.headers());
-        let (peer, agent) = match self.peer(token).await {
-            Ok((peer, token)) => (Peer { address: Some(self.address), ..peer }, self.agent(token.as_ref())),
+        let (peer, token) = match self.peer(token).await {
+            Ok((peer, token)) => (Peer { address: Some(self.address), ..peer }, token),
             Err(failure) => return closing(self.answer_unidentified(&request, token.is_some(), &failure)),
         };
-        if let (Ok(Some(agent)), Some(agents)) = (&agent, self.agents) {
-            let caller = self.api.service.labelled_caller(peer);
-            let connection = self.of_agent.get_or_init(|| AgentConnection::new(self.identified.clone()));
-            let request = request.map(|()| body);
-            return agents.answer(self.api, (&caller, agent), connection, request, received_at).await;
-        }
+        let wrong_label = match self.agent(token.as_ref(), &peer) {
+            Ok(Some(answer)) => {
+                self.has_served_agent.store(true, Ordering::Relaxed);
+                return answer(request.map(|()| body), received_at).await;
+            }
+            other => other.err(),
+        };
         let caller = match self.caller(peer) {
             Ok(caller) => caller,
             Err(refusal) => return closing(self.refuse(&refusal.into())),
         };
-        match agent {
+        match wrong_label {
             _ if self.api.service.is_admitted(&caller) => self.api.answer(&caller, &request, received_at),
-            Err(wrong_label) => closing(self.refuse(&wrong_label)),
-            _ => closing(self.api.answer(&caller, &request, received_at)),
+            Some(status) => closing(self.refuse(&status)),
+            None => closing(self.api.answer(&caller, &request, received_at)),
         }
     }
 
-    /// Returns the agent to which a verified token belongs.
-    fn agent(&self, token: Option<&ServiceAccountToken<'_>>) -> Result<Option<Agent>, KubernetesStatus> {
-        let Some((agents, token)) = self.agents.zip(token) else { return Ok(None) };
-        agents.identify(token, &self.api.service.store.load(), self.address.ip())
+    /// Offers a verified token to the proxy.
+    fn agent(
+        &self,
+        token: Option<&ServiceAccountToken<'_>>,
+        peer: &Peer,
+    ) -> Result<Option<AnswerAgent<'_>>, KubernetesStatus> {
+        let Some((session, token)) = self.of_agent.as_ref().zip(token) else { return Ok(None) };
+        session.identify(self.api, token, peer)
     }
 
     /// Answers a request whose caller is not known.
@@ -237,7 +245,7 @@ impl<'a> TlsSession<'a> {
             Some(pod) => pod.labels().contains_key(VIEW_LABEL),
             None => {
                 pods.tombstones().get(uid).is_none()
-                    && token.may_be_new_on(&agents.node_name, SystemTime::now())
+                    && token.may_be_new_on(agents.node_name(), SystemTime::now())
             }
         })
     }

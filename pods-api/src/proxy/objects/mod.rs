@@ -24,9 +24,9 @@ use tokio::sync::watch::Sender;
 use tokio::time::timeout_at;
 
 use super::link::PATIENCE;
-use super::saved_file::SavedFile;
 use crate::api::kubernetes::options::{StartAt, WatchParameters};
 use crate::pod::{Namespace, NodeName, Revision, Selector};
+use crate::state::saved_file::SavedFile;
 pub(super) use copies::{CopyState, ObjectCopies};
 use copies::{ObjectsByName, SavedObjects};
 pub(super) use follow::apply_event;

@@ -16,18 +16,18 @@ use std::sync::{Arc, Mutex};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch::Receiver;
 
-use super::lock;
-use super::saved_file::SavedFile;
-use crate::api::kubernetes::timeline::{Step, Steps};
+use super::timeline::{Step, Steps};
 use crate::pod::{ChangeKind, ClusterFacts, Namespace, NodeUid, PodUid, Record, Revision};
+use crate::state::saved_file::SavedFile;
+use crate::util::lock;
 
 /// The API server refuses to delete these.
 const PERMANENT_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-system"];
 
-pub(in crate::api::kubernetes) type WithheldPods = BTreeSet<PodUid>;
+pub(super) type WithheldPods = BTreeSet<PodUid>;
 
 /// What the server knows about the mirrors.
-pub(in crate::api::kubernetes) struct Mirrors {
+pub(crate) struct Mirrors {
     facts: Receiver<ClusterFacts>,
     /// Only the thread `http` locks it.
     shown: Mutex<ShownMirrors>,
@@ -47,7 +47,7 @@ struct ShownMirrors {
 
 /// Knows which static pods the client of a watch lacks.
 #[derive(Debug)]
-pub(in crate::api::kubernetes) struct MirrorFilter {
+pub(super) struct MirrorFilter {
     mirrors: Arc<Mirrors>,
     facts: Receiver<ClusterFacts>,
     withheld: WithheldPods,
@@ -56,20 +56,20 @@ pub(in crate::api::kubernetes) struct MirrorFilter {
 }
 
 impl Mirrors {
-    pub(super) fn new(facts: Receiver<ClusterFacts>, state_directory: &Path) -> Self {
+    pub(crate) fn new(facts: Receiver<ClusterFacts>, state_directory: &Path) -> Self {
         Self { facts, shown: Mutex::default(), file: SavedFile::new(state_directory, "mirrors") }
     }
 
-    pub(super) fn restore(&self) {
+    pub(crate) fn restore(&self) {
         *lock(&self.shown) = self.file.load();
     }
 
-    pub(super) async fn keep_saved(&self, stopped: impl Future<Output = ()>) {
+    pub(crate) async fn keep_saved(&self, stopped: impl Future<Output = ()>) {
         self.file.keep_saved(|| lock(&self.shown).clone(), stopped).await;
     }
 
     /// The Node that owns the mirrors. Empty if the server has never read it.
-    pub(in crate::api::kubernetes) fn owner(&self) -> NodeUid {
+    pub(super) fn owner(&self) -> NodeUid {
         let mut shown = lock(&self.shown);
         if let Some(uid) = self.facts.borrow().node_uid.as_ref().filter(|uid| uid.as_str() != shown.node_uid)
         {
@@ -80,11 +80,11 @@ impl Mirrors {
     }
 
     /// The pods of a step that agents do not get.
-    pub(in crate::api::kubernetes) fn withheld(&self, step: &Step, steps: &Steps) -> WithheldPods {
+    pub(super) fn withheld(&self, step: &Step, steps: &Steps) -> WithheldPods {
         records(step).filter(|pod| self.withholds(pod, steps)).map(|pod| pod.uid().clone()).collect()
     }
 
-    pub(super) fn withholds(&self, pod: &Record, steps: &Steps) -> bool {
+    pub(crate) fn withholds(&self, pod: &Record, steps: &Steps) -> bool {
         let name = pod.namespace().as_str();
         if PERMANENT_NAMESPACES.contains(&name) || !pod.is_static() {
             return false;
@@ -118,12 +118,7 @@ impl std::fmt::Debug for Mirrors {
 impl MirrorFilter {
     /// Starts at `revision`. If `is_resumed`, the client has the pods of that revision from an earlier request. If it
     /// may lack one that is no longer withheld, it gets that pod again.
-    pub(in crate::api::kubernetes) fn new(
-        mirrors: Arc<Mirrors>,
-        steps: &Steps,
-        revision: Revision,
-        is_resumed: bool,
-    ) -> Self {
+    pub(super) fn new(mirrors: Arc<Mirrors>, steps: &Steps, revision: Revision, is_resumed: bool) -> Self {
         let is_lacking = |pod: &&Arc<Record>| {
             mirrors.withholds(pod, steps) != (is_resumed && mirrors.has_changed_since(pod, revision))
         };
@@ -132,17 +127,17 @@ impl MirrorFilter {
         Self { facts: mirrors.facts.clone(), mirrors, withheld, needs_check: true }
     }
 
-    pub(in crate::api::kubernetes) fn withholds(&self, pod: &Record) -> bool {
+    pub(super) fn withholds(&self, pod: &Record) -> bool {
         self.withheld.contains(pod.uid())
     }
 
     /// Waits until there may be a correction. `None` if there will be none.
-    pub(in crate::api::kubernetes) async fn changed(&mut self) -> Option<()> {
+    pub(super) async fn changed(&mut self) -> Option<()> {
         self.facts.changed().await.ok().map(|()| self.needs_check = true)
     }
 
     /// Returns the next correction for a client that has all events up to `revision`.
-    pub(in crate::api::kubernetes) fn correction(
+    pub(super) fn correction(
         &mut self,
         steps: &Steps,
         revision: Revision,
@@ -162,7 +157,7 @@ impl MirrorFilter {
     }
 
     /// Follows a step. Returns whether the client gets its event.
-    pub(in crate::api::kubernetes) fn passes(&mut self, step: &Step, steps: &Steps) -> bool {
+    pub(super) fn passes(&mut self, step: &Step, steps: &Steps) -> bool {
         match (&step.old, &step.new) {
             (None, Some(added)) if self.mirrors.withholds(&added.record, steps) => {
                 self.withheld.insert(added.record.uid().clone());

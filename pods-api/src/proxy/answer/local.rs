@@ -9,16 +9,16 @@ use tokio::time::timeout;
 
 use super::{Answer, Exchange};
 use crate::access::Resource;
-use crate::api::kubernetes::agents::account::AnswerPlace;
-use crate::api::kubernetes::agents::authorize::Authorization;
-use crate::api::kubernetes::agents::body::ending_with;
-use crate::api::kubernetes::agents::health::ApiServerHealth;
-use crate::api::kubernetes::agents::objects::{CopyState, ObjectKind, ObjectQuery, ObjectRequest};
-use crate::api::kubernetes::agents::question::Question;
 use crate::api::kubernetes::answer::json_response;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::timeline::PodKey;
 use crate::pod::Namespace;
+use crate::proxy::account::AnswerPlace;
+use crate::proxy::authorize::Authorization;
+use crate::proxy::body::ending_with;
+use crate::proxy::health::ApiServerHealth;
+use crate::proxy::objects::{CopyState, ObjectKind, ObjectQuery, ObjectRequest};
+use crate::proxy::question::Question;
 
 /// How long a list of namespaces waits for that of a new pod. The two arrive on different watches.
 const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,11 +67,11 @@ impl Exchange<'_> {
             request.required = self.namespaces_of_pods(request.name.as_deref());
         }
         let are_exact = self.prepare_copies(&request).await;
-        let Some(body) = self.agents.cache(request.kind).answer(request) else {
+        let Some(body) = self.proxy.cache(request.kind).answer(request) else {
             return self.forward(Body::empty(), None).await;
         };
         if !are_exact
-            && self.agents.link.health() == ApiServerHealth::Ready
+            && self.proxy.link.health() == ApiServerHealth::Ready
             && let Some(response) = self.try_forward().await
         {
             return Ok(response);
@@ -83,7 +83,7 @@ impl Exchange<'_> {
 
     pub(super) fn answer_here(&mut self) -> Response<Body> {
         (self.is_counted, self.place) = (true, AnswerPlace::Here);
-        self.api.answer_with(Some(&self.agents.mirrors), self.caller, &self.request, self.received_at)
+        self.api.answer_with(Some(&self.proxy.mirrors), self.caller, &self.request, self.received_at)
     }
 
     /// Whether agents get a pod of this name, now or at the version from which the request continues. An empty
@@ -96,12 +96,12 @@ impl Exchange<'_> {
             "" => step.pods.values().find(|pod| pod.record.name().as_str() == name),
             _ => step.pods.get(&PodKey { namespace: namespace.into(), name: name.into() }),
         });
-        pods.any(|pod| !self.agents.mirrors.withholds(&pod.record, &steps))
+        pods.any(|pod| !self.proxy.mirrors.withholds(&pod.record, &steps))
     }
 
     /// Waits a moment for what the copies lack. Returns whether they can answer as well as the API server.
     async fn prepare_copies(&self, request: &ObjectRequest) -> bool {
-        let cache = self.agents.cache(request.kind);
+        let cache = self.proxy.cache(request.kind);
         let has_required = || request.required.iter().all(|name| cache.contains(name.as_str()));
         match (cache.start(&self.agent.node).await, request.query) {
             _ if cache.lacks_history_for(request) => false,
@@ -121,7 +121,7 @@ impl Exchange<'_> {
         let steps = self.api.timeline.load();
         let pods = steps.newest().pods.values().map(|pod| &pod.record);
         pods.filter(|pod| name.is_none_or(|name| name == pod.namespace().as_str()))
-            .filter(|pod| !self.agents.mirrors.withholds(pod, &steps))
+            .filter(|pod| !self.proxy.mirrors.withholds(pod, &steps))
             .map(|pod| pod.namespace().clone())
             .collect()
     }
@@ -131,7 +131,7 @@ impl Exchange<'_> {
     /// # Errors
     /// The API server denies it.
     async fn authorize(&self, question: &Question) -> Result<Authorization, KubernetesStatus> {
-        match self.agents.authorize(self.agent, question).await {
+        match self.proxy.authorize(self.agent, question).await {
             Authorization::Denied => self.admit().and(Err(question.denial(&self.agent.account.name))),
             Authorization::TokenRejected => Err(KubernetesStatus::unauthorized(
                 "the API server rejects the token; its pod or its service account may be deleted",
@@ -143,7 +143,7 @@ impl Exchange<'_> {
     /// Lets the API server decide and answer.
     async fn without_decision(&mut self, question: &Question, reason: &str) -> Answer {
         let refusal = question.without_decision(reason);
-        if self.agents.link.is_away() || self.target.needs_own_history() {
+        if self.proxy.link.is_away() || self.target.needs_own_history() {
             return Err(refusal);
         }
         self.forward_for_node().await.or(Err(refusal))
@@ -160,12 +160,12 @@ impl Exchange<'_> {
         if !self.target.is_watch || !response.status().is_success() {
             return response;
         }
-        let (agents, agent) = (self.agents.clone(), self.agent.clone());
+        let (proxy, agent) = (self.proxy.clone(), self.agent.clone());
         let end = async move {
             let _held = held;
             tokio::select! {
-                () = agents.right_lost(&agent, &question, right) => {}
-                () = agents.stopped() => {}
+                () = proxy.right_lost(&agent, &question, right) => {}
+                () = proxy.stopped() => {}
             }
         };
         response.map(|body| ending_with(body, end))

@@ -13,7 +13,7 @@ use crate::wire::annotations::INITIAL_EVENTS_END;
 
 /// A kind of object that this server copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::api::kubernetes::agents) enum ObjectKind {
+pub(in crate::proxy) enum ObjectKind {
     Node,
     Namespace,
 }
@@ -39,7 +39,7 @@ pub(super) struct ObjectFormat {
 
 impl ObjectKind {
     /// The name in paths and in roles.
-    pub(in crate::api::kubernetes::agents) fn resource(self) -> &'static str {
+    pub(in crate::proxy) fn resource(self) -> &'static str {
         match self {
             Self::Node => "nodes",
             Self::Namespace => "namespaces",

@@ -6,13 +6,13 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Answer, Exchange};
-use crate::api::kubernetes::agents::body::read_up_to;
-use crate::api::kubernetes::agents::link::PATIENCE;
-use crate::api::kubernetes::agents::lock;
-use crate::api::kubernetes::agents::objects::ObjectCache;
-use crate::api::kubernetes::agents::own_writes::{OwnWrite, WriteEffect, read_object};
 use crate::api::kubernetes::pod_json::Dialect;
 use crate::api::kubernetes::timeline::PodKey;
+use crate::proxy::body::read_up_to;
+use crate::proxy::link::PATIENCE;
+use crate::proxy::lock;
+use crate::proxy::objects::ObjectCache;
+use crate::proxy::own_writes::{OwnWrite, WriteEffect, read_object};
 use crate::wire::Mask;
 
 /// The size of a response that the server reads.
@@ -79,7 +79,7 @@ impl Exchange<'_> {
     }
 
     fn is_copied(&self, write: &OwnWrite) -> bool {
-        let cache = if write.resource == "nodes" { &self.agents.node } else { &self.agents.namespaces };
+        let cache = if write.resource == "nodes" { &self.proxy.node } else { &self.proxy.namespaces };
         match &write.awaited {
             Some(WriteEffect::Version(version)) => cache.version() >= *version,
             Some(WriteEffect::RemovedAfter(version)) => {

@@ -4,15 +4,20 @@
 //! right, nor while the share is used up. Such a connection is still served, but it closes after the response, or
 //! earlier if the server needs room for new connections.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
-use super::lock;
-use crate::access::{Exhausted, Resource, Taken};
+use super::{AgentProxy, lock};
+use crate::access::{Exhausted, Peer, Resource, Taken};
+use crate::api::kubernetes::agents::{AgentSession, AnswerAgent};
+use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::network::Identified;
+use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::service::Caller;
 
 /// The connection.
-pub(in crate::api::kubernetes) struct AgentConnection {
+pub(super) struct AgentConnection {
+    proxy: Arc<AgentProxy>,
     identified: Identified,
     /// Nobody waits for the lock, because HTTP/1.1 has one request at a time.
     counted: Mutex<CountedAs>,
@@ -25,8 +30,8 @@ enum CountedAs {
 }
 
 impl AgentConnection {
-    pub(in crate::api::kubernetes) fn new(identified: Identified) -> Self {
-        Self { identified, counted: Mutex::new(CountedAs::Nothing) }
+    pub(super) fn new(proxy: Arc<AgentProxy>, identified: Identified) -> Self {
+        Self { proxy, identified, counted: Mutex::new(CountedAs::Nothing) }
     }
 
     /// Counts the connection in the caller's share, unless it is counted already, or there is no room.
@@ -57,5 +62,26 @@ impl AgentConnection {
     /// Whether the client can send another request.
     pub(super) fn stays_open(&self) -> bool {
         matches!(*lock(&self.counted), CountedAs::Connection { .. })
+    }
+}
+
+impl AgentSession for AgentConnection {
+    fn identify<'a>(
+        &'a self,
+        api: &'a KubernetesApi,
+        token: &ServiceAccountToken<'_>,
+        peer: &Peer,
+    ) -> Result<Option<AnswerAgent<'a>>, KubernetesStatus> {
+        let Some(address) = peer.address else { return Ok(None) };
+        let Some(agent) = self.proxy.accounts.identify(token, &api.service.store.load(), address.ip())?
+        else {
+            return Ok(None);
+        };
+        let caller = api.service.labelled_caller(peer.clone());
+        Ok(Some(Box::new(move |request, received_at| {
+            Box::pin(
+                async move { self.proxy.answer(api, (&caller, &agent), self, request, received_at).await },
+            )
+        })))
     }
 }

@@ -20,7 +20,6 @@ mod forward;
 pub mod fuzzing;
 mod health;
 mod link;
-mod mirrors;
 mod objects;
 mod own_writes;
 mod question;
@@ -28,35 +27,34 @@ mod report;
 mod review;
 mod rights;
 mod route;
-mod saved_file;
 mod target;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::answer::KubernetesApi;
 pub(crate) use account::AnswerPlace;
 use accounts::Accounts;
-pub(super) use accounts::Agent;
-pub(super) use connection::AgentConnection;
+use connection::AgentConnection;
 use directory::AccountDirectory;
 use discovery_copies::DiscoveryCopies;
 use link::ApiServerLink;
 pub(crate) use link::ReachApiServer;
-pub(super) use mirrors::{MirrorFilter, Mirrors, WithheldPods};
 use objects::{ObjectCache, ObjectKind};
 
+use crate::api::kubernetes::agents::{AgentSession, ServeAgents, VIEW_LABEL};
+use crate::api::kubernetes::answer::KubernetesApi;
+use crate::api::kubernetes::mirrors::Mirrors;
+use crate::api::kubernetes::network::Identified;
 use crate::pod::{ClusterFacts, NodeName};
-
-/// The label that makes a pod an agent.
-pub(super) const VIEW_LABEL: &str = "pods-api/view";
+use crate::util::lock;
 
 /// What requests of agents are answered from.
-pub(crate) struct Agents {
-    pub(super) node_name: NodeName,
+pub(crate) struct AgentProxy {
+    node_name: NodeName,
     link: ApiServerLink,
     accounts: Accounts,
     node: ObjectCache,
@@ -64,13 +62,13 @@ pub(crate) struct Agents {
     discovery: DiscoveryCopies,
     mirrors: Arc<Mirrors>,
     directory: AccountDirectory,
-    /// [`Agents::run`] sets it. Watches wait for it.
+    /// [`AgentProxy::run`] sets it. Watches wait for it.
     is_stopped: watch::Sender<bool>,
-    /// Set at a stop or a handover. [`Agents::run`] has a receiver until it has saved a last time.
+    /// Set at a stop or a handover. [`AgentProxy::run`] has a receiver until it has saved a last time.
     is_saving_over: watch::Sender<bool>,
 }
 
-impl Agents {
+impl AgentProxy {
     /// `authority` is the certificate that clients must trust, as PEM.
     pub(crate) fn new(
         reach: Arc<dyn ReachApiServer>,
@@ -92,17 +90,8 @@ impl Agents {
         }
     }
 
-    /// Reads what an earlier process has saved. Call this when that one has saved a last time, before the first request.
-    pub(super) fn restore(&self) {
-        self.accounts.restore();
-        self.node.restore();
-        self.namespaces.restore();
-        self.discovery.restore();
-        self.mirrors.restore();
-    }
-
     /// Does the work in the background until `stop` completes. Then ends all watches, and saves a last time.
-    pub(super) async fn run(self: Arc<Self>, api: Arc<KubernetesApi>, stop: impl Future<Output = ()>) {
+    async fn run(self: Arc<Self>, api: Arc<KubernetesApi>, stop: impl Future<Output = ()>) {
         let follow = async {
             tokio::select! {
                 () = stop => {}
@@ -146,10 +135,33 @@ impl Agents {
     }
 }
 
-impl std::fmt::Debug for Agents {
+impl ServeAgents for AgentProxy {
+    fn node_name(&self) -> &NodeName {
+        &self.node_name
+    }
+
+    fn start(
+        self: Arc<Self>,
+        api: Arc<KubernetesApi>,
+        stop: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'static, ()> {
+        self.accounts.restore();
+        self.node.restore();
+        self.namespaces.restore();
+        self.discovery.restore();
+        self.mirrors.restore();
+        Box::pin(self.run(api, stop))
+    }
+
+    fn open(self: Arc<Self>, identified: Identified) -> Box<dyn AgentSession> {
+        Box::new(AgentConnection::new(self, identified))
+    }
+}
+
+impl std::fmt::Debug for AgentProxy {
     /// Shows no secrets.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Agents").finish_non_exhaustive()
+        f.debug_struct("AgentProxy").finish_non_exhaustive()
     }
 }
 
@@ -162,8 +174,4 @@ fn is_set(flag: &watch::Sender<bool>) -> impl Future<Output = ()> + use<> {
 /// Returns a random time in a range, so that the servers of a cluster do not ask at the same moment.
 fn random_seconds(range: std::ops::Range<u64>) -> Duration {
     Duration::from_millis(fastrand::u64(range.start * 1000..range.end * 1000))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

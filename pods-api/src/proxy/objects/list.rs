@@ -13,8 +13,8 @@ use super::ObjectCache;
 use super::copies::ObjectsByName;
 use super::follow::{Interruption, RESPONSE_TIMEOUT, failed, version_in};
 use super::object::ClusterObject;
-use crate::api::kubernetes::agents::link::ApiServerLink;
 use crate::pod::Revision;
+use crate::proxy::link::ApiServerLink;
 
 const PAGE_SIZE: usize = 250;
 

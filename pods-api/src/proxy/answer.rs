@@ -4,7 +4,6 @@ mod forwarded;
 mod local;
 mod writes;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -16,19 +15,17 @@ use super::accounts::Agent;
 use super::body::CountedBody;
 use super::route::{Route, RouteContext};
 use super::target::RequestTarget;
-use super::{AgentConnection, Agents, lock};
+use super::{AgentConnection, AgentProxy, lock};
 use crate::api::kubernetes::answer::{KubernetesApi, error_response};
 use crate::api::kubernetes::connection::closing;
 use crate::api::kubernetes::counters::RequestKind;
 use crate::api::kubernetes::status::KubernetesStatus;
-use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::api::kubernetes::upgrade;
-use crate::pod::Snapshot;
 use crate::service::{CallKind, Caller};
 
 /// One request of an agent.
 struct Exchange<'a> {
-    agents: &'a Arc<Agents>,
+    proxy: &'a Arc<AgentProxy>,
     api: &'a KubernetesApi,
     caller: &'a Caller,
     agent: &'a Agent,
@@ -43,22 +40,9 @@ struct Exchange<'a> {
 
 type Answer = Result<Response<Body>, KubernetesStatus>;
 
-impl Agents {
-    /// Returns the agent that has sent a verified token from this address. `None` if its pod is no agent.
-    ///
-    /// # Errors
-    /// The label of the pod has an unknown value.
-    pub(in crate::api::kubernetes) fn identify(
-        &self,
-        token: &ServiceAccountToken<'_>,
-        pods: &Snapshot,
-        address: IpAddr,
-    ) -> Result<Option<Agent>, KubernetesStatus> {
-        self.accounts.identify(token, pods, address)
-    }
-
+impl AgentProxy {
     /// Answers a request. `caller` is the agent as the service knows it.
-    pub(in crate::api::kubernetes) async fn answer(
+    pub(super) async fn answer(
         self: &Arc<Self>,
         api: &KubernetesApi,
         (caller, agent): (&Caller, &Agent),
@@ -77,7 +61,7 @@ impl Agents {
         };
         let place = AnswerPlace::Here;
         let mut exchange = Exchange {
-            agents: self,
+            proxy: self,
             api,
             caller,
             agent,

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::state::{load_file, replace_file};
+use super::{load_file, replace_file};
 
 /// The shortest time between two saves.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ const BYTES_PER_SECOND: u64 = 32 << 10;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The file.
-pub(super) struct SavedFile {
+pub(crate) struct SavedFile {
     directory: PathBuf,
     name: &'static str,
     /// Notified after each change of the value. [`SavedFile::keep_saved`] waits for it.
@@ -31,22 +31,22 @@ pub(super) struct SavedFile {
 }
 
 impl SavedFile {
-    pub(super) fn new(directory: &Path, name: &'static str) -> Self {
+    pub(crate) fn new(directory: &Path, name: &'static str) -> Self {
         Self { directory: directory.to_owned(), name, changed: Notify::new() }
     }
 
     /// Reads the file. Returns the default if it is missing or damaged, because the API server has everything again.
-    pub(super) fn load<T: DeserializeOwned + Default>(&self) -> T {
+    pub(crate) fn load<T: DeserializeOwned + Default>(&self) -> T {
         load_file(&self.directory, self.name, |text| serde_json::from_slice(&text)).unwrap_or_default()
     }
 
     /// Makes [`SavedFile::keep_saved`] save the value soon.
-    pub(super) fn mark_changed(&self) {
+    pub(crate) fn mark_changed(&self) {
         self.changed.notify_one();
     }
 
     /// Saves the value after each change. When `stopped` completes, saves the last change and returns.
-    pub(super) async fn keep_saved<T: Serialize + Send + 'static>(
+    pub(crate) async fn keep_saved<T: Serialize + Send + 'static>(
         &self,
         value: impl Fn() -> T,
         stopped: impl Future<Output = ()>,
@@ -93,19 +93,16 @@ impl SavedFile {
 }
 
 /// Saves a list of shared values as a list of the values, for `#[serde(with)]`.
-pub(super) mod shared_values {
+pub(crate) mod shared_values {
     use std::sync::Arc;
 
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    pub(in super::super) fn serialize<T: Serialize, S: Serializer>(
-        list: &[Arc<T>],
-        to: S,
-    ) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<T: Serialize, S: Serializer>(list: &[Arc<T>], to: S) -> Result<S::Ok, S::Error> {
         to.collect_seq(list.iter().map(|value| &**value))
     }
 
-    pub(in super::super) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
         from: D,
     ) -> Result<Vec<Arc<T>>, D::Error> {
         Ok(Vec::deserialize(from)?.into_iter().map(Arc::new).collect())

@@ -16,10 +16,10 @@ use tokio::time::{Instant, timeout};
 use super::copies::{CopyState, ObjectCopies, ObjectsByName};
 use super::object::ClusterObject;
 use super::{ObjectCache, ObjectKind};
-use crate::api::kubernetes::agents::health::ApiServerHealth;
-use crate::api::kubernetes::agents::link::ApiServerLink;
-use crate::api::kubernetes::agents::random_seconds;
 use crate::pod::Revision;
+use crate::proxy::health::ApiServerHealth;
+use crate::proxy::link::ApiServerLink;
+use crate::proxy::random_seconds;
 use crate::util::dial::retry_delays;
 use crate::util::event_buffer::EventBuffer;
 
@@ -41,7 +41,7 @@ const MAX_FAILURES: u64 = 3;
 
 /// Why a list or a watch has ended early.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::api::kubernetes::agents) enum Interruption {
+pub(in crate::proxy) enum Interruption {
     /// The API server no longer has the version to continue from.
     Expired,
     Forbidden,
@@ -63,7 +63,7 @@ struct EventText {
 
 impl ObjectCache {
     /// Keeps the copies current from the first request on. Never returns.
-    pub(in crate::api::kubernetes::agents) async fn follow(&self, link: &ApiServerLink) {
+    pub(in crate::proxy) async fn follow(&self, link: &ApiServerLink) {
         let _ = self.copies.subscribe().wait_for(|copies| copies.state != CopyState::Unused).await;
         let (mut progress, mut failures) = (FollowProgress { needs_list: true, watching_since: None }, 0);
         let mut delays = retry_delays(FIRST_DELAY, MAX_DELAY);
@@ -179,10 +179,7 @@ impl ObjectCache {
 }
 
 /// Applies one line of a watch. Returns whether an object has changed.
-pub(in crate::api::kubernetes::agents) fn apply_event(
-    copies: &mut ObjectCopies,
-    line: &[u8],
-) -> Result<bool, Interruption> {
+pub(in crate::proxy) fn apply_event(copies: &mut ObjectCopies, line: &[u8]) -> Result<bool, Interruption> {
     let invalid = || failed("an event is invalid");
     let EventText { kind, object } = serde_json::from_slice(line).map_err(|_| invalid())?;
     match &*kind {

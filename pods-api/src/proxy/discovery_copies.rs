@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::body::read_up_to;
 use super::lock;
-use super::saved_file::{SavedFile, shared_values};
+use crate::state::saved_file::{SavedFile, shared_values};
 
 /// The size of all copies. Beyond it, the account with the most bytes loses its oldest copy.
 const MAX_BYTES: usize = 8 << 20;

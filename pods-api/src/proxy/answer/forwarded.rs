@@ -7,19 +7,19 @@ use http::{Method, Request, Response, StatusCode};
 use tokio::time::timeout;
 
 use super::{Answer, Exchange};
-use crate::api::kubernetes::agents::account::AnswerPlace;
-use crate::api::kubernetes::agents::body::{ending_with, in_one_piece};
-use crate::api::kubernetes::agents::discovery_copies::DiscoveryKey;
-use crate::api::kubernetes::agents::health::ApiServerHealth;
-use crate::api::kubernetes::agents::link::PATIENCE;
-use crate::api::kubernetes::agents::question::Question;
-use crate::api::kubernetes::agents::{forward, lock};
 use crate::api::kubernetes::answer::response;
 use crate::api::kubernetes::form::{Encoding, Form};
 use crate::api::kubernetes::format::PodFormat;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::upgrade::{self, AfterUpgrade};
 use crate::pod::NodeName;
+use crate::proxy::account::AnswerPlace;
+use crate::proxy::body::{ending_with, in_one_piece};
+use crate::proxy::discovery_copies::DiscoveryKey;
+use crate::proxy::health::ApiServerHealth;
+use crate::proxy::link::PATIENCE;
+use crate::proxy::question::Question;
+use crate::proxy::{forward, lock};
 use crate::util::anonymous_client::{LongRequest, SendError};
 
 /// How long a response can take to begin, and a watch can outlast its time. Without the pings of HTTP/2, only these
@@ -46,7 +46,7 @@ impl Exchange<'_> {
         let status = response.status();
         if status == StatusCode::UNAUTHORIZED {
             // If the account is deleted, it must lose its rights here, too. The status can also be that of a proxy.
-            let _ = self.agents.review(self.agent, &Question::TOKEN, PATIENCE).await;
+            let _ = self.proxy.review(self.agent, &Question::TOKEN, PATIENCE).await;
         }
         if !status.is_success() && status != StatusCode::SWITCHING_PROTOCOLS {
             return Ok(response);
@@ -77,7 +77,7 @@ impl Exchange<'_> {
 
     /// Forwards a read that a copy could answer. `None` if the API server cannot deliver, whatever the reason.
     pub(super) async fn try_forward(&mut self) -> Option<Response<Body>> {
-        let link = &self.agents.link;
+        let link = &self.proxy.link;
         if link.is_away() {
             return None;
         }
@@ -95,16 +95,16 @@ impl Exchange<'_> {
     }
 
     pub(super) async fn discovery(&mut self) -> Answer {
-        let agents = self.agents;
+        let proxy = self.proxy;
         let key = DiscoveryKey::prepare(&mut self.request, &self.agent.account.uid);
-        let response = match agents.discovery.get(&key) {
+        let response = match proxy.discovery.get(&key) {
             None => self.forward(Body::empty(), None).await?,
             Some(copy) => match self.try_forward().await {
                 Some(response) => response,
                 None => return self.admit().map(|()| copy),
             },
         };
-        Ok(agents.discovery.keep(key, response, |uid| agents.accounts.contains(uid)).await)
+        Ok(proxy.discovery.keep(key, response, |uid| proxy.accounts.contains(uid)).await)
     }
 
     fn forwarded_head(&self, node: Option<&NodeName>) -> Result<Request<()>, KubernetesStatus> {
@@ -120,7 +120,7 @@ impl Exchange<'_> {
     }
 
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, SendError> {
-        let response = self.agents.link.send(self.agent, request);
+        let response = self.proxy.link.send(self.agent, request);
         // A log or a proxied service can be silent for any time.
         if self.target.is_long && !self.target.is_watch {
             return response.await;
@@ -143,7 +143,7 @@ impl Exchange<'_> {
     fn end_of_watch(&self, is_for_all_nodes: bool) -> impl Future<Output = ()> + use<> {
         let is_reported = is_for_all_nodes && self.target.watches_all_pods();
         let reported = is_reported.then(|| self.agent.account.watches_of_all_pods.clone());
-        let end = timeout(self.target.watch_duration() + WATCH_OVERTIME, self.agents.stopped());
+        let end = timeout(self.target.watch_duration() + WATCH_OVERTIME, self.proxy.stopped());
         async move {
             let _reported = reported;
             let _ = end.await;
@@ -173,7 +173,7 @@ impl Exchange<'_> {
         }
         let status = KubernetesStatus::unavailable(message);
         let is_repeatable = self.request.method() == Method::GET || error.is_unprocessed;
-        if is_repeatable && !self.agents.link.is_away() {
+        if is_repeatable && !self.proxy.link.is_away() {
             status.with_retry_after(RETRY_DELAY)
         } else {
             status

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use super::account::{AnswerPlace, Traffic};
 use super::accounts::AgentView;
-use super::{Agents, VIEW_LABEL};
+use super::{AgentProxy, VIEW_LABEL};
 use crate::pod::Snapshot;
 use crate::service::{CheckState, ReadinessCheck};
 
 /// How many pods that have not called the report names.
 const MAX_UNMOVED: usize = 20;
 
-impl Agents {
+impl AgentProxy {
     /// The traffic of each account by its name, in the order of [`AnswerPlace::ALL`].
     pub(crate) fn traffic(&self) -> BTreeMap<String, [Traffic; 2]> {
         let accounts = self.accounts.all().into_iter();

@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use super::account::Account;
 use super::own_writes::OwnWrites;
-use super::saved_file::{SavedFile, shared_values};
 use super::{VIEW_LABEL, lock};
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::pod::{NodeName, PodUid, Snapshot};
+use crate::state::saved_file::{SavedFile, shared_values};
 use crate::util::anonymous_client::AnonymousClient;
 use crate::wire::number;
 use crate::wire::varint::text_of;
@@ -34,7 +34,7 @@ pub(super) enum AgentView {
 
 /// The sender of a request.
 #[derive(Clone)]
-pub(in crate::api::kubernetes) struct Agent {
+pub(super) struct Agent {
     pub(super) view: AgentView,
     pub(super) node: NodeName,
     pub(super) account: Arc<Account>,

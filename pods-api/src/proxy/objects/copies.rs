@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::object::ClusterObject;
-use crate::api::kubernetes::agents::saved_file::shared_values;
 use crate::pod::{NodeName, Revision};
+use crate::state::saved_file::shared_values;
 
 /// The size of the changes that are kept. An open watch that needs an older one expires.
 const MAX_HISTORY_BYTES: usize = 2 << 20;
@@ -18,7 +18,7 @@ pub(super) type ObjectsByName = OrdMap<Box<str>, Arc<ClusterObject>>;
 
 /// The objects.
 #[derive(Debug, Default)]
-pub(in crate::api::kubernetes::agents) struct ObjectCopies {
+pub(in crate::proxy) struct ObjectCopies {
     pub(super) state: CopyState,
     /// The node for which the objects were requested.
     pub(super) node: String,
@@ -39,7 +39,7 @@ pub(in crate::api::kubernetes::agents) struct ObjectCopies {
 
 /// How the objects relate to those of the API server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::api::kubernetes::agents) enum CopyState {
+pub(in crate::proxy) enum CopyState {
     /// No agent has asked for them.
     #[default]
     Unused,

@@ -12,7 +12,7 @@ use super::health::ApiServerHealth;
 use super::link::PATIENCE;
 use super::question::Question;
 use super::review::{REVIEW_TIMEOUT, ReviewError};
-use super::{Agents, lock, random_seconds};
+use super::{AgentProxy, lock, random_seconds};
 use crate::util::dial::retry_delays;
 
 /// For how long new requests use a right without a review. The API server accepts a token for as long without a check.
@@ -40,7 +40,7 @@ pub(super) enum Authorization {
     Unknown(String),
 }
 
-impl Agents {
+impl AgentProxy {
     pub(super) async fn authorize(self: &Arc<Self>, agent: &Agent, question: &Question) -> Authorization {
         match self.decide(agent, question).await {
             Ok(true) => Authorization::Confirmed,

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::accounts::Agent;
 use super::health::ApiServerHealth;
 use super::question::{Question, QuestionKey};
-use super::{Agents, lock};
+use super::{AgentProxy, lock};
 
 pub(super) const REVIEW_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -61,7 +61,7 @@ impl AccessReviews {
     }
 }
 
-impl Agents {
+impl AgentProxy {
     /// Returns whether the API server allows a question. Waits until the review has taken `patience`.
     pub(super) async fn review(
         self: &Arc<Self>,

@@ -1,0 +1,55 @@
+//! What the TLS listener needs from the proxy, which serves the pods that have the label `pods-api/view`.
+//!
+//! The listener verifies the token of each request, and then offers the request to the proxy. The proxy is in a higher
+//! layer, so `app` passes it in as a trait object.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use tokio::time::Instant;
+
+use super::answer::KubernetesApi;
+use super::network::Identified;
+use super::status::KubernetesStatus;
+use super::tokens::ServiceAccountToken;
+use crate::access::Peer;
+use crate::pod::NodeName;
+
+/// The label that makes a pod an agent.
+pub(crate) const VIEW_LABEL: &str = "pods-api/view";
+
+/// Answers one request of a known agent. The second argument is when the request has arrived.
+pub(crate) type AnswerAgent<'a> =
+    Box<dyn FnOnce(Request<Body>, Instant) -> BoxFuture<'a, Response<Body>> + Send + 'a>;
+
+/// Serves the agents of this node.
+pub(crate) trait ServeAgents: std::fmt::Debug + Send + Sync {
+    fn node_name(&self) -> &NodeName;
+
+    /// Reads what an earlier process has saved, and returns the work in the background. When `stop` completes, that work
+    /// ends all watches and saves a last time. The listener calls this before it accepts a connection.
+    fn start(
+        self: Arc<Self>,
+        api: Arc<KubernetesApi>,
+        stop: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'static, ()>;
+
+    /// Creates the state of a client's connection.
+    fn open(self: Arc<Self>, identified: Identified) -> Box<dyn AgentSession>;
+}
+
+/// The proxy's state of a client's connection. It is dropped when the connection closes.
+pub(crate) trait AgentSession: Send + Sync {
+    /// Finds the agent that has sent a verified token. Returns `None` if the token's pod is no agent.
+    ///
+    /// # Errors
+    /// The label of the pod has an unknown value.
+    fn identify<'a>(
+        &'a self,
+        api: &'a KubernetesApi,
+        token: &ServiceAccountToken<'_>,
+        peer: &Peer,
+    ) -> Result<Option<AnswerAgent<'a>>, KubernetesStatus>;
+}
