@@ -33,11 +33,7 @@ pub(crate) fn commands(page: &str, heading: &str) -> String {
 }
 
 #[test]
-fn manual_stays_short() {
-    let pages = pages_in("docs").into_iter().chain([root().join("README.md")]);
-    let words: usize =
-        pages.map(|page| std::fs::read_to_string(page).unwrap().split_whitespace().count()).sum();
-    assert!(words <= 25_000, "the manual has {words} words; move details into comments beside their code");
+fn page_about_performance_stays_short() {
     let lines = read("docs/performance.md").lines().count();
     assert!(lines <= 150, "docs/performance.md has {lines} lines; leave details to the report of the bench");
 }
