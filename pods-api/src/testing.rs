@@ -1,5 +1,7 @@
 //! Helpers for the tests of all modules.
 
+pub(crate) mod api_server;
+
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};

@@ -17,8 +17,12 @@ pub(crate) fn make_room(config: &Config) -> Shares {
     let raised = Rlimit { current: before.maximum, ..before };
     let limit = if setrlimit(Resource::Nofile, raised).is_ok() { raised.current } else { before.current };
     let (room, wanted) = (room(limit), config.limits.connections);
-    let (connections, streams) =
-        if config.kubernetes_tls.is_some() { divide(room, wanted) } else { (room.min(wanted), 0) };
+    let (connections, streams) = if config.kubernetes_tls.is_some() {
+        // A connection that no share counts can have a second one, too.
+        divide(room.saturating_sub(max_new_connections(limit)), wanted)
+    } else {
+        (room.min(wanted), 0)
+    };
     if connections < wanted {
         tracing::warn!(
             limit,

@@ -17,8 +17,8 @@ use crate::pod::ArcCell;
 use crate::proxy::{AgentProxy, ReachApiServer};
 use crate::service::{CheckState, ReadinessCheck, Service};
 use crate::state::AUTHORITY_DIRECTORY;
-use crate::util::anonymous_client::AnonymousClient;
 use crate::util::causes::with_causes;
+use crate::util::connector::AnonymousConnector;
 
 /// The running server. Dropping it stops the server.
 #[derive(Debug)]
@@ -113,8 +113,8 @@ impl ReachApiServer for SharedAccess {
         Option::clone(&self.source_client.load_full()).map_or_else(|| Ok(self.connect()?.client), Ok)
     }
 
-    fn anonymous_client(&self) -> Result<AnonymousClient, String> {
-        self.lock().anonymous_client().map_err(|error| with_causes(&*error))
+    fn connector(&self) -> Result<AnonymousConnector, String> {
+        self.lock().connector().map_err(|error| with_causes(&*error))
     }
 }
 

@@ -17,7 +17,7 @@ use crate::source::apiserver::ConnectError;
 use crate::source::apiserver::credentials::{Credentials, CredentialsError, Discovery, node_name};
 use crate::source::manifest::find_manifests;
 use crate::state::SavedPods;
-use crate::util::anonymous_client::AnonymousClient;
+use crate::util::connector::AnonymousConnector;
 
 /// The node that this server runs on.
 pub(super) struct LocalNode {
@@ -76,10 +76,10 @@ impl ApiServerAccess {
         Ok(client)
     }
 
-    /// Returns a client without credentials, in the same way.
-    pub(super) fn anonymous_client(&mut self) -> Result<AnonymousClient, ConnectError> {
+    /// Returns a connector without credentials, in the same way.
+    pub(super) fn connector(&mut self) -> Result<AnonymousConnector, ConnectError> {
         self.search_if_missing();
-        Ok(self.credentials.as_mut().map_err(|error| error.to_string())?.anonymous_client()?)
+        Ok(self.credentials.as_mut().map_err(|error| error.to_string())?.connector()?)
     }
 
     fn search_if_missing(&mut self) {

@@ -11,4 +11,6 @@ pub(crate) struct ClusterFacts {
     pub(crate) node_uid: Option<NodeUid>,
     /// The namespaces in which the API server has pods of this node, mirrors included. `None` before the first list.
     pub(crate) namespaces: Option<BTreeSet<Namespace>>,
+    /// Whether the source gets no changes, so that the pods of this server may be stale.
+    pub(crate) is_behind: bool,
 }

@@ -5,20 +5,24 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use http::HeaderValue;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use super::account::Account;
+use super::mode::{AgentMode, MODE_ANNOTATION, ModeAnnotation};
 use super::own_writes::OwnWrites;
+use super::token_verdicts::{TokenDigest, TokenVerdicts};
+use super::upstream::AgentPool;
 use super::{VIEW_LABEL, lock};
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::pod::{NodeName, PodUid, Snapshot};
 use crate::state::saved_file::{SavedFile, shared_values};
-use crate::util::anonymous_client::AnonymousClient;
 use crate::wire::number;
 use crate::wire::varint::text_of;
 
@@ -41,14 +45,20 @@ pub(super) struct Agent {
     pub(super) pod: Arc<AgentPod>,
     /// The header with its verified token.
     pub(super) authorization: HeaderValue,
+    pub(super) token: TokenDigest,
     pub(super) token_expires: SystemTime,
     pub(super) address: IpAddr,
 }
 
-/// What the requests of one agent share. Only the thread `http` locks its parts.
+/// What the requests of one agent share. Only the thread `http` changes its parts.
 #[derive(Default)]
 pub(super) struct AgentPod {
-    client: Mutex<Option<AnonymousClient>>,
+    pub(super) pool: Arc<AgentPool>,
+    /// Its open watches wait for changes.
+    pub(super) mode: watch::Sender<AgentMode>,
+    /// Whether an access rule has decided its last request, for the report.
+    pub(super) has_rule: AtomicBool,
+    pub(super) tokens: Mutex<TokenVerdicts>,
     pub(super) writes: Mutex<OwnWrites>,
 }
 
@@ -68,19 +78,51 @@ struct KnownAgents {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
+#[serde(from = "SavedPod", into = "SavedPod")]
 struct KnownPod {
     view: AgentView,
     account_uid: String,
-    #[serde(skip)]
     shared: Arc<AgentPod>,
 }
 
-impl AgentPod {
-    /// Returns the client with the agent's own connections. Replaces it if `current` has other settings.
-    pub(super) fn client(&self, current: &AnonymousClient) -> AnonymousClient {
-        let mut own = lock(&self.client);
-        own.take_if(|own| !own.has_settings_of(current));
-        own.get_or_insert_with(|| current.with_own_connections()).clone()
+/// A [`KnownPod`] in the file. Releases up to 0.2.0 write and read only the first two fields.
+#[derive(Serialize, Deserialize)]
+struct SavedPod {
+    view: AgentView,
+    account_uid: String,
+    #[serde(default)]
+    mode: AgentMode,
+    #[serde(default)]
+    tokens: TokenVerdicts,
+}
+
+impl Agent {
+    /// The namespace of its pod.
+    pub(super) fn namespace(&self) -> &str {
+        self.account.name.split('/').next().unwrap_or_default()
+    }
+
+    pub(super) fn is_token_rejected(&self) -> bool {
+        lock(&self.pod.tokens).is_rejected(self.token)
+    }
+
+    /// Whether it has shown a right that a pod without roles lacks, and still has that.
+    pub(super) fn has_any_right(&self) -> bool {
+        lock(&self.account.rights).has_any() && !self.is_token_rejected()
+    }
+}
+
+impl From<SavedPod> for KnownPod {
+    fn from(SavedPod { view, account_uid, mode, tokens }: SavedPod) -> Self {
+        let pod = AgentPod { mode: watch::Sender::new(mode), tokens: tokens.into(), ..AgentPod::default() };
+        Self { view, account_uid, shared: pod.into() }
+    }
+}
+
+impl From<KnownPod> for SavedPod {
+    fn from(KnownPod { view, account_uid, shared }: KnownPod) -> Self {
+        let mode = shared.mode.borrow().clone();
+        Self { view, account_uid, mode, tokens: lock(&shared.tokens).clone() }
     }
 }
 
@@ -128,13 +170,19 @@ impl Accounts {
             known.accounts.push(new.clone());
             new
         });
+        let fields = pod.view();
+        let annotation = ModeAnnotation::parse(fields.annotation(MODE_ANNOTATION).as_deref());
+        shared
+            .mode
+            .send_if_modified(|mode| std::mem::replace(&mut mode.annotation, annotation) != annotation);
         Ok(Some(Agent {
             view,
             // The pod knows the name better than this server, which can start with the host name.
-            node: text_of(pod.view().spec, number::SPEC_NODE_NAME).into(),
+            node: text_of(fields.spec, number::SPEC_NODE_NAME).into(),
             account,
             pod: shared,
             authorization,
+            token: TokenDigest(token.digest()),
             token_expires: token.expires_at(),
             address,
         }))
@@ -144,8 +192,13 @@ impl Accounts {
         lock(&self.known).accounts.iter().any(|account| account.uid == account_uid)
     }
 
-    pub(super) fn has_called(&self, pod: &PodUid) -> bool {
-        lock(&self.known).pods.contains_key(pod.as_str())
+    /// `None` if the pod has never called.
+    pub(super) fn pod(&self, uid: &PodUid) -> Option<Arc<AgentPod>> {
+        lock(&self.known).pods.get(uid.as_str()).map(|known| known.shared.clone())
+    }
+
+    pub(super) fn check_connections(&self) {
+        lock(&self.known).pods.values().for_each(|pod| pod.shared.pool.check_soon());
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Account>> {

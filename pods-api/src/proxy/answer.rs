@@ -1,13 +1,16 @@
 //! Answers a request of an agent on its [`Route`].
 
 mod forwarded;
+mod kubelet_pods;
 mod local;
+mod pass_through;
 mod writes;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use axum::body::Body;
-use http::{Method, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use tokio::time::Instant;
 
 use super::account::AnswerPlace;
@@ -15,7 +18,7 @@ use super::accounts::Agent;
 use super::body::CountedBody;
 use super::route::{Route, RouteContext};
 use super::target::RequestTarget;
-use super::{AgentConnection, AgentProxy, lock};
+use super::{AgentConnection, AgentProxy};
 use crate::api::kubernetes::answer::{KubernetesApi, error_response};
 use crate::api::kubernetes::connection::closing;
 use crate::api::kubernetes::counters::RequestKind;
@@ -59,6 +62,7 @@ impl AgentProxy {
                 return closing(error_response(&status));
             }
         };
+        agent.pod.has_rule.store(!caller.is_admitted_by_label(), Ordering::Relaxed);
         let place = AnswerPlace::Here;
         let mut exchange = Exchange {
             proxy: self,
@@ -87,14 +91,14 @@ impl Exchange<'_> {
     async fn answer(&mut self, body: Body) -> Answer {
         match self.route() {
             Route::ByRule => self.pods_by_rule().await,
+            Route::Refuse(status) => self.admit().and(Err(status)),
             Route::Health => Ok(self.answer_here()),
-            Route::Pods(question) => self.pods(question).await,
-            Route::Pod(question) => self.pod(question).await,
+            Route::Pods(question, scope) => self.pods(question, scope).await,
+            Route::KubeletPods => self.kubelet_pods().await,
             Route::Objects(question, objects) => self.objects(question, *objects).await,
             Route::Discovery => self.discovery().await,
-            Route::Forward if self.request.method() == Method::GET => self.forward(body, None).await,
-            Route::Forward => self.write(body).await,
-            Route::ForwardForNode => self.forward_for_node().await,
+            Route::Forward => self.forward_any(body).await,
+            Route::ForwardForNode(scope) => self.forward_for_node(scope).await,
         }
     }
 
@@ -133,7 +137,7 @@ impl Exchange<'_> {
     /// Whether a rule admits the agent, or it has shown a right.
     fn is_admitted(&self) -> bool {
         if self.caller.is_admitted_by_label() {
-            lock(&self.agent.account.rights).has_any()
+            self.agent.has_any_right()
         } else {
             self.api.service.is_admitted(self.caller)
         }

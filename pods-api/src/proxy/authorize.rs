@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use http::StatusCode;
 use tokio::time::{Instant, sleep_until};
 
 use super::accounts::Agent;
@@ -46,7 +47,7 @@ impl AgentProxy {
             Ok(true) => Authorization::Confirmed,
             Ok(false) => Authorization::Denied,
             Err(ReviewError::TokenRejected) => Authorization::TokenRejected,
-            Err(_) if lock(&agent.account.rights).last(&Question::TOKEN) == Some(false) => {
+            Err(_) if agent.is_token_rejected() || lock(&agent.account.rights).has_saved_rejection() => {
                 Authorization::TokenRejected
             }
             // This server has verified the token itself.
@@ -56,6 +57,22 @@ impl AgentProxy {
                 Some(false) => Authorization::Denied,
                 None => Authorization::Unknown(reason),
             },
+        }
+    }
+
+    /// Makes the saved decision agree with the API server's answer to a forwarded read, because an outage needs it.
+    pub(super) async fn keep_decision(
+        self: &Arc<Self>,
+        agent: &Agent,
+        question: &Question,
+        status: StatusCode,
+    ) {
+        let is_allowed = lock(&agent.account.rights).in_outage(question) == Some(true);
+        if status == StatusCode::FORBIDDEN && is_allowed {
+            let deciding = lock(&agent.account.rights).deciding(question);
+            let _ = self.review(agent, &deciding, PATIENCE).await;
+        } else if status.as_u16() < 300 && (!is_allowed || agent.is_token_rejected()) {
+            let _ = tokio::time::timeout(PATIENCE, self.decide(agent, question)).await;
         }
     }
 
@@ -91,9 +108,15 @@ impl AgentProxy {
         let decision = async |asked: Question, right_lifetime| {
             // A new role works at once, as at the API server.
             let denial_lifetime = if asked == *question { Duration::ZERO } else { BROAD_LIFETIME };
+            // Another token of the account may have got the decision. A review also shows that this token is valid.
+            let is_valid = lock(&agent.pod.tokens).was_accepted_within(agent.token, RIGHT_LIFETIME);
             let known = lock(&agent.account.rights).with_age(&asked);
             match known {
-                Some((true, age)) if age < right_lifetime => Ok(true),
+                Some((true, age))
+                    if age < right_lifetime && (is_valid || right_lifetime > RIGHT_LIFETIME) =>
+                {
+                    Ok(true)
+                }
                 Some((false, age)) if age < denial_lifetime => Ok(false),
                 _ => self.review(agent, &asked, self.patience(agent, question)).await,
             }

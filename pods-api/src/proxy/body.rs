@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::Response;
 use http_body::{Body as _, Frame, SizeHint};
-use tokio::task::JoinSet;
 
 use super::account::{Account, AnswerPlace};
 
@@ -47,15 +46,7 @@ impl http_body::Body for CountedBody {
     }
 }
 
-/// Ends a body when `end` completes. That runs in a task, so a client that does not read cannot delay it.
-pub(super) fn ending_with(body: Body, end: impl Future<Output = ()> + Send + 'static) -> Body {
-    // Dropping the set aborts the task.
-    let mut task = JoinSet::new();
-    task.spawn(end);
-    Body::from_stream(body.into_data_stream().take_until(async move { task.join_next().await }))
-}
-
-/// Waits for a small body, so that one write sends it with the head. With HTTP/2, the two arrive apart.
+/// Waits for a small body, so that one write sends it with the head.
 pub(super) async fn in_one_piece(response: Response<Body>) -> Response<Body> {
     if !response.size_hint().exact().is_some_and(|bytes| (1..=SMALL_BYTES as u64).contains(&bytes)) {
         return response;

@@ -1,16 +1,20 @@
-//! What the connection of an agent uses of its share.
+//! The connection of an agent, and what it uses of the agent's share.
 //!
 //! Anyone who can create a pod can give it the label. So no share counts the connection until the agent has shown a
 //! right, nor while the share is used up. Such a connection is still served, but it closes after the response, or
 //! earlier if the server needs room for new connections.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use futures_util::future::BoxFuture;
+
+use super::unread::UnreadAnswer;
+use super::upstream::DedicatedConnection;
 use super::{AgentProxy, lock};
 use crate::access::{Exhausted, Peer, Resource, Taken};
 use crate::api::kubernetes::agents::{AgentSession, AnswerAgent};
 use crate::api::kubernetes::answer::KubernetesApi;
-use crate::api::kubernetes::network::Identified;
+use crate::api::kubernetes::network::{BlockedSince, Identified};
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::service::Caller;
@@ -21,6 +25,10 @@ pub(super) struct AgentConnection {
     identified: Identified,
     /// Nobody waits for the lock, because HTTP/1.1 has one request at a time.
     counted: Mutex<CountedAs>,
+    pub(super) upstream: DedicatedConnection,
+    pub(super) unread: UnreadAnswer,
+    /// The first agent that has used the connection, for the log.
+    peer: OnceLock<Peer>,
 }
 
 enum CountedAs {
@@ -31,7 +39,14 @@ enum CountedAs {
 
 impl AgentConnection {
     pub(super) fn new(proxy: Arc<AgentProxy>, identified: Identified) -> Self {
-        Self { proxy, identified, counted: Mutex::new(CountedAs::Nothing) }
+        Self {
+            proxy,
+            identified,
+            counted: Mutex::new(CountedAs::Nothing),
+            upstream: DedicatedConnection::default(),
+            unread: UnreadAnswer::default(),
+            peer: OnceLock::new(),
+        }
     }
 
     /// Counts the connection in the caller's share, unless it is counted already, or there is no room.
@@ -77,11 +92,25 @@ impl AgentSession for AgentConnection {
         else {
             return Ok(None);
         };
+        self.peer.get_or_init(|| peer.clone());
         let caller = api.service.labelled_caller(peer.clone());
         Ok(Some(Box::new(move |request, received_at| {
             Box::pin(
                 async move { self.proxy.answer(api, (&caller, &agent), self, request, received_at).await },
             )
         })))
+    }
+
+    fn until_over_share<'a>(
+        &'a self,
+        api: &'a KubernetesApi,
+        blocked_since: BlockedSince,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let limit = self.unread.until_over_share(blocked_since).await;
+            if let Some(peer) = self.peer.get() {
+                api.service.log_if_exhausted(&api.service.caller(peer.clone()), limit.into());
+            }
+        })
     }
 }

@@ -67,9 +67,9 @@ impl AccountDirectory {
     pub(super) async fn keep_current(&self, link: &ApiServerLink, api: &KubernetesApi) {
         let mut names = FileNames::default();
         loop {
-            let client = link.anonymous_client().await;
+            let connector = link.connector().await;
             let (path, own) = (self.path.clone(), self.authority.clone());
-            let of_cluster = client.as_ref().ok().map(|client| client.authorities.clone());
+            let of_cluster = connector.as_ref().ok().map(|connector| connector.authorities.clone());
             let has_all_pods = api.service.require_ready().is_ok();
             let linked = names.of(&api.service.store.load());
             let links = linked.clone();
@@ -83,7 +83,7 @@ impl AccountDirectory {
                     "agents cannot start: cannot write {}: {error}; retrying",
                     self.path.display()
                 )),
-                _ => client.err().map(|error| format!("nothing can be forwarded: {error}")),
+                _ => connector.err().map(|error| format!("nothing can be forwarded: {error}")),
             };
             let is_done = problem.is_none();
             *lock(&self.problem) = problem;

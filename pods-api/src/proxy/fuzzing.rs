@@ -29,6 +29,8 @@ pub fn route_request(text: &str) {
             RouteContext { view, node: &"n1".into(), has_rule, has_pod: &|_, _| true },
         );
         assert!(has_rule || route != Route::ByRule, "pods are served without a review");
+        let is_kept_here = matches!(route, Route::ByRule | Route::Refuse(_));
+        assert!(!has_rule || is_kept_here || target.path.resource != "pods", "pods get past an access rule");
     }
     let url = target.forwarded_url(request.uri(), Some(&"n1".into()));
     assert!(url.is_none_or(|url| url.path() == request.uri().path()));

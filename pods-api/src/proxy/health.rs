@@ -1,8 +1,15 @@
-//! Concludes from the answer to `/readyz` how the API server is. No I/O.
+//! Concludes from the answer to `/readyz` how the API server is.
 
 use std::time::Duration;
 
+use axum::body::Body;
+use http::{Request, Response, header};
 use tokio::time::Instant;
+
+/// The API server never queues requests for this path.
+pub(super) const CHECK_PATH: &str = "/readyz";
+pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_CHECK_BYTES: usize = 64 << 10;
 
 /// If the API server refuses to say for this long whether it is ready, it counts as ready.
 const MAX_REFUSAL: Duration = Duration::from_secs(30);
@@ -57,6 +64,20 @@ impl StartClock {
             Some(_) => ApiServerHealth::Ready,
         }
     }
+}
+
+pub(super) fn request() -> Request<()> {
+    Request::get(CHECK_PATH)
+        .header(header::USER_AGENT, super::USER_AGENT)
+        .body(())
+        .expect("the path is valid")
+}
+
+/// Returns the status and the body of an answer.
+pub(super) async fn read(response: Response<Body>) -> Option<(u16, String)> {
+    let status = response.status().as_u16();
+    let text = axum::body::to_bytes(response.into_body(), MAX_CHECK_BYTES).await.ok()?;
+    Some((status, String::from_utf8_lossy(&text).into_owned()))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::body::Body;
+use bytes::Bytes;
 use http::{Request, Response};
 use kube_client::Client;
 use tokio::sync::{Notify, watch};
@@ -15,38 +16,35 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::accounts::Agent;
-use super::health::{ApiServerHealth, StartClock};
+use super::availability::RECOVERY_DELAY;
+use super::health::{self, ApiServerHealth, CHECK_PATH, CHECK_TIMEOUT, StartClock, read};
+use super::upstream::{AgentPool, DedicatedConnection, SendError};
 use super::{lock, random_seconds};
-use crate::util::anonymous_client::{AnonymousClient, SendError};
 use crate::util::causes::with_causes;
+use crate::util::connector::AnonymousConnector;
 
 /// How long a request waits for the API server if a saved answer could serve. After this time, a check starts.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The API server never queues requests for this path.
-const CHECK_PATH: &str = "/readyz";
-const MAX_CHECK_BYTES: usize = 64 << 10;
-const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// The shortest time between two checks.
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long a client is used before its files are checked for changes.
-const CLIENT_LIFETIME: Duration = Duration::from_secs(10);
+/// How long a connector is used before its files are checked for changes.
+const CONNECTOR_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Creates clients from the current files. The methods may block. An error says why there is no client.
 pub(crate) trait ReachApiServer: Send + Sync {
     /// Returns a client with the credentials of this server.
     fn client(&self) -> Result<Client, String>;
-    /// Returns a client without credentials.
-    fn anonymous_client(&self) -> Result<AnonymousClient, String>;
+    /// Returns a connector without credentials.
+    fn connector(&self) -> Result<AnonymousConnector, String>;
 }
 
 /// The way to the API server.
 pub(super) struct ApiServerLink {
     reach: Arc<dyn ReachApiServer>,
-    /// The last client, and when it was found to be current.
-    anonymous: Mutex<Option<(AnonymousClient, Instant)>>,
+    /// The last connector, and when it was found to be current.
+    anonymous: Mutex<Option<(AnonymousConnector, Instant)>>,
     /// Requests notify it to start a check.
     doubt: Notify,
     /// Each check wakes the receivers.
@@ -54,9 +52,15 @@ pub(super) struct ApiServerLink {
 }
 
 #[derive(Default)]
-struct CheckResult {
+pub(super) struct CheckResult {
     health: ApiServerHealth,
     last_away: Option<Instant>,
+}
+
+impl CheckResult {
+    pub(super) fn is_ready(&self) -> bool {
+        self.health == ApiServerHealth::Ready
+    }
 }
 
 impl ApiServerLink {
@@ -67,6 +71,11 @@ impl ApiServerLink {
     /// The result of the last check.
     pub(super) fn health(&self) -> ApiServerHealth {
         self.checks.borrow().health
+    }
+
+    /// The result of each check.
+    pub(super) fn checks(&self) -> watch::Receiver<CheckResult> {
+        self.checks.subscribe()
     }
 
     pub(super) fn is_away(&self) -> bool {
@@ -101,42 +110,57 @@ impl ApiServerLink {
         let _ = timeout(delay, recovery).await;
     }
 
-    /// Sends a request on the connection of an agent, with no other credentials than those in its headers.
-    pub(super) async fn send(
+    /// Sends a watch or a review on a connection of the agent, with no other credentials than those in its headers.
+    pub(super) async fn send_shared(
+        self: &Arc<Self>,
+        agent: &Agent,
+        request: Request<Bytes>,
+    ) -> Result<Response<Body>, SendError> {
+        let (connector, pool) = (self.connector().await.map_err(SendError::unsent)?, &agent.pod.pool);
+        self.observe(Some(pool), pool.send(self, &connector, request)).await
+    }
+
+    /// As [`ApiServerLink::send_shared`], for any request, on the connection that belongs to the client's.
+    pub(super) async fn send_dedicated(
         &self,
         agent: &Agent,
+        connection: &DedicatedConnection,
         request: Request<Body>,
     ) -> Result<Response<Body>, SendError> {
-        let current = self.anonymous_client().await.map_err(SendError::unsent)?;
-        self.observe(agent.pod.client(&current).send(request)).await
+        let (connector, pool) = (self.connector().await.map_err(SendError::unsent)?, &agent.pod.pool);
+        self.observe(Some(pool), connection.send(&connector, pool, request)).await
     }
 
     /// Sends a request with the credentials of this server. No part of it may come from a caller.
     pub(super) async fn get_as_server(&self, target: &str) -> Result<Response<Body>, String> {
-        self.observe(self.request_as_server(target)).await
+        self.observe(None, self.request_as_server(target)).await
     }
 
-    /// Returns the current client without credentials.
-    pub(super) async fn anonymous_client(&self) -> Result<AnonymousClient, String> {
+    /// Returns the current connector without credentials.
+    pub(super) async fn connector(&self) -> Result<AnonymousConnector, String> {
         let known = lock(&self.anonymous).clone();
-        if let Some((client, _)) = known.filter(|(_, checked)| checked.elapsed() < CLIENT_LIFETIME) {
-            return Ok(client);
+        if let Some((connector, _)) = known.filter(|(_, checked)| checked.elapsed() < CONNECTOR_LIFETIME) {
+            return Ok(connector);
         }
-        let client = self.create(|reach| reach.anonymous_client()).await?;
-        *lock(&self.anonymous) = Some((client.clone(), Instant::now()));
-        Ok(client)
+        let connector = self.create(|reach| reach.connector()).await?;
+        *lock(&self.anonymous) = Some((connector.clone(), Instant::now()));
+        Ok(connector)
     }
 
-    /// Checks the API server when a request asks for that, and again and again while it is not ready. Never returns.
+    /// Checks the API server when a request asks for that, and again and again until it has been ready for
+    /// [`RECOVERY_DELAY`]. Never returns.
     pub(super) async fn check_on_demand(&self) {
-        let mut start = StartClock::default();
+        let (mut start, mut repeat_until) = (StartClock::default(), Instant::now());
         loop {
             let last = self.health();
             tokio::select! {
                 () = self.doubt.notified() => {}
-                () = sleep(random_seconds(1..3)), if last != ApiServerHealth::Ready => {}
+                () = sleep(random_seconds(1..3)), if last != ApiServerHealth::Ready || Instant::now() < repeat_until => {}
             }
             let health = start.judge(self.ask_for_health().await, Instant::now());
+            if health != last {
+                repeat_until = Instant::now() + RECOVERY_DELAY;
+            }
             self.checks.send_modify(|check| {
                 check.health = health;
                 check.last_away = (health == ApiServerHealth::Away).then(Instant::now).or(check.last_away);
@@ -153,8 +177,9 @@ impl ApiServerLink {
     /// Asks on a new connection, because an open one can be silent while the API server works.
     async fn ask_for_health(&self) -> Option<(u16, String)> {
         let anonymously = async {
-            let request = Request::get(CHECK_PATH).body(Body::empty()).expect("the path is valid");
-            read(self.anonymous_client().await.ok()?.with_own_connections().send(request).await.ok()?).await
+            let (connector, request) =
+                (self.connector().await.ok()?, health::request().map(|()| Body::empty()));
+            read(DedicatedConnection::send_once(&connector, &AgentPool::default(), request).await.ok()?).await
         };
         let answer = timeout(CHECK_TIMEOUT, anonymously).await.ok()??;
         if !matches!(answer.0, 401 | 403) {
@@ -175,6 +200,7 @@ impl ApiServerLink {
     /// Waits for a request. Starts a check if it is slow, or if its result contradicts the last check.
     async fn observe<E>(
         &self,
+        pool: Option<&AgentPool>,
         request: impl Future<Output = Result<Response<Body>, E>>,
     ) -> Result<Response<Body>, E> {
         let mut request = Box::pin(request);
@@ -182,10 +208,15 @@ impl ApiServerLink {
             Ok(result) => result,
             Err(_) => {
                 self.doubt();
+                pool.inspect(|pool| pool.check_soon());
                 request.await
             }
         };
-        if result.as_ref().is_ok_and(|response| !response.status().is_server_error()) == self.is_away() {
+        let has_worked = result.as_ref().is_ok_and(|response| !response.status().is_server_error());
+        if let Some(pool) = pool.filter(|_| !has_worked) {
+            pool.check_soon();
+        }
+        if has_worked == self.is_away() {
             self.doubt();
         }
         result
@@ -198,10 +229,4 @@ impl ApiServerLink {
         let reach = self.reach.clone();
         spawn_blocking(move || create(&*reach)).await.unwrap_or_else(|error| Err(error.to_string()))
     }
-}
-
-async fn read(response: Response<Body>) -> Option<(u16, String)> {
-    let status = response.status().as_u16();
-    let text = axum::body::to_bytes(response.into_body(), MAX_CHECK_BYTES).await.ok()?;
-    Some((status, String::from_utf8_lossy(&text).into_owned()))
 }

@@ -1,9 +1,9 @@
 //! Serves agents: pods of this node that have the label `pods-api/view`, and call over TLS with their tokens.
 //!
-//! An agent has one address for the Kubernetes API, so everything that it asks must work here. [`route`] decides who
-//! answers a request. This server answers for pods, and from its copies of the own Node and the namespaces
-//! ([`objects`]), if the API server allows the agent to read them ([`authorize`]). It passes everything else to the API
-//! server, with the agent's token ([`forward`]).
+//! An agent has one address for the Kubernetes API, so everything that it asks must work here. [`route`] decides what
+//! the cache could answer: the pods of this node, and the own Node and the namespaces ([`objects`]). The cache does
+//! answer if that is safe for the agent ([`mode`], [`availability`]), and if the API server allows it ([`authorize`]).
+//! Everything else goes to the API server, with the agent's token ([`forward`], [`upstream`]).
 //!
 //! All of this runs on the thread `http`, which holds no lock while it waits. Other threads only read the report.
 
@@ -11,23 +11,33 @@ mod account;
 mod accounts;
 mod answer;
 mod authorize;
+mod availability;
 mod body;
 mod connection;
 mod directory;
 mod discovery_copies;
+mod events;
 mod forward;
 #[doc(hidden)]
 pub mod fuzzing;
 mod health;
 mod link;
+mod mode;
 mod objects;
 mod own_writes;
+mod path;
 mod question;
 mod report;
 mod review;
 mod rights;
 mod route;
+mod rules_review;
 mod target;
+#[cfg(test)]
+mod tests;
+mod token_verdicts;
+mod unread;
+mod upstream;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -38,6 +48,7 @@ use tokio::sync::watch;
 
 pub(crate) use account::AnswerPlace;
 use accounts::Accounts;
+use availability::Availability;
 use connection::AgentConnection;
 use directory::AccountDirectory;
 use discovery_copies::DiscoveryCopies;
@@ -52,10 +63,16 @@ use crate::api::kubernetes::network::Identified;
 use crate::pod::{ClusterFacts, NodeName};
 use crate::util::lock;
 
+/// Names this server in the requests that it makes with the token of an agent.
+const USER_AGENT: &str = concat!("pods-api/", env!("CARGO_PKG_VERSION"));
+
 /// What requests of agents are answered from.
 pub(crate) struct AgentProxy {
     node_name: NodeName,
-    link: ApiServerLink,
+    link: Arc<ApiServerLink>,
+    facts: watch::Receiver<ClusterFacts>,
+    /// [`AgentProxy::run`] keeps it current. Watches wait for changes.
+    availability: watch::Sender<Availability>,
     accounts: Accounts,
     node: ObjectCache,
     namespaces: ObjectCache,
@@ -78,7 +95,9 @@ impl AgentProxy {
     ) -> Self {
         Self {
             node_name,
-            link: ApiServerLink::new(reach),
+            link: Arc::new(ApiServerLink::new(reach)),
+            facts: facts.clone(),
+            availability: watch::Sender::default(),
             accounts: Accounts::new(state_directory),
             node: ObjectCache::new(ObjectKind::Node, state_directory),
             namespaces: ObjectCache::new(ObjectKind::Namespace, state_directory),
@@ -96,6 +115,7 @@ impl AgentProxy {
             tokio::select! {
                 () = stop => {}
                 () = self.link.check_on_demand() => {}
+                () = availability::follow(&self) => {}
                 () = self.node.follow(&self.link) => {}
                 () = self.namespaces.follow(&self.link) => {}
                 () = self.directory.keep_current(&self.link, &api) => {}

@@ -96,9 +96,9 @@ impl OwnWrites {
 impl OwnWrite {
     fn affects(&self, read: &RequestTarget) -> bool {
         let overlap = |one: &str, other: &str| one.is_empty() || other.is_empty() || one == other;
-        self.resource == read.resource
-            && overlap(&self.namespace, &read.namespace)
-            && overlap(&self.name, &read.name)
+        self.resource == read.path.resource
+            && overlap(&self.namespace, &read.path.namespace)
+            && overlap(&self.name, &read.path.name)
     }
 }
 
@@ -106,8 +106,8 @@ impl WriteEffect {
     /// Concludes the effect from the object in the response to a write.
     pub(super) fn of(target: &RequestTarget, object: &Value) -> Self {
         let metadata = &object["metadata"];
-        match (metadata["uid"].as_str(), &*target.resource) {
-            _ if target.subresource == "eviction" => Self::Evicted,
+        match (metadata["uid"].as_str(), &*target.path.resource) {
+            _ if target.path.subresource == "eviction" => Self::Evicted,
             (None, _) => Self::Unknown,
             (Some(uid), "pods")
                 if metadata["deletionGracePeriodSeconds"] == 0 && metadata["finalizers"].is_null() =>
@@ -115,7 +115,7 @@ impl WriteEffect {
                 Self::Gone(uid.to_owned())
             }
             (_, "pods") => {
-                let has_status = target.subresource == "status";
+                let has_status = target.path.subresource == "status";
                 Self::Content { digest: digest(object, has_status), has_status }
             }
             _ => {

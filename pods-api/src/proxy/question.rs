@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
 use http::{HeaderValue, Request, header};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::api::kubernetes::status::KubernetesStatus;
 
@@ -66,7 +66,7 @@ impl Question {
         QuestionKey(URL_SAFE_NO_PAD.encode(digest(&SHA256, parts.to_string().as_bytes())))
     }
 
-    pub(super) fn request(&self, authorization: &HeaderValue) -> Request<Body> {
+    pub(super) fn request(&self, authorization: &HeaderValue) -> Request<Bytes> {
         let mut attributes = json!({
             "verb": self.verb, "version": "v1", "resource": self.resource, "subresource": self.subresource,
             "namespace": self.namespace, "name": self.name,
@@ -78,16 +78,7 @@ impl Question {
                 attributes[field] = json!({"rawSelector": selector});
             }
         }
-        let review = json!({
-            "apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
-            "spec": {"resourceAttributes": attributes},
-        });
-        Request::post("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews")
-            .header(header::AUTHORIZATION, authorization)
-            .header(header::CONTENT_TYPE, "application/json")
-            .header(header::USER_AGENT, concat!("pods-api/", env!("CARGO_PKG_VERSION")))
-            .body(review.to_string().into())
-            .expect("the path and the headers are valid")
+        review_request("SelfSubjectAccessReview", &json!({"resourceAttributes": attributes}), authorization)
     }
 
     pub(super) fn denial(&self, account: &str) -> KubernetesStatus {
@@ -108,4 +99,15 @@ impl Question {
             format!("cannot find out whether this caller may {verb} {resource}: {reason}; try again later");
         KubernetesStatus::too_many_requests(message, RETRY_DELAY)
     }
+}
+
+/// Returns the request that creates a review of this kind, with the token of an agent.
+pub(super) fn review_request(kind: &str, spec: &Value, authorization: &HeaderValue) -> Request<Bytes> {
+    let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": kind, "spec": spec});
+    Request::post(format!("/apis/authorization.k8s.io/v1/{}s", kind.to_lowercase()))
+        .header(header::AUTHORIZATION, authorization)
+        .header(header::CONTENT_TYPE, "application/json")
+        .header(header::USER_AGENT, super::USER_AGENT)
+        .body(review.to_string().into())
+        .expect("the path and the headers are valid")
 }

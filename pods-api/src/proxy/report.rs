@@ -1,9 +1,11 @@
-//! What agents have asked, for metrics and `pods-api doctor`. Runs on the threads `admin` and `control`.
+//! What agents have asked, for metrics and `pods-api doctor`. Runs on the admin thread and the control thread.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use super::account::{AnswerPlace, Traffic};
 use super::accounts::AgentView;
+use super::mode::{MODE_ANNOTATION, ModeAnnotation};
 use super::{AgentProxy, VIEW_LABEL};
 use crate::pod::Snapshot;
 use crate::service::{CheckState, ReadinessCheck};
@@ -41,6 +43,7 @@ impl AgentProxy {
                 ));
             }
         }
+        lines.extend(self.modes(pods));
         lines.extend(self.unmoved(pods).take(MAX_UNMOVED));
         let reviews = accounts.iter().map(|account| {
             let reason = account.reviews.problem().filter(|_| !self.link.is_away())?;
@@ -51,6 +54,10 @@ impl AgentProxy {
         });
         let own = [
             self.link.health().problem(),
+            self.availability
+                .borrow()
+                .is_cache_stale
+                .then(|| "the cache is stale; see the check apiserver".to_owned()),
             self.directory.problem(),
             self.node.problem(),
             self.namespaces.problem(),
@@ -61,10 +68,32 @@ impl AgentProxy {
         ReadinessCheck { name: "agents".to_owned(), state, detail: lines.join("\n    ") }
     }
 
+    /// Describes where each agent gets its pods, and why.
+    fn modes(&self, pods: &Snapshot) -> impl Iterator<Item = String> {
+        let availability = *self.availability.borrow();
+        pods.iter().filter_map(move |pod| {
+            let agent = self.accounts.pod(pod.uid())?;
+            let mode = agent.mode.borrow();
+            let (name, reason) = match mode.place(availability) {
+                _ if agent.has_rule.load(Ordering::Relaxed) => ("cache", "an access rule applies to it"),
+                (AnswerPlace::Here, reason) => ("cache", reason),
+                (AnswerPlace::Forwarded, reason) => ("pass-through", reason),
+            };
+            let mut line =
+                format!("the pod {}/{} has the mode {name}, because {reason}", pod.namespace(), pod.name());
+            if mode.annotation == ModeAnnotation::Invalid {
+                line += &format!(
+                    "; its annotation {MODE_ANNOTATION} is ignored: set it to cache or pass-through"
+                );
+            }
+            Some(line)
+        })
+    }
+
     /// Describes the pods that have the label, but have never called.
     fn unmoved(&self, pods: &Snapshot) -> impl Iterator<Item = String> {
         pods.iter().filter_map(|pod| {
-            let label = pod.labels().get(VIEW_LABEL).filter(|_| !self.accounts.has_called(pod.uid()))?;
+            let label = pod.labels().get(VIEW_LABEL).filter(|_| self.accounts.pod(pod.uid()).is_none())?;
             let advice = match (AgentView::parse(label), &*pod.view().phase) {
                 (_, "Succeeded" | "Failed") => return None,
                 (Err(_), _) => "set the label to node or cluster",

@@ -1,7 +1,7 @@
 //! Sends a [`Question`] to the API server, and stores its decision.
 //!
-//! A review runs in a task of its own. So requests with the same question share it, and a client cannot avoid a denial
-//! by leaving early.
+//! A review runs in a task of its own. So requests with the same token and question share it, and a client cannot avoid
+//! a denial by leaving early.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::accounts::Agent;
 use super::health::ApiServerHealth;
 use super::question::{Question, QuestionKey};
+use super::token_verdicts::TokenDigest;
 use super::{AgentProxy, lock};
 
 pub(super) const REVIEW_TIMEOUT: Duration = Duration::from_secs(20);
@@ -34,10 +35,10 @@ const PROBLEM_LIFETIME: Duration = Duration::from_secs(90);
 #[derive(Default)]
 pub(super) struct AccessReviews {
     /// Each review that is under way, and its start.
-    pending: Mutex<BTreeMap<QuestionKey, (PendingReview, Instant)>>,
+    pending: Mutex<BTreeMap<(TokenDigest, QuestionKey), (PendingReview, Instant)>>,
     /// Why and when the last review has failed. `None` after a decision.
     problem: Mutex<Option<(String, Instant)>>,
-    /// Changes when the account loses a right. Its open watches then check theirs.
+    /// Changes when the account loses a right or a token. Its open watches then check theirs.
     pub(super) withdrawals: watch::Sender<()>,
     /// When the open watches check their rights next.
     pub(super) renewal: Mutex<Option<Instant>>,
@@ -78,7 +79,7 @@ impl AgentProxy {
         agent: &Agent,
         question: &Question,
     ) -> Result<(PendingReview, Instant), ReviewError> {
-        let (mut pending, key) = (lock(&agent.account.reviews.pending), question.key());
+        let (mut pending, key) = (lock(&agent.account.reviews.pending), (agent.token, question.key()));
         if pending.len() >= MAX_PENDING && !pending.contains_key(&key) {
             return Err(failed("this account waits for too many decisions"));
         }
@@ -94,17 +95,18 @@ impl AgentProxy {
         let had_right = lock(&account.rights).in_outage(&question) == Some(true);
         let result = timeout(REVIEW_TIMEOUT, self.ask_until_sure(&agent, &question, had_right)).await;
         let result = result.unwrap_or_else(|_| Err(too_slow()));
-        lock(&account.reviews.pending).remove(&question.key());
-        let (is_new, is_withdrawal) = match &result {
+        lock(&account.reviews.pending).remove(&(agent.token, question.key()));
+        let (mut is_new, is_withdrawal) = match &result {
             Ok(is_allowed) => {
                 (lock(&account.rights).record(&question, *is_allowed, asked), had_right && !is_allowed)
             }
-            Err(ReviewError::TokenRejected) => (lock(&account.rights).reject(asked), true),
+            Err(ReviewError::TokenRejected) => (false, true),
             Err(ReviewError::Failed(reason)) => {
                 *lock(&account.reviews.problem) = Some((reason.clone(), Instant::now()));
                 return result;
             }
         };
+        is_new |= lock(&agent.pod.tokens).record(agent.token, result.is_ok(), asked);
         *lock(&account.reviews.problem) = None;
         if is_new {
             self.accounts.file.mark_changed();
@@ -125,7 +127,7 @@ impl AgentProxy {
     ) -> Result<bool, ReviewError> {
         match self.ask(agent, question).await {
             Ok(false) if had_right => {}
-            Err(ReviewError::TokenRejected) if lock(&agent.account.rights).has_any() => {}
+            Err(ReviewError::TokenRejected) if agent.has_any_right() => {}
             sure => return sure,
         }
         if self.link.check().await == ApiServerHealth::Starting {
@@ -135,12 +137,7 @@ impl AgentProxy {
     }
 
     async fn ask(&self, agent: &Agent, question: &Question) -> Result<bool, ReviewError> {
-        let send = || self.link.send(agent, question.request(&agent.authorization));
-        let response = match send().await {
-            // A review changes nothing, so it is repeated like a read.
-            Err(_) => send().await,
-            sent => sent,
-        };
+        let response = self.link.send_shared(agent, question.request(&agent.authorization)).await;
         let (head, body) = response.map_err(failed)?.into_parts();
         if head.status == StatusCode::UNAUTHORIZED {
             return Err(ReviewError::TokenRejected);

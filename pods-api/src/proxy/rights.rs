@@ -47,7 +47,7 @@ impl Rights {
     }
 
     /// The last decision about a question.
-    pub(super) fn last(&self, question: &Question) -> Option<bool> {
+    fn last(&self, question: &Question) -> Option<bool> {
         self.decisions.get(&question.key()).map(|known| known.is_allowed)
     }
 
@@ -72,11 +72,9 @@ impl Rights {
         self.insert(question, is_allowed, asked) || is_new
     }
 
-    /// Drops all rights, because the API server rejects a token of the account. Returns whether that is new.
-    pub(super) fn reject(&mut self, asked: Instant) -> bool {
-        self.decisions.retain(|_, known| !known.is_allowed);
-        self.has_forwarded_right = false;
-        self.insert(&Question::TOKEN, false, asked)
+    /// Whether release 0.2.0 has saved that the API server rejects a token of the account, and none has worked since.
+    pub(super) fn has_saved_rejection(&self) -> bool {
+        self.last(&Question::TOKEN) == Some(false)
     }
 
     /// The decision while the API server is away. Only then does a broad decision serve for every account.
@@ -101,7 +99,7 @@ impl Rights {
     }
 
     /// The question whose decision counts for this one.
-    fn deciding(&self, question: &Question) -> Question {
+    pub(super) fn deciding(&self, question: &Question) -> Question {
         let reads_all =
             [question.of_everything(), question.broad()].iter().all(|it| self.last(it) == Some(true));
         if reads_all { question.broad() } else { question.clone() }
@@ -150,8 +148,6 @@ mod tests {
         rights.record(&question("watch pods"), false, Instant::now());
         assert_eq!(rights.in_outage(&question("list pods")), None);
         assert_eq!(rights.in_outage(&question("get nodes")), Some(true));
-        rights.reject(Instant::now());
-        assert!(!rights.has_any());
     }
 
     #[test]

@@ -11,6 +11,7 @@ use super::target::{RequestTarget, VersionOrigin};
 use crate::api::kubernetes::form::{Encoding, Form};
 use crate::api::kubernetes::options::ListOptions;
 use crate::api::kubernetes::request::ApiRequest;
+use crate::api::kubernetes::status::KubernetesStatus;
 use crate::pod::{FieldSelector, NodeName};
 
 /// What the decision depends on, besides the request.
@@ -32,36 +33,53 @@ pub(super) enum Route {
     ByRule,
     /// This server, with its own health.
     Health,
-    /// This server, with a list or a watch of its pods.
-    Pods(Question),
-    /// This server if it has the pod, and otherwise the API server.
-    Pod(Question),
+    /// Nobody, because the answer could get past the agent's access rule.
+    Refuse(KubernetesStatus),
+    /// The cache or the API server, by the mode of the agent.
+    Pods(Question, PodScope),
+    /// This server, with the list that the kubelet has at `/pods`.
+    KubeletPods,
     /// This server if its copies are current, and otherwise the API server.
     Objects(Question, Box<ObjectRequest>),
     /// The API server, or the copy of its last answer.
     Discovery,
     /// The API server.
     Forward,
-    /// The API server, with the pods of this node.
-    ForwardForNode,
+    /// The API server, with pods of this node in a form that the cache does not have.
+    ForwardForNode(PodScope),
+}
+
+/// What limits a read to the pods of this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PodScope {
+    /// Nothing does: it gets one pod, which may be on another node, or it reads other objects.
+    Unlimited,
+    /// It selects the name of a pod that is here.
+    Name,
+    /// It selects this node.
+    Node,
+    /// Only the view `node` does, so the API server needs a selector.
+    View,
 }
 
 impl Route {
     pub(super) fn of(request: &Request<()>, target: &RequestTarget, context: RouteContext<'_>) -> Self {
-        if context.has_rule && (target.resource == "pods" || target.path == "pods") {
-            return Self::ByRule;
+        if let Some(route) = context.has_rule.then(|| under_rule(target)).flatten() {
+            return route;
         }
         let impersonates = request.headers().keys().any(|name| name.as_str().starts_with("impersonate-"));
         if impersonates || request.method() != Method::GET {
             return Self::Forward;
         }
-        let route = match &*target.resource {
-            "pods" if target.name.is_empty() || target.is_watch => pods(request, target, context),
+        let route = match &*target.path.resource {
+            "pods" if target.path.name.is_empty() || target.is_watch => pods(request, target, context),
             "pods" => pod(request, target),
+            _ if !target.path.is_regular => None,
             "nodes" => objects(request, target, ObjectKind::Node, context.node),
             "namespaces" => objects(request, target, ObjectKind::Namespace, context.node),
             _ if target.is_long => None,
-            _ => match &*target.path.split('/').collect::<Vec<_>>() {
+            _ => match &*target.path.text.split('/').collect::<Vec<_>>() {
+                ["pods"] => Some(Self::KubeletPods),
                 ["version" | "api" | "apis"] | ["api" | "apis", _] | ["apis", _, _] => Some(Self::Discovery),
                 ["healthz" | "livez" | "readyz"] | ["healthz" | "livez" | "readyz", "ping"] => {
                     (context.view == AgentView::Node).then_some(Self::Health)
@@ -73,13 +91,31 @@ impl Route {
     }
 }
 
+/// The route of an agent under an access rule. `None` if the request is certainly not for pods.
+fn under_rule(target: &RequestTarget) -> Option<Route> {
+    let path = &target.path;
+    let problem = if !path.is_regular {
+        "pods-api cannot tell whether this path names pods; use its usual form, without repeated slashes"
+            .to_owned()
+    } else if path.may_reach_pods_of_kubelet() {
+        "the kubelet would not apply it; ask pods-api for /pods".to_owned()
+    } else if path.resource != "pods" && path.text != "pods" {
+        return None;
+    } else if let Some(name) = target.unknown_selector() {
+        format!("pods-api does not know the parameter {name:?}; remove the parameter or the rule")
+    } else {
+        return Some(Route::ByRule);
+    };
+    Some(Route::Refuse(KubernetesStatus::forbidden(format!(
+        "an access rule limits what this pod sees, and {problem}"
+    ))))
+}
+
 /// Parses a request for pods with the parser of the code that answers, so that the question is about the same pods.
 /// `None` if this server cannot answer it.
 fn parse(request: &Request<()>, target: &RequestTarget) -> Option<ApiRequest> {
     Form::of_request(request.headers(), Encoding::AsPreferred).ok()?;
-    ApiRequest::parse(request.method(), request.uri())
-        .ok()
-        .filter(|_| !request.uri().path().contains('%') && !target.has_unusual_parameter())
+    target.for_cache(request).ok().filter(|_| target.path.is_regular && !target.has_unusual_parameter())
 }
 
 fn pod(request: &Request<()>, target: &RequestTarget) -> Option<Route> {
@@ -87,34 +123,29 @@ fn pod(request: &Request<()>, target: &RequestTarget) -> Option<Route> {
     let question = Question {
         verb: "get",
         resource: "pods",
-        subresource: if target.subresource.is_empty() { "" } else { "status" },
+        subresource: if target.path.subresource.is_empty() { "" } else { "status" },
         namespace: key.namespace.to_string(),
         name: key.name.to_string(),
         ..Question::default()
     };
-    (target.version != VersionOrigin::ApiServer).then_some(Route::Pod(question))
+    Some(Route::Pods(question, PodScope::Unlimited))
 }
 
 fn pods(request: &Request<()>, target: &RequestTarget, context: RouteContext<'_>) -> Option<Route> {
-    let fields = match &*target.name {
+    let fields = match &*target.path.name {
         "" => FieldSelector::parse_known(target.parameters.text("fieldSelector")),
         name => FieldSelector::of_name(name),
     };
-    let is_for_node = match (fields.required_node(), fields.required_name(), target.version) {
-        (Some(node), ..) => node == context.node.as_str(),
-        _ if context.view == AgentView::Cluster => false,
-        // An empty answer would say that the pod does not exist. A watch continues where its version is from.
-        (None, Some(_), VersionOrigin::ApiServer) => false,
-        (None, Some(name), _) => (context.has_pod)(&target.namespace, name),
-        (None, None, _) => true,
+    let scope = match (fields.required_node(), fields.required_name()) {
+        (Some(node), _) => (node == context.node.as_str()).then_some(PodScope::Node)?,
+        _ if context.view == AgentView::Cluster => return None,
+        // An empty answer would say that the pod does not exist.
+        (None, Some(name)) => (context.has_pod)(&target.path.namespace, name).then_some(PodScope::Name)?,
+        (None, None) => PodScope::View,
     };
-    // A watch from a version of the API server expires, so that the client returns to this server.
-    let is_for_api_server = target.version == VersionOrigin::ApiServer && !target.is_watch;
-    is_for_node.then(|| match parse(request, target) {
-        Some(ApiRequest::Pods(options)) if !is_for_api_server => {
-            Route::Pods(question(target, "pods", &options))
-        }
-        _ => Route::ForwardForNode,
+    Some(match parse(request, target) {
+        Some(ApiRequest::Pods(options)) => Route::Pods(question(target, "pods", &options), scope),
+        _ => Route::ForwardForNode(scope),
     })
 }
 
@@ -125,15 +156,16 @@ fn objects(
     kind: ObjectKind,
     node: &NodeName,
 ) -> Option<Route> {
-    let name = Some(&*target.name).filter(|name| !name.is_empty());
+    let name = Some(&*target.path.name).filter(|name| !name.is_empty());
     let form = Form::of_request(request.headers(), Encoding::JsonIfAccepted).ok()?;
-    let mut options = ListOptions::parse(request.uri(), None, name, target.has_old_watch_path).ok()?;
+    let mut options = ListOptions::parse(request.uri(), None, name, target.path.has_old_watch_path).ok()?;
     options.mark_initial_events(request.uri());
     let fields = options.selector.fields();
     let wanted = fields.required_name();
     let is_supported = matches!(form, Form::Pod | Form::Metadata)
-        && target.namespace.is_empty()
-        && target.subresource.is_empty()
+        && target.path.namespace.is_empty()
+        && !target.path.text.contains("//")
+        && target.path.subresource.is_empty()
         && target.version != VersionOrigin::ThisServer
         && !target.has_unusual_parameter()
         && options.exact.is_none()
@@ -150,7 +182,7 @@ fn objects(
     };
     // For RBAC, a namespace that the path names is in itself.
     if kind == ObjectKind::Namespace {
-        question.namespace.clone_from(&target.name);
+        question.namespace.clone_from(&target.path.name);
     }
     let objects = ObjectRequest {
         kind,
@@ -167,7 +199,7 @@ fn objects(
 /// The question for a list or a watch.
 fn question(target: &RequestTarget, resource: &'static str, options: &ListOptions) -> Question {
     // The API server does not read the selectors of the old paths for its authorizers, nor a name in them.
-    let has_selectors = !target.has_old_watch_path;
+    let has_selectors = !target.path.has_old_watch_path;
     let selected_name = options.selector.fields().required_name().filter(|_| has_selectors);
     let [label_selector, field_selector] = ["labelSelector", "fieldSelector"]
         .map(|it| if has_selectors { target.parameters.text(it) } else { "" }.to_owned());
@@ -176,7 +208,7 @@ fn question(target: &RequestTarget, resource: &'static str, options: &ListOption
         resource,
         subresource: "",
         namespace: options.selector.namespace().map(ToString::to_string).unwrap_or_default(),
-        name: selected_name.unwrap_or(&target.name).to_owned(),
+        name: selected_name.unwrap_or(&target.path.name).to_owned(),
         label_selector,
         field_selector,
     }

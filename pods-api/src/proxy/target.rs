@@ -5,7 +5,9 @@ use std::time::Duration;
 use http::{Method, Request, Uri, header};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
+use super::path::ApiPath;
 use crate::api::kubernetes::options::Parameters;
+use crate::api::kubernetes::request::ApiRequest;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::upgrade;
 use crate::pod::{NodeName, Revision};
@@ -16,21 +18,34 @@ const MIN_OWN_VERSION: Revision = Revision(1_000_000_000_000_000);
 /// The API server ends a watch without `timeoutSeconds` within this time.
 const DEFAULT_WATCH_SECONDS: u32 = 3600;
 
-/// What a request is about. Parts that the path lacks are empty.
+/// The parameters of a read that the cache follows, or that do not change which objects a client gets.
+const KNOWN_PARAMETERS: [&str; 13] = [
+    "allowWatchBookmarks",
+    "continue",
+    "fieldSelector",
+    "includeObject",
+    "labelSelector",
+    "limit",
+    "pretty",
+    "resourceVersion",
+    "resourceVersionMatch",
+    "sendInitialEvents",
+    "timeout",
+    "timeoutSeconds",
+    "watch",
+];
+
+/// The same for the parameters of a media type in `Accept`.
+const KNOWN_MEDIA_PARAMETERS: [&str; 7] = ["as", "charset", "g", "pretty", "q", "stream", "v"];
+
+/// What a request is about.
 pub(super) struct RequestTarget {
-    /// Decoded, without empty segments and the first slash.
-    pub(super) path: String,
-    /// With the group, as in `replicasets.apps`.
-    pub(super) resource: String,
-    pub(super) namespace: String,
-    pub(super) name: String,
-    /// All that follows the name.
-    pub(super) subresource: String,
+    pub(super) path: ApiPath,
     pub(super) parameters: Parameters,
     pub(super) version: VersionOrigin,
     pub(super) is_watch: bool,
-    /// Whether the path has the segment `watch`.
-    pub(super) has_old_watch_path: bool,
+    /// Whether this server knows each parameter, and reads it as the API server does.
+    pub(super) is_understood: bool,
     /// Whether the response may never end.
     pub(super) is_long: bool,
     /// The API server refuses such a watch, although the client also accepts JSON.
@@ -52,63 +67,33 @@ impl RequestTarget {
     /// # Errors
     /// Nobody can answer the request.
     pub(super) fn parse(request: &Request<()>, newest: Revision) -> Result<Self, KubernetesStatus> {
-        // No other spelling of a path may get past an access rule.
-        let path = percent_decode_str(request.uri().path()).decode_utf8_lossy();
-        let segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
-        if !path.starts_with('/') || segments.iter().any(|segment| matches!(*segment, "." | "..")) {
-            return Err(KubernetesStatus::bad_request(
-                "the path must begin with / and have no . or .. in it",
-            ));
-        }
+        let path = ApiPath::parse(request.uri().path())?;
         if request.method() == Method::CONNECT {
             return Err(KubernetesStatus::bad_request(
                 "this server is no HTTP proxy; add its address to NO_PROXY",
             ));
         }
-        let (group, rest) = match &*segments {
-            ["api", "v1", rest @ ..] => ("", rest),
-            ["apis", group, _, rest @ ..] => (*group, rest),
-            _ => ("", &[][..]),
-        };
-        let has_old_watch_path = rest.first() == Some(&"watch");
-        let (namespace, rest) = match &rest[usize::from(has_old_watch_path)..] {
-            ["namespaces", namespace, rest @ ..] if !matches!(rest, [] | ["status" | "finalize"]) => {
-                (*namespace, rest)
-            }
-            rest => ("", rest),
-        };
-        let [resource, name, part] = [0, 1, 2].map(|index| rest.get(index).copied().unwrap_or_default());
         let parameters = Parameters::parse(request.uri())?;
-        let is_read = request.method() == Method::GET && !resource.is_empty() && part != "proxy";
-        let is_watch =
-            is_read && (has_old_watch_path || (name.is_empty() && parameters.flag("watch") == Some(true)));
-        // Other groups can have servers of their own, whose versions can be times, too.
-        let is_in_etcd = !group.contains('.') || group.ends_with(".k8s.io");
+        let is_read = request.method() == Method::GET && !path.resource.is_empty() && !path.is_proxied();
+        let is_watch = is_read
+            && (path.has_old_watch_path || (path.name.is_empty() && parameters.flag("watch") == Some(true)));
         Ok(Self {
-            path: segments.join("/"),
-            resource: if group.is_empty() || resource.is_empty() {
-                resource.to_owned()
-            } else {
-                format!("{resource}.{group}")
-            },
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
-            subresource: rest.get(2..).unwrap_or_default().join("/"),
             version: match parameters.version() {
                 Ok(None) => VersionOrigin::Nobody,
                 Ok(Some(version))
-                    if is_read && is_in_etcd && (MIN_OWN_VERSION..=newest).contains(&version) =>
+                    if is_read && path.is_in_etcd() && (MIN_OWN_VERSION..=newest).contains(&version) =>
                 {
                     VersionOrigin::ThisServer
                 }
                 _ => VersionOrigin::ApiServer,
             },
             is_watch,
-            has_old_watch_path,
+            is_understood: is_understood(request, &parameters),
             is_long: is_watch
-                || part == "proxy"
+                || path.is_proxied()
                 || parameters.flag("follow") == Some(true)
                 || upgrade::protocol(request.headers()).is_some(),
+            path,
             parameters,
             prefers_yaml: request
                 .headers()
@@ -117,25 +102,21 @@ impl RequestTarget {
         })
     }
 
-    /// The resource as roles name it, such as `pods/log`.
-    pub(super) fn resource_with_part(&self) -> String {
-        match self.subresource.split('/').next().unwrap_or_default() {
-            "" => self.resource.clone(),
-            part => format!("{}/{part}", self.resource),
-        }
+    /// Returns the request in the form that the cache answers.
+    pub(super) fn for_cache(&self, request: &Request<()>) -> Result<ApiRequest, KubernetesStatus> {
+        ApiRequest::of_path(request.method(), &self.path.text, request.uri())
     }
 
-    /// Whether the API server refuses the request to an account without roles.
-    pub(super) fn needs_role(&self) -> bool {
-        let is_public =
-            ["selfsubject", "clustertrustbundles."].iter().any(|it| self.resource.starts_with(it));
-        !self.resource.is_empty() && !is_public
+    /// A parameter that seems to select objects, and that the cache would ignore.
+    pub(super) fn unknown_selector(&self) -> Option<&str> {
+        let mut unknown = self.parameters.names().filter(|name| !KNOWN_PARAMETERS.contains(name));
+        unknown.find(|name| name.ends_with("Selector") && !self.parameters.text(name).is_empty())
     }
 
     pub(super) fn watches_all_pods(&self) -> bool {
         self.is_watch
-            && self.resource == "pods"
-            && self.namespace.is_empty()
+            && self.path.resource == "pods"
+            && self.path.namespace.is_empty()
             && self.parameters.text("fieldSelector").is_empty()
     }
 
@@ -143,14 +124,14 @@ impl RequestTarget {
     pub(super) fn has_unusual_parameter(&self) -> bool {
         let (text, has) = (|name| self.parameters.text(name), |name| self.parameters.flag(name).is_some());
         // Without the parameter `watch`, it checks a request on an old path as a list.
-        let is_checked_as_list = self.has_old_watch_path && self.parameters.flag("watch") != Some(true);
+        let is_checked_as_list = self.path.has_old_watch_path && self.parameters.flag("watch") != Some(true);
         ["limit", "timeoutSeconds"].into_iter().any(|name| has(name) && text(name).parse::<i64>().is_err())
             || (self.is_watch && self.prefers_yaml)
             || !text("continue").is_empty()
             || text("labelSelector").contains(['<', '>'])
             || text("fieldSelector").contains("status.podIPs")
             || (is_checked_as_list && has("sendInitialEvents"))
-            || (!self.is_watch && !self.name.is_empty() && has("includeObject"))
+            || (!self.is_watch && !self.path.name.is_empty() && has("includeObject"))
     }
 
     /// The time within which the API server ends the watch.
@@ -161,8 +142,13 @@ impl RequestTarget {
 
     /// Whether the request needs the history of this server, so that the API server cannot answer it.
     pub(super) fn needs_own_history(&self) -> bool {
+        self.version == VersionOrigin::ThisServer && self.needs_history()
+    }
+
+    /// Whether only the server from which its resource version comes can answer the request.
+    pub(super) fn needs_history(&self) -> bool {
         let resumes = self.is_watch && self.parameters.flag("sendInitialEvents") != Some(true);
-        self.version == VersionOrigin::ThisServer
+        self.version != VersionOrigin::Nobody
             && (resumes || self.parameters.text("resourceVersionMatch") == "Exact")
     }
 
@@ -205,4 +191,21 @@ impl RequestTarget {
         .parse()
         .ok()
     }
+}
+
+fn is_understood(request: &Request<()>, parameters: &Parameters) -> bool {
+    // Go drops a parameter that has a semicolon or an invalid escape.
+    let query = request.uri().query().unwrap_or_default();
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let accepted = request.headers().get_all(header::ACCEPT).iter().filter_map(|list| list.to_str().ok());
+    let mut of_media_types =
+        accepted.flat_map(|list| list.split(',')).flat_map(|range| range.split(';').skip(1));
+    parameters.names().all(|name| KNOWN_PARAMETERS.contains(&name))
+        && !query.contains(';')
+        && query.split('%').skip(1).all(is_escape)
+        && of_media_types.all(|parameter| match parameter.trim().split_once('=') {
+            // Pods from the cache have no such field.
+            Some(("drop", "metadata.managedFields")) | None => true,
+            Some((name, _)) => KNOWN_MEDIA_PARAMETERS.contains(&name),
+        })
 }

@@ -11,7 +11,7 @@ use http::{Request, Response};
 use tokio::time::Instant;
 
 use super::answer::KubernetesApi;
-use super::network::Identified;
+use super::network::{BlockedSince, Identified};
 use super::status::KubernetesStatus;
 use super::tokens::ServiceAccountToken;
 use crate::access::Peer;
@@ -52,4 +52,11 @@ pub(crate) trait AgentSession: Send + Sync {
         token: &ServiceAccountToken<'_>,
         peer: &Peer,
     ) -> Result<Option<AnswerAgent<'a>>, KubernetesStatus>;
+
+    /// Completes when the connection must close, because its caller has too many bytes of unread answers.
+    fn until_over_share<'a>(
+        &'a self,
+        api: &'a KubernetesApi,
+        blocked_since: BlockedSince,
+    ) -> BoxFuture<'a, ()>;
 }

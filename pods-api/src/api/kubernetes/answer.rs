@@ -52,7 +52,13 @@ impl KubernetesApi {
         request: &Request<B>,
         received_at: Instant,
     ) -> Response<Body> {
-        self.answer_with(None, caller, request, received_at)
+        self.answer_with(
+            None,
+            caller,
+            ApiRequest::parse(request.method(), request.uri()),
+            request,
+            received_at,
+        )
     }
 
     /// As [`KubernetesApi::answer`]. With `mirrors`, the caller is an agent, and gets pods as the API server has them.
@@ -60,10 +66,10 @@ impl KubernetesApi {
         &self,
         mirrors: Option<&Arc<Mirrors>>,
         caller: &Caller,
+        mut parsed: Result<ApiRequest, KubernetesStatus>,
         request: &Request<B>,
         received_at: Instant,
     ) -> Response<Body> {
-        let mut parsed = ApiRequest::parse(request.method(), request.uri());
         if let (Ok(ApiRequest::Pods(options)), Some(_)) = (&mut parsed, mirrors) {
             options.mark_initial_events(request.uri());
         }

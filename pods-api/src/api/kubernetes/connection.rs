@@ -35,7 +35,7 @@ const REJECTED_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a client can read nothing of a response.
-const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Serves a connection on which all requests have the same caller. If no rule admits the caller, or it has too many
 /// connections, answers only one request.

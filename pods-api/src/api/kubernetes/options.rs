@@ -117,6 +117,10 @@ impl Parameters {
         Ok(Self(pairs.into_iter().rev().collect()))
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
     /// The value of a parameter. Empty if it is absent.
     pub(crate) fn text(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)

@@ -82,9 +82,15 @@ impl ApiRequest {
     /// The answer to a request that this server does not serve.
     pub(crate) fn parse(method: &Method, uri: &Uri) -> Result<Self, KubernetesStatus> {
         let path = uri.path().strip_prefix('/').unwrap_or_default();
-        let segments: Vec<_> = path.strip_suffix('/').unwrap_or(path).split('/').collect();
+        Self::of_path(method, path.strip_suffix('/').unwrap_or(path), uri)
+    }
+
+    /// As [`ApiRequest::parse`], for a path without its outer slashes. Only the query of `uri` counts.
+    pub(crate) fn of_path(method: &Method, path: &str, uri: &Uri) -> Result<Self, KubernetesStatus> {
+        let segments: Vec<_> = path.split('/').collect();
         let of_pods = |namespace: Option<&str>, name: Option<&str>, is_watch: bool| {
-            let options = ListOptions::parse(uri, namespace, name, is_watch)?;
+            // Generated clients ask for all namespaces with an empty one.
+            let options = ListOptions::parse(uri, namespace.filter(|it| !it.is_empty()), name, is_watch)?;
             Ok(Self::Pods(Box::new(options)))
         };
         let document = match &*segments {
@@ -177,6 +183,7 @@ mod tests {
             other => panic!("{target}: {other:?}"),
         };
         assert_eq!(pods("/api/v1/pods?limit=500"), ListOptions::default());
+        assert_eq!(pods("/api/v1/namespaces//pods"), ListOptions::default());
         let namespace = pods("/api/v1/namespaces/shop/pods?watch=1");
         assert_eq!(namespace.selector.namespace(), Some(&"shop".into()));
         assert_eq!(pods("/api/v1/watch/namespaces/shop/pods"), namespace);

@@ -21,6 +21,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tower::BoxError;
 
+use super::connection::STALL_TIMEOUT;
 use super::protobuf;
 use super::status::KubernetesStatus;
 
@@ -87,7 +88,8 @@ pub(crate) async fn tunnel(client: OnUpgrade, server: OnUpgrade) -> Result<(), B
     let [up, down] =
         [(from_client, to_server), (from_server, to_client)].map(|(mut from, mut to)| async move {
             let _ = tokio::io::copy(&mut from, &mut to).await;
-            let _ = timeout(CLOSE_TIMEOUT, to.shutdown()).await;
+            // This waits until a slow client has got the last bytes.
+            let _ = timeout(STALL_TIMEOUT, to.shutdown()).await;
             // The other direction can have bytes on their way.
             tokio::time::sleep(CLOSE_TIMEOUT).await;
         });

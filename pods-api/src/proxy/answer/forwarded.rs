@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use axum::body::Body;
+use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use tokio::time::timeout;
 
+use super::pass_through::PlaceChoice;
 use super::{Answer, Exchange};
+use crate::access::Peer;
 use crate::api::kubernetes::answer::response;
 use crate::api::kubernetes::form::{Encoding, Form};
 use crate::api::kubernetes::format::PodFormat;
@@ -14,26 +17,43 @@ use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::upgrade::{self, AfterUpgrade};
 use crate::pod::NodeName;
 use crate::proxy::account::AnswerPlace;
-use crate::proxy::body::{ending_with, in_one_piece};
+use crate::proxy::body::in_one_piece;
 use crate::proxy::discovery_copies::DiscoveryKey;
+use crate::proxy::events::{OVERTIME, WatchEnding, ending_with};
 use crate::proxy::health::ApiServerHealth;
 use crate::proxy::link::PATIENCE;
 use crate::proxy::question::Question;
+use crate::proxy::route::PodScope;
+use crate::proxy::upstream::{Backlog, SendError, SmallWindow};
 use crate::proxy::{forward, lock};
-use crate::util::anonymous_client::{LongRequest, SendError};
 
-/// How long a response can take to begin, and a watch can outlast its time. Without the pings of HTTP/2, only these
-/// find a silent connection. The API server gives up a request after a minute.
+/// How long a response can take to begin. The API server gives up a request after a minute.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
-const WATCH_OVERTIME: Duration = Duration::from_secs(5);
+
+/// Anyone who can create pods can create many without roles. So their unread answers all count as those of one pod.
+const POD_WITHOUT_ROLES: &str = "without roles";
 
 /// When a client should repeat a request, and a watch, that the API server has not answered.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const WATCH_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 impl Exchange<'_> {
-    /// Forwards the request. With `node`, it selects only the pods of that node.
-    pub(super) async fn forward(&mut self, body: Body, node: Option<&NodeName>) -> Answer {
+    /// Forwards the request as it is.
+    pub(super) async fn forward(&mut self, body: Body) -> Answer {
+        self.forward_with(body, None, None).await
+    }
+
+    /// Forwards a read within the agent's view. A watch gets 410 when `choice` changes.
+    pub(super) async fn forward_read(&mut self, scope: PodScope, choice: Option<PlaceChoice>) -> Answer {
+        self.forward_with(Body::empty(), (scope == PodScope::View).then_some(&self.agent.node), choice).await
+    }
+
+    async fn forward_with(
+        &mut self,
+        body: Body,
+        node: Option<&NodeName>,
+        choice: Option<PlaceChoice>,
+    ) -> Answer {
         self.admit()?;
         if self.target.needs_own_history() {
             return self.expired();
@@ -41,38 +61,38 @@ impl Exchange<'_> {
         self.count_stream()?;
         let request = self.forwarded_head(node)?.map(|()| body);
         self.place = AnswerPlace::Forwarded;
-        self.agent.account.note_forwarded(&self.target.resource_with_part());
+        self.agent.account.note_forwarded(&self.target.path.resource_with_part());
         let mut response = forward::response(self.send(request).await.map_err(|error| self.failure(&error))?);
         let status = response.status();
         if status == StatusCode::UNAUTHORIZED {
-            // If the account is deleted, it must lose its rights here, too. The status can also be that of a proxy.
+            // The token must not read the cache either. The status can also be that of a proxy.
             let _ = self.proxy.review(self.agent, &Question::TOKEN, PATIENCE).await;
         }
-        if !status.is_success() && status != StatusCode::SWITCHING_PROTOCOLS {
+        let has_succeeded = status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS;
+        lock(&self.agent.account.rights).has_forwarded_right |=
+            has_succeeded && self.target.path.needs_role();
+        if let Some(backlog) = response.extensions_mut().remove() {
+            self.count_unread(backlog);
+        }
+        if !has_succeeded {
             return Ok(response);
         }
-        lock(&self.agent.account.rights).has_forwarded_right |= self.target.needs_role();
         self.count_stream()?;
-        let end = self.target.is_watch.then(|| self.end_of_watch(node.is_none()));
+        let end = self.target.is_watch.then(|| self.end_of_watch(node.is_none(), choice));
         if status == StatusCode::SWITCHING_PROTOCOLS {
+            let end = end.map(|end| timeout(self.target.watch_duration() + OVERTIME, end));
             let tunnel =
                 upgrade::tunnel(hyper::upgrade::on(&mut self.request), hyper::upgrade::on(&mut response));
             response.extensions_mut().insert(AfterUpgrade::new(async {
                 tokio::select! {
                     _ = tunnel => {}
-                    Some(()) = futures_util::future::OptionFuture::from(end) => {}
+                    Some(_) = futures_util::future::OptionFuture::from(end) => {}
                 }
             }));
         } else if let Some(end) = end {
-            response = response.map(|body| ending_with(body, end));
+            response = ending_with(response, self.target.watch_duration(), end);
         }
         Ok(response)
-    }
-
-    /// Forwards a read. A list or a watch of pods gets only those of this node.
-    pub(super) async fn forward_for_node(&mut self) -> Answer {
-        let is_for_pods = self.target.resource == "pods" && self.target.name.is_empty();
-        self.forward(Body::empty(), is_for_pods.then_some(&self.agent.node)).await
     }
 
     /// Forwards a read that a copy could answer. `None` if the API server cannot deliver, whatever the reason.
@@ -81,7 +101,7 @@ impl Exchange<'_> {
         if link.is_away() {
             return None;
         }
-        let answer = timeout(PATIENCE, self.forward(Body::empty(), None)).await.inspect_err(|_| link.doubt());
+        let answer = timeout(PATIENCE, self.forward(Body::empty())).await.inspect_err(|_| link.doubt());
         let response = answer.ok().and_then(Result::ok);
         let is_delivered = match response.as_ref().map(|response| response.status().as_u16()) {
             None | Some(429 | 500..) => false,
@@ -98,7 +118,7 @@ impl Exchange<'_> {
         let proxy = self.proxy;
         let key = DiscoveryKey::prepare(&mut self.request, &self.agent.account.uid);
         let response = match proxy.discovery.get(&key) {
-            None => self.forward(Body::empty(), None).await?,
+            None => self.forward(Body::empty()).await?,
             Some(copy) => match self.try_forward().await {
                 Some(response) => response,
                 None => return self.admit().map(|()| copy),
@@ -113,14 +133,22 @@ impl Exchange<'_> {
         let url = self.target.forwarded_url(head.uri(), node);
         *head.uri_mut() =
             url.ok_or_else(|| KubernetesStatus::bad_request("the field selector is too long"))?;
-        if self.target.is_long {
-            head.extensions_mut().insert(LongRequest);
+        if !self.target.path.needs_role() && !self.is_admitted() {
+            head.extensions_mut().insert(SmallWindow);
         }
         Ok(head)
     }
 
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, SendError> {
-        let response = self.proxy.link.send(self.agent, request);
+        let (link, agent) = (&self.proxy.link, self.agent);
+        let response = async {
+            // Only HTTP/1.1 can switch to another protocol.
+            if self.target.is_watch && upgrade::protocol(request.headers()).is_none() {
+                Box::pin(link.send_shared(agent, request.map(|_| Bytes::new()))).await
+            } else {
+                Box::pin(link.send_dedicated(agent, &self.connection.upstream, request)).await
+            }
+        };
         // A log or a proxied service can be silent for any time.
         if self.target.is_long && !self.target.is_watch {
             return response.await;
@@ -139,21 +167,35 @@ impl Exchange<'_> {
         Ok(())
     }
 
-    /// Completes when the server stops, or the API server should have ended the watch.
-    fn end_of_watch(&self, is_for_all_nodes: bool) -> impl Future<Output = ()> + use<> {
+    fn count_unread(&self, backlog: Backlog) {
+        let of_all = || self.api.service.caller(Peer::of_pod(POD_WITHOUT_ROLES.into())).share;
+        self.connection
+            .unread
+            .set(backlog, if self.is_admitted() { self.caller.share.clone() } else { of_all() });
+    }
+
+    /// Completes when the server stops, or the cache should serve the watch.
+    fn end_of_watch(
+        &self,
+        is_for_all_nodes: bool,
+        choice: Option<PlaceChoice>,
+    ) -> impl Future<Output = WatchEnding> + use<> {
         let is_reported = is_for_all_nodes && self.target.watches_all_pods();
         let reported = is_reported.then(|| self.agent.account.watches_of_all_pods.clone());
-        let end = timeout(self.target.watch_duration() + WATCH_OVERTIME, self.proxy.stopped());
+        let stopped = self.proxy.stopped();
         async move {
             let _reported = reported;
-            let _ = end.await;
+            tokio::select! {
+                () = stopped => WatchEnding::Close,
+                () = PlaceChoice::until_not(choice, AnswerPlace::Forwarded) => WatchEnding::Expire,
+            }
         }
     }
 
     /// The answer to a read whose version the API server would wait for in vain.
     fn expired(&self) -> Answer {
         let status = KubernetesStatus::expired(
-            "this resource version is only for the pods of this node; list again without it",
+            "this resource version is from the cache of pods-api, which does not answer this request; list again without it",
         );
         match Form::of_request(self.request.headers(), Encoding::AsPreferred).map(PodFormat::new) {
             Ok(format) if self.target.is_watch => {

@@ -7,6 +7,7 @@ use axum::body::Body;
 use http::Response;
 use tokio::time::timeout;
 
+use super::pass_through::PlaceChoice;
 use super::{Answer, Exchange};
 use crate::access::Resource;
 use crate::api::kubernetes::answer::json_response;
@@ -15,10 +16,11 @@ use crate::api::kubernetes::timeline::PodKey;
 use crate::pod::Namespace;
 use crate::proxy::account::AnswerPlace;
 use crate::proxy::authorize::Authorization;
-use crate::proxy::body::ending_with;
+use crate::proxy::events::{WatchEnding, ending_with};
 use crate::proxy::health::ApiServerHealth;
 use crate::proxy::objects::{CopyState, ObjectKind, ObjectQuery, ObjectRequest};
 use crate::proxy::question::Question;
+use crate::proxy::route::PodScope;
 
 /// How long a list of namespaces waits for that of a new pod. The two arrive on different watches.
 const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,26 +30,31 @@ impl Exchange<'_> {
     pub(super) async fn pods_by_rule(&mut self) -> Answer {
         let right = self.authorize(&Question::TOKEN).await?;
         let response = self.answer_here();
-        Ok(self.while_allowed(response, Question::TOKEN, right, ()))
+        Ok(self.while_allowed(response, Question::TOKEN, right, None, ()))
     }
 
-    pub(super) async fn pods(&mut self, question: Question) -> Answer {
+    pub(super) async fn cached_pods(
+        &mut self,
+        question: Question,
+        scope: PodScope,
+        choice: PlaceChoice,
+    ) -> Answer {
         let right = self.authorize(&question).await?;
         if let Authorization::Unknown(reason) = &right {
-            return self.without_decision(&question, reason).await;
+            return self.without_decision(&question, scope, reason).await;
         }
         self.wait_for_own_writes(None).await;
         let response = self.answer_here();
-        Ok(self.while_allowed(response, question, right, ()))
+        Ok(self.while_allowed(response, question, right, Some(choice), ()))
     }
 
-    pub(super) async fn pod(&mut self, question: Question) -> Answer {
+    pub(super) async fn cached_pod(&mut self, question: Question) -> Answer {
         // Ask first, so that only a caller with the right learns whether the pod is on this node.
         if let Authorization::Unknown(reason) = self.authorize(&question).await? {
-            return self.without_decision(&question, &reason).await;
+            return self.without_decision(&question, PodScope::Unlimited, &reason).await;
         }
         if !self.has_pod(&question.namespace, &question.name) {
-            return self.forward(Body::empty(), None).await;
+            return self.forward(Body::empty()).await;
         }
         if self.follows_own_write()
             && let Some(response) = self.try_forward().await
@@ -57,10 +64,15 @@ impl Exchange<'_> {
         Ok(self.answer_here())
     }
 
-    pub(super) async fn objects(&mut self, question: Question, mut request: ObjectRequest) -> Answer {
+    pub(super) async fn cached_objects(
+        &mut self,
+        question: Question,
+        mut request: ObjectRequest,
+        choice: Option<PlaceChoice>,
+    ) -> Answer {
         let right = self.authorize(&question).await?;
         if let Authorization::Unknown(reason) = &right {
-            return self.without_decision(&question, reason).await;
+            return self.without_decision(&question, PodScope::Unlimited, reason).await;
         }
         self.admit()?;
         if request.kind == ObjectKind::Namespace {
@@ -68,7 +80,7 @@ impl Exchange<'_> {
         }
         let are_exact = self.prepare_copies(&request).await;
         let Some(body) = self.proxy.cache(request.kind).answer(request) else {
-            return self.forward(Body::empty(), None).await;
+            return self.forward(Body::empty()).await;
         };
         if !are_exact
             && self.proxy.link.health() == ApiServerHealth::Ready
@@ -78,12 +90,18 @@ impl Exchange<'_> {
         }
         let taken = self.target.is_watch.then(|| self.caller.share.take(Resource::Watches)).transpose();
         let taken = taken.map_err(|limit| self.api.service.log_if_exhausted(self.caller, limit.into()))?;
-        Ok(self.while_allowed(json_response(body), question, right, taken))
+        Ok(self.while_allowed(json_response(body), question, right, choice, taken))
     }
 
     pub(super) fn answer_here(&mut self) -> Response<Body> {
         (self.is_counted, self.place) = (true, AnswerPlace::Here);
-        self.api.answer_with(Some(&self.proxy.mirrors), self.caller, &self.request, self.received_at)
+        self.api.answer_with(
+            Some(&self.proxy.mirrors),
+            self.caller,
+            self.target.for_cache(&self.request),
+            &self.request,
+            self.received_at,
+        )
     }
 
     /// Whether agents get a pod of this name, now or at the version from which the request continues. An empty
@@ -131,8 +149,18 @@ impl Exchange<'_> {
     /// # Errors
     /// The API server denies it.
     async fn authorize(&self, question: &Question) -> Result<Authorization, KubernetesStatus> {
-        match self.proxy.authorize(self.agent, question).await {
+        match self.authorize_token(question).await? {
             Authorization::Denied => self.admit().and(Err(question.denial(&self.agent.account.name))),
+            other => Ok(other),
+        }
+    }
+
+    /// As [`Exchange::authorize`], but only a rejected token is an error.
+    pub(super) async fn authorize_token(
+        &self,
+        question: &Question,
+    ) -> Result<Authorization, KubernetesStatus> {
+        match self.proxy.authorize(self.agent, question).await {
             Authorization::TokenRejected => Err(KubernetesStatus::unauthorized(
                 "the API server rejects the token; its pod or its service account may be deleted",
             )),
@@ -141,20 +169,21 @@ impl Exchange<'_> {
     }
 
     /// Lets the API server decide and answer.
-    async fn without_decision(&mut self, question: &Question, reason: &str) -> Answer {
+    async fn without_decision(&mut self, question: &Question, scope: PodScope, reason: &str) -> Answer {
         let refusal = question.without_decision(reason);
         if self.proxy.link.is_away() || self.target.needs_own_history() {
             return Err(refusal);
         }
-        self.forward_for_node().await.or(Err(refusal))
+        self.forward_read(scope, None).await.or(Err(refusal))
     }
 
-    /// Ends a watch when the agent loses its right, or the server stops. The watch keeps `held`.
+    /// Ends a watch when the agent loses its right, `choice` changes, or the server stops. The watch keeps `held`.
     fn while_allowed(
         &self,
         response: Response<Body>,
         question: Question,
         right: Authorization,
+        choice: Option<PlaceChoice>,
         held: impl Send + 'static,
     ) -> Response<Body> {
         if !self.target.is_watch || !response.status().is_success() {
@@ -164,10 +193,11 @@ impl Exchange<'_> {
         let end = async move {
             let _held = held;
             tokio::select! {
-                () = proxy.right_lost(&agent, &question, right) => {}
-                () = proxy.stopped() => {}
+                () = proxy.right_lost(&agent, &question, right) => WatchEnding::Close,
+                () = proxy.stopped() => WatchEnding::Close,
+                () = PlaceChoice::until_not(choice, AnswerPlace::Here) => WatchEnding::Expire,
             }
         };
-        response.map(|body| ending_with(body, end))
+        ending_with(response, self.target.watch_duration(), end)
     }
 }

@@ -20,31 +20,31 @@ const MAX_OBJECT_BYTES: usize = 256 << 10;
 
 impl Exchange<'_> {
     pub(super) async fn write(&mut self, body: Body) -> Answer {
-        let has_copy = match &*self.target.resource {
+        let has_copy = match &*self.target.path.resource {
             "pods" | "namespaces" => true,
-            "nodes" => self.target.name == self.agent.node.as_str(),
+            "nodes" => self.target.path.name == self.agent.node.as_str(),
             _ => false,
         };
         if !has_copy || self.target.is_long {
-            return self.forward(body, None).await;
+            return self.forward(body).await;
         }
         // The write can succeed although the client leaves, or the response is lost.
-        if !self.target.name.is_empty() {
-            self.note_write(&self.target.name, None);
+        if !self.target.path.name.is_empty() {
+            self.note_write(&self.target.path.name, None);
         }
         self.request.headers_mut().remove(header::ACCEPT_ENCODING);
-        let response = self.forward(body, None).await?;
+        let response = self.forward(body).await?;
         if !response.status().is_success() || !self.target.parameters.text("dryRun").is_empty() {
             return Ok(response);
         }
         let (head, body) = response.into_parts();
         let body = read_up_to(body, MAX_OBJECT_BYTES).await;
         let object = body.as_deref().ok().and_then(read_object).unwrap_or_default();
-        let name = object["metadata"]["name"].as_str().unwrap_or(&self.target.name);
-        let is_here = self.target.resource != "pods"
+        let name = object["metadata"]["name"].as_str().unwrap_or(&self.target.path.name);
+        let is_here = self.target.path.resource != "pods"
             || name.is_empty()
             || object["spec"]["nodeName"] == self.agent.node.as_str()
-            || self.has_pod(&self.target.namespace, name);
+            || self.has_pod(&self.target.path.namespace, name);
         self.note_write(name, is_here.then(|| WriteEffect::of(&self.target, &object)));
         Ok(Response::from_parts(head, body.map_or_else(|unread| unread, Body::from)))
     }
@@ -66,7 +66,7 @@ impl Exchange<'_> {
     }
 
     fn note_write(&self, name: &str, awaited: Option<WriteEffect>) {
-        let (resource, namespace) = (self.target.resource.clone(), self.target.namespace.clone());
+        let (resource, namespace) = (self.target.path.resource.clone(), self.target.path.namespace.clone());
         let write = OwnWrite { resource, namespace, name: name.to_owned(), awaited, at: Instant::now() };
         lock(&self.agent.pod.writes).add(write);
     }

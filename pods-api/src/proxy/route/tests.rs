@@ -18,16 +18,19 @@ fn route(view: AgentView, has_rule: bool, request: &str) -> String {
         Err(status) => return status.code.to_string(),
     };
     match Route::of(&request, &target, context) {
-        Route::Pods(question) | Route::Pod(question) | Route::Objects(question, _) => {
+        Route::Pods(question, _) | Route::Objects(question, _) => {
             let Question { verb, resource, subresource, namespace, name, label_selector, field_selector } =
                 question;
             let parts = [verb, resource, subresource, &namespace, &name, &label_selector, &field_selector];
             parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
         }
         Route::Forward if target.needs_own_history() => "Expired".to_owned(),
-        route @ (Route::Forward | Route::ForwardForNode) => {
+        route @ (Route::Forward | Route::ForwardForNode(_)) => {
             match target
-                .forwarded_url(request.uri(), (route != Route::Forward).then_some(context.node))
+                .forwarded_url(
+                    request.uri(),
+                    (route == Route::ForwardForNode(PodScope::View)).then_some(context.node),
+                )
                 .unwrap()
             {
                 url if url != *request.uri() => format!("Forward(?{})", url.query().unwrap()),
@@ -36,6 +39,7 @@ fn route(view: AgentView, has_rule: bool, request: &str) -> String {
                 _ => format!("Forward({})", if target.is_long { "Stream" } else { "Request" }),
             }
         }
+        Route::Refuse(status) => status.code.to_string(),
         other => format!("{other:?}"),
     }
 }
@@ -69,6 +73,9 @@ fn views_differ_only_in_lists_that_do_not_select_this_node() {
             "Forward(Request)",
         ),
         ("GET /api/v1/watch/namespaces/shop/pods/web?resourceVersion=OURS", "watch pods shop web", "Expired"),
+        ("GET /api/v1/namespaces//pods", "list pods", "Forward(Request)"),
+        ("GET /api/v1/watch/namespaces//pods", "watch pods", "Forward(WatchOfAllPods)"),
+        ("GET /api/v1/pods//", "Forward(?fieldSelector=spec%2EnodeName%3Dn1)", "Forward(Request)"),
         ("GET /livez", "Health", "Forward(Request)"),
     ] {
         assert_eq!(route(AgentView::Node, false, request), in_node, "{request}");
@@ -112,8 +119,13 @@ fn other_requests_go_the_same_way_in_both_views() {
         ("GET /api/v1/pods?watch&fieldSelector=spec.nodeName%3Dn2", "Forward(Watch)"),
         // As `kubectl wait` asks for a pod of another node.
         ("GET /api/v1/namespaces/shop/pods?fieldSelector=metadata.name%3Dfar", "Forward(Request)"),
-        ("GET /api/v1/watch/namespaces/shop/pods/web?resourceVersion=7", "Forward(Watch)"),
-        ("GET /api/v1/namespaces/shop/pods/web?resourceVersion=7", "Forward(Request)"),
+        ("GET /api/v1/namespaces//configmaps", "Forward(Request)"),
+        ("GET /api/v1/namespaces//namespaces", "Forward(Request)"),
+        ("GET /api/v1/namespaces//pods/web", "Forward(Request)"),
+        ("GET /api/v1//namespaces", "Forward(Request)"),
+        ("GET //version", "Forward(Request)"),
+        ("GET /api/v1/namespaces%2Fshop/pods/w%65b/", "get pods shop web"),
+        ("GET /pods/", "KubeletPods"),
         ("GET /api/v1/watch/namespaces/shop/pods/far?resourceVersion=OURS", "Expired"),
         ("GET /api/v1/namespaces?limit=x", "Forward(Request)"),
         ("GET /api/v1/namespaces?watch=1&resourceVersion=OURS", "Expired"),
@@ -137,7 +149,9 @@ fn with_a_rule_no_request_for_pods_is_forwarded() {
         "GET /api/v1/pods",
         "GET /pods",
         "GET /api/v1/%70ods",
-        "GET //api/v1//pods/",
+        "GET /api/v1/namespaces//pods",
+        "GET /api/v1/watch/namespaces/%2Fpods",
+        "GET /api/v1/pods?includeUninitialized=true",
         "GET /api/v1/namespaces%2Fshop/pods",
         "GET /api/v1/watch/namespaces/shop/pods",
         "GET /api/v1/namespaces/shop/pods/web/log",
@@ -145,6 +159,24 @@ fn with_a_rule_no_request_for_pods_is_forwarded() {
         "GET /api/v1/pods impersonate-user:a",
     ] {
         assert_eq!(route(AgentView::Cluster, true, request), "ByRule", "{request}");
+    }
+    for path in [
+        "//api/v1//pods/",
+        "/api/v1/pods//",
+        "/apis//v1/pods",
+        "/api/v1/namespaces//shop/pods",
+        "/api/v1/namespaces/shop%252Fpods",
+        "/api/v1/proxy/nodes/n1/pods",
+        "/api/v1/nodes/n1/proxy/pods",
+        "/api/v1/nodes/n2:10250/proxy//runningpods/",
+        "/api/v1/pods?shardSelector=a",
+    ] {
+        assert_eq!(route(AgentView::Cluster, true, &format!("GET {path}")), "403", "{path}");
+    }
+    for path in
+        ["/", "/api/v1/namespaces//services", "/api/v1/nodes/n1/proxy//metrics", "/apis/a/v1/roles/b%3Ac"]
+    {
+        assert!(route(AgentView::Cluster, true, &format!("GET {path}")).starts_with("Forward"), "{path}");
     }
     assert_eq!(route(AgentView::Cluster, true, "GET /api/v1/namespaces"), "list namespaces");
     assert_eq!(route(AgentView::Cluster, true, "GET /api/v1/services"), "Forward(Request)");

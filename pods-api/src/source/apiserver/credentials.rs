@@ -30,7 +30,7 @@ use kube_client::Client;
 use tracing::warn;
 
 use crate::pod::{ArcCell, NodeName};
-use crate::util::anonymous_client::AnonymousClient;
+use crate::util::connector::AnonymousConnector;
 use configuration::Configuration;
 use discovery::Candidate;
 use proxy::ProxyVariables;
@@ -47,7 +47,7 @@ pub(crate) struct Credentials {
     origin: Arc<ArcCell<String>>,
     /// The last client, with the certificate of its connections.
     client: Option<(Client, Option<ClientIdentity>)>,
-    anonymous_client: Option<AnonymousClient>,
+    connector: Option<AnonymousConnector>,
     token: Option<String>,
 }
 
@@ -97,16 +97,7 @@ impl Credentials {
         configuration: Arc<Configuration>,
     ) -> Self {
         let origin = Arc::new(ArcCell::new(chosen.origin.clone()));
-        Self {
-            chosen,
-            rejected,
-            proxies,
-            configuration,
-            origin,
-            client: None,
-            anonymous_client: None,
-            token: None,
-        }
+        Self { chosen, rejected, proxies, configuration, origin, client: None, connector: None, token: None }
     }
 
     /// Returns the same credentials for another runtime. The copy shares the result of a plugin, but no client.
@@ -141,28 +132,25 @@ impl Credentials {
         Ok(client)
     }
 
-    /// Returns a client for the same API server that sends no credentials. It is the same until a file changes.
+    /// Returns a connector for the same API server that sends no credentials. It is the same until a file changes.
     ///
     /// # Errors
     /// The certificate authority cannot be used, or the server may be a proxy that has credentials of its own.
-    pub(crate) fn anonymous_client(&mut self) -> Result<AnonymousClient, CredentialsError> {
+    pub(crate) fn connector(&mut self) -> Result<AnonymousConnector, CredentialsError> {
         if self.configuration.has_changed() {
             self.read_again();
         }
-        let client = match self.anonymous_client.take() {
-            Some(client) => client,
-            None => {
-                client::create_anonymous(&self.configuration).map_err(|error| self.chosen.unusable(&error))?
-            }
-        };
-        Ok(self.anonymous_client.insert(client).clone())
+        let connector =
+            self.connector.take().map_or_else(|| client::create_anonymous(&self.configuration), Ok);
+        let connector = connector.map_err(|error| self.chosen.unusable(&error))?;
+        Ok(self.connector.insert(connector).clone())
     }
 
     fn read_again(&mut self) {
         let mut origin = self.chosen.origin.clone();
         match Configuration::read(&self.chosen.files, &self.proxies) {
             Ok(configuration) => {
-                (self.configuration, self.client, self.anonymous_client) = (configuration.into(), None, None);
+                (self.configuration, self.client, self.connector) = (configuration.into(), None, None);
             }
             Err(error) => {
                 origin += &format!(" (outdated, because the server cannot read {error})");

@@ -102,7 +102,11 @@ where
         loop {
             let ping = async {
                 tokio::time::sleep(self.config.ping_interval).await;
-                api.has_database(self.config.ping_timeout).await
+                match api.has_database(self.config.ping_timeout).await {
+                    // The client sends this on a new connection. If that reaches a healthy API server, the watch ends.
+                    Ok(false) => api.has_database(self.config.ping_timeout).await,
+                    other => other,
+                }
             };
             tokio::select! {
                 event = watch.next_event() => self.apply(event?)?,
@@ -356,6 +360,10 @@ where
     }
 
     fn publish_report(&self) {
+        let is_behind = self.report.problem.is_some();
+        self.config
+            .facts
+            .send_if_modified(|facts| std::mem::replace(&mut facts.is_behind, is_behind) != is_behind);
         self.status.store(Arc::new(self.report.clone()));
     }
 }

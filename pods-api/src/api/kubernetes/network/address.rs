@@ -9,13 +9,14 @@ use axum::body::Body;
 use http::Request;
 use hyper::body::Incoming;
 use rustix::process::{Resource, getrlimit};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
 use super::certificates::{CertificateAuthority, CertificateError};
 use super::client_files::ClientFiles;
+use super::client_socket::ClientSocket;
 use super::handshake::{is_plain_http, reject_plain_http, rejects_certificate};
 use super::new_connections::{Identified, NewConnections, max_new_connections};
 use super::status::AddressStatus;
@@ -150,8 +151,7 @@ impl NetworkAddress {
                     continue;
                 }
             };
-            // Events are small, and clients wait for them.
-            let _ = socket.set_nodelay(true);
+            let socket = ClientSocket::new(socket);
             match &self.tls {
                 Some(tls) => {
                     let identified = Identified::default();
@@ -208,15 +208,16 @@ impl TlsSecurity {
     async fn serve(
         self: Arc<Self>,
         (api, agents): (Arc<KubernetesApi>, Option<Arc<dyn ServeAgents>>),
-        socket: TcpStream,
+        mut socket: ClientSocket,
         client: SocketAddr,
         identified: Identified,
         sockets: Sockets,
     ) {
         let session = TlsSession::new(&api, agents.as_ref(), &self.authenticator, client, &identified);
+        let over_share = session.until_over_share(socket.blocked_since());
         let serve = async {
-            if is_plain_http(&socket).await {
-                let _ = reject_plain_http(socket).await;
+            if is_plain_http(&socket.stream).await {
+                let _ = reject_plain_http(&mut socket.stream).await;
                 return;
             }
             match self.acceptor.accept(socket).await {
@@ -239,6 +240,7 @@ impl TlsSecurity {
         tokio::select! {
             () = serve => {}
             () = not_identified => {}
+            () = over_share => {}
         }
     }
 }

@@ -19,7 +19,7 @@ pub(super) async fn is_plain_http(socket: &TcpStream) -> bool {
 }
 
 /// Tells the client to use TLS.
-pub(super) async fn reject_plain_http(mut socket: TcpStream) -> io::Result<()> {
+pub(super) async fn reject_plain_http(socket: &mut TcpStream) -> io::Result<()> {
     socket.write_all(NEEDS_TLS).await?;
     socket.shutdown().await?;
     // Closing a socket with unread bytes resets the connection, and the client can lose the response.

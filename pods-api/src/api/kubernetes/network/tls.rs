@@ -9,6 +9,7 @@ use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use tokio::time::{Instant, timeout};
 
+use super::client_socket::BlockedSince;
 use super::new_connections::Identified;
 use crate::access::Peer;
 use crate::api::kubernetes::agents::{AgentSession, AnswerAgent, ServeAgents, VIEW_LABEL};
@@ -79,6 +80,14 @@ impl<'a> TlsSession<'a> {
 
     pub(super) fn has_served_agent(&self) -> bool {
         self.has_served_agent.load(Ordering::Relaxed)
+    }
+
+    /// See [`AgentSession::until_over_share`].
+    pub(super) async fn until_over_share(&self, blocked_since: BlockedSince) {
+        match &self.of_agent {
+            Some(session) => session.until_over_share(self.api, blocked_since).await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Answers a request. The connection stays open only if a caller's share counts it.

@@ -3,17 +3,19 @@
 
 use std::error::Error;
 use std::io;
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use futures_util::TryFutureExt as _;
 use http::header::{AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder, MaybeHttpsStream};
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
+use hyper_util::client::legacy::connect::{Connection as _, HttpConnector};
 use hyper_util::rt::TokioIo;
 use kube_client::client::{Body, ConfigExt as _};
 use kube_client::{Client, Config};
@@ -26,13 +28,12 @@ use tower::{BoxError, ServiceBuilder, ServiceExt as _};
 use x509_parser::prelude::ASN1Time;
 
 use super::configuration::Configuration;
-use super::connections;
+use super::connections::ServerConnection;
 use super::proxy::Proxy;
 use super::tls::{self, ClientIdentity, ServerTrust};
 use crate::pod::ArcCell;
-use crate::util::anonymous_client::{AnonymousClient, HttpVersion, SendRequest};
 use crate::util::causes;
-use crate::util::repeat::repeating_reads;
+use crate::util::connector::{AnonymousConnector, Connecting, HttpVersion, ServerStream};
 
 /// The timeout for connecting, including the TLS handshake. There is no read timeout, because a watch can be silent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,7 +51,7 @@ pub(in crate::source::apiserver) struct RejectedCredentials(pub(in crate::source
 
 /// Sends the requests of one client.
 struct RequestSender {
-    http: hyper_util::client::legacy::Client<Connector<MaybeHttpsStream<TcpIo>>, Body>,
+    http: ServerConnection<Connector<MaybeHttpsStream<TcpIo>>>,
     configuration: Arc<Configuration>,
     identity: Option<ClientIdentity>,
     /// See [`create`].
@@ -65,7 +66,7 @@ pub(super) fn create(
     identity: Option<ClientIdentity>,
     origin: Arc<ArcCell<String>>,
 ) -> Result<Client, BoxError> {
-    let http = connections::of_server().build(connector(configuration, identity.as_ref(), true)?);
+    let http = ServerConnection::new(connector(configuration, identity.as_ref(), true)?);
     let runtime = Handle::current();
     let sender = Arc::new(RequestSender { http, configuration: configuration.clone(), identity, origin });
 
@@ -87,8 +88,8 @@ pub(super) fn create(
     Ok(Client::new(service, config.default_namespace))
 }
 
-/// Creates a client that has no certificate, token or password, and impersonates nobody.
-pub(super) fn create_anonymous(configuration: &Configuration) -> Result<AnonymousClient, BoxError> {
+/// Creates a connector that has no client certificate.
+pub(super) fn create_anonymous(configuration: &Configuration) -> Result<AnonymousConnector, BoxError> {
     if !configuration.has_credentials() {
         // Such as `kubectl proxy`. It would lend its own rights to each request.
         return Err(
@@ -96,14 +97,30 @@ pub(super) fn create_anonymous(configuration: &Configuration) -> Result<Anonymou
         );
     }
     let (http1, http2) = (connector(configuration, None, false)?, connector(configuration, None, true)?);
-    let create = move |version| {
-        let (connector, window_bytes) = match version {
-            HttpVersion::Http1 => (&http1, None),
-            HttpVersion::Http2 { window_bytes } => (&http2, Some(window_bytes)),
-        };
-        SendRequest::new(connections::of_agent(window_bytes).build::<_, axum::body::Body>(connector.clone()))
+    let server = configuration.server.clone();
+    let connect = move |version| -> Connecting {
+        let connector = if version == HttpVersion::Http2 { &http2 } else { &http1 };
+        let connecting = connector.clone().oneshot(server.clone());
+        Box::pin(connecting.map_ok(|stream| -> Box<dyn ServerStream> { Box::new(TokioIo::new(stream)) }))
     };
-    Ok(AnonymousClient::new(configuration.server.clone(), create, &configuration.trust.authorities()))
+    Ok(AnonymousConnector::new(configuration.server.clone(), connect, &configuration.trust.authorities()))
+}
+
+impl ServerStream for TokioIo<MaybeHttpsStream<MaybeHttpsStream<TcpIo>>> {
+    fn version(&self) -> HttpVersion {
+        if self.inner().connected().is_negotiated_h2() { HttpVersion::Http2 } else { HttpVersion::Http1 }
+    }
+
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
+        Some(below_tls(below_tls(self.inner())).inner().as_fd())
+    }
+}
+
+fn below_tls<Stream>(stream: &MaybeHttpsStream<Stream>) -> &Stream {
+    match stream {
+        MaybeHttpsStream::Http(plain) => plain,
+        MaybeHttpsStream::Https(tls) => tls.inner().get_ref().0.inner(),
+    }
 }
 
 /// Returns the connector for the API server.
@@ -174,7 +191,7 @@ impl RequestSender {
             value.set_sensitive(true);
             request.headers_mut().insert(AUTHORIZATION, value);
         }
-        let response = repeating_reads(request, Body::empty, |request| self.http.request(request)).await;
+        let response = self.http.send(request).await;
         let mut response = response.map_err(|error| self.explain(&error))?;
         if response.status() == StatusCode::UNAUTHORIZED {
             response.extensions_mut().insert(RejectedCredentials(self.reject_credentials()));

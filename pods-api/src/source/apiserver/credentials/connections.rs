@@ -1,53 +1,164 @@
-//! The settings of connections to the API server. They use HTTP/2, unless a proxy speaks only HTTP/1.1.
+//! The connection on which this server sends its own requests. It uses HTTP/2, unless a proxy speaks only HTTP/1.1.
+//!
+//! A load balancer sends new connections to a healthy API server, but leaves open ones at a server that has lost etcd.
+//! So after a server error or a slow response, the next request opens a new connection. If that request succeeds, the
+//! new connection replaces the old one, whose watches end.
 
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hyper_util::client::legacy::{Builder, Client};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use http::{Method, Request, Response};
+use http_body::Body as _;
+use hyper::body::Incoming;
+use hyper::rt::Executor;
+use hyper_util::client::legacy::connect::Connect;
+use hyper_util::client::legacy::{Client, Error};
+use hyper_util::rt::TokioTimer;
+use kube_client::client::Body;
+use tokio::sync::watch;
+use tokio::time::timeout;
 
-/// After this time of silence, a connection sends a ping. If that has no answer within [`PING_TIMEOUT`], the connection
-/// closes, and its requests fail. client-go has the same times.
-const PING_INTERVAL: Duration = Duration::from_secs(30);
-const PING_TIMEOUT: Duration = Duration::from_secs(15);
+use crate::util::connector::{MAX_HEADER_BYTES, PING_INTERVAL, PING_TIMEOUT};
+use crate::util::lock;
 
 /// More than the windows of all streams of a connection, so that unread streams hold back no other.
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 
-/// A response can have many warnings.
-const MAX_HEADER_BYTES: u32 = 256 << 10;
+/// A response is slow if it has not begun within this time.
+const SLOW_RESPONSE: Duration = Duration::from_secs(10);
 
-/// The size of each buffer for the bodies of an agent.
-const MAX_BUFFER_BYTES: usize = 64 << 10;
-
-/// How many unused connections with HTTP/1.1 stay open for an agent.
-const MAX_IDLE_CONNECTIONS: usize = 2;
-
-/// For the requests of this server.
-pub(super) fn of_server() -> Builder {
-    let mut http = with_pings();
-    // For the pool, a connection with only open watches is idle. The next request would open a second one.
-    http.pool_idle_timeout(None).pool_max_idle_per_host(1);
-    http
+/// The connection. It opens when a request needs it.
+pub(super) struct ServerConnection<C> {
+    connector: C,
+    /// Each request locks it to clone or to replace it.
+    current: Mutex<ClosablePool<C>>,
+    /// Whether the next request tries a new connection. It guards no other memory.
+    is_suspect: AtomicBool,
 }
 
-/// For the requests of an agent. The API server can send `window_bytes` of each response before the agent reads them.
-pub(super) fn of_agent(window_bytes: Option<u32>) -> Builder {
-    let mut http = with_pings();
-    http.http2_initial_stream_window_size(window_bytes)
-        .http2_max_send_buf_size(MAX_BUFFER_BYTES)
-        .http1_max_buf_size(MAX_BUFFER_BYTES)
-        .pool_max_idle_per_host(MAX_IDLE_CONNECTIONS);
-    http
+#[derive(Clone)]
+struct ClosablePool<C> {
+    client: Client<C, Body>,
+    tasks: PoolTasks,
 }
 
-fn with_pings() -> Builder {
-    let mut http = Client::builder(TokioExecutor::new());
-    http.pool_timer(TokioTimer::new())
-        .timer(TokioTimer::new())
-        .http2_keep_alive_interval(PING_INTERVAL)
-        .http2_keep_alive_timeout(PING_TIMEOUT)
-        .http2_keep_alive_while_idle(true)
-        .http2_initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .http2_max_header_list_size(MAX_HEADER_BYTES);
-    http
+/// Runs the tasks of a pool's connections until the flag is set.
+#[derive(Clone, Default)]
+struct PoolTasks(watch::Sender<bool>);
+
+impl<C: Connect + Clone + Send + Sync + 'static> ServerConnection<C> {
+    pub(super) fn new(connector: C) -> Self {
+        Self { current: ClosablePool::new(connector.clone()).into(), connector, is_suspect: false.into() }
+    }
+
+    pub(super) async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, Error> {
+        let is_new = self.is_suspect.swap(false, Ordering::Relaxed);
+        let pool =
+            if is_new { ClosablePool::new(self.connector.clone()) } else { lock(&self.current).clone() };
+        let mut sending = std::pin::pin!(pool.send(request));
+        let Ok(response) = timeout(SLOW_RESPONSE, &mut sending).await else {
+            self.is_suspect.store(true, Ordering::Relaxed);
+            return sending.await;
+        };
+        let response = response?;
+        if response.status().is_server_error() {
+            self.is_suspect.store(true, Ordering::Relaxed);
+        } else if is_new {
+            std::mem::replace(&mut *lock(&self.current), pool.clone()).tasks.0.send_replace(true);
+        }
+        Ok(response)
+    }
+}
+
+impl<C: Connect + Clone + Send + Sync + 'static> ClosablePool<C> {
+    fn new(connector: C) -> Self {
+        let tasks = PoolTasks::default();
+        let client = Client::builder(tasks.clone())
+            // For the pool, a connection with only open watches is idle. The next request would open a second one.
+            .pool_idle_timeout(None)
+            .pool_max_idle_per_host(1)
+            .timer(TokioTimer::new())
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .http2_keep_alive_timeout(PING_TIMEOUT)
+            .http2_keep_alive_while_idle(true)
+            .http2_initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .http2_max_header_list_size(MAX_HEADER_BYTES)
+            .build(connector);
+        Self { client, tasks }
+    }
+
+    /// Sends a request. Like client-go, repeats a read once if its connection closes before any answer.
+    async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, Error> {
+        let (head, body) = request.into_parts();
+        let copy = (head.method == Method::GET && body.is_end_stream()).then(|| head.clone());
+        let copy = match (self.client.request(Request::from_parts(head, body)).await, copy) {
+            (Err(error), Some(copy)) if !error.is_connect() && !*self.tasks.0.borrow() => copy,
+            (result, _) => return result,
+        };
+        self.client.request(Request::from_parts(copy, Body::empty())).await
+    }
+}
+
+impl<F: Future + Send + 'static> Executor<F> for PoolTasks {
+    fn execute(&self, task: F) {
+        let mut is_closed = self.0.subscribe();
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = task => {}
+                Ok(_) = is_closed.wait_for(|is_closed| *is_closed) => {}
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt as _;
+    use hyper_util::rt::TokioIo;
+
+    use super::*;
+    use crate::testing::api_server::{MemoryApiServer, SECOND};
+    use crate::util::connector::HttpVersion;
+
+    const WATCH: &str = "/api/v1/services?watch=1";
+
+    fn client(server: &MemoryApiServer) -> impl AsyncFn(&str) -> Response<Incoming> + use<> {
+        let server = server.clone();
+        let connect =
+            move |_: http::Uri| std::future::ready(server.accept(HttpVersion::Http2).map(TokioIo::new));
+        let connection = ServerConnection::new(tower::service_fn(connect));
+        async move |target| {
+            let request = Request::get(format!("https://api{target}")).body(Body::empty()).unwrap();
+            connection.send(request).await.unwrap()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn watches_leave_an_api_server_without_etcd_only_for_a_healthy_one() {
+        let server = MemoryApiServer::default();
+        let get = client(&server);
+        let mut watch = get(WATCH).await;
+        server.state().lacks_etcd = 0..usize::MAX;
+        for _ in 0..3 {
+            assert_eq!(get("/livez").await.status(), 500);
+        }
+        assert!(timeout(60 * SECOND, watch.frame()).await.is_err(), "the watch stays");
+
+        server.state().lacks_etcd = 0..1;
+        assert_eq!(get("/livez").await.status(), 200);
+        assert!(timeout(SECOND, watch.frame()).await.is_ok(), "the watch ends");
+        let _watches = [get(WATCH).await, get(WATCH).await];
+        assert_eq!(server.open_connections(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_connection_is_replaced() {
+        let server = MemoryApiServer::default();
+        let get = client(&server);
+        let mut watch = get(WATCH).await;
+        server.silence_connections();
+        assert!(timeout(46 * SECOND, watch.frame()).await.is_ok(), "the watch ends");
+        assert_eq!(get("/livez").await.status(), 200);
+    }
 }

@@ -317,7 +317,7 @@ fn error_in_a_kubeconfig_has_the_line_and_no_secret() {
 }
 
 #[tokio::test]
-async fn anonymous_client_has_no_credentials_of_the_kubeconfig() {
+async fn connector_has_no_credentials_of_the_kubeconfig() {
     let server = ApiServer::start(Ipv4Addr::LOCALHOST.into()).await.unwrap();
     let root = TempDir::new().unwrap();
     let ClientCertificate { certificate, key } = server.issue("system:node:n1");
@@ -331,13 +331,17 @@ async fn anonymous_client_has_no_credentials_of_the_kubeconfig() {
     let mut credentials = Credentials::find(&discovery).unwrap();
     assert_eq!(ask(&mut credentials).await, "connection 1: user system:node:n1, token own");
 
-    let client = credentials.anonymous_client().unwrap();
-    assert_eq!(*client.authorities, server.authority());
-    let response = client.send(http::Request::new(axum::body::Body::empty())).await.unwrap();
+    let connector = credentials.connector().unwrap();
+    assert_eq!(*connector.authorities, server.authority());
+    let stream = connector.connect(crate::util::connector::HttpVersion::Http1).await.unwrap();
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(hyper_util::rt::TokioIo::new(stream)).await.unwrap();
+    tokio::spawn(connection);
+    let response = sender.send_request(http::Request::new(axum::body::Body::empty())).await.unwrap();
     let body = axum::body::to_bytes(axum::body::Body::new(response.into_body()), usize::MAX).await.unwrap();
     assert_eq!(body, "connection 2: user -, token -");
 
     write(&root, "config", kubeconfig(&server, ""));
-    let refusal = credentials.anonymous_client().err().unwrap().to_string();
+    let refusal = credentials.connector().err().unwrap().to_string();
     assert!(refusal.contains("may be a proxy"), "{refusal}");
 }

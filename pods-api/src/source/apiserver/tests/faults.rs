@@ -240,14 +240,17 @@ fn stop_does_not_wait_for_a_response() {
 #[test]
 fn failure_of_etcd_is_reported_and_the_watch_stays() {
     let config = ApiServerConfig { ping_interval: Duration::from_millis(10), ..quick_config() };
+    let facts = config.facts.subscribe();
     let fixture = Fixture::with_config(config, |cluster| {
         cluster.create("a");
         cluster.is_etcd_down = true;
     });
     let problem = |fixture: &Fixture| fixture.report().problem.clone();
     fixture.eventually("a report", |fixture| problem(fixture).is_some_and(|it| it.contains("etcd")));
+    assert!(facts.borrow().is_behind);
     fixture.server.change(|cluster| cluster.is_etcd_down = false);
     fixture.eventually("its end", |fixture| problem(fixture).is_none());
+    assert!(!facts.borrow().is_behind);
     assert_eq!((fixture.report().watches, fixture.report().is_connected), (1, true));
 }
 

@@ -41,8 +41,6 @@ struct Cluster {
     state: Mutex<State>,
     /// While it is set, the server closes each connection.
     is_away: watch::Sender<bool>,
-    /// Makes the open connections silent.
-    silence: Notify,
     objects: Objects,
 }
 
@@ -56,10 +54,6 @@ pub(super) struct State {
     pub(super) failure: Option<StatusCode>,
     /// Whether pods-api may not list nodes and namespaces.
     pub(super) forbids_server: bool,
-    /// Whether it refuses `/readyz`, as before it has read its roles.
-    pub(super) is_starting: bool,
-    /// Whether requests for objects hang.
-    pub(super) lacks_etcd: bool,
     /// How many requests for `/fragile` still close their connection.
     pub(super) closures: usize,
     /// Each has the address of its client as an extension.
@@ -77,8 +71,7 @@ impl FakeApiServer {
         let (is_away, objects) = (watch::Sender::new(false), Objects::default());
         objects.change("nodes", "ADDED", json!({"metadata": {"name": "node-1", "uid": "node-uid"}}));
         objects.add_namespace("shop");
-        let cluster =
-            Arc::new(Cluster { key, state: Mutex::default(), is_away, silence: Notify::new(), objects });
+        let cluster = Arc::new(Cluster { key, state: Mutex::default(), is_away, objects });
         runtime.spawn(cluster.clone().accept(listener));
         Self { address, cluster, _runtime: runtime }
     }
@@ -101,11 +94,6 @@ impl FakeApiServer {
 
     pub(super) fn set_away(&self, is_away: bool) {
         self.cluster.is_away.send_replace(is_away);
-    }
-
-    /// Leaves the connections open and silent, as a load balancer that has lost their backend. New ones work.
-    pub(super) fn silence_connections(&self) {
-        self.cluster.silence.notify_waiters();
     }
 
     /// The number of requests whose target begins with this text.
@@ -132,14 +120,11 @@ impl Cluster {
         while let Ok((socket, client)) = listener.accept().await {
             let (cluster, tls, mut is_away) = (self.clone(), tls.clone(), self.is_away.subscribe());
             tokio::spawn(async move {
-                let mut connection = std::pin::pin!(cluster.serve(tls, socket, client));
                 tokio::select! {
                     biased;
-                    _ = is_away.wait_for(|is_away| *is_away) => return,
-                    () = cluster.silence.notified() => {}
-                    () = &mut connection => return,
+                    _ = is_away.wait_for(|is_away| *is_away) => {}
+                    () = cluster.serve(tls, socket, client) => {}
                 }
-                pending::<()>().await;
             });
         }
     }
@@ -153,14 +138,14 @@ impl Cluster {
             let (cluster, close) = (self.clone(), close.clone());
             async move { Ok::<_, Infallible>(cluster.answer(request, &close).await) }
         });
-        if socket.get_ref().1.alpn_protocol() != Some(b"h2") {
-            let _ =
-                http1::Builder::new().serve_connection(TokioIo::new(socket), answer).with_upgrades().await;
+        if socket.get_ref().1.alpn_protocol() == Some(b"h2") {
+            let _ = http2::Builder::new(TokioExecutor::new())
+                .serve_connection(TokioIo::new(socket), answer)
+                .await;
             return;
         }
-        let mut http = http2::Builder::new(TokioExecutor::new());
         tokio::select! {
-            _ = http.max_concurrent_streams(100).serve_connection(TokioIo::new(socket), answer) => {}
+            _ = http1::Builder::new().serve_connection(TokioIo::new(socket), answer).with_upgrades() => {}
             () = close.notified() => {}
         }
     }
@@ -169,15 +154,12 @@ impl Cluster {
         let upgrade = hyper::upgrade::on(&mut request);
         let (head, body) = request.into_parts();
         self.state().requests.push(head.clone());
-        let State { failure, is_starting, lacks_etcd, closures, .. } = *self.state();
+        let State { failure, closures, .. } = *self.state();
         match head.uri.path() {
-            "/readyz" if is_starting => StatusCode::FORBIDDEN.into_response(),
-            "/readyz" if lacks_etcd => (StatusCode::INTERNAL_SERVER_ERROR, "[-]etcd failed").into_response(),
             "/readyz" => "ok".into_response(),
             "/openid/v1/jwks" => Json(json!({"keys": [self.key]})).into_response(),
             _ if let Some(status) = failure => status.into_response(),
             "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews" => self.review(read(body).await),
-            _ if lacks_etcd => pending().await,
             _ if let Some(protocol) = head.headers.get("upgrade") => {
                 tokio::spawn(echo(upgrade));
                 (StatusCode::SWITCHING_PROTOCOLS, [("connection", "upgrade")], [("upgrade", protocol)])
@@ -190,7 +172,7 @@ impl Cluster {
             }
             "/echo" => Body::new(body).into_response(),
             "/moved" => (StatusCode::FOUND, [("location", "/target")]).into_response(),
-            "/api/v1/endless" => {
+            "/api/v1/endless" | "/openapi/v2" => {
                 let piece = Bytes::from(vec![b'a'; 64 << 10]);
                 let pieces = stream::repeat_with(move || {
                     self.state().endless_bytes += piece.len();

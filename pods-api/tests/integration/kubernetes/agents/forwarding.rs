@@ -35,12 +35,13 @@ fn api_server_gets_the_token_of_the_agent_and_no_other_identity() {
         .find(|head| head.uri.query() == Some("a=b"))
         .cloned()
         .unwrap();
-    assert_eq!(head.uri.to_string(), node.api_server.url() + "/api/v1/pods?a=b");
+    assert_eq!(head.uri, "/api/v1/pods?a=b");
     let mut received: Vec<_> =
         head.headers.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap())).collect();
     received.sort();
     let expected = [
         format!("authorization: Bearer {}", node.token),
+        node.api_server.url().replace("https://", "host: "),
         "impersonate-user: admin".to_owned(),
         "user-agent: agent/1".to_owned(),
         "x-forwarded-for: 127.0.0.1".to_owned(),

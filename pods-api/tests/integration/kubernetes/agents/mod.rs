@@ -113,8 +113,12 @@ fn pod(namespace: &str, name: &str) -> Value {
     })
 }
 
+/// The agent keeps the cache although it writes pods.
 fn agent_manifest(view: &str) -> String {
-    pod_manifest(&json!({"uid": WEB, "name": "web", "namespace": "shop", "labels": {"pods-api/view": view}}))
+    let (labels, annotations) = (json!({"pods-api/view": view}), json!({"pods-api/mode": "cache"}));
+    pod_manifest(
+        &json!({"uid": WEB, "name": "web", "namespace": "shop", "labels": labels, "annotations": annotations}),
+    )
 }
 
 fn token_of(issuer: &TokenIssuer, pod: &str) -> String {
@@ -144,7 +148,7 @@ fn agent_reads_its_pods_its_node_and_namespaces_here() {
     assert_eq!(namespaces.event_of("new"), "ADDED");
     assert_eq!(node.names("/api/v1/namespaces"), ["new", "shop"]);
     let asked = node.api_server.targets_of(&node.token);
-    assert!(asked.iter().all(|target| target.ends_with("accessreviews")), "{asked:?}");
+    assert!(asked.iter().all(|target| target.ends_with("reviews") || target == "/readyz"), "{asked:?}");
 
     assert!(!node.is_forwarded("/api/v1/namespaces/shop/pods/web-node-1"));
     assert!(

@@ -1,10 +1,7 @@
-//! Agents while the API server is away or sick.
+//! Agents while the API server is away. `proxy::tests` has the cases that depend on time.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::Duration;
-
-use http::StatusCode;
 
 use super::*;
 
@@ -76,68 +73,13 @@ fn damaged_files_are_replaced() {
 }
 
 #[test]
-fn api_server_that_has_not_read_its_roles_withdraws_no_right() {
-    let mut node = Node::start("node", &[]);
-    assert_eq!(node.get("/api/v1/pods").code, 200);
-    node.restart();
-    node.api_server.set_rights(&[]);
-    node.api_server.state().is_starting = true;
-    assert_eq!(node.get("/api/v1/pods").code, 200);
-    node.tls.server.wait_for_report("the API server is not ready");
-    assert!(node.is_forwarded("/api/v1/services"));
-}
-
-#[test]
-fn saved_answers_serve_in_an_overload_and_without_etcd() {
-    let mut node = Node::start("node", &[]);
-    let answers = |node: &Node| {
-        ["/version", "/api/v1/namespaces", "/api/v1/nodes/node-1"].map(|target| node.get(target).json())
-    };
-    let before = answers(&node);
-    assert_eq!(node.get("/api/v1/pods?watch=1").code, 200);
-
-    node.api_server.state().failure = Some(StatusCode::TOO_MANY_REQUESTS);
-    node.restart();
-    assert_eq!(answers(&node), before);
-    let mut watch = node.get("/api/v1/pods?watch=1&labelSelector=note%3Db");
-    let reviews = || node.api_server.targets_of(&node.token).len();
-    let first = reviews();
-    eventually("another review for the watch", TIMEOUT, || (reviews() > first).then_some(()));
-    node.tls.server.wait_for_report("cannot check the rights of shop/agent");
-    node.tls.server.write_manifest("other.json", &manifest(OTHER, "other", "b"));
-    assert_eq!(watch.event_of("other-node-1"), "ADDED");
-
-    node.api_server.state().lacks_etcd = true;
-    node.api_server.state().failure = None;
-    node.restart();
-    assert_eq!(answers(&node), before);
-    node.tls.server.wait_for_report("the API server cannot read its database");
-}
-
-#[test]
-fn silent_connections_are_replaced() {
+fn watches_of_the_server_share_one_connection() {
     let node = Node::with_pods_of_cluster();
     assert_eq!(node.names("/api/v1/namespaces"), ["shop"]);
     let requests = node.api_server.state().requests.clone();
     let watches = requests.iter().filter(|head| head.uri.to_string().contains("watch="));
     let connections: BTreeSet<_> = watches.map(|head| head.extensions.get::<SocketAddr>()).collect();
-    assert_eq!(connections.len(), 1, "the watches of the server share one");
-
-    let mut short = node.get("/api/v1/services?watch=1&timeoutSeconds=1");
-    let _endless = node.get("/api/v1/services?watch=1");
-    node.api_server.silence_connections();
-    node.api_server.objects().add_namespace("new");
-    node.api_server.objects().change("pods", "ADDED", pod("shop", "new"));
-    assert_eq!(short.event(), None);
-    // Pings need 45 s. Without them, the watches of the server would wait for 150 s.
-    eventually("the end of the forwarded watch", Duration::from_secs(90), || {
-        (node.api_server.count("/api/v1/namespaces?watch") > 1
-            && node.tls.server.metric(r#"pods_api_held{resource="forwarded_streams"}"#) == Some(0.0))
-        .then_some(())
-    });
-    for list in ["/api/v1/pods", "/api/v1/namespaces"] {
-        eventually(list, TIMEOUT, || node.names(list).contains(&"new".to_owned()).then_some(()));
-    }
+    assert_eq!(connections.len(), 1);
 }
 
 #[test]

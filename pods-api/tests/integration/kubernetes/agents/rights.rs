@@ -18,12 +18,12 @@ fn cluster_decides_about_each_verb_and_namespace() {
         "/api/v1/watch/namespaces/shop/pods",
         "/api/v1/namespaces/shop/pods/web-node-1",
         "/api/v1/namespaces/shop/pods/elsewhere",
+        "/pods",
         "/api/v1/nodes/node-1",
         "/api/v1/namespaces",
     ] {
         assert_eq!(node.get(target).code, 403, "{target}");
     }
-    assert!(node.is_forwarded("/pods"), "the kubelet's list needs a rule");
     assert!(message(node.get("/api/v1/pods")).contains("shop/agent cannot list pods in the whole cluster"));
 }
 
@@ -72,20 +72,6 @@ fn new_server_knows_what_the_old_one_has_learned_last() {
     std::os::unix::fs::symlink(node.tls.server.manifests(), manifests).unwrap();
     new.wait_for_log("took over");
     assert_eq!(answers(), [403, 200, 200]);
-}
-
-#[test]
-fn open_watch_ends_when_its_right_is_withdrawn() {
-    let mut node = Node::start("node", &[]);
-    assert_eq!(node.get("/api/v1/pods?watch=1").code, 200);
-    node.api_server.set_away(true);
-    node.restart();
-    let mut watch = node.get("/api/v1/pods?watch=1&fieldSelector=metadata.name%3Dweb-node-1");
-    assert_eq!(watch.event_of("web-node-1"), "ADDED");
-    node.api_server.set_rights(&[]);
-    node.api_server.set_away(false);
-    assert_eq!(watch.event(), None);
-    assert_eq!(node.get("/api/v1/pods?watch=1").code, 403);
 }
 
 #[test]

@@ -68,3 +68,12 @@ fn endless_bodies_that_nobody_reads_are_limited_and_hold_back_nothing() {
     drop(unread);
     eventually("the share to be free", TIMEOUT, || (node.get(ENDLESS).code == 200).then_some(()));
 }
+
+#[test]
+fn unread_answers_of_a_pod_without_roles_end_beyond_the_share() {
+    let node = Node::start("node", &["--max-pinned-bytes=16777216"]);
+    node.api_server.set_rights(&[]);
+    let _unread: Vec<_> = (0..30).map(|_| node.get("/openapi/v2")).collect();
+    node.tls.server.wait_for_log("unread answers");
+    eventually("the rest to fit", TIMEOUT, || (2e6..4.2e6).contains(&held(&node, "bytes")).then_some(()));
+}

@@ -1,0 +1,233 @@
+//! Ends a watch between two events.
+//!
+//! After a regular end inside an event, the client would report a syntax error. So a watch that must end first passes
+//! the rest of its current event. If that rest does not arrive, the response breaks off, like a lost connection.
+
+use std::time::Duration;
+
+use axum::body::{Body, BodyDataStream};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::{HeaderMap, Response, header};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use crate::api::kubernetes::form::Form;
+use crate::api::kubernetes::format::PodFormat;
+use crate::api::kubernetes::protobuf;
+use crate::api::kubernetes::status::KubernetesStatus;
+
+/// How long a watch that should be over can be silent. Without the pings of HTTP/2, only this finds a dead connection.
+pub(super) const OVERTIME: Duration = Duration::from_secs(5);
+
+/// In protobuf, a big-endian length of four bytes precedes each event.
+const LENGTH_BYTES: usize = 4;
+
+/// How pods-api ends a watch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WatchEnding {
+    /// The client can resume the watch.
+    Close,
+    /// The client gets 410, so it lists again.
+    Expire,
+}
+
+/// Follows the boundaries of events, without keeping their bytes.
+#[derive(Debug)]
+struct EventFraming {
+    /// `None` if the body is compressed, or has an unknown encoding. It then counts as one event.
+    form: Option<Form>,
+    /// How many bytes of the current event have passed.
+    passed: usize,
+    /// The length of the current event in protobuf, as far as it is read.
+    length: usize,
+}
+
+struct EventRelay {
+    pieces: BodyDataStream,
+    /// The part of the last piece that has not passed yet.
+    rest: Bytes,
+    framing: EventFraming,
+    /// When the sender should end the watch.
+    due: Instant,
+    /// The one task says when and how to end. Dropping the set aborts it.
+    end: JoinSet<WatchEnding>,
+    ending: Option<WatchEnding>,
+}
+
+/// Ends a watch when `end` completes, or when it is silent after `duration`. No piece of the new body has two events.
+///
+/// `end` runs in a task, so a client that does not read cannot delay it.
+pub(super) fn ending_with(
+    watch: Response<Body>,
+    duration: Duration,
+    end: impl Future<Output = WatchEnding> + Send + 'static,
+) -> Response<Body> {
+    let (mut head, body) = watch.into_parts();
+    head.headers.remove(header::CONTENT_LENGTH);
+    let relay = EventRelay {
+        pieces: body.into_data_stream(),
+        rest: Bytes::new(),
+        framing: EventFraming::of(&head.headers),
+        due: Instant::now() + duration,
+        end: JoinSet::from_iter([end]),
+        ending: None,
+    };
+    let pieces = stream::unfold(Some(relay), async |relay| {
+        let mut relay = relay?;
+        match relay.next().await {
+            Ok(Some(piece)) => Some((Ok(piece), Some(relay))),
+            Ok(None) => Some((Ok(relay.last_event()?), None)),
+            Err(error) => Some((Err(error), None)),
+        }
+    });
+    Response::from_parts(head, Body::from_stream(pieces))
+}
+
+impl EventRelay {
+    async fn next(&mut self) -> Result<Option<Bytes>, axum::Error> {
+        loop {
+            if let Some(ending) = self.end.try_join_next() {
+                self.ending = Some(ending.map_err(axum::Error::new)?);
+            }
+            // The client of a compressed watch resumes it after the error, and then gets 410 if that is due.
+            if self.ending.is_some() && (self.framing.passed == 0 || self.framing.form.is_none()) {
+                break;
+            }
+            if !self.rest.is_empty() {
+                return Ok(Some(self.rest.split_to(self.framing.advance(&self.rest))));
+            }
+            let due = if self.ending.is_some() { Instant::now() } else { self.due.max(Instant::now()) };
+            tokio::select! {
+                biased;
+                piece = self.pieces.next() => match piece {
+                    Some(piece) => self.rest = piece?,
+                    None if self.framing.form.is_none() => return Ok(None),
+                    None => break,
+                },
+                Some(ending) = self.end.join_next() => self.ending = Some(ending.map_err(axum::Error::new)?),
+                () = sleep_until(due + OVERTIME) => break,
+            }
+        }
+        if self.framing.passed == 0 {
+            Ok(None)
+        } else {
+            Err(axum::Error::new("the watch ends inside an event"))
+        }
+    }
+
+    fn last_event(&self) -> Option<Bytes> {
+        let form = self.framing.form.filter(|_| self.ending == Some(WatchEnding::Expire))?;
+        let status =
+            KubernetesStatus::expired("pods-api switches between its cache and the API server; list again");
+        Some(PodFormat::new(form).error_event(&status))
+    }
+}
+
+impl EventFraming {
+    fn of(headers: &HeaderMap) -> Self {
+        let content_type =
+            headers.get(header::CONTENT_TYPE).and_then(|it| it.to_str().ok()?.split(';').next());
+        let form = match content_type {
+            _ if headers.contains_key(header::CONTENT_ENCODING) => None,
+            Some("application/json") => Some(Form::Pod),
+            Some(protobuf::MEDIA_TYPE) => Some(Form::Protobuf),
+            _ => None,
+        };
+        Self { form, passed: 0, length: 0 }
+    }
+
+    /// Passes the bytes that belong to the current event, and returns their number.
+    fn advance(&mut self, bytes: &[u8]) -> usize {
+        let end = match self.form {
+            None => None,
+            Some(Form::Protobuf) => {
+                for byte in bytes.iter().take(LENGTH_BYTES.saturating_sub(self.passed)) {
+                    self.length = self.length << 8 | usize::from(*byte);
+                }
+                Some(LENGTH_BYTES + self.length - self.passed).filter(|missing| *missing <= bytes.len())
+            }
+            // JSON escapes the line breaks in strings.
+            Some(_) => memchr::memchr(b'\n', bytes).map(|index| index + 1),
+        };
+        (self.passed, self.length) =
+            if end.is_some() { (0, 0) } else { (self.passed + bytes.len(), self.length) };
+        end.unwrap_or(bytes.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::future::pending;
+
+    use axum::response::IntoResponse as _;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// A watch that sends one piece each second, and then stays open.
+    fn watch(content_type: &'static str, bytes: &[u8], piece_bytes: usize) -> Response<Body> {
+        let pieces: Vec<_> = bytes.chunks(piece_bytes).map(Bytes::copy_from_slice).collect();
+        let pieces = stream::iter(pieces).then(async |piece| {
+            sleep(SECOND).await;
+            Ok::<_, Infallible>(piece)
+        });
+        ([(header::CONTENT_TYPE, content_type)], Body::from_stream(pieces.chain(stream::pending())))
+            .into_response()
+    }
+
+    async fn read(watch: Response<Body>) -> Option<Bytes> {
+        axum::body::to_bytes(watch.into_body(), usize::MAX).await.ok()
+    }
+
+    async fn expire_after(delay: Duration) -> WatchEnding {
+        sleep(delay).await;
+        WatchEnding::Expire
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn watch_expires_between_events_wherever_its_pieces_are_cut() {
+        for format in [Form::Pod, Form::Protobuf].map(PodFormat::new) {
+            let event = format.event("ADDED", &[b'7'; 300]);
+            let expiring = |bytes: &[u8], size| {
+                read(ending_with(
+                    watch(format.media_type(true), bytes, size),
+                    SECOND,
+                    expire_after(SECOND * 3 / 2),
+                ))
+            };
+            let error = expiring(b"", 1).await.unwrap();
+            assert!(String::from_utf8_lossy(&error).contains("Expired"), "{error:?}");
+            for size in 1..2 * event.len() {
+                let begun = event.repeat(size.div_ceil(event.len()));
+                assert_eq!(
+                    expiring(&event.repeat(5), size).await.unwrap(),
+                    [&begun[..], &error].concat(),
+                    "{size}"
+                );
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_client_gets_all_events_after_the_timeout() {
+        let events = b"{\"a\":1}\n".repeat(20);
+        let watch = ending_with(watch("application/json", &events, 7), 3 * SECOND, pending());
+        sleep(11 * SECOND).await;
+        assert_eq!(read(watch).await.unwrap(), events);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn watch_breaks_off_if_it_may_be_inside_an_event() {
+        let silent = watch("application/json", b"{}\n{", 9);
+        let cut = ([(header::CONTENT_TYPE, "application/json")], "{}\n{").into_response();
+        let mut compressed = watch("application/json", b"{}\n", 9);
+        compressed.headers_mut().insert(header::CONTENT_ENCODING, "gzip".parse().unwrap());
+        for watch in [silent, cut, compressed] {
+            assert_eq!(read(ending_with(watch, SECOND, expire_after(2 * SECOND))).await, None);
+        }
+    }
+}

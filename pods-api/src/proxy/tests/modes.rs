@@ -1,0 +1,161 @@
+//! The cache answers only where that is safe.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn agent_that_may_act_on_pods_reads_them_at_the_api_server() {
+    for right in ["update pods", "patch pods/status", "get pods/log"] {
+        let mut node = Node::start(&[right]);
+        assert_eq!(
+            node.get(LIST).await.json().await["target"],
+            "/api/v1/pods?fieldSelector=spec%2EnodeName%3Dn1"
+        );
+        assert_eq!(node.list_and_watch(LIST, WATCH).await.within(600).await, "stays");
+        node.restart().await;
+        assert_eq!(node.source(POD).await, "API server");
+        assert_eq!(node.server.count("rulesreviews"), 1);
+        node.assert_reports(&format!("shop/web has the mode pass-through, because RBAC lets it {right}"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn role_counts_in_the_namespace_that_the_agent_lists() {
+    let mut node = Node::start(&["patch pods team"]);
+    assert_eq!(node.source(LIST).await, "cache");
+    node.restart().await;
+    assert_eq!((&*node.source(POD).await, node.server.count("rulesreviews")), ("cache", 1));
+    node.assert_reports("shop/web has the mode cache, because it only reads pods");
+    assert_eq!(node.source("/api/v1/namespaces/team/pods").await, "API server");
+}
+
+#[tokio::test(start_paused = true)]
+async fn attempt_to_act_ends_the_watches_at_the_cache() {
+    for (method, part) in [("PUT", ""), ("PATCH", "/status"), ("GET", "/log")] {
+        let node = Node::start(&[]);
+        let mut watch = node.list_and_watch(LIST, WATCH).await;
+        node.send("PATCH", "/api/v1/nodes/n1").await;
+        assert_eq!(watch.within(60).await, "stays");
+        node.send(method, &format!("{POD}{part}")).await;
+        assert_eq!((watch.within(1).await, watch.within(1).await), ("expires", "ends"));
+        assert_eq!(node.source(LIST).await, "API server");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn annotation_and_access_rule_keep_the_cache() {
+    let mut node = Node::start(&["patch pods"]);
+    for (pod, reason) in [("pinned", "its annotation"), ("ruled", "an access rule")] {
+        node.token = token_of(pod);
+        node.send("PATCH", POD).await;
+        assert_eq!(node.source(LIST).await, "cache");
+        node.assert_reports(&format!("shop/{pod} has the mode cache, because {reason}"));
+    }
+    node.set_behind(true);
+    sleep(60 * SECOND).await;
+    for target in [LIST, "/api/v1/namespaces//pods", "/api/v1/pods?unknown=1&resourceVersion=7", "/pods"] {
+        let list = node.get(target).await.json().await.to_string();
+        assert!(list.contains("pinned") && !list.contains("secret"), "{target}: {list}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_review_of_the_rules_is_repeated_for_an_open_watch() {
+    let mut node = Node::start(&["patch pods"]);
+    node.get(WATCH).await;
+    node.server.set_away(true);
+    node.token = token_of("old");
+    let mut watch = node.get(WATCH).await;
+    assert_eq!(watch.within(300).await, "stays");
+    node.server.set_away(false);
+    assert_eq!(watch.within(30).await, "expires");
+}
+
+#[tokio::test(start_paused = true)]
+async fn agent_in_pass_through_gets_the_cache_only_while_an_outage_lasts() {
+    let mut node = Node::start(&["patch pods"]);
+    let mut watch = node.list_and_watch(LIST, WATCH).await;
+    let resumed = format!("{WATCH}&resourceVersion=7");
+    node.server.set_away(true);
+    assert_eq!(watch.within(1).await, "breaks");
+    node.restart().await;
+    assert_eq!(node.source(LIST).await, "cache");
+    assert_eq!(node.get(&resumed).await.code, 429, "a short failure causes no list");
+    sleep(6 * SECOND).await;
+    assert_eq!(node.get(&resumed).await.within(1).await, "expires");
+
+    let mut watch = node.list_and_watch("/api/v1/pods?resourceVersion=7", WATCH).await;
+    for is_away in [true, false].repeat(10) {
+        node.server.set_away(is_away);
+        assert_eq!(watch.within(5).await, "stays", "an API server that comes and goes causes no list");
+    }
+    assert_eq!(watch.within(15).await, "expires");
+    assert_eq!(node.source(LIST).await, "API server");
+}
+
+#[tokio::test(start_paused = true)]
+async fn loss_of_etcd_brings_open_watches_to_the_cache() {
+    let node = Node::start(&["patch pods"]);
+    let mut watch = node.list_and_watch(LIST, WATCH).await;
+    node.server.state().lacks_etcd = 0..usize::MAX;
+    node.set_behind(true);
+    assert_eq!(watch.within(6).await, "expires");
+    assert_eq!(node.source(LIST).await, "cache");
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_cache_answers_only_if_the_api_server_cannot() {
+    let node = Node::start(&[]);
+    let mut watch = node.list_and_watch(LIST, WATCH).await;
+    node.set_behind(true);
+    assert_eq!((watch.within(14).await, watch.within(3).await), ("stays", "expires"));
+    for target in [LIST, POD, "/pods"] {
+        assert_eq!(node.source(target).await, "API server", "{target}");
+    }
+    node.assert_reports("pass-through, because the cache is stale");
+    let mut watch = node.list_and_watch(LIST, WATCH).await;
+    node.server.state().failure = Some(StatusCode::TOO_MANY_REQUESTS);
+    assert_eq!(node.source(LIST).await, "cache");
+    node.server.state().failure = None;
+
+    node.set_behind(false);
+    assert_eq!((watch.within(9).await, watch.within(2).await), ("stays", "expires"));
+    // client-go lists again with its last version.
+    assert_eq!(node.source("/api/v1/pods?resourceVersion=7").await, "cache");
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_causes_no_list_for_an_agent_that_only_reads() {
+    let node = Node::start(&[]);
+    let mut watch = node.list_and_watch(LIST, WATCH).await;
+    node.server.set_away(true);
+    node.set_behind(true);
+    assert_eq!(watch.within(1800).await, "stays");
+    node.server.set_away(false);
+    assert_eq!(watch.within(12).await, "stays");
+    node.set_behind(false);
+    assert_eq!(watch.within(600).await, "stays");
+}
+
+#[tokio::test(start_paused = true)]
+async fn unknown_parameter_goes_to_the_api_server_while_that_can_answer() {
+    let node = Node::start(&[]);
+    let targets =
+        ["/api/v1/pods?shardSelector=a", "/api/v1/namespaces?shardSelector=a", "/api/v1/pods?pretty=a;b"];
+    for target in targets {
+        assert_eq!(node.source(target).await, "API server", "{target}");
+        assert_eq!(node.source(target.split('?').next().unwrap()).await, "cache", "{target}");
+    }
+    node.server.set_away(true);
+    for target in targets {
+        assert_eq!(node.source(target).await, "cache", "{target}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn informer_works_if_only_its_list_or_only_its_watch_is_unknown() {
+    let node = Node::start(&[]);
+    assert_eq!(node.list_and_watch("/api/v1/pods?new=1", WATCH).await.within(60).await, "stays");
+    for expected in ["expires", "stays"] {
+        assert_eq!(node.list_and_watch(LIST, &format!("{WATCH}&new=1")).await.within(60).await, expected);
+    }
+}

@@ -1,0 +1,157 @@
+//! One HTTP/2 connection to the API server.
+//!
+//! This uses the crate `h2`, because hyper hides the result of pings, and how many bytes of a stream are unread.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use axum::body::Body;
+use bytes::Bytes;
+use futures_util::stream;
+use h2::client::{Builder, SendRequest};
+use h2::{Ping, PingPong, Reason, RecvStream};
+use http::request::Parts;
+use http::{Request, Response};
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::{Backlog, SendError};
+use crate::util::causes::with_causes;
+use crate::util::connector::{AnonymousConnector, MAX_HEADER_BYTES, PING_TIMEOUT, ServerStream};
+
+/// The flow-control window of a stream. With a round trip of 20 ms, it lets a streaming list pass at 100 MB/s.
+const STREAM_WINDOW_BYTES: u32 = 2 << 20;
+
+/// The most streams of a connection, whatever the API server allows.
+const MAX_STREAMS: u32 = 1000;
+
+/// Most events fit into one frame, and so reach the client as one chunk.
+const MAX_FRAME_BYTES: u32 = 128 << 10;
+
+/// Sends requests on the connection.
+pub(super) struct Http2Sender {
+    requests: SendRequest<Bytes>,
+    pub(super) connector: AnonymousConnector,
+    /// Each open stream has a clone. If the flag is set, the end of the connection is no error for them.
+    is_replaced: Arc<AtomicBool>,
+}
+
+/// Keeps the connection open until it is dropped.
+pub(super) struct Http2Driver {
+    /// The one task reads and writes the connection, and ends with it.
+    pub(super) task: JoinSet<Result<(), h2::Error>>,
+    pings: PingPong,
+}
+
+/// Starts HTTP/2 on a connection, and waits for the SETTINGS of the API server.
+pub(super) async fn handshake(
+    stream: Box<dyn ServerStream>,
+    connector: AnonymousConnector,
+) -> Result<(Http2Sender, Http2Driver), SendError> {
+    let mut settings = Builder::new();
+    settings
+        .enable_push(false)
+        .initial_window_size(STREAM_WINDOW_BYTES)
+        // Unread streams hold back no other. The caller's share limits their memory.
+        .initial_connection_window_size(MAX_STREAMS * STREAM_WINDOW_BYTES)
+        .max_frame_size(MAX_FRAME_BYTES)
+        .max_header_list_size(MAX_HEADER_BYTES);
+    let (requests, mut connection) = settings.handshake(stream).await?;
+    let pings = connection.ping_pong().expect("this is the first call");
+    let mut driver = Http2Driver { task: JoinSet::from_iter([connection]), pings };
+    // SETTINGS is the first frame of a server, so it arrives before the answer to a ping.
+    if driver.ping().await != Some(true) {
+        return Err(SendError::unsent("it does not respond on a new connection"));
+    }
+    Ok((Http2Sender { requests, connector, is_replaced: Arc::default() }, driver))
+}
+
+impl Http2Driver {
+    /// Returns whether the peer answers a ping in time. `None` if the connection has closed.
+    pub(super) async fn ping(&mut self) -> Option<bool> {
+        match timeout(PING_TIMEOUT, self.pings.ping(Ping::opaque())).await {
+            Ok(answer) => answer.ok().map(|_| true),
+            Err(_) => Some(false),
+        }
+    }
+}
+
+impl Http2Sender {
+    pub(super) fn open_streams(&self) -> usize {
+        Arc::strong_count(&self.is_replaced) - 1
+    }
+
+    /// Whether the API server allows another stream. One stays free for health checks.
+    pub(super) fn has_room(&self) -> bool {
+        self.open_streams() + 1 < self.requests.current_max_send_streams().clamp(2, MAX_STREAMS as usize)
+    }
+
+    /// Whether the connection has neither failed nor received a GOAWAY.
+    pub(super) fn accepts_requests(&self) -> bool {
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        matches!(self.requests.clone().poll_ready(&mut context), std::task::Poll::Ready(Ok(())))
+    }
+
+    /// Lets the open watches end regularly when the connection closes.
+    pub(super) fn mark_replaced(&self) {
+        self.is_replaced.store(true, Ordering::Relaxed);
+    }
+
+    /// Sends a request. Only the path and the query of its URL count.
+    pub(super) async fn send(&self, mut head: Parts, body: Bytes) -> Result<Response<Body>, SendError> {
+        let is_replaced = self.is_replaced.clone();
+        head.uri = self.connector.url(&head.uri).ok_or_else(SendError::invalid_path)?;
+        let mut requests = self.requests.clone();
+        let (response, mut upload) = requests.send_request(Request::from_parts(head, ()), body.is_empty())?;
+        if !body.is_empty() {
+            upload.send_data(body, true)?;
+        }
+        let (mut head, frames) = response.await?.into_parts();
+        let (body, backlog) = buffer(frames, is_replaced);
+        head.extensions.insert(backlog);
+        Ok(Response::from_parts(head, body))
+    }
+}
+
+impl From<h2::Error> for SendError {
+    fn from(error: h2::Error) -> Self {
+        // RFC 9113, section 8.7. A GOAWAY fails only the streams after its last one.
+        let is_refused = error.is_go_away() || error.reason() == Some(Reason::REFUSED_STREAM);
+        Self { reason: with_causes(&error), is_unprocessed: error.is_remote() && is_refused }
+    }
+}
+
+/// Copies the frames of a stream as they arrive, and opens the window as the client reads them.
+///
+/// An unread frame would keep the whole buffer into which the connection has read it. And if too many small frames are
+/// unread, `h2` closes the connection.
+fn buffer(mut frames: RecvStream, is_replaced: Arc<AtomicBool>) -> (Body, Backlog) {
+    // The window of the stream bounds the queue.
+    let (copies, mut queue) = unbounded_channel();
+    let (mut window, unread) = (frames.flow_control().clone(), Arc::new(AtomicUsize::new(0)));
+    let (received, sent) = (unread.clone(), unread.clone());
+    let task = JoinSet::from_iter([async move {
+        while let Some(frame) = frames.data().await {
+            match frame {
+                Ok(frame) => {
+                    received.fetch_add(frame.len(), Ordering::Relaxed);
+                    let _ = copies.send(Ok(Bytes::copy_from_slice(&frame)));
+                }
+                Err(_) if is_replaced.load(Ordering::Relaxed) => return,
+                Err(error) => return drop(copies.send(Err(error))),
+            }
+        }
+    }]);
+    let pieces = stream::poll_fn(move |context| {
+        // Dropping the body aborts the task, which resets the stream.
+        let _copying = &task;
+        queue.poll_recv(context).map_ok(|piece: Bytes| {
+            sent.fetch_sub(piece.len(), Ordering::Relaxed);
+            // This fails only if the stream has ended.
+            let _ = window.release_capacity(piece.len());
+            piece
+        })
+    });
+    (Body::from_stream(pieces), Backlog(Arc::new(move || unread.load(Ordering::Relaxed))))
+}
