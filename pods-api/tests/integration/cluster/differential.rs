@@ -12,6 +12,7 @@ mod generate;
 mod objects;
 mod query;
 mod reads;
+mod rules;
 mod watches;
 mod world;
 mod writes;
@@ -19,7 +20,7 @@ mod writes;
 use std::time::{Duration, Instant};
 
 use findings::Findings;
-use generate::{Generator, odd_queries};
+use generate::{Generator, odd_paths, odd_queries};
 use world::World;
 
 const SEED: &str = "DIFFERENTIAL_SEED";
@@ -52,13 +53,23 @@ fn agents_get_the_answers_of_the_api_server() {
         run.compare_answers(&query);
     }
     run.compare_first_events(odd_queries("watch"));
+    for account in ["all", objects::ACTING] {
+        ["get", "list"]
+            .into_iter()
+            .flat_map(|verb| odd_paths(account, verb))
+            .for_each(|query| run.compare_answers(&query));
+        run.compare_first_events(odd_paths(account, "watch"));
+    }
+    run.check_rule_with_odd_paths();
     while rounds < MIN_ROUNDS || start.elapsed().as_secs() < seconds {
         for _ in 0..READS_PER_ROUND {
             run.compare_read();
         }
         run.compare_watches();
         run.patch_and_read();
+        run.check_rule();
         run.get_and_update();
+        run.watch_and_update();
         run.create_or_delete_and_read();
         rounds += 1;
     }

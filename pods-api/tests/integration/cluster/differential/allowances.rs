@@ -46,10 +46,26 @@ const OF_MIRROR: [&str; 5] = [
     "/metadata/creationTimestamp",
 ];
 
+/// The versions of the cache are times in microseconds.
+const MIN_VERSION_OF_CACHE: u64 = 1_000_000_000_000_000;
+
 /// Our value and theirs.
 type Both = [Value; 2];
 
 impl Comparison {
+    /// In pass-through, turns each allowance but the view into a difference.
+    pub(super) fn within_mode_of(mut self, query: &Query) -> Self {
+        // The selector of the view makes a list shorter, and appears in errors about the other selectors.
+        let is_of_view = |allowance: &Allowance| match allowance {
+            Allowance::View | Allowance::Pages | Allowance::Errors => query.is_narrowed(),
+            _ => false,
+        };
+        if let Some(other) = self.allowed.iter().find(|it| query.is_pass_through() && !is_of_view(it)) {
+            self.differ(&format!("{other:?}"), "the answer of a cache", "that of the API server");
+        }
+        self
+    }
+
     /// Compares the heads of two answers, and errors completely. Returns whether the bodies remain to be compared.
     pub(super) fn heads(&mut self, ours: &Answer, theirs: &Answer) -> bool {
         // The API server's router rejects `application/*`, before the code that would understand it.
@@ -94,7 +110,7 @@ impl Comparison {
         let is_invalid =
             version.ours != version.theirs && [400, 403, 406, 422].iter().any(|code| theirs["code"] == *code);
         let has_expired = is_expired(theirs) || ((version.may_expire || is_invalid) && is_expired(ours));
-        self.allowed.extend(has_expired.then_some(Allowance::Versions));
+        self.allowed.extend((has_expired && !is_expired(theirs)).then_some(Allowance::Versions));
         has_expired
     }
 
@@ -170,11 +186,15 @@ impl Comparison {
     }
 
     fn allow_other_version(&mut self, both: &mut Both) {
-        if both[0]["metadata"]["resourceVersion"]
-            .as_str()
-            .is_some_and(|version| version.parse::<u64>().is_ok())
-        {
-            self.allow(Allowance::Versions, both, "/metadata/resourceVersion");
+        let version =
+            both[0]["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse::<u64>().ok());
+        match version {
+            // Between two requests, the API server's own version of a list or of a bookmark advances.
+            Some(..MIN_VERSION_OF_CACHE) if name_of(&both[1]).is_empty() => {
+                both.iter_mut().for_each(|value| drop(value["metadata"]["resourceVersion"].take()));
+            }
+            Some(_) => self.allow(Allowance::Versions, both, "/metadata/resourceVersion"),
+            None => {}
         }
     }
 

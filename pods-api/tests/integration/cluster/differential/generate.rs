@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use serde_json::{Value, json};
 
 use super::decode::{JSON, PROTOBUF, YAML};
-use super::objects::{ACCOUNTS, GUESTS, Key, LASTING, STATIC_POD, VIEWS};
+use super::objects::{ACCOUNTS, ACTING, GUESTS, Key, LASTING, STATIC_POD, VIEWS};
 use super::query::{Query, Version};
 use super::world::{MOMENTS, World};
 
@@ -46,24 +46,39 @@ pub(super) fn odd_queries(verb: &'static str) -> Vec<Query> {
     }
     odd.extend([("resourceVersion", "x"), ("resourceVersion", "-1")]);
     let query = |object: Key, (name, value): (&'static str, &str)| {
-        let key = if verb == "get" { object } else { object.collection() };
-        let mut parameters = vec![(name, value.to_owned())];
-        parameters.extend((verb == "watch").then(|| ("watch", "true".to_owned())));
-        let (path, accept) = (key.path(), JSON.to_owned());
-        Query {
-            account: "all",
-            view: "node",
-            verb,
-            key,
-            path,
-            parameters,
-            version: None,
-            accept,
-            is_web_socket: false,
-        }
+        let mut query = Query::plain("all", verb, object);
+        query.parameters.push((name, value.to_owned()));
+        query
     };
     let objects = [Key::new("pods", "shop", "web"), Key::new("namespaces", "", "shop")];
     odd.into_iter().flat_map(|parameter| objects.map(|object| query(object, parameter))).collect()
+}
+
+/// Each unusual spelling of some paths.
+pub(super) fn odd_paths(account: &'static str, verb: &'static str) -> Vec<Query> {
+    let objects =
+        [("pods", "shop", "web"), ("pods", "", "web"), ("configmaps", "", "web"), ("namespaces", "", "shop")];
+    let plain = objects
+        .map(|(resource, namespace, name)| Query::plain(account, verb, Key::new(resource, namespace, name)));
+    plain
+        .iter()
+        .flat_map(|query| spellings(query).into_iter().map(|path| Query { path, ..query.clone() }))
+        .collect()
+}
+
+/// Paths that the API server either reads as that of the query, or rejects.
+fn spellings(Query { path, key, .. }: &Query) -> Vec<String> {
+    let resource = key.resource;
+    let mut paths = vec![format!("{path}//"), path.replace(resource, &resource.to_uppercase())];
+    paths.extend(["%73", "%2573"].map(|letter| path.replace(resource, &resource.replace('s', letter))));
+    paths.extend(
+        key.namespace.is_empty().then(|| path.replacen(resource, &format!("namespaces//{resource}"), 1)),
+    );
+    for (index, _) in path.match_indices('/') {
+        let slashes = ["//", "%2F"].into_iter().take(if index == 0 { 1 } else { 2 });
+        paths.extend(slashes.map(|slash| format!("{}{slash}{}", &path[..index], &path[index + 1..])));
+    }
+    paths
 }
 
 pub(super) struct Generator {
@@ -100,7 +115,10 @@ impl Generator {
 
     /// An account and a view. Most requests should be allowed.
     pub(super) fn agent(&mut self) -> (&'static str, &'static str) {
-        (if self.one_in(2) { "all" } else { self.pick(&ACCOUNTS) }, self.pick(&VIEWS))
+        (
+            if self.one_in(2) { self.pick(&["all", "all", ACTING]) } else { self.pick(&ACCOUNTS) },
+            self.pick(&VIEWS),
+        )
     }
 
     /// A value for the label `step` that no object has had.
@@ -139,6 +157,10 @@ impl Generator {
         let mut query =
             Query { account, view, verb, key, path, parameters, version: None, accept, is_web_socket };
         self.choose_start(&mut query, world);
+        if self.one_in(12) {
+            let mut paths = spellings(&query);
+            (query.path, self.is_unusual) = (paths.swap_remove(self.below(paths.len())), true);
+        }
         if self.one_in(10) {
             let (name, value) = self.pick_text(ODD_PARAMETERS).split_once('=').unwrap();
             query.parameters.push((name, value.to_owned()));
@@ -221,6 +243,7 @@ impl Generator {
         query.parameters.push(("resourceVersionMatch", matching.to_owned()));
         query.version = match start {
             0 => Some(same(self.pick_text("0|0|0|0|0||x|-1"))),
+            1..4 if query.is_pass_through() => Some(same(&moment.theirs)),
             1..4 if query.key.resource == "pods" => {
                 // Who answers a request for one pod depends on whether the pod is here.
                 let is_of_other_kind = query.name().is_some() || is_ours != query.is_narrowed();

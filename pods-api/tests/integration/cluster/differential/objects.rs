@@ -5,7 +5,13 @@ use serde_json::{Value, json};
 
 pub(super) const VIEWS: [&str; 2] = ["node", "cluster"];
 /// Each has an agent in each view. See [`all`] for their rights.
-pub(super) const ACCOUNTS: [&str; 5] = ["all", "shop", "get", "names", "none"];
+pub(super) const ACCOUNTS: [&str; 6] = ["all", "shop", "get", "names", "none", ACTING];
+/// Its rights put it into pass-through. The agents of the other accounts have the annotation for the cache.
+pub(super) const ACTING: &str = "acting";
+/// It has all rights, but an access rule hides the environment of containers from it.
+pub(super) const RULED: &str = "ruled";
+/// The value of a variable in each container.
+pub(super) const SECRET: &str = "not-for-agents";
 /// An agent that never writes, so its lists show what pods-api has.
 pub(super) const OBSERVER: &str = "observer";
 pub(super) const STATIC_POD: &str = "proxy-node-1";
@@ -84,7 +90,8 @@ pub(super) fn is_far(name: &str) -> bool {
 fn pod_spec(name: &str) -> Value {
     let mut spec = json!({
         "nodeName": if is_far(name) { "node-2" } else { NODE_NAME }, "hostNetwork": name == GUEST_POD || is_far(name),
-        "automountServiceAccountToken": name == "web", "containers": [{"name": "main", "image": TEST_IMAGE}]
+        "automountServiceAccountToken": name == "web",
+        "containers": [{"name": "main", "image": TEST_IMAGE, "env": [{"name": "PASSWORD", "value": SECRET}]}]
     });
     match name {
         "far-unbound" => spec["nodeName"] = "".into(),
@@ -117,6 +124,8 @@ pub(super) fn all() -> Value {
         ("get", json!([get])),
         ("names", json!([by_name])),
         ("none", json!([])),
+        (ACTING, json!([rule(&["*"])])),
+        (RULED, json!([rule(&["*"])])),
         (OBSERVER, json!([rule(&["*"])])),
         ("server", json!([rule(&["get", "list", "watch"]), reviews])),
     ] {
@@ -128,6 +137,9 @@ pub(super) fn all() -> Value {
         let mut pod = Key::new("pods", "default", account).manifest();
         pod["metadata"]["name"] = format!("{account}-{view}").into();
         pod["metadata"]["labels"] = json!({"pods-api/view": view});
+        if ![ACTING, RULED].contains(&account) {
+            pod["metadata"]["annotations"]["pods-api/mode"] = "cache".into();
+        }
         pod["spec"]["serviceAccountName"] = account.into();
         pod
     }));
@@ -136,7 +148,10 @@ pub(super) fn all() -> Value {
 
 /// The account and the view of each agent.
 pub(super) fn agents() -> impl Iterator<Item = (&'static str, &'static str)> {
-    ACCOUNTS.into_iter().flat_map(|account| VIEWS.map(|view| (account, view))).chain([(OBSERVER, "node")])
+    ACCOUNTS
+        .into_iter()
+        .flat_map(|account| VIEWS.map(|view| (account, view)))
+        .chain([(OBSERVER, "node"), (RULED, "cluster")])
 }
 
 /// The account `shop` has its rights only in that namespace.

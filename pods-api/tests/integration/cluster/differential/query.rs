@@ -4,7 +4,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use pods_api_testnode::NODE_NAME;
 
 use super::client::Call;
-use super::objects::{Key, is_far};
+use super::decode::JSON;
+use super::objects::{ACTING, Key, is_far};
 use super::world::World;
 
 #[derive(Debug, Clone)]
@@ -30,6 +31,29 @@ pub(super) struct Version {
 }
 
 impl Query {
+    /// A get of an object, or a list or a watch of its collection, in the view `node`.
+    pub(super) fn plain(account: &'static str, verb: &'static str, object: Key) -> Self {
+        let key = if verb == "get" { object } else { object.collection() };
+        let parameters = Vec::from_iter((verb == "watch").then(|| ("watch", "true".to_owned())));
+        let (path, accept) = (key.path(), JSON.to_owned());
+        Self {
+            account,
+            view: "node",
+            verb,
+            key,
+            path,
+            parameters,
+            version: None,
+            accept,
+            is_web_socket: false,
+        }
+    }
+
+    /// Whether the answer must be that of the API server, within the agent's view.
+    pub(super) fn is_pass_through(&self) -> bool {
+        self.account == ACTING && self.key.resource == "pods"
+    }
+
     pub(super) fn parameter(&self, name: &str) -> &str {
         self.parameters.iter().find(|(other, _)| *other == name).map_or("", |(_, value)| value)
     }
@@ -93,7 +117,12 @@ impl Query {
 
     /// What requests with the same fault have in common.
     pub(super) fn kind(&self) -> String {
-        format!("{} {}", self.verb, self.key.resource)
+        format!(
+            "{} {}{}",
+            self.verb,
+            self.key.resource,
+            if self.is_pass_through() { " in pass-through" } else { "" }
+        )
     }
 
     pub(super) fn describe(&self) -> String {

@@ -20,9 +20,10 @@ impl Run {
     }
 
     pub(super) fn compare_answers(&mut self, query: &Query) {
-        let mut comparison = compare(&self.world, query, query);
+        let mut comparison = compare(&self.world, query, query).within_mode_of(query);
         // With a limit, a version means the objects of that time, and without one, the newest.
         if !comparison.differences.is_empty()
+            && !query.is_pass_through()
             && query.version.is_some()
             && query.parameter("limit").parse::<u32>().is_ok()
         {

@@ -64,7 +64,7 @@ impl Run {
 
     fn open_watch(&mut self) -> WatchPair {
         let mut query = self.generator.query("watch", &self.world);
-        if self.generator.one_in(4) && !query.path.contains("/watch/") {
+        if self.generator.one_in(4) && !query.path.contains("watch") {
             query.version = listed_version(&self.world, &query);
         }
         WatchPair::open(&self.world, query)
@@ -81,8 +81,9 @@ impl Run {
             if silence < SILENCE {
                 return None;
             }
-            let comparisons: &Vec<_> =
-                compared.get_or_insert_with(|| pairs.iter().map(WatchPair::compare).collect());
+            let comparisons: &Vec<_> = compared.get_or_insert_with(|| {
+                pairs.iter().map(|pair| pair.compare().within_mode_of(&pair.query)).collect()
+            });
             let may_be_late = pairs.iter().zip(comparisons).any(|(pair, comparison)| {
                 comparison.differences.keys().any(|place| place.starts_with("events"))
                     && self.findings.is_new(&pair.query.kind(), comparison)
@@ -154,7 +155,7 @@ impl WatchPair {
             }
             if type_of(ours) == "ERROR" {
                 comparison.errors(&both[0], &both[1]);
-            } else if name_of(&both[1]) == GUEST_POD {
+            } else if name_of(&both[1]) == GUEST_POD && !query.is_pass_through() {
                 comparison.allowed.insert(Allowance::Status);
             } else {
                 comparison.bodies(query, both);
@@ -170,7 +171,9 @@ impl WatchPair {
         let is_comparable = |event: &&Value| match type_of(event) {
             "BOOKMARK" => !has_bookmarks || event.to_string().contains("k8s.io/initial-events-end"),
             // pods-api has its status from the kubelet, and so in other steps.
-            kind if name_of(&event["object"]) == GUEST_POD => kind != "MODIFIED" && !selects_by_status,
+            kind if name_of(&event["object"]) == GUEST_POD && !self.query.is_pass_through() => {
+                kind != "MODIFIED" && !selects_by_status
+            }
             _ => true,
         };
         let mut events: Vec<_> = stream.events.iter().filter(is_comparable).collect();

@@ -244,6 +244,7 @@ fn start_server(node: &TestNode, token: &str) -> ChildGuard {
     fs::write(node.path(KUBECONFIG), config.to_string()).unwrap();
     let mut server = node.command(BINARY).unwrap();
     server.args(["serve", "--node-name=node-1", "--kubeconfig", KUBECONFIG, "--kubernetes-listen", PODS_API]);
+    server.arg(format!("--allow=serviceaccount=default/{},profile=no-env", objects::RULED));
     server.arg("--cgroup-root").arg(node.cgroup_root());
     ChildGuard(server.stderr(File::create(node.log_path(Component::PodsApi)).unwrap()).spawn().unwrap())
 }

@@ -7,8 +7,10 @@ use super::Run;
 use super::allowances::Allowance;
 use super::client::{Call, Endpoint};
 use super::findings::Comparison;
-use super::objects::{GUESTS, Key, LASTING, VIEWS, is_far};
+use super::objects::{ACTING, GUESTS, Key, LASTING, VIEWS, is_far};
 use super::world::{World, name_of, version_of};
+use crate::cluster::served::TIMEOUT;
+use crate::harness::eventually;
 
 /// The attempts of `RetryOnConflict` in client-go.
 const ATTEMPTS: usize = 5;
@@ -56,6 +58,33 @@ impl Run {
             }
         }
         self.finish_write("update", key, ("all", view), comparison);
+    }
+
+    /// Updates the copy of a pod that a watch has sent, as a controller does, and then the copy from the next event.
+    pub(super) fn watch_and_update(&mut self) {
+        let pods: Vec<_> = LASTING.into_iter().filter(|key| key.resource == "pods").collect();
+        let (view, key) = (self.generator.pick(&VIEWS), self.generator.pick(&pods));
+        let [(_, one), (_, other)] = self.reads_of(key);
+        let list = if one.contains('?') { one } else { other };
+        let (world, mut comparison) = (&self.world, Comparison::default());
+        let (token, path) = (world.token(ACTING, view), key.path());
+        let mut watch = world.ours.watch(Call::get(token, &format!("{list}&watch=true")));
+        for step in [self.generator.step(), self.generator.step()] {
+            let current = world.theirs.ask(Call::get(token, &path)).body;
+            let mut copy = eventually("the pod in the watch", TIMEOUT, || {
+                watch.receive();
+                let copy =
+                    watch.events.iter().map(|event| &event["object"]).rfind(|it| name_of(it) == key.name)?;
+                (copy["metadata"]["labels"] == current["metadata"]["labels"]).then(|| copy.clone())
+            });
+            copy["metadata"]["labels"]["step"] = step;
+            let answer = world.ours.ask(Call::write(token, "PUT", &path, &copy));
+            // The kubelet can have written, too.
+            if answer.code != 200 && !(answer.code == 409 && world.has_changed("pods")) {
+                comparison.differ("status", &answer.body, 200);
+            }
+        }
+        self.finish_write("update of watched", key, (ACTING, view), comparison);
     }
 
     pub(super) fn create_or_delete_and_read(&mut self) {
