@@ -312,14 +312,23 @@ fn fleet_on_a_kubernetes_node_gets_fewer_bytes_when_moved() {
     let Some(fleet) = run_on_kubernetes_node("fleet", &arguments) else { return };
     assert_budgets_are_measured(&fleet);
     let sent = |row| figure(&fleet, row, "sent a second");
-    assert!(sent("agents, moved") < sent("agents, not moved"), "{fleet}");
+    assert!(
+        ["agents, moved", "agents, in pass-through", "agents, not moved"]
+            .map(sent)
+            .is_sorted_by(|a, b| a < b),
+        "{fleet}"
+    );
     assert!(figure(&fleet, "access review", "number for each node") >= 3.0, "one for each agent: {fleet}");
 }
 
 /// The experiment itself fails unless both servers give the agent all pods, and the same object.
 #[test]
 fn moved_agent_on_a_kubernetes_node_uses_both_servers() {
-    let Some(moved) = run_on_kubernetes_node("moved", &["--pods=8", "--syncs=1", "--gets=5"]) else { return };
+    let Some(moved) =
+        run_on_kubernetes_node("moved", &["--pods=8", "--syncs=1", "--gets=5", "--list-size=1"])
+    else {
+        return;
+    };
     assert_budgets_are_measured(&moved);
     for server in ["pods-api", "API server"] {
         assert!(figure(&moved, "CPU of client-go for a first sync", server) > 0.0, "{moved}");

@@ -30,9 +30,9 @@ pub(super) struct Agents {
     deliveries: Arc<AtomicU64>,
 }
 
-/// Counts [`CHANGE_MARK`] in a stream that arrives in pieces.
-#[derive(Default)]
-struct MarkCounter {
+/// Counts a text in a stream that arrives in pieces.
+pub(super) struct MarkCounter {
+    mark: &'static str,
     /// The end of the stream so far. It is shorter than the mark.
     tail: Vec<u8>,
 }
@@ -118,17 +118,21 @@ impl Agents {
 }
 
 impl MarkCounter {
+    pub(super) fn of(mark: &'static str) -> Self {
+        Self { mark, tail: Vec::new() }
+    }
+
     /// Returns the number of marks that end in this piece.
-    fn count(&mut self, piece: &[u8]) -> u64 {
+    pub(super) fn count(&mut self, piece: &[u8]) -> u64 {
         self.tail.extend_from_slice(piece);
-        let marks = memmem::find_iter(&self.tail, CHANGE_MARK).count();
-        self.tail.drain(..self.tail.len().saturating_sub(CHANGE_MARK.len() - 1));
+        let marks = memmem::find_iter(&self.tail, self.mark).count();
+        self.tail.drain(..self.tail.len().saturating_sub(self.mark.len() - 1));
         marks as u64
     }
 }
 
 async fn count_changes(mut events: Incoming, deliveries: &AtomicU64) -> anyhow::Result<()> {
-    let mut counter = MarkCounter::default();
+    let mut counter = MarkCounter::of(CHANGE_MARK);
     while let Some(frame) = events.frame().await {
         if let Some(piece) = frame?.data_ref() {
             deliveries.fetch_add(counter.count(piece), Ordering::Relaxed);
@@ -145,7 +149,7 @@ mod tests {
     fn each_mark_counts_once_wherever_the_stream_is_cut() {
         let stream = format!("{CHANGE_MARK}{CHANGE_MARK} changed by {CHANGE_MARK}");
         for piece_bytes in 1..=stream.len() {
-            let mut counter = MarkCounter::default();
+            let mut counter = MarkCounter::of(CHANGE_MARK);
             let marks: u64 = stream.as_bytes().chunks(piece_bytes).map(|piece| counter.count(piece)).sum();
             assert_eq!(marks, 3, "pieces of {piece_bytes} bytes");
         }

@@ -7,6 +7,10 @@ use crate::report::{Figures, Unit};
 /// The shortest time after which pods-api repeats an access review.
 const REVIEW_INTERVAL_SECONDS: f64 = 240.0;
 
+/// How often pods-api checks the connection of an agent in pass-through.
+const HEALTH_INTERVAL_SECONDS: f64 = 90.0;
+const AGENTS_PER_NODE: f64 = 3.0;
+
 const CPU: &str = "CPU";
 const SENT: &str = "sent a second";
 
@@ -25,6 +29,10 @@ pub(super) struct FleetRound {
     pub(super) without_fluentd: ApiServerLoad,
     pub(super) not_moved: ApiServerLoad,
     pub(super) moved: ApiServerLoad,
+    /// The moved agents, if they may also read logs.
+    pub(super) pass_through: ApiServerLoad,
+    /// The cost of one health check.
+    pub(super) health_check: ApiServerLoad,
     /// The cost of one access review.
     pub(super) review: ApiServerLoad,
     /// The number of access reviews that the agents of one node repeat.
@@ -41,11 +49,18 @@ pub(super) fn tables(rounds: &[FleetRound], nodes: u16) -> Vec<Figures> {
         // A run is too short to contain a repeated review.
         let repeated_reviews = round.review * (round.reviews_per_node * nodes / REVIEW_INTERVAL_SECONDS);
         let moved = round.moved - round.without_watches + repeated_reviews;
+        // In pass-through, the watch of pods needs a health check instead of a review.
+        let checks = round.health_check * (1.0 / HEALTH_INTERVAL_SECONDS)
+            - round.review * (1.0 / REVIEW_INTERVAL_SECONDS);
+        let pass_through = round.pass_through - round.without_watches
+            + repeated_reviews
+            + checks * (AGENTS_PER_NODE * nodes);
         for (row, load) in [
             ("changes without watches", round.without_watches),
             ("agents, not moved", not_moved),
             ("agents, not moved, without Fluentd", without_fluentd),
             ("agents, moved", moved),
+            ("agents, in pass-through", pass_through),
         ] {
             measured.add(row, CPU, Unit::Percent, load.cpu_seconds * 1e2);
             measured.add(row, SENT, Unit::Bytes, load.sent_bytes);
@@ -110,6 +125,7 @@ mod tests {
             // Three bytes a second for all nodes.
             review: load(REVIEW_INTERVAL_SECONDS / 100.0),
             reviews_per_node: 6.0,
+            ..FleetRound::default()
         };
         let tables = tables(&[round], 50);
         let sent = |table: usize, row: &str| {

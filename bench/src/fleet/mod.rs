@@ -6,6 +6,7 @@
 mod agents;
 mod changes;
 mod control_plane;
+mod distant;
 mod figures;
 mod node_server;
 mod one_agent;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use tempfile::TempDir;
 
-use super::control_plane::{ControlPlane, DAEMON_PODS, FleetNode};
+use super::control_plane::{DAEMON_PODS, FleetNode};
 use crate::launch::{self, RunningServer};
 use crate::load::TlsEndpoint;
 use crate::measure::ServerCgroups;
@@ -23,7 +23,7 @@ pub(super) struct NodeServer {
 impl NodeServer {
     /// Starts the server, and waits until agents can read the pods of the node.
     pub(super) fn start(
-        control_plane: &ControlPlane,
+        api_server: &TlsEndpoint,
         node: &FleetNode,
         setup: &ExperimentSetup,
     ) -> anyhow::Result<Self> {
@@ -31,7 +31,7 @@ impl NodeServer {
         let directory = TempDir::with_prefix(format!("pods-bench-{}-", std::process::id()))?;
         let [socket, kubernetes_socket, kubeconfig, state] =
             ["pods.sock", "kubernetes.sock", "kubeconfig", "state"].map(|name| directory.path().join(name));
-        control_plane.endpoint.write_kubeconfig(&kubeconfig, &node.tokens.pods_api)?;
+        api_server.write_kubeconfig(&kubeconfig, &node.tokens.pods_api)?;
         let address = SocketAddr::new(node.address, PORT);
 
         let mut command = launch::command(setup.pods_api()?, None);

@@ -38,12 +38,16 @@ items:
   - apiVersion: rbac.authorization.k8s.io/v1
     kind: ClusterRole
     metadata: {name: read-settings}
-    rules: [{apiGroups: [""], resources: [configmaps], verbs: [get]}]
+    rules: [{apiGroups: [""], resources: [configmaps], verbs: [get, list, watch]}]
   - apiVersion: rbac.authorization.k8s.io/v1
     kind: ClusterRoleBinding
     metadata: {name: read-settings}
     roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: read-settings}
     subjects: [{kind: ServiceAccount, name: collector, namespace: agents}]
+  - apiVersion: rbac.authorization.k8s.io/v1
+    kind: ClusterRole
+    metadata: {name: read-logs}
+    rules: [{apiGroups: [""], resources: [pods/log], verbs: [get]}]
   - apiVersion: rbac.authorization.k8s.io/v1
     kind: ClusterRoleBinding
     metadata: {name: review-tokens}

@@ -10,6 +10,7 @@ use anyhow::{Context as _, ensure};
 use pods_api_testnode::stop_child;
 
 use super::control_plane::{ControlPlane, DAEMON_PODS, FleetNode};
+use super::distant;
 use super::node_server::NodeServer;
 use crate::launch;
 use crate::load::{ClientKind, TlsEndpoint};
@@ -41,6 +42,9 @@ pub(crate) struct MovedOptions {
     /// Gets from each server with each protocol, in each round.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..))]
     gets: u16,
+    /// Size of the list from a distant API server, in MB.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=200))]
+    list_size: u16,
     /// Rounds [default: 5, with --quick 1].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: Option<u16>,
@@ -72,7 +76,7 @@ pub(crate) fn moved(options: &MovedOptions, setup: &ExperimentSetup) -> anyhow::
     super::block_on(async {
         let control_plane = ControlPlane::start(1, options.pods, setup).await?;
         let node = &control_plane.nodes[0];
-        let server = NodeServer::start(&control_plane, node, setup)?;
+        let server = NodeServer::start(&control_plane.endpoint, node, setup)?;
         let endpoints = [&server.endpoint, &control_plane.endpoint];
         let agent = MovedAgent { endpoints, node, informer, options, setup };
         for round in 1..=rounds {
@@ -81,6 +85,22 @@ pub(crate) fn moved(options: &MovedOptions, setup: &ExperimentSetup) -> anyhow::
             control_plane.collect_garbage().await?;
             add("p50 of a get, HTTP/1.1 and JSON", agent.gets(ClientKind::Json).await?);
             add("p50 of a get, as client-go sends it", agent.gets(ClientKind::Go).await?);
+        }
+        drop(server);
+
+        setup.step("lists from a distant API server")?;
+        let (token, bytes) = (&node.tokens.collector, usize::from(options.list_size) * 1_000_000);
+        let api_server = distant::prepare(&control_plane, bytes).await?;
+        let server = NodeServer::start(&api_server, node, setup)?;
+        let lists = async |endpoint| {
+            setup.check_for_signal()?;
+            control_plane.collect_garbage().await?;
+            distant::lists(endpoint, token, bytes).await
+        };
+        for _ in 0..rounds {
+            let (forwarded, direct) = (lists(&server.endpoint).await?, lists(&api_server).await?);
+            add("large list, 20 ms away", [forwarded[0], direct[0]]);
+            add("large streaming list, 20 ms away", [forwarded[1], direct[1]]);
         }
         Ok(())
     })?;

@@ -16,6 +16,7 @@ use crate::measure::{Usage, written_bytes};
 use crate::report::Experiment;
 use crate::setup::ExperimentSetup;
 
+const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
 const CHANGES_PER_SECOND: u32 = 10;
 /// The changes before each measurement, during which the API server finishes the start of the watches.
 const WARM_UP_CHANGES: u32 = 10;
@@ -29,7 +30,7 @@ pub(crate) struct FleetOptions {
     /// Pods of each node, including those of pods-api and three agents.
     #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u16).range(i64::from(DAEMON_PODS) + 1..=250))]
     pods: u16,
-    /// Seconds of each of the four runs of a round [default: 10, with --quick 5].
+    /// Seconds of each of the five runs of a round [default: 10, with --quick 5].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=600))]
     seconds: Option<u32>,
     /// Rounds [default: 5, with --quick 1].
@@ -75,19 +76,16 @@ impl FleetRuns<'_> {
         let step = |what: &str| setup.step(&format!("{name}: {what}"));
 
         step("moved")?;
-        let servers = nodes.iter().map(|node| NodeServer::start(control_plane, node, setup));
-        let servers = servers.collect::<anyhow::Result<Vec<_>>>()?;
-        let mut agents = Agents::default();
-        for (node, server) in nodes.iter().zip(&servers) {
-            agents.add_fluentd(&server.endpoint, node).await?;
-            agents.add_vector(&server.endpoint, node).await?;
-            agents.add_collector(&server.endpoint, node).await?;
-        }
-        // The server repeats one review for each open watch.
-        let reviews_per_node = agents.len() as f64 / nodes.len() as f64;
-        let moved = self.run(&mut agents, 3).await?;
-        agents.close().await;
-        drop(servers);
+        let (moved, reviews_per_node) = self.run_moved().await?;
+
+        step("in pass-through")?;
+        let binding = json!({
+            "metadata": {"name": "read-logs"}, "roleRef": {"kind": "ClusterRole", "name": "read-logs"},
+            "subjects": [{"kind": "Group", "name": "system:serviceaccounts:agents"}],
+        });
+        control_plane.administrator().await?.create(BINDINGS, &binding).await?;
+        let (pass_through, _) = self.run_moved().await?;
+        control_plane.administrator().await?.delete(&format!("{BINDINGS}/read-logs")).await?;
 
         step("without watches")?;
         let mut agents = Agents::default();
@@ -108,8 +106,48 @@ impl FleetRuns<'_> {
         agents.close().await;
 
         step("access reviews")?;
-        let review = self.review().await?;
-        Ok(FleetRound { without_watches, without_fluentd, not_moved, moved, review, reviews_per_node })
+        let (review, health_check) = (self.review().await?, self.health_check().await?);
+        Ok(FleetRound {
+            without_watches,
+            without_fluentd,
+            not_moved,
+            moved,
+            pass_through,
+            review,
+            health_check,
+            reviews_per_node,
+        })
+    }
+
+    /// Starts pods-api and the agents on each node. Returns the load of a second, and the reviews of a node.
+    async fn run_moved(&mut self) -> anyhow::Result<(ApiServerLoad, f64)> {
+        let (ControlPlane { endpoint, nodes, .. }, setup) = (self.control_plane, self.setup);
+        let servers = nodes.iter().map(|node| NodeServer::start(endpoint, node, setup));
+        let servers = servers.collect::<anyhow::Result<Vec<_>>>()?;
+        let mut agents = Agents::default();
+        for (node, server) in nodes.iter().zip(&servers) {
+            agents.add_fluentd(&server.endpoint, node).await?;
+            agents.add_vector(&server.endpoint, node).await?;
+            agents.add_collector(&server.endpoint, node).await?;
+        }
+        // The server repeats one review for each open watch.
+        let reviews_per_node = agents.len() as f64 / nodes.len() as f64;
+        let moved = self.run(&mut agents, 3).await?;
+        agents.close().await;
+        Ok((moved, reviews_per_node))
+    }
+
+    /// Returns the mean cost of the health check that pods-api sends on a connection with forwarded watches.
+    async fn health_check(&self) -> anyhow::Result<ApiServerLoad> {
+        let ControlPlane { endpoint, nodes, pid, .. } = self.control_plane;
+        let mut api = endpoint.connect(ClientKind::Go, &nodes[0].tokens.collector).await?;
+        let load = measure(*pid, async {
+            for _ in nodes {
+                api.get("/readyz").await?;
+            }
+            Ok(())
+        });
+        Ok(load.await? * (1.0 / nodes.len() as f64))
     }
 
     /// Returns the load of a second. `receivers` is the number of watches that must get each change.

@@ -78,6 +78,11 @@ impl TlsEndpoint {
         Ok(Self { address, authority, config })
     }
 
+    /// The same server behind a relay, at another port.
+    pub(crate) fn at(&self, address: SocketAddr) -> Self {
+        Self { address, ..self.clone() }
+    }
+
     pub(crate) async fn connect(&self, kind: ClientKind, token: &str) -> anyhow::Result<ApiConnection> {
         let Self { address, .. } = *self;
         let mut config = self.config.clone();
