@@ -29,6 +29,12 @@ pub(super) const PYTHON: Packages = Packages {
     installed: || target().join("clients/python/wheels/installed-requirements.txt"),
 };
 
+pub(super) const KOPF: Packages = Packages {
+    client: "pods-api/tests/clients/twins/kopf",
+    list: "requirements.txt",
+    installed: || target().join("clients/kopf/installed-requirements.txt"),
+};
+
 pub(super) const NODE: Packages = Packages {
     client: "pods-api/tests/clients/node",
     list: "package-lock.json",
@@ -130,6 +136,26 @@ pub(super) fn install_python_packages() -> Result<()> {
     run(pip("download").arg("--dest").arg(&wheels))?;
     run(pip("install").arg("--no-index").arg("--find-links").arg(&wheels))?;
     PYTHON.record()
+}
+
+/// Installs for the Python of the system, which the pod of kopf mounts. Uses the pip of [`install_python_packages`].
+pub(super) fn install_kopf() -> Result<()> {
+    run(in_root(target().join("clients/python/bin/python"))
+        .args(["-m", "pip", "--python=/usr/bin/python3", "install", "--quiet", "--disable-pip-version-check"])
+        .args(["--upgrade", "--target"])
+        .arg(target().join("clients/kopf"))
+        .arg("--requirement")
+        .arg(KOPF.list()))?;
+    KOPF.record()
+}
+
+/// The directory in which its test expects stern.
+pub(super) fn stern() -> PathBuf {
+    target().join("clients/stern")
+}
+
+pub(super) fn install_stern() -> Result<()> {
+    conda::install_programs(&["stern=1.34.0".to_owned()], &["stern"], &stern())
 }
 
 /// Installs into `node_modules` in the client's directory.

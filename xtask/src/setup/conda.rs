@@ -36,7 +36,7 @@ pub(super) fn create_environment(packages: &[String], directory: &Path) -> Resul
 }
 
 /// Creates `directory` with some programs of the packages. They must need no other file of their environment.
-fn install_programs(packages: &[String], programs: &[&str], directory: &Path) -> Result<()> {
+pub(super) fn install_programs(packages: &[String], programs: &[&str], directory: &Path) -> Result<()> {
     cache::keep(directory, |scratch, files| {
         let environment = scratch.join("environment");
         create_environment(packages, &environment)?;

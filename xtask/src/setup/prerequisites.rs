@@ -384,6 +384,20 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Other(clients::install_python_packages),
     },
     Prerequisite {
+        description: "kopf, an operator for the tests of moved agents",
+        purposes: &[Purpose::Test],
+        is_present: || clients::KOPF.are_installed(),
+        seconds: 10,
+        installation: Installation::Other(clients::install_kopf),
+    },
+    Prerequisite {
+        description: "stern, a reader of logs for the tests of moved agents",
+        purposes: &[Purpose::Test],
+        is_present: || clients::stern().is_dir(),
+        seconds: 10,
+        installation: Installation::Other(clients::install_stern),
+    },
+    Prerequisite {
         description: "the packages of the Java client",
         purposes: &[Purpose::Test],
         is_present: || clients::JAVA.are_installed(),

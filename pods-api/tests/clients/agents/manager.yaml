@@ -7,8 +7,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: manager}
 rules:
-  - {apiGroups: [''], resources: [namespaces, nodes, pods], verbs: [get, list, watch]}
-  - {apiGroups: [''], resources: [configmaps], verbs: [get, list, watch, update]}
+  - {apiGroups: [''], resources: [namespaces, nodes], verbs: [get, list, watch]}
+  - {apiGroups: [''], resources: [configmaps, pods], verbs: [get, list, watch, update]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

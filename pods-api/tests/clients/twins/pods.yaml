@@ -58,7 +58,7 @@ by-name:
   files: {/lib: /lib, /lib64: /lib64, /usr: /usr}
   spec:
     # This stands for the cluster's name server, which the node does not have.
-    hostAliases:
+    hostAliases: &names
       - ip: 10.0.0.1
         hostnames: [kubernetes, kubernetes.default, kubernetes.default.svc, kubernetes.default.svc.cluster.local]
     containers:
@@ -73,3 +73,18 @@ by-name:
             - serviceAccountToken: {path: token}
             - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}, {key: ca.crt, path: service-ca.crt}]}
             - downwardAPI: {items: [{path: pod/name, fieldRef: {fieldPath: metadata.name}}]}
+
+kopf:
+  rules: [{apiGroups: [''], resources: [pods], verbs: [list, watch, patch]}]
+  files: {/lib: /lib, /lib64: /lib64, /usr: /usr, /opt/packages: $INSTALLED/kopf, /opt/kopf: $CLIENTS/twins/kopf}
+  spec:
+    hostAliases: *names
+    containers:
+      - command: [env, PYTHONPATH=/opt/packages, POD_ID=kopf, /usr/bin/python3, -m, kopf, run]
+        args: [--standalone, --namespace=acted, /opt/kopf/handlers.py]
+
+stern:
+  rules: [{apiGroups: [''], resources: [pods, pods/log], verbs: [get, list, watch]}]
+  files: {/lib: /lib, /lib64: /lib64, /opt: $INSTALLED/stern}
+  spec:
+    containers: [{command: [env, HOME=/tmp, /opt/stern, --namespace=acted, --output=raw, .]}]

@@ -165,6 +165,7 @@ fn expect_leader(cluster: &Cluster) {
 fn expect_reports(cluster: &Cluster) {
     let doctor = cluster.node.command("pods-api").unwrap().arg("doctor").output().unwrap();
     let doctor = String::from_utf8(doctor.stdout).unwrap();
+    assert!(doctor.contains("has the mode pass-through, because RBAC lets it update pods"), "{doctor}");
     for agent in cluster.agents() {
         let name = agent.name;
         assert!(doctor.contains(&format!("agents/{name}")), "{name}:\n{doctor}");

@@ -1,6 +1,6 @@
 // A manager of controller-runtime with leader election. It prints the pods, nodes and namespaces in its cache, in the
 // format that ../../agents/README.md describes. As the leader, it copies the label "round" of each ConfigMap to the
-// annotation "reconciled".
+// annotation "reconciled". It also adds a finalizer to the pods with the label "held=true", and removes it from others.
 package main
 
 import (
@@ -19,6 +19,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/builder"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/client/config"
+	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
 	"sigs.k8s.io/controller-runtime/pkg/log"
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 	"sigs.k8s.io/controller-runtime/pkg/manager/signals"
@@ -51,6 +52,7 @@ func main() {
 		exitOn(err)
 	}
 	exitOn(builder.ControllerManagedBy(controllers).For(&corev1.ConfigMap{}).Complete(annotator{controllers.GetClient()}))
+	exitOn(builder.ControllerManagedBy(controllers).For(&corev1.Pod{}).Complete(holder{controllers.GetClient()}))
 	exitOn(controllers.Start(ctx))
 }
 
@@ -66,6 +68,24 @@ func (a annotator) Reconcile(ctx context.Context, request reconcile.Request) (re
 	}
 	metav1.SetMetaDataAnnotation(&object.ObjectMeta, "reconciled", object.Labels["round"])
 	return reconcile.Result{}, a.Update(ctx, &object)
+}
+
+// holder updates the pod that the cache of the manager has, so it needs the resource version of the API server.
+type holder struct{ client.Client }
+
+func (h holder) Reconcile(ctx context.Context, request reconcile.Request) (reconcile.Result, error) {
+	var pod corev1.Pod
+	if err := h.Get(ctx, request.NamespacedName, &pod); err != nil {
+		return reconcile.Result{}, client.IgnoreNotFound(err)
+	}
+	change := controllerutil.RemoveFinalizer
+	if pod.Labels["held"] == "true" {
+		change = controllerutil.AddFinalizer
+	}
+	if !change(&pod, "example.org/held") {
+		return reconcile.Result{}, nil
+	}
+	return reconcile.Result{}, h.Update(ctx, &pod)
 }
 
 // requestLog prints a line for each request, so that a test can count them.

@@ -34,8 +34,9 @@ pub(super) const FLUENTD: Agent = Agent { name: "fluentd", view: "node", resourc
 /// Selects the pods of its node itself, so pods-api answers it in this view, too.
 pub(super) const VECTOR: Agent =
     Agent { name: "vector", view: "cluster", resources: &["pods", "nodes", "namespaces"] };
+/// May update pods, so it is in pass-through.
 pub(super) const MANAGER: Agent =
-    Agent { name: "manager", view: "cluster", resources: &["pods", "nodes", "namespaces"] };
+    Agent { name: "manager", view: "node", resources: &["pods", "nodes", "namespaces"] };
 pub(super) const KUBECTL: Agent =
     Agent { name: "kubectl", view: "node", resources: &["pods", "nodes", "namespaces", "services"] };
 /// Has no rights of its own.

@@ -48,7 +48,6 @@ pub(super) fn write_and_follow_log(cluster: &Cluster) {
     assert_eq!(at_api_server("configmap/written", ".data.text"), text);
     succeed(&mut kubectl(&["delete", "configmap", "written", "--wait=false"]));
     assert_eq!(at_api_server("configmap/written", ".data.text"), "");
-    // kubectl gets the pod from pods-api, and sends its patch to the API server.
     succeed(&mut kubectl(&["annotate", "--overwrite", "pod/web", &format!("written={text}")]));
     assert_eq!(at_api_server("pod/web", ".metadata.annotations.written"), text);
 

@@ -30,10 +30,24 @@ pub(super) fn change_and_compare(cluster: &mut Cluster, stage: &str) {
     let round = cluster.round.to_string();
     let node = format!("node/{NODE_NAME}");
     // For Vector, the objects leave and come back in turn.
-    let labels = [format!("round={round}"), format!("vector.dev/exclude={}", cluster.round % 2 == 1)];
+    let is_odd = cluster.round % 2 == 1;
+    let labels = [format!("round={round}"), format!("vector.dev/exclude={is_odd}"), format!("held={is_odd}")];
     let objects = ["pod/web", "pod/elsewhere", "namespace/shop", &node, "service/web", "configmap/settings"];
     let command = ["label", "--overwrite", "--namespace=shop"];
-    cluster.kubectl(&[&command[..], &objects, &[&labels[0], &labels[1]]].concat());
+    cluster.kubectl(&[&command[..], &objects, &labels.each_ref().map(String::as_str)].concat());
+    retry(&format!("the manager to add or remove its finalizer {stage}"), || {
+        let finalizers = cluster.kubectl(&[
+            "get",
+            "--namespace=shop",
+            "pod/web",
+            "--output=jsonpath={.metadata.finalizers}",
+        ]);
+        if finalizers.contains("held") == is_odd {
+            Ok(())
+        } else {
+            Err(format!("the pod has {finalizers:?}"))
+        }
+    });
     compare(cluster, stage);
     retry(&format!("the manager to reconcile {stage}"), || {
         let field = "--output=jsonpath={.metadata.annotations.reconciled}";

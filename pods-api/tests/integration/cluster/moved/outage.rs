@@ -36,12 +36,14 @@ pub(super) fn run(cluster: &mut Cluster, in_outage: impl FnOnce(&Cluster)) {
             objects::difference(&without_changing_fields(objects::of_agent(cluster, agent)?), &expected)
         });
     }
+    expect_source_of_manager(cluster, "the cache");
     let write = ["/opt/kubectl", "create", "configmap", "lost"];
     let error = output(&mut cluster.exec(KUBECTL.name, &write)).expect_err("a write cannot succeed");
     assert!(error.contains("pods-api cannot forward"), "the error must say why: {error}");
 
     cluster.node.start_component(Component::ApiServer).unwrap();
     objects::change_and_compare(cluster, "after the outage");
+    expect_source_of_manager(cluster, "the API server");
     assert_eq!(cluster.container(MANAGER.name), manager, "the manager has run through the outage");
 
     // client-go waits at least 0.8 s before it repeats a request, which can be a watch and a list.
@@ -56,6 +58,16 @@ pub(super) fn run(cluster: &mut Cluster, in_outage: impl FnOnce(&Cluster)) {
         reads(cluster) == before
     });
     assert!(has_open_watches, "the agents send new requests for each change");
+}
+
+/// Waits until the last pod that the manager has got is from this source. Only the API server sends `managedFields`.
+fn expect_source_of_manager(cluster: &Cluster, expected: &str) {
+    retry(&format!("the manager to get its pods from {expected}"), || {
+        let (log, _) = cluster.log(&MANAGER);
+        let pod = log.lines().rfind(|line| line.starts_with("apply pods ")).unwrap_or_default();
+        let source = if pod.contains("managedFields") { "the API server" } else { "the cache" };
+        if source == expected { Ok(()) } else { Err(pod.to_owned()) }
+    });
 }
 
 /// Stops containers, and waits until the kubelet has started them again.

@@ -2,6 +2,7 @@
 //!
 //! `tests/clients/twins` has the programs. The pods that they report about are the subjects.
 
+mod actors;
 mod pods;
 mod reports;
 
@@ -10,6 +11,7 @@ use std::fs;
 use pods_api_testnode::{NODE_NAME, TEST_IMAGE};
 use serde_json::{Value, json};
 
+use self::actors::Actors;
 pub(super) use self::pods::are_installed;
 use self::reports::Report;
 use super::agents::{Cluster, output, retry};
@@ -66,9 +68,12 @@ impl Twins {
                 &mirror,
             ]))
         });
-        let pairs = pods::start(cluster);
+        let actors = Actors::start(cluster);
+        let pairs = pods::start(cluster, PROGRAMS);
+        actors.restart_container(cluster);
         let mut twins = Self { pairs, subjects: vec![mirror], reports: Vec::new(), _kube_proxy: kube_proxy };
         twins.change_and_compare(cluster, "start");
+        actors.finish(cluster);
         twins
     }
 

@@ -7,7 +7,7 @@ use std::process::Command;
 use pods_api_testnode::{NODE_NAME, TEST_IMAGE, twins};
 use serde_json::{Value, json};
 
-use super::{PROGRAMS, Twin};
+use super::Twin;
 use crate::clients::installed;
 use crate::cluster::agent::KUBECTL_TIMEOUT;
 use crate::cluster::moved::agents::Cluster;
@@ -17,8 +17,8 @@ const RBAC: &str = "rbac.authorization.k8s.io/v1";
 
 /// Whether the programs are installed. If not, reports that the test cannot run.
 pub(crate) fn are_installed() -> bool {
-    let are_installed =
-        twins::directory(root()).is_dir() && installed().join("java/installed-pom.xml").exists();
+    let are_installed = twins::directory(root()).is_dir()
+        && ["java/installed-pom.xml", "kopf", "stern"].iter().all(|name| installed().join(name).exists());
     if !are_installed {
         cannot_run("the real agents or the packages of the Java client are missing");
     }
@@ -46,18 +46,18 @@ pub(super) fn start_kube_proxy(cluster: &Cluster) -> ChildGuard {
 }
 
 /// Creates both pods of each program, and waits until they are ready.
-pub(super) fn start(cluster: &Cluster) -> [[Twin; 2]; 5] {
+pub(super) fn start<const N: usize>(cluster: &Cluster, programs: [&'static str; N]) -> [[Twin; 2]; N] {
     let descriptions = descriptions();
     let names = |program: &str| ["moved", "unmoved"].map(|side| format!("{program}-{side}"));
     let mut items = Vec::new();
-    for program in PROGRAMS {
+    for program in programs {
         for (name, labels) in names(program).iter().zip([json!({"pods-api/view": "node"}), json!({})]) {
             items.extend(objects(name, &labels, &descriptions[program]));
         }
     }
     cluster.create(&json!({"apiVersion": "v1", "kind": "List", "items": items}));
     cluster.kubectl(&["wait", "--for=condition=Ready", "pods", "--all", KUBECTL_TIMEOUT]);
-    PROGRAMS.map(|program| {
+    programs.map(|program| {
         names(program).map(|name| {
             let address = cluster.kubectl(&["get", "pod", &name, "--output=jsonpath={.status.podIP}"]);
             Twin { program, name, address }
@@ -76,6 +76,7 @@ fn descriptions() -> Value {
         ("$JAVA_HOME", home),
         ("$JAVA_SETTINGS", setting.parent().unwrap()),
         ("$JAVA_PACKAGES", &installed().join("java/packages")),
+        ("$INSTALLED", &installed()),
         ("$PROGRAMS", &twins::directory(root())),
         ("$CLIENTS", &root().join("pods-api/tests/clients")),
     ] {
