@@ -71,9 +71,10 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         read_output(in_root("git").args(["describe", "--always", "--dirty", "--abbrev=8", "--exclude=*"]));
     let commit = if arguments.publish { Some(commit?) } else { commit.ok() };
     let needs_release = is_root && ["detect", "dense", "kernel"].into_iter().any(is_wanted);
-    let [first, .., last] = RELEASES;
+    // The budgets are ratios over these two.
+    let [first, second, ..] = RELEASES;
     let release = needs_release.then(|| release::program(first)).transpose()?;
-    let last_release = (is_root && is_wanted("dense")).then(|| release::program(last)).transpose()?;
+    let last_release = (is_root && is_wanted("dense")).then(|| release::program(second)).transpose()?;
     let (started, mut failed) = (SystemTime::now(), None);
     for (name, needs_root) in EXPERIMENTS.into_iter().filter(|(name, _)| is_wanted(name)) {
         if needs_root && !is_root {

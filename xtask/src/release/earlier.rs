@@ -1,7 +1,7 @@
 //! Builds the released versions of pods-api from their commits, to compare with them.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 
@@ -9,7 +9,7 @@ use crate::cache;
 use crate::shell::{in_root, run, say, target, testing_cargo};
 
 /// The commit of each release, the oldest first.
-pub(crate) const RELEASES: [&str; 2] = ["90467359", "2a2dcc82"];
+pub(crate) const RELEASES: [&str; 3] = ["90467359", "2a2dcc82", "7e07f903"];
 
 /// Returns the optimized program of a release. Builds it if it is missing.
 pub(crate) fn program(commit: &str) -> Result<PathBuf> {
@@ -22,10 +22,7 @@ pub(crate) fn files(commit: &str) -> Result<PathBuf> {
     if !kept.is_dir() {
         say(format_args!("building the release {commit}, which takes about ten minutes, once"));
         cache::keep(&kept, |scratch, files| {
-            let (archive, source) = (scratch.join("source.tar"), scratch.join("source"));
-            run(in_root("git").args(["archive", "--prefix=source/", "--output"]).arg(&archive).arg(commit))
-                .context("the repository lacks the commit of the release; run `git fetch --unshallow`")?;
-            run(in_root("tar").arg("-xf").arg(&archive).arg("-C").arg(scratch))?;
+            let source = unpack(commit, scratch)?;
             // Cargo could take the files of one version for those of the other, so the builds share no directory.
             let built = scratch.join("target");
             let mut build = testing_cargo();
@@ -36,6 +33,15 @@ pub(crate) fn files(commit: &str) -> Result<PathBuf> {
         })?;
     }
     Ok(kept)
+}
+
+/// Writes the sources of a release into a new directory below `scratch`, and returns that.
+pub(super) fn unpack(commit: &str, scratch: &Path) -> Result<PathBuf> {
+    let (archive, source) = (scratch.join("source.tar"), scratch.join("source"));
+    run(in_root("git").args(["archive", "--prefix=source/", "--output"]).arg(&archive).arg(commit))
+        .context("the repository lacks the commit of the release; run `git fetch --unshallow`")?;
+    run(in_root("tar").arg("-xf").arg(&archive).arg("-C").arg(scratch))?;
+    Ok(source)
 }
 
 #[cfg(test)]

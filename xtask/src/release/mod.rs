@@ -1,6 +1,7 @@
 //! `cargo xtask release`: runs the checks that CI leaves out, and writes the files of a release.
 
 mod earlier;
+mod interfaces;
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -9,6 +10,7 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 
 pub(crate) use self::earlier::{RELEASES, files, program};
+pub(crate) use self::interfaces::install_semver_checks;
 use crate::setup::{self, Purpose};
 use crate::shell::{bold, say, status};
 use crate::{check, fuzz, package, test, upgrade, vm};
@@ -28,6 +30,8 @@ pub(crate) struct Arguments {
 enum Step {
     /// Looks for crates with known vulnerabilities.
     Advisories,
+    /// Looks for breaks of the Rust and Go interfaces since the last release.
+    Interfaces,
     /// Tests upgrades from each earlier release, and rollbacks to it.
     Upgrade,
     /// Tests with containerd 1.7 and 2.x, and with CRI-O.
@@ -87,6 +91,7 @@ impl Step {
             Self::Upgrade | Self::Runtimes if !rustix::process::geteuid().is_root() => {
                 return Ok(Outcome::Skipped("it needs root"));
             }
+            Self::Interfaces => interfaces::run()?,
             Self::Upgrade => upgrade::run()?,
             Self::Runtimes => test::run_with_other_runtimes()?,
             Self::Arm64 => vm::run_on_arm64()?,
@@ -118,12 +123,17 @@ mod tests {
             _ => Ok(Outcome::Passed),
         };
         let (summary, code) = run_steps(&[], run);
-        let first = ["advisories: SKIPPED: no database", "upgrade: FAILED: no rollback", "runtimes: passed"];
-        assert_eq!(summary[..3], first);
+        let first = [
+            "advisories: SKIPPED: no database",
+            "interfaces: passed",
+            "upgrade: FAILED: no rollback",
+            "runtimes: passed",
+        ];
+        assert_eq!(summary[..4], first);
         assert_eq!(code, ExitCode::FAILURE);
 
         let (summary, code) = run_steps(&[Step::Advisories, Step::Files], run);
-        assert_eq!(summary[4..], ["fuzz: SKIPPED: --only does not name it", "files: passed"]);
+        assert_eq!(summary[summary.len() - 2..], ["fuzz: SKIPPED: --only does not name it", "files: passed"]);
         assert_eq!(code, ExitCode::SUCCESS);
     }
 }

@@ -56,6 +56,8 @@ pub(crate) enum Purpose {
     Arm64Vm,
     /// The chart and the bills of materials of `release`.
     Release,
+    /// The step `interfaces` of `release`.
+    Interfaces,
 }
 
 /// Runs `cargo xtask setup`.

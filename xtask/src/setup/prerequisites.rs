@@ -300,6 +300,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Tool(&tools::FUZZ),
     },
     Prerequisite {
+        description: "cargo-semver-checks, which finds breaks of Rust interfaces",
+        purposes: &[Purpose::Interfaces],
+        is_present: || has_program("cargo-semver-checks"),
+        seconds: 300,
+        installation: Installation::Other(crate::release::install_semver_checks),
+    },
+    Prerequisite {
         description: "cargo-sbom, which writes the bills of materials",
         purposes: &[Purpose::Release],
         is_present: || has_program("cargo-sbom"),
@@ -329,6 +336,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
             Purpose::Node,
             Purpose::Lints,
             Purpose::Check,
+            Purpose::Interfaces,
         ],
         is_present: has_go,
         seconds: 25,

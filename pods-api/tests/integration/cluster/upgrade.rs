@@ -148,8 +148,8 @@ fn record(node: &TestNode, files: &[(&str, String)]) {
     if !directory.exists() {
         fs::create_dir(&directory).unwrap();
         succeed(Command::new("cp").arg("-r").arg(node.path(STATE)).arg(directory.join("state")));
-        // These lead to files in the containers of agents, and each start creates them.
-        succeed(Command::new("find").arg(&directory).args(["-type", "l", "-delete"]));
+        // Each start creates the links, which lead to files in the containers of agents, and the socket.
+        succeed(Command::new("find").arg(&directory).args(["-type", "l,s", "-delete"]));
         files.iter().for_each(|(name, text)| fs::write(directory.join(name), text).unwrap());
         fs::write(directory.join("version"), released_version() + "\n").unwrap();
         fs::write(directory.join("offered.txt"), offered()).unwrap();
@@ -158,16 +158,25 @@ fn record(node: &TestNode, files: &[(&str, String)]) {
     assert_eq!(listed, offered(), "the list is that of the release");
 }
 
-/// Kills this version while its journal has a change.
-fn crash_with_journal(node: &mut TestNode, pods: &[&str]) {
-    let _server = start_server(node, BINARY.as_ref(), &[]);
-    expect_pods(node, None, pods);
-    let mut changes = 0..;
+/// Kills a server while only its journal has the last change. Returns the pods with that change.
+fn crash_with_journal(node: &mut TestNode, program: &Path, flags: &[&str], pods: &[&str]) -> Value {
+    let _server = start_server(node, program, flags);
+    let start = revision(&expect_pods(node, None, pods));
+    let mut changes = (start..).map(|number| format!("change-{number}"));
+    // The first save of a server writes all pods.
     eventually("the journal", TIMEOUT, || {
-        kubectl(node, &format!("annotate --overwrite pod/web change={}", changes.next()?));
-        node.path(STATE).join("pods.journal").exists().then_some(())
+        let change = changes.next()?;
+        kubectl(node, &format!("annotate --overwrite pod/web change={change}"));
+        let has_change = |name: &&str| {
+            fs::read(node.path(STATE).join(name))
+                .is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(&change))
+        };
+        (eventually("a save", TIMEOUT, || ["pods", "pods.journal"].into_iter().find(has_change)) != "pods")
+            .then_some(())
     });
+    let list = expect_pods(node, None, pods);
     node.kill_component(Component::PodsApi);
+    list
 }
 
 #[test]
@@ -192,9 +201,12 @@ fn each_version_opens_the_state_of_the_other() {
     // With the kubelet's credentials, the API server reviews a token. A service account may read the keys.
     let (reviewed, signed) = (token(&node), token(&node));
     with_server(&mut node, &release, &[], |node| expect_pods(node, Some(&reviewed), &pods));
-    let (first_answers, first) = with_server(&mut node, &release, &AS_ACCOUNT, |node| {
+    let (first_answers, mut first) = with_server(&mut node, &release, &AS_ACCOUNT, |node| {
         (answers(node), expect_pods(node, Some(&signed), &pods))
     });
+    if released_version() != "0.1.0" {
+        first = crash_with_journal(&mut node, &release, &AS_ACCOUNT, &pods);
+    }
     let mut files = vec![
         ("pods.json", format!("{first:#}\n")),
         ("reviewed.token", reviewed.clone()),
@@ -219,12 +231,12 @@ fn each_version_opens_the_state_of_the_other() {
         expect_pods(node, None, &pods);
         answers(node)
     });
-    crash_with_journal(&mut node, &pods);
+    crash_with_journal(&mut node, BINARY.as_ref(), &[], &pods);
     node.stop_component(Component::ControllerManager);
     node.stop_component(Component::ApiServer);
     // The kubelet would know the pods, too.
     node.stop_component(Component::Kubelet);
-    // The release leaves the journal behind, which this version then finds.
+    // Release 0.1.0 leaves the journal behind, which this version then finds.
     let [third, fourth] = [&*release, BINARY.as_ref()].map(|program| {
         with_server(&mut node, program, &[], |node| {
             [&reviewed, &signed, &later].iter().for_each(|token| drop(expect_pods(node, Some(token), &pods)));

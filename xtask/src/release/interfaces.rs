@@ -1,0 +1,89 @@
+//! Checks that programs in Rust and Go that compile with the last release still do.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::earlier::{RELEASES, unpack};
+use crate::setup::{self, Purpose};
+use crate::shell::{self, cargo, in_root, read_output, root, say, status, target};
+
+const CRATES: [&str; 4] = ["pods_api", "pods_api_client", "pods_api_common", "pods_api_proto"];
+const GO_MODULE: &str = "pods-api/clients/go";
+const APIDIFF: &str = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261009195045-ca0d7ba23607";
+
+/// Only rustdoc gets the variable that its JSON needs. If cargo had it, all dependencies would be checked again.
+const RUSTDOC: &str = "#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc \"$@\"\n";
+const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow";
+
+/// Compiles cargo-semver-checks. Optimization would take longer than it saves.
+pub(crate) fn install_semver_checks() -> Result<()> {
+    shell::run(
+        cargo()
+            .args(["install", "--locked", "--debug", "cargo-semver-checks", "--version", "0.51.0"])
+            .env("CARGO_PROFILE_DEV_DEBUG", "false"),
+    )
+}
+
+/// Compares each library, also after a failure.
+pub(super) fn run() -> Result<()> {
+    setup::ensure(Purpose::Interfaces)?;
+    let ([.., last], scratch) = (RELEASES, tempfile::tempdir().context("creating a scratch directory")?);
+    let released = unpack(last, scratch.path())?;
+    let mut broken = Vec::from_iter(breaks_go(&released, scratch.path())?.then_some(GO_MODULE));
+    let [old, new] = ["old", "new"].map(|name| scratch.path().join(name));
+    describe_crates(&released, &old)?;
+    describe_crates(root(), &new)?;
+    for name in CRATES {
+        let [old, new] = [&old, &new].map(|directory| directory.join(format!("{name}.json")));
+        // Before 1.0, the version numbers would allow every break.
+        let mut check = cargo();
+        check.args(["semver-checks", "--release-type=minor", "--baseline-rustdoc"]).arg(old);
+        broken.extend((!status(check.arg("--current-rustdoc").arg(new))?.success()).then_some(name));
+    }
+    ensure!(
+        broken.is_empty(),
+        "programs for the release {last} break with {}; undo the changes above",
+        broken.join(", ")
+    );
+    Ok(())
+}
+
+/// Writes the JSON of rustdoc for each crate into `output`. cargo-semver-checks could do that, but would ignore
+/// `Cargo.lock`, and check the dependencies once for each crate and version.
+fn describe_crates(workspace: &Path, output: &Path) -> Result<()> {
+    let (rustdoc, written) = (output.join("rustdoc"), target().join("doc"));
+    fs::create_dir(output)
+        .and_then(|()| fs::write(&rustdoc, RUSTDOC))
+        .and_then(|()| fs::set_permissions(&rustdoc, Permissions::from_mode(0o755)))
+        .with_context(|| format!("writing {}", rustdoc.display()))?;
+    // Both versions write the same files, so cargo must not take them as current.
+    if written.exists() {
+        fs::remove_dir_all(&written).with_context(|| format!("removing {}", written.display()))?;
+    }
+    let mut doc = cargo();
+    doc.current_dir(workspace)
+        .env("CARGO_TARGET_DIR", target())
+        .env("RUSTDOC", rustdoc)
+        .env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
+    shell::run(doc.args(["doc", "--locked", "--workspace", "--lib", "--examples", "--no-deps"]))?;
+    CRATES.map(|name| format!("{name}.json")).iter().try_for_each(|file| {
+        fs::copy(written.join(file), output.join(file)).map(drop).with_context(|| format!("copying {file}"))
+    })
+}
+
+fn breaks_go(released: &Path, scratch: &Path) -> Result<bool> {
+    let apidiff = |workspace: &Path, flag: &str| {
+        let mut go = in_root("go");
+        go.current_dir(workspace.join("clients/go")).args(["run", APIDIFF, "-m", flag]);
+        read_output(go.arg(scratch.join("go.api")).arg(GO_MODULE))
+    };
+    say("comparing the Go library with apidiff");
+    apidiff(released, "-w")?;
+    // Its exit status is 0 in any case.
+    let breaks = apidiff(root(), "-incompatible")?;
+    breaks.lines().for_each(say);
+    Ok(!breaks.trim().is_empty())
+}
