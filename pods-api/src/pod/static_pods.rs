@@ -11,6 +11,7 @@
 //! No I/O and no clock. The store's thread passes in updates and times.
 
 mod edit;
+mod encoding;
 mod entry;
 mod evidence;
 mod removed;

@@ -9,6 +9,7 @@ use pods_api_proto::k8s::io::api::core::v1;
 use prost::Message as _;
 
 use super::edit::{EditAge, grace_period};
+use super::encoding::encoded_as_manifest;
 use crate::pod::id::PodUid;
 use crate::pod::kubelet_identity::{KubeletIdentity, with_identity};
 use crate::pod::reported::names_container;
@@ -64,7 +65,7 @@ pub(super) struct StaticPod {
 struct KubeletPod {
     identity: KubeletIdentity,
     /// The pod as the kubelet listed it last, or as it was published before an edit. `None` if the manifest provides
-    /// metadata and spec, because the kubelet has not listed the pod or because both are equal.
+    /// metadata and spec, because the kubelet has not listed the pod.
     pod: Option<SourcePod>,
 }
 
@@ -242,32 +243,25 @@ impl StaticPod {
         if old.is_none() {
             tracing::debug!(namespace = %identity.namespace, name = %identity.name, uid = %identity.uid, "using the UID that the kubelet gave to this static pod");
         }
-        // Keep the bytes of a pod that has not changed. Other bytes would cause an event.
-        let shown = old.and_then(|old| old.pod.as_ref());
-        let pod = match listed(&identity.uid).map(|listed| &listed.pod) {
-            Some(new) if shown.is_none_or(|shown| !is_equal(shown, new)) => {
-                Some(new).filter(|new| !is_equal(new, &with_identity(manifest, identity)))
-            }
-            _ => shown,
-        };
+        let pod = listed(&identity.uid).map(|listed| &listed.pod).or(old.and_then(|old| old.pod.as_ref()));
         Some(KubeletPod { identity: identity.clone(), pod: pod.cloned() })
     }
 
     /// The pod to publish for this name.
     pub(super) fn pod(&self, is_waiting: bool, runtime: RuntimeEvidence) -> Option<SourcePod> {
         if let Some(mirror) = self.outlasting_mirror() {
-            return Some(mirror.clone());
+            return Some(encoded_as_manifest(mirror));
         }
         match (&self.manifest, &self.kubelet_pod) {
             (Some(_), Some(KubeletPod { pod: Some(pod), identity })) => {
-                Some(self.with_first_seen(pod.clone(), identity))
+                Some(self.with_first_seen(encoded_as_manifest(pod), identity))
             }
             (Some(manifest), Some(KubeletPod { identity, .. })) => {
                 Some(self.with_first_seen(with_identity(manifest, identity), identity))
             }
             (Some(_), None) if is_waiting => None,
             (Some(manifest), None) => Some(manifest.clone()),
-            (None, _) => self.pod_without_manifest(runtime).cloned(),
+            (None, _) => self.pod_without_manifest(runtime).map(encoded_as_manifest),
         }
     }
 

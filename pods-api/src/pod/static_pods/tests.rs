@@ -235,13 +235,28 @@ fn removed_pod_returns_only_if_the_kubelet_starts_it_again() {
 }
 
 #[test]
-fn listed_pod_that_is_equal_to_the_manifest_is_no_change() {
-    let mut fixture = Fixture::new();
-    fixture.set_sandboxes(&[sandbox("kubelet", "a", "1", 5)]);
+fn pod_has_one_encoding_whichever_source_comes_first() {
+    let reported = listed("kubelet", "a", "1");
+    let [mut manifest_first, mut kubelet_first] = [Fixture::new(), Fixture::new()];
+    manifest_first.set_sandboxes(&[sandbox("kubelet", "a", "1", 5)]);
+    manifest_first.set_manifests(&[manifest("provisional", "a", "1")]);
+    let expected = manifest_first.published["kubelet"].clone();
+    assert_ne!(reported.pod, expected.pod);
+    for fixture in [&mut manifest_first, &mut kubelet_first] {
+        fixture.list(&reported);
+        assert_eq!(fixture.published["kubelet"], expected);
+        fixture.set_manifests(&[manifest("provisional", "a", "1")]);
+        assert_eq!(fixture.published["kubelet"], expected);
+    }
+}
+
+#[test]
+fn field_of_a_later_kubelet_stays_when_the_manifest_is_read() {
+    let (mut fixture, mut reported) = (Fixture::new(), listed("kubelet", "a", "1"));
+    reported.pod = [&reported.pod[..], b"\xfa\x3e\x03new"].concat().into();
+    fixture.list(&reported);
     fixture.set_manifests(&[manifest("provisional", "a", "1")]);
-    let before = fixture.published["kubelet"].clone();
-    fixture.list(&listed("kubelet", "a", "1"));
-    assert_eq!(fixture.published["kubelet"], before);
+    assert_eq!(fixture.published["kubelet"], reported);
 }
 
 #[test]
