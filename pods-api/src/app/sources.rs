@@ -70,7 +70,8 @@ impl RunningSources {
                 exit_watcher,
                 ..RuntimeConfig::new(sockets.clone())
             };
-            RuntimeSource::spawn(runtime_config, to_store.clone())
+            let former_socket = node.saved_pods.as_ref().and_then(|saved| saved.runtime_socket.clone());
+            RuntimeSource::resume(runtime_config, former_socket, to_store.clone())
         });
         let container_runtime = runtime.transpose().map_err(AppError::start("the runtime thread"))?;
 
@@ -134,7 +135,10 @@ impl RunningSources {
             let is_complete = move || {
                 may_save.load(Ordering::Relaxed) && status.load().is_synced() && served.readiness().is_ready()
             };
-            StateSaver::spawn(directory, node.name, store.snapshots(), unsaved, is_complete)
+            let (runtime, served) = (container_runtime.as_ref().map(|it| it.status.clone()), store.clone());
+            let runtime_socket =
+                move || runtime.as_ref().filter(|_| served.stats().is_runtime_confirmed())?.report().socket;
+            StateSaver::spawn(directory, node.name, store.snapshots(), unsaved, is_complete, runtime_socket)
         });
         let saver = saver.transpose().map_err(AppError::start("the state thread"))?;
         Ok(Self { saver, may_save, manifests, container_runtime, api_server, api_server_address, upstream })

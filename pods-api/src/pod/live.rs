@@ -1,87 +1,33 @@
 //! Combines the pods of the sources with their state in the container runtime.
 //!
-//! The runtime's state of a pod is a trait object, so this module does not depend on a container runtime. When the
-//! source or the runtime reports a change, the trait object derives the pod's status from the newest state of both. A
-//! pod that has left its source stays until its containers have ended.
-//!
-//! A node can have several runtimes, and the server may have reached the wrong one. So until the runtime has had one of
-//! the sources' pods, it does not contradict the kubelet's containers.
+//! When a source or the runtime reports a change, this collects what is known of the pod, and lets [`decide`] make its
+//! status. A pod that has left its source stays until its containers have ended.
 //!
 //! The store's thread owns this state.
 
 use std::collections::{HashMap, HashSet};
-use std::fmt::Debug;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use pods_api_proto::k8s::io::api::core::v1;
-use prost::Message as _;
 
 use super::container::ContainerRef;
 use super::id::{ContainerId, PodUid};
-use super::kubelet_identity::KubeletIdentity;
+use super::live_status::{LiveStatus, foreign_status};
 use super::record::Record;
-use super::reported::{Base, BaseOrigin, ReportedStatus, names_container, status_of};
-use super::status::{begins_again, hold_back, is_behind};
+use super::reported::{Base, BaseOrigin, status_of};
+use super::status::{PodEvidence, decide};
 use super::update::SourcePod;
 use super::writer::Now;
 use crate::wire::varint::{last_field, valid_fields, values_of};
-use crate::wire::{DecodeError, PodEdit, PodView, number, with_future_fields};
+use crate::wire::{DecodeError, PodEdit, PodView, number};
 
 /// The default of `terminationGracePeriodSeconds`.
 const DEFAULT_GRACE_PERIOD_SECONDS: i64 = 30;
 
-/// The state of one pod in the container runtime.
-pub trait LiveStatus: Debug + Send + Sync {
-    /// Derives the pod's status, as an encoded PodStatus. `None` if that is not possible: the pod then keeps the status
-    /// that the kubelet reported. Must not depend on labels, nor on annotations other than that of static pods.
-    fn status(&self, inputs: &LiveInputs<'_>) -> Option<Bytes>;
-
-    /// Whether a sandbox or container of the pod may still run. The pod is served until none does.
-    fn is_running(&self) -> bool;
-
-    /// Whether the kubelet's status is newer than this state, and has a running container that this state lacks.
-    /// [`LiveStatus::status`] then requests another read of the runtime.
-    fn has_missed_start(&self, _: &ReportedStatus) -> bool {
-        false
-    }
-
-    /// The pod's containers and sandboxes in the runtime.
-    fn containers(&self) -> Vec<ContainerRef> {
-        Vec::new()
-    }
-
-    /// The last exit of each container of the spec, with its time.
-    fn last_exits(&self) -> Vec<(&ContainerId, SystemTime)> {
-        Vec::new()
-    }
-
-    /// The identity that the kubelet gave to a static pod.
-    fn kubelet_identity(&self) -> Option<&KubeletIdentity> {
-        None
-    }
-}
-
-/// What a status is derived from, apart from the state in the runtime.
-#[derive(Debug, Clone, Copy)]
-pub struct LiveInputs<'a> {
-    /// The encoded Pod of the source.
-    pub pod: &'a [u8],
-    /// The last status that the kubelet reported, even if its source no longer has the pod.
-    pub base: Option<&'a ReportedStatus>,
-    /// The same as `base`.
-    pub last_base: Option<&'a ReportedStatus>,
-    /// Where `base` comes from.
-    pub origin: BaseOrigin,
-    /// The encoded Pod that was served last.
-    pub previous: Option<&'a [u8]>,
-    /// The node's own addresses. Empty until a source reports them.
-    pub node_addresses: &'a [IpAddr],
-    /// The current time.
-    pub now: Now,
-}
+/// How long the store waits for a newer report before it follows a kubelet that contradicts what was shown.
+const MAX_REPORT_DELAY: Duration = Duration::from_secs(10);
 
 /// The state of all pods in the container runtime.
 #[derive(Debug, Default)]
@@ -100,6 +46,8 @@ pub(super) struct LivePods {
     pub(super) saved: Option<HashMap<PodUid, Bytes>>,
     /// The pods whose served status was derived from the one in `reported`, and from the current state of the runtime.
     derived: HashSet<PodUid>,
+    /// The pods whose status is disputed, and when the wait for a newer report ends.
+    disputes: HashMap<PodUid, Instant>,
     /// Pods that have left their sources and whose containers still run.
     leaving: HashMap<PodUid, SourcePod>,
     /// Pods that were terminating before a restart. The first list of the runtime shows whether they still run.
@@ -122,7 +70,10 @@ impl LivePods {
         let is_present = |live: &Arc<dyn LiveStatus>| live.is_running() || !live.containers().is_empty();
         let is_first =
             !self.is_confirmed && pods.any(|pod| self.statuses.get(&pod.uid).is_some_and(is_present));
-        self.is_confirmed |= is_first;
+        if is_first {
+            self.is_confirmed = true;
+            self.derived.clear();
+        }
         is_first
     }
 
@@ -236,35 +187,57 @@ impl LivePods {
         }
         self.derived.remove(&pod.uid);
         let base = self.reported.get(&pod.uid).map(|base| &base.status);
-        let report = base.map_or(&pod.pod, |base| &base.pod).clone();
-        let is_other_life = |saved: &[u8]| {
-            PodView::of_metadata(saved).is_static()
-                && decode_status(&report)
-                    .zip(decode_status(saved))
-                    .is_some_and(|(new, old)| begins_again(&new, &old))
-        };
-        let previous = match &self.saved {
-            Some(saved) => saved.get(&pod.uid).map(|saved| &**saved).filter(|saved| !is_other_life(saved)),
-            None => served.map(Record::pod_bytes),
-        };
-        let inputs = LiveInputs {
+        let live = self.status(&pod.uid);
+        let state = live.and_then(|live| live.runtime_state());
+        let evidence = PodEvidence {
             pod: &pod.pod,
             base,
-            last_base: base,
             origin,
-            previous,
+            shown: match &self.saved {
+                Some(saved) => saved.get(&pod.uid).map(|saved| &**saved),
+                None => served.map(Record::pod_bytes),
+            },
+            is_shown_saved: self.saved.is_some(),
+            runtime: state.and_then(|state| state.evidence()),
+            is_runtime_confirmed: self.is_confirmed,
+            is_dispute_over: self.disputes.get(&pod.uid).is_some_and(|end| *end <= now.instant),
             node_addresses: &self.node_addresses,
             now,
         };
-        // Derive the status in any case, because that requests a read of containers that the runtime has not shown.
-        let derived = self.status(&pod.uid).and_then(|live| live.status(&inputs));
-        if let Some(status) =
-            derived.filter(|_| self.is_confirmed || !base.is_some_and(|base| names_container(&base.pod)))
-        {
-            self.derived.extend(base.map(|_| pod.uid.clone()));
+        if let Some(status) = live.and_then(|live| foreign_status(&**live, &evidence)) {
             return pod.with_status(&status);
         }
-        with_reported_status(pod, &report, origin, previous)
+        let decision = decide(&evidence);
+        if let Some(state) = state {
+            state.notify(&pod.pod, &decision);
+        }
+        if decision.is_disputed {
+            self.disputes.entry(pod.uid.clone()).or_insert(now.instant + MAX_REPORT_DELAY);
+        } else {
+            if state.is_some() && base.is_some() {
+                self.derived.insert(pod.uid.clone());
+            }
+            self.disputes.remove(&pod.uid);
+        }
+        match decision.status {
+            Some(status) => pod.with_status(&status),
+            None => pod,
+        }
+    }
+
+    /// When the next wait for a newer report ends.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.disputes.values().min().copied()
+    }
+
+    /// The pods that have waited long enough for a newer report. Decide them again, and call [`Self::end_disputes`].
+    pub(super) fn overdue(&self, now: Instant) -> impl Iterator<Item = PodUid> {
+        self.disputes.iter().filter(move |(_, end)| **end <= now).map(|(uid, _)| uid.clone())
+    }
+
+    /// Drops the waits that have ended, also those of pods that are gone.
+    pub(super) fn end_disputes(&mut self, now: Instant) {
+        self.disputes.retain(|_, end| *end > now);
     }
 
     /// The containers and sandboxes of a pod in the runtime.
@@ -294,33 +267,6 @@ fn status_if_relabelled<'a>(served: &'a Record, pod: &[u8]) -> Option<&'a [u8]> 
         && other_metadata(&old).eq(other_metadata(&new))
         && old.is_static() == new.is_static();
     status_of(served).filter(|_| is_same)
-}
-
-/// Returns the pod with the status to serve without the runtime. The status of `report` counts as a whole, or not yet.
-fn with_reported_status(
-    pod: SourcePod,
-    report: &[u8],
-    origin: BaseOrigin,
-    previous: Option<&[u8]>,
-) -> SourcePod {
-    let Some(reported) = status_of(report) else { return pod };
-    let shown = previous.and_then(status_of);
-    let Some(mut status) = (shown != Some(reported)).then(|| decode_status(report)).flatten() else {
-        return pod.with_status(reported);
-    };
-    let previous = previous.and_then(decode_status);
-    if previous.as_ref().is_some_and(|previous| is_behind(&status, previous)) {
-        return pod.with_status(shown.unwrap_or(reported));
-    }
-    // The control plane can end the pod of a lost node, and then no exit follows.
-    if origin != BaseOrigin::ApiServer && hold_back(&mut status, previous.as_ref()) {
-        return pod.with_status(&with_future_fields(&status.encode_to_vec(), reported));
-    }
-    pod.with_status(reported)
-}
-
-fn decode_status(pod: &[u8]) -> Option<v1::PodStatus> {
-    v1::PodStatus::decode(status_of(pod)?).ok()
 }
 
 /// Returns the pod with a deletion timestamp. A pod without one gets the end of its grace period, which starts now.

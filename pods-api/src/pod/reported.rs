@@ -22,7 +22,7 @@ pub const KUBELET_CONDITIONS: [&str; 8] = [
 ];
 
 /// The kubelet and other programs set the condition `DisruptionTarget`. The kubelet sets it with this reason.
-const KUBELET_DISRUPTION_REASON: &str = "TerminationByKubelet";
+pub(super) const KUBELET_DISRUPTION_REASON: &str = "TerminationByKubelet";
 
 /// The kubelet reports pods as not ready with this message, from its start until it has looked at their containers.
 const INITIALIZING: &str = "Kubelet is initializing pod containers";

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::id::{Namespace, PodName, PodUid};
-use super::live::LiveStatus;
+use super::live_status::LiveStatus;
 use super::reported::status_of;
 use crate::wire::{PodEdit, canonical_pod};
 
@@ -100,7 +100,8 @@ pub enum Update {
         /// All saved pods.
         pods: Vec<SourcePod>,
     },
-    /// The pods that clients got before a restart. No status goes back behind theirs. Must be the first update.
+    /// The pods that clients got before a restart. A late report does not undo their statuses.
+    /// Must be the first update.
     Shown(Vec<SourcePod>),
     /// The pods that had a deletion timestamp before a restart. Those that still run are served until they have ended,
     /// even if no source has them. Must come before the first [`Update::LiveSet`].

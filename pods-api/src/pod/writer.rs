@@ -144,9 +144,11 @@ impl<S: EventSink> StoreWriter<S> {
             self.update_table(affected, now);
             self.apply_static_pods(now);
         }
-        // Do this also without an update, because both wait for a certain time.
+        // Do this also without an update, because all three wait for a certain time.
         let affected = self.sources.settle(now.instant);
         self.update_table(affected, now);
+        self.update_table(self.sources.affected(self.live.overdue(now.instant)), now);
+        self.live.end_disputes(now.instant);
         self.apply_static_pods(now);
         let expired = self.tombstones.expire(now.instant, self.tombstones_kept_for);
         if expired || std::mem::take(&mut self.is_reindexed) || !self.changes.is_empty() {
@@ -174,10 +176,19 @@ impl<S: EventSink> StoreWriter<S> {
     }
 
     /// When to call [`StoreWriter::apply`] without an update: a tombstone expires, a static pod no longer waits
-    /// for its UID, or the API server has had time to confirm what the kubelet reported.
+    /// for its UID, the API server has had time to confirm what the kubelet reported, or a wait for a newer report of
+    /// the kubelet ends.
     pub fn next_due(&self) -> Option<Instant> {
         let expiry = self.tombstones.oldest().map(|left| left + self.tombstones_kept_for);
-        expiry.into_iter().chain(self.static_pods.next_due()).chain(self.sources.next_due()).min()
+        [expiry, self.static_pods.next_due(), self.sources.next_due(), self.next_dispute_end()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// When the next wait for a newer report of the kubelet ends.
+    pub(crate) fn next_dispute_end(&self) -> Option<Instant> {
+        self.live.next_due()
     }
 
     /// Deletes, adds and modifies pods, in this order. So if a new pod has the name of an old one, DELETED comes

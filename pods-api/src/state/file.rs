@@ -6,15 +6,17 @@
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use bytes::{Buf as _, Bytes};
 use crc32fast::Hasher;
 
+use super::boot::BootRecord;
 use super::directory::{replace_file, try_load_file};
 use super::journal::SavedJournal;
-use crate::pod::{Namespace, NodeName, PodName, PodUid, SourcePod};
+use crate::pod::status::revise_saved;
+use crate::pod::{Namespace, NodeName, Now, PodName, PodUid, SourcePod};
 use crate::wire::PodView;
 
 const FORMAT: &[u8] = b"pods-api saved pods 1\n";
@@ -27,6 +29,8 @@ pub(crate) struct SavedPods {
     pub saved_at: SystemTime,
     /// Every pod that was served, with its status.
     pub pods: Vec<SourcePod>,
+    /// The socket of the container runtime that had them.
+    pub runtime_socket: Option<PathBuf>,
 }
 
 /// Tells one file of saved pods from the others.
@@ -80,7 +84,8 @@ impl SavedPods {
         directory.join(FILE).exists()
     }
 
-    /// Reads the saved pods of this node, with the changes in the journal. Returns `None` if there are none.
+    /// Reads the saved pods of this node, with the changes in the journal. Returns `None` if there are none. If the
+    /// node has rebooted since, their containers have ended.
     ///
     /// # Errors
     /// The file cannot be read, is damaged, or belongs to another node. A file that was read is moved aside, so that the
@@ -93,7 +98,13 @@ impl SavedPods {
         if let Some(journal) = journal {
             journal.apply(id, &mut saved);
         }
-        Ok(Some(saved))
+        let (boot, now) = (BootRecord::load(directory, id), Now::read());
+        let has_rebooted = boot.is_other_boot(&BootRecord::current());
+        if has_rebooted {
+            tracing::info!("the node has rebooted since the pods were saved, so their containers have ended");
+        }
+        let pods = saved.pods.into_iter().map(|pod| revise_saved(pod, has_rebooted, now)).collect();
+        Ok(Some(Self { pods, runtime_socket: boot.runtime_socket, ..saved }))
     }
 
     /// Reads a file's content. The error says what is wrong with it.
@@ -118,7 +129,10 @@ impl SavedPods {
         while !file.is_empty() {
             pods.push(read_pod(&take_block(&mut file).ok_or(CUT_OFF)?)?);
         }
-        Ok((Self { saved_at, pods }, PodsFileId { length: length as u64, checksum: expected }))
+        Ok((
+            Self { saved_at, pods, runtime_socket: None },
+            PodsFileId { length: length as u64, checksum: expected },
+        ))
     }
 }
 
@@ -149,6 +163,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::pod::status::testing::condition;
     use crate::pod::testing::PodSketch;
 
     fn pod(uid: &str) -> SourcePod {
@@ -171,6 +186,21 @@ mod tests {
         let mode = fs::metadata(directory.path().join(FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "pods have secrets in their environment");
         assert_eq!(SavedPods::load(tempfile::tempdir().unwrap().path(), &node).unwrap(), None);
+    }
+
+    /// Version 0.2.0 has written the file after a graceful reboot of a real node.
+    #[test]
+    fn static_pod_that_a_release_has_saved_as_failed_while_it_ran_is_running() {
+        let file = fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/src/state/testdata/failed-while-running"))
+            .unwrap();
+        let (directory, node) = saved(&[]);
+        fs::write(directory.path().join(FILE), &file).unwrap();
+        let status = |saved: SavedPods| crate::wire::decode_pod(&saved.pods[0].pod).unwrap().status.unwrap();
+        let wrong = status(SavedPods::parse(file.into(), &node).unwrap().0);
+        assert_eq!((wrong.phase(), &*condition(&wrong, "Ready")), ("Failed", "False PodFailed"));
+        let healed = status(SavedPods::load(directory.path(), &node).unwrap().unwrap());
+        assert_eq!((healed.phase(), &*condition(&healed, "Ready")), ("Running", "True"));
+        assert_eq!(healed.container_statuses, wrong.container_statuses);
     }
 
     #[test]

@@ -3,12 +3,14 @@
 //! - The pods that were served last, in a file and a journal of later changes. [`StateSaver`] writes them while the
 //!   server runs. At the next start, the API server source sends them if the API server does not list pods. The store
 //!   always gets those that were terminating.
+//! - The boot in which they were saved, so that no container of an earlier boot is shown as running.
 //! - The node's name, if it is not the host name.
 //! - A revision that is greater than all that were used ([`RevisionMark`]).
 //!
 //! Other modules save their own files here with [`replace_file`], and read them with [`load_file`].
 //! [`RemovalCheck`] restores files that someone removes. After [`stop_writing`], nothing is saved.
 
+mod boot;
 mod directory;
 mod file;
 mod journal;

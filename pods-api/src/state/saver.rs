@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::{self, Sender};
 use tokio::sync::oneshot;
 
+use super::boot::BootRecord;
 use super::file;
 use super::journal::JournalWriter;
 use super::unsaved::UnsavedPods;
@@ -81,6 +82,7 @@ pub(crate) struct StateSaver {
 
 impl StateSaver {
     /// Starts the thread. It saves nothing until `is_complete` says that the store has the pods of the API server.
+    /// `runtime_socket` returns the socket of the container runtime once that has had one of them.
     ///
     /// # Errors
     /// The thread cannot be started. A directory that cannot be written is no error: the report and the log name it.
@@ -90,6 +92,7 @@ impl StateSaver {
         snapshots: Arc<ArcCell<Snapshot>>,
         unsaved: UnsavedPods,
         is_complete: impl Fn() -> bool + Send + 'static,
+        runtime_socket: impl Fn() -> Option<PathBuf> + Send + 'static,
     ) -> io::Result<Self> {
         let mut saver = Saver::new(directory, node, snapshots, unsaved);
         let report = Arc::clone(&saver.report);
@@ -122,6 +125,7 @@ impl StateSaver {
                 let now = Instant::now();
                 let must_fold =
                     is_stopping || request.is_some() || saver.fold_at().is_some_and(|at| at <= now);
+                saver.set_runtime_socket(runtime_socket());
                 next_save = now + if is_complete() { saver.save(must_fold) } else { DELAY };
                 drop(request);
             }
@@ -151,6 +155,7 @@ struct Saver {
     node: NodeName,
     snapshots: Arc<ArcCell<Snapshot>>,
     unsaved: UnsavedPods,
+    boot: BootRecord,
     /// `None` before the first save, and after a failure.
     journal: Option<JournalWriter>,
     report: Arc<ArcCell<SaveReport>>,
@@ -164,7 +169,23 @@ impl Saver {
         unsaved: UnsavedPods,
     ) -> Self {
         let report = SaveReport { directory: directory.clone(), saved_at: None, problem: None };
-        Self { directory, node, snapshots, unsaved, journal: None, report: Arc::new(ArcCell::new(report)) }
+        Self {
+            directory,
+            node,
+            snapshots,
+            unsaved,
+            boot: BootRecord::current(),
+            journal: None,
+            report: Arc::new(ArcCell::new(report)),
+        }
+    }
+
+    fn set_runtime_socket(&mut self, socket: Option<PathBuf>) {
+        if self.boot.runtime_socket != socket {
+            self.boot.runtime_socket = socket;
+            // The record is written together with all pods.
+            self.unsaved.add_all();
+        }
     }
 
     /// When the journal is too old. `None` if it is empty.
@@ -182,6 +203,7 @@ impl Saver {
         }
         let snapshot = self.snapshots.load_full();
         let id = file::save(&self.directory, &self.node, snapshot.iter().map(|pod| pod.pod_bytes()))?;
+        self.boot.save(&self.directory, id)?;
         JournalWriter::new(&self.directory, id)
     }
 

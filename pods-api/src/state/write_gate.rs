@@ -1,7 +1,7 @@
 //! Stops all writes to the state directory once another server has taken it over.
 //!
-//! This and the open files of `restore` are the only global state of the server. The directory belongs to the whole
-//! process, and a module that saves a file cannot forget to ask.
+//! The gate is global, because the directory belongs to the whole process, and so that a module that saves a file cannot
+//! forget to ask.
 
 use std::io;
 use std::sync::{PoisonError, RwLock};

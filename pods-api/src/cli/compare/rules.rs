@@ -124,7 +124,7 @@ static RULES_FOR_STATES: [StateRule; 4] = [
         rule: ExpectedDifference {
             name: "restart-counts",
             reason: "The kubelet can count the restarts of a container from zero again, for example those of a sidecar \
-                     after its sandbox was replaced. pods-api keeps the highest count.",
+                     after its sandbox was replaced. pods-api keeps the higher count for another 10 seconds.",
             covers: |difference| {
                 let count = |value: &Option<Value>| value.as_ref().and_then(Value::as_i64);
                 difference.field.ends_with(".restartCount")

@@ -54,7 +54,12 @@ pub(super) fn conditions(
         containers_ready,
         ConditionValue::yes(),
     ];
-    conditions.extend(DERIVED.iter().zip(derived).map(|(kind, value)| condition(context, kind, &value)));
+    conditions.extend(DERIVED.into_iter().zip(derived).filter_map(|(kind, value)| {
+        if kind == READY_TO_START && !context.inputs.has_runtime {
+            return find(&context.inputs.previous.or(context.inputs.base)?.conditions, kind).cloned();
+        }
+        Some(condition(context, kind, &value))
+    }));
     conditions.extend(find(reported, ALL_RESTARTING).cloned());
     conditions
 }

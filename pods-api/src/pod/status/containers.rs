@@ -3,14 +3,11 @@
 use super::choice::{Choice, Witness};
 use super::convert::{self, UNKNOWN, UNKNOWN_EXIT_CODE};
 use super::entry::{self, ContainerProgress, bare_id};
+use super::exit::{INIT_REMOVED, LOST};
 use super::facts::{Role, SpecContainer};
 use super::forgotten::is_later;
 use super::view::{Container, RunState};
 use super::{Context, exit, messages, probes, resources, v1};
-
-const LOST: &str = "The container could not be located when the pod was terminated";
-const INIT_REMOVED: &str = "Unable to get init container status from container runtime and pod has been initialized, \
-                            treat it as exited normally";
 
 /// A container of the spec, and the status that is derived for it.
 #[derive(Debug)]
@@ -31,8 +28,12 @@ pub(super) fn derive<'a>(
     let containers = context.facts.containers.iter();
     let mut containers: Vec<_> =
         containers.map(|spec| derive_one(context, spec, choose(spec.name))).collect();
-    let is_initialized = containers.iter().any(|it| it.spec.role == Role::Regular && it.newest.is_some());
-    if is_initialized && !context.facts.can_restart_all() {
+    // In a new sandbox, the init containers run again.
+    let sandbox = context.inputs.runtime.sandboxes().first().map(|sandbox| &sandbox.id);
+    let mut regular = containers.iter().filter(|it| it.spec.role == Role::Regular).filter_map(|it| it.newest);
+    let is_initialized = regular.any(|container| Some(&container.sandbox) == sandbox);
+    let is_base_behind = containers.iter().any(|it| it.differs_from_base);
+    if is_initialized && is_base_behind && !context.facts.can_restart_all() {
         complete_removed_init_containers(&mut containers);
     }
     containers

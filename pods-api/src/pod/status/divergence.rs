@@ -13,7 +13,7 @@ pub(crate) type ComparedField = (&'static str, bool);
 ///
 /// Returns `None` if the two cannot be compared: there is no `base`, or either `base` or the runtime's view has a newer
 /// state of a container.
-pub(crate) fn divergence(inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12]> {
+pub(super) fn divergence(inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12]> {
     let base = inputs.base?;
     let facts = PodFacts::new(inputs.pod);
     if !shows_same_containers(base, inputs, &facts) {

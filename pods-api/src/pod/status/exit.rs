@@ -7,6 +7,11 @@ use super::{convert, v1};
 const SIGKILL_EXIT_CODE: i32 = 137;
 const UNKNOWN_EXIT_MESSAGE: &str =
     "The container has ended. Its exit code is not known until the container runtime answers";
+/// The kubelet's message for a container that is missing from the runtime.
+pub(super) const LOST: &str = "The container could not be located when the pod was terminated";
+/// The kubelet's message for such an init container.
+pub(super) const INIT_REMOVED: &str = "Unable to get init container status from container runtime and pod has been \
+                                       initialized, treat it as exited normally";
 
 /// Returns an exit that only an event has reported. Without a code, it looks like one that the kubelet has missed.
 pub(super) fn unconfirmed(
@@ -35,4 +40,10 @@ pub(super) fn unconfirmed(
 /// Whether the code of this exit is only a placeholder.
 pub(super) fn is_made_up(exit: &v1::ContainerStateTerminated) -> bool {
     exit.reason() == convert::UNKNOWN
+}
+
+/// Whether nobody has seen this exit, and this server has concluded it from a reboot or an empty runtime. The kubelet's
+/// own conclusions have no container ID.
+pub(super) fn is_presumed(exit: &v1::ContainerStateTerminated) -> bool {
+    is_made_up(exit) && exit.message() == LOST && !exit.container_id().is_empty()
 }

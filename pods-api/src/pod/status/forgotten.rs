@@ -14,10 +14,12 @@ use crate::pod::KUBELET_CONDITIONS;
 /// more, the condition may have changed twice while the kubelet was not connected.
 const MAX_LAG: i64 = 10;
 
-/// Returns the kubelet's status with what only the previous status has.
+/// Returns the kubelet's status with what only the previous status has. `sandbox_time` is when the ready sandbox was
+/// created.
 pub(super) fn restore<'a>(
     base: &'a v1::PodStatus,
     previous: Option<&v1::PodStatus>,
+    sandbox_time: Option<Time>,
 ) -> Cow<'a, v1::PodStatus> {
     let mut base = Cow::Borrowed(base);
     let Some(previous) = previous else { return base };
@@ -26,7 +28,10 @@ pub(super) fn restore<'a>(
         base.pod_ip.clone_from(&previous.pod_ip);
         base.pod_i_ps.clone_from(&previous.pod_i_ps);
     }
-    let is_restarted = is_later(base.start_time, previous.start_time) && shares_container(&base, previous);
+    // After a reboot, the pod does begin again, and its sandbox comes after the new start time.
+    let is_same_run = phase::is_terminal(base.phase()) || is_later(base.start_time, sandbox_time);
+    let is_restarted =
+        is_same_run && is_later(base.start_time, previous.start_time) && shares_container(&base, previous);
     if is_restarted {
         base.to_mut().start_time = previous.start_time;
     }
@@ -72,7 +77,7 @@ pub(super) fn is_later(new: Option<Time>, old: Option<Time>) -> bool {
 }
 
 /// Whether a static pod was deleted and created again between two statuses.
-pub(crate) fn begins_again(base: &v1::PodStatus, previous: &v1::PodStatus) -> bool {
+pub(super) fn begins_again(base: &v1::PodStatus, previous: &v1::PodStatus) -> bool {
     is_later(base.start_time, previous.start_time) && !shares_container(base, previous)
 }
 

@@ -1,8 +1,9 @@
 //! Derives the status of a pod from its spec, the status that the kubelet reported, the status that was served last,
 //! and the state in the container runtime.
 //!
-//! [`choice`] decides for each container whose word counts. The other modules are the kubelet's rules. If the kubelet's
-//! word counts everywhere, its status (`base`) is served as it is. This is a function without I/O or clock.
+//! [`decide`] is the entry. [`choice`] says for each container whose word counts. [`reboot`] and [`agreement`] say when
+//! an earlier status no longer does. The other modules are the kubelet's rules. If the kubelet's word counts
+//! everywhere, its status (`base`) is served as it is. Nothing here does I/O or reads a clock.
 //!
 //! The fields come from these places, the first choice first:
 //!
@@ -12,13 +13,15 @@
 //! - `lastState`: the runtime's second newest container; what was shown before.
 //! - The `message` of an exit: the base, if it is about this container; the kubelet's files; what was shown before.
 //! - Resources: the base, with the runtime's limits and CPU shares while the container runs; the spec.
-//! - `podIPs`: the newest sandbox, if it is ready; what was shown before.
+//! - `podIPs`: the newest sandbox, if it is ready; what was shown before. With `hostNetwork`: the base; the node's.
 //! - `hostIPs`, `qosClass` and `startTime`: the base; the Node, the spec and the sandboxes.
 
+mod agreement;
 mod choice;
 mod conditions;
 mod containers;
 mod convert;
+mod decision;
 mod divergence;
 mod entry;
 mod exit;
@@ -31,6 +34,7 @@ mod pod_resources;
 mod presence;
 mod probes;
 mod qos;
+mod reboot;
 mod resources;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -38,22 +42,24 @@ pub(crate) mod testing;
 mod tests;
 mod view;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::LazyLock;
+use std::time::Instant;
 
 use pods_api_proto::k8s::io::api::core::v1;
 use pods_api_proto::k8s::io::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 
-pub(crate) use choice::is_behind;
-pub(crate) use divergence::divergence;
-pub(crate) use forgotten::begins_again;
-pub(crate) use phase::hold_back;
+pub(crate) use decision::{PodEvidence, RuntimeFacts, StatusDecision, decide};
+pub(crate) use reboot::revise_saved;
 pub(crate) use view::{
     Container, ContainerMount, Exit, RunState, RuntimePod, Sandbox, SandboxNetwork, UnixNanos,
 };
 
-use super::BaseOrigin;
+use super::{BaseOrigin, Now};
+use choice::is_behind;
 use containers::DerivedContainer;
 use facts::PodFacts;
 
@@ -73,29 +79,79 @@ pub(crate) struct StatusInputs<'a> {
     pub previous: Option<&'a v1::PodStatus>,
     /// The pod in the container runtime.
     pub runtime: &'a RuntimePod,
+    /// If not, `runtime` is empty and `base` counts as newer, so that the runtime contradicts nothing.
+    pub has_runtime: bool,
     /// The runtime's name, which is the scheme of `containerID`.
     pub runtime_name: &'a str,
     /// The node's own addresses. Empty if no source reports them.
     pub node_addresses: &'a [IpAddr],
+    /// When the node has booted, in seconds since the epoch. `None` without a runtime.
+    pub booted_at: Option<i64>,
     /// The time, in seconds since the epoch.
     pub now: i64,
+}
+
+impl<'a> StatusInputs<'a> {
+    /// The inputs for a pod of which nothing else is known.
+    fn without_runtime(pod: &'a v1::Pod, now: Now) -> Self {
+        /// No rule reads its time.
+        static EMPTY: LazyLock<RuntimePod> = LazyLock::new(|| RuntimePod::absent(Instant::now()));
+        Self {
+            pod,
+            base: None,
+            origin: BaseOrigin::LastKnown,
+            is_base_newer: true,
+            previous: None,
+            runtime: &EMPTY,
+            has_runtime: false,
+            runtime_name: "",
+            node_addresses: &[],
+            booted_at: None,
+            now: now.unix_seconds,
+        }
+    }
 }
 
 /// Derives the pod's status.
 ///
 /// The same inputs give the same status, also if `previous` is that status.
-pub(crate) fn derive(inputs: &StatusInputs<'_>) -> v1::PodStatus {
+fn derive(inputs: &StatusInputs<'_>) -> v1::PodStatus {
     let facts = PodFacts::new(inputs.pod);
-    // After restarts of the kubelet and of this server, only the runtime shows how long a static pod has existed.
-    let forgotten = begins_after_its_sandbox(inputs, &facts).then(|| {
-        Context { inputs: StatusInputs { base: None, previous: None, ..*inputs }, facts: &facts }.status()
-    });
-    let previous = forgotten.as_ref().or(inputs.previous);
-    let base = inputs.base.map(|base| forgotten::restore(base, previous));
-    let inputs = StatusInputs { base: base.as_deref(), ..*inputs };
-    let mut status = Context { inputs, facts: &facts }.status();
-    hold_back(&mut status, inputs.previous);
+    // The kubelet obeys a final phase in the API server, except that of a mirror.
+    let may_run_again = facts.is_static || inputs.origin != BaseOrigin::ApiServer;
+    let base =
+        inputs.base.filter(|base| may_run_again && reboot::runs_again(base, inputs.runtime, inputs.previous));
+    let previous = inputs.previous.filter(|previous| reboot::runs_again(previous, inputs.runtime, None));
+    let (base, previous) = (base.map(reboot::reopened), previous.map(reboot::reopened));
+    let inputs = StatusInputs {
+        base: base.as_ref().or(inputs.base),
+        previous: previous.as_ref().or(inputs.previous),
+        ..*inputs
+    };
+
+    let base = restored_base(&inputs, &facts);
+    let mut status =
+        Context { inputs: StatusInputs { base: base.as_deref(), ..inputs }, facts: &facts }.status();
+    if phase::is_terminal(status.phase()) && entry::all(&status).any(entry::is_running) {
+        if let Some(previous) = inputs.previous.filter(|previous| phase::is_terminal(previous.phase())) {
+            return derive(&StatusInputs { previous: Some(&reboot::reopened(previous)), ..inputs });
+        }
+        // The control plane can end the pod of a lost node, and then only the runtime would report an exit.
+        if inputs.has_runtime || inputs.origin != BaseOrigin::ApiServer {
+            phase::hold_back(&mut status, inputs.previous);
+        }
+    }
     status
+}
+
+/// Returns the kubelet's status with what the kubelet has forgotten.
+fn restored_base<'a>(inputs: &StatusInputs<'a>, facts: &PodFacts<'_>) -> Option<Cow<'a, v1::PodStatus>> {
+    // After restarts of the kubelet and of this server, only the runtime shows how long a static pod has existed.
+    let forgotten = begins_after_its_sandbox(inputs, facts)
+        .then(|| Context { inputs: StatusInputs { base: None, previous: None, ..*inputs }, facts }.status());
+    let previous = forgotten.as_ref().or(inputs.previous).filter(|_| inputs.has_runtime);
+    let created = inputs.runtime.active_sandbox().and_then(|sandbox| convert::time(sandbox.created_at));
+    Some(forgotten::restore(inputs.base?, previous, created))
 }
 
 /// Whether a static pod begins later than its sandbox, both in the kubelet's status and in the one that was served last.
@@ -113,7 +169,7 @@ fn sandbox_time(runtime: &RuntimePod, facts: &PodFacts<'_>) -> Option<Time> {
 }
 
 /// Whether only a new list of the runtime can confirm the derived `status`, or the kubelet's.
-pub(crate) fn needs_list(inputs: &StatusInputs<'_>, status: &v1::PodStatus) -> bool {
+fn needs_list(inputs: &StatusInputs<'_>, status: &v1::PodStatus) -> bool {
     let Some(base) = inputs.base.filter(|_| inputs.is_base_newer) else { return false };
     let is_unlisted = |entry: &v1::ContainerStatus| {
         let newest = inputs.runtime.named(entry.name()).next();
@@ -139,18 +195,29 @@ struct Context<'a> {
 
 impl Context<'_> {
     fn status(&self) -> v1::PodStatus {
-        // A pod without a start time is new to the kubelet, which does not create its containers yet.
-        if let Some(base) = self.inputs.base
-            && (self.is_base_terminal() || base.start_time.is_none())
-            && self.inputs.runtime.is_absent()
-            && !entry::all(base).any(entry::is_running)
-            && !self.inputs.previous.is_some_and(|previous| is_behind(base, previous))
-        {
-            return base.clone();
+        if let Some(base) = self.inputs.base.filter(|base| self.has_nothing_to_add(base)) {
+            match self.inputs.previous.filter(|previous| is_behind(base, previous)) {
+                None => return base.clone(),
+                Some(previous) if !self.inputs.has_runtime && base.start_time.is_none() => {
+                    return previous.clone();
+                }
+                Some(_) => {}
+            }
         }
         let containers = containers::derive(self, |name| choice::choose(&self.inputs, name));
         let current = self.inputs.base.filter(|base| self.is_base_current(base, &containers));
         current.cloned().unwrap_or_else(|| self.compose(containers))
+    }
+
+    /// Whether the runtime has nothing to add to the kubelet's status.
+    fn has_nothing_to_add(&self, base: &v1::PodStatus) -> bool {
+        let StatusInputs { runtime, has_runtime, .. } = self.inputs;
+        // A pod without a start time is new to the kubelet, which does not create its containers yet.
+        let is_idle = (self.is_base_terminal() || base.start_time.is_none())
+            && !entry::all(base).any(entry::is_running);
+        // A pod that the kubelet rejects after a reboot loses its entries, and its old containers stay in the runtime.
+        let is_rejected = self.is_base_terminal() && entry::all(base).next().is_none();
+        !has_runtime || (is_idle && runtime.is_absent()) || (is_rejected && !runtime.is_running())
     }
 
     /// Makes a status with these containers.

@@ -16,7 +16,8 @@ pub(super) fn pod_ips(context: &Context<'_>) -> Option<Vec<IpAddr>> {
 
 /// The addresses of a pod on the node's network: those of the node.
 fn host_network_ips(context: &Context<'_>, host_ips: &[IpAddr]) -> Option<Vec<IpAddr>> {
-    let mut ips = last_ips(context);
+    // What was shown does not count, because the node can boot with another address.
+    let mut ips = context.inputs.base.map(ips_in).unwrap_or_default();
     if ips.is_empty() {
         ips.push(*host_ips.first()?);
     }
@@ -38,10 +39,11 @@ fn host_ips(context: &Context<'_>) -> Vec<IpAddr> {
 /// The addresses in the status that was shown last, or else in the kubelet's.
 fn last_ips(context: &Context<'_>) -> Vec<IpAddr> {
     let statuses = [context.inputs.previous, context.inputs.base].into_iter().flatten();
-    let mut ips = statuses.map(|status| -> Vec<IpAddr> {
-        status.pod_i_ps.iter().filter_map(|pod| pod.ip().parse().ok()).collect()
-    });
-    ips.find(|ips| !ips.is_empty()).unwrap_or_default()
+    statuses.map(ips_in).find(|ips| !ips.is_empty()).unwrap_or_default()
+}
+
+fn ips_in(status: &v1::PodStatus) -> Vec<IpAddr> {
+    status.pod_i_ps.iter().filter_map(|pod| pod.ip().parse().ok()).collect()
 }
 
 /// The first address of each family. The family of the node's first address comes first, or IPv4 if that is unknown.

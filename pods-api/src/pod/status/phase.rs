@@ -3,7 +3,7 @@
 use super::containers::DerivedContainer;
 use super::facts::{Role, SpecContainer};
 use super::view::RunState;
-use super::{Context, StatusInputs, entry, v1};
+use super::{Context, StatusInputs, entry, exit, v1};
 use crate::pod::BaseOrigin;
 
 pub(super) const PENDING: &str = "Pending";
@@ -40,9 +40,17 @@ pub(super) fn phase(context: &Context<'_>, containers: &[DerivedContainer<'_>]) 
     computed
 }
 
+/// Whether these containers give the pod a final phase.
+pub(super) fn have_all_ended(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> bool {
+    is_terminal(ContainerCounts::new(context, containers).phase())
+}
+
 /// Whether the pod will end in the final phase that its containers give it now. If not, the kubelet's report decides.
 fn is_end_certain(context: &Context<'_>, containers: &[DerivedContainer<'_>], phase: &str) -> bool {
     let (StatusInputs { runtime, base, origin, .. }, facts) = (context.inputs, context.facts);
+    if !context.inputs.has_runtime {
+        return false;
+    }
     // The runtime can still correct an exit that only an event has reported.
     if runtime.containers().iter().any(|container| container.state != RunState::Exited) {
         return false;
@@ -72,7 +80,9 @@ fn is_end_certain(context: &Context<'_>, containers: &[DerivedContainer<'_>], ph
     // A pod that the kubelet stops has failed, whatever its exit codes. The API server learns of that only afterwards.
     let may_be_evicted = origin == BaseOrigin::ApiServer || facts.spec.active_deadline_seconds.is_some();
     let is_unconfirmed = |it: &DerivedContainer<'_>| {
-        it.newest.is_none() && it.differs_from_base && entry::terminated(&it.status).is_some()
+        it.newest.is_none()
+            && entry::terminated(&it.status)
+                .is_some_and(|exit| it.differs_from_base || exit::is_presumed(exit))
     };
     !(may_continue
         || may_start_over
@@ -80,7 +90,7 @@ fn is_end_certain(context: &Context<'_>, containers: &[DerivedContainer<'_>], ph
         || containers.iter().any(is_unconfirmed))
 }
 
-/// The final phase that the kubelet reported, or that was shown last. A pod never leaves a final phase.
+/// The final phase that the kubelet reported, or that was shown last.
 fn reported_terminal_phase(context: &Context<'_>) -> Option<&'static str> {
     [context.inputs.base, context.inputs.previous].into_iter().flatten().find_map(|status| {
         match status.phase() {
@@ -91,23 +101,21 @@ fn reported_terminal_phase(context: &Context<'_>) -> Option<&'static str> {
     })
 }
 
-/// Replaces a final phase by the one before, with its reason and message, while a container still runs. Returns whether
-/// it did.
+/// Replaces a final phase by the one before, with its reason and message, because a container still runs.
 ///
 /// When the kubelet evicts a pod, or ends it after its deadline, it shows the final phase at once to callers on the
 /// node, but to the API server only after the last container has ended. The conditions change at once for both.
-pub(crate) fn hold_back(status: &mut v1::PodStatus, previous: Option<&v1::PodStatus>) -> bool {
-    let is_new =
-        is_terminal(status.phase()) && !previous.is_some_and(|previous| is_terminal(previous.phase()));
-    let is_early = is_new && entry::all(status).any(entry::is_running);
-    if is_early {
-        let has_begun = status.container_statuses.iter().all(|entry| !entry.container_id().is_empty());
-        (status.phase, status.reason, status.message) = match previous {
-            Some(previous) => (previous.phase.clone(), previous.reason.clone(), previous.message.clone()),
-            None => (Some(if has_begun { RUNNING } else { PENDING }.to_owned()), None, None),
-        };
-    }
-    is_early
+pub(super) fn hold_back(status: &mut v1::PodStatus, previous: Option<&v1::PodStatus>) {
+    let Some(previous) = previous else { return set_unfinished(status) };
+    (status.phase, status.reason, status.message) =
+        (previous.phase.clone(), previous.reason.clone(), previous.message.clone());
+}
+
+/// Replaces a final phase if the one before is not known.
+pub(super) fn set_unfinished(status: &mut v1::PodStatus) {
+    let has_begun = status.container_statuses.iter().all(|entry| !entry.container_id().is_empty());
+    status.phase = Some(if has_begun { RUNNING } else { PENDING }.to_owned());
+    status.reason.iter_mut().chain(&mut status.message).for_each(String::clear);
 }
 
 /// The number of containers in each state.

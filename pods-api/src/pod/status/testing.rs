@@ -14,7 +14,7 @@ use crate::pod::BaseOrigin;
 pub(crate) use pod::{PodBuilder, pod, requirements};
 pub(crate) use status::{StatusBuilder, status};
 pub(crate) use text::{condition, containers, ips, transition};
-pub(crate) use view::{RuntimeView, view};
+pub(crate) use view::{RuntimeView, link, view};
 
 /// The time at which the tests derive a status, in seconds since the epoch.
 pub(crate) const NOW: i64 = 10_000;
@@ -76,8 +76,10 @@ impl Scene {
             is_base_newer: self.is_base_newer,
             previous: self.previous.as_ref(),
             runtime: &self.runtime,
+            has_runtime: true,
             runtime_name: "containerd",
             node_addresses: &self.node_addresses,
+            booted_at: None,
             now: NOW,
         }
     }

@@ -15,6 +15,18 @@ pub struct StatusHistory {
 }
 
 impl StatusHistory {
+    /// Lets the next status have any phase.
+    #[cfg(test)]
+    pub(crate) fn forget_phase(&mut self) {
+        self.phase.clear();
+    }
+
+    /// Lets the next status have lower restart counts.
+    #[cfg(test)]
+    pub(crate) fn forget_restart_counts(&mut self) {
+        self.restart_counts.clear();
+    }
+
     /// Adds the next status. `may_start_over` is whether the kubelet may run the pod's init containers again.
     ///
     /// # Errors

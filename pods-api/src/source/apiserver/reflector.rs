@@ -129,7 +129,7 @@ where
 
     /// Sends the saved pods, unless the store has pods of this source already.
     fn use_saved_pods(&mut self, problem: String) {
-        let Some((SavedPods { saved_at, pods }, _)) = self.saved.take() else { return };
+        let Some((SavedPods { saved_at, pods, .. }, _)) = self.saved.take() else { return };
         tracing::warn!(
             pods = pods.len(),
             saved_seconds_ago = saved_at.elapsed().unwrap_or_default().as_secs(),

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 
 use super::report::RuntimeStatus;
-use crate::pod::RuntimeHint;
+use crate::pod::status::StatusDecision;
+use crate::pod::{DecisionSink, RuntimeHint};
+use crate::wire::number::{META_UID, POD_METADATA};
+use crate::wire::varint::{text_of, values_of};
 
 /// Hints that can be queued. When the queue is full, a hint is dropped and counted, and the reconciler lists
 /// everything.
@@ -33,5 +36,47 @@ impl RuntimeHints {
             report.counts.hints += 1;
             report.counts.hints_dropped += u64::from(is_dropped);
         });
+    }
+}
+
+/// Requests the reads that the store needs, and adds its findings to the report.
+impl DecisionSink for RuntimeHints {
+    fn receive(&self, pod: &[u8], decision: &StatusDecision) {
+        let uid = text_of(values_of(pod, POD_METADATA).last().unwrap_or_default(), META_UID);
+        match &decision.error {
+            Some(error) => self.status.undecodable_pods.record(uid, error),
+            None => self.status.undecodable_pods.resolve(uid),
+        }
+        if decision.needs_read {
+            self.send(RuntimeHint::UnknownContainer(uid.into()));
+        }
+        if let Some(fields) = decision.comparison {
+            self.status.update(|report| {
+                report.counts.comparisons += 1;
+                for (name, differs) in fields {
+                    *report.differences.entry(name).or_default() += u64::from(differs);
+                }
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn comparisons_and_errors_of_the_store_are_counted() {
+        let (hints, _queue) = RuntimeHints::new(Arc::default());
+        let mut fields = [("state", false); 12];
+        fields[0] = ("phase", true);
+        hints.receive(&[], &StatusDecision { comparison: Some(fields), ..Default::default() });
+        hints
+            .receive(&[], &StatusDecision { error: String::decode(&[0xff][..]).err(), ..Default::default() });
+        let report = hints.status.report();
+        assert_eq!(report.differences, [("phase", 1), ("state", 0)].into());
+        assert_eq!((report.counts.comparisons, hints.status.undecodable_pods.total()), (1, 1));
     }
 }

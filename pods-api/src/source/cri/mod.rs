@@ -1,12 +1,11 @@
-//! Follows the container runtime, and derives each pod's status from what it shows.
+//! Follows the container runtime, and sends the store the sandboxes and containers of each pod.
 //!
-//! The `runtime` thread runs everything here except `live`, which the store calls.
+//! The `runtime` thread runs everything here except `hints`, which other threads call.
 
 mod choice;
 mod client;
 mod events;
 mod hints;
-mod live;
 #[cfg(test)]
 mod model;
 mod pod_tracker;

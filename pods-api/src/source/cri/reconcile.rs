@@ -4,21 +4,23 @@
 //! event stream is open. While no runtime answers, all pods keep their last state, except that the ends of containers
 //! come from the kernel.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
+use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::mpsc;
 
 use super::choice;
 use super::client::{CriClient, CriError};
 use super::events::{EventSource, StreamMessage};
 use super::hints::RuntimeHints;
-use super::live::LiveContext;
 use super::pod_tracker::{ChangedPod, PodTracker};
 use super::report::RuntimeStatus;
 use super::session::{MAX_RETRY_DELAY, RuntimeSession, TaskResult, retry_delays};
 use super::source::RuntimeConfig;
-use crate::pod::{RuntimeHint, SourceId, Update};
+use crate::pod::status::RuntimeFacts;
+use crate::pod::{RuntimeHint, RuntimeLink, SourceId, Update};
 use crate::util::causes::with_causes;
 
 /// Connects to the runtime, and sends the store every change of a pod.
@@ -28,7 +30,9 @@ pub(super) struct Reconciler<S> {
     pods: PodTracker,
     hints: mpsc::Receiver<RuntimeHint>,
     /// The context of the current connection, or else of the last one.
-    live: Arc<LiveContext>,
+    live: Arc<RuntimeLink>,
+    /// The socket of the runtime that had the saved pods.
+    former_socket: Option<PathBuf>,
     /// The number of dropped hints at the last check. If it has grown, the reconciler lists everything.
     dropped_hints: u64,
     /// Sends updates to the store. Blocks while the store's queue is full.
@@ -44,15 +48,17 @@ impl<S: FnMut(Update)> Reconciler<S> {
         status: Arc<RuntimeStatus>,
         hints: mpsc::Receiver<RuntimeHint>,
         hint_sender: RuntimeHints,
+        former_socket: Option<PathBuf>,
         sink: S,
     ) -> Self {
-        let live = LiveContext { runtime_name: String::new(), status: status.clone(), hints: hint_sender };
+        let live = RuntimeLink { facts: RuntimeFacts::default(), decisions: Arc::new(hint_sender) };
         Self {
             pods: PodTracker::new(config.exit_watcher.is_some()),
             config,
             status,
             hints,
             live: Arc::new(live),
+            former_socket,
             dropped_hints: 0,
             sink,
             has_sent_all: false,
@@ -157,8 +163,14 @@ impl<S: FnMut(Update)> Reconciler<S> {
 
     /// Follows the runtime until the connection is lost. Returns the error.
     async fn follow(&mut self, client: CriClient) -> CriError {
-        self.live =
-            Arc::new(LiveContext { runtime_name: client.version.name.clone(), ..(*self.live).clone() });
+        let facts = RuntimeFacts {
+            name: client.version.name.clone(),
+            had_pods: self.former_socket.as_ref() == Some(&client.socket),
+            booted_at: Some(
+                clock_gettime(ClockId::Realtime).tv_sec - clock_gettime(ClockId::Boottime).tv_sec,
+            ),
+        };
+        self.live = Arc::new(RuntimeLink { facts, decisions: self.live.decisions.clone() });
         let mut session = RuntimeSession::new(client, &self.config);
         self.status.update(|report| report.expects_events = session.expects_events());
         self.pods.start_over();

@@ -68,9 +68,19 @@ impl RuntimeSource {
     /// When the thread or its tokio runtime cannot be created. Without a container runtime the thread starts and
     /// retries, and the status has the error.
     pub fn spawn(config: RuntimeConfig, sink: impl FnMut(Update) + Send + 'static) -> io::Result<Self> {
+        Self::resume(config, None, sink)
+    }
+
+    /// The same for a server with saved pods. `former_socket` is that of the runtime that had them.
+    pub(crate) fn resume(
+        config: RuntimeConfig,
+        former_socket: Option<PathBuf>,
+        sink: impl FnMut(Update) + Send + 'static,
+    ) -> io::Result<Self> {
         let status = Arc::new(RuntimeStatus::default());
         let (hints, hint_queue) = RuntimeHints::new(status.clone());
-        let reconciler = Reconciler::new(config, status.clone(), hint_queue, hints.clone(), sink);
+        let reconciler =
+            Reconciler::new(config, status.clone(), hint_queue, hints.clone(), former_socket, sink);
         let thread = AsyncThread::spawn("runtime", || reconciler.run())?;
         Ok(Self { status, hints, thread })
     }

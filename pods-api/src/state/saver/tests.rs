@@ -167,7 +167,7 @@ async fn handover_and_stop_leave_all_pods_in_the_file_that_releases_read() {
     let store = SavedStore::new();
     let (snapshots, unsaved) = (store.store.snapshots(), store.saver.unsaved.clone());
     unsaved.add_all();
-    let saver = StateSaver::spawn(store.path(""), NODE.into(), snapshots, unsaved, || true).unwrap();
+    let saver = StateSaver::spawn(store.path(""), NODE.into(), snapshots, unsaved, || true, || None).unwrap();
     saver.trigger.save().await;
     let append = |first| {
         store.change(first, 1);

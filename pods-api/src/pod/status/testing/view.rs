@@ -1,11 +1,30 @@
 //! Builds the runtime's view of a pod.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use super::at;
 use crate::pod::status::view::{
     Container, ContainerMount, Exit, RunState, RuntimePod, Sandbox, SandboxNetwork, UnixNanos,
 };
+use crate::pod::status::{RuntimeFacts, StatusDecision};
+use crate::pod::{DecisionSink, KubeletIdentity, LiveStatus, RuntimeLink};
+
+/// Counts the decisions.
+impl DecisionSink for AtomicUsize {
+    fn receive(&self, _: &[u8], _: &StatusDecision) {
+        self.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// A connection to containerd that counts the decisions.
+pub(crate) fn link(decisions: Arc<AtomicUsize>) -> Arc<RuntimeLink> {
+    Arc::new(RuntimeLink {
+        facts: RuntimeFacts { name: "containerd".into(), ..Default::default() },
+        decisions,
+    })
+}
 
 /// Builds the runtime's view of a pod. A container belongs to the sandbox that was added last.
 #[derive(Debug, Clone, Default)]
@@ -21,6 +40,16 @@ pub(crate) fn view() -> RuntimeView {
 impl RuntimeView {
     pub(crate) fn build(self) -> RuntimePod {
         RuntimePod::new(Instant::now(), self.sandboxes, self.containers)
+    }
+
+    /// Builds the view for an update of the store.
+    pub(crate) fn live(self) -> Arc<dyn LiveStatus> {
+        link(Arc::default()).wrap(Some(self.build()))
+    }
+
+    /// Adds a sandbox without addresses. That of a static pod has an identity.
+    pub(crate) fn identified(self, id: &str, is_ready: bool, identity: Option<KubeletIdentity>) -> Self {
+        self.stopped(id).sandbox(|it| (it.is_ready, it.kubelet_identity) = (is_ready, identity.map(Box::new)))
     }
 
     /// Adds a ready sandbox with the address 10.0.0.N. N is the number of the sandbox, starting at 1.

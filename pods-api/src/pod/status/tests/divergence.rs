@@ -1,6 +1,6 @@
 //! The comparison of a derived status with the kubelet's.
 
-use super::super::divergence;
+use super::super::divergence::divergence;
 use super::super::testing::*;
 
 /// The names of the fields that differ. `None` if the statuses cannot be compared.

@@ -35,7 +35,8 @@ fn static_pod_keeps_its_times_after_the_restart_of_the_kubelet() {
         status.change(|status| status.start_time = Some(time_from_seconds(begin)))
     };
     let derive = |runs: &str, new: StatusBuilder, old: StatusBuilder| {
-        let runtime = view().ready("s").running("a", runs);
+        let created_at = at(if runs == "a0" { 6 } else { 51 });
+        let runtime = view().ready("s").sandbox(|it| it.created_at = created_at).running("a", runs);
         let status = scene(pod().regular("a").static_pod(), runtime).newer_base(new).previous(old).derive();
         let begin = status.start_time.map(|time| time.seconds());
         (begin, transition(&status, "Ready"), transition(&status, "Initialized"))

@@ -2,6 +2,7 @@
 
 mod conditions;
 mod containers;
+mod decision;
 mod divergence;
 mod exits;
 mod fields;
@@ -12,4 +13,5 @@ mod overlay;
 mod phase;
 mod probes;
 mod properties;
+mod reboots;
 mod resizes;

@@ -228,7 +228,7 @@ fn final_phase_comes_after_the_last_exit_and_stays() {
             (
                 "Succeeded was shown, the container runs",
                 scene(a(), s().running("a", "a0")).previous(status("Succeeded")),
-                "Succeeded",
+                "Running",
             ),
             (
                 "Failed was shown, the kubelet reports Running",

@@ -69,7 +69,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     /// In a sequence of random views of a pod, each status is well formed, restart counts never decrease, a final phase
-    /// stays, and Running becomes Pending only if the pod starts over in a new sandbox.
+    /// stays until another container comes, and Running becomes Pending only if the pod starts over in a new
+    /// sandbox.
     #[test]
     fn status_of_a_changing_pod_is_consistent(
         policy in 0_usize..3,
@@ -90,7 +91,10 @@ proptest! {
                     prop_assert!(after >= *before, "{name} went from {before} to {after}");
                 }
                 // A final phase stays, and so does Running.
-                if matches!(before.phase(), "Succeeded" | "Failed") {
+                let has_other_container = NAMES.iter().filter_map(|name| scene.runtime.named(name).next()).any(|it| {
+                    it.state == RunState::Running || !entry::is_about(entry::find(Some(before), &it.name).unwrap(), it)
+                });
+                if matches!(before.phase(), "Succeeded" | "Failed") && !has_other_container {
                     prop_assert_eq!(before.phase(), status.phase());
                 }
                 let starts_over = scene.runtime.active_sandbox().is_some_and(|active| active.attempt > 0);

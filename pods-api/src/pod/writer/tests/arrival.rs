@@ -3,11 +3,10 @@
 
 use std::sync::Mutex;
 
-use bytes::Bytes;
-
 use super::super::*;
+use crate::pod::status::testing::view;
 use crate::pod::testing::PodSketch;
-use crate::pod::{IdentityRank, KubeletIdentity, LiveInputs, LiveStatus};
+use crate::pod::{IdentityRank, KubeletIdentity};
 use crate::wire::PodEdit;
 
 /// The events so far, as `KIND UID`.
@@ -18,24 +17,6 @@ impl EventSink for Events {
     fn publish(&mut self, _: &Snapshot, changes: &[Arc<PodChange>]) {
         let text = |change: &Arc<PodChange>| format!("{} {}", change.kind().as_str(), change.record().uid());
         self.0.lock().unwrap().extend(changes.iter().map(text));
-    }
-}
-
-/// The sandbox of a static pod.
-#[derive(Debug)]
-struct SandboxState(KubeletIdentity);
-
-impl LiveStatus for SandboxState {
-    fn status(&self, _: &LiveInputs<'_>) -> Option<Bytes> {
-        None
-    }
-
-    fn is_running(&self) -> bool {
-        self.0.rank.has_ready_sandbox
-    }
-
-    fn kubelet_identity(&self) -> Option<&KubeletIdentity> {
-        Some(&self.0)
     }
 }
 
@@ -76,7 +57,9 @@ fn sandbox(has_ready_sandbox: bool) -> Update {
         annotations: Default::default(),
         rank: IdentityRank { has_ready_sandbox, created_at: 1 },
     };
-    Update::Live { pods: vec![("kubelet".into(), Arc::new(SandboxState(identity)))] }
+    Update::Live {
+        pods: vec![("kubelet".into(), view().identified("s", has_ready_sandbox, Some(identity)).live())],
+    }
 }
 
 struct Fixture {
@@ -166,7 +149,7 @@ fn static_pod_that_is_created_again_does_not_get_its_old_status() {
     let removed = Update::Set { source: SourceId::Manifest, pods: vec![] };
     // The API server is away, so the old mirror remains.
     assert_eq!(fixture.apply([removed, sandbox(false)]), ["DELETED kubelet"]);
-    assert_eq!(fixture.apply([manifest(), sandbox(true)]), ["ADDED kubelet"]);
+    assert_eq!(fixture.apply([manifest(), sandbox(false)]), ["ADDED kubelet"]);
     let address_of =
         |fixture: &Fixture| fixture.writer.published.load_full().get("kubelet").unwrap().pod_ips().len();
     assert_eq!(address_of(&fixture), 0, "the address is that of the deleted pod");

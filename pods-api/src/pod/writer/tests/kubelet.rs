@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Mutex;
 
-use bytes::Bytes;
 use pods_api_proto::k8s::io::api::core::v1;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 use proptest::prelude::*;
 use prost::Message as _;
 
 use super::super::*;
+use crate::pod::status::testing::link;
 use crate::pod::testing::PodSketch;
-use crate::pod::{LiveInputs, LiveStatus};
 
 const API_SERVER: SourceId = SourceId::ApiServer;
 const KUBELET: SourceId = SourceId::Upstream;
@@ -217,18 +216,9 @@ fn late_status_of_a_deleted_static_pod_does_not_count_after_it_is_created_again(
     }
 }
 
-/// The state of a running pod. Derives no status, so that the pod keeps the reported one.
-#[derive(Debug)]
-struct Runs;
-
-impl LiveStatus for Runs {
-    fn status(&self, _: &LiveInputs<'_>) -> Option<Bytes> {
-        None
-    }
-
-    fn is_running(&self) -> bool {
-        true
-    }
+/// The runtime has the static pod, but cannot read it. So the pod counts as running, and keeps the reported status.
+fn unreadable() -> Update {
+    Update::Live { pods: vec![("s".into(), link(Arc::default()).wrap(None))] }
 }
 
 #[test]
@@ -245,14 +235,13 @@ fn mirror_does_not_take_a_static_pod_back_to_an_older_status() {
         Update::Set { source: SourceId::Manifest, pods: vec![static_pod("Pending", 0, false)] },
         lists(API_SERVER, "Pending"),
         lists(KUBELET, "Running"),
-        Update::Live { pods: vec![("s".into(), Arc::new(Runs))] },
+        unreadable(),
     ]);
     // The manifest is removed. The kubelet no longer lists the pod, whose containers still run.
     let removed = Update::Set { source: SourceId::Manifest, pods: vec![] };
     assert_eq!(store.apply([removed]), ["MODIFIED s Running"], "with a deletion timestamp");
     assert_eq!(store.apply([drops(KUBELET, "s"), lists(API_SERVER, "Pending, later")]), [] as [&str; 0]);
-    let again = Update::Live { pods: vec![("s".into(), Arc::new(Runs))] };
-    assert_eq!(store.apply([again]), [] as [&str; 0]);
+    assert_eq!(store.apply([unreadable()]), [] as [&str; 0]);
 }
 
 #[test]

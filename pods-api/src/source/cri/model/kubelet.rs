@@ -23,13 +23,19 @@ pub(super) struct ModelKubelet {
     pub(super) is_restarting_all: bool,
     /// Whether init containers may have run a second time.
     pub(super) has_started_over: bool,
-    plan: VecDeque<KubeletAction>,
+    /// Whether it cannot create containers, for example because a Secret is gone.
+    pub(super) is_blocked: bool,
+    /// The last byte of the node's address.
+    pub(super) address: u8,
+    pub(super) plan: VecDeque<KubeletAction>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PodEnding {
     Deleted,
     Evicted,
+    /// The node shuts down gracefully.
+    ShutDown,
 }
 
 #[derive(Debug)]
@@ -53,6 +59,7 @@ impl ModelKubelet {
         match &action {
             KubeletAction::RunSandbox => runtime.run_sandbox(),
             KubeletAction::StopSandbox => runtime.stop_sandbox(),
+            KubeletAction::Create(_) if self.is_blocked => {}
             KubeletAction::Create(name) => runtime.create(name),
             KubeletAction::Start => runtime.start(),
             KubeletAction::Kill(id) => {
@@ -81,7 +88,7 @@ impl ModelKubelet {
         let can_continue = runtime.has_sandbox() || runtime.containers.is_empty() || spec.policy != "Never";
         if self.is_restarting_all {
             self.plan.extend(kills.chain(removals));
-        } else if self.ending.is_some() && !is_running {
+        } else if self.ending.is_some_and(|it| it != PodEnding::ShutDown) && !is_running {
             self.plan.extend(removals);
         } else if self.ending.is_some() || self.is_final() || !can_continue || is_done(spec, runtime) {
             self.plan.extend(kills.chain([KubeletAction::StopSandbox]));
@@ -90,6 +97,12 @@ impl ModelKubelet {
         } else {
             self.has_started_over |= !runtime.sandboxes.is_empty();
             self.backing_off.clear();
+            if self.is_blocked {
+                // It removes the init containers that have to run again. That shows only if no others replace them.
+                let init = spec.containers.iter().filter(|it| it.kind == ContainerKind::Init);
+                let old = init.flat_map(|it| runtime.named(it.name));
+                self.plan.extend(old.map(|it| KubeletAction::Remove(it.id.clone())));
+            }
             let first = KubeletAction::Create(spec.containers[0].name);
             self.plan.extend(kills.chain([KubeletAction::RunSandbox, first, KubeletAction::Start]));
         }

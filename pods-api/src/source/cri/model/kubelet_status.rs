@@ -17,7 +17,7 @@ impl ModelKubelet {
         let has_stopped = self.ending.is_some() && !runtime.has_sandbox() && runtime.running().is_empty();
         let phase = match phase(spec, &entries, has_stopped) {
             _ if self.is_final() => self.status.phase(),
-            _ if self.ending == Some(PodEnding::Evicted) => "Failed",
+            _ if matches!(self.ending, Some(PodEnding::Evicted | PodEnding::ShutDown)) => "Failed",
             "Succeeded" | "Failed" if self.is_restarting_all => self.status.phase(),
             "Pending" if has_stopped => "Failed",
             phase => phase,
@@ -40,7 +40,9 @@ impl ModelKubelet {
             status: Some(if holds { "True" } else { "False" }.into()),
             ..Default::default()
         });
-        let ip = (!runtime.sandboxes.is_empty()).then(|| "10.0.0.1".to_owned());
+        let host_ip = format!("192.0.2.{}", self.address);
+        let own_ip = (!runtime.sandboxes.is_empty()).then(|| "10.0.0.1".to_owned());
+        let ip = if spec.is_on_host_network { Some(host_ip.clone()) } else { own_ip };
         let init = entries.iter().filter(|(it, _)| it.kind != ContainerKind::Regular);
         self.status = v1::PodStatus {
             phase: Some(phase.into()),
@@ -48,6 +50,8 @@ impl ModelKubelet {
             start_time: self.status.start_time.or(Some(time(runtime.seconds))),
             pod_i_ps: ip.iter().map(|ip| v1::PodIp { ip: Some(ip.clone()) }).collect(),
             pod_ip: ip,
+            host_i_ps: vec![v1::HostIp { ip: Some(host_ip.clone()) }],
+            host_ip: Some(host_ip),
             init_container_statuses: init.map(|(_, entry)| entry.clone()).collect(),
             container_statuses: of_kind(ContainerKind::Regular).cloned().collect(),
             volume_statuses: vec![Default::default()],
@@ -69,17 +73,20 @@ impl ModelKubelet {
                 entry.last_state = entry.state.replace(waiting("CrashLoopBackOff"));
             }
         } else if self.is_restarting_all && old.waiting.is_none() {
-            let exit = v1::ContainerStateTerminated {
-                exit_code: Some(137),
-                reason: Some(RESTARTING_ALL.into()),
-                ..Default::default()
-            };
-            entry.last_state = Some(v1::ContainerState { terminated: Some(exit), ..Default::default() });
+            entry.last_state = Some(killed(RESTARTING_ALL));
             (entry.state, entry.restart_count) =
                 (Some(waiting(RESTARTING_ALL)), Some(entry.restart_count() + 1));
             entry.container_id.take_if(|_| old.terminated.is_none());
         } else if old.terminated.is_none() {
             (entry.state, entry.container_id) = (Some(waiting("PodInitializing")), None);
+            if old.running.is_some() && entry.last_state.is_none() {
+                entry.last_state = Some(killed("ContainerStatusUnknown"));
+                entry.restart_count = Some(entry.restart_count() + 1);
+            }
+        }
+        if newest.is_none() && self.is_blocked && runtime.has_sandbox() {
+            let state = entry.state.replace(waiting("CreateContainerConfigError"));
+            entry.last_state = state.filter(|it| it.terminated.is_some()).or(entry.last_state);
         }
         let running = newest.filter(|it| it.state == RunState::Running);
         let is_ready = match container.kind {
@@ -140,6 +147,16 @@ fn state(container: &Container) -> v1::ContainerState {
         running: is_running.then_some(v1::ContainerStateRunning { started_at }),
         terminated,
     }
+}
+
+/// The exit that the kubelet makes up for a container that the runtime no longer has.
+fn killed(reason: &str) -> v1::ContainerState {
+    let exit = v1::ContainerStateTerminated {
+        exit_code: Some(137),
+        reason: Some(reason.into()),
+        ..Default::default()
+    };
+    v1::ContainerState { terminated: Some(exit), ..Default::default() }
 }
 
 fn waiting(reason: &str) -> v1::ContainerState {

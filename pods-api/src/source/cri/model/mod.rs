@@ -1,7 +1,7 @@
-//! A seeded model of one pod's life, which checks the invariants of `docs/pod-status.md`.
+//! A seeded model of one pod's life, which checks the guarantees of `docs/pod-status.md` for a single pod.
 //!
 //! Kernel, runtime, kubelet and API server are simulated. Their reports reach the real tracker and the real store late,
-//! in any order, or not at all. `MODEL_SEEDS=7..8` repeats one run.
+//! in any order, or not at all. With an odd seed, the node also reboots. `MODEL_SEEDS=7..8` repeats one run.
 
 mod kubelet;
 mod kubelet_status;
@@ -69,27 +69,35 @@ fn steps(random: &mut fastrand::Rng) -> Vec<ModelStep> {
     weighted.flat_map(|(step, weights)| std::iter::repeat_n(step, weights[random.usize(..3)])).collect()
 }
 
-fn run(node: &mut ModelNode) -> Result<(), String> {
+fn run(node: &mut ModelNode, has_reboots: bool) -> Result<(), String> {
     let steps = steps(&mut node.random);
     for _ in 0..node.random.usize(..MAX_STEPS) {
         let step = steps[node.random.usize(..steps.len())];
         node.take(step)?;
+        if has_reboots {
+            node.advance_reboots();
+        }
     }
     node.settle()
 }
 
 #[test]
-fn status_never_goes_back() {
+fn status_advances_and_ends_as_the_kubelets() {
     /// A rare run: a sidecar starts between the list and the read of a pod that has no report yet.
     const MISSED_SIDECAR: u64 = 26_616;
     /// Another one: a sandbox dies without an event, and the container that the kubelet then stops exits with 0.
     const DEAD_SANDBOX: u64 = 18_479;
+    /// After a reboot, a report or the shown status has containers of both boots.
+    const MIXED_BOOTS: [u64; 2] = [5_863, 6_623];
     let seeds = std::env::var("MODEL_SEEDS").unwrap_or_else(|_| "0..1000".into());
     let (first, end) = seeds.split_once("..").expect("MODEL_SEEDS is a range, such as 0..100000");
     let mut failures = BTreeMap::<String, Vec<_>>::new();
-    for seed in (first.parse::<u64>().unwrap()..end.parse().unwrap()).chain([MISSED_SIDECAR, DEAD_SANDBOX]) {
+    let seeds = (first.parse::<u64>().unwrap()..end.parse().unwrap())
+        .chain(MIXED_BOOTS)
+        .map(|seed| (seed, seed % 2 == 1));
+    for (seed, has_reboots) in seeds.chain([(MISSED_SIDECAR, false), (DEAD_SANDBOX, false)]) {
         let mut node = ModelNode::new(seed);
-        if let Err(broken) = run(&mut node) {
+        if let Err(broken) = run(&mut node, has_reboots) {
             // Without the names of containers, equal failures have equal texts.
             let kind: Vec<_> =
                 broken.split(' ').filter(|it| it.len() > 1 && !it.contains(char::is_numeric)).collect();

@@ -1,5 +1,8 @@
 //! One run: all parts take steps in a random order, and a client checks each status that it gets.
 
+mod quiet;
+mod reboot;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -14,9 +17,11 @@ use super::runtime::ModelRuntime;
 use super::server::ModelServer;
 use super::spec::{ModelSpec, RULE_CODE};
 use super::{ModelStep, v1};
+use crate::pod::status::revise_saved;
 use crate::pod::status::testing::{containers, status};
 use crate::pod::testing::StatusHistory;
 use crate::pod::{ContainerId, Now, RuntimeHint, SourceId, Update, status_of};
+use reboot::BootState;
 
 /// An error says which invariant is broken.
 type Checked = Result<(), String>;
@@ -35,7 +40,12 @@ pub(super) struct ModelNode {
     kubelet: ModelKubelet,
     socket: ReportWatch,
     api_server: ReportWatch,
+    /// The last status that the kubelet has written to the API server.
+    written: v1::PodStatus,
     server: ModelServer,
+    boot: BootState,
+    /// Whether all reports are being delivered before a dispute ends.
+    is_catching_up: bool,
     /// The last pod that the client got, which is also the saved one, and its status.
     served: Option<Bytes>,
     shown: v1::PodStatus,
@@ -54,7 +64,7 @@ impl ModelNode {
         let mut node = Self {
             trace: vec![format!("{spec:?}, socket: {has_socket}, events: {has_events}, eBPF: {has_ebpf}")],
             pod: spec.to_pod(),
-            server: ModelServer::new(has_events, has_ebpf, now),
+            server: ModelServer::new(has_events, has_ebpf, 0, now),
             random,
             spec,
             has_socket,
@@ -65,6 +75,9 @@ impl ModelNode {
             kubelet: ModelKubelet::default(),
             socket: ReportWatch::new(SourceId::Upstream),
             api_server: ReportWatch::new(SourceId::ApiServer),
+            written: v1::PodStatus::default(),
+            boot: BootState::default(),
+            is_catching_up: false,
             served: None,
             shown: v1::PodStatus::default(),
             history: StatusHistory::default(),
@@ -79,6 +92,10 @@ impl ModelNode {
     pub(super) fn take(&mut self, step: ModelStep) -> Checked {
         self.now.instant += Duration::from_millis(10);
         self.runtime.seconds = self.now.unix_seconds;
+        if !self.can_take(step) {
+            return Ok(());
+        }
+        self.end_dispute()?;
         if step >= ModelStep::LoseHints {
             self.trace.push(format!("{step:?}"));
         }
@@ -153,40 +170,10 @@ impl ModelNode {
             (ModelStep::RestartServer, _) => self.restart_server(),
             _ => {}
         }
-        let is_final = matches!(self.shown.phase(), "Succeeded" | "Failed");
+        let is_final = matches!(self.shown.phase(), "Succeeded" | "Failed") && !self.boot.may_run_again;
         match self.runtime.running().iter().find(|id| is_final && !self.runtime.dead.contains_key(*id)) {
             Some(id) => Err(format!("{id} runs after a final phase")),
             None => Ok(()),
-        }
-    }
-
-    /// Lets every report arrive. Then the status must be the kubelet's.
-    pub(super) fn settle(&mut self) -> Checked {
-        use ModelStep::{Call, Connect, FromApiServer, FromKubelet, FromRuntime, List, ReceiveAnswer, Wait};
-        self.trace.push("all becomes quiet".into());
-        loop {
-            self.runtime.running().iter().for_each(|id| self.runtime.notice_end(id, false));
-            if !self.run_kubelet() && !self.is_report_early() {
-                break;
-            }
-        }
-        self.write_to_api_server();
-        for _ in 0..4 {
-            [Connect, Wait, Wait, List, Call].into_iter().try_for_each(|step| self.take(step))?;
-            while !(self.server.answers.is_empty()
-                && [&self.socket.updates, &self.api_server.updates, &self.server.updates]
-                    .iter()
-                    .all(|it| it.is_empty()))
-            {
-                [FromKubelet, FromApiServer, ReceiveAnswer, FromRuntime, Call]
-                    .into_iter()
-                    .try_for_each(|step| self.take(step))?;
-            }
-        }
-        if describe(&self.shown) == describe(&self.kubelet.status) {
-            Ok(())
-        } else {
-            Err("the status is not the kubelet's".into())
         }
     }
 
@@ -209,24 +196,29 @@ impl ModelNode {
 
     fn write_to_api_server(&mut self) {
         if self.kubelet.status.phase.is_some() && !self.is_report_early() {
+            self.written = self.kubelet.status.clone();
             self.api_server.report(Some(encode(&self.pod, &self.kubelet.status)));
         }
     }
 
     fn connect(&mut self) {
         self.server.connect();
-        self.api_server.connect();
-        if self.has_socket {
+        if !self.boot.is_api_server_down {
+            self.api_server.connect();
+        }
+        if self.has_socket && self.has_kubelet() {
             self.socket.connect();
         }
     }
 
     fn restart_server(&mut self) {
-        self.server = ModelServer::new(self.has_events, self.has_ebpf, self.now);
+        self.server = ModelServer::new(self.has_events, self.has_ebpf, self.boot.booted_at, self.now);
         self.known_oom_kills.clear();
         self.runtime.hints.clear();
         self.runtime.events.clear();
-        let saved: Vec<_> = self.served.iter().map(|pod| source_pod(pod)).collect();
+        let has_rebooted = self.boot.saved_in != self.runtime.boot;
+        let saved: Vec<_> =
+            self.served.iter().map(|pod| revise_saved(source_pod(pod), has_rebooted, self.now)).collect();
         let pods =
             self.spec.is_static.then(|| encode(&self.pod, &status("Pending").build())).into_iter().collect();
         self.server.store.apply(
@@ -235,7 +227,7 @@ impl ModelNode {
         );
         (self.socket.is_connected, self.socket.updates) = Default::default();
         self.api_server.disconnect();
-        if !saved.is_empty() && self.random.bool() {
+        if !saved.is_empty() && (self.boot.is_api_server_down || self.random.bool()) {
             self.api_server.updates.push_front(Update::Saved { pods: saved });
         }
     }
@@ -276,13 +268,32 @@ impl ModelNode {
             _ => &mut self.server.updates,
         };
         let Some(update) = updates.pop_front() else { return Ok(()) };
+        if let Update::Live { pods } | Update::LiveSet { pods, .. } = &update {
+            self.server.has_read_pod =
+                pods.iter().all(|(_, it)| !it.is_running() || !it.containers().is_empty());
+        }
         self.server.store.apply([update], self.now);
-        let Some(pod) = self.server.served().filter(|pod| self.served.as_ref() != Some(pod)) else {
-            return Ok(());
-        };
+        self.check_served(from)
+    }
+
+    fn check_served(&mut self, from: ModelStep) -> Checked {
+        let Some(pod) = self.server.served() else { return Ok(()) };
+        if self.served.as_ref() != Some(&pod) {
+            self.check_change(pod, from)?;
+        }
+        self.check_boot()
+    }
+
+    fn check_change(&mut self, pod: Bytes, from: ModelStep) -> Checked {
         let status = status_of(self.served.insert(pod)).unwrap_or_default();
         self.shown = v1::PodStatus::decode(status).unwrap();
         self.trace.push(format!("  SHOWN {from:?}: {}", describe(&self.shown)));
+        if self.boot.may_run_again || self.boot.has_shut_down && self.shown.phase() == "Failed" {
+            self.history.forget_phase();
+        }
+        if self.boot.may_count_again {
+            self.history.forget_restart_counts();
+        }
         self.history.add(&self.shown, self.kubelet.has_started_over)?;
         let mut exits = entries(&self.shown).filter_map(|entry| exit(entry.state.as_ref()));
         if exits.any(|it| self.known_oom_kills.contains(it.container_id()) && it.reason() == "Completed") {

@@ -23,7 +23,10 @@ pub(super) struct ModelRuntime {
     pub(super) hints: VecDeque<RuntimeHint>,
     /// The time, in seconds since 1970.
     pub(super) seconds: i64,
-    attempts: BTreeMap<&'static str, i32>,
+    /// How often the node has rebooted.
+    pub(super) boot: usize,
+    /// The last attempt of each container. The kubelet finds it in the names of the log files.
+    pub(super) attempts: BTreeMap<&'static str, i32>,
 }
 
 impl ModelRuntime {
@@ -47,11 +50,39 @@ impl ModelRuntime {
         self.containers.iter().filter(|it| it.state == RunState::Running).map(|it| it.id.clone()).collect()
     }
 
+    /// A new ID. It ends with one mark for each reboot.
+    fn id(&self, name: &str, attempt: i32) -> String {
+        format!("{name}{attempt}{}", "'".repeat(self.boot))
+    }
+
+    pub(super) fn is_of_earlier_boot(&self, id: &str) -> bool {
+        id.matches('\'').count() < self.boot
+    }
+
+    pub(super) fn has_lost_last_attempt(&self) -> bool {
+        self.attempts.iter().any(|(name, last)| self.named(name).all(|it| it.restart_count != *last))
+    }
+
+    /// Ends all processes. containerd keeps their containers, and CRI-O wipes them.
+    pub(super) fn reboot(&mut self, wipes: bool) {
+        self.start();
+        for id in self.running() {
+            self.end_process(&id, 137);
+            self.notice_end(&id, true);
+        }
+        self.stop_sandbox();
+        if wipes {
+            (self.sandboxes, self.containers) = Default::default();
+        }
+        self.boot += 1;
+    }
+
     pub(super) fn run_sandbox(&mut self) {
         let attempt = self.sandboxes.len() as u32;
-        let id = format!("sandbox{attempt}");
-        let sandbox =
-            view().ready(&id).sandbox(|it| (it.attempt, it.created_at) = (attempt, at(self.seconds)));
+        let id = self.id("sandbox", attempt.cast_signed());
+        let sandbox = view()
+            .ready(&id)
+            .sandbox(|it| (it.attempt, it.created_at, it.network) = (attempt, at(self.seconds), None));
         self.sandboxes.extend_from_slice(sandbox.build().sandboxes());
         self.events.push_back(RuntimeEvent::Started(id.into()));
     }
@@ -66,7 +97,7 @@ impl ModelRuntime {
     pub(super) fn create(&mut self, name: &'static str) {
         let Some(sandbox) = self.sandboxes.last().filter(|sandbox| sandbox.is_ready) else { return };
         let attempt = *self.attempts.entry(name).and_modify(|attempt| *attempt += 1).or_default();
-        let id = format!("{name}{attempt}");
+        let id = self.id(name, attempt);
         let container = view().ready(sandbox.id.as_str()).created(name, &id).restarts(attempt);
         self.containers
             .extend_from_slice(container.with(|it| it.created_at = at(self.seconds)).build().containers());

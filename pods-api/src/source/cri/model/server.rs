@@ -9,14 +9,13 @@ use tokio::sync::mpsc;
 
 use super::runtime::ModelRuntime;
 use super::spec::UID;
-use crate::pod::status::RuntimePod;
+use crate::pod::status::{RuntimeFacts, RuntimePod};
 use crate::pod::{
-    ArcCell, ByteMeter, ContainerId, Now, Pid, RuntimeHint, Snapshot, SourceId, StoreConfig, StoreWriter,
-    Update,
+    ArcCell, ByteMeter, ContainerId, Now, Pid, RuntimeHint, RuntimeLink, Snapshot, SourceId, StoreConfig,
+    StoreWriter, Update,
 };
 use crate::source::cri::client::{KnownPod, Listing, LookupScope};
 use crate::source::cri::events::RuntimeEvent;
-use crate::source::cri::live::LiveContext;
 use crate::source::cri::pod_tracker::{ChangedPod, PodTracker};
 use crate::source::cri::session::TaskResult;
 use crate::source::cri::{EventSource, RuntimeHints, RuntimeStatus};
@@ -31,18 +30,21 @@ pub(super) struct ModelServer {
     pub(super) watched: BTreeSet<ContainerId>,
     pub(super) is_connected: bool,
     pub(super) has_sent_all: bool,
+    /// Whether the store has the state of the pod in the runtime.
+    pub(super) has_read_pod: bool,
     pub(super) tracker: PodTracker,
     has_events: bool,
-    context: Arc<LiveContext>,
+    context: Arc<RuntimeLink>,
     store_hints: mpsc::Receiver<RuntimeHint>,
     published: Arc<ArcCell<Snapshot>>,
     last_list: Now,
 }
 
 impl ModelServer {
-    pub(super) fn new(has_events: bool, has_ebpf: bool, now: Now) -> Self {
+    pub(super) fn new(has_events: bool, has_ebpf: bool, booted_at: i64, now: Now) -> Self {
         let (status, published) = (Arc::<RuntimeStatus>::default(), Arc::<ArcCell<Snapshot>>::default());
-        let (hints, store_hints) = RuntimeHints::new(status.clone());
+        let (hints, store_hints) = RuntimeHints::new(status);
+        let facts = RuntimeFacts { name: "containerd".into(), had_pods: false, booted_at: Some(booted_at) };
         let config =
             StoreConfig { required: vec![SourceId::ApiServer, SourceId::Cri], ..StoreConfig::default() };
         Self {
@@ -52,9 +54,10 @@ impl ModelServer {
             watched: BTreeSet::new(),
             is_connected: false,
             has_sent_all: false,
+            has_read_pod: false,
             tracker: PodTracker::new(has_ebpf),
             has_events,
-            context: Arc::new(LiveContext { runtime_name: "containerd".into(), status, hints }),
+            context: Arc::new(RuntimeLink { facts, decisions: Arc::new(hints) }),
             store_hints,
             published,
             last_list: now,

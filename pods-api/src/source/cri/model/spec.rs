@@ -14,6 +14,7 @@ pub(super) struct ModelSpec {
     pub(super) policy: &'static str,
     pub(super) is_static: bool,
     pub(super) has_deadline: bool,
+    pub(super) is_on_host_network: bool,
     pub(super) containers: Vec<ModelContainer>,
 }
 
@@ -55,7 +56,15 @@ impl ModelSpec {
             }
         }
         let (policy, is_static) = (["Always", "OnFailure", "Never"][random.usize(..3)], random.u8(..4) == 0);
-        Self { policy, is_static, has_deadline: !is_static && random.u8(..6) == 0, containers }
+        let has_deadline = !is_static && random.u8(..6) == 0;
+        // A copy of the generator leaves the steps of the rare seeds as they are.
+        Self {
+            policy,
+            is_static,
+            has_deadline,
+            is_on_host_network: random.clone().u64(..).is_multiple_of(3),
+            containers,
+        }
     }
 
     /// Whether the kubelet starts a container again after this exit code.
@@ -85,7 +94,7 @@ impl ModelSpec {
                 builder = builder.readiness_probe().with(|it| it.liveness_probe = Some(v1::Probe::default()));
             }
         }
-        let mut pod = builder.build();
+        let mut pod = if self.is_on_host_network { builder.host_network() } else { builder }.build();
         pod.spec.get_or_insert_default().active_deadline_seconds = self.has_deadline.then_some(60);
         let metadata = pod.metadata.get_or_insert_default();
         (metadata.uid, metadata.name, metadata.namespace) =

@@ -1,14 +1,14 @@
 //! Every pod that exists is served, in both APIs, whatever the sources have reported before.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::node::{ModelNode, ModelPod, Sandbox};
+use super::node::{ModelNode, ModelPod};
 use super::server::Server;
 use crate::pod::SourceId::{ApiServer, Cri, Manifest, Upstream};
+use crate::pod::status::testing::view;
 use crate::pod::{SourceId, SourcePod, Update};
 use crate::wire::PodView;
 
@@ -23,7 +23,7 @@ fn set(source: SourceId, pods: &[&ModelPod]) -> Update {
 /// The pods in the container runtime, each with whether it runs.
 fn runtime(pods: &[(&ModelPod, bool)]) -> Update {
     let pods = pods.iter().map(|(pod, is_ready)| pod.in_runtime(*is_ready)).collect();
-    Update::LiveSet { pods, absent: Arc::new(Sandbox::default()) }
+    Update::LiveSet { pods, absent: view().live() }
 }
 
 #[track_caller]

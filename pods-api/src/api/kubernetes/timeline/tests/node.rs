@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use pods_api_proto::k8s::io::api::core::v1;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use prost::Message as _;
 
-use crate::pod::{
-    ContainerRef, IdentityRank, KubeletIdentity, LiveInputs, LiveStatus, PodUid, SourceId, SourcePod,
-};
+use crate::pod::status::testing::view;
+use crate::pod::{IdentityRank, KubeletIdentity, LiveStatus, PodUid, SourceId, SourcePod};
 use crate::wire::annotations::{CONFIG_HASH, CONFIG_SEEN, CONFIG_SOURCE};
 
 /// One life of a pod.
@@ -83,34 +81,8 @@ impl ModelPod {
             annotations,
             rank: IdentityRank { has_ready_sandbox: is_ready, created_at: self.since },
         });
-        let id = Some(format!("{}-{}", self.uid, self.since));
-        (self.uid.as_str().into(), Arc::new(Sandbox { id, is_ready, identity }))
-    }
-}
-
-/// The state of a pod in the container runtime. The default is a pod that the runtime does not have.
-#[derive(Debug, Default)]
-pub(super) struct Sandbox {
-    id: Option<String>,
-    is_ready: bool,
-    identity: Option<KubeletIdentity>,
-}
-
-impl LiveStatus for Sandbox {
-    fn status(&self, _: &LiveInputs<'_>) -> Option<Bytes> {
-        None
-    }
-
-    fn is_running(&self) -> bool {
-        self.is_ready
-    }
-
-    fn containers(&self) -> Vec<ContainerRef> {
-        self.id.iter().map(|id| ContainerRef { id: id.as_str().into(), name: None }).collect()
-    }
-
-    fn kubelet_identity(&self) -> Option<&KubeletIdentity> {
-        self.identity.as_ref()
+        let id = format!("{}-{}", self.uid, self.since);
+        (self.uid.as_str().into(), view().identified(&id, is_ready, identity).live())
     }
 }
 

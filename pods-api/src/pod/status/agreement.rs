@@ -1,0 +1,50 @@
+//! Finds the status on which kubelet and runtime agree, if what was shown before contradicts it.
+//!
+//! Such a report is usually just late. But a kubelet also forgets: after a reboot, it can run a failed pod again, wait
+//! for a container that had ended, or count restarts from zero. The two cases can look the same, so the store waits for
+//! a newer report, and follows the kubelet if none comes.
+
+use super::choice::{Witness, choose, is_ahead};
+use super::facts::PodFacts;
+use super::{Context, StatusInputs, containers, derive, entry, phase, v1};
+use crate::pod::BaseOrigin;
+
+/// Returns the status of a server that has shown nothing yet, if kubelet and runtime agree and `status` differs from it.
+pub(super) fn other_status(inputs: &StatusInputs<'_>, status: &v1::PodStatus) -> Option<v1::PodStatus> {
+    let base =
+        inputs.base.filter(|base| inputs.origin != BaseOrigin::LastKnown && base.start_time.is_some())?;
+    if inputs.previous.is_none() || has_same_states(base, status) {
+        return None;
+    }
+    let inputs = StatusInputs { previous: None, ..*inputs };
+    let is_confirmed = |shown: &v1::ContainerStatus| match choose(&inputs, shown.name()).witness {
+        // However long the kubelet reports a container as running, an exit stays.
+        Witness::Kubelet(reported) => {
+            !(entry::is_running(reported)
+                && is_ahead(shown, reported)
+                && shown.restart_count() >= reported.restart_count())
+        }
+        _ => false,
+    };
+    if !entry::all(status).all(is_confirmed) || is_ending(&inputs, base) {
+        return None;
+    }
+    Some(derive(&inputs)).filter(|agreed| !has_same_states(agreed, status))
+}
+
+/// Whether the kubelet is about to end the pod. It reports the final phase to the API server only after it has stopped
+/// the sandbox, which can take long.
+fn is_ending(inputs: &StatusInputs<'_>, base: &v1::PodStatus) -> bool {
+    if phase::is_terminal(base.phase()) {
+        return entry::all(base).any(entry::is_running);
+    }
+    let context = Context { inputs: *inputs, facts: &PodFacts::new(inputs.pod) };
+    phase::have_all_ended(&context, &containers::derive(&context, |name| choose(inputs, name)))
+}
+
+fn has_same_states(one: &v1::PodStatus, other: &v1::PodStatus) -> bool {
+    fn state(entry: &v1::ContainerStatus) -> impl PartialEq {
+        (entry.container_id(), entry.restart_count(), &entry.state)
+    }
+    one.phase() == other.phase() && entry::all(one).map(state).eq(entry::all(other).map(state))
+}

@@ -1,0 +1,182 @@
+//! The decision on encoded pods: which runtime counts, and what else the store learns.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::super::testing::*;
+use super::super::{PodEvidence, RuntimeFacts, StatusDecision, convert, decide, v1};
+use crate::pod::{BaseOrigin, Now, ReportedStatus};
+use crate::wire::number::POD_STATUS;
+use crate::wire::varint::put_length_field;
+
+/// A field of the kubelet's status that the schema lacks.
+const UNKNOWN: &[u8] = b"\xfa\x3e\x01x";
+
+fn containerd() -> RuntimeFacts {
+    RuntimeFacts { name: "containerd".into(), ..Default::default() }
+}
+
+fn encoded(status: &v1::PodStatus) -> Bytes {
+    let mut pod = Vec::new();
+    put_length_field(&mut pod, POD_STATUS, &[&status.encode_to_vec(), UNKNOWN].concat());
+    pod.into()
+}
+
+fn reported(scene: &Scene) -> Option<ReportedStatus> {
+    let received = scene.runtime.requested_at() + Duration::from_secs(scene.is_base_newer.into());
+    scene.base.as_ref().map(|base| ReportedStatus { pod: encoded(base), received })
+}
+
+fn decide_with(
+    scene: &Scene,
+    facts: &RuntimeFacts,
+    change: impl FnOnce(&mut PodEvidence<'_>),
+) -> StatusDecision {
+    let (pod, base, shown) =
+        (scene.pod.encode_to_vec(), reported(scene), scene.previous.as_ref().map(encoded));
+    let mut evidence = PodEvidence {
+        pod: &pod,
+        base: base.as_ref(),
+        origin: BaseOrigin::ApiServer,
+        shown: shown.as_deref(),
+        is_shown_saved: false,
+        runtime: Some((&scene.runtime, facts)),
+        is_runtime_confirmed: true,
+        is_dispute_over: false,
+        node_addresses: &[],
+        now: Now::read(),
+    };
+    change(&mut evidence);
+    decide(&evidence)
+}
+
+fn decision(scene: &Scene) -> StatusDecision {
+    decide_with(scene, &containerd(), |_| {})
+}
+
+fn text(decision: StatusDecision) -> String {
+    let status = v1::PodStatus::decode(decision.status.unwrap()).unwrap();
+    format!("{} {}", status.phase(), containers(&status))
+}
+
+fn begun(phase: &str) -> StatusBuilder {
+    status(phase).pod_ips(&["10.0.0.1"]).change(|it| it.start_time = Some(convert::time_from_seconds(7)))
+}
+
+fn ready() -> StatusBuilder {
+    begun("Running").running("a", "a0").ready()
+}
+
+fn one(view: RuntimeView) -> Scene {
+    scene(pod().regular("a"), view)
+}
+
+fn running() -> RuntimeView {
+    view().ready("s").running("a", "a0")
+}
+
+#[test]
+fn unknown_fields_of_the_kubelets_status_survive() {
+    let kept = decision(&one(running()).base(ready())).status.unwrap();
+    assert_eq!(kept, [&ready().build().encode_to_vec(), UNKNOWN].concat(), "the kubelet's own bytes");
+    let changed = decision(&one(view().ready("s").exited("a", "a0", 1)).base(ready()));
+    assert!(changed.status.as_ref().unwrap().ends_with(UNKNOWN));
+    assert_eq!(text(changed), "Running a 1/Error a0 r0");
+}
+
+#[test]
+fn rules_are_compared_only_with_a_status_that_is_newer_than_the_read() {
+    let phase = |scene| decision(&scene).comparison.map(|fields| fields[0]);
+    let pending = || begun("Pending").running("a", "a0").ready();
+    assert_eq!([phase(one(running())), phase(one(running()).base(pending()))], [None, None]);
+    assert_eq!(phase(one(running()).newer_base(pending())), Some(("phase", true)));
+    assert_eq!(phase(one(running()).newer_base(ready())), Some(("phase", false)));
+}
+
+#[test]
+fn start_is_missed_if_the_kubelet_reports_a_running_container_after_a_read_without_it() {
+    for (scene, is_missed) in [
+        (one(view()).newer_base(ready()), true),
+        (one(view().ready("s")).newer_base(ready()), true),
+        (one(view()).base(ready()), false),
+        (one(running()).newer_base(ready()), false),
+        (one(view()).newer_base(status("Pending")), false),
+    ] {
+        let live = link(Default::default()).wrap(Some(scene.runtime.clone()));
+        assert_eq!(live.has_missed_start(&reported(&scene).unwrap()), is_missed, "{scene:?}");
+        assert_eq!(decision(&scene).needs_read, is_missed, "{scene:?}");
+    }
+}
+
+#[test]
+fn invalid_pod_keeps_the_reported_status() {
+    let invalid = decide_with(&one(view()).base(ready()), &containerd(), |it| it.pod = b"\x0a\xff");
+    assert!(invalid.error.is_some());
+    assert_eq!(text(invalid), "Running a running a0 r0 ready started");
+
+    let base = ReportedStatus { pod: Bytes::from_static(b"\x1a\x02\x0a\xff"), received: Now::read().instant };
+    let invalid = decide_with(&one(running()), &containerd(), |it| it.base = Some(Box::leak(Box::new(base))));
+    assert!(invalid.error.is_some());
+}
+
+#[test]
+fn readiness_stays_when_the_source_of_the_kubelets_status_drops_the_pod() {
+    let probed = |view| scene(pod().regular("a").readiness_probe().startup_probe(), view);
+    for (scene, expected) in [
+        (probed(running()).newer_base(ready()), "Running a running a0 r0 ready started"),
+        (probed(running()), "Running a running a0 r0"),
+        (probed(view().ready("s").running("a", "a1")).base(ready()), "Running a running a1 r0"),
+        (probed(view().ready("s").exited("a", "a0", 0)).base(ready()), "Running a 0/Completed a0 r0"),
+    ] {
+        assert_eq!(
+            text(decide_with(&scene, &containerd(), |it| it.origin = BaseOrigin::LastKnown)),
+            expected
+        );
+    }
+}
+
+#[test]
+fn empty_runtime_counts_if_it_had_the_pods_or_the_node_has_booted_since() {
+    for (facts, counts) in [
+        (containerd(), false),
+        (RuntimeFacts { had_pods: true, ..containerd() }, true),
+        (RuntimeFacts { had_pods: true, name: "cri-o".into(), booted_at: Some(2_000) }, false),
+        (RuntimeFacts { booted_at: Some(2_000), ..containerd() }, true),
+        (RuntimeFacts { booted_at: Some(900), ..containerd() }, false),
+    ] {
+        let shown =
+            text(decide_with(&one(view()).base(ready()), &facts, |it| it.is_runtime_confirmed = false));
+        assert_eq!(shown.contains("137/ContainerStatusUnknown"), counts, "{facts:?}: {shown}");
+    }
+}
+
+#[test]
+fn each_container_advances_on_its_own_without_a_runtime() {
+    let both = scene(pod().regular("a").regular("b"), view())
+        .previous(begun("Running").terminated("a", "a0", 1, "Error").running("b", "b0"))
+        .base(ready().terminated("b", "b0", 2, "Error"));
+    let shown = text(decide_with(&both, &containerd(), |it| it.runtime = None));
+    assert_eq!(shown, "Running a 1/Error a0 r0, b 2/Error b0 r0");
+}
+
+#[test]
+fn kubelet_wins_a_dispute_unless_it_still_has_an_end_to_report() {
+    let ended = |phase| begun(phase).terminated("a", "a0", 1, "Error");
+    let exited = || view().ready("s").exited("a", "a0", 1);
+    let job = scene(pod().regular("a").policy("Never"), exited());
+    for (scene, is_disputed, expected) in [
+        (one(exited()).base(ended("Running")).previous(ended("Failed")), true, "Running a 1/Error a0 r0"),
+        (
+            one(exited()).base(ended("Running")).previous(ended("Running").restarts(3)),
+            true,
+            "Running a 1/Error a0 r0",
+        ),
+        (job.base(ended("Running")).previous(ended("Failed")), false, "Failed a 1/Error a0 r0"),
+        (one(running()).base(ready()).previous(ended("Running")), false, "Running a 1/Error a0 r0"),
+    ] {
+        assert_eq!(decision(&scene).is_disputed, is_disputed, "{scene:?}");
+        assert_eq!(text(decide_with(&scene, &containerd(), |it| it.is_dispute_over = true)), expected);
+    }
+}
