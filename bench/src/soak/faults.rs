@@ -17,6 +17,8 @@ const OF_SERVER: [Fault; 3] = [Fault::Handover, Fault::KilledInSave, Fault::Kill
 const OF_CONNECTIONS: [Fault; 2] = [Fault::SilentConnections, Fault::ClosedConnections];
 const OTHERS: [Fault; 4] =
     [Fault::FullDisk, Fault::Overload, Fault::NotReady, Fault::Frozen(Component::Etcd)];
+/// One in this many rounds is a reboot, while servers may be replaced.
+const ROUNDS_PER_REBOOT: u64 = 8;
 
 /// Something that goes wrong on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,13 +42,16 @@ pub(super) enum Fault {
     /// pods-api is killed, and started again.
     Killed,
     Handover,
+    /// The node loses power, and boots. pods-api starts before the kubelet.
+    Reboot,
 }
 
-/// Chooses faults. Each comes once before any comes again.
+/// Chooses faults. Apart from reboots, each comes once before any comes again.
 pub(super) struct FaultPlan {
     random: Random,
     of_node: Vec<Fault>,
     of_server: Vec<Fault>,
+    rounds_until_reboot: u64,
 }
 
 impl Fault {
@@ -77,6 +82,7 @@ impl Fault {
             }
             Self::Killed => server.kill(node),
             Self::Handover => server.start_beside(node),
+            Self::Reboot => server.reboot(node),
         }
     }
 
@@ -90,6 +96,7 @@ impl Fault {
             Self::FullDisk => server.free_disk(),
             Self::Stopped(component) => Ok(node.start_component(component)?),
             Self::Frozen(component) => signal(node, component, Signal::CONT),
+            Self::Reboot => Ok(node.start_component(Component::Kubelet)?),
             Self::Overload => api.end_overload(node),
             Self::NotReady => {
                 node.start_component(Component::Etcd)?;
@@ -122,7 +129,7 @@ impl Fault {
             Self::Stopped(component) | Self::Frozen(component) | Self::Restarted(component) => {
                 2 + COMPONENTS.iter().take_while(|other| **other != component).count()
             }
-            Self::Killed | Self::Handover => 2 + COMPONENTS.len(),
+            Self::Killed | Self::Handover | Self::Reboot => 2 + COMPONENTS.len(),
         }
     }
 }
@@ -141,13 +148,19 @@ impl fmt::Display for Fault {
             Self::NotReady => write!(formatter, "kube-apiserver not ready"),
             Self::Killed => write!(formatter, "pods-api killed"),
             Self::Handover => write!(formatter, "handover"),
+            Self::Reboot => write!(formatter, "reboot"),
         }
     }
 }
 
 impl FaultPlan {
     pub(super) fn new(seed: u64) -> Self {
-        Self { random: Random::new(seed), of_node: Vec::new(), of_server: Vec::new() }
+        Self {
+            random: Random::new(seed),
+            of_node: Vec::new(),
+            of_server: Vec::new(),
+            rounds_until_reboot: !seed % ROUNDS_PER_REBOOT,
+        }
     }
 
     /// Returns the faults of the next round in their order, and how long they last.
@@ -156,6 +169,11 @@ impl FaultPlan {
         may_replace_server: bool,
         time_left: Duration,
     ) -> (Vec<Fault>, Duration) {
+        if may_replace_server && self.rounds_until_reboot == 0 {
+            self.rounds_until_reboot = ROUNDS_PER_REBOOT - 1;
+            return (vec![Fault::Reboot], self.next_duration());
+        }
+        self.rounds_until_reboot = self.rounds_until_reboot.saturating_sub(1);
         // That fault takes long, and must not delay the end.
         let fits = |fault: &Fault| *fault != Fault::SilentConnections || time_left > SILENCE_TIMEOUT;
         self.of_node.retain(fits);
@@ -177,7 +195,11 @@ impl FaultPlan {
             faults.push(self.of_server.swap_remove(self.random.below(self.of_server.len())));
         }
         faults.sort_by_key(|fault| fault.place());
-        (faults, Duration::from_secs_f64(2.0 + 6.0 * self.random.unit()))
+        (faults, self.next_duration())
+    }
+
+    fn next_duration(&mut self) -> Duration {
+        Duration::from_secs_f64(2.0 + 6.0 * self.random.unit())
     }
 }
 
@@ -192,17 +214,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fifteen_rounds_have_every_fault_and_no_two_of_a_component() {
+    fn eighteen_rounds_have_every_fault_and_no_two_of_a_component() {
         for seed in 0..100 {
             let (mut plan, mut seen) = (FaultPlan::new(seed), BTreeSet::new());
-            for _ in 0..15 {
+            for _ in 0..18 {
                 let (faults, _) = plan.next_round(true, Duration::MAX);
                 assert!(faults.is_sorted_by(|first, second| first.place() < second.place()), "{faults:?}");
                 seen.extend(faults.iter().map(Fault::to_string));
             }
-            assert_eq!(seen.len(), 18);
+            assert_eq!(seen.len(), 19);
             let mut last = (0..15).flat_map(|_| plan.next_round(false, SILENCE_TIMEOUT).0);
-            assert!(last.all(|fault| !OF_SERVER.contains(&fault) && fault != Fault::SilentConnections));
+            assert!(last.all(|fault| !OF_SERVER.contains(&fault)
+                && ![Fault::SilentConnections, Fault::Reboot].contains(&fault)));
         }
     }
 }

@@ -8,7 +8,7 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use pods_api_testnode::{TestNode, stop_child};
+use pods_api_testnode::{Component, TestNode, stop_child};
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 
 use super::relay::RELAY_ADDRESS;
@@ -67,6 +67,15 @@ impl SoakServer {
     pub(super) fn kill(&mut self, node: &TestNode) -> anyhow::Result<()> {
         self.current.child.kill()?;
         self.current.child.wait()?;
+        self.start_next(node).map(drop)
+    }
+
+    /// Cuts the power of the node, and starts the runtime and the next server.
+    pub(super) fn reboot(&mut self, node: &mut TestNode) -> anyhow::Result<()> {
+        self.current.child.kill()?;
+        self.current.child.wait()?;
+        node.power_off()?;
+        node.start_component(Component::Containerd)?;
         self.start_next(node).map(drop)
     }
 

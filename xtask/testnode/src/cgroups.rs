@@ -81,6 +81,25 @@ pub(crate) fn processes(slot: Slot) -> Vec<Pid> {
     [slot.name(), slot.pods()].iter().flat_map(|name| all_processes_in(&mount.join(name))).collect()
 }
 
+/// Returns the processes of the node's pods.
+pub(crate) fn pod_processes(slot: Slot) -> Result<Vec<Pid>, NodeError> {
+    Ok(all_processes_in(&mount()?.join(slot.pods())))
+}
+
+/// Removes the cgroups of the node's pods from every hierarchy. Returns whether all are gone.
+pub(crate) fn remove_pods(slot: Slot) -> Result<bool, NodeError> {
+    let hierarchies = [mounts("cgroup")?, vec![mount()?]].concat();
+    Ok(hierarchies.iter().all(|hierarchy| remove_pods_below(&hierarchy.join(slot.pods()), false)))
+}
+
+fn remove_pods_below(cgroup: &Path, is_of_pod: bool) -> bool {
+    let mut children =
+        fs::read_dir(cgroup).into_iter().flatten().flatten().filter(|entry| entry.path().is_dir());
+    children.all(|child| {
+        remove_pods_below(&child.path(), is_of_pod || child.file_name().as_bytes().starts_with(b"pod"))
+    }) && (!is_of_pod || fs::remove_dir(cgroup).is_ok())
+}
+
 /// Returns the processes in a cgroup and in those below it.
 fn all_processes_in(cgroup: &Path) -> Vec<Pid> {
     let processes = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::error::succeed;
-use crate::{Component, NodeError, TestNode, cgroups};
+use crate::{Component, NodeError, TestNode, cgroups, logind};
 
 /// The time limit for the start of a component on a busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -129,6 +129,11 @@ impl TestNode {
         }
         let errors = log.try_clone().map_err(NodeError::at("opening", &path))?;
         command.args(component.arguments()).current_dir("/").process_group(0);
+        if component == Component::Kubelet {
+            // Of two equal flags, the last one counts.
+            command.args(self.new_address.map(|address| format!("--node-ip={address}")));
+            command.env("DBUS_SYSTEM_BUS_ADDRESS", format!("unix:path={}", logind::BUS));
+        }
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
         let child = command.spawn().map_err(NodeError::at("starting", component.name()))?;
         self.children.push((component, child));

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
+use std::net::Ipv4Addr;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -87,6 +88,8 @@ impl Default for Options {
 pub struct TestNode {
     pub(crate) slot: Slot,
     runtime: Runtime,
+    /// Replaces the address with which the node has started.
+    pub(crate) new_address: Option<Ipv4Addr>,
     /// The processes that this process has started. `Drop` waits for them, so that no zombie remains.
     pub(crate) children: Vec<(Component, Child)>,
     /// `None` if another process owns the node.
@@ -204,6 +207,7 @@ impl TestNode {
         Ok(Self {
             slot,
             runtime: options.runtime,
+            new_address: None,
             children: Vec::new(),
             owned: Some(Owned { lock, janitor, keeper }),
         })
@@ -223,7 +227,13 @@ impl TestNode {
     /// No node is running.
     pub fn running() -> Result<Self, NodeError> {
         namespaces::find(Slot::Main).ok_or(NodeError::NotRunning)?;
-        Ok(Self { slot: Slot::Main, runtime: Runtime::Containerd, children: Vec::new(), owned: None })
+        Ok(Self {
+            slot: Slot::Main,
+            runtime: Runtime::Containerd,
+            new_address: None,
+            children: Vec::new(),
+            owned: None,
+        })
     }
 
     /// Returns a command that runs on the node, such as `kubectl`, `ctr` or `pods-api`. Add arguments as usual.

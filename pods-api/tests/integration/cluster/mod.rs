@@ -21,6 +21,7 @@ mod node;
 mod outages;
 mod platforms;
 mod printed;
+mod reboots;
 mod restarts;
 mod served;
 mod starts;

@@ -97,8 +97,13 @@ fn libraries_follow_restarts_and_one_without_the_runtime_serves_the_pods_of_the_
 }
 
 #[test]
-fn end_of_a_container_is_shown_without_the_container_runtime() {
+fn pods_that_end_are_shown_across_restarts_of_the_runtime_and_the_server() {
     let Some(mut served) = ServedNode::start(Options::default()) else { return };
+    end_of_a_container_is_shown_without_the_container_runtime(&mut served);
+    edited_and_removed_static_pods_are_still_terminating_after_a_restart(served);
+}
+
+fn end_of_a_container_is_shown_without_the_container_runtime(served: &mut ServedNode) {
     served.kubectl(&["run", "web", "--image", TEST_IMAGE, "--restart=Never"]);
     served.both_show("before the outage", "web", &["1/1 Running"]);
     let mut get = served.command("pods-api");
@@ -124,9 +129,7 @@ fn end_of_a_container_is_shown_without_the_container_runtime() {
     served.both_show("after the outage", "web", &[state.as_str()]);
 }
 
-#[test]
-fn edited_and_removed_static_pods_are_still_terminating_after_a_restart() {
-    let Some(mut served) = ServedNode::start(Options::default()) else { return };
+fn edited_and_removed_static_pods_are_still_terminating_after_a_restart(mut served: ServedNode) {
     // As the first process of a container, sleep ignores SIGTERM.
     let manifest = |seconds: u32| {
         let pod = STATIC_POD.replace("IMAGE", &format!("{TEST_IMAGE}, command: [sleep, '{seconds}']"));
