@@ -21,9 +21,31 @@ fn main() -> anyhow::Result<()> {
     let mut runtime_schemas = generate(RUNTIME_SCHEMAS, "runtime_schemas.rs")?;
     runtime_schemas.file.iter_mut().for_each(|file| file.source_code_info = None);
     let out = std::path::PathBuf::from(std::env::var_os("OUT_DIR").context("OUT_DIR is not set")?);
+    for (marker, file) in [("+inline", "inlined.rs"), ("+keepZero", "zero_is_kept.rs")] {
+        std::fs::write(out.join(file), format!("&{:?}", marked_fields(&schemas, marker)))
+            .with_context(|| format!("writing {file}"))?;
+    }
     std::fs::write(out.join("runtime_descriptors.bin"), runtime_schemas.encode_to_vec())
         .context("writing the descriptor set of the runtimes")?;
     std::fs::write(out.join("descriptors.bin"), schemas.encode_to_vec()).context("writing the descriptor set")
+}
+
+/// Returns the message and the name of each field whose line ends with this comment, sorted.
+fn marked_fields<'a>(schemas: &'a FileDescriptorSet, marker: &str) -> Vec<(&'a str, &'a str)> {
+    let mut fields = Vec::new();
+    for schema in &schemas.file {
+        for location in schema.source_code_info.iter().flat_map(|source| &source.location) {
+            // 4 is `FileDescriptorProto.message_type`, and 2 is `DescriptorProto.field`.
+            if let [4, message, 2, field] = location.path[..]
+                && location.trailing_comments().trim() == marker
+            {
+                let message = &schema.message_type[message as usize];
+                fields.push((message.name(), message.field[field as usize].name()));
+            }
+        }
+    }
+    fields.sort_unstable();
+    fields
 }
 
 /// Declares `bytes` fields that have an encoded pod as `Pod`. The encoding is the same, but clients that ask the server
@@ -50,6 +72,7 @@ fn declare_pods(schemas: &mut FileDescriptorSet) {
 fn generate(schemas: &[&str], file: &str) -> anyhow::Result<FileDescriptorSet> {
     let set = protox::compile(schemas, ["."]).with_context(|| format!("compiling {schemas:?}"))?;
     tonic_prost_build::configure()
+        .build_server(std::env::var_os("CARGO_FEATURE_SERVER").is_some())
         .bytes(".v1alpha1")
         .bytes(".podsapi")
         // Maps are sorted by key, so that equal messages have equal bytes.

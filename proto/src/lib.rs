@@ -2,6 +2,9 @@
 //! set.
 //!
 //! Field masks, the conversion to JSON and server reflection use the descriptor set.
+//!
+//! The default feature `server` adds what only a server needs: the server side of each service, and the schemas of
+//! container runtimes.
 
 #![forbid(unsafe_code)]
 
@@ -11,10 +14,12 @@ mod schemas {
 }
 
 #[allow(missing_docs, clippy::all, unreachable_pub, unused_qualifications)]
+#[cfg(feature = "server")]
 mod runtime_schemas {
     include!(concat!(env!("OUT_DIR"), "/runtime_schemas.rs"));
 }
 
+#[cfg(feature = "server")]
 pub use runtime_schemas::{containerd, runtime};
 pub use schemas::k8s;
 pub use schemas::podsapi;
@@ -22,15 +27,28 @@ pub use schemas::v1alpha1;
 
 /// The service `Pods` that kubernetes.io documents. It has no package.
 pub mod documented {
+    #[cfg(feature = "server")]
+    pub use super::schemas::pods_server;
     pub use super::schemas::{
         PodGetRequest, PodGetResponse, PodListRequest, PodListResponse, PodWatchRequest, PodWatchResponse,
-        pods_client, pods_server,
+        pods_client,
     };
+}
+
+/// The fields that have a marker in the schema of a pod, as sorted pairs of a message and a field. Only the crates of
+/// this repository may use them.
+#[doc(hidden)]
+pub mod markers {
+    /// Messages whose fields JSON writes into the parent object.
+    pub static INLINED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/inlined.rs"));
+    /// Scalars whose zero value differs from a missing field.
+    pub static ZERO_IS_KEPT: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/zero_is_kept.rs"));
 }
 
 /// An encoded `google.protobuf.FileDescriptorSet` with the services of this server and all their messages.
 pub static DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
 /// An encoded `google.protobuf.FileDescriptorSet` with the services of container runtimes.
+#[cfg(feature = "server")]
 pub static RUNTIME_DESCRIPTOR_SET: &[u8] =
     include_bytes!(concat!(env!("OUT_DIR"), "/runtime_descriptors.bin"));

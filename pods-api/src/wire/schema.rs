@@ -3,15 +3,16 @@
 //! The converters look up every field by its number. prost-reflect can do that, too, but it follows links each time;
 //! these tables only need an index.
 //!
-//! Descriptors do not contain everything that conversion needs. The rest is in `go_types`.
+//! Descriptors do not contain everything that conversion needs. The rest is in the schema's markers and in `go_types`.
 
 mod go_types;
 
 use std::sync::LazyLock;
 
+use pods_api_proto::markers::{INLINED, ZERO_IS_KEPT};
 use prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MessageDescriptor};
 
-use go_types::{INLINED, LEAVES, ZERO_IS_KEPT};
+use go_types::LEAVES;
 
 const POD: &str = "k8s.io.api.core.v1.Pod";
 
@@ -152,11 +153,6 @@ fn read_descriptors() -> Vec<MessageSchema> {
 
 /// Converts the fields of a message. Messages that were not seen before are added to `found`.
 fn read_fields(message: &MessageDescriptor, found: &mut Vec<MessageDescriptor>) -> Vec<FieldSchema> {
-    let zero_is_kept: Vec<&str> = ZERO_IS_KEPT
-        .iter()
-        .filter(|(name, _)| *name == message.name())
-        .flat_map(|(_, fields)| fields.split_ascii_whitespace())
-        .collect();
     let mut fields: Vec<FieldSchema> = message
         .fields()
         .map(|field| {
@@ -172,8 +168,8 @@ fn read_fields(message: &MessageDescriptor, found: &mut Vec<MessageDescriptor>) 
                     (false, true) => Cardinality::Repeated,
                     (false, false) => Cardinality::Singular,
                 },
-                is_inlined: is_message && INLINED.contains(&field.name()),
-                keeps_zero: zero_is_kept.contains(&field.name()),
+                is_inlined: is_message && INLINED.contains(&(message.name(), field.name())),
+                keeps_zero: ZERO_IS_KEPT.contains(&(message.name(), field.name())),
             }
         })
         .collect();
@@ -308,11 +304,9 @@ mod tests {
 
     #[test]
     fn only_scalar_fields_keep_their_zero_value() {
-        for (name, fields) in ZERO_IS_KEPT {
-            for field in fields.split_ascii_whitespace() {
-                let field = message(name).by_proto_name(field).unwrap_or_else(|| panic!("{name}.{field}"));
-                assert!(field.message().is_none() && field.cardinality == Cardinality::Singular);
-            }
+        for (name, field) in ZERO_IS_KEPT {
+            let field = message(name).by_proto_name(field).unwrap_or_else(|| panic!("{name}.{field}"));
+            assert!(field.message().is_none() && field.cardinality == Cardinality::Singular);
         }
     }
 
