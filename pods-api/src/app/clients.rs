@@ -25,6 +25,10 @@ use crate::watch::Hub;
 /// How long calls may take to end after a stop signal.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// For how much of that time a lookup may still wait for its pod. It does not end at once, because the pods stay current,
+/// and not every client repeats a call.
+const LOOKUP_DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// For how long before a handover each response of the Kubernetes API closes its connection.
 const ANNOUNCEMENT: Duration = Duration::from_millis(500);
 
@@ -193,11 +197,18 @@ impl ClientServer {
     /// clients open their next watch on a new connection.
     pub(super) async fn finish(self, hub: &Hub) -> ShutdownOutcome {
         hub.close();
-        let outcome = tokio::task::spawn_blocking(move || {
+        let mut drained = tokio::task::spawn_blocking(move || {
             drop(self.kubernetes);
             self.reactor.shutdown(DRAIN_TIMEOUT)
         });
-        outcome.await.unwrap_or(ShutdownOutcome { in_time: false, has_panicked: true })
+        let outcome = match tokio::time::timeout(LOOKUP_DRAIN_TIMEOUT, &mut drained).await {
+            Ok(outcome) => outcome,
+            Err(_) => {
+                self.server.end_waiting_lookups();
+                drained.await
+            }
+        };
+        outcome.unwrap_or(ShutdownOutcome { in_time: false, has_panicked: true })
     }
 }
 

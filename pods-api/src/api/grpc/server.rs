@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
 use pods_api_proto::podsapi::v1::node_server::NodeServer;
+use tokio::sync::watch;
 use tonic::Code;
 use tonic::service::Routes;
 
@@ -26,6 +27,8 @@ pub struct GrpcServer {
     pub(super) service: Arc<Service>,
     counters: RequestCounters,
     tower: Tower,
+    /// Tells the waiting lookups on the control thread to end.
+    is_ending: watch::Sender<bool>,
 }
 
 impl GrpcServer {
@@ -33,8 +36,20 @@ impl GrpcServer {
     /// reflection. Except for the Pods services, all of them run on `runtime`.
     #[must_use]
     pub fn new(service: Arc<Service>, others: Routes, runtime: tokio::runtime::Handle) -> Arc<Self> {
-        let routes = others.add_service(NodeServer::new(NodeService::new(service.clone())));
-        Arc::new(Self { service, counters: RequestCounters::default(), tower: Tower { routes, runtime } })
+        let is_ending = watch::Sender::new(false);
+        let routes =
+            others.add_service(NodeServer::new(NodeService::new(service.clone(), is_ending.subscribe())));
+        Arc::new(Self {
+            service,
+            counters: RequestCounters::default(),
+            tower: Tower { routes, runtime },
+            is_ending,
+        })
+    }
+
+    /// Ends the waiting lookups with UNAVAILABLE, so that their clients repeat them at the next server.
+    pub(crate) fn end_waiting_lookups(&self) {
+        self.is_ending.send_replace(true);
     }
 
     /// The calls that have ended.
