@@ -14,13 +14,8 @@ use crate::shell::{cargo, exit_code, in_root, read_output, root, status, target}
 const UNCHECKED_SCRIPTS: [&str; 2] = ["xtask/src/vm/node/main.sh", "xtask/testnode/src/janitor.sh"];
 const UNCHECKED_PYTHON: &str = "pods-api/tests/clients/python/client.py";
 /// They use the same versions of their dependencies, so that Go reads these once.
-const GO_MODULES: [&str; 5] = [
-    "bench/caches",
-    "clients/go",
-    "examples/clients/go",
-    "pods-api/tests/clients/go",
-    "pods-api/tests/clients/kubernetes",
-];
+const GO_MODULES: [&str; 4] =
+    ["bench/caches", "examples/clients/go", "pods-api/tests/clients/go", "pods-api/tests/clients/kubernetes"];
 
 /// Separate workspaces, because they are built for another target, or with other flags.
 const EBPF: &str = "--manifest-path=pods-api-ebpf/Cargo.toml";
@@ -68,6 +63,10 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     for module in GO_MODULES {
         stages.push(status(in_root("go").args(["vet", "./..."]).current_dir(root().join(module)))?);
     }
+    // Not in the library's own module, which has older dependencies. Its version of Go still applies, so vet reports
+    // each use of a newer standard library.
+    let library = ["vet", "pods-api/clients/go/..."];
+    stages.push(status(in_root("go").args(library).current_dir(root().join("examples/clients/go")))?);
     if !arguments.lints {
         // Not `advisories`, which needs a git repository (see .cargo/deny.toml).
         let rules = ["check", "--hide-inclusion-graph", "bans", "licenses", "sources"];

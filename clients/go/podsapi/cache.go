@@ -1,7 +1,6 @@
 package podsapi
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +14,7 @@ import (
 
 // A Cache keeps the pods of the node in memory. It is safe for concurrent use.
 //
-// While the server is away, the cache keeps its pods, and connects again with a backoff. Then it gets the changes that it
+// While the server is unreachable, the cache keeps its pods, and connects again with a backoff. Then it gets the changes that it
 // has missed, or replaces all pods in one step.
 //
 // The methods that find one pod allocate nothing. They also find deleted pods for a minute, at most the last 4,096.
@@ -37,14 +36,14 @@ type health struct {
 
 // StartCache starts a cache, which follows the server until ctx ends. It is empty at first: see [Cache.WaitForSync].
 func StartCache(ctx context.Context, options Options) *Cache {
-	c := newCache()
-	w := &watch{
-		cache:   c,
-		sockets: options.sockets(),
-		mask:    options.mask(indexedFields()...),
-		logger:  cmp.Or(options.Logger, slog.Default()),
-	}
-	go w.run(ctx)
+	return StartFilteredCache(ctx, options, Selector{})
+}
+
+// StartFilteredCache is like [StartCache], but the cache has only the selected pods.
+func StartFilteredCache(ctx context.Context, options Options, selector Selector) *Cache {
+	c, w := newCache(), newWatch(options, selector, indexedFields()...)
+	w.readsRule = true
+	go c.follow(ctx, w)
 	return c
 }
 
@@ -75,6 +74,15 @@ func (c *Cache) WaitForSync(ctx context.Context) error {
 // is noticed within 30 seconds.
 func (c *Cache) Stale() error { return c.currentHealth().problem }
 
+// CheckIndex checks that the agent's access rule shows the fields that an index needs. Call it after
+// [Cache.WaitForSync]. The error wraps [ErrHiddenFields], and names the missing fields. The index then finds nothing,
+// because it could find a wrong pod.
+func (c *Cache) CheckIndex(index Index) error {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.store.hidden.check(index)
+}
+
 // List returns the pods of the node in the order of their UIDs, without deleted ones. Do not change the pods.
 func (c *Cache) List() []*corev1.Pod {
 	c.mutex.RLock()
@@ -93,7 +101,7 @@ func (c *Cache) ByUID(uid types.UID) (Match, bool) {
 func (c *Cache) ByName(namespace, name string) (Match, bool) {
 	c.mutex.RLock()
 	defer c.mutex.RUnlock()
-	return c.store.names.best(types.NamespacedName{Namespace: namespace, Name: name}).match()
+	return c.store.byName(types.NamespacedName{Namespace: namespace, Name: name})
 }
 
 // ByContainerID finds a pod and its container by the whole ID, with or without a scheme such as "containerd://". It also
@@ -114,6 +122,52 @@ func (c *Cache) ByIP(ip netip.Addr) (Match, bool) {
 	return c.store.byIP(canonical(ip))
 }
 
+// follow applies the events of a watch until ctx ends.
+func (c *Cache) follow(ctx context.Context, w *watch) {
+	var synced []*entry
+	for event, err := range w.events(ctx) {
+		switch {
+		case err != nil:
+			if errors.Is(err, ErrOnlyStaticPods) {
+				c.update(func(s *store) { s.replaceStatic(synced) })
+			}
+			if last := c.Stale(); last == nil || last.Error() != err.Error() {
+				w.logger.Warn("the cache of pods is stale", "error", err)
+			}
+			c.setHealth(err, IsRefusal(err))
+			synced = nil
+		case event.Type == SyncStarted:
+			synced = nil
+		case event.Type == SyncPod:
+			synced = append(synced, &entry{pod: event.Pod, hash: event.hash})
+		case event.Type == SyncDone:
+			c.sync(synced, hiddenBy(w.rule), w.logger)
+			synced = nil
+		case event.Type == Resumed:
+			c.setHealth(nil, false)
+		case event.Type == Updated:
+			c.update(func(s *store) { s.put(&entry{pod: event.Pod, hash: event.hash}) })
+		case event.Type == Deleted:
+			c.update(func(s *store) { s.remove(event.Pod.UID) })
+		}
+	}
+	c.setHealth(errors.Join(fmt.Errorf("the cache has ended: %w", ctx.Err()), c.Stale()), true)
+}
+
+// sync replaces all pods, and makes the cache current in the same step.
+func (c *Cache) sync(entries []*entry, hidden hiddenFields, logger *slog.Logger) {
+	c.mutex.Lock()
+	c.store.replace(entries)
+	changed := c.store.finishSync(hidden)
+	c.health.set(nil, false)
+	c.mutex.Unlock()
+	if changed {
+		for index := range hidden.byIndex {
+			logger.Warn("an index of the cache of pods finds nothing", "error", hidden.check(index))
+		}
+	}
+}
+
 func (c *Cache) update(change func(*store)) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
@@ -129,6 +183,10 @@ func (c *Cache) currentHealth() health {
 func (c *Cache) setHealth(problem error, lasts bool) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	close(c.health.replaced)
-	c.health = health{problem: problem, lasts: lasts, replaced: make(chan struct{})}
+	c.health.set(problem, lasts)
+}
+
+func (h *health) set(problem error, lasts bool) {
+	close(h.replaced)
+	*h = health{problem: problem, lasts: lasts, replaced: make(chan struct{})}
 }

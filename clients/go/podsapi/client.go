@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -22,7 +23,8 @@ var (
 	ErrUnsupported = errors.New("the kubelet does not have this call; install pods-api on the node")
 )
 
-// A Client calls pods-api. It is safe for concurrent use. It connects when needed, and does not repeat a failed call.
+// A Client calls pods-api. It is safe for concurrent use. It connects when needed, and repeats only a lookup that was
+// waiting.
 type Client struct {
 	mask        string
 	sockets     *sockets
@@ -57,7 +59,7 @@ func (c *Client) Close() (err error) {
 	return err
 }
 
-// A Key identifies a pod in [Client.Lookup].
+// A Key identifies a pod in [Client.Lookup]. Keys are comparable, so the fake client of a test can be a map.
 type Key struct{ field string }
 
 // UID is the key for metadata.uid.
@@ -84,16 +86,40 @@ func CgroupID(id uint64) Key { return Key{integerField(6, id)} }
 func IP(ip netip.Addr) Key { return Key{textField(7, canonical(ip).String())} }
 
 // Lookup finds a pod, and waits up to wait for it to appear. The server waits for a minute at most. If there is no such
-// pod, the error wraps [ErrNotFound].
+// pod, the error wraps [ErrNotFound]. If the server is replaced or restarts during the wait, the lookup continues at the
+// next server.
 //
 // The server limits the rate of lookups. Use a [Cache] for each packet or line of a log.
 func (c *Client) Lookup(ctx context.Context, key Key, wait time.Duration) (Match, error) {
-	ctx, err := withMask(ctx, c.mask)
+	ctx, err := withMetadata(ctx, c.mask, Selector{})
 	if err != nil {
 		return Match{}, err
 	}
+	wait = min(wait, time.Minute)
+	end := time.Now().Add(wait)
+	for interrupted := false; ; interrupted = true {
+		m, err := c.lookupOnce(ctx, key, wait)
+		repeat := status.Code(err) == codes.Unavailable
+		if isStarting(err) {
+			repeat = interrupted
+		}
+		if !repeat || time.Until(end) <= 0 {
+			return m, err
+		}
+		sleep(ctx, min(2*firstRetry, time.Until(end)))
+		wait = time.Until(end)
+	}
+}
+
+// isStarting reports whether no server listens yet, or it is not ready. The code FailedPrecondition alone can also mean
+// that several pods have the key.
+func isStarting(err error) bool {
+	return errors.As(err, &dialError{}) || strings.HasPrefix(status.Convert(err).Message(), "Kubelet is initializing")
+}
+
+func (c *Client) lookupOnce(ctx context.Context, key Key, wait time.Duration) (Match, error) {
 	request := key.field
-	if wait = min(wait, time.Minute); wait > 0 {
+	if wait > 0 {
 		request += textField(8, integerField(1, uint64(wait/time.Second))+integerField(2, uint64(wait%time.Second)))
 	}
 	var pod []byte

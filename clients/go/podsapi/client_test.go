@@ -1,14 +1,17 @@
+//go:build go1.26
+
 package podsapi
 
 import (
 	"bytes"
+	"context"
 	"errors"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -21,15 +24,7 @@ func protoc(action, message string, input []byte) []byte {
 }
 
 func clientOf(t *testing.T, answer func(request []byte) ([]byte, error)) *Client {
-	s := serve(t, grpc.ForceServerCodec(rawCodec{}), grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
-		var request []byte
-		stream.RecvMsg(&request)
-		response, err := answer(request)
-		if err != nil {
-			return err
-		}
-		return stream.SendMsg(response)
-	}))
+	s := serveCalls(t, answer)
 	client := must(NewClient(Options{Socket: s.socket}))
 	t.Cleanup(func() { client.Close() })
 	return client
@@ -75,4 +70,45 @@ func TestCallersCanTellErrorsApart(t *testing.T) {
 	equal(t, errors.Is(lookup("", codes.Unimplemented), ErrUnsupported), true)
 	equal(t, status.Code(lookup("", codes.PermissionDenied)), codes.PermissionDenied)
 	equal(t, lookup("\n\x09cut", codes.OK).Error(), "invalid message from the server: unexpected EOF")
+}
+
+func TestWaitingLookupContinuesAtTheNextServer(t *testing.T) {
+	answers := make(chan error, 4)
+	client := clientOf(t, func([]byte) ([]byte, error) { return nil, <-answers })
+	lookup := func(wait time.Duration, errs ...error) codes.Code {
+		for _, err := range errs {
+			answers <- err
+		}
+		_, err := client.Lookup(t.Context(), UID("a"), wait)
+		equal(t, len(answers), 0)
+		return status.Code(err)
+	}
+	stopped, starting := status.Error(codes.Unavailable, ""), status.Error(codes.FailedPrecondition, "Kubelet is initializing")
+	equal(t, lookup(time.Minute, stopped, starting, nil), codes.OK)
+	equal(t, lookup(time.Minute, stopped, status.Error(codes.FailedPrecondition, "several pods")), codes.FailedPrecondition)
+	equal(t, lookup(time.Minute, starting), codes.FailedPrecondition)
+	equal(t, lookup(0, stopped), codes.Unavailable)
+}
+
+func TestOnlyALookupThatHasReachedAServerWaitsForTheNextOne(t *testing.T) {
+	called := make(chan struct{})
+	old := serveCalls(t, func([]byte) ([]byte, error) {
+		close(called)
+		<-t.Context().Done()
+		return nil, nil
+	})
+	next := serveCalls(t, func([]byte) ([]byte, error) { return nil, nil })
+	go func() {
+		<-called
+		old.server.Stop()
+		os.Rename(next.socket, old.socket)
+	}()
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Second)
+	defer cancel()
+	for socket, want := range map[string]codes.Code{old.socket: codes.OK, old.socket + "-missing": codes.Unavailable} {
+		client := must(NewClient(Options{Socket: socket}))
+		defer client.Close()
+		_, err := client.Lookup(ctx, UID("a"), time.Minute)
+		equal(t, status.Code(err), want)
+	}
 }

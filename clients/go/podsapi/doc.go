@@ -10,7 +10,8 @@
 //		fmt.Println(found.Pod.Name, found.ContainerName)
 //	}
 //
-// A [Client] asks the server what only the server knows, such as the pod of a process.
+// A [Client] asks the server what only the server knows, such as the pod of a process. [Watch] has every event, for an
+// agent that must not skip a state. [NewFakeCache] returns a cache that a unit test fills and changes.
 //
 // # At the kubelet
 //
@@ -21,6 +22,6 @@
 // # Errors
 //
 // Errors of the server have a gRPC code, which [google.golang.org/grpc/status.Code] returns. A refusal is an error that
-// lasts until somebody changes the agent or the server: an invalid mask, a denial by the access rules, or a missing
-// permission for the socket.
+// lasts until somebody changes the agent or the server: an invalid mask or selector, a denial by the access rules, or a
+// missing permission for the socket.
 package podsapi

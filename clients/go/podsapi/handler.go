@@ -10,12 +10,15 @@ import (
 
 // A Handler receives the changes of a [Cache]. Each function can be nil. They may read the cache, which can be ahead of
 // them, and must not change the pods.
+//
+// Key pods by UID, not by name. A pod that was deleted by force stays until its containers have ended, so OnAdd can get
+// the next pod of that name before OnDelete gets the old one.
 type Handler struct {
 	// OnAdd gets a pod that is new to the handler.
 	OnAdd func(pod *corev1.Pod)
 	// OnUpdate gets the state that the handler has got last, and the new one.
 	OnUpdate func(old, pod *corev1.Pod)
-	// OnDelete gets the last state of a pod that has left the node.
+	// OnDelete gets the last state of a pod that has left the node, or no longer matches the label selector.
 	OnDelete func(pod *corev1.Pod)
 }
 
@@ -23,12 +26,22 @@ type Handler struct {
 // returns only with an error: when ctx or the cache has ended, or after a refusal. Several handlers can run at once.
 //
 // A slow handler delays nobody else, and holds at most one change for each pod. So it skips states that are over, and
-// pods that have come and gone in the meantime.
+// pods that have come and gone in the meantime. [Watch] has every event.
 func (c *Cache) Handle(ctx context.Context, handler Handler) error {
+	return c.HandleWithSync(ctx, handler, nil)
+}
+
+// HandleWithSync is like [Cache.Handle], and calls onSync once, when the handler has had all initial pods. These are the
+// pods that the cache has now, or else those of its first sync. In onSync, an agent can remove what it has stored about
+// any other pod.
+func (c *Cache) HandleWithSync(ctx context.Context, handler Handler, onSync func()) error {
 	q := &queue{waiting: map[types.UID]*list.Element{}, filled: make(chan struct{}, 1)}
 	c.update(func(s *store) {
 		for _, pod := range s.pods() {
 			q.push(change{pod: pod})
+		}
+		if s.synced {
+			q.endInitialPods()
 		}
 		s.queues[q] = struct{}{}
 	})
@@ -40,6 +53,10 @@ func (c *Cache) Handle(ctx context.Context, handler Handler) error {
 		health := c.health
 		c.mutex.Unlock()
 		switch {
+		case ok && next.pod == nil:
+			if onSync != nil {
+				onSync()
+			}
 		case ok:
 			handler.call(next)
 		case health.lasts:
@@ -66,7 +83,8 @@ func (h Handler) call(c change) {
 	}
 }
 
-// A change leads from the state that a handler knows to the newest one. old is nil if it does not know the pod.
+// A change leads from the state that a handler knows to the newest one. old is nil if it does not know the pod. The
+// zero value marks the end of the initial pods.
 type change struct {
 	old, pod *corev1.Pod
 	deleted  bool
@@ -89,6 +107,15 @@ func (q *queue) push(c change) {
 	} else {
 		element.Value = c
 	}
+	q.wake()
+}
+
+func (q *queue) endInitialPods() {
+	q.changes.PushBack(change{})
+	q.wake()
+}
+
+func (q *queue) wake() {
 	select {
 	case q.filled <- struct{}{}:
 	default:
@@ -104,6 +131,8 @@ func (q *queue) pop() (change, bool) {
 
 func (q *queue) remove(element *list.Element) change {
 	c := q.changes.Remove(element).(change)
-	delete(q.waiting, c.pod.UID)
+	if c.pod != nil {
+		delete(q.waiting, c.pod.UID)
+	}
 	return c
 }

@@ -28,6 +28,9 @@ type store struct {
 	deleted   []*entry
 	evictions int
 	queues    map[*queue]struct{}
+	hidden    hiddenFields
+	// Whether the first sync has ended.
+	synced bool
 }
 
 // An index has the entries of each key, oldest first.
@@ -86,6 +89,33 @@ func (s *store) replace(entries []*entry) {
 	}
 }
 
+// finishSync notes that the store has all pods, and what the access rule hides in them. It reports whether that differs
+// from the last sync.
+func (s *store) finishSync(hidden hiddenFields) (changed bool) {
+	if changed = !maps.Equal(s.hidden.byIndex, hidden.byIndex); changed {
+		// Deleted pods still lack what the former rule has hidden.
+		s.evict(0)
+	}
+	if !s.synced {
+		for queue := range s.queues {
+			queue.endInitialPods()
+		}
+	}
+	s.hidden, s.synced = hidden, true
+	return changed
+}
+
+// replaceStatic makes these the static pods of the node, and keeps all other pods.
+func (s *store) replaceStatic(entries []*entry) {
+	listed := uidsOf(entries)
+	for uid, e := range s.uids {
+		if !listed[uid] && !e.deleted() && !isStatic(e.pod) {
+			entries = append(entries, e)
+		}
+	}
+	s.replace(entries)
+}
+
 func uidsOf(entries []*entry) map[types.UID]bool {
 	uids := make(map[types.UID]bool, len(entries))
 	for _, e := range entries {
@@ -126,7 +156,12 @@ func (s *store) finish(c change) {
 	for queue := range s.queues {
 		queue.push(c)
 	}
-	for len(s.deleted) > maxDeleted || (len(s.deleted) > 0 && s.deleted[0].expired()) {
+	s.evict(maxDeleted)
+}
+
+// evict removes the deleted pods that have expired, and the oldest ones beyond the limit.
+func (s *store) evict(limit int) {
+	for len(s.deleted) > limit || (len(s.deleted) > 0 && s.deleted[0].expired()) {
 		if e := s.deleted[0]; s.uids[e.pod.UID] == e {
 			delete(s.uids, e.pod.UID)
 			s.setIndexed(e, false)
@@ -155,7 +190,19 @@ func (s *store) pods() []*corev1.Pod {
 	return pods
 }
 
+func (s *store) byName(name types.NamespacedName) (Match, bool) {
+	best := s.names.best(name)
+	isRival := func(e *entry) bool { return e != best && !e.deleted() }
+	if s.hidden.disable(IndexName) || (s.hidden.deletionTimestamp && slices.ContainsFunc(s.names[name], isRival)) {
+		return Match{}, false
+	}
+	return best.match()
+}
+
 func (s *store) byContainerID(id string) (Match, bool) {
+	if s.hidden.disable(IndexContainerID) {
+		return Match{}, false
+	}
 	e := s.containers.best(id)
 	m, ok := e.match()
 	if ok {
@@ -166,6 +213,9 @@ func (s *store) byContainerID(id string) (Match, bool) {
 }
 
 func (s *store) byIP(ip netip.Addr) (Match, bool) {
+	if s.hidden.disable(IndexIP) {
+		return Match{}, false
+	}
 	var owner, former *entry
 	var latest time.Time
 	ambiguous := false

@@ -1,7 +1,10 @@
+//go:build go1.26
+
 package podsapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"hash/maphash"
 	"net/netip"
@@ -9,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -179,6 +184,45 @@ func TestSlowHandlerGetsOneChangeForEachPod(t *testing.T) {
 		set(c, pod("a", runs("3")), pod("new"))
 		for _, want := range []string{"add c-b", "update c-a 3", "delete last", "add c-new"} {
 			equal(t, <-changes, want)
+		}
+	})
+}
+
+func TestHandlerLearnsOnceThatItHasHadTheInitialPods(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCache()
+		start := func() *string {
+			calls := new("")
+			onAdd := func(p *corev1.Pod) { *calls += string(p.UID) + " " }
+			go c.HandleWithSync(t.Context(), Handler{OnAdd: onAdd}, func() { *calls += "sync " })
+			synctest.Wait()
+			return calls
+		}
+		early := start()
+		equal(t, *early, "")
+		c.sync([]*entry{{pod: pod("a")}}, hiddenFields{}, nil)
+		c.setHealth(errors.New("stale"), false)
+		late := start()
+		c.sync([]*entry{{pod: pod("a")}, {pod: pod("b")}}, hiddenFields{}, nil)
+		synctest.Wait()
+		equal(t, [...]string{*early, *late}, [...]string{"a sync b ", "a sync b "})
+	})
+}
+
+func TestFakeCacheCopiesItsPodsAndCanBeStale(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := pod("", runs("1"))
+		c, writer := NewFakeCache(p)
+		changes := handle(t.Context(), c)
+		equal(t, <-changes, "add 1")
+		runs("2")(p)
+		writer.Put(p)
+		equal(t, <-changes, "update 1 2")
+		writer.Delete("shop/web")
+		equal(t, <-changes, "delete 2")
+		for _, reason := range []error{status.Error(codes.PermissionDenied, ""), nil} {
+			writer.SetStale(reason)
+			equal(t, c.WaitForSync(t.Context()), reason)
 		}
 	})
 }

@@ -1,10 +1,12 @@
 package podsapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"iter"
 	"log/slog"
 	"math/rand/v2"
 	"strconv"
@@ -16,7 +18,6 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 )
 
 const (
@@ -26,8 +27,6 @@ const (
 	retryAfterRefusal = 15 * time.Second
 	// The kubelet closes a connection after several such pings, but no watch of it lasts that long.
 	pingAfter, pingTimeout = 20 * time.Second, 10 * time.Second
-	// The time between two syncs at the kubelet doubles from the first to the longest.
-	firstResync, longestResync = time.Second, 30 * time.Second
 	// A fixed flow-control window saves the pings with which gRPC would find its size.
 	windowBytes = 1 << 20
 )
@@ -45,35 +44,61 @@ var (
 	errResync = errors.New("the next sync is due")
 )
 
-// A watch keeps a cache current with one call of WatchPods after the other. It has a goroutine of its own.
+// A watch follows the server with one call of WatchPods after the other, in the goroutine that reads its events.
 type watch struct {
-	cache   *Cache
-	sockets *sockets
-	mask    string
-	logger  *slog.Logger
+	sockets  *sockets
+	mask     string
+	selector Selector
+	logger   *slog.Logger
+	// Whether the watch asks for its access rule before each sync, and the answer.
+	readsRule bool
+	rule      string
 	// The next call continues after this revision. With 0, it begins with all pods.
 	revision uint64
-	// The last time between two syncs at the kubelet.
-	resync time.Duration
+	// Whether the last complete sync, or an event since then, had a pod of the API server.
+	hasAPIPods bool
+	// The current or last call. It is nil at pods-api, and after a failure.
+	kubelet *kubeletCall
 }
 
-type event struct {
+// A message is a decoded WatchPodsEvent.
+type message struct {
 	kind     int
 	revision uint64
-	// nil if the event has no pod.
-	entry *entry
+	// nil if the message has no pod.
+	pod  *corev1.Pod
+	hash uint64
 }
 
-func (w *watch) run(ctx context.Context) {
+func newWatch(options Options, selector Selector, needed ...string) *watch {
+	sockets := options.sockets()
+	sockets.forWatch = true
+	logger := cmp.Or(options.Logger, slog.Default())
+	return &watch{sockets: sockets, mask: options.mask(needed...), selector: selector, logger: logger}
+}
+
+func (w *watch) events(ctx context.Context) iter.Seq2[Event, error] {
+	return func(yield func(Event, error) bool) {
+		ctx, stop := context.WithCancel(ctx)
+		defer stop()
+		w.run(ctx, func(event Event, err error) {
+			if ctx.Err() == nil && !yield(event, err) {
+				stop()
+			}
+		})
+	}
+}
+
+func (w *watch) run(ctx context.Context, emit func(Event, error)) {
 	var pause time.Duration
 	for ctx.Err() == nil {
 		socket, start := w.sockets.choose(), time.Now()
-		err := w.call(ctx, socket)
-		if err == errResync || ctx.Err() != nil {
+		err := w.call(ctx, socket, func(event Event) { emit(event, nil) })
+		if err == errResync {
 			continue
 		}
-		code := status.Code(err)
-		if code == codes.OutOfRange && w.revision != 0 {
+		w.kubelet = nil
+		if status.Code(err) == codes.OutOfRange && w.revision != 0 {
 			w.revision = 0
 			continue
 		}
@@ -81,35 +106,26 @@ func (w *watch) run(ctx context.Context) {
 			pause = 0
 		}
 		pause = min(max(2*pause, firstRetry), longestRetry)
-		if isRefusal(code) {
+		if IsRefusal(err) {
 			pause = retryAfterRefusal
 		}
-		err = fmt.Errorf("watching the pods at %s: %w", socket, err)
-		if last := w.cache.Stale(); last == nil || last.Error() != err.Error() {
-			w.logger.Warn("the cache of pods is stale", "error", err)
-		}
-		w.cache.setHealth(err, isRefusal(code))
-		select {
-		case <-time.After(pause + rand.N(pause)):
-		case <-ctx.Done():
-		}
+		emit(Event{}, fmt.Errorf("watching the pods at %s: %w", socket, err))
+		sleep(ctx, pause+rand.N(pause))
 	}
-	w.cache.setHealth(errors.Join(fmt.Errorf("the cache has ended: %w", ctx.Err()), w.cache.Stale()), true)
 }
 
-func isRefusal(code codes.Code) bool {
-	switch code {
-	case codes.InvalidArgument, codes.PermissionDenied, codes.Unauthenticated, codes.Unimplemented:
-		return true
+func sleep(ctx context.Context, duration time.Duration) {
+	select {
+	case <-time.After(duration):
+	case <-ctx.Done():
 	}
-	return false
 }
 
 // call follows one call on a new connection to its end.
-func (w *watch) call(ctx context.Context, socket string) error {
+func (w *watch) call(ctx context.Context, socket string, emit func(Event)) error {
 	connection, err := newConnection(socket,
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingTimeout}),
-		grpc.WithStaticStreamWindowSize(windowBytes), grpc.WithStaticConnWindowSize(windowBytes))
+		grpc.WithInitialWindowSize(windowBytes), grpc.WithInitialConnWindowSize(windowBytes))
 	if err != nil {
 		return err
 	}
@@ -120,24 +136,32 @@ func (w *watch) call(ctx context.Context, socket string) error {
 	if err != nil {
 		return connection.explain(err)
 	}
-	// If the call has failed, there is no header, and the first read returns the error.
 	header, _ := stream.Header()
-	hasRevisions := len(header.Get("x-pods-api-revision")) > 0
-	var entries []*entry
-	if w.revision == 0 || !hasRevisions {
-		if entries, err = w.sync(stream); err != nil {
+	if header == nil {
+		// The call has failed, and the first read returns the error.
+		return stream.RecvMsg(new([]byte))
+	}
+	if len(header.Get("x-pods-api-revision")) == 0 {
+		return w.followKubelet(stream, socket, cancel, emit)
+	}
+	w.kubelet = nil
+	if w.revision != 0 {
+		emit(Event{Type: Resumed})
+		return w.follow(stream, emit)
+	}
+	if w.readsRule {
+		if w.rule, err = readRule(ctx, connection); err != nil {
 			return err
 		}
 	}
-	w.cache.setHealth(nil, false)
-	if !hasRevisions {
-		return w.followKubelet(stream, uidsOf(entries), cancel)
+	if err := w.sync(stream, emit); err != nil {
+		return err
 	}
-	return w.follow(stream)
+	return w.follow(stream, emit)
 }
 
 func (w *watch) open(ctx context.Context, connection *connection) (grpc.ClientStream, error) {
-	ctx, err := withMask(ctx, w.mask)
+	ctx, err := withMetadata(ctx, w.mask, w.selector)
 	if err != nil {
 		return nil, err
 	}
@@ -152,84 +176,95 @@ func (w *watch) open(ctx context.Context, connection *connection) (grpc.ClientSt
 	return stream, stream.CloseSend()
 }
 
-// sync reads all pods, and only then replaces those of the cache.
-func (w *watch) sync(stream grpc.ClientStream) (entries []*entry, err error) {
+// sync reads all pods.
+func (w *watch) sync(stream grpc.ClientStream, emit func(Event)) error {
+	emit(Event{Type: SyncStarted})
+	listsAPIPods := false
 	for {
-		switch event, err := w.receive(stream); {
+		switch m, err := w.receive(stream); {
 		case err != nil:
-			return nil, err
-		case event.kind == eventSynced:
-			w.cache.update(func(s *store) { s.replace(entries) })
-			w.revision = event.revision
-			return entries, nil
-		case event.entry != nil:
-			entries = append(entries, event.entry)
+			return err
+		case m.kind == eventSynced:
+			if w.kubelet != nil && w.kubelet.mayHaveRestarted && w.hasAPIPods && !listsAPIPods {
+				return ErrOnlyStaticPods
+			}
+			w.revision, w.hasAPIPods = m.revision, listsAPIPods
+			emit(Event{Type: SyncDone})
+			return nil
+		case m.pod != nil:
+			listsAPIPods = listsAPIPods || !isStatic(m.pod)
+			if event, ok := w.eventOf(m); ok && event.Type == Updated {
+				event.Type = SyncPod
+				emit(event)
+			}
 		}
 	}
 }
 
-func (w *watch) follow(stream grpc.ClientStream) error {
+func (w *watch) follow(stream grpc.ClientStream, emit func(Event)) error {
 	for {
-		event, err := w.receive(stream)
-		switch {
-		case err != nil:
+		m, err := w.receive(stream)
+		if err != nil {
 			return err
-		case event.entry == nil:
-		case event.kind == eventDeleted:
-			w.cache.update(func(s *store) { s.remove(event.entry.pod.UID) })
-		default:
-			w.cache.update(func(s *store) { s.put(event.entry) })
 		}
 		// After an event without a revision, an older revision would bring back states that are over.
-		w.revision = event.revision
-	}
-}
-
-// followKubelet applies events until the next sync is due.
-//
-// Only a sync shows which pods exist. The kubelet sends DELETED for a finished pod that it keeps, nothing when that pod
-// leaves, and MODIFIED for a pod that was deleted by force. So such events only bring the next sync forward.
-func (w *watch) followKubelet(stream grpc.ClientStream, known map[types.UID]bool, cancel func()) error {
-	w.resync = min(max(2*w.resync, firstResync), longestResync)
-	timer := time.AfterFunc(w.resync, cancel)
-	for {
-		switch event, err := w.receive(stream); {
-		case err != nil:
-			if !timer.Stop() {
-				return errResync
-			}
-			return err
-		case event.entry == nil:
-		case event.kind == eventAdded || (event.kind == eventModified && known[event.entry.pod.UID]):
-			known[event.entry.pod.UID] = true
-			w.cache.update(func(s *store) { s.put(event.entry) })
-		case w.resync > firstResync:
-			w.resync = firstResync
-			if timer.Stop() {
-				timer.Reset(firstResync)
-			}
+		w.revision = m.revision
+		if m.pod == nil {
+			continue
+		}
+		w.hasAPIPods = w.hasAPIPods || (m.kind == eventAdded && !isStatic(m.pod))
+		if event, ok := w.eventOf(m); ok {
+			emit(event)
 		}
 	}
 }
 
-func (w *watch) receive(stream grpc.ClientStream) (e event, err error) {
-	var message, encoded []byte
-	if err := stream.RecvMsg(&message); err != nil {
-		return e, err
+// followKubelet reads all pods, and then events until the next sync is due.
+func (w *watch) followKubelet(stream grpc.ClientStream, socket string, cancel func(), emit func(Event)) (err error) {
+	w.revision, w.rule = 0, ""
+	if w.kubelet, err = newKubeletCall(w.selector, socket, w.kubelet); err != nil {
+		return err
 	}
-	err = fields{1: &e.kind, 2: &encoded, 1000: &e.revision}.decode(message)
-	if err != nil || e.kind < eventAdded || e.kind > eventDeleted {
-		return e, err
+	if err := w.sync(stream, emit); err != nil {
+		return err
+	}
+	w.kubelet.timer = time.AfterFunc(w.kubelet.resync, cancel)
+	err = w.follow(stream, emit)
+	if !w.kubelet.timer.Stop() {
+		return errResync
+	}
+	return err
+}
+
+func (w *watch) eventOf(m message) (Event, bool) {
+	kind, ok := m.kind, true
+	if w.kubelet != nil {
+		kind, ok = w.kubelet.translate(kind, m.pod)
+	}
+	if kind == eventDeleted {
+		return Event{Type: Deleted, Pod: m.pod}, ok
+	}
+	return Event{Type: Updated, Pod: m.pod, hash: m.hash}, ok
+}
+
+func (w *watch) receive(stream grpc.ClientStream) (m message, err error) {
+	var received, encoded []byte
+	if err := stream.RecvMsg(&received); err != nil {
+		return m, err
+	}
+	err = fields{1: &m.kind, 2: &encoded, 1000: &m.revision}.decode(received)
+	if err != nil || m.kind < eventAdded || m.kind > eventDeleted {
+		return m, err
 	}
 	pod := &corev1.Pod{}
 	if err := pod.Unmarshal(encoded); err != nil {
 		// One pod must not keep all others from the agent.
 		w.logger.Warn("ignoring a pod that cannot be decoded", "name", pod.Name, "error", err)
-		return e, nil
+		return m, nil
 	}
 	if pod.UID == "" {
-		return e, status.Error(codes.PermissionDenied, "pods have no UID; add metadata.uid to the fields of the access rule")
+		return m, status.Error(codes.PermissionDenied, "pods have no UID; add metadata.uid to the fields of the access rule")
 	}
-	e.entry = &entry{pod: pod, hash: maphash.Bytes(hashSeed, encoded)}
-	return e, nil
+	m.pod, m.hash = pod, maphash.Bytes(hashSeed, encoded)
+	return m, nil
 }

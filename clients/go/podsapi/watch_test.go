@@ -1,3 +1,5 @@
+//go:build go1.26
+
 package podsapi
 
 import (
@@ -10,80 +12,12 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
-	kubelet "k8s.io/kubelet/pkg/apis/pods/v1alpha1"
 )
-
-// A fakeServer lets the test answer each watch. It is made of the kubelet's generated code.
-type fakeServer struct {
-	kubelet.UnimplementedPodsServer
-	socket string
-	calls  chan fakeCall
-}
-
-type fakeCall struct {
-	kubelet.Pods_WatchPodsServer
-	end chan error
-}
-
-func serve(t *testing.T, options ...grpc.ServerOption) *fakeServer {
-	// The path of t.TempDir can be too long for a socket.
-	directory := must(os.MkdirTemp("", "podsapi"))
-	s := &fakeServer{socket: filepath.Join(directory, "socket"), calls: make(chan fakeCall, 16)}
-	server := grpc.NewServer(options...)
-	kubelet.RegisterPodsServer(server, s)
-	go server.Serve(must(net.Listen("unix", s.socket)))
-	t.Cleanup(func() {
-		server.Stop()
-		os.RemoveAll(directory)
-	})
-	return s
-}
-
-func (s *fakeServer) WatchPods(_ *kubelet.WatchPodsRequest, stream kubelet.Pods_WatchPodsServer) error {
-	call := fakeCall{stream, make(chan error, 1)}
-	s.calls <- call
-	select {
-	case err := <-call.end:
-		return err
-	case <-stream.Context().Done():
-		return nil
-	}
-}
-
-// accept answers the next watch as pods-api does.
-func (s *fakeServer) accept(t *testing.T, resume string) fakeCall {
-	t.Helper()
-	call := <-s.calls
-	equal(t, call.metadata("x-pods-api-resume"), resume)
-	call.SendHeader(metadata.Pairs("x-pods-api-revision", "1"))
-	return call
-}
-
-func (c fakeCall) metadata(name string) string {
-	return metadata.ValueFromIncomingContext(c.Context(), name)[0]
-}
-
-func (c fakeCall) send(kind kubelet.EventType, pod *corev1.Pod, revision uint64) {
-	event := &kubelet.WatchPodsEvent{Type: kind}
-	if pod != nil {
-		event.Pod = must(pod.Marshal())
-	}
-	event.ProtoReflect().SetUnknown([]byte(integerField(1000, revision)))
-	c.Send(event)
-}
-
-func (c fakeCall) sync(revision uint64, pods ...*corev1.Pod) {
-	for _, pod := range pods {
-		c.send(kubelet.EventType_ADDED, pod, 0)
-	}
-	c.send(kubelet.EventType_INITIAL_SYNC_COMPLETE, nil, revision)
-}
 
 func TestCacheResumesOrReplacesItsPodsAtOnce(t *testing.T) {
 	s, stopped := serve(t), status.Error(codes.Unavailable, "stopped")
@@ -92,15 +26,15 @@ func TestCacheResumesOrReplacesItsPodsAtOnce(t *testing.T) {
 	(<-s.calls).end <- status.Error(codes.FailedPrecondition, "not ready")
 	call := s.accept(t, "0")
 	equal(t, strings.Count(call.metadata("x-kubernetes-fieldmask"), ","), 64-45)
-	call.Send(&kubelet.WatchPodsEvent{Type: eventAdded, Pod: []byte("no pod")})
+	call.SendMsg([]byte(integerField(1, eventAdded) + textField(2, "no pod")))
 	call.sync(5, pod("a"), pod("b"))
 	equal(t, c.WaitForSync(t.Context()), nil)
 	equal(t, <-changes+", "+<-changes, "add c-a, add c-b")
-	call.send(kubelet.EventType_UNSPECIFIED, nil, 7)
+	call.send(0, nil, 7)
 	call.end <- stopped
 
 	call = s.accept(t, "7")
-	call.send(kubelet.EventType_MODIFIED, pod("a", runs("2")), 8)
+	call.send(eventModified, pod("a", runs("2")), 8)
 	equal(t, <-changes, "update c-a 2")
 	equal(t, c.Stale(), nil)
 	call.end <- stopped
@@ -159,8 +93,8 @@ func TestOnlyASyncRemovesAPodAtTheKubelet(t *testing.T) {
 	changes := handle(t.Context(), c)
 	call := <-s.calls
 	call.sync(0, pod("finished"))
-	call.send(kubelet.EventType_DELETED, pod("finished"), 0)
-	call.send(kubelet.EventType_MODIFIED, pod("forced"), 0)
+	call.send(eventDeleted, pod("finished"), 0)
+	call.send(eventModified, pod("forced"), 0)
 	equal(t, <-changes, "add c-finished")
 	call = <-s.calls
 	equal(t, show(c.ByUID("finished"))+", "+show(c.ByUID("forced")), "finished, none")
@@ -169,15 +103,121 @@ func TestOnlyASyncRemovesAPodAtTheKubelet(t *testing.T) {
 	equal(t, <-changes, "delete c-finished")
 }
 
-func TestKubeletIsChosenOnlyUntilTheServerHasAppeared(t *testing.T) {
-	s := sockets{preferred: filepath.Join(t.TempDir(), "ours"), fallback: filepath.Join(t.TempDir(), "kubelet")}
-	equal(t, s.choose(), s.preferred)
-	for _, path := range []string{s.fallback, s.preferred} {
-		equal(t, os.WriteFile(path, nil, 0o600), nil)
-		equal(t, s.choose(), path)
+func TestRestartedKubeletWithOnlyStaticPodsRemovesNoOtherPod(t *testing.T) {
+	static := func(p *corev1.Pod) { p.Annotations = map[string]string{"kubernetes.io/config.source": "file"} }
+	s := serve(t)
+	c := StartCache(t.Context(), Options{Socket: s.socket})
+	changes := handle(t.Context(), c)
+	(<-s.calls).sync(0, pod("api"), pod("old", static))
+	equal(t, <-changes+", "+<-changes, "add c-api, add c-old")
+	call := <-s.calls
+	// The first list comes from a new socket, and the second one after a failure.
+	equal(t, os.Chtimes(s.socket, time.Time{}, time.Unix(1, 0)), nil)
+	for range 2 {
+		call.sync(0, pod("new", static))
+		call = <-s.calls
+		equal(t, errors.Unwrap(c.Stale()), ErrOnlyStaticPods)
+		equal(t, show(c.ByUID("api")), "api")
 	}
-	equal(t, os.Remove(s.preferred), nil)
-	equal(t, s.choose(), s.preferred)
+	equal(t, <-changes+", "+<-changes, "delete c-old, add c-new")
+	call.sync(0, pod("new", static), pod("other"))
+	equal(t, <-changes+", "+<-changes, "delete c-api, add c-other")
+	equal(t, c.Stale(), nil)
+}
+
+// watchEvents runs a watch, which waits until the test takes each event.
+func watchEvents(t *testing.T, s *fakeServer, selector Selector) (expect func(...string)) {
+	events := make(chan string)
+	go func() {
+		for event, err := range Watch(t.Context(), Options{Socket: s.socket}, selector) {
+			text := string(event.Type)
+			if err != nil {
+				text = status.Code(err).String()
+			} else if event.Pod != nil {
+				text += " " + string(event.Pod.UID)
+			}
+			select {
+			case events <- text:
+			case <-t.Context().Done():
+			}
+		}
+	}()
+	return func(wanted ...string) {
+		t.Helper()
+		for _, want := range wanted {
+			equal(t, <-events, want)
+		}
+	}
+}
+
+func TestSlowWatchGetsEveryEventOrANewSync(t *testing.T) {
+	s := serve(t)
+	expect := watchEvents(t, s, Selector{Namespace: "shop", Labels: "app=web"})
+	call := s.accept(t, "0")
+	equal(t, call.metadata("x-pods-api-namespace")+" "+call.metadata("x-pods-api-labels"), "shop app=web")
+	call.sync(1, pod("a"))
+	call.send(eventAdded, pod("job"), 2)
+	call.send(eventModified, pod("job", finished(0)), 3)
+	call.end <- status.Error(codes.ResourceExhausted, "too slow")
+	expect("SyncStarted", "SyncPod a", "SyncDone", "Updated job", "Updated job", "ResourceExhausted")
+	call = s.accept(t, "3")
+	call.send(eventDeleted, pod("job"), 4)
+	call.end <- status.Error(codes.Unavailable, "stopped")
+	expect("Resumed", "Deleted job", "Unavailable")
+	(<-s.calls).end <- status.Error(codes.OutOfRange, "expired")
+	s.accept(t, "0").sync(9)
+	expect("SyncStarted", "SyncDone")
+}
+
+func TestLeavingTheLoopEndsTheWatch(t *testing.T) {
+	s, ended := serve(t), make(chan struct{})
+	go func() {
+		defer close(ended)
+		call := <-s.calls
+		call.sync(0, pod("a"), pod("b"))
+		<-call.Context().Done()
+	}()
+	for event := range Watch(t.Context(), Options{Socket: s.socket}, Selector{}) {
+		equal(t, event.Type, SyncStarted)
+		break
+	}
+	<-ended
+}
+
+func TestSelectorsAlsoWorkAtTheKubelet(t *testing.T) {
+	web := func(p *corev1.Pod) { p.Labels = map[string]string{"app": "web"} }
+	s := serve(t)
+	expect := watchEvents(t, s, Selector{Namespace: "shop", Labels: "app in (web)"})
+	(<-s.calls).sync(0, pod("a", web), pod("b"), pod("c", web, func(p *corev1.Pod) { p.Namespace = "other" }))
+	expect("SyncStarted", "SyncPod a", "SyncDone")
+
+	k := must(newKubeletCall(Selector{Labels: "app=web"}, s.socket, nil))
+	_, ok := k.translate(eventAdded, pod("a"))
+	equal(t, ok, false)
+	equal(t, fmt.Sprint(k.translate(eventModified, pod("a", web))), fmt.Sprint(eventModified, true))
+	equal(t, fmt.Sprint(k.translate(eventModified, pod("a"))), fmt.Sprint(eventDeleted, true))
+	_, err := newKubeletCall(Selector{Labels: "app web"}, s.socket, nil)
+	equal(t, status.Code(err), codes.InvalidArgument)
+}
+
+func TestKubeletIsChosenOnlyUntilTheServerHasListened(t *testing.T) {
+	directory := filepath.Dir(serve(t).socket)
+	ours, kubelet := filepath.Join(directory, "ours"), filepath.Join(directory, "kubelet")
+	watch, calls := sockets{preferred: ours, fallback: kubelet, forWatch: true}, sockets{preferred: ours, fallback: kubelet}
+	chosen := func() string { return filepath.Base(watch.choose()) + " " + filepath.Base(calls.choose()) }
+	equal(t, chosen(), "ours ours")
+	dead := must(net.ListenUnix("unix", &net.UnixAddr{Name: ours}))
+	dead.SetUnlinkOnClose(false)
+	dead.Close()
+	equal(t, chosen(), "ours ours")
+	defer must(net.Listen("unix", kubelet)).Close()
+	equal(t, chosen(), "kubelet ours")
+	equal(t, os.Remove(ours), nil)
+	equal(t, chosen(), "kubelet kubelet")
+	server := must(net.Listen("unix", ours))
+	equal(t, chosen(), "ours ours")
+	server.Close()
+	equal(t, chosen(), "ours ours")
 }
 
 func TestMemoryIsFlatOverAHundredThousandPodsWithAStalledHandler(t *testing.T) {

@@ -1,10 +1,9 @@
-//! Connects a watch, a store and the readers of its changes. One task applies the events.
+//! The reading side of a cache: its indexes, its health, and the streams of its changes.
 
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -13,12 +12,12 @@ use tokio::sync::watch;
 
 use crate::changes::ChangeQueue;
 use crate::entry::indexed_fields;
-use crate::store::Store;
-use crate::{Change, Error, Event, Match, Options, Pod, PodExt as _, Status, Watch};
+use crate::writer::{CacheWriter, SharedState};
+use crate::{Change, Error, Index, Match, Options, Pod, Status, Watch};
 
 /// Keeps the pods of the node in memory. Clones share them.
 ///
-/// While the server is away, the cache keeps its pods, and connects again with a backoff. Then it gets the changes that
+/// While the server is unreachable, the cache keeps its pods, and connects again with a backoff. Then it gets the changes that
 /// it has missed, or replaces all pods in one step. It logs a warning with `tracing` when it becomes stale.
 ///
 /// The methods that find one pod allocate nothing. They also find deleted pods for a minute, at most the last 4,096.
@@ -27,28 +26,19 @@ pub struct Cache {
     state: Arc<SharedState>,
     /// The task sends why the cache is stale. It ends when the last receiver is dropped.
     problem: watch::Receiver<Option<Error>>,
+    /// Keeps that channel open in a fake cache, which has no task.
+    _sender: Option<watch::Sender<Option<Error>>>,
 }
 
 /// A stream of the changes of a [`Cache`], which can be ahead of it. It never ends.
 ///
 /// A slow reader delays nobody else, and holds at most one change for each pod. So it skips states that are over, and
-/// pods that have come and gone in the meantime.
+/// pods that have come and gone in the meantime. A [`Watch`] has every event.
 #[derive(Debug)]
 #[must_use]
 pub struct Changes {
     cache: Cache,
     number: u64,
-}
-
-/// The task changes the store and fills the queues in one step. Each reader empties its queue.
-#[derive(Debug, Default)]
-struct SharedState(RwLock<CacheState>);
-
-#[derive(Debug, Default)]
-struct CacheState {
-    store: Store,
-    queues: HashMap<u64, ChangeQueue>,
-    next_number: u64,
 }
 
 impl Cache {
@@ -60,16 +50,21 @@ impl Cache {
     /// Outside of a tokio runtime.
     #[must_use]
     pub fn start(options: Options) -> Self {
-        let (sender, problem) = watch::channel(Some(Error::NotSynced));
-        let cache = Self { state: Arc::default(), problem };
-        let (state, events) = (cache.state.clone(), Watch::new(options.and_fields(&indexed_fields())));
+        let (cache, writer) = Self::without_task();
+        let events = Watch::new(options.and_fields(&indexed_fields())).with_hidden_fields();
         tokio::spawn(async move {
             tokio::select! {
-                () = sender.closed() => {}
-                () = state.follow(events, &sender) => {}
+                () = writer.problem.closed() => {}
+                () = writer.follow(events) => {}
             }
         });
-        cache
+        Self { _sender: None, ..cache }
+    }
+
+    pub(crate) fn without_task() -> (Self, CacheWriter) {
+        let (sender, problem) = watch::channel(Some(Error::NotSynced));
+        let writer = CacheWriter { state: Arc::default(), problem: sender.clone() };
+        (Self { state: writer.state.clone(), problem, _sender: Some(sender) }, writer)
     }
 
     /// Waits until the cache is not stale.
@@ -92,6 +87,16 @@ impl Cache {
             Ok(_) => self.problem.borrow().clone(),
             Err(_) => Some(Error::Call(Status::cancelled("the tokio runtime of the cache has ended"))),
         }
+    }
+
+    /// Checks that the agent's access rule shows the fields that an index needs. Call it after
+    /// [`wait_for_sync`](Self::wait_for_sync).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::HiddenFields`] names the missing fields. The index then finds nothing, because it could find a wrong pod.
+    pub fn check_index(&self, index: Index) -> Result<(), Error> {
+        self.state.read().store.check_index(index)
     }
 
     /// Returns the pods of the node in the order of their UIDs, without deleted ones.
@@ -129,6 +134,9 @@ impl Cache {
     pub fn changes(&self) -> Changes {
         let (mut state, mut queue) = (self.state.write(), ChangeQueue::default());
         state.store.pods().for_each(|pod| queue.push(Change::Added(pod)));
+        if state.has_synced {
+            queue.end_initial_pods();
+        }
         queue.set_problem(self.stale().as_ref());
         let number = state.next_number;
         state.next_number += 1;
@@ -147,8 +155,29 @@ impl Changes {
         poll_fn(|context| self.poll(context)).await
     }
 
+    /// Waits for the next of the initial pods, and returns `None` once the reader has had them all. It is cancel safe.
+    ///
+    /// The initial pods are those that the cache had when the stream was created, or else those of its first sync. After
+    /// them, an agent can remove what it has stored about any other pod, and continue with [`recv`](Self::recv).
+    ///
+    /// # Errors
+    ///
+    /// Returns each [refusal](Error::is_refusal).
+    pub async fn recv_initial(&mut self) -> Result<Option<Change>, Error> {
+        poll_fn(|context| {
+            self.with_queue(|queue| {
+                if queue.has_synced() { Poll::Ready(Ok(None)) } else { queue.poll(context).map_ok(Some) }
+            })
+        })
+        .await
+    }
+
     fn poll(&self, context: &Context<'_>) -> Poll<Result<Change, Error>> {
-        self.cache.state.write().queues.get_mut(&self.number).expect("each reader has a queue").poll(context)
+        self.with_queue(|queue| queue.poll(context))
+    }
+
+    fn with_queue<T>(&self, read: impl FnOnce(&mut ChangeQueue) -> T) -> T {
+        read(self.cache.state.write().queues.get_mut(&self.number).expect("each reader has a queue"))
     }
 }
 
@@ -163,52 +192,5 @@ impl Stream for Changes {
 impl Drop for Changes {
     fn drop(&mut self) {
         self.cache.state.write().queues.remove(&self.number);
-    }
-}
-
-impl SharedState {
-    async fn follow(&self, mut events: Watch, sender: &watch::Sender<Option<Error>>) {
-        let set_problem = |problem: Option<Error>| {
-            // Under the lock, so that a new reader gets a refusal exactly once.
-            let mut state = self.write();
-            state.queues.values_mut().for_each(|queue| queue.set_problem(problem.as_ref()));
-            sender.send_replace(problem)
-        };
-        let mut synced = Vec::new();
-        loop {
-            match events.recv().await {
-                Ok(Event::SyncStarted) => synced.clear(),
-                Ok(Event::SyncPod(pod)) => synced.push(pod),
-                Ok(Event::SyncDone) => {
-                    self.apply(|store| store.replace(std::mem::take(&mut synced), Instant::now()));
-                    set_problem(None);
-                }
-                Ok(Event::Resumed) => drop(set_problem(None)),
-                Ok(Event::Updated(pod)) => self.apply(|store| store.put(pod, Instant::now())),
-                Ok(Event::Deleted(pod)) => self.apply(|store| store.remove(pod.uid(), Instant::now())),
-                Err(error) => {
-                    if set_problem(Some(error.clone()))
-                        .is_none_or(|last| last.to_string() != error.to_string())
-                    {
-                        tracing::warn!(%error, "the cache of pods is stale");
-                    }
-                }
-            }
-        }
-    }
-
-    fn apply<C: IntoIterator<Item = Change>>(&self, update: impl FnOnce(&mut Store) -> C) {
-        let mut state = self.write();
-        for change in update(&mut state.store) {
-            state.queues.values_mut().for_each(|queue| queue.push(change.clone()));
-        }
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, CacheState> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, CacheState> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

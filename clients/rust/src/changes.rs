@@ -7,6 +7,9 @@ use std::task::{Context, Poll, Waker};
 use crate::{Error, Pod, PodExt as _};
 
 /// A change of a [`Cache`](crate::Cache).
+///
+/// Key pods by UID, not by name. A pod that was deleted by force stays until its containers have ended, so the next pod
+/// of that name can be added before the old one is deleted.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
     /// The pod is new to the reader.
@@ -18,7 +21,7 @@ pub enum Change {
         /// The new state.
         new: Arc<Pod>,
     },
-    /// The pod has left the node. This is its last state.
+    /// The pod has left the node, or no longer matches the label selector. This is its last state.
     Deleted(Arc<Pod>),
 }
 
@@ -36,6 +39,8 @@ pub(crate) struct ChangeQueue {
     waiting: BTreeMap<u64, Waiting>,
     numbers: HashMap<String, u64>,
     next_number: u64,
+    /// The number of the last initial pod. `None` before the first sync.
+    last_initial: Option<u64>,
     /// Follows the changes.
     refusal: Option<Error>,
     reader: Option<Waker>,
@@ -63,6 +68,16 @@ impl ChangeQueue {
             self.waiting.insert(number, Waiting { known, last: change });
             self.wake();
         }
+    }
+
+    pub(crate) fn end_initial_pods(&mut self) {
+        self.last_initial = Some(self.next_number);
+        self.wake();
+    }
+
+    /// Whether the reader has had all initial pods.
+    pub(crate) fn has_synced(&self) -> bool {
+        self.last_initial.is_some_and(|last| self.waiting.range(..=last).next().is_none())
     }
 
     /// Notes why the cache is stale. The reader learns only of a refusal.

@@ -1,5 +1,7 @@
 //! The calls that only pods-api has.
 
+use std::error::Error as _;
+use std::iter::successors;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,13 +10,16 @@ use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::podsapi::v1::{LookupRequest, NamespacedName, WhoAmIRequest, lookup_request};
 use prost::Message as _;
 use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::options::Connector;
+use crate::connector::{Connector, Purpose};
 use crate::{Error, Match, Options, Pod};
 
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
+/// The pause before an interrupted lookup is repeated.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The calling process as the server sees it.
 pub use pods_api_proto::podsapi::v1::WhoAmIResponse as Identity;
@@ -39,11 +44,12 @@ pub enum Key<'a> {
     Ip(IpAddr),
 }
 
-/// Calls pods-api. It connects when needed, and does not repeat a failed call. Clones share the connection.
+/// Calls pods-api. It connects when needed, and repeats only a lookup that was waiting. Clones share the connection.
 ///
 /// Calls have no time limit. Use [`tokio::time::timeout`] for one.
 #[derive(Debug, Clone)]
 pub struct Client {
+    options: Arc<Options>,
     connector: Arc<Connector>,
     /// Calls wait at this lock while one of them connects.
     channel: Arc<Mutex<Option<Channel>>>,
@@ -52,19 +58,40 @@ pub struct Client {
 impl Client {
     /// Creates a client. The server need not run yet.
     pub fn new(options: Options) -> Self {
-        Self { connector: Arc::new(Connector::new(options)), channel: Arc::default() }
+        Self {
+            connector: Arc::new(Connector::new(&options, Purpose::Calls)),
+            options: Arc::new(options),
+            channel: Arc::default(),
+        }
     }
 
     /// Finds a pod, and waits up to `wait` for it to appear. The server waits for a minute at most.
+    ///
+    /// If the server is replaced or restarts during the wait, the lookup continues at the next server.
     ///
     /// The server limits the rate of lookups. Use a [`Cache`](crate::Cache) for each packet or line of a log.
     ///
     /// # Errors
     ///
-    /// The server is away, is the kubelet, or rejects the call, for example because several pods have the key.
+    /// The server is unreachable, is the kubelet, or rejects the call, for example because several pods have the key.
     pub async fn lookup(&self, key: Key<'_>, wait: Duration) -> Result<Option<Match>, Error> {
-        let wait = wait.min(LONGEST_WAIT).try_into().ok();
-        let request = self.connector.request(LookupRequest { key: Some(encode(key)), wait })?;
+        let end = Instant::now() + wait.min(LONGEST_WAIT);
+        let mut was_interrupted = false;
+        loop {
+            let found = self.lookup_once(key, end - Instant::now()).await;
+            match &found {
+                _ if Instant::now() >= end => return found,
+                Err(error) if is_interruption(error) => was_interrupted = true,
+                Err(error) if was_interrupted && is_starting(error) => {}
+                _ => return found,
+            }
+            sleep_until(end.min(Instant::now() + RETRY_AFTER)).await;
+        }
+    }
+
+    async fn lookup_once(&self, key: Key<'_>, wait: Duration) -> Result<Option<Match>, Error> {
+        let request =
+            self.options.request(LookupRequest { key: Some(encode(key)), wait: wait.try_into().ok() })?;
         let found = match self.node().await?.lookup(request).await {
             Ok(found) => found.into_inner(),
             Err(status) if status.code() == Code::NotFound => return Ok(None),
@@ -85,7 +112,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The server is away or is the kubelet, or the caller is at its rate limit.
+    /// The server is unreachable or is the kubelet, or the caller is at its rate limit.
     pub async fn who_am_i(&self) -> Result<Identity, Error> {
         match self.node().await?.who_am_i(WhoAmIRequest {}).await {
             Ok(identity) => Ok(identity.into_inner()),
@@ -97,7 +124,7 @@ impl Client {
         let mut shared = self.channel.lock().await;
         let channel = match &*shared {
             Some(channel) => channel.clone(),
-            None => shared.insert(self.connector.connect(|endpoint| endpoint).await?).clone(),
+            None => shared.insert(self.connector.connect(|endpoint| endpoint).await?.0).clone(),
         };
         Ok(NodeClient::new(channel).max_decoding_message_size(usize::MAX))
     }
@@ -109,6 +136,22 @@ impl Client {
         }
         if status.code() == Code::Unimplemented { Error::Unsupported } else { Error::Call(status) }
     }
+}
+
+/// Whether a server has accepted the call, and has then stopped.
+fn is_interruption(error: &Error) -> bool {
+    // A status with a source is not from the server, and its code depends on where the connection has broken.
+    matches!(error, Error::Call(status) if status.code() == Code::Unavailable || status.source().is_some())
+        && !is_starting(error)
+}
+
+/// Whether no server listens yet, or it is not ready.
+fn is_starting(error: &Error) -> bool {
+    let Error::Call(status) = error else { return !error.is_refusal() };
+    // FAILED_PRECONDITION alone can also mean that several pods have the key.
+    status.message().starts_with("Kubelet is initializing")
+        || successors(status.source(), |error| (*error).source())
+            .any(|cause| cause.is::<tonic::ConnectError>())
 }
 
 fn encode(key: Key<'_>) -> lookup_request::Key {

@@ -86,13 +86,7 @@ impl Entry {
     }
 
     pub(crate) fn to_match(&self) -> Match {
-        Match {
-            pod: self.pod.clone(),
-            container_id: None,
-            container_name: None,
-            is_deleted: self.is_deleted(),
-            is_address_released: false,
-        }
+        Match { is_deleted: self.is_deleted(), ..Match::new(self.pod.clone()) }
     }
 }
 

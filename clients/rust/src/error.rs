@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use tonic::{Code, Status};
 
+use crate::Index;
+
 /// Why a call has failed, or why a cache is stale.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
@@ -29,6 +31,18 @@ pub enum Error {
     /// The first sync of a cache has neither ended nor failed.
     #[error("the server has not sent all pods yet")]
     NotSynced,
+    /// The kubelet has restarted, and lists only static pods. The other pods probably still run, so keep them.
+    #[error("the kubelet lists only static pods; it may not have reached the API server since its restart")]
+    OnlyStaticPods,
+    /// The agent's access rule hides fields that an index of the cache needs.
+    #[error("the cache finds no pod by {}; add {} to the fields of the access rule", index.key(), fields.join("+"))]
+    #[non_exhaustive]
+    HiddenFields {
+        /// The index that finds nothing.
+        index: Index,
+        /// The paths of the hidden fields.
+        fields: Vec<&'static str>,
+    },
 }
 
 impl Error {
@@ -43,8 +57,8 @@ impl Error {
                 status.code(),
                 Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented
             ),
-            Self::Unsupported => true,
-            Self::NotSynced => false,
+            Self::Unsupported | Self::HiddenFields { .. } => true,
+            Self::NotSynced | Self::OnlyStaticPods => false,
         }
     }
 }
@@ -52,7 +66,7 @@ impl Error {
 fn describe(status: &Status) -> String {
     // A status with a source is not from the server. Its message calls each broken connection a protocol error.
     match successors(status.source(), |error| (*error).source()).last() {
-        Some(cause) => format!("the connection to the server has broken: {cause}"),
+        Some(cause) => format!("the server has stopped answering or has closed the connection: {cause}"),
         None => format!("{} ({:?})", status.message(), status.code()),
     }
 }

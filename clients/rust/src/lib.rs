@@ -3,7 +3,8 @@
 //! - A [`Cache`] keeps the pods in memory, finds them by UID, name, container ID and address, and reports their
 //!   [`Changes`].
 //! - A [`Client`] asks the server what only the server knows, such as the pod of a process.
-//! - A [`Watch`] has the events behind a cache, for an agent that stores the pods in its own way.
+//! - A [`Watch`] has the events behind a cache, for an agent that needs every event or stores the pods in its own way.
+//! - [`fake`] has a cache that a unit test fills and changes.
 //!
 //! ```no_run
 //! use pods_api_client::{Cache, Options, PodExt as _};
@@ -18,6 +19,14 @@
 //! # }
 //! ```
 //!
+//! # Features
+//!
+//! [`Pod`] is generated from the protobuf schema of Kubernetes. Two features add conversions to [`PodExt`]:
+//!
+//! - `k8s-openapi` adds `to_openapi`, which returns the `Pod` of k8s-openapi 0.29. As with kube-rs, the agent selects the
+//!   version of Kubernetes with a feature of that crate.
+//! - `json` adds `to_json`, which returns the JSON of the Kubernetes API.
+//!
 //! # At the kubelet
 //!
 //! On a node without pods-api, a cache uses the kubelet's own Pods API. The kubelet ignores [`Options::fields`]. Its
@@ -29,12 +38,20 @@
 mod cache;
 mod changes;
 mod client;
+mod connector;
 mod entry;
 mod error;
+pub mod fake;
+#[cfg(feature = "json")]
+mod json;
+mod kubelet;
 mod options;
 mod pod;
+mod rule;
+mod selector;
 mod store;
 mod watch;
+mod writer;
 
 pub use cache::{Cache, Changes};
 pub use changes::Change;
@@ -45,5 +62,6 @@ pub use pod::{Match, PodExt};
 /// The types of the fields of a [`Pod`].
 pub use pods_api_proto::k8s;
 pub use pods_api_proto::k8s::io::api::core::v1::Pod;
+pub use rule::Index;
 pub use tonic::{Code, Status};
 pub use watch::{Event, Watch};

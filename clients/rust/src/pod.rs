@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use crate::Pod;
 
+static NONE: BTreeMap<String, String> = BTreeMap::new();
+
 /// A pod that was found.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
@@ -21,7 +23,20 @@ pub struct Match {
     pub is_address_released: bool,
 }
 
-/// Reads the metadata of a [`Pod`]. A field that the pod lacks is empty.
+impl Match {
+    /// Creates a match of a pod that is on the node, without a container. A test can then set the other fields.
+    pub fn new(pod: impl Into<Arc<Pod>>) -> Self {
+        Self {
+            pod: pod.into(),
+            container_id: None,
+            container_name: None,
+            is_deleted: false,
+            is_address_released: false,
+        }
+    }
+}
+
+/// Reads the metadata of a [`Pod`], and converts the pod. A field that the pod lacks is empty.
 pub trait PodExt: sealed::Sealed {
     /// `metadata.uid`.
     fn uid(&self) -> &str;
@@ -31,6 +46,26 @@ pub trait PodExt: sealed::Sealed {
     fn name(&self) -> &str;
     /// `metadata.labels`.
     fn labels(&self) -> &BTreeMap<String, String>;
+    /// `metadata.annotations`.
+    fn annotations(&self) -> &BTreeMap<String, String>;
+
+    /// Converts the pod to the JSON of the Kubernetes API. Needs the feature `json`.
+    ///
+    /// [`serde_json::from_value`] turns the result into the `Pod` of any version of k8s-openapi.
+    #[cfg(feature = "json")]
+    fn to_json(&self) -> serde_json::Value;
+
+    /// Converts the pod to the type that kube-rs uses. Needs the feature `k8s-openapi`.
+    ///
+    /// This copies the whole pod, so convert it once for each change, and not for each packet or line of a log.
+    ///
+    /// # Errors
+    ///
+    /// The pod has a value that k8s-openapi rejects, such as a time after the year 9999.
+    #[cfg(feature = "k8s-openapi")]
+    fn to_openapi(&self) -> Result<k8s_openapi::api::core::v1::Pod, serde_json::Error> {
+        serde_json::from_value(self.to_json())
+    }
 }
 
 impl PodExt for Pod {
@@ -47,8 +82,16 @@ impl PodExt for Pod {
     }
 
     fn labels(&self) -> &BTreeMap<String, String> {
-        static NONE: BTreeMap<String, String> = BTreeMap::new();
         self.metadata.as_ref().map_or(&NONE, |metadata| &metadata.labels)
+    }
+
+    fn annotations(&self) -> &BTreeMap<String, String> {
+        self.metadata.as_ref().map_or(&NONE, |metadata| &metadata.annotations)
+    }
+
+    #[cfg(feature = "json")]
+    fn to_json(&self) -> serde_json::Value {
+        crate::json::pod_to_json(self)
     }
 }
 

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::entry::{Entry, RETENTION, without_scheme};
-use crate::{Change, Match, Pod, PodExt as _};
+use crate::rule::HiddenFields;
+use crate::{Change, Error, Index, Match, Pod, PodExt as _};
 
 /// If more pods are deleted within [`RETENTION`], the oldest are evicted early.
 const MAX_DELETED: usize = 4096;
@@ -17,15 +18,16 @@ const MAX_DELETED: usize = 4096;
 pub(crate) struct Store {
     uids: BTreeMap<String, Arc<Entry>>,
     /// Without the namespace, so that a read need not build a key.
-    names: Index<String>,
-    containers: Index<Arc<str>>,
-    addresses: Index<IpAddr>,
+    names: Entries<String>,
+    containers: Entries<Arc<str>>,
+    addresses: Entries<IpAddr>,
     /// The deleted pods, oldest first. They are still in the indexes, unless their UID has come back.
     deleted: VecDeque<Arc<Entry>>,
+    hidden: HiddenFields,
 }
 
 /// The entries of each key, oldest first.
-type Index<K> = HashMap<K, Vec<Arc<Entry>>>;
+type Entries<K> = HashMap<K, Vec<Arc<Entry>>>;
 
 impl Store {
     /// Makes these the pods of the node.
@@ -39,7 +41,7 @@ impl Store {
     }
 
     pub(crate) fn put(&mut self, pod: Arc<Pod>, now: Instant) -> Option<Change> {
-        self.evict(now);
+        self.evict(MAX_DELETED, now);
         let old = self.uids.get(pod.uid());
         let change = match old.filter(|old| !old.is_deleted()) {
             Some(old) if old.pod == pod => return None,
@@ -59,13 +61,33 @@ impl Store {
         entry.deleted_at.set(now).ok()?;
         let change = Change::Deleted(entry.pod.clone());
         self.deleted.push_back(entry.clone());
-        self.evict(now);
+        self.evict(MAX_DELETED, now);
         Some(change)
     }
 
-    fn evict(&mut self, now: Instant) {
+    /// Notes what the access rule hides in the current pods. Returns whether that has changed.
+    pub(crate) fn set_hidden(&mut self, hidden: &HiddenFields) -> bool {
+        let has_changed = self.hidden != *hidden;
+        if has_changed {
+            self.hidden = hidden.clone();
+            // Deleted pods still lack what the former rule has hidden.
+            self.evict(0, Instant::now());
+        }
+        has_changed
+    }
+
+    pub(crate) fn check_index(&self, index: Index) -> Result<(), Error> {
+        self.require(index)
+            .ok_or_else(|| Error::HiddenFields { index, fields: self.hidden.of(index).to_vec() })
+    }
+
+    fn require(&self, index: Index) -> Option<()> {
+        self.hidden.of(index).is_empty().then_some(())
+    }
+
+    fn evict(&mut self, max_deleted: usize, now: Instant) {
         loop {
-            let is_full = self.deleted.len() > MAX_DELETED;
+            let is_full = self.deleted.len() > max_deleted;
             let Some(entry) = self.deleted.pop_front_if(|entry| is_full || entry.is_expired(now)) else {
                 return;
             };
@@ -96,11 +118,16 @@ impl Store {
     }
 
     pub(crate) fn by_name(&self, namespace: &str, name: &str, now: Instant) -> Option<Match> {
-        let entries = find(&self.names, name, now).filter(|entry| entry.pod.namespace() == namespace);
-        Some(entries.max_by_key(|entry| entry.rank())?.to_match())
+        self.require(Index::Name)?;
+        let entries = || find(&self.names, name, now).filter(|entry| entry.pod.namespace() == namespace);
+        if self.hidden.has_deletion_timestamp && entries().filter(|entry| !entry.is_deleted()).count() > 1 {
+            return None;
+        }
+        Some(entries().max_by_key(|entry| entry.rank())?.to_match())
     }
 
     pub(crate) fn by_container_id(&self, id: &str, now: Instant) -> Option<Match> {
+        self.require(Index::ContainerId)?;
         let id = without_scheme(id);
         let entry = find(&self.containers, id, now).max_by_key(|entry| entry.rank())?;
         let container = entry.containers.iter().find(|container| *container.id == *id)?.clone();
@@ -109,6 +136,7 @@ impl Store {
     }
 
     pub(crate) fn by_ip(&self, ip: IpAddr, now: Instant) -> Option<Match> {
+        self.require(Index::Ip)?;
         let ip = ip.to_canonical();
         let entries = || find(&self.addresses, &ip, now);
         let owners = || entries().filter(|entry| entry.released_for(now).is_none());
@@ -121,7 +149,7 @@ impl Store {
     }
 }
 
-fn set<K: Hash + Eq>(index: &mut Index<K>, key: K, entry: &Arc<Entry>, is_present: bool) {
+fn set<K: Hash + Eq>(index: &mut Entries<K>, key: K, entry: &Arc<Entry>, is_present: bool) {
     let mut entries = index.remove(&key).unwrap_or_default();
     entries.retain(|other| !Arc::ptr_eq(other, entry));
     entries.extend(is_present.then(|| entry.clone()));
@@ -131,7 +159,7 @@ fn set<K: Hash + Eq>(index: &mut Index<K>, key: K, entry: &Arc<Entry>, is_presen
 }
 
 fn find<'a, K, Q>(
-    index: &'a Index<K>,
+    index: &'a Entries<K>,
     key: &Q,
     now: Instant,
 ) -> impl DoubleEndedIterator<Item = &'a Arc<Entry>>

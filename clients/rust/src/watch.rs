@@ -1,19 +1,22 @@
 //! Follows the server with one call of `WatchPods` after the other.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
+use pods_api_proto::podsapi::v1::WhoAmIRequest;
+use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
 use pods_api_proto::v1alpha1::{EventType, WatchPodsEvent, WatchPodsRequest};
 use prost::Message as _;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::metadata::MetadataValue;
-use tonic::transport::Endpoint;
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
-use crate::options::Connector;
+use crate::connector::{Connector, Purpose};
+use crate::kubelet::{KubeletCall, is_static};
+use crate::rule::HiddenFields;
 use crate::{Error, Options, Pod, PodExt as _};
 
 /// Jitter adds up to as much again.
@@ -25,9 +28,6 @@ const RETRIES: ExponentialBuilder = ExponentialBuilder::new()
     .with_jitter();
 /// An administrator can end a refusal. An agent that only reads its cache must not stay stale after that.
 const RETRY_AFTER_REFUSAL: Duration = Duration::from_secs(30);
-/// The time between two syncs at the kubelet doubles from the first to the longest.
-const FIRST_RESYNC: Duration = Duration::from_secs(1);
-const LONGEST_RESYNC: Duration = Duration::from_secs(30);
 
 /// An event of a [`Watch`].
 #[derive(Debug, Clone, PartialEq)]
@@ -43,7 +43,7 @@ pub enum Event {
     Resumed,
     /// A pod is new, or has changed.
     Updated(Arc<Pod>),
-    /// A pod has left the node. It has only its name, namespace and UID.
+    /// A pod has left the node, or no longer matches the label selector. Rely only on its name, namespace and UID.
     Deleted(Arc<Pod>),
 }
 
@@ -53,6 +53,7 @@ pub enum Event {
 #[derive(Debug)]
 #[must_use]
 pub struct Watch {
+    options: Options,
     connector: Connector,
     resumes: bool,
     coalesces: bool,
@@ -63,25 +64,30 @@ pub struct Watch {
     /// When the next call may begin, or when the current one has begun.
     begin: Instant,
     retries: ExponentialBackoff,
-    /// The last time between two syncs at the kubelet.
-    resync: Duration,
+    /// The last call of the kubelet, from its planned end until the next call.
+    last_of_kubelet: Option<KubeletCall>,
+    /// Whether the last complete sync, or an event since then, had a pod of the API server.
+    has_api_pods: bool,
+    /// What the access rule hides in the current sync. `None` if the owner does not need to know.
+    hidden: Option<HiddenFields>,
 }
 
 #[derive(Debug)]
 struct Call {
     events: Streaming<WatchPodsEvent>,
     is_syncing: bool,
-    /// The UIDs that this call has added, if the server is the kubelet.
-    of_kubelet: Option<HashSet<String>>,
-    /// When the next sync at the kubelet is due.
-    end: Option<Instant>,
+    /// Whether the sync has had a pod of the API server.
+    has_api_pods: bool,
+    /// `None` if the server is pods-api.
+    of_kubelet: Option<KubeletCall>,
 }
 
 impl Watch {
     /// Creates a watch. It connects at the first [`recv`](Self::recv).
     pub fn new(options: Options) -> Self {
         Self {
-            connector: Connector::new(options),
+            connector: Connector::new(&options, Purpose::Watch),
+            options,
             resumes: true,
             coalesces: false,
             call: None,
@@ -89,8 +95,19 @@ impl Watch {
             resume_after: 0,
             begin: Instant::now(),
             retries: RETRIES.build(),
-            resync: Duration::ZERO,
+            last_of_kubelet: None,
+            has_api_pods: false,
+            hidden: None,
         }
+    }
+
+    /// Lets the watch ask for its access rule before each sync.
+    pub(crate) fn with_hidden_fields(self) -> Self {
+        Self { hidden: Some(HiddenFields::default()), ..self }
+    }
+
+    pub(crate) fn hidden_fields(&self) -> HiddenFields {
+        self.hidden.clone().unwrap_or_default()
     }
 
     /// Sets whether the watch asks for the missed changes after an error, instead of a sync. The default is `true`.
@@ -112,7 +129,7 @@ impl Watch {
     ///
     /// # Errors
     ///
-    /// The server is away, or has rejected or ended the watch. The next call waits for a backoff, and connects again.
+    /// The server is unreachable, or has rejected or ended the watch. The next call waits for a backoff, and connects again.
     pub async fn recv(&mut self) -> Result<Event, Error> {
         loop {
             let error = match self.step().await {
@@ -120,7 +137,7 @@ impl Watch {
                 Ok(None) => continue,
                 Err(error) => error,
             };
-            self.call = None;
+            (self.call, self.last_of_kubelet) = (None, None);
             if matches!(&error, Error::Call(status) if status.code() == Code::OutOfRange)
                 && self.resume_after != 0
             {
@@ -138,20 +155,28 @@ impl Watch {
 
     async fn open(&mut self) -> Result<Event, Error> {
         sleep_until(self.begin).await;
-        let mut request = self.connector.request(WatchPodsRequest {})?;
+        let mut request = self.options.request_with_selectors(WatchPodsRequest {})?;
         if self.resumes {
             request.metadata_mut().insert("x-pods-api-resume", self.resume_after.into());
         }
         if self.coalesces {
             request.metadata_mut().insert("x-pods-api-slow", MetadataValue::from_static("coalesce"));
         }
-        let channel = self.connector.connect(configure).await?;
-        let mut client = PodsClient::new(channel).max_decoding_message_size(usize::MAX);
+        let (channel, socket) = self.connector.connect(configure).await?;
+        let mut client = PodsClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
         let (header, events, _) = client.watch_pods(request).await.map_err(Error::Call)?.into_parts();
         let revision = header.get("x-pods-api-revision").and_then(|value| value.to_str().ok()?.parse().ok());
         let is_syncing = self.resume_after == 0 || revision.is_none();
-        self.call =
-            Some(Call { events, is_syncing, of_kubelet: revision.is_none().then(HashSet::new), end: None });
+        if is_syncing && let Some(hidden) = &mut self.hidden {
+            *hidden =
+                if revision.is_some() { read_hidden_fields(channel).await? } else { HiddenFields::default() };
+        }
+        let (last, mut of_kubelet) = (self.last_of_kubelet.take(), None);
+        if revision.is_none() {
+            let created = socket.metadata().and_then(|file| file.modified()).ok();
+            of_kubelet = Some(KubeletCall::new(self.options.selector()?, created, last));
+        }
+        self.call = Some(Call { events, is_syncing, has_api_pods: false, of_kubelet });
         if !is_syncing {
             return Ok(Event::Resumed);
         }
@@ -163,7 +188,7 @@ impl Watch {
     async fn step(&mut self) -> Result<Option<Event>, Error> {
         let Some(call) = &mut self.call else { return self.open().await.map(Some) };
         let Some(message) = call.receive().await.map_err(Error::Call)? else {
-            self.call = None;
+            self.last_of_kubelet = self.call.take().and_then(|call| call.of_kubelet);
             return Ok(None);
         };
         // After an event without a revision, an older revision would bring back states that are over.
@@ -179,26 +204,22 @@ impl Watch {
                     "the server has ended a sync that it has not begun",
                 )));
             }
-            if call.of_kubelet.is_some() {
-                self.resync = (self.resync * 2).clamp(FIRST_RESYNC, LONGEST_RESYNC);
-                call.end = Some(Instant::now() + self.resync);
+            if let Some(kubelet) = &mut call.of_kubelet {
+                if kubelet.may_have_restarted && self.has_api_pods && !call.has_api_pods {
+                    return Err(Error::OnlyStaticPods);
+                }
+                kubelet.schedule_sync();
             }
+            self.has_api_pods = call.has_api_pods;
             return Ok(Some(Event::SyncDone));
         }
         let pod = decode(message).inspect_err(|_| self.resume_after = 0).map_err(Error::Call)?;
         let Some(pod) = pod else { return Ok(None) };
-        // At the kubelet, only a sync shows which pods exist. It sends DELETED for a finished pod that it keeps, nothing
-        // when that pod leaves, and MODIFIED for a pod that was deleted by force.
-        if let Some(known) = &mut call.of_kubelet {
-            if kind == EventType::Added {
-                known.insert(pod.uid().to_owned());
-            } else if kind == EventType::Deleted || !known.contains(pod.uid()) {
-                self.resync = FIRST_RESYNC;
-                call.end = call.end.map(|end| end.min(Instant::now() + FIRST_RESYNC));
-                return Ok(None);
-            }
+        if kind == EventType::Added && !is_static(&pod) {
+            (self.has_api_pods, call.has_api_pods) = (true, true);
         }
-        Ok(Some(match kind {
+        let kind = call.of_kubelet.as_mut().map_or(Some(kind), |kubelet| kubelet.translate(kind, &pod));
+        Ok(kind.map(|kind| match kind {
             EventType::Deleted => Event::Deleted(pod),
             _ if call.is_syncing => Event::SyncPod(pod),
             _ => Event::Updated(pod),
@@ -212,12 +233,25 @@ impl Call {
         let message = async {
             self.events.message().await?.ok_or_else(|| Status::unavailable("the server has ended the watch"))
         };
-        match self.end {
+        match self.of_kubelet.as_ref().and_then(|kubelet| kubelet.end) {
             None => message.await.map(Some),
             // A timeout does not elapse while messages are ready.
             Some(end) if end <= Instant::now() => Ok(None),
             Some(end) => timeout_at(end, message).await.ok().transpose(),
         }
+    }
+}
+
+async fn read_hidden_fields(channel: Channel) -> Result<HiddenFields, Error> {
+    match NodeClient::new(channel).who_am_i(WhoAmIRequest {}).await {
+        // A rule has admitted the watch, so an answer without one is from the next server.
+        Ok(identity) if identity.get_ref().rule.is_empty() => {
+            Err(Error::Call(Status::unavailable("the server does not know the caller's access rule yet")))
+        }
+        Ok(identity) => Ok(HiddenFields::of_rule(&identity.get_ref().rule)),
+        // A server without this call has no access rules.
+        Err(status) if status.code() == Code::Unimplemented => Ok(HiddenFields::default()),
+        Err(status) => Err(Error::Call(status)),
     }
 }
 

@@ -4,18 +4,33 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"log"
+	"os"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"pods-api/clients/go/podsapi"
 )
 
 func main() {
 	ctx := context.Background()
-	pods := podsapi.StartCache(ctx, podsapi.Options{})
-	log.Fatal(pods.Handle(ctx, podsapi.Handler{
-		OnAdd:    func(pod *corev1.Pod) { fmt.Printf("added %s/%s\n", pod.Namespace, pod.Name) },
-		OnUpdate: func(_, pod *corev1.Pod) { fmt.Printf("modified %s/%s\n", pod.Namespace, pod.Name) },
-		OnDelete: func(pod *corev1.Pod) { fmt.Printf("deleted %s/%s\n", pod.Namespace, pod.Name) },
-	}))
+	log.Fatal(printChanges(ctx, podsapi.StartCache(ctx, podsapi.Options{}), os.Stdout))
+}
+
+func printChanges(ctx context.Context, pods *podsapi.Cache, out io.Writer) error {
+	// The key is the UID, because an old pod and its successor can have the same name at the same time.
+	names := map[types.UID]string{}
+	handler := podsapi.Handler{
+		OnAdd: func(pod *corev1.Pod) {
+			names[pod.UID] = pod.Namespace + "/" + pod.Name
+			fmt.Fprintln(out, "added", names[pod.UID])
+		},
+		OnUpdate: func(_, pod *corev1.Pod) { fmt.Fprintln(out, "modified", names[pod.UID]) },
+		OnDelete: func(pod *corev1.Pod) {
+			fmt.Fprintln(out, "deleted", names[pod.UID])
+			delete(names, pod.UID)
+		},
+	}
+	return pods.HandleWithSync(ctx, handler, func() { fmt.Fprintln(out, "initial pods:", len(names)) })
 }

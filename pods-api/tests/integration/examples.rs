@@ -21,6 +21,10 @@ use crate::lookup::{C1, UID, pid, serve, start_process_in};
 /// The page with the commands.
 const PAGE: &str = "examples/clients/README.md";
 
+/// The module in which the tests compile the Go library. It has the versions of the other Go programs, and the library's
+/// own module has the oldest ones.
+pub(crate) const GO_MODULE: &str = "examples/clients/go";
+
 /// The time limit for commands that install packages and compile, on a busy machine.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(800);
 
@@ -136,37 +140,50 @@ fn check_lookup(heading: &str, repository: &Path) {
     let commands = format!("pidof() {{ echo {}; }}\n{}", pid(&process), commands(PAGE, heading));
     let mut shell = Command::new("bash");
     shell.args(["-e", "-c", &commands]).current_dir(repository).env("PODS_API_SOCKET", server.socket());
+    shell.env("CARGO_TARGET_DIR", target());
     assert_eq!(succeed(&mut shell), format!("pod shop/web-node-1, container {C1}\n"));
+}
+
+pub(crate) fn has_go() -> bool {
+    let is_installed = installed().join("go/installed-example-go.sum").exists();
+    if !is_installed {
+        cannot_run("Go or the packages of its example are missing");
+    }
+    is_installed
 }
 
 #[test]
 fn go_examples_follow_the_pods_over_a_restart_and_find_the_pod_of_a_process() {
-    if !installed().join("go/installed-example-go.sum").exists() {
-        return cannot_run("Go or the packages of its example are missing");
+    if has_go() {
+        check("Go", root());
+        check_lookup("### Lookup in Go", root());
     }
-    check("Go", root());
-    check_lookup("### Lookup in Go", root());
 }
 
 #[test]
-fn go_library_passes_its_tests_under_the_race_detector() {
-    if !installed().join("go/installed-example-go.sum").exists() {
-        return cannot_run("Go or the packages of its library are missing");
+fn go_library_and_examples_pass_their_tests_under_the_race_detector() {
+    if has_go() {
+        // `cargo xtask check` runs go vet. Here it would read all dependencies once more.
+        let test = ["test", "-race", "-vet=off", "-count=1", "pods-api/clients/go/podsapi", "./..."];
+        let output = succeed(Command::new("go").args(test).current_dir(root().join(GO_MODULE)));
+        assert!(!output.contains("no test"), "{output}");
     }
-    // `cargo xtask check` runs go vet. Here it would read all dependencies once more.
-    let test = ["test", "-race", "-vet=off", "-count=1", "./podsapi"];
-    succeed(Command::new("go").args(test).current_dir(root().join("clients/go")));
 }
 
-/// Builds the program `agent` in an empty directory, with the commands of the documentation.
+/// Adds the library to an agent that uses client-go, and builds the program `agent`, with the commands of the
+/// documentation. The agent has the versions of the bench, whose packages are compiled already.
 pub(crate) fn new_go_project() -> TempDir {
     let project = tempfile::Builder::new().prefix("pods-api-test-").tempdir().unwrap();
-    let mut shell = Command::new("bash");
-    shell
-        .args(["-e", "-c", &commands("docs/libraries.md", "## Go")])
-        .current_dir(&project)
-        .env("CLONE", root());
-    succeed(&mut shell);
+    let run = |script: &str| {
+        succeed(Command::new("bash").args(["-e", "-c", script]).current_dir(&project).env("CLONE", root()))
+    };
+    run(r#"cp "$CLONE"/bench/caches/go.{mod,sum} "$CLONE/examples/clients/go/address/main.go" .
+        go mod edit -module agent -droprequire pods-api/clients/go -dropreplace pods-api/clients/go
+        echo 'package main; import _ "k8s.io/client-go/kubernetes"' >client.go"#);
+    let versions = || run("grep -e '^go ' -e k8s.io/ go.mod | cut -d ' ' -f 1,2 | sort");
+    let before = versions();
+    run(&commands("docs/libraries.md", "### Go"));
+    assert_eq!(versions(), before);
     project
 }
 
@@ -190,8 +207,20 @@ fn node_example_follows_the_pods_over_a_restart() {
 
 // Runs in the work tree, because it writes only to target/, which has the compiled dependencies.
 #[test]
-fn rust_example_follows_the_pods_over_a_restart() {
+fn rust_examples_follow_the_pods_over_a_restart_and_find_the_pod_of_a_process() {
     check("Rust", root());
+    check_lookup("### Lookup in Rust", root());
+}
+
+#[test]
+fn rust_library_forces_no_server_code_and_no_version_of_kubernetes_on_an_agent() {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["tree", "--locked", "--package=pods-api-client", "--all-features", "--edges=normal"]);
+    let tree = succeed(cargo.args(["--prefix=none", "--format={lib} {f}"]).current_dir(root()));
+    assert!(tree.contains("k8s_openapi"), "{tree}");
+    for unwanted in ["axum", "server", "v1_", "arbitrary_precision"] {
+        assert!(!tree.contains(unwanted), "{unwanted} is in\n{tree}");
+    }
 }
 
 /// Whether a program contains the lines of a quote, possibly with more indentation.
@@ -213,17 +242,21 @@ fn documentation() -> String {
 #[test]
 fn quotes_in_the_documentation_are_lines_of_the_programs() {
     let documentation = documentation();
-    let programs =
-        [("go", "go/address/main.go"), ("js", "node/watch.js"), ("rust", "rust/src/bin/address.rs")];
-    for (language, file) in programs {
-        let program = fs::read_to_string(root().join("examples/clients").join(file)).unwrap();
+    let programs: [(_, &[_]); 3] = [
+        ("go", &["go/main.go", "go/address/main.go", "go/address/main_test.go", "go/lookup/main.go"]),
+        ("js", &["node/watch.js"]),
+        ("rust", &["rust/src/main.rs", "rust/src/bin/address.rs", "rust/src/bin/lookup.rs"]),
+    ];
+    for (language, files) in programs {
+        let read = |file| fs::read_to_string(root().join("examples/clients").join(file)).unwrap();
+        let program: String = files.iter().map(read).collect();
         let quotes: Vec<_> = documentation.split(&format!("```{language}\n")).skip(1).collect();
-        assert!(!quotes.is_empty(), "the documentation quotes nothing of {file}");
+        assert!(!quotes.is_empty(), "the documentation quotes nothing of {files:?}");
         for quote in quotes {
             let (quote, _) = quote.split_once("```").unwrap();
             assert!(
                 has_lines(&program, quote),
-                "{file} does not have these lines of the documentation:\n{quote}"
+                "{files:?} do not have these lines of the documentation:\n{quote}"
             );
         }
     }

@@ -41,16 +41,11 @@ pub(super) const NODE: Packages = Packages {
     installed: || NODE.client().join("node_modules/installed-package-lock.json"),
 };
 
-/// Its tests run under the race detector, for which Go compiles all packages again.
-const GO_LIBRARY: &str = "clients/go/podsapi";
+/// The library's tests run in this module under the race detector, for which Go compiles all packages again.
+const GO_EXAMPLES: &str = "examples/clients/go";
 
 /// The last two are the same program with two versions of the packages.
-pub(super) const GO: [Packages; 7] = [
-    Packages {
-        client: GO_LIBRARY,
-        list: "../go.sum",
-        installed: || target().join("clients/go/installed-library-go.sum"),
-    },
+pub(super) const GO: [Packages; 6] = [
     Packages {
         client: "bench/caches",
         list: "go.sum",
@@ -62,7 +57,7 @@ pub(super) const GO: [Packages; 7] = [
         installed: || target().join("clients/go/installed-go.sum"),
     },
     Packages {
-        client: "examples/clients/go",
+        client: GO_EXAMPLES,
         list: "go.sum",
         installed: || target().join("clients/go/installed-example-go.sum"),
     },
@@ -170,15 +165,14 @@ pub(super) fn install_node_packages() -> Result<()> {
 pub(super) fn install_go_packages() -> Result<()> {
     GO.iter().filter(|packages| !packages.are_installed()).try_for_each(|packages| {
         let modules = packages.list.replace(".sum", ".mod");
-        let mut go = in_root("go");
-        go.args(if packages.client == GO_LIBRARY {
-            &["test", "-c", "-race", "-vet=off"][..]
-        } else {
-            &["build"]
-        });
-        run(go
-            .args([&format!("-modfile={modules}"), "-o", "/dev/null", "."])
-            .current_dir(packages.client()))?;
+        let compile = |command: &[&str]| {
+            let arguments = [&format!("-modfile={modules}"), "-o", "/dev/null", "."];
+            run(in_root("go").args(command).args(arguments).current_dir(packages.client()))
+        };
+        compile(&["build"])?;
+        if packages.client == GO_EXAMPLES {
+            compile(&["test", "-c", "-race", "-vet=off"])?;
+        }
         packages.record()
     })
 }

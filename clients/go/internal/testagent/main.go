@@ -1,4 +1,5 @@
-// The agent of the test on a real node. Its arguments are a field mask. It answers each line of its input with JSON.
+// The agent of the test on a real node. Its arguments are a field mask, a namespace and a label selector. It answers each
+// line of its input with JSON.
 package main
 
 import (
@@ -10,13 +11,14 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"time"
 
 	"pods-api/clients/go/podsapi"
 )
 
 func main() {
-	ctx, options := context.Background(), podsapi.Options{Fields: os.Args[1:]}
-	pods := podsapi.StartCache(ctx, options)
+	ctx, options := context.Background(), podsapi.Options{Fields: os.Args[1:2]}
+	pods := podsapi.StartFilteredCache(ctx, options, podsapi.Selector{Namespace: os.Args[2], Labels: os.Args[3]})
 	client, err := podsapi.NewClient(options)
 	if err != nil {
 		log.Fatal(err)
@@ -32,8 +34,12 @@ func main() {
 			return identity.Rule, err
 		case "ip":
 			found, _ = pods.ByIP(netip.MustParseAddr(key))
+			err = pods.CheckIndex(podsapi.IndexIP)
 		case "container":
 			found, _ = pods.ByContainerID(key)
+			err = pods.CheckIndex(podsapi.IndexContainerID)
+		case "await":
+			found, err = client.Lookup(ctx, podsapi.Name("default", key), time.Minute)
 		case "pid":
 			pid, _ := strconv.Atoi(key)
 			found, err = client.Lookup(ctx, podsapi.PID(int32(pid)), 0)

@@ -107,3 +107,24 @@ fn containers_of_all_kinds_and_the_last_former_ones_are_found() {
     let found = ["", "0", "1", "i", "cri-o://e"].map(|id| show(store.by_container_id(id, now)));
     assert_eq!(found, ["none", "none", "a main", "a init", "a debug"]);
 }
+
+#[test]
+fn hidden_fields_never_lead_to_a_wrong_pod() {
+    let (mut store, now) = (Store::default(), Instant::now());
+    let reads = |store: &Store| {
+        [
+            store.by_name("shop", "web", now),
+            store.by_container_id("c-a", now),
+            store.by_ip(ADDRESS.into(), now),
+        ]
+        .map(show)
+    };
+    store.set_hidden(&HiddenFields::of_rule("uid=0,fields=metadata.name+metadata.namespace+status.podIPs"));
+    store.put(pod("a").into(), now);
+    assert_eq!(reads(&store), ["a", "none", "none"]);
+    store.put(pod("b").into(), now);
+    assert_eq!(reads(&store), ["none"; 3], "either pod can be the terminating one");
+    store.replace(Vec::new(), now);
+    store.set_hidden(&HiddenFields::default());
+    assert_eq!(reads(&store), ["none"; 3], "the deleted pods can have used the host's network");
+}

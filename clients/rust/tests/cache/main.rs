@@ -7,6 +7,7 @@ mod server;
 
 use std::time::Duration;
 
+use pods_api_client::fake::{self, PodBuilder};
 use pods_api_client::{Cache, Change, Changes, Client, Error, Key, Options, Pod, PodExt as _, Status, Watch};
 use pods_api_proto::v1alpha1::EventType::{Added, Deleted, Modified, Unspecified};
 use pods_api_proto::v1alpha1::WatchPodsEvent;
@@ -147,4 +148,57 @@ async fn at_the_kubelet_only_a_sync_removes_a_pod_and_lookups_are_unsupported() 
     let client = Client::new(server.options());
     let found = tokio::spawn(async move { client.lookup(Key::Pid(1), Duration::MAX).await }).await.unwrap();
     assert!(matches!(found, Err(Error::Unsupported)), "{found:?}");
+}
+
+#[tokio::test]
+async fn restarted_kubelet_with_only_static_pods_removes_no_other_pod() {
+    let of_file = |name| PodBuilder::new("", name).annotation("kubernetes.io/config.source", "file").build();
+    let mut server = FakeServer::start();
+    server.is_kubelet = true;
+    let cache = Cache::start(server.options());
+    let mut changes = cache.changes();
+    server.accept("0").await.sync(&[pod("a", "api"), of_file("old")], 0).await;
+    expect(&mut changes, &["add api", "add old"]).await;
+    server.reject(Status::failed_precondition("Kubelet is initializing")).await;
+    for _ in 0..2 {
+        server.accept("0").await.sync(&[of_file("new")], 0).await;
+    }
+    let call = server.accept("0").await;
+    expect(&mut changes, &["delete old", "add new"]).await;
+    assert!(matches!(cache.stale(), Some(Error::OnlyStaticPods)), "{:?}", cache.stale());
+    call.sync(&[of_file("new"), pod("b", "other")], 0).await;
+    expect(&mut changes, &["delete api", "add other"]).await;
+    assert!(cache.stale().is_none());
+}
+
+#[tokio::test]
+async fn reader_learns_when_it_has_had_the_initial_pods() {
+    let initial = async |changes: &mut Changes| {
+        let mut names = Vec::new();
+        while let Some(change) = timeout(TIMEOUT, changes.recv_initial()).await.unwrap().unwrap() {
+            names.push(change.pod().name().to_owned());
+        }
+        names
+    };
+    for names in [&[][..], &["a", "b"]] {
+        let mut server = FakeServer::start();
+        let cache = Cache::start(server.options());
+        let (mut early, call) = (cache.changes(), server.accept("0").await);
+        call.sync(&names.iter().map(|name| pod(name, name)).collect::<Vec<_>>(), 1).await;
+        assert_eq!(initial(&mut early).await, names);
+        let mut late = cache.changes();
+        catch_up(&cache, &call, "later").await;
+        assert_eq!(initial(&mut late).await, names);
+        expect(&mut late, &["add later"]).await;
+    }
+}
+
+#[tokio::test]
+async fn fake_cache_can_be_stale_and_outlives_its_writer() {
+    let (cache, writer) = fake::cache([pod("a", "a1")]);
+    writer.set_stale(Some(Error::Call(Status::permission_denied("no rule"))));
+    expect(&mut cache.changes(), &["add a1", "no rule (PermissionDenied)"]).await;
+    writer.set_stale(None);
+    drop(writer);
+    assert!(cache.stale().is_none(), "{:?}", cache.stale());
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log"
 	"net/netip"
+	"time"
 
 	"pods-api/clients/go/podsapi"
 )
@@ -17,12 +18,21 @@ func main() {
 	if err != nil {
 		log.Fatal("the argument must be an IP address")
 	}
-	ctx := context.Background()
-	pods := podsapi.StartCache(ctx, podsapi.Options{})
+	pods := podsapi.StartCache(context.Background(), podsapi.Options{})
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
 	if err := pods.WaitForSync(ctx); err != nil {
 		log.Fatal(err)
 	}
-	if found, ok := pods.ByIP(ip); ok {
-		fmt.Printf("%s/%s\n", found.Pod.Namespace, found.Pod.Name)
+	if err := pods.CheckIndex(podsapi.IndexIP); err != nil {
+		log.Fatal(err)
 	}
+	fmt.Println(owner(pods, ip))
+}
+
+func owner(pods *podsapi.Cache, ip netip.Addr) string {
+	if found, ok := pods.ByIP(ip); ok && !found.AddressReleased {
+		return found.Pod.Namespace + "/" + found.Pod.Name
+	}
+	return "no pod"
 }

@@ -8,9 +8,15 @@ import (
 	"log"
 	"os"
 	"strconv"
+	"time"
 
 	"pods-api/clients/go/podsapi"
 )
+
+// A finder is a podsapi.Client, or a fake in a test.
+type finder interface {
+	Lookup(ctx context.Context, key podsapi.Key, wait time.Duration) (podsapi.Match, error)
+}
 
 func main() {
 	if len(os.Args) != 2 {
@@ -25,11 +31,21 @@ func main() {
 		log.Fatal(err)
 	}
 	defer client.Close()
-	found, err := client.Lookup(context.Background(), podsapi.PID(int32(pid)), 0)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	text, err := describe(ctx, client, int32(pid))
 	if err != nil {
 		log.Fatal(err)
 	}
+	fmt.Println(text)
+}
+
+func describe(ctx context.Context, client finder, pid int32) (string, error) {
+	found, err := client.Lookup(ctx, podsapi.PID(pid), 0)
+	if err != nil {
+		return "", err
+	}
 	// The processes of a pod's sandbox are in no container.
 	container := cmp.Or(found.ContainerName, found.ContainerID, "none")
-	fmt.Printf("pod %s/%s, container %s\n", found.Pod.Namespace, found.Pod.Name, container)
+	return fmt.Sprintf("pod %s/%s, container %s", found.Pod.Namespace, found.Pod.Name, container), nil
 }

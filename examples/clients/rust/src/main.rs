@@ -1,5 +1,6 @@
 //! Prints each change of the node's pods, for as long as it runs.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use pods_api_client::{Cache, Change, Options, PodExt as _};
@@ -8,13 +9,47 @@ use pods_api_client::{Cache, Change, Options, PodExt as _};
 async fn main() -> anyhow::Result<()> {
     let pods = Cache::start(Options::default());
     pods.wait_for_sync(Duration::from_secs(30)).await?;
-    let mut changes = pods.changes();
+    let (mut changes, mut names) = (pods.changes(), HashMap::new());
+    while let Some(change) = changes.recv_initial().await? {
+        println!("{}", apply(&mut names, &change));
+    }
+    println!("initial pods: {}", names.len());
     loop {
-        let (verb, pod) = match changes.recv().await? {
-            Change::Added(pod) => ("added", pod),
-            Change::Modified { new, .. } => ("modified", new),
-            Change::Deleted(pod) => ("deleted", pod),
-        };
-        println!("{verb} {}/{}", pod.namespace(), pod.name());
+        println!("{}", apply(&mut names, &changes.recv().await?));
+    }
+}
+
+/// The key is the UID, because an old pod and its successor can have the same name at the same time.
+fn apply(names: &mut HashMap<String, String>, change: &Change) -> String {
+    let uid = change.pod().uid();
+    match change {
+        Change::Added(pod) => {
+            names.insert(uid.to_owned(), format!("{}/{}", pod.namespace(), pod.name()));
+            format!("added {}", names[uid])
+        }
+        Change::Modified { .. } => format!("modified {}", names[uid]),
+        Change::Deleted(_) => format!("deleted {}", names.remove(uid).unwrap_or_default()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pods_api_client::fake::{self, PodBuilder};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn pod_outlives_the_deletion_of_an_older_one_of_its_name() {
+        let web = |uid| PodBuilder::new("shop", "web").uid(uid);
+        let (pods, writer) = fake::cache([web("old").build()]);
+        let (mut changes, mut names) = (pods.changes(), HashMap::new());
+        let mut next = async || apply(&mut names, &changes.recv().await.unwrap());
+        assert_eq!(next().await, "added shop/web");
+        writer.put(web("new").build());
+        assert_eq!(next().await, "added shop/web");
+        writer.delete("old");
+        assert_eq!(next().await, "deleted shop/web");
+        writer.put(web("new").label("version", "2").build());
+        assert_eq!(next().await, "modified shop/web");
     }
 }

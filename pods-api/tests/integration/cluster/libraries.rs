@@ -1,6 +1,8 @@
 //! The caches of the client libraries have the pods of the API server, whatever happens to their server.
 
 mod agents;
+mod conversion;
+mod handover;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -31,14 +33,14 @@ pub(super) fn check_libraries(served: &mut ServedNode) {
     let relay = start_relay(&relayed, socket.clone());
     let program = agents::build_go_agent(directory.path());
     let mask = "metadata.labels";
-    let mut agents = [(&socket, "*"), (&relayed, mask), (&served.node.path(KUBELET_SOCKET), mask)].map(
-        |(socket, mask)| [LibraryAgent::in_go(&program, socket, mask), LibraryAgent::in_rust(socket, mask)],
-    );
+    let mut agents = [(&socket, "*"), (&relayed, mask), (&served.node.path(KUBELET_SOCKET), mask)]
+        .map(|(socket, mask)| LibraryAgent::both(&program, socket, mask, ["", ""]));
     let run = |served: &ServedNode, name: &str| {
         let overrides = r#"--overrides={"spec": {"terminationGracePeriodSeconds": 1}}"#;
         served.kubectl(&["run", name, "--image", TEST_IMAGE, overrides]);
     };
 
+    served.apply(&include_str!("libraries/converted.yaml").replace("IMAGE", TEST_IMAGE));
     for name in ["first", "second"] {
         run(served, name);
     }
@@ -46,6 +48,9 @@ pub(super) fn check_libraries(served: &mut ServedNode) {
     served.kubectl(&["wait", "pod/done", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=120s"]);
     expect_same_pods("new and finished pods", served, &mut agents);
     check_reads(served, &mut agents);
+    check_selectors(served, &program);
+    conversion::check_converted_pods(served);
+    served.kubectl(&["delete", "pod/converted", "--wait=false"]);
 
     // From here to the last step, the kubelet is left out, because its caches can be half a minute late.
     cut(relay, &mut agents[1]);
@@ -106,6 +111,22 @@ fn check_reads(served: &ServedNode, agents: &mut [[LibraryAgent; 2]; 3]) {
     // On the node, the program of the documentation needs no setting.
     let project = new_go_project();
     assert_eq!(succeed(served.node.command(project.path().join("agent")).unwrap().arg(ip)), "default/web\n");
+}
+
+fn check_selectors(served: &ServedNode, program: &Path) {
+    for socket in [SOCKET, KUBELET_SOCKET] {
+        for (selection, expected) in
+            [(["default", "run in (web, first),run!=first"], &["web"][..]), (["other", ""], &[])]
+        {
+            for mut agent in LibraryAgent::both(program, &served.node.path(socket), "status.phase", selection)
+            {
+                let pods =
+                    eventually("the first sync", TIMEOUT, || agent.ask("list", "").as_array().cloned());
+                let names: Vec<_> = pods.iter().map(|pod| pod["metadata"]["name"].clone()).collect();
+                assert_eq!(names, expected, "{selection:?} at {socket}");
+            }
+        }
+    }
 }
 
 /// Waits until the pods are at rest, and all agents have those of the API server.

@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use pods_api::wire::pod_to_json;
-use pods_api_client::{Cache, Client, Error, Key, Options, PodExt as _};
-use prost::Message as _;
+use pods_api_client::{Cache, Client, Error, Index, Key, Options, PodExt as _};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
+use crate::examples::GO_MODULE;
 use crate::harness::{ChildGuard, root, succeed};
 
 pub(super) enum LibraryAgent {
@@ -19,17 +18,15 @@ pub(super) enum LibraryAgent {
 }
 
 impl LibraryAgent {
-    pub(super) fn in_go(program: &Path, socket: &Path, mask: &str) -> Self {
+    /// Starts an agent in each language. The selection is a namespace and a label selector.
+    pub(super) fn both(program: &Path, socket: &Path, mask: &str, selection: [&str; 2]) -> [Self; 2] {
         let mut command = Command::new(program);
-        command.arg(mask).env("PODS_API_SOCKET", socket).env("GORACE", "halt_on_error=1");
+        command.arg(mask).args(selection).env("PODS_API_SOCKET", socket).env("GORACE", "halt_on_error=1");
         let mut child = ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
         let answers = BufReader::new(child.0.stdout.take().unwrap());
-        Self::Go(child, answers)
-    }
-
-    pub(super) fn in_rust(socket: &Path, mask: &str) -> Self {
-        let options = Options::default().socket(socket).fields([mask]);
-        Self::Rust(Cache::start(options.clone()), Client::new(options))
+        let options =
+            Options::default().socket(socket).fields([mask]).namespace(selection[0]).labels(selection[1]);
+        [Self::Go(child, answers), Self::Rust(Cache::start(options.clone()), Client::new(options))]
     }
 
     pub(super) fn ask(&mut self, question: &str, key: &str) -> Value {
@@ -49,19 +46,20 @@ impl LibraryAgent {
 pub(super) fn build_go_agent(directory: &Path) -> PathBuf {
     let (mut go, program) = (Command::new("go"), directory.join("testagent"));
     go.args(["build", "-race", "-buildvcs=false", "-ldflags=-w", "-o"]).arg(&program);
-    succeed(go.current_dir(root().join("clients/go/internal/testagent")));
+    succeed(go.arg("pods-api/clients/go/internal/testagent").current_dir(root().join(GO_MODULE)));
     program
 }
 
 async fn answer(cache: &Cache, client: &Client, question: &str, key: &str) -> Result<Value, Error> {
     let found = match question {
         "list" => {
-            let pods = cache.list().into_iter().map(|pod| pod_to_json(&pod.encode_to_vec()).unwrap());
+            let pods = cache.list().into_iter().map(|pod| pod.to_json());
             return cache.stale().map_or(Ok(pods.collect()), Err);
         }
         "rule" => return Ok(client.who_am_i().await?.rule.into()),
-        "ip" => cache.by_ip(key.parse().unwrap()),
-        "container" => cache.by_container_id(key),
+        "ip" => cache.check_index(Index::Ip).map(|()| cache.by_ip(key.parse().unwrap()))?,
+        "container" => cache.check_index(Index::ContainerId).map(|()| cache.by_container_id(key))?,
+        "await" => client.lookup(Key::Name("default", key), Duration::MAX).await?,
         "pid" => client.lookup(Key::Pid(key.parse().unwrap()), Duration::ZERO).await?,
         _ => panic!("unknown question {question}"),
     };

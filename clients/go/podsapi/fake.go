@@ -1,0 +1,44 @@
+package podsapi
+
+import (
+	"cmp"
+	"hash/maphash"
+	"log/slog"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// A FakeWriter changes the cache of a unit test. When a method returns, the cache has the change, and its handlers will
+// get it. It is safe for concurrent use.
+type FakeWriter struct{ cache *Cache }
+
+// NewFakeCache returns a cache that has synced these pods, and the writer that changes it. The cache needs neither a
+// socket nor a goroutine.
+func NewFakeCache(pods ...*corev1.Pod) (*Cache, *FakeWriter) {
+	w := &FakeWriter{newCache()}
+	w.cache.sync(nil, hiddenFields{}, slog.Default())
+	for _, pod := range pods {
+		w.Put(pod)
+	}
+	return w.cache, w
+}
+
+// Put adds a copy of a pod, or replaces the pod that has the same UID. The default UID is "NAMESPACE/NAME". As at the API
+// server, the default of status.podIPs is status.podIP.
+func (w *FakeWriter) Put(pod *corev1.Pod) {
+	pod = pod.DeepCopy()
+	pod.UID = cmp.Or(pod.UID, types.UID(pod.Namespace+"/"+pod.Name))
+	if len(pod.Status.PodIPs) == 0 && pod.Status.PodIP != "" {
+		pod.Status.PodIPs = []corev1.PodIP{{IP: pod.Status.PodIP}}
+	}
+	// No field of a pod can fail to encode.
+	encoded, _ := pod.Marshal()
+	w.cache.update(func(s *store) { s.put(&entry{pod: pod, hash: maphash.Bytes(hashSeed, encoded)}) })
+}
+
+// Delete deletes a pod. As in every cache, the methods that find one pod still find it for a minute.
+func (w *FakeWriter) Delete(uid types.UID) { w.cache.update(func(s *store) { s.remove(uid) }) }
+
+// SetStale makes the cache stale for this reason, or current again with nil.
+func (w *FakeWriter) SetStale(reason error) { w.cache.setHealth(reason, IsRefusal(reason)) }

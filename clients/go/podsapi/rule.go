@@ -1,0 +1,93 @@
+package podsapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// ErrHiddenFields means that the agent's access rule hides fields that an index needs. See [Cache.CheckIndex].
+var ErrHiddenFields = errors.New("the access rule hides fields")
+
+// An Index is an index of a [Cache] that needs more fields than the UID.
+type Index string
+
+// The indexes of [Cache.ByName], [Cache.ByContainerID] and [Cache.ByIP].
+const (
+	IndexName        Index = "name"
+	IndexContainerID Index = "container ID"
+	IndexIP          Index = "pod IP"
+)
+
+var neededFields = map[Index][]string{
+	IndexName:        {"metadata.namespace", "metadata.name"},
+	IndexContainerID: {"status.containerStatuses.containerID"},
+	IndexIP:          {"status.podIPs.ip", "spec.hostNetwork", "status.phase"},
+}
+
+// Keys of maps are in backquotes, and can contain any separator. No index needs them.
+var quotedKey = regexp.MustCompile("`[^`]*`")
+
+// hiddenFields has the fields that a cache needs and may not see.
+type hiddenFields struct {
+	// The paths are joined as in a rule. An index that works has no entry.
+	byIndex map[Index]string
+	// Whether a terminating pod looks like any other.
+	deletionTimestamp bool
+}
+
+// readRule asks for the caller's access rule, because a hidden field of a pod looks like an empty one.
+func readRule(ctx context.Context, connection *connection) (rule string, err error) {
+	var response []byte
+	switch err = connection.Invoke(ctx, "/podsapi.v1.Node/WhoAmI", []byte{}, &response); status.Code(err) {
+	case codes.OK:
+		// A rule has admitted the watch, so an answer without one is from the next server.
+		if err = (fields{10: &rule}).decode(response); err == nil && rule == "" {
+			err = status.Error(codes.Unavailable, "the server does not know the caller's access rule yet")
+		}
+	case codes.Unimplemented:
+		// A server without this call has no access rules.
+		err = nil
+	}
+	return rule, err
+}
+
+// hiddenBy reads a rule such as "gid=990,fields=metadata+status.podIPs,namespaces=shop".
+func hiddenBy(rule string) hiddenFields {
+	_, rest, restricted := strings.Cut(quotedKey.ReplaceAllString(rule, ""), "fields=")
+	if !restricted {
+		return hiddenFields{}
+	}
+	var prefixes []string
+	for _, path := range strings.FieldsFunc(rest, func(c rune) bool { return c == ',' || c == '+' }) {
+		if strings.Contains(path, "=") {
+			break
+		}
+		prefixes = append(prefixes, strings.ReplaceAll(strings.TrimSpace(path)+".", "*.", ""))
+	}
+	visible := func(field string) bool {
+		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(field+".", prefix) })
+	}
+	hidden := hiddenFields{byIndex: map[Index]string{}, deletionTimestamp: !visible("metadata.deletionTimestamp")}
+	for index, needed := range neededFields {
+		if paths := slices.DeleteFunc(slices.Clone(needed), visible); len(paths) > 0 {
+			hidden.byIndex[index] = strings.Join(paths, "+")
+		}
+	}
+	return hidden
+}
+
+func (h hiddenFields) disable(index Index) bool { return h.byIndex[index] != "" }
+
+func (h hiddenFields) check(index Index) error {
+	if !h.disable(index) {
+		return nil
+	}
+	return fmt.Errorf("the cache finds no pod by %s: %w; add %s to the fields of the rule", index, ErrHiddenFields, h.byIndex[index])
+}

@@ -1,0 +1,102 @@
+//! A cache for the unit tests of an agent. It needs neither a socket nor a tokio runtime.
+//!
+//! ```
+//! use pods_api_client::fake::{self, PodBuilder};
+//!
+//! let (pods, writer) = fake::cache([PodBuilder::new("shop", "web").uid("1").container("main", "c0ffee").build()]);
+//! assert!(pods.by_container_id("c0ffee").is_some_and(|found| !found.is_deleted));
+//!
+//! writer.delete("1");
+//! assert!(pods.by_container_id("c0ffee").is_some_and(|found| found.is_deleted));
+//! ```
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::k8s::io::api::core::v1::{ContainerStatus, PodIp};
+use crate::rule::HiddenFields;
+use crate::writer::CacheWriter;
+use crate::{Cache, Error, Pod};
+
+/// Changes a fake cache. When a method returns, the cache and its streams of changes have the change.
+#[derive(Debug, Clone)]
+pub struct Writer(CacheWriter);
+
+/// Builds a running pod with the fields by which a cache finds it.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct PodBuilder(Pod);
+
+impl Writer {
+    /// Adds a pod, or replaces the one that has the same UID.
+    pub fn put(&self, pod: Pod) {
+        self.0.put(pod.into());
+    }
+
+    /// Deletes a pod. As in every cache, the methods that find one pod still find it for a minute.
+    pub fn delete(&self, uid: &str) {
+        self.0.delete(uid);
+    }
+
+    /// Makes the cache stale for this reason, or current again with `None`.
+    pub fn set_stale(&self, reason: Option<Error>) {
+        self.0.set_problem(reason);
+    }
+}
+
+impl PodBuilder {
+    /// Starts a pod whose UID is `NAMESPACE/NAME`.
+    pub fn new(namespace: &str, name: &str) -> Self {
+        let mut pod = Pod::default();
+        let metadata = pod.metadata.get_or_insert_default();
+        (metadata.namespace, metadata.name) = (Some(namespace.into()), Some(name.into()));
+        pod.status.get_or_insert_default().phase = Some("Running".into());
+        Self(pod).uid(&format!("{namespace}/{name}"))
+    }
+
+    /// Sets the UID.
+    pub fn uid(mut self, uid: &str) -> Self {
+        self.0.metadata.get_or_insert_default().uid = Some(uid.into());
+        self
+    }
+
+    /// Adds a label.
+    pub fn label(mut self, key: &str, value: &str) -> Self {
+        self.0.metadata.get_or_insert_default().labels.insert(key.into(), value.into());
+        self
+    }
+
+    /// Adds an annotation.
+    pub fn annotation(mut self, key: &str, value: &str) -> Self {
+        self.0.metadata.get_or_insert_default().annotations.insert(key.into(), value.into());
+        self
+    }
+
+    /// Adds a pod IP.
+    pub fn ip(mut self, ip: IpAddr) -> Self {
+        let status = self.0.status.get_or_insert_default();
+        status.pod_ip.get_or_insert_with(|| ip.to_string());
+        status.pod_i_ps.push(PodIp { ip: Some(ip.to_string()) });
+        self
+    }
+
+    /// Adds the status of a container.
+    pub fn container(mut self, name: &str, id: &str) -> Self {
+        let status =
+            ContainerStatus { name: Some(name.into()), container_id: Some(id.into()), ..Default::default() };
+        self.0.status.get_or_insert_default().container_statuses.push(status);
+        self
+    }
+
+    /// Returns the pod, in which a test can set any other field.
+    pub fn build(self) -> Pod {
+        self.0
+    }
+}
+
+/// Creates a cache that has synced these pods, and the writer that changes it. Each pod needs a UID of its own.
+pub fn cache(pods: impl IntoIterator<Item = Pod>) -> (Cache, Writer) {
+    let (cache, writer) = Cache::without_task();
+    writer.sync(pods.into_iter().map(Arc::new).collect(), &HiddenFields::default());
+    (cache, Writer(writer))
+}

@@ -1,0 +1,90 @@
+//! Finds out which indexes the caller's access rule makes unusable.
+//!
+//! In a pod, a hidden field looks like an empty one. So the cache reads the text of its rule, which every release of
+//! pods-api returns from `WhoAmI`.
+
+/// An index of a [`Cache`](crate::Cache) that needs more fields than the UID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Index {
+    /// That of [`Cache::by_name`](crate::Cache::by_name).
+    Name,
+    /// That of [`Cache::by_container_id`](crate::Cache::by_container_id).
+    ContainerId,
+    /// That of [`Cache::by_ip`](crate::Cache::by_ip).
+    Ip,
+}
+
+impl Index {
+    pub(crate) const ALL: [Self; 3] = [Self::Name, Self::ContainerId, Self::Ip];
+
+    pub(crate) fn key(self) -> &'static str {
+        match self {
+            Self::Name => "name",
+            Self::ContainerId => "container ID",
+            Self::Ip => "pod IP",
+        }
+    }
+
+    fn fields(self) -> &'static [&'static str] {
+        match self {
+            Self::Name => &["metadata.namespace", "metadata.name"],
+            Self::ContainerId => &["status.containerStatuses.containerID"],
+            Self::Ip => &["status.podIPs.ip", "spec.hostNetwork", "status.phase"],
+        }
+    }
+}
+
+/// The fields that the cache needs and may not see.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct HiddenFields {
+    by_index: [Vec<&'static str>; Index::ALL.len()],
+    /// Whether a terminating pod looks like any other.
+    pub(crate) has_deletion_timestamp: bool,
+}
+
+impl HiddenFields {
+    /// Reads a rule such as `gid=990,fields=metadata+status.podIPs,namespaces=shop`.
+    pub(crate) fn of_rule(rule: &str) -> Self {
+        // Keys of maps are in backquotes, and can contain any separator. No index needs them.
+        let rule: String = rule.split('`').step_by(2).collect();
+        let Some((_, rest)) = rule.split_once("fields=") else { return Self::default() };
+        let paths = rest.split([',', '+']).take_while(|path| !path.contains('='));
+        let prefixes: Vec<_> = paths.map(|path| format!("{}.", path.trim()).replace("*.", "")).collect();
+        let is_hidden = |field: &&str| !prefixes.iter().any(|prefix| format!("{field}.").starts_with(prefix));
+        Self {
+            by_index: Index::ALL.map(|index| index.fields().iter().copied().filter(is_hidden).collect()),
+            has_deletion_timestamp: is_hidden(&"metadata.deletionTimestamp"),
+        }
+    }
+
+    pub(crate) fn of(&self, index: Index) -> &[&'static str] {
+        &self.by_index[index as usize]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_form_of_a_rule_is_understood() {
+        for (rule, expected) in [
+            ("uid=0,profile=no-env", ""),
+            ("uid=0,fields=*", ""),
+            (
+                "uid=0, fields=metadata.*, spec ,status.phase+status.podIPs.*.ip+status.containerStatuses.*",
+                "",
+            ),
+            ("uid=0,fields=metadata.namespace+spec+status", "metadata.name"),
+            ("uid=0,fields=metadata+status,namespaces=a+spec", "spec.hostNetwork"),
+            ("uid=0,fields=spec.nodeSelector.`a=+spec+b`+metadata+status", "spec.hostNetwork"),
+            (
+                "uid=0,fields=metadata+spec+status.podIP+status.containerStatuses",
+                "status.podIPs.ip status.phase",
+            ),
+        ] {
+            assert_eq!(HiddenFields::of_rule(rule).by_index.concat().join(" "), expected, "{rule}");
+        }
+    }
+}

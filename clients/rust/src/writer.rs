@@ -1,0 +1,122 @@
+//! The state of a cache, and its one writer: the task that follows a watch, or a test.
+
+use std::collections::HashMap;
+use std::mem::take;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Instant;
+
+use tokio::sync::watch;
+
+use crate::changes::ChangeQueue;
+use crate::kubelet::is_static;
+use crate::rule::HiddenFields;
+use crate::store::Store;
+use crate::{Change, Error, Event, Index, Pod, PodExt as _, Watch};
+
+/// The writer changes the store and fills the queues in one step. Each reader empties its queue.
+#[derive(Debug, Default)]
+pub(crate) struct SharedState(RwLock<CacheState>);
+
+#[derive(Debug, Default)]
+pub(crate) struct CacheState {
+    pub(crate) store: Store,
+    pub(crate) has_synced: bool,
+    pub(crate) queues: HashMap<u64, ChangeQueue>,
+    pub(crate) next_number: u64,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct CacheWriter {
+    pub(crate) state: Arc<SharedState>,
+    /// Tells the clones of the cache why it is stale.
+    pub(crate) problem: watch::Sender<Option<Error>>,
+}
+
+impl SharedState {
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, CacheState> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn write(&self) -> RwLockWriteGuard<'_, CacheState> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl CacheWriter {
+    pub(crate) async fn follow(&self, mut events: Watch) {
+        let mut synced = Vec::new();
+        loop {
+            match events.recv().await {
+                Ok(Event::SyncStarted) => synced.clear(),
+                Ok(Event::SyncPod(pod)) => synced.push(pod),
+                Ok(Event::SyncDone) => self.sync(take(&mut synced), &events.hidden_fields()),
+                Ok(Event::Resumed) => drop(self.set_problem(None)),
+                Ok(Event::Updated(pod)) => self.put(pod),
+                Ok(Event::Deleted(pod)) => self.delete(pod.uid()),
+                Err(error) => {
+                    if matches!(error, Error::OnlyStaticPods) {
+                        self.replace_static_pods(take(&mut synced));
+                    }
+                    if self
+                        .set_problem(Some(error.clone()))
+                        .is_none_or(|last| last.to_string() != error.to_string())
+                    {
+                        tracing::warn!(%error, "the cache of pods is stale");
+                    }
+                }
+            }
+        }
+    }
+
+    /// Replaces all pods, which makes the cache current.
+    pub(crate) fn sync(&self, pods: Vec<Arc<Pod>>, hidden: &HiddenFields) {
+        let mut unusable = Vec::new();
+        self.apply(|store| {
+            let changes = store.replace(pods, Instant::now());
+            if store.set_hidden(hidden) {
+                unusable.extend(Index::ALL.into_iter().filter_map(|index| store.check_index(index).err()));
+            }
+            changes
+        });
+        for error in unusable {
+            tracing::warn!(%error, "an index of the cache of pods finds nothing");
+        }
+        self.set_problem(None);
+    }
+
+    fn replace_static_pods(&self, mut pods: Vec<Arc<Pod>>) {
+        self.apply(|store| {
+            // A field mask of pods-api can have removed the mark of a static pod.
+            let is_kept = |old: &Arc<Pod>| !is_static(old) && pods.iter().all(|pod| pod.uid() != old.uid());
+            pods.extend(store.pods().filter(is_kept).collect::<Vec<_>>());
+            store.replace(pods, Instant::now())
+        });
+    }
+
+    pub(crate) fn put(&self, pod: Arc<Pod>) {
+        self.apply(|store| store.put(pod, Instant::now()));
+    }
+
+    pub(crate) fn delete(&self, uid: &str) {
+        self.apply(|store| store.remove(uid, Instant::now()));
+    }
+
+    /// Returns the previous problem.
+    pub(crate) fn set_problem(&self, problem: Option<Error>) -> Option<Error> {
+        // Under the lock, so that a new reader gets a refusal exactly once.
+        let mut state = self.state.write();
+        if problem.is_none() && !state.has_synced {
+            state.has_synced = true;
+            state.queues.values_mut().for_each(ChangeQueue::end_initial_pods);
+        }
+        state.queues.values_mut().for_each(|queue| queue.set_problem(problem.as_ref()));
+        self.problem.send_replace(problem)
+    }
+
+    fn apply<C: IntoIterator<Item = Change>>(&self, update: impl FnOnce(&mut Store) -> C) {
+        let mut state = self.state.write();
+        for change in update(&mut state.store) {
+            state.queues.values_mut().for_each(|queue| queue.push(change.clone()));
+        }
+    }
+}
