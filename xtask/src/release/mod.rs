@@ -2,6 +2,7 @@
 
 mod earlier;
 mod interfaces;
+mod libraries;
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -36,6 +37,8 @@ enum Step {
     Upgrade,
     /// Tests with containerd 1.7 and 2.x, and with CRI-O.
     Runtimes,
+    /// Adds the Go library to agents with the oldest and the newest client-go.
+    Libraries,
     /// Tests the eBPF programs and the packaged program on an emulated machine.
     Arm64,
     /// Runs each fuzz target for a minute.
@@ -94,6 +97,7 @@ impl Step {
             Self::Interfaces => interfaces::run()?,
             Self::Upgrade => upgrade::run()?,
             Self::Runtimes => test::run_with_other_runtimes()?,
+            Self::Libraries => libraries::run()?,
             Self::Arm64 => vm::run_on_arm64()?,
             Self::Fuzz => fuzz::run(&[], fuzz::SECONDS)?,
             Self::Files => package::create_all(package)?,

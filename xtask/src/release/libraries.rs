@@ -1,0 +1,82 @@
+//! Adds the Go library to agents with the oldest and the newest client-go. CI compiles only the newest dependencies.
+
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::shell::{self, in_root, read_output, root};
+
+/// The versions of Go and client-go in the `go.mod` of each agent.
+const AGENTS: [(&str, &str); 2] = [("1.23", "v0.29.0"), ("1.26.0", "v0.37.2")];
+const LIBRARY: &str = "pods-api/clients/go";
+
+const CLIENT_GO: &str = "package main\nimport _ \"k8s.io/client-go/kubernetes\"\n";
+const MAIN: &str = r#"package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"pods-api/clients/go/podsapi"
+)
+
+func main() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	pods := podsapi.StartCache(ctx, podsapi.Options{})
+	if err := pods.WaitForSync(ctx); err != nil {
+		panic(err)
+	}
+	for _, pod := range pods.List() {
+		fmt.Println(pod.Name)
+	}
+}
+"#;
+
+pub(super) fn run() -> Result<()> {
+    shell::run(in_root("go").args(["test", "./..."]).current_dir(root().join("clients/go")))?;
+    let server = crate::run::build()?;
+    for (go, client_go) in AGENTS {
+        let project = tempfile::tempdir().context("creating a directory")?;
+        build_agent(project.path(), go, client_go)
+            .and_then(|()| run_agent(project.path(), &server))
+            .with_context(|| format!("the agent with client-go {client_go}"))?;
+    }
+    Ok(())
+}
+
+fn build_agent(project: &Path, go_version: &str, client_go: &str) -> Result<()> {
+    let go = |arguments: &[&str]| read_output(in_root("go").args(arguments).current_dir(project));
+    let versions = || {
+        go(&["mod", "tidy"])?;
+        go(&["list", "-m", "go", "k8s.io/...", "sigs.k8s.io/..."])
+    };
+    let module = format!("module agent\ngo {go_version}\nrequire k8s.io/client-go {client_go}\n");
+    fs::write(project.join("go.mod"), module)?;
+    fs::write(project.join("client.go"), CLIENT_GO)?;
+    let before = versions()?;
+
+    let replace = format!("-replace={LIBRARY}={}", root().join("clients/go").display());
+    go(&["mod", "edit", &format!("-require={LIBRARY}@v0.0.0"), &replace])?;
+    fs::write(project.join("main.go"), MAIN)?;
+    let after = versions()?;
+    let changed: Vec<_> = before.lines().filter(|old| !after.lines().any(|new| new == *old)).collect();
+    ensure!(changed.is_empty(), "the library has changed {changed:?}; the versions are now:\n{after}");
+    go(&["build", "-buildvcs=false"]).map(drop)
+}
+
+fn run_agent(project: &Path, server: &Path) -> Result<()> {
+    let socket = project.join("run/pods-api.sock");
+    let mut server = in_root(server);
+    server.args(["serve", "--node-name=node", "--sources=manifest", "--manifests=examples/manifests"]);
+    server.args(["--ebpf=off", "--admin=127.0.0.1:0", "--log=error", "--socket"]).arg(&socket);
+    let mut server = server.stdin(Stdio::null()).spawn().context("starting the server")?;
+    let names = read_output(in_root(project.join("agent")).env("PODS_API_SOCKET", socket));
+    server.kill().and_then(|()| server.wait()).context("stopping the server")?;
+    let names = names?;
+    ensure!(names.lines().any(|name| name == "etcd-node"), "etcd-node is not among its pods: {names:?}");
+    Ok(())
+}
