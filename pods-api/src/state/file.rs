@@ -191,8 +191,8 @@ mod tests {
     /// Version 0.2.0 has written the file after a graceful reboot of a real node.
     #[test]
     fn static_pod_that_a_release_has_saved_as_failed_while_it_ran_is_running() {
-        let file = fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/src/state/testdata/failed-while-running"))
-            .unwrap();
+        let file =
+            fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/saved/failed-while-running")).unwrap();
         let (directory, node) = saved(&[]);
         fs::write(directory.path().join(FILE), &file).unwrap();
         let status = |saved: SavedPods| crate::wire::decode_pod(&saved.pods[0].pod).unwrap().status.unwrap();
