@@ -147,8 +147,10 @@ impl<S: EventSink> StoreWriter<S> {
         // Do this also without an update, because all three wait for a certain time.
         let affected = self.sources.settle(now.instant);
         self.update_table(affected, now);
-        self.update_table(self.sources.affected(self.live.overdue(now.instant)), now);
-        self.live.end_disputes(now.instant);
+        if self.next_dispute_end().is_some_and(|end| end <= now.instant) {
+            self.update_table(self.sources.affected(self.live.overdue(now.instant)), now);
+            self.live.end_disputes(now.instant);
+        }
         self.apply_static_pods(now);
         let expired = self.tombstones.expire(now.instant, self.tombstones_kept_for);
         if expired || std::mem::take(&mut self.is_reindexed) || !self.changes.is_empty() {
@@ -194,6 +196,9 @@ impl<S: EventSink> StoreWriter<S> {
     /// Deletes, adds and modifies pods, in this order. So if a new pod has the name of an old one, DELETED comes
     /// before ADDED.
     fn update_table(&mut self, affected: AffectedPods, now: Now) {
+        if affected.is_empty() {
+            return;
+        }
         let (mut added, mut modified) = (Vec::new(), Vec::new());
         for (uid, pod) in self.confirm_runtime(affected) {
             self.stats.rejected.resolve(uid.as_str());

@@ -84,6 +84,6 @@ async fn until_lasting<T>(values: &mut Receiver<T>, holds: fn(&T) -> bool, durat
 /// Returns when a condition holds. If the sender is dropped before that, never returns.
 pub(super) async fn until<T>(values: &mut Receiver<T>, holds: impl Fn(&T) -> bool) {
     if values.wait_for(holds).await.is_err() {
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 }

@@ -118,7 +118,7 @@ impl MemoryApiServer {
                 () = server.0.silence.notified() => {}
                 () = &mut connection => return,
             }
-            pending().await
+            pending::<()>().await;
         });
         Ok(MemoryStream(client, version))
     }

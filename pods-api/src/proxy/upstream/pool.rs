@@ -70,7 +70,7 @@ impl AgentPool {
         while let Some(sender) = self.with_room(link, connector).await? {
             match sender.send(head.clone(), body.clone()).await {
                 Err(error) if attempts == 1 || (error.is_unprocessed && attempts < MAX_ATTEMPTS) => {
-                    attempts += 1
+                    attempts += 1;
                 }
                 result => return result,
             }
