@@ -21,14 +21,18 @@ mod own_socket;
 mod pipeline;
 mod privileges;
 mod reflection;
+mod rollout;
+mod saved_rules;
 mod server;
 mod socket_store;
 mod sockets;
 mod sources;
 mod speed;
 mod stage;
+mod standby;
 mod status_view;
 mod telemetry;
+mod watchdog;
 
 use std::error::Error;
 use std::io::{self, Write as _};
@@ -54,7 +58,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 use tracing::{info, warn};
 
 use crate::api::kubernetes::NetworkAddress;
-use crate::config::{self, Config, EXIT_USAGE, ServeArgs};
+use crate::config::{self, Config, ConfigError, EXIT_USAGE, ServeArgs, StandbyArgs};
 use crate::net::transport::Listener;
 use crate::source::kernel;
 use crate::util::causes::with_causes;
@@ -73,8 +77,22 @@ const MAX_CLIENT_WAIT: Duration = Duration::from_secs(12);
 /// Serves until SIGTERM or SIGINT, and then lets calls end. Prints an error that ends the server.
 #[must_use]
 pub fn serve(args: ServeArgs) -> ExitCode {
-    let only_checks = args.check;
-    let config = match args.validate() {
+    execute(args.check, args.validate(), run)
+}
+
+/// Forwards the requests of moved agents whenever no server listens, until SIGTERM or SIGINT.
+#[must_use]
+pub fn standby(args: StandbyArgs) -> ExitCode {
+    execute(args.server.check, args.validate(), standby::run)
+}
+
+/// Starts the log, and runs `work` on this thread.
+fn execute(
+    only_checks: bool,
+    config: Result<Config, ConfigError>,
+    work: impl AsyncFnOnce(&Config, &LogOutput) -> Result<(), AppError>,
+) -> ExitCode {
+    let config = match config {
         Ok(config) => config,
         Err(error) => return fail(&error, EXIT_USAGE),
     };
@@ -83,7 +101,11 @@ pub fn serve(args: ServeArgs) -> ExitCode {
     }
     malloc::return_large_allocations();
     let mut log = telemetry::init(&config.log, config.log_json);
-    let code = match catch_unwind(AssertUnwindSafe(|| start(&config, &log))) {
+    let start = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.map_err(AppError::start("the control thread's runtime"))?.block_on(work(&config, &log))
+    };
+    let code = match catch_unwind(AssertUnwindSafe(start)) {
         Ok(Ok(())) => ExitCode::SUCCESS,
         Ok(Err(error)) => {
             // Not an event, so that no filter hides it.
@@ -103,8 +125,8 @@ fn fail(error: &(dyn Error + 'static), code: u8) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Starts the runtime of the control thread, and serves.
-fn start(config: &Config, log: &LogOutput) -> Result<(), AppError> {
+/// Logs the flags and variables that probably do not do what the user wants.
+fn log_remarks(config: &Config) {
     for remark in check::remarks(config) {
         warn!("{remark}");
     }
@@ -121,8 +143,6 @@ fn start(config: &Config, log: &LogOutput) -> Result<(), AppError> {
             "ignored an environment variable that belongs to no flag"
         );
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(AppError::start("the control thread's runtime"))?.block_on(run(config, log))
 }
 
 async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
@@ -132,6 +152,7 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
         let signal = signals.received().await;
         info!(signal, "stopping");
     });
+    log_remarks(config);
     if let Some(directory) = &config.state_directory {
         crate::state::keep_files_of(directory);
     }
@@ -148,6 +169,10 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
         ports.bind_admin()?;
     }
     let mut node = LocalNode::discover(config)?;
+    // Otherwise, the state directory belongs to the server that runs on this machine.
+    if bound.is_some() {
+        node.claim_secrets(config)?;
+    }
     let addresses = kubernetes::addresses(config, &node)?;
     ports.kubernetes = addresses.all.iter().map(NetworkAddress::port).collect();
     ports.adopt(&mut stored);
@@ -202,6 +227,7 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
 
     match server.supervise(signal.as_mut(), handover, &corrected_name).await {
         Ok(Some(successor)) => {
+            tokio::spawn(admin::answer_probes_if_unserved(config.admin));
             server.hand_over(successor).await;
             tokio::select! {
                 error = outgoing::idle(config) => Err(error),

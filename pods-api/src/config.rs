@@ -8,6 +8,7 @@ mod environment;
 mod error;
 mod flags;
 mod parse;
+mod standby;
 #[cfg(test)]
 mod tests;
 mod validate;
@@ -19,9 +20,11 @@ pub(crate) use flags::{
     DEFAULT_ADMIN, DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIRECTORY, KUBELET_SOCKET,
 };
 pub(crate) use parse::socket_parser;
+pub(crate) use standby::DEFAULT_STANDBY_ADMIN;
+pub use standby::StandbyArgs;
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -101,6 +104,8 @@ pub(crate) struct Config {
 pub(crate) struct KubernetesTls {
     /// The address of this node and the port.
     pub address: SocketAddr,
+    /// The same for the other IP family, on a dual-stack node.
+    pub other_family: Option<SocketAddr>,
     /// The directory of the certificate authority that the user provides. `None` if the server creates its own.
     pub authority: Option<PathBuf>,
     /// The directory for the server's own certificate authority, for the server's token, and for the keys of the
@@ -152,4 +157,12 @@ impl Config {
     pub(crate) fn listener(&self, path: &Path) -> ListenerConfig {
         ListenerConfig { path: path.to_owned(), mode: self.socket_mode, group: self.socket_group.clone() }
     }
+}
+
+/// Prometheus scrapes the first address of a node. `[::]` includes IPv4, but fails on nodes without IPv6.
+fn with_family_of_node(mut address: SocketAddr, node_ips: &[IpAddr]) -> SocketAddr {
+    if address.ip().is_unspecified() && node_ips.first().is_some_and(IpAddr::is_ipv6) {
+        address.set_ip(Ipv6Addr::UNSPECIFIED.into());
+    }
+    address
 }

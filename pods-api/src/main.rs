@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, Parser, Subcommand};
-use pods_api::config::{EXIT_USAGE, ServeArgs};
+use pods_api::config::{EXIT_USAGE, ServeArgs, StandbyArgs};
 use pods_api::{app, cli};
 
 /// Serves the pods of this Kubernetes node to local programs, and shows them.
@@ -34,6 +34,8 @@ struct Program {
 enum Command {
     /// Serve the pods of this node on a UNIX socket
     Serve(Box<ServeArgs>),
+    /// Forward the requests of moved agents while the server is down. Give it the flags of the server
+    Standby(Box<StandbyArgs>),
     #[command(flatten)]
     Client(Box<cli::Command>),
 }
@@ -67,6 +69,7 @@ fn main() -> ExitCode {
     };
     match program.command {
         Command::Serve(args) => app::serve(*args),
+        Command::Standby(args) => app::standby(*args),
         Command::Client(command) => cli::run(*command, Program::command),
     }
 }

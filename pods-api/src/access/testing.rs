@@ -1,4 +1,4 @@
-//! Implementations of the traits of `kernel`, for tests and benchmarks without it.
+//! Implementations of the traits of `kernel`, for tests, benchmarks and the standby, which run without it.
 
 use std::os::fd::BorrowedFd;
 use std::task::Waker;

@@ -11,6 +11,7 @@ pub(super) use port::Port;
 
 use std::fmt::Write as _;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -35,6 +36,9 @@ const LIFETIME: Duration = Duration::from_secs(10);
 /// How long open connections can take after the server has passed its socket on.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A new server that wants the same port has it within this time. Three liveness probes of the chart take longer.
+const SUCCESSOR_BIND_TIME: Duration = Duration::from_secs(3);
 
 /// The answer of `/`.
 const PAGES: &str = "/metrics\n/healthz\n/readyz\n/readyz?verbose\n/status\n";
@@ -90,7 +94,7 @@ impl AdminThread {
 }
 
 /// Serves the admin listener. Never returns. Waits first if another process has the port.
-async fn serve(port: &Port, metrics: Arc<Registry>, status: Arc<dyn ReportStatus>) {
+pub(super) async fn serve(port: &Port, metrics: Arc<Registry>, status: Arc<dyn ReportStatus>) {
     let router = Router::new()
         .route("/", get(|| async { PAGES }))
         .route("/metrics", get(show_metrics))
@@ -100,6 +104,20 @@ async fn serve(port: &Port, metrics: Arc<Registry>, status: Arc<dyn ReportStatus
         .fallback(|| async { (StatusCode::NOT_FOUND, format!("{NO_SUCH_PAGE}{PAGES}")) })
         .with_state(Admin { metrics, status });
     connections::serve(port.listener().await, router, MAX_CONNECTIONS, LIFETIME).await;
+}
+
+/// Answers the probes of a pod whose server has handed over, if the new server has another admin port. Otherwise, the
+/// kubelet would restart the old server, which would take the sockets back.
+pub(super) async fn answer_probes_if_unserved(address: Option<SocketAddr>) {
+    let Some(address) = address.filter(|_| std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()) else {
+        return;
+    };
+    tokio::time::sleep(SUCCESSOR_BIND_TIME).await;
+    if let Ok(listener) = Port::new(address).0.listener() {
+        let ok = get(|| async { "ok\n" });
+        let router = Router::new().route("/healthz", ok.clone()).route("/readyz", ok);
+        connections::serve(listener, router, MAX_CONNECTIONS, LIFETIME).await;
+    }
 }
 
 async fn show_metrics(State(admin): State<Admin>, request: HeaderMap) -> Response {

@@ -14,6 +14,7 @@ use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
 use super::reflection::with_reflection;
 use super::sockets::{Listeners, NamedSockets};
+use super::watchdog::WatchedThread;
 use crate::access::{Policy, Shares};
 use crate::api::grpc::GrpcServer;
 use crate::config::Config;
@@ -182,6 +183,20 @@ impl ClientServer {
         if let Some(kubernetes) = &self.kubernetes {
             kubernetes.check_socket();
         }
+    }
+
+    /// The threads that answer clients.
+    pub(super) fn serving_threads(&self) -> Vec<WatchedThread> {
+        let http = self
+            .kubernetes
+            .as_ref()
+            .map(|kubernetes| WatchedThread::of_runtime("http", kubernetes.server.runtime.clone()));
+        self.reactor
+            .monitor()
+            .pings()
+            .map(|(name, ping)| WatchedThread::new(name, ping))
+            .chain(http)
+            .collect()
     }
 
     /// The name of a thread that has panicked.

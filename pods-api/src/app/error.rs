@@ -45,6 +45,14 @@ pub(super) enum AppError {
     /// The state directory has no token, and none can be created.
     #[error("--kubernetes-listen: cannot create a token for {}", .directory.display())]
     HostToken { directory: PathBuf, source: io::Error },
+    /// The state directory has the secrets of another node, and they cannot be moved aside.
+    #[error("{} has the CA key and the token of another node; delete `ca` and `token` there", .directory.display())]
+    ForeignSecrets { directory: PathBuf, source: io::Error },
+    /// The standby does not know where agents call.
+    #[error(
+        "the standby needs the address of the server; give the same --kubernetes-listen, such as 10.0.0.7:10270"
+    )]
+    StandbyAddress,
     /// This node has no valid name.
     #[error(transparent)]
     NodeName(#[from] NodeNameError),
@@ -80,7 +88,7 @@ impl AppError {
             Self::Panicked(_) => EXIT_INTERNAL,
             // The configuration is the cause, so another start would fail, too.
             Self::Bind(error) if error.is_of_configuration() => EXIT_USAGE,
-            Self::NodeName(_) | Self::Config(_) => EXIT_USAGE,
+            Self::NodeName(_) | Self::Config(_) | Self::StandbyAddress => EXIT_USAGE,
             _ => 1,
         }
     }

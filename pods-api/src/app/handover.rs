@@ -38,7 +38,7 @@ use crate::config::Config;
 use crate::service::{CheckState, ServerStatus};
 
 /// The socket of the handover. `None` without a state directory, or if clients mount a directory that contains it.
-fn socket_path(config: &Config) -> Option<PathBuf> {
+pub(super) fn socket_path(config: &Config) -> Option<PathBuf> {
     let state = config.state_directory.as_ref()?;
     let real = |path: &std::path::Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let sockets = [Some(&config.socket), config.kubernetes_socket.as_ref(), config.kubelet_socket.as_ref()];

@@ -38,7 +38,7 @@ pub(super) struct TcpAddresses {
 }
 
 /// Connects to the API server with the current credentials.
-struct SharedAccess {
+pub(super) struct SharedAccess {
     /// Blocking tasks of the thread `http` lock it.
     own: Mutex<ApiServerAccess>,
     source_client: Arc<ArcCell<Option<Client>>>,
@@ -81,22 +81,31 @@ fn tls_address(
         }
     }?
     .for_node(&node.name);
-    let access =
-        Arc::new(SharedAccess { own: Mutex::new(access), source_client: node.source_client.clone() });
+    let access = SharedAccess::new(access, node);
     let proxy = Arc::new(AgentProxy::new(
         access.clone(),
         (node.name.clone(), node.facts.subscribe()),
         state,
         authority.certificate(),
     ));
-    let authenticator = Authenticator::new(state.clone(), Box::new(move || access.connect()))
-        .map_err(|source| AppError::HostToken { directory: state.clone(), source })?;
+    let authenticator = access.authenticator(state)?;
     let files = ClientFiles::new(socket, state.clone()).with_caveat(caveat);
-    let address = NetworkAddress::with_tls(tls.address, &authority, authenticator, files)?;
-    Ok(TcpAddresses { all: vec![address.with_agents(proxy.clone())], proxy: Some(proxy) })
+    let address =
+        NetworkAddress::with_tls(tls.address, &authority, authenticator, files)?.with_agents(proxy.clone());
+    let other = tls.other_family.map(|other| address.for_other_family(other));
+    Ok(TcpAddresses { all: [address].into_iter().chain(other).collect(), proxy: Some(proxy) })
 }
 
 impl SharedAccess {
+    pub(super) fn new(access: ApiServerAccess, node: &LocalNode) -> Arc<Self> {
+        Arc::new(Self { own: Mutex::new(access), source_client: node.source_client.clone() })
+    }
+
+    pub(super) fn authenticator(self: Arc<Self>, state: &Path) -> Result<Authenticator, AppError> {
+        Authenticator::new(state.to_owned(), Box::new(move || self.connect()))
+            .map_err(|source| AppError::HostToken { directory: state.to_owned(), source })
+    }
+
     fn lock(&self) -> MutexGuard<'_, ApiServerAccess> {
         self.own.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -14,9 +14,9 @@ use crate::config::Config;
 use crate::net::transport::{Listener, OtherServer};
 use crate::pod::{ArcCell, ClusterFacts, NodeName, SourceId};
 use crate::source::apiserver::ConnectError;
-use crate::source::apiserver::credentials::{Credentials, CredentialsError, Discovery, node_name};
+use crate::source::apiserver::credentials::{Credentials, CredentialsError, Discovery, host_name, node_name};
 use crate::source::manifest::find_manifests;
-use crate::state::SavedPods;
+use crate::state::{SavedPods, SecretsOwner};
 use crate::util::connector::AnonymousConnector;
 
 /// The node that this server runs on.
@@ -165,6 +165,18 @@ impl LocalNode {
             loaded.inspect_err(|error| warn!(%error, "cannot use the saved pods")).ok().flatten()
         });
         corrected
+    }
+
+    /// Makes sure that the CA key and the token in the state directory are not those of another node.
+    pub(super) fn claim_secrets(&self, config: &Config) -> Result<(), AppError> {
+        let Some(directory) = &config.state_directory else { return Ok(()) };
+        let owner = SecretsOwner {
+            node: (!self.is_host_name).then(|| self.name.to_string()),
+            host: Some(host_name()),
+        };
+        owner
+            .claim(directory, config.kubernetes_tls.is_some())
+            .map_err(|source| AppError::ForeignSecrets { directory: directory.clone(), source })
     }
 
     fn has_credentials(&self) -> bool {

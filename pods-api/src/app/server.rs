@@ -16,7 +16,8 @@ use super::socket_store::SocketStore;
 use super::sockets::{Listeners, Ports};
 use super::stage::{SharedStage, Stage};
 use super::status_view::StatusView;
-use super::{AppError, CHECK_INTERVAL, READINESS_INTERVAL, every};
+use super::watchdog::Watchdog;
+use super::{AppError, CHECK_INTERVAL, READINESS_INTERVAL, every, saved_rules};
 use crate::config::Config;
 use crate::net::transport::Listener;
 use crate::state;
@@ -51,6 +52,7 @@ impl Server<'_> {
         }
         self.pipeline.sources.start_saving();
         let handover = HandoverSocket::bind(self.config);
+        saved_rules::save(self.config);
         // A request for /readyz may be waiting already.
         self.clients.until_addresses_started().await;
         let admin = self.ports.admin.clone();
@@ -70,6 +72,9 @@ impl Server<'_> {
     ) -> Result<Option<Successor>, AppError> {
         let Self { config, clients, pipeline, ports, view, store, .. } = self;
         let server = OfferingServer { config, clients, ports, view, saver: pipeline.sources.save_trigger() };
+        // systemd keeps the sockets for the next process.
+        let own_ports = ports.kubernetes.iter().filter(|_| store.is_none()).map(|(_, port)| port.clone());
+        let _watchdog = Watchdog::start(clients.serving_threads(), own_ports.collect())?;
         let handover_checks = Notify::new();
         let mut successor = pin!(handover.successor(server, &handover_checks));
         let (mut checks, mut readiness) = (every(CHECK_INTERVAL), every(READINESS_INTERVAL));

@@ -111,6 +111,7 @@ impl StatusView {
             checks.push(kubernetes.status());
             checks.extend(kubernetes.agents.as_ref().map(|agents| agents.check(&self.service.store.load())));
         }
+        checks.extend(super::rollout::check(&self.service.store.load()));
         checks.extend(self.log.problem().map(|problem| check("log", CheckState::Degraded, problem)));
         checks
     }

@@ -1,14 +1,16 @@
 //! `doctor`: shows whether each part of the server on this machine works, and what to do if one does not.
 
-use std::path::PathBuf;
+mod cluster;
+
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
 use super::compare::command::{ComparisonReport, compare};
 use super::error::ClientError;
 use super::output::ReportFormat;
-use super::status::StatusAddress;
-use crate::config::KUBELET_SOCKET;
+use super::status::{StatusAddress, ask_listener, parse_address};
+use crate::config::{DEFAULT_SOCKET, DEFAULT_STANDBY_ADMIN, KUBELET_SOCKET};
 use crate::service::{CheckState, ReadinessCheck, ServerStatus};
 
 /// The arguments of `doctor`.
@@ -25,10 +27,19 @@ pub struct Doctor {
     /// UNIX socket of the kubelet, for --compare
     #[arg(long, default_value = KUBELET_SOCKET, value_name = "PATH")]
     kubelet_socket: PathBuf,
+    /// The standby's admin listener [default: 127.0.0.1:9478, if a standby runs]
+    #[arg(long, env = "PODS_API_STANDBY_ADMIN", value_name = "ADDRESS", value_parser = parse_address)]
+    standby_admin: Option<String>,
+    /// Only fail if the cluster has moved pods, and print this advice then. For the hooks of the chart
+    #[arg(long, hide = true, value_name = "ADVICE")]
+    refuse_moved_pods: Option<String>,
 }
 
 impl Doctor {
     pub(super) fn run(&self) -> Result<(), ClientError> {
+        if let Some(advice) = &self.refuse_moved_pods {
+            return super::in_runtime(cluster::refuse_moved_pods(advice));
+        }
         if self.compare { self.compare() } else { self.check() }
     }
 
@@ -38,8 +49,41 @@ impl Doctor {
         if comparison.unexpected() == 0 { Ok(()) } else { Err(ClientError::Differs) }
     }
 
+    /// `None` if no standby answers, and none is expected.
+    fn standby(&self) -> Option<std::io::Result<ServerStatus>> {
+        match &self.standby_admin {
+            Some(address) => Some(ask_listener(address)),
+            None if self.server.socket == Path::new(DEFAULT_SOCKET) => {
+                ask_listener(DEFAULT_STANDBY_ADMIN).ok().map(Ok)
+            }
+            None => None,
+        }
+    }
+
     fn check(&self) -> Result<(), ClientError> {
-        let status = self.server.status()?;
+        let (mut status, standby) = match (self.server.status(), self.standby()) {
+            (Err(_), Some(Ok(standby))) => {
+                self.output.print(&standby, describe)?;
+                return Err(ClientError::OnlyStandby);
+            }
+            (status, standby) => (status?, standby),
+        };
+        match standby {
+            // The server knows its own state better, and is ready without the standby.
+            Some(Ok(standby)) => status.checks.extend(standby.checks.into_iter().take(1).map(|check| match check.state {
+                CheckState::Ok => check,
+                _ => ReadinessCheck { state: CheckState::Degraded, ..check },
+            })),
+            Some(Err(error)) => status.checks.push(ReadinessCheck {
+                name: "standby".to_owned(),
+                state: CheckState::Degraded,
+                detail: format!("it does not answer: {error}; check the pod of the DaemonSet pods-api-standby on this node"),
+            }),
+            None => {}
+        }
+        if cluster::is_in_pod_with_listener() {
+            status.checks.push(super::in_runtime(async { Ok(cluster::check().await) })?);
+        }
         self.output.print(&status, describe)?;
         let named = |state| -> Vec<_> {
             status

@@ -83,6 +83,12 @@ pub(super) enum ClientError {
     NotReady(String),
     #[error("the server answers calls, but there are problems with {0}")]
     Degraded(String),
+    #[error(
+        "the server of this node does not answer, only its standby does; check the pod of the DaemonSet pods-api"
+    )]
+    OnlyStandby,
+    #[error("{0}")]
+    MovedPods(String),
     #[error("cannot compare with the kubelet")]
     Kubelet(#[source] Box<Self>),
     #[error(

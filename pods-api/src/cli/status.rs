@@ -44,7 +44,7 @@ pub(super) struct StatusAddress {
 }
 
 /// Accepts what the server accepts, because both read `PODS_API_ADMIN`, and host names.
-fn parse_address(text: &str) -> Result<String, &'static str> {
+pub(super) fn parse_address(text: &str) -> Result<String, &'static str> {
     let has_port = text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     if NO_LISTENER.contains(&text) || has_port {
         Ok(text.to_owned())
@@ -106,7 +106,7 @@ fn notes(status: &ServerStatus) -> impl Iterator<Item = &'static str> {
     })
 }
 
-fn ask_listener(address: &str) -> io::Result<ServerStatus> {
+pub(super) fn ask_listener(address: &str) -> io::Result<ServerStatus> {
     let get = || -> io::Result<ServerStatus> {
         let mut stream = connect(address)?;
         stream.set_read_timeout(Some(TIMEOUT))?;

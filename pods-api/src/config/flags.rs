@@ -1,6 +1,6 @@
 //! The flags of `pods-api serve`, and their help texts.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 
@@ -56,6 +56,10 @@ pub struct ServeArgs {
     /// identify themselves by their service account tokens [default: none]
     #[arg(long, env = "PODS_API_KUBERNETES_LISTEN", value_name = "ADDRESS", value_parser = parse_node_address)]
     pub(super) kubernetes_listen: Option<SocketAddr>,
+    /// Addresses of this node, comma-separated, as in status.hostIPs. --kubernetes-listen also listens at the one of the
+    /// other IP family. If the first is IPv6, `--admin 0.0.0.0` includes IPv6 [default: none]
+    #[arg(long, env = "PODS_API_NODE_IPS", value_delimiter = ',', value_name = "LIST")]
+    pub(super) node_ips: Vec<IpAddr>,
     /// Directory with tls.crt and tls.key of a certificate authority, as in a Secret of the type kubernetes.io/tls. It
     /// signs the server's certificate for --kubernetes-listen, so that agents can trust all nodes [default: each server
     /// creates its own]

@@ -9,7 +9,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 
 use super::{
     Config, ConfigError, DEFAULT_ADMIN, DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIRECTORY,
-    KUBELET_SOCKET, KubernetesTls, ServeArgs,
+    KUBELET_SOCKET, KubernetesTls, ServeArgs, with_family_of_node,
 };
 use crate::access::{Policy, RateConfig, ResourceLimits};
 use crate::pod::SourceId;
@@ -46,7 +46,8 @@ impl ServeArgs {
         let socket = absolute(self.socket);
         let admin = optional(self.admin.as_deref(), DEFAULT_ADMIN, &socket)
             .map(|address| address.parse().map_err(|_| ConfigError::Admin(address.to_owned())))
-            .transpose()?;
+            .transpose()?
+            .map(|address| with_family_of_node(address, &self.node_ips));
         let kubelet_socket = kubelet_socket(self.kubelet_socket.as_deref(), &socket)?;
         let state_directory = optional(self.state_dir.as_deref(), DEFAULT_STATE_DIRECTORY, &socket)
             .map(|path| absolute(path.into()));
@@ -61,7 +62,10 @@ impl ServeArgs {
         let kubernetes_tls = match (self.kubernetes_listen, self.tls_ca.map(absolute)) {
             (Some(address), authority) => {
                 let state_directory = state_directory.clone().ok_or(ConfigError::NoStateDirectory)?;
-                Some(KubernetesTls { address, authority, state_directory })
+                let other =
+                    self.node_ips.iter().find(|ip| ip.is_ipv4() != address.is_ipv4() && !ip.is_unspecified());
+                let other_family = other.map(|ip| (*ip, address.port()).into());
+                Some(KubernetesTls { address, other_family, authority, state_directory })
             }
             (None, Some(authority)) => return Err(ConfigError::TlsAuthority(authority)),
             (None, None) => None,

@@ -1,9 +1,15 @@
 //! A TCP address and its listening socket, which can come from another server and go on to the next one.
+//!
+//! The server shares its TLS port with the standby, which listens at the wildcard address. The kernel prefers the socket
+//! with the specific address, so the standby gets connections only while the server does not listen.
 
-use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use socket2::{Domain, SockRef, Socket, Type};
 
 /// The most clients that can wait until the server accepts them, as at its UNIX sockets.
 const BACKLOG: i32 = 4096;
@@ -12,6 +18,8 @@ const BACKLOG: i32 = 4096;
 #[derive(Debug)]
 pub(crate) struct TcpPort {
     address: SocketAddr,
+    is_shared: bool,
+    may_be_foreign: bool,
     /// The thread that accepts connections and the control thread lock it, each for a few system calls.
     socket: Mutex<Option<TcpListener>>,
 }
@@ -19,7 +27,22 @@ pub(crate) struct TcpPort {
 impl TcpPort {
     /// Does not listen yet. With the port 0, the kernel chooses one.
     pub(crate) fn new(address: SocketAddr) -> Self {
-        Self { address, socket: Mutex::default() }
+        Self { address, is_shared: false, may_be_foreign: false, socket: Mutex::default() }
+    }
+
+    /// Creates a port that the server and the standby share.
+    pub(crate) fn shared(address: SocketAddr) -> Self {
+        Self { is_shared: true, ..Self::new(address) }
+    }
+
+    /// Binds even if no interface has the address, as with a node IP behind NAT.
+    pub(crate) fn even_if_foreign(self) -> Self {
+        Self { may_be_foreign: true, ..self }
+    }
+
+    /// Whether a standby gets the connections for this address.
+    pub(crate) fn is_left_to_standby(&self) -> bool {
+        self.is_shared && self.lock().is_none() && has_listener(wildcard_of(self.address)).unwrap_or(false)
     }
 
     /// The address, with the port that the kernel has chosen.
@@ -31,11 +54,38 @@ impl TcpPort {
     pub(crate) fn bind(&self) -> io::Result<()> {
         let mut socket = self.lock();
         if socket.is_none() {
-            let bound = TcpListener::bind(self.address)?;
-            rustix::net::listen(&bound, BACKLOG)?;
-            *socket = Some(bound);
+            *socket = Some(self.listen()?);
         }
         Ok(())
+    }
+
+    fn listen(&self) -> io::Result<TcpListener> {
+        let socket = Socket::new(Domain::for_address(self.address), Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        if self.may_be_foreign {
+            // This option counts for IPv6, too.
+            socket.set_freebind_v4(true)?;
+        }
+        if self.is_shared && self.address.is_ipv6() {
+            socket.set_only_v6(true)?;
+        }
+        let bound = socket.bind(&self.address.into());
+        if self.is_shared {
+            socket.set_reuse_port(true)?;
+        }
+        match bound {
+            // With `SO_REUSEPORT`, the kernel would also let a second server take half of the connections.
+            Err(error)
+                if self.is_shared
+                    && error.kind() == io::ErrorKind::AddrInUse
+                    && !has_listener(self.address).unwrap_or(true) =>
+            {
+                socket.bind(&self.address.into())?;
+            }
+            bound => bound?,
+        }
+        socket.listen(BACKLOG)?;
+        Ok(socket.into())
     }
 
     /// Uses the socket of another server if it has this address. Otherwise closes it, and returns its address.
@@ -44,6 +94,10 @@ impl TcpPort {
         let bound = socket.local_addr().ok()?;
         if bound.ip() != self.address.ip() || ![0, bound.port()].contains(&self.address.port()) {
             return Some(bound);
+        }
+        if self.is_shared {
+            // Releases up to 0.2.0 do not set this. If it fails, the standby reports that it cannot listen.
+            let _ = SockRef::from(&socket).set_reuse_port(true);
         }
         *self.lock() = Some(socket);
         None
@@ -67,7 +121,67 @@ impl TcpPort {
         *self.lock() = None;
     }
 
+    /// Stops listening, for all descriptors in all processes. Never waits for another thread.
+    pub(crate) fn shut_down(&self) {
+        if let Ok(Some(socket)) = self.socket.try_lock().as_deref() {
+            let _ = SockRef::from(socket).shutdown(Shutdown::Both);
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<TcpListener>> {
         self.socket.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The same port at all addresses of the same family.
+pub(crate) fn wildcard_of(address: SocketAddr) -> SocketAddr {
+    let all: IpAddr =
+        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    SocketAddr::new(all, address.port())
+}
+
+/// Whether a socket in this network namespace listens at exactly this address.
+pub(crate) fn has_listener(address: SocketAddr) -> io::Result<bool> {
+    const LISTEN: &str = "0A";
+    let (table, octets) = match address.ip() {
+        IpAddr::V4(ip) => ("/proc/thread-self/net/tcp", ip.octets().to_vec()),
+        IpAddr::V6(ip) => ("/proc/thread-self/net/tcp6", ip.octets().to_vec()),
+    };
+    let words: Vec<_> =
+        octets.as_chunks().0.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word))).collect();
+    let wanted = format!("{}:{:04X}", words.concat(), address.port());
+    // Listening sockets come first. With small reads, the kernel does not go through all connections of the node.
+    for line in BufReader::with_capacity(128, File::open(table)?).lines().skip(1) {
+        match line?.split_whitespace().take(4).collect::<Vec<_>>()[..] {
+            [_, local, _, LISTEN] if local == wanted => return Ok(true),
+            [_, _, _, LISTEN] => {}
+            _ => break,
+        }
+    }
+    Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn port_is_shared_by_one_server_and_one_standby() {
+        for loopback in ["127.0.0.1:0", "[::1]:0"] {
+            let of_release = TcpListener::bind(loopback).unwrap();
+            let address = of_release.local_addr().unwrap();
+            let [server, second] = [address; 2].map(TcpPort::shared);
+            let standby = TcpPort::shared(wildcard_of(address));
+            assert!(standby.bind().is_err() && has_listener(address).unwrap());
+            assert_eq!(server.adopt(of_release.into()), None);
+            standby.bind().unwrap();
+            assert_eq!(second.bind().unwrap_err().kind(), io::ErrorKind::AddrInUse);
+            assert!(TcpPort::shared(wildcard_of(address)).bind().is_err());
+
+            server.shut_down();
+            assert!(!has_listener(address).unwrap() && second.is_left_to_standby());
+            second.bind().unwrap();
+            assert!(!second.is_left_to_standby());
+        }
     }
 }

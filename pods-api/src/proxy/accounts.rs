@@ -142,7 +142,7 @@ impl Accounts {
     pub(super) fn identify(
         &self,
         token: &ServiceAccountToken<'_>,
-        pods: &Snapshot,
+        (pods, has_all_pods): (&Snapshot, bool),
         address: IpAddr,
     ) -> Result<Option<Agent>, KubernetesStatus> {
         let (Some(pod), Some(claimed), Some(authorization)) =
@@ -159,7 +159,9 @@ impl Accounts {
                     let view = AgentView::parse(label)?;
                     let new = KnownPod { view, account_uid: claimed.uid.clone(), shared: Arc::default() };
                     known.pods.insert(token.pod.to_string(), new.clone());
-                    known.keep_only(pods);
+                    if has_all_pods || known.pods.len() > super::standby::MAX_CALLERS {
+                        known.keep_only(pods);
+                    }
                     self.file.mark_changed();
                     new
                 }

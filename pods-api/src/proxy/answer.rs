@@ -19,6 +19,7 @@ use super::body::CountedBody;
 use super::route::{Route, RouteContext};
 use super::target::RequestTarget;
 use super::{AgentConnection, AgentProxy};
+use crate::api::kubernetes::agents::{ServeAgents as _, needs_server};
 use crate::api::kubernetes::answer::{KubernetesApi, error_response};
 use crate::api::kubernetes::connection::closing;
 use crate::api::kubernetes::counters::RequestKind;
@@ -89,7 +90,11 @@ impl AgentProxy {
 
 impl Exchange<'_> {
     async fn answer(&mut self, body: Body) -> Answer {
+        let is_standby = self.proxy.is_standby();
         match self.route() {
+            Route::ByRule if is_standby => self.admit().and(Err(needs_server())),
+            Route::Pods(_, scope) if is_standby => self.forward_read(scope, None).await,
+            Route::Objects(..) | Route::Discovery | Route::Forward if is_standby => self.forward(body).await,
             Route::ByRule => self.pods_by_rule().await,
             Route::Refuse(status) => self.admit().and(Err(status)),
             Route::Health => Ok(self.answer_here()),

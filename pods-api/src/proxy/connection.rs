@@ -12,7 +12,7 @@ use super::unread::UnreadAnswer;
 use super::upstream::DedicatedConnection;
 use super::{AgentProxy, lock};
 use crate::access::{Exhausted, Peer, Resource, Taken};
-use crate::api::kubernetes::agents::{AgentSession, AnswerAgent};
+use crate::api::kubernetes::agents::{AgentSession, AnswerAgent, ServeAgents as _};
 use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::network::{BlockedSince, Identified};
 use crate::api::kubernetes::status::KubernetesStatus;
@@ -88,7 +88,11 @@ impl AgentSession for AgentConnection {
         peer: &Peer,
     ) -> Result<Option<AnswerAgent<'a>>, KubernetesStatus> {
         let Some(address) = peer.address else { return Ok(None) };
-        let Some(agent) = self.proxy.accounts.identify(token, &api.service.store.load(), address.ip())?
+        let Some(agent) = self.proxy.accounts.identify(
+            token,
+            (&api.service.store.load(), !self.proxy.is_standby()),
+            address.ip(),
+        )?
         else {
             return Ok(None);
         };

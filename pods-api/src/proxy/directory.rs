@@ -33,7 +33,7 @@ const STANDARD_LINKS: [&str; 2] = ["token", "namespace"];
 const MOVED_VOLUME: &str = "/var/run/secrets/pods-api";
 
 /// How often the server checks whether the cluster has another authority, and removes the links that no pod needs.
-const CHECK_INTERVAL: Duration = Duration::from_secs(300);
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How often the server checks that the files exist.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);

@@ -21,6 +21,7 @@ mod forward;
 #[doc(hidden)]
 pub mod fuzzing;
 mod health;
+mod host_aliases;
 mod link;
 mod mode;
 mod objects;
@@ -32,6 +33,7 @@ mod review;
 mod rights;
 mod route;
 mod rules_review;
+mod standby;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -52,6 +54,7 @@ use availability::Availability;
 use connection::AgentConnection;
 use directory::AccountDirectory;
 use discovery_copies::DiscoveryCopies;
+use host_aliases::HostAliases;
 use link::ApiServerLink;
 pub(crate) use link::ReachApiServer;
 use objects::{ObjectCache, ObjectKind};
@@ -60,6 +63,8 @@ use crate::api::kubernetes::agents::{AgentSession, ServeAgents, VIEW_LABEL};
 use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::mirrors::Mirrors;
 use crate::api::kubernetes::network::Identified;
+use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::pod::{ClusterFacts, NodeName};
 use crate::util::lock;
 
@@ -79,6 +84,9 @@ pub(crate) struct AgentProxy {
     discovery: DiscoveryCopies,
     mirrors: Arc<Mirrors>,
     directory: AccountDirectory,
+    host_aliases: HostAliases,
+    /// Only the [`standby`] has them.
+    callers: Option<tokio::sync::Mutex<standby::CallerPods>>,
     /// [`AgentProxy::run`] sets it. Watches wait for it.
     is_stopped: watch::Sender<bool>,
     /// Set at a stop or a handover. [`AgentProxy::run`] has a receiver until it has saved a last time.
@@ -104,6 +112,8 @@ impl AgentProxy {
             discovery: DiscoveryCopies::new(state_directory),
             mirrors: Arc::new(Mirrors::new(facts, state_directory)),
             directory: AccountDirectory::new(state_directory, authority),
+            host_aliases: HostAliases::new(authority),
+            callers: None,
             is_stopped: watch::Sender::new(false),
             is_saving_over: watch::Sender::new(false),
         }
@@ -119,6 +129,7 @@ impl AgentProxy {
                 () = self.node.follow(&self.link) => {}
                 () = self.namespaces.follow(&self.link) => {}
                 () = self.directory.keep_current(&self.link, &api) => {}
+                () = self.host_aliases.keep_checked(&api.service.store) => {}
             }
             self.is_stopped.send_replace(true);
             self.is_saving_over.send_replace(true);
@@ -160,12 +171,32 @@ impl ServeAgents for AgentProxy {
         &self.node_name
     }
 
+    fn is_standby(&self) -> bool {
+        self.callers.is_some()
+    }
+
+    fn find_pod<'a>(
+        &'a self,
+        token: &'a ServiceAccountToken<'_>,
+    ) -> BoxFuture<'a, Result<(), KubernetesStatus>> {
+        Box::pin(self.find_caller(token))
+    }
+
     fn start(
         self: Arc<Self>,
         api: Arc<KubernetesApi>,
         stop: BoxFuture<'static, ()>,
     ) -> BoxFuture<'static, ()> {
         self.accounts.restore();
+        if self.is_standby() {
+            return Box::pin(async move {
+                tokio::select! {
+                    () = stop => {}
+                    () = self.link.check_on_demand() => {}
+                }
+                self.is_stopped.send_replace(true);
+            });
+        }
         self.node.restore();
         self.namespaces.restore();
         self.discovery.restore();

@@ -8,6 +8,7 @@ use super::accounts::AgentView;
 use super::mode::{MODE_ANNOTATION, ModeAnnotation};
 use super::{AgentProxy, VIEW_LABEL};
 use crate::pod::Snapshot;
+use crate::pod::injection::Injection;
 use crate::service::{CheckState, ReadinessCheck};
 
 /// How many pods that have not called the report names.
@@ -44,7 +45,11 @@ impl AgentProxy {
             }
         }
         lines.extend(self.modes(pods));
-        lines.extend(self.unmoved(pods).take(MAX_UNMOVED));
+        let (not_injected, silent): (Vec<_>, Vec<_>) =
+            self.unmoved(pods).partition(|(_, is_problem)| *is_problem);
+        let [not_injected, silent] =
+            [not_injected, silent].map(|pods| pods.into_iter().map(|(line, _)| line).take(MAX_UNMOVED));
+        lines.extend(silent);
         let reviews = accounts.iter().map(|account| {
             let reason = account.reviews.problem().filter(|_| !self.link.is_away())?;
             Some(format!(
@@ -62,7 +67,13 @@ impl AgentProxy {
             self.node.problem(),
             self.namespaces.problem(),
         ];
-        let problems: Vec<_> = own.into_iter().chain(reviews).flatten().collect();
+        let problems: Vec<_> = own
+            .into_iter()
+            .chain(reviews)
+            .flatten()
+            .chain(not_injected)
+            .chain(self.host_aliases.problems(pods))
+            .collect();
         let state = if problems.is_empty() { CheckState::Ok } else { CheckState::Degraded };
         lines.extend(problems);
         ReadinessCheck { name: "agents".to_owned(), state, detail: lines.join("\n    ") }
@@ -90,21 +101,21 @@ impl AgentProxy {
         })
     }
 
-    /// Describes the pods that have the label, but have never called.
-    fn unmoved(&self, pods: &Snapshot) -> impl Iterator<Item = String> {
+    /// Describes the pods that have the label, but have never called. Also says whether each lacks the injection.
+    fn unmoved(&self, pods: &Snapshot) -> impl Iterator<Item = (String, bool)> {
         pods.iter().filter_map(|pod| {
             let label = pod.labels().get(VIEW_LABEL).filter(|_| self.accounts.pod(pod.uid()).is_none())?;
-            let advice = match (AgentView::parse(label), &*pod.view().phase) {
+            let view = pod.view();
+            let lacks_injection = view.phase == "Running" && !view.is_static() && Injection::of(view.spec).is_none();
+            let advice = match (AgentView::parse(label), &*view.phase) {
                 (_, "Succeeded" | "Failed") => return None,
                 (Err(_), _) => "set the label to node or cluster",
+                _ if lacks_injection => "it was not injected, so it uses the API server without a view; recreate the pod, or see docs/injection.md",
                 (Ok(_), "Running") => "it may still ask the API server; see docs/injection.md",
                 (Ok(_), _) => "it does not run yet",
             };
-            Some(format!(
-                "the pod {}/{} has the label {VIEW_LABEL}, but has not called: {advice}",
-                pod.namespace(),
-                pod.name()
-            ))
+            let (namespace, name) = (pod.namespace(), pod.name());
+Some((format!("the pod {namespace}/{name} has the label {VIEW_LABEL}, but has not called: {advice}"), lacks_injection))
         })
     }
 }

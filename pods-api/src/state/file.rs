@@ -84,6 +84,15 @@ impl SavedPods {
         directory.join(FILE).exists()
     }
 
+    /// The node whose pods are saved. `None` if the file is missing or damaged.
+    pub(super) fn node_in(directory: &Path) -> Option<String> {
+        let file = Bytes::from(std::fs::read(directory.join(FILE)).ok()?);
+        let (content, checksum) = file.split_last_chunk()?;
+        let mut rest = file.slice_ref(content.strip_prefix(FORMAT)?);
+        take_time(&mut rest).filter(|_| crc32fast::hash(content) == u32::from_be_bytes(*checksum))?;
+        String::from_utf8(take_block(&mut rest)?.into()).ok()
+    }
+
     /// Reads the saved pods of this node, with the changes in the journal. Returns `None` if there are none. If the
     /// node has rebooted since, their containers have ended.
     ///

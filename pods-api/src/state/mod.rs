@@ -5,6 +5,7 @@
 //!   always gets those that were terminating.
 //! - The boot in which they were saved, so that no container of an earlier boot is shown as running.
 //! - The node's name, if it is not the host name.
+//! - The node that the CA key and the root token belong to ([`SecretsOwner`]).
 //! - A revision that is greater than all that were used ([`RevisionMark`]).
 //!
 //! Other modules save their own files here with [`replace_file`], and read them with [`load_file`].
@@ -15,6 +16,7 @@ mod directory;
 mod file;
 mod journal;
 mod node_name;
+mod owner;
 mod restore;
 mod revision;
 pub(crate) mod saved_file;
@@ -27,6 +29,7 @@ pub(crate) use file::SavedPods;
 #[cfg(test)]
 pub(crate) use file::save;
 pub(crate) use node_name::{load_node_name, save_node_name};
+pub(crate) use owner::SecretsOwner;
 pub(crate) use restore::{AUTHORITY_DIRECTORY, RemovalCheck, keep_file, keep_files_of, restore_files};
 pub(crate) use revision::RevisionMark;
 pub(crate) use saver::{SaveReport, SaveTrigger, StateSaver};

@@ -21,7 +21,7 @@ use super::write_gate::alone_unless_replaced;
 pub(crate) const AUTHORITY_DIRECTORY: &str = "ca";
 
 /// Users withdraw this token by removing its file. So it is only restored together with the revision.
-const HOST_TOKEN: &str = "token";
+pub(super) const HOST_TOKEN: &str = "token";
 
 /// [`RemovalCheck::tick`] looks at the files in one of this many calls.
 const TICKS_PER_CHECK: u8 = 3;

@@ -185,6 +185,11 @@ impl Server {
     /// Starts another server with the same files and arguments, and does not wait. Each of `changes`, such as
     /// `--flag=value`, replaces that flag.
     pub(crate) fn beside(&self, changes: &[&str]) -> Self {
+        self.beside_as("serve", changes)
+    }
+
+    /// Like [`Server::beside`], with another command in place of `serve`.
+    pub(crate) fn beside_as(&self, name: &str, changes: &[&str]) -> Self {
         let mut command = command_without_flags(self.command.get_program().to_str().unwrap());
         let flags: Vec<_> = changes.iter().map(|change| change.split_once('=').unwrap().0).collect();
         let mut arguments = self.command.get_args().map(|argument| argument.to_str().unwrap());
@@ -192,7 +197,7 @@ impl Server {
             if flags.contains(&argument) {
                 arguments.next();
             } else if !argument.split_once('=').is_some_and(|(flag, _)| flags.contains(&flag)) {
-                command.arg(argument);
+                command.arg(if argument == "serve" { name } else { argument });
             }
         }
         command.args(changes).envs(self.command.get_envs().filter_map(|(name, value)| Some((name, value?))));

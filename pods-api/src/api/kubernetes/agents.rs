@@ -28,6 +28,18 @@ pub(crate) type AnswerAgent<'a> =
 pub(crate) trait ServeAgents: std::fmt::Debug + Send + Sync {
     fn node_name(&self) -> &NodeName;
 
+    /// Whether this process is the standby, whose store has only the pods of its callers.
+    fn is_standby(&self) -> bool;
+
+    /// In the standby, puts the pod of a verified token into the store.
+    ///
+    /// # Errors
+    /// The pod is not on this node, or the API server does not answer.
+    fn find_pod<'a>(
+        &'a self,
+        token: &'a ServiceAccountToken<'_>,
+    ) -> BoxFuture<'a, Result<(), KubernetesStatus>>;
+
     /// Reads what an earlier process has saved, and returns the work in the background. When `stop` completes, that work
     /// ends all watches and saves a last time. The listener calls this before it accepts a connection.
     fn start(
@@ -59,4 +71,11 @@ pub(crate) trait AgentSession: Send + Sync {
         api: &'a KubernetesApi,
         blocked_since: BlockedSince,
     ) -> BoxFuture<'a, ()>;
+}
+
+/// The standby's answer to a request that an access rule decides.
+pub(crate) fn needs_server() -> KubernetesStatus {
+    KubernetesStatus::unavailable(
+        "the pods-api server of this node is down, and its standby cannot apply access rules; try again later",
+    )
 }

@@ -44,7 +44,7 @@ pub(super) struct Listening {
     socket: Option<Arc<OwnedFd>>,
     /// Whether each response closes its connection.
     pub(super) is_ending: bool,
-    is_stopped: bool,
+    pub(super) is_stopped: bool,
 }
 
 /// Serves the Kubernetes API. Dropping it stops the server.
@@ -58,6 +58,7 @@ pub struct KubernetesServer {
     accepting: crossbeam::channel::Receiver<()>,
     addresses: Vec<Arc<AddressStatus>>,
     thread: Option<JoinHandle<()>>,
+    pub(crate) runtime: tokio::runtime::Handle,
     requests: Arc<KubernetesRequestCounters>,
 }
 
@@ -91,6 +92,7 @@ impl KubernetesServer {
         let notifier = WatchNotifier::new();
         let api = Arc::new(KubernetesApi { service, timeline, notifier, requests: requests.clone() });
         let statuses = addresses.iter().map(|address| address.status().clone()).collect();
+        let handle = runtime.handle().clone();
         let thread = std::thread::Builder::new().name("http".into()).spawn(move || {
             runtime.block_on(run(&api, addresses, sockets, guard));
             // Do not wait for blocking calls, such as a DNS lookup that hangs.
@@ -103,6 +105,7 @@ impl KubernetesServer {
             accepting,
             addresses: statuses,
             thread: Some(thread),
+            runtime: handle,
             requests,
         })
     }

@@ -101,6 +101,19 @@ impl ReactorMonitor {
     pub fn status(&self) -> ReactorStatus {
         self.0.status()
     }
+
+    /// Returns a function for each worker that makes it run a round, and returns the number of its rounds before that.
+    pub(crate) fn pings(&self) -> impl Iterator<Item = (String, impl FnMut() -> u64 + use<>)> {
+        self.0.workers.iter().enumerate().map(|(index, worker)| {
+            let (notifier, counters) = (worker.notifier.clone(), worker.counters.clone());
+            let ping = move || {
+                let rounds = counters.read().rounds;
+                notifier.notify();
+                rounds
+            };
+            (thread_name(index), ping)
+        })
+    }
 }
 
 impl Reactor {
@@ -144,7 +157,7 @@ impl Reactor {
                 started: Some(started.clone()),
                 _end: end.clone(),
             };
-            let thread = std::thread::Builder::new().name(format!("pods-io-{index}"));
+            let thread = std::thread::Builder::new().name(thread_name(index));
             reactor.workers.push(thread.spawn(move || worker.run()).map_err(StartError::Worker)?);
         }
         // Now only the workers have senders. So `starts` closes when all workers have started, and `ends` when all have
@@ -259,4 +272,8 @@ impl Drop for Reactor {
             self.stop(Duration::ZERO);
         }
     }
+}
+
+fn thread_name(worker: usize) -> String {
+    format!("pods-io-{worker}")
 }

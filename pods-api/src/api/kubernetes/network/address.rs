@@ -5,22 +5,15 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
-use http::Request;
-use hyper::body::Incoming;
-use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use tokio_rustls::TlsAcceptor;
 
 use super::certificates::{CertificateAuthority, CertificateError};
 use super::client_files::ClientFiles;
 use super::client_socket::ClientSocket;
-use super::handshake::{is_plain_http, reject_plain_http, rejects_certificate};
-use super::new_connections::{Identified, NewConnections, max_new_connections};
+use super::security::TlsSecurity;
 use super::status::AddressStatus;
-use super::tls::TlsSession;
 use crate::access::Peer;
 use crate::api::kubernetes::agents::ServeAgents;
 use crate::api::kubernetes::answer::KubernetesApi;
@@ -31,11 +24,11 @@ use crate::api::kubernetes::server::{
 use crate::api::kubernetes::tokens::Authenticator;
 use crate::net::tcp_port::TcpPort;
 
-/// How long a client can take to identify itself. Includes the TLS handshake, and questions to the API server.
-const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(20);
-
 /// The pause after the address could not be bound.
 const BIND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a server that is not ready checks whether it should listen in place of the standby.
+const STANDBY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A TCP address at which the Kubernetes API is served.
 #[derive(Debug)]
@@ -43,18 +36,11 @@ pub struct NetworkAddress {
     port: Arc<TcpPort>,
     /// `None` if callers are anonymous, and the traffic is not encrypted.
     tls: Option<Arc<TlsSecurity>>,
+    /// Only the first address with TLS has them. That address also does the work in the background.
+    files: Option<ClientFiles>,
     status: Arc<AddressStatus>,
     /// `None` if the label of a pod has no effect here.
     agents: Option<Arc<dyn ServeAgents>>,
-}
-
-/// Encrypts the traffic, and identifies callers by their tokens.
-struct TlsSecurity {
-    acceptor: TlsAcceptor,
-    authenticator: Authenticator,
-    /// The certificate that clients must trust, as PEM.
-    authority: String,
-    files: ClientFiles,
 }
 
 impl NetworkAddress {
@@ -69,14 +55,20 @@ impl NetworkAddress {
         files: ClientFiles,
     ) -> Result<Self, CertificateError> {
         let missing_rights = authenticator.missing_rights();
-        let tls = TlsSecurity {
-            acceptor: TlsAcceptor::from(authority.server_config(address.ip())?),
-            authenticator,
-            authority: authority.certificate().to_owned(),
-            files,
-        };
+        let tls = Some(TlsSecurity::new(address.ip(), authority, authenticator)?);
         let status = Arc::new(AddressStatus::new(format!("https://{address}"), missing_rights));
-        Ok(Self { port: Arc::new(TcpPort::new(address)), tls: Some(Arc::new(tls)), status, agents: None })
+        Ok(Self { port: Arc::new(TcpPort::shared(address)), tls, files: Some(files), status, agents: None })
+    }
+
+    /// Serves the same at the node's address of the other IP family, where a Service can send clients.
+    pub(crate) fn for_other_family(&self, address: SocketAddr) -> Self {
+        Self {
+            port: Arc::new(TcpPort::shared(address).even_if_foreign()),
+            tls: self.tls.clone(),
+            files: None,
+            status: Arc::new(AddressStatus::new(format!("https://{address}"), Arc::default())),
+            agents: self.agents.clone(),
+        }
     }
 
     /// Also serves pods that have the label `pods-api/view`. Only for an address with TLS.
@@ -89,12 +81,21 @@ impl NetworkAddress {
     pub fn without_tls(port: u16) -> Self {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let status = Arc::new(AddressStatus::new(format!("http://{address}"), Arc::default()));
-        Self { port: Arc::new(TcpPort::new(address)), tls: None, status, agents: None }
+        Self { port: Arc::new(TcpPort::new(address)), tls: None, files: None, status, agents: None }
     }
 
     /// The listening socket, and a name for it that is the same in every version of the server.
     pub(crate) fn port(&self) -> (&'static str, Arc<TcpPort>) {
-        (if self.tls.is_some() { "https" } else { "http" }, self.port.clone())
+        let name = match (&self.tls, &self.files) {
+            (Some(_), Some(_)) => "https",
+            (Some(_), None) => "https-other-family",
+            (None, _) => "http",
+        };
+        (name, self.port.clone())
+    }
+
+    fn tls_if_first(&self) -> Option<&TlsSecurity> {
+        self.files.as_ref().and(self.tls.as_deref())
     }
 
     /// Whether clients can connect.
@@ -122,7 +123,7 @@ impl NetworkAddress {
 
     /// Reads the keys of tokens, and checks the server's rights, from time to time. Never returns.
     async fn keep_authenticator_current(&self) {
-        match &self.tls {
+        match self.tls_if_first() {
             Some(tls) => {
                 tokio::join!(tls.authenticator.keep_keys_current(), tls.authenticator.keep_rights_current());
             }
@@ -134,14 +135,18 @@ impl NetworkAddress {
     async fn accept(&self, api: &Arc<KubernetesApi>, sockets: &Sockets, connections: &mut JoinSet<()>) {
         started(sockets.clone()).await;
         // Until now, the state directory has belonged to the server that this one replaces.
-        if let Some(tls) = &self.tls {
+        if let Some(tls) = self.tls_if_first() {
             tls.authenticator.restore();
+            if let Some(agents) = self.agents.clone() {
+                connections.spawn(agents.start(api.clone(), Box::pin(watches_end(sockets.clone()))));
+            }
         }
-        if let Some(agents) = self.agents.clone() {
-            connections.spawn(agents.start(api.clone(), Box::pin(watches_end(sockets.clone()))));
+        // A server that never becomes ready must not take the agents from the standby.
+        while api.service.require_ready().is_err() && self.port.is_left_to_standby() {
+            self.status.leave_to_standby();
+            sleep(STANDBY_INTERVAL).await;
         }
         let listener = self.bind().await;
-        let mut new = NewConnections::new(max_new_connections(getrlimit(Resource::Nofile).current));
         loop {
             let (socket, client) = match listener.accept().await {
                 Ok(accepted) => accepted,
@@ -151,25 +156,19 @@ impl NetworkAddress {
                     continue;
                 }
             };
-            let socket = ClientSocket::new(socket);
             match &self.tls {
                 Some(tls) => {
-                    let identified = Identified::default();
-                    let serve = tls.clone().serve(
-                        (api.clone(), self.agents.clone()),
-                        socket,
-                        client,
-                        identified.clone(),
-                        sockets.clone(),
-                    );
-                    if let Some(evicted) = new.add(connections.spawn(serve), client.ip(), identified) {
-                        api.service.refusals.report_evicted(evicted);
-                    }
+                    tls.spawn((api, self.agents.as_ref()), (socket, client), sockets.clone(), connections);
                 }
                 None => {
                     let caller =
                         Arc::new(api.service.caller(Peer { address: Some(client), ..Peer::anonymous() }));
-                    connections.spawn(connection::serve(api.clone(), socket, caller, sockets.clone()));
+                    connections.spawn(connection::serve(
+                        api.clone(),
+                        ClientSocket::new(socket),
+                        caller,
+                        sockets.clone(),
+                    ));
                 }
             }
             while connections.try_join_next().is_some() {}
@@ -194,60 +193,10 @@ impl NetworkAddress {
 
     fn try_bind(&self) -> io::Result<TcpListener> {
         let listener = self.port.listener()?;
-        if let Some(tls) = &self.tls {
+        if let (Some(tls), Some(files)) = (&self.tls, &self.files) {
             let (address, token) = (listener.local_addr()?, tls.authenticator.host_token());
-            self.status.files.write_until_done(&tls.files, address, &tls.authority, token);
+            self.status.files.write_until_done(files, address, &tls.authority, token);
         }
         Ok(listener)
-    }
-}
-
-impl TlsSecurity {
-    /// Serves a connection. Closes it if the client does not identify itself in time. Reports a rejected
-    /// certificate. Ignores other errors of the connection, because only the client can cause them.
-    async fn serve(
-        self: Arc<Self>,
-        (api, agents): (Arc<KubernetesApi>, Option<Arc<dyn ServeAgents>>),
-        mut socket: ClientSocket,
-        client: SocketAddr,
-        identified: Identified,
-        sockets: Sockets,
-    ) {
-        let session = TlsSession::new(&api, agents.as_ref(), &self.authenticator, client, &identified);
-        let over_share = session.until_over_share(socket.blocked_since());
-        let serve = async {
-            if is_plain_http(&socket.stream).await {
-                let _ = reject_plain_http(&mut socket.stream).await;
-                return;
-            }
-            match self.acceptor.accept(socket).await {
-                Ok(socket) => {
-                    let answer = |request: Request<Incoming>| session.answer(request.map(Body::new));
-                    connection::serve_requests(socket, connection::IDLE_TIMEOUT, answer, sockets).await;
-                }
-                Err(error) if rejects_certificate(&error) => {
-                    api.service.refusals.report_rejected_certificate(client.ip());
-                }
-                Err(_) => {}
-            }
-        };
-        let not_identified = async {
-            sleep(IDENTIFY_TIMEOUT).await;
-            if identified.get() || session.has_served_agent() {
-                std::future::pending::<()>().await;
-            }
-        };
-        tokio::select! {
-            () = serve => {}
-            () = not_identified => {}
-            () = over_share => {}
-        }
-    }
-}
-
-impl std::fmt::Debug for TlsSecurity {
-    /// Shows no secrets.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("TlsSecurity").field("files", &self.files).finish_non_exhaustive()
     }
 }

@@ -186,7 +186,7 @@ impl std::fmt::Debug for CertificateAuthority {
 }
 
 #[expect(deprecated, reason = "it lacks post-quantum algorithms; the client of the API server uses it, too")]
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 

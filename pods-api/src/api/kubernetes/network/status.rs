@@ -50,6 +50,12 @@ impl AddressStatus {
         self.files.get()
     }
 
+    /// Says that the server does not listen yet. That is part of a normal start, so it is not logged.
+    pub(super) fn leave_to_standby(&self) {
+        *crate::util::lock(&self.problem) =
+            Some("the standby serves until the sources have been read".to_owned());
+    }
+
     /// Changes the state, and logs each change.
     pub(super) fn set_problem(&self, problem: Option<String>) {
         let mut current = self.problem.lock().unwrap_or_else(PoisonError::into_inner);

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 use super::client_socket::BlockedSince;
 use super::new_connections::Identified;
 use crate::access::Peer;
-use crate::api::kubernetes::agents::{AgentSession, AnswerAgent, ServeAgents, VIEW_LABEL};
+use crate::api::kubernetes::agents::{AgentSession, AnswerAgent, ServeAgents, VIEW_LABEL, needs_server};
 use crate::api::kubernetes::answer::{KubernetesApi, error_response};
 use crate::api::kubernetes::connection::closing;
 use crate::api::kubernetes::counters::RequestKind;
@@ -111,8 +111,12 @@ impl<'a> TlsSession<'a> {
             Ok(caller) => caller,
             Err(refusal) => return closing(self.refuse(&refusal.into())),
         };
+        let is_admitted = self.api.service.is_admitted(&caller);
         match wrong_label {
-            _ if self.api.service.is_admitted(&caller) => self.api.answer(&caller, &request, received_at),
+            _ if is_admitted && self.agents.is_some_and(|agents| agents.is_standby()) => {
+                closing(self.refuse(&needs_server()))
+            }
+            _ if is_admitted => self.api.answer(&caller, &request, received_at),
             Some(status) => closing(self.refuse(&status)),
             None => closing(self.api.answer(&caller, &request, received_at)),
         }
@@ -218,6 +222,9 @@ impl<'a> TlsSession<'a> {
             verified => verified?,
         }
         // From here on, only a caller whose token is valid learns whether the pod is on this node.
+        if let Some(agents) = self.agents.filter(|_| !is_pod_on_node()) {
+            agents.find_pod(token).await?;
+        }
         if is_pod_on_node() {
             return Ok(());
         }

@@ -34,6 +34,8 @@ pub struct ServiceAccountToken<'a> {
     pub(super) signature: Vec<u8>,
     /// The pod that the token names.
     pub pod: PodUid,
+    /// The namespace and the name of that pod.
+    pub(crate) pod_name: [String; 2],
     pub(crate) account: Option<TokenAccount>,
 }
 
@@ -139,6 +141,8 @@ impl<'a> ServiceAccountToken<'a> {
             expires: claims["exp"].as_u64()?,
             signature: URL_SAFE_NO_PAD.decode(signature).ok()?,
             pod: PodUid::from(claims["kubernetes.io"]["pod"]["uid"].as_str()?),
+            pod_name: [&claims["kubernetes.io"]["namespace"], &claims["kubernetes.io"]["pod"]["name"]]
+                .map(|name| name.as_str().unwrap_or_default().to_owned()),
             account: TokenAccount::in_claims(&claims["kubernetes.io"]),
         })
     }

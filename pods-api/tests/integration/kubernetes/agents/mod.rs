@@ -8,6 +8,7 @@ mod objects;
 mod outages;
 mod rights;
 mod shares;
+mod standby;
 
 use std::fs;
 use std::io::Write as _;
@@ -36,6 +37,7 @@ struct Node {
     tls: TlsServer,
     api_server: FakeApiServer,
     token: String,
+    standby: Option<crate::harness::Server>,
 }
 
 impl Node {
@@ -46,7 +48,12 @@ impl Node {
         let setup = setup().arguments(arguments).manifest("web.json", &agent_manifest(view));
         let setup = setup.manifest("other.json", &manifest(OTHER, "other", "a"));
         let token = token_of(&issuer, WEB);
-        Self { tls: TlsServer::with_api_server(&api_server.url(), issuer, setup), api_server, token }
+        Self {
+            tls: TlsServer::with_api_server(&api_server.url(), issuer, setup),
+            api_server,
+            token,
+            standby: None,
+        }
     }
 
     /// Also gets pods from the API server, which has `db`.
@@ -125,7 +132,7 @@ fn token_of(issuer: &TokenIssuer, pod: &str) -> String {
     let account = json!({"name": "agent", "uid": "account-1"});
     issuer.token_with(
         pod,
-        &json!({"kubernetes.io": {"namespace": "shop", "pod": {"uid": pod}, "serviceaccount": account}}),
+        &json!({"kubernetes.io": {"namespace": "shop", "pod": {"uid": pod, "name": pod.replace('-', "")}, "serviceaccount": account}}),
     )
 }
 

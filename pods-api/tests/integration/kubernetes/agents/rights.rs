@@ -88,28 +88,90 @@ fn access_rule_decides_about_pods_and_none_is_forwarded() {
 #[test]
 fn nothing_is_forwarded_for_other_callers() {
     let own_rule = format!("--allow=uid={}", rustix::process::geteuid().as_raw());
-    let node = Node::start("node", &[&own_rule, &format!("--allow=pod-uid={OTHER}")]);
+    let mut node = Node::start("node", &[&own_rule, &format!("--allow=pod-uid={OTHER}")]);
     let host_token = fs::read_to_string(node.tls.state_directory().join("token")).unwrap();
     let forged = token_of(&TokenIssuer::new("k1"), WEB);
-    for (token, code) in [(token_of(&node.tls.issuer, OTHER), 403), (host_token, 403), (forged, 401)] {
-        assert_eq!(node.tls.get(&token, "/api/v1/services").code, code);
-    }
     let head = format!("GET /api/v1/services HTTP/1.0\r\nAuthorization: Bearer {}\r\n\r\n", node.token);
     assert_eq!(super::super::client::send(&node.tls.server.kubernetes_socket(), &head).code, 403);
-    assert_eq!(node.api_server.count("/api/v1/services"), 0);
+    node.at_server_and_standby(|node| {
+        let by_rule = if node.standby.is_some() { 503 } else { 403 };
+        for (token, code) in
+            [(&token_of(&node.tls.issuer, OTHER), by_rule), (&host_token, by_rule), (&forged, 401)]
+        {
+            assert_eq!(node.tls.get(token, "/api/v1/services").code, code);
+        }
+        assert_eq!(node.api_server.count("/api/v1/services"), 0);
+    });
 }
 
 #[test]
 fn connection_of_an_agent_gives_nothing_to_the_next_token() {
-    let node = Node::start("node", &[]);
-    for next in [token_of(&node.tls.issuer, OTHER), node.tls.issuer.token(WEB)] {
-        let mut connection = node.tls.connect();
-        for token in [&node.token, &next] {
-            write!(connection, "GET /api/v1/pods HTTP/1.1\r\nAuthorization: Bearer {token}\r\n\r\n").unwrap();
+    Node::start("node", &[]).at_server_and_standby(|node| {
+        for next in [token_of(&node.tls.issuer, OTHER), node.tls.issuer.token(WEB)] {
+            let mut connection = node.tls.connect();
+            for token in [&node.token, &next] {
+                write!(connection, "GET /api/v1/pods HTTP/1.1\r\nAuthorization: Bearer {token}\r\n\r\n")
+                    .unwrap();
+            }
+            let mut responses = String::new();
+            let _ = connection.read_to_string(&mut responses);
+            let codes: Vec<_> = responses.split("HTTP/1.1 ").skip(1).map(|response| &response[..3]).collect();
+            assert_eq!(codes, ["200", "403"]);
         }
-        let mut responses = String::new();
-        let _ = connection.read_to_string(&mut responses);
-        let codes: Vec<_> = responses.split("HTTP/1.1 ").skip(1).map(|response| &response[..3]).collect();
-        assert_eq!(codes, ["200", "403"]);
+    });
+}
+
+#[test]
+fn caller_without_a_right_gets_no_pod() {
+    let mut node = Node::start("node", &[]);
+    node.api_server.set_rights(&[]);
+    let mut elsewhere = pod("shop", "elsewhere");
+    (elsewhere["spec"]["nodeName"], elsewhere["metadata"]["labels"]) =
+        ("node-2".into(), json!({"pods-api/view": "node"}));
+    node.api_server.objects().change("pods", "ADDED", elsewhere);
+    node.at_server_and_standby(|node| {
+        assert_eq!(node.get("/pods").code, 403);
+        // The server waits for a pod that may be new.
+        for (pod, codes) in [(OTHER, [403; 2]), ("elsewhere", [401, 429])] {
+            let token = token_of(&node.tls.issuer, pod);
+            assert!(codes.contains(&node.tls.get(&token, "/api/v1/pods").code), "{pod}");
+            assert_eq!(node.api_server.targets_of(&token), [""; 0]);
+        }
+        assert_eq!(exchange(node.tls.connect(), "GET /api/v1/pods HTTP/1.0\r\n\r\n").code, 401);
+    });
+}
+
+#[test]
+fn no_path_gets_past_an_access_rule() {
+    for subject in [&format!("pod-uid={WEB}"), "namespace=shop"] {
+        Node::start("cluster", &[&format!("--allow={subject},profile=no-env")]).at_server_and_standby(
+            |node| {
+                for target in [
+                    "/api/v1/pods",
+                    "/api/v1/pods?watch=1",
+                    "/api/v1/namespaces/shop/pods/web-node-1",
+                    "/pods",
+                ] {
+                    assert_eq!(
+                        node.get(target).code,
+                        if node.standby.is_some() { 503 } else { 200 },
+                        "{target}"
+                    );
+                }
+                for target in [
+                    "/api/v1/namespaces//pods",
+                    "/api//v1/pods",
+                    "/api/v1/nodes/node-1/proxy/pods",
+                    "/api/v1/namespaces/shop/pods/a/log",
+                ] {
+                    node.get(target);
+                }
+                let forwarded = node.api_server.targets_of(&node.token);
+                assert!(
+                    !forwarded.concat().contains("pods") && node.is_forwarded("/api/v1/services"),
+                    "{forwarded:?}"
+                );
+            },
+        );
     }
 }

@@ -1,0 +1,54 @@
+//! The file `ruled-callers`, in which the server tells the standby which callers its access rules are about.
+//!
+//! An upgrade does not restart the standby, so its own flags can be outdated. The file is a JSON list with the first part
+//! of each rule, such as `namespace=shop`.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::time::SystemTime;
+
+use crate::access::{Policy, Rule};
+use crate::api::kubernetes::network::update_file;
+use crate::config::Config;
+
+const FILE: &str = "ruled-callers";
+
+/// Call this after the socket for a handover is bound. A socket that is newer than the file belongs to a release up to 0.2.0.
+pub(super) fn save(config: &Config) {
+    let Some(directory) = config.kubernetes_tls.as_ref().map(|tls| &tls.state_directory) else { return };
+    let (path, text) = (directory.join(FILE), serde_json::json!(subjects(&config.policy)).to_string());
+    let saved = update_file(directory, FILE, &text, 0o600);
+    if let Err(error) = saved.and_then(|()| File::open(&path)?.set_modified(SystemTime::now())) {
+        tracing::warn!(%error, "cannot save the access rules, so a standby serves nobody; free space, and restart the server");
+        // With the old rules, it could give a caller too much. An empty file needs no space.
+        let _ = File::create(&path);
+    }
+}
+
+/// When a server has last saved its rules.
+pub(super) fn saved_at(directory: &Path) -> Option<SystemTime> {
+    directory.join(FILE).metadata().and_then(|file| file.modified()).ok()
+}
+
+/// Returns the saved rules, or `own` if no server has saved any.
+pub(super) fn load(directory: &Path, own: &Policy) -> Result<Policy, String> {
+    let path = directory.join(FILE);
+    let parse = |text: &[u8]| -> Option<Vec<Rule>> {
+        serde_json::from_slice::<Vec<String>>(text).ok()?.iter().map(|rule| rule.parse().ok()).collect()
+    };
+    match fs::read(&path) {
+        Ok(text) => parse(&text).map(Policy::new).ok_or_else(|| {
+            format!(
+                "{} is damaged or from a later version; restart the server, or upgrade the standby",
+                path.display()
+            )
+        }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(own.clone()),
+        Err(error) => Err(format!("cannot read {}: {error}", path.display())),
+    }
+}
+
+pub(super) fn subjects(policy: &Policy) -> Vec<String> {
+    policy.rules().iter().map(|rule| rule.subject.to_string()).collect()
+}

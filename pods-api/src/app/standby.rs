@@ -1,0 +1,167 @@
+//! `pods-api standby`: serves moved agents by pass-through whenever the server does not listen.
+//!
+//! The kernel decides who gets a connection (see `net/tcp_port`), so no check delays a takeover. With its first
+//! connection, the standby reads the CA, the access rules and the views from the state directory. It drops them when the
+//! server is back. One thread does all this, and it writes no file.
+
+mod listeners;
+mod status;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep_until, timeout};
+use tracing::info;
+
+use self::listeners::StandbyListeners;
+use self::status::{StandbyState, StandbyStatus};
+use super::kubernetes::SharedAccess;
+use super::malloc::FreeMemory;
+use super::node::{ApiServerAccess, LocalNode};
+use super::privileges::{self, PrivilegedWork};
+use super::telemetry::LogOutput;
+use super::{AppError, CHECK_INTERVAL, admin, descriptors, saved_rules};
+use crate::access::Policy;
+use crate::api::kubernetes::CertificateAuthority;
+use crate::api::kubernetes::network::StandbyConnections;
+use crate::config::{Config, KubernetesTls};
+use crate::proxy::AgentProxy;
+use crate::state::{self, AUTHORITY_DIRECTORY};
+use crate::util::causes::with_causes;
+use crate::util::lifecycle::StopSignals;
+
+/// How often the standby looks for the server while that serves.
+const REST_INTERVAL: Duration = Duration::from_secs(15);
+
+/// How long watches stay after the server is back. If it crashes again by then, they resume here without a new list.
+const RETURN_DELAY: Duration = Duration::from_secs(10);
+
+/// How long responses can take after a stop signal.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+struct Standby<'a> {
+    config: &'a Config,
+    tls: &'a KubernetesTls,
+    node: LocalNode,
+    access: Arc<SharedAccess>,
+    /// The connections since the server went down, and the files with which they are served.
+    takeover: Option<(StandbyConnections, ServerFiles)>,
+    /// Why the last connection could not be served.
+    failure: Option<String>,
+}
+
+/// What can change while the standby serves, if a server starts and fails.
+struct ServerFiles {
+    policy: Policy,
+    certificate: Vec<u8>,
+}
+
+pub(super) async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
+    let mut signal = pin!(StopSignals::new().map_err(AppError::start("signal handling"))?.received());
+    let tls = config.kubernetes_tls.as_ref().ok_or(AppError::StandbyAddress)?;
+    state::stop_writing();
+    let node = LocalNode::discover(config)?;
+    let access = SharedAccess::new(ApiServerAccess::find(config)?, &node);
+    privileges::drop_all_except(PrivilegedWork { socket_group: false, ebpf: false })?;
+    log.start().map_err(AppError::start("the log thread"))?;
+    let (status, port) = (Arc::new(StandbyStatus::default()), config.admin.map(admin::Port::new));
+    if let Some(port) = port.clone() {
+        port.bind()?;
+        let status = status.clone();
+        // On this thread, so that the liveness probe fails if it hangs.
+        tokio::spawn(async move { admin::serve(&port, status.clone().registry(), status).await });
+    }
+    let admin = port.map(|port| tracing::field::display(port.0.address()));
+    info!(version = env!("CARGO_PKG_VERSION"), admin, node = %node.name, "serving");
+
+    let mut standby = Standby { config, tls, node, access, takeover: None, failure: None };
+    let mut listeners = StandbyListeners::new(config, tls);
+    let (mut next_check, mut free_memory) = (Instant::now(), FreeMemory::default());
+    loop {
+        tokio::select! {
+            _ = &mut signal => break,
+            connection = listeners.accept() => {
+                standby.serve(connection);
+                next_check = next_check.min(Instant::now() + CHECK_INTERVAL);
+                tokio::task::yield_now().await;
+            }
+            () = sleep_until(next_check) => {
+                let state = standby.check(listeners.check().await);
+                next_check = Instant::now() + if state == StandbyState::Waiting { REST_INTERVAL } else { CHECK_INTERVAL };
+                status.set(state);
+                free_memory.check();
+            }
+        }
+    }
+    drop(listeners);
+    if let Some((connections, _)) = standby.takeover {
+        let _ = timeout(DRAIN_TIMEOUT, connections.finish(Duration::ZERO)).await;
+    }
+    Ok(())
+}
+
+impl Standby<'_> {
+    fn serve(&mut self, connection: (TcpStream, SocketAddr)) {
+        if self.takeover.is_none() {
+            let started = self.take_over();
+            (self.failure, self.takeover) = (started.as_ref().err().cloned(), started.ok());
+        }
+        if let Some((connections, _)) = &mut self.takeover {
+            connections.serve(connection);
+        }
+    }
+
+    fn take_over(&self) -> Result<(StandbyConnections, ServerFiles), String> {
+        let files = self.read_files()?;
+        Ok((self.start_proxy(files.policy.clone()).map_err(|error| with_causes(&error))?, files))
+    }
+
+    fn start_proxy(&self, policy: Policy) -> Result<StandbyConnections, AppError> {
+        let Self { config, tls, node, access, .. } = self;
+        let authority = CertificateAuthority::read(&self.authority())?.for_node(&node.name);
+        let cluster = (node.name.clone(), node.facts.subscribe());
+        let proxy = AgentProxy::new(access.clone(), cluster, &tls.state_directory, authority.certificate());
+        let (proxy, api) = proxy.into_standby(policy, descriptors::make_room(config));
+        let authenticator = access.clone().authenticator(&tls.state_directory)?;
+        Ok(StandbyConnections::start((tls.address.ip(), &authority), authenticator, api, proxy)?)
+    }
+
+    /// Ends the takeover if the server is back, or has changed its files. Returns the state to report.
+    fn check(&mut self, of_listeners: StandbyState) -> StandbyState {
+        let files = self.read_files();
+        let is_outdated = self.takeover.as_ref().is_some_and(|(_, used)| Ok(used) != files.as_ref());
+        let is_server_back =
+            matches!(of_listeners, StandbyState::Waiting | StandbyState::BesideEarlierServer);
+        if let Some((connections, _)) = self.takeover.take_if(|_| is_outdated || is_server_back) {
+            tokio::spawn(connections.finish(if is_outdated { Duration::ZERO } else { RETURN_DELAY }));
+        }
+        self.failure.take_if(|_| is_server_back);
+        files.err().or_else(|| self.failure.clone()).map_or(of_listeners, StandbyState::Unable)
+    }
+
+    fn read_files(&self) -> Result<ServerFiles, String> {
+        let path = self.authority().join("tls.crt");
+        let certificate = std::fs::read(&path).map_err(|error| {
+            format!("cannot read {}: {error}; the server creates it at its first start", path.display())
+        })?;
+        Ok(ServerFiles {
+            policy: saved_rules::load(&self.tls.state_directory, &self.config.policy)?,
+            certificate,
+        })
+    }
+
+    fn authority(&self) -> PathBuf {
+        self.tls.authority.clone().unwrap_or_else(|| self.tls.state_directory.join(AUTHORITY_DIRECTORY))
+    }
+}
+
+impl PartialEq for ServerFiles {
+    fn eq(&self, other: &Self) -> bool {
+        self.certificate == other.certificate
+            && saved_rules::subjects(&self.policy) == saved_rules::subjects(&other.policy)
+    }
+}

@@ -1,0 +1,88 @@
+//! The state of the standby, for its log, its probes, its metrics and `pods-api doctor`.
+
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use prometheus_client::registry::Registry;
+
+use crate::app::metrics;
+use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus};
+use crate::util::commit::commit;
+use crate::util::lock;
+
+/// What the standby does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum StandbyState {
+    Waiting,
+    /// The server does not share its port.
+    BesideEarlierServer,
+    /// No server listens.
+    Serving,
+    /// It cannot serve, for this reason.
+    Unable(String),
+}
+
+/// The last state. Only the standby's main thread locks it.
+pub(super) struct StandbyStatus(Mutex<StandbyState>);
+
+impl StandbyState {
+    fn describe(&self) -> &str {
+        match self {
+            Self::Waiting => "ready to take over",
+            Self::BesideEarlierServer => "the server is older than 0.3.0, so a takeover needs a second",
+            Self::Serving => "serving moved agents without the cache",
+            Self::Unable(reason) => reason,
+        }
+    }
+}
+
+impl StandbyStatus {
+    pub(super) fn set(&self, state: StandbyState) {
+        let mut last = lock(&self.0);
+        match state {
+            _ if state == *last => {}
+            StandbyState::Serving | StandbyState::Unable(_) => tracing::warn!("{}", state.describe()),
+            _ => tracing::info!("{}", state.describe()),
+        }
+        *last = state;
+    }
+
+    pub(super) fn registry(self: Arc<Self>) -> Arc<Registry> {
+        let (mut registry, started) = (Registry::default(), Instant::now());
+        registry.register_collector(Box::new(metrics::Families(move |scrape: &mut metrics::Scrape<'_>| {
+            metrics::process(scrape, started)?;
+            metrics::checks(
+                scrape,
+                self.status().checks.iter().map(|check| (&*check.name, check.state == CheckState::Ok)),
+            )
+        })));
+        Arc::new(registry)
+    }
+}
+
+impl Default for StandbyStatus {
+    fn default() -> Self {
+        Self(Mutex::new(StandbyState::Unable("not started yet".to_owned())))
+    }
+}
+
+impl ReportStatus for StandbyStatus {
+    fn status(&self) -> ServerStatus {
+        let (version, state) = (env!("CARGO_PKG_VERSION").to_owned(), lock(&self.0));
+        let mut checks = vec![ReadinessCheck {
+            name: "standby".to_owned(),
+            state: if matches!(*state, StandbyState::Unable(_)) {
+                CheckState::Failed
+            } else {
+                CheckState::Ok
+            },
+            detail: format!("version {version}; {}", state.describe()),
+        }];
+        checks.extend((*state == StandbyState::Serving).then(|| ReadinessCheck {
+            name: "server".to_owned(),
+            state: CheckState::Degraded,
+            detail: "it does not listen, so the standby serves; check the pod of the DaemonSet pods-api on this node".to_owned(),
+        }));
+        ServerStatus { version, commit: commit().to_owned(), checks, is_kubelet_connected: false }
+    }
+}

@@ -1,0 +1,162 @@
+//! Ends the process if a thread that serves clients hangs. Runs on the thread `watchdog`.
+//!
+//! A frozen server keeps its sockets, so neither the standby nor a new server would get its clients. The watchdog pings
+//! each thread, and adds up the time in which a thread could have answered: while it was blocked, or used a CPU. Time in
+//! which it waits for a CPU does not count, and neither does a pause of the whole process or machine.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::{Duration, Instant};
+
+use procfs::process::Process;
+use tokio::runtime::Handle;
+
+use super::error::{AppError, EXIT_INTERNAL};
+use crate::net::tcp_port::TcpPort;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The ping comes up to [`INTERVAL`] after the thread has stopped, so the process ends within 8 s.
+const LIMIT: Duration = Duration::from_millis(5500);
+
+/// An interval that takes longer shows that the watchdog itself did not run.
+const LATE: Duration = Duration::from_secs(3);
+
+/// How long the log can take for the last message. It may be what hangs.
+const LOG_TIME: Duration = Duration::from_millis(200);
+
+/// The running watchdog. Dropping it ends its thread.
+pub(super) struct Watchdog {
+    _stop: Sender<()>,
+}
+
+/// A thread that must answer.
+pub(super) struct WatchedThread {
+    name: String,
+    /// Wakes the thread. Returns a number that grows with each of its answers.
+    ping: Box<dyn FnMut() -> u64 + Send>,
+    answers: Option<u64>,
+    silence: Silence,
+}
+
+/// For how long a thread could have answered, and has not.
+#[derive(Default)]
+struct Silence {
+    time: Duration,
+    last: Option<ThreadSample>,
+}
+
+/// What the kernel says about a thread.
+#[derive(Clone, Copy)]
+struct ThreadSample {
+    is_runnable: bool,
+    cpu_time: Duration,
+    major_faults: u64,
+}
+
+impl Watchdog {
+    /// Before the exit, shuts down `ports`. A thread that hangs in the kernel would keep them open.
+    pub(super) fn start(mut threads: Vec<WatchedThread>, ports: Vec<Arc<TcpPort>>) -> Result<Self, AppError> {
+        let (stop, stopped) = channel();
+        let watch = move || {
+            let mut last = Instant::now();
+            while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let elapsed = std::mem::replace(&mut last, Instant::now()).elapsed();
+                if let Some(index) = threads.iter_mut().position(|thread| thread.hangs(elapsed)) {
+                    ports.iter().for_each(|port| port.shut_down());
+                    exit(threads.swap_remove(index).name);
+                }
+            }
+        };
+        std::thread::Builder::new()
+            .name("watchdog".into())
+            .spawn(watch)
+            .map_err(AppError::start("the watchdog thread"))?;
+        Ok(Self { _stop: stop })
+    }
+}
+
+impl WatchedThread {
+    pub(super) fn new(name: String, ping: impl FnMut() -> u64 + Send + 'static) -> Self {
+        Self { name, ping: Box::new(ping), answers: None, silence: Silence::default() }
+    }
+
+    /// Watches the only thread of a runtime.
+    pub(super) fn of_runtime(name: &str, runtime: Handle) -> Self {
+        // Relaxed, because no other memory depends on it.
+        let answers = Arc::new(AtomicU64::new(0));
+        Self::new(name.to_owned(), move || {
+            let (before, answers) = (answers.load(Ordering::Relaxed), answers.clone());
+            runtime.spawn(async move { answers.fetch_add(1, Ordering::Relaxed) });
+            before
+        })
+    }
+
+    fn hangs(&mut self, elapsed: Duration) -> bool {
+        let answers = (self.ping)();
+        if self.answers.replace(answers) != Some(answers) {
+            self.silence = Silence::default();
+            return false;
+        }
+        ThreadSample::read(&self.name).is_some_and(|sample| self.silence.add(sample, elapsed) >= LIMIT)
+    }
+}
+
+impl Silence {
+    fn add(&mut self, now: ThreadSample, elapsed: Duration) -> Duration {
+        let last = self.last.replace(now).unwrap_or(now);
+        // Under memory pressure, a thread also waits for its own code.
+        let is_starved = now.is_runnable || now.major_faults != last.major_faults || elapsed > LATE;
+        self.time +=
+            if is_starved { now.cpu_time.saturating_sub(last.cpu_time).min(INTERVAL) } else { elapsed };
+        self.time
+    }
+}
+
+impl ThreadSample {
+    fn read(name: &str) -> Option<Self> {
+        let mut threads = Process::myself().ok()?.tasks().ok()?.filter_map(|task| task.ok()?.stat().ok());
+        let thread = threads.find(|thread| thread.comm == name)?;
+        let cpu_time =
+            Duration::from_millis((thread.utime + thread.stime) * 1000 / procfs::ticks_per_second());
+        Some(Self { is_runnable: thread.state == 'R', cpu_time, major_faults: thread.majflt })
+    }
+}
+
+fn exit(thread: String) -> ! {
+    let log = move || {
+        tracing::error!(thread, "a thread hangs, so the watchdog ends the server; please report this");
+    };
+    drop(std::thread::Builder::new().spawn(log));
+    std::thread::sleep(LOG_TIME);
+    std::process::exit(EXIT_INTERNAL.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_thread_that_could_have_answered_hangs() {
+        for (case, is_runnable, cpu_time, major_faults, elapsed, expected) in [
+            ("blocked", false, Duration::ZERO, 0, INTERVAL, Some(3)),
+            ("in a loop", true, INTERVAL, 0, INTERVAL, Some(4)),
+            ("without a CPU", true, Duration::from_millis(10), 0, INTERVAL, None),
+            ("without memory", false, Duration::ZERO, 1, INTERVAL, None),
+            ("on a machine that pauses", false, Duration::ZERO, 0, 30 * INTERVAL, None),
+        ] {
+            let mut silence = Silence::default();
+            let sample = |ticks: u32| ThreadSample {
+                is_runnable,
+                cpu_time: cpu_time * ticks,
+                major_faults: major_faults * u64::from(ticks),
+            };
+            assert_eq!(
+                (1..100).find(|ticks| silence.add(sample(*ticks), elapsed) >= LIMIT),
+                expected,
+                "{case}"
+            );
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Asks the API server about the other nodes, because a node without a server cannot report that itself.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kube_client::Client;
+use kube_client::core::Request;
+use kube_client::core::params::ListParams;
+use serde_json::Value;
+
+use crate::api::kubernetes::agents::VIEW_LABEL;
+use crate::cli::error::ClientError;
+use crate::pod::injection::DIRECTORY_VOLUME;
+use crate::pod::rollout::{SERVER_LABEL, stall};
+use crate::service::{CheckState, ReadinessCheck};
+use crate::source::apiserver::credentials::{Credentials, Discovery};
+use crate::util::causes::with_causes;
+
+/// `doctor` must also work while the API server does not respond.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// This process counts in the memory limit of the server's container.
+const PAGE_PODS: u32 = 200;
+
+/// The most pods that one message names.
+const MAX_NAMED: usize = 20;
+
+/// Whether this runs in a pod of pods-api that can serve agents.
+pub(super) fn is_in_pod_with_listener() -> bool {
+    ["KUBERNETES_SERVICE_HOST", "PODS_API_KUBERNETES_LISTEN"]
+        .iter()
+        .all(|name| std::env::var_os(name).is_some())
+}
+
+/// The check `cluster`. If the API server fails, the check of that source says so.
+pub(super) async fn check() -> ReadinessCheck {
+    let (state, detail) = match tokio::time::timeout(TIMEOUT, problems()).await {
+        Ok(Ok(problems)) if problems.is_empty() => {
+            (CheckState::Ok, "each node with moved pods has a server".to_owned())
+        }
+        Ok(Ok(problems)) => (CheckState::Degraded, shortened(problems).join("\n    ")),
+        Ok(Err(error)) => (CheckState::Ok, format!("not checked: {error}")),
+        Err(_) => {
+            (CheckState::Ok, format!("not checked: listing the pods takes more than {} s", TIMEOUT.as_secs()))
+        }
+    };
+    ReadinessCheck { name: "cluster".to_owned(), state, detail }
+}
+
+pub(super) async fn refuse_moved_pods(advice: &str) -> Result<(), ClientError> {
+    let problem = match async { moved_pods(&client()?).await }.await {
+        Ok(pods) if pods.is_empty() => return Ok(()),
+        Ok(pods) => {
+            let names = shortened(pods.into_iter().map(|(name, _)| name).collect()).join(", ");
+            format!("these moved agents would lose their Kubernetes API: {names}")
+        }
+        Err(error) => format!("cannot check for moved agents: {error}"),
+    };
+    Err(ClientError::MovedPods(format!("{problem}\n{advice}")))
+}
+
+async fn problems() -> Result<Vec<String>, String> {
+    let (client, mut problems, mut served) = (client()?, Vec::new(), BTreeSet::new());
+    visit_pods(&client, &format!("{}={}", SERVER_LABEL.0, SERVER_LABEL.1), |pod| {
+        problems.extend(stall(pod, false, jiff::Timestamp::now()));
+        served.insert(text(&pod["spec"]["nodeName"]));
+    })
+    .await?;
+    for (pod, node) in moved_pods(&client).await? {
+        if !node.is_empty() && !served.contains(&node) {
+            problems.push(format!(
+                "the node {node} has the moved pod {pod} and no server; check the chart's nodeSelector, affinity and tolerations"
+            ));
+        }
+    }
+    Ok(problems)
+}
+
+/// Returns the name and the node of each injected pod that has not finished.
+async fn moved_pods(client: &Client) -> Result<Vec<(String, String)>, String> {
+    let mut pods = Vec::new();
+    visit_pods(client, VIEW_LABEL, |pod| {
+        let (metadata, spec) = (&pod["metadata"], &pod["spec"]);
+        let is_injected =
+            spec["volumes"].as_array().into_iter().flatten().any(|volume| volume["name"] == DIRECTORY_VOLUME);
+        if is_injected && metadata["deletionTimestamp"].is_null() {
+            pods.push((
+                format!("{}/{}", text(&metadata["namespace"]), text(&metadata["name"])),
+                text(&spec["nodeName"]),
+            ));
+        }
+    })
+    .await?;
+    Ok(pods)
+}
+
+async fn visit_pods(client: &Client, labels: &str, mut visit: impl FnMut(&Value)) -> Result<(), String> {
+    let mut options = ListParams::default()
+        .labels(labels)
+        .fields("status.phase!=Succeeded,status.phase!=Failed")
+        .limit(PAGE_PODS);
+    loop {
+        let request = Request::new("/api/v1/pods").list(&options).map_err(|error| with_causes(&error))?;
+        let page: Value = client.request(request).await.map_err(|error| with_causes(&error))?;
+        page["items"].as_array().into_iter().flatten().for_each(&mut visit);
+        match page["metadata"]["continue"].as_str() {
+            None | Some("") => return Ok(()),
+            Some(next) => options = options.continue_token(next),
+        }
+    }
+}
+
+fn client() -> Result<Client, String> {
+    let discovery = Discovery::new(std::env::var_os("PODS_API_KUBECONFIG").map(Into::into));
+    Credentials::find(&discovery)
+        .and_then(|mut credentials| credentials.client())
+        .map_err(|error| with_causes(&error))
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().escape_debug().to_string()
+}
+
+fn shortened(mut items: Vec<String>) -> Vec<String> {
+    if items.len() > MAX_NAMED {
+        let more = items.split_off(MAX_NAMED).len();
+        items.push(format!("and {more} more"));
+    }
+    items
+}

@@ -1,0 +1,105 @@
+//! Checks that the host alias of each moved pod leads to this server.
+//!
+//! An alias has the cluster IP of the chart's Service, and cannot change. It leads nowhere if that Service was created
+//! anew, or if kube-proxy does not work. Only a connection shows both.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use super::{VIEW_LABEL, lock};
+use crate::api::kubernetes::network::provider;
+use crate::pod::injection::Injection;
+use crate::pod::{PodStore, Snapshot};
+
+const NAME: &str = "kubernetes.default.svc";
+const SERVICE_PORT: u16 = 443;
+
+/// The authors of pods choose the addresses, so the server connects to only a few.
+const MAX_ADDRESSES: usize = 4;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+const INTERVAL: Duration = Duration::from_secs(30);
+/// The pause before the first check, and before a failed connection is tried again.
+const SHORT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The results of the last check.
+pub(super) struct HostAliases {
+    /// The CA certificate of this server, as PEM.
+    authority: String,
+    /// The thread `http` writes them, and the report reads them.
+    failures: Mutex<BTreeMap<IpAddr, String>>,
+}
+
+impl HostAliases {
+    pub(super) fn new(authority: &str) -> Self {
+        Self { authority: authority.to_owned(), failures: Mutex::default() }
+    }
+
+    /// Describes each pod whose alias does not work.
+    pub(super) fn problems(&self, pods: &Snapshot) -> Vec<String> {
+        let failures = lock(&self.failures).clone();
+        if failures.is_empty() {
+            return Vec::new();
+        }
+        let describe = |(pod, address)| {
+            Some(format!(
+                "in the pod {pod}, {NAME} is {address}, which does not lead to pods-api: {}; if the Service local-pods-api \
+                 has another cluster IP, recreate the pod; otherwise check kube-proxy, or set agents.hostAlias=false",
+                failures.get(&address)?
+            ))
+        };
+        aliases(pods).filter_map(describe).collect()
+    }
+
+    /// Never returns.
+    pub(super) async fn keep_checked(&self, store: &PodStore) {
+        while !store.readiness().is_ready() {
+            sleep(SHORT_INTERVAL).await;
+        }
+        loop {
+            let addresses: BTreeSet<_> = aliases(&store.load()).map(|(_, address)| address).collect();
+            let mut failures = BTreeMap::new();
+            for address in addresses.into_iter().take(MAX_ADDRESSES) {
+                if self.connect(address).await.is_err() {
+                    sleep(SHORT_INTERVAL).await;
+                    failures
+                        .extend(self.connect(address).await.err().map(|error| (address, error.to_string())));
+                }
+            }
+            *lock(&self.failures) = failures;
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Makes a TLS handshake, and sends no request.
+    async fn connect(&self, address: IpAddr) -> io::Result<()> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(self.authority.as_bytes()).flatten());
+        let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+        let config = config.map_err(io::Error::other)?.with_root_certificates(roots).with_no_client_auth();
+        let handshake = async {
+            let socket = TcpStream::connect((address, SERVICE_PORT)).await?;
+            let name = NAME.try_into().expect("it is a DNS name");
+            TlsConnector::from(Arc::new(config)).connect(name, socket).await.map(drop)
+        };
+        timeout(TIMEOUT, handshake).await?
+    }
+}
+
+/// The name and the alias of each moved pod that has not finished.
+fn aliases(pods: &Snapshot) -> impl Iterator<Item = (String, IpAddr)> {
+    let agents = pods.iter().filter(|pod| pod.labels().contains_key(VIEW_LABEL) && !pod.view().is_finished());
+    agents.filter_map(|pod| {
+        Some((format!("{}/{}", pod.namespace(), pod.name()), Injection::of(pod.view().spec)?.host_alias?))
+    })
+}

@@ -1,0 +1,160 @@
+//! The proxy of `pods-api standby`, which has no cache, and forwards every request.
+//!
+//! The standby follows no source. When a pod calls for the first time, the standby gets that pod from the API server, and
+//! puts it into a store of its own. So the same code as in the server decides about views and access rules.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use http::StatusCode;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+
+use super::AgentProxy;
+use crate::access::testing::NoProcesses;
+use crate::access::{Policy, Shares};
+use crate::api::kubernetes::PodTimeline;
+use crate::api::kubernetes::answer::KubernetesApi;
+use crate::api::kubernetes::publications::WatchNotifier;
+use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::kubernetes::tokens::ServiceAccountToken;
+use crate::pod::{
+    ArcCell, ByteMeter, Now, PodStore, PodUid, Revision, SourceId, SourcePod, StoreConfig, StoreWriter,
+    Update,
+};
+use crate::service::{RefusalLog, Service};
+use crate::watch::Hub;
+use crate::wire::{encode_pod, parse_json};
+
+/// Beyond this number, the pods that have called first are evicted, and looked up again when they call.
+pub(super) const MAX_CALLERS: usize = 1024;
+
+/// Greater than each revision of a server, because these begin at the time in microseconds.
+const MAX_REVISION: Revision = Revision(10_000_000_000_000_000);
+
+const MAX_POD_BYTES: usize = 8 << 20;
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// For how long a failed lookup is not repeated.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// The pods that have called. Locked during a lookup, so that all callers together cause one request at a time.
+pub(super) struct CallerPods {
+    writer: StoreWriter<()>,
+    /// The oldest is first.
+    known: VecDeque<PodUid>,
+    failures: HashMap<PodUid, (Instant, LookupError)>,
+}
+
+#[derive(Clone)]
+enum LookupError {
+    NotOnNode,
+    NoAnswer(String),
+}
+
+impl AgentProxy {
+    /// Turns a new proxy into that of a standby. Also returns the API that admits its callers.
+    pub(crate) fn into_standby(self, policy: Policy, shares: Shares) -> (Arc<Self>, Arc<KubernetesApi>) {
+        let config = StoreConfig {
+            required: Vec::new(),
+            tombstones_kept_for: Duration::ZERO,
+            ..StoreConfig::default()
+        };
+        let snapshots = Arc::new(ArcCell::default());
+        let (hub, _) = Hub::new(snapshots.clone(), ByteMeter::default(), 0);
+        let (store, writer, _) = PodStore::without_thread(&config, snapshots, ByteMeter::default(), ());
+        let service = Arc::new(Service {
+            store,
+            hub,
+            policy,
+            identify: Arc::new(NoProcesses),
+            locate: Arc::new(NoProcesses),
+            has_sandboxes: false,
+            shares,
+            refusals: RefusalLog::default(),
+            watch_buffer: 1,
+            reporter: OnceLock::new(),
+        });
+        // Clients read pods from the timeline, which stays empty.
+        let (timeline, _) = PodTimeline::new(MAX_REVISION);
+        let api =
+            KubernetesApi { service, timeline, notifier: WatchNotifier::new(), requests: Arc::default() };
+        let callers = CallerPods { writer, known: VecDeque::new(), failures: HashMap::new() };
+        (Arc::new(Self { callers: Some(Mutex::new(callers)), ..self }), Arc::new(api))
+    }
+
+    /// Puts the pod of a verified token into the store. Does nothing in the server.
+    pub(super) async fn find_caller(&self, token: &ServiceAccountToken<'_>) -> Result<(), KubernetesStatus> {
+        let Some(callers) = &self.callers else { return Ok(()) };
+        let mut callers = callers.lock().await;
+        callers.failures.retain(|_, (at, _)| at.elapsed() < RETRY_DELAY);
+        if !callers.known.contains(&token.pod) && !callers.failures.contains_key(&token.pod) {
+            let silent = |_| Err(LookupError::NoAnswer("it does not respond".to_owned()));
+            match timeout(LOOKUP_TIMEOUT, self.get_pod(token)).await.unwrap_or_else(silent) {
+                Ok(pod) => callers.insert(pod),
+                Err(error) => drop(callers.failures.insert(token.pod.clone(), (Instant::now(), error))),
+            }
+        }
+        match callers.failures.get(&token.pod) {
+            None => Ok(()),
+            Some((_, LookupError::NotOnNode)) => Err(KubernetesStatus::unauthorized(format!(
+                "the token belongs to the pod with UID {}, which is not on this node; connect to pods-api on its own node",
+                token.pod
+            ))),
+            Some((_, LookupError::NoAnswer(reason))) => Err(KubernetesStatus::too_many_requests(
+                format!(
+                    "the standby of pods-api cannot get the pod of this token from the API server: {reason}"
+                ),
+                RETRY_DELAY,
+            )),
+        }
+    }
+
+    /// Returns the pod with only the fields that views and access rules depend on.
+    async fn get_pod(&self, token: &ServiceAccountToken<'_>) -> Result<SourcePod, LookupError> {
+        let [namespace, name] =
+            token.pod_name.each_ref().map(|name| utf8_percent_encode(name, NON_ALPHANUMERIC));
+        let target = format!("/api/v1/namespaces/{namespace}/pods/{name}");
+        let response = self.link.get_as_server(&target).await.map_err(LookupError::NoAnswer)?;
+        let text = match response.status() {
+            StatusCode::OK => axum::body::to_bytes(response.into_body(), MAX_POD_BYTES).await?,
+            StatusCode::NOT_FOUND => return Err(LookupError::NotOnNode),
+            status => return Err(LookupError::NoAnswer(format!("it answers {status}"))),
+        };
+        let pod: Value = serde_json::from_slice(&text)?;
+        let (metadata, spec) = (&pod["metadata"], &pod["spec"]);
+        if metadata["uid"] != token.pod.as_str() || spec["nodeName"] != self.node_name.as_str() {
+            return Err(LookupError::NotOnNode);
+        }
+        let [namespace, name] = token.pod_name.each_ref().map(String::as_str);
+        let labels: Value = metadata["labels"][super::VIEW_LABEL]
+            .as_str()
+            .map(|view| (super::VIEW_LABEL, view))
+            .into_iter()
+            .collect();
+        let pod = json!({
+            "metadata": {"uid": metadata["uid"], "namespace": namespace, "name": name, "labels": labels},
+            "spec": {"nodeName": spec["nodeName"], "serviceAccountName": spec["serviceAccountName"]},
+        });
+        let bytes = encode_pod(&parse_json(pod.to_string().as_bytes())?)?;
+        Ok(SourcePod::new(token.pod.clone(), namespace.into(), name.into(), &bytes))
+    }
+}
+
+impl CallerPods {
+    fn insert(&mut self, pod: SourcePod) {
+        self.known.push_back(pod.uid.clone());
+        let gone = self.known.drain(..self.known.len().saturating_sub(MAX_CALLERS)).collect();
+        self.writer
+            .apply([Update::Changes { source: SourceId::ApiServer, pods: vec![pod], gone }], Now::read());
+    }
+}
+
+impl<E: std::error::Error> From<E> for LookupError {
+    fn from(error: E) -> Self {
+        Self::NoAnswer(error.to_string())
+    }
+}

@@ -1,0 +1,141 @@
+//! The standby beside a server that fails. `cluster::failover` has real agents and the chart.
+
+use std::net::{Ipv6Addr, TcpListener, TcpStream};
+use std::os::unix::net::UnixListener;
+use std::process::Command;
+use std::ptr::null_mut;
+
+use super::*;
+use crate::harness::{Server, succeed};
+
+impl Node {
+    /// Runs a test twice. For the second run, the server is stopped.
+    pub(super) fn at_server_and_standby(&mut self, test: impl Fn(&Self)) {
+        test(self);
+        self.start_standby();
+        assert!(self.tls.server.stop().success());
+        test(self);
+    }
+
+    /// The standby has outdated rules, as after an upgrade. The API server has the view `node` for the agent.
+    fn start_standby(&mut self) {
+        for (uid, labels) in [(WEB, json!({"pods-api/view": "node"})), (OTHER, json!({}))] {
+            let mut pod = pod("shop", &uid.replace('-', ""));
+            (pod["metadata"]["uid"], pod["metadata"]["labels"]) = (uid.into(), labels);
+            self.api_server.objects().change("pods", "ADDED", pod);
+        }
+        let standby = self
+            .tls
+            .server
+            .beside_as("standby", &[&self.listen_flag(), "--standby-admin=127.0.0.1:0", "--allow=uid=77"]);
+        standby.wait_for_log("ready to take over");
+        self.standby = Some(standby);
+    }
+
+    fn listen_flag(&self) -> String {
+        format!("--kubernetes-listen={}", self.tls.address())
+    }
+
+    fn standby(&self) -> &Server {
+        self.standby.as_ref().unwrap()
+    }
+
+    fn last_forwarded(&self) -> String {
+        self.api_server.targets_of(&self.token).into_iter().rfind(|target| target.contains("/pods")).unwrap()
+    }
+}
+
+#[test]
+fn standby_serves_from_the_freeze_of_a_server_until_the_next_one_is_ready() {
+    let mut node = Node::start("node", &[]);
+    node.start_standby();
+    let version = node.get("/api/v1/pods").json()["metadata"]["resourceVersion"].take();
+    assert!(hang(&mut node.tls.server, "http"));
+    let files = || succeed(Command::new("ls").args(["-AR", "--full-time"]).arg(node.tls.state_directory()));
+    let before = files();
+
+    let mut resumed =
+        node.get(&format!("/api/v1/pods?watch=1&resourceVersion={}", version.as_str().unwrap()));
+    assert_eq!(resumed.event().unwrap().1["code"], 410);
+    let mut watch = node.get("/api/v1/pods?watch=1");
+    assert!(node.last_forwarded().contains("fieldSelector=spec%2EnodeName%3Dnode%2D1"));
+    assert!(node.is_forwarded("/api/v1/nodes/node-1") && node.is_forwarded("/api"));
+    assert_eq!(node.names("/pods").len(), 2);
+    node.standby().wait_for_report("so the standby serves");
+    assert_eq!(node.standby().metric(r#"pods_api_check_ok{check="server"}"#), Some(0.0));
+    let other_address = TcpStream::connect(("127.0.0.2", node.tls.address().port())).unwrap();
+    other_address.set_read_timeout(Some(TIMEOUT / 2)).unwrap();
+    assert_eq!(other_address.peek(&mut [0]).unwrap(), 0, "the connection is closed");
+    assert_eq!(files(), before);
+
+    let manifests = node.tls.server.manifests().with_file_name("later");
+    std::os::unix::fs::symlink("/dev/null", &manifests).unwrap();
+    let next =
+        node.tls.server.beside(&[&node.listen_flag(), &format!("--manifests={}", manifests.display())]);
+    next.wait_for_log("serving");
+    assert!(node.is_forwarded("/api/v1/pods"));
+    fs::remove_file(&manifests).unwrap();
+    fs::rename(node.tls.server.manifests(), manifests).unwrap();
+    eventually("the cache", 3 * TIMEOUT, || (!node.is_forwarded("/api/v1/pods")).then_some(()));
+    node.standby().wait_for_report("ready to take over");
+    assert_eq!(watch.event(), None);
+}
+
+#[test]
+fn standby_keeps_the_first_view_and_makes_way_for_an_earlier_release() {
+    let mut node = Node::start("cluster", &[]);
+    node.at_server_and_standby(|node| {
+        assert!(node.is_forwarded("/api/v1/pods"));
+        assert_eq!(node.last_forwarded(), "/api/v1/pods");
+    });
+    // What such a server does. `cargo xtask upgrade` runs the real ones.
+    let _handover = UnixListener::bind(node.tls.state_directory().join("handover.sock")).unwrap();
+    let address = node.tls.address();
+    let port = eventually("the port to be free", TIMEOUT, || TcpListener::bind(address).ok());
+    node.standby().wait_for_report("the server is older than 0.3.0");
+    drop(port);
+    node.standby().wait_for_report("so the standby serves");
+    assert!(node.is_forwarded("/api/v1/pods"));
+
+    fs::write(node.tls.state_directory().join("ruled-callers"), r#"["future=kind"]"#).unwrap();
+    node.standby().wait_for_report("from a later version");
+    assert!(node.tls.connect().write_all(b"GET").is_err(), "nobody is served without the rules");
+}
+
+#[test]
+fn dual_stack_node_is_served_in_both_families() {
+    let node = Node::start("node", &[]);
+    let flags = [&node.listen_flag(), "--node-ips=::1,127.0.0.1", "--admin=0.0.0.0:0"];
+    let mut next = node.tls.server.beside(&flags);
+    next.wait_for_log(" serving ");
+    assert_eq!(next.admin().unwrap().ip(), Ipv6Addr::UNSPECIFIED);
+    let standby = next.beside_as("standby", &["--standby-admin=127.0.0.1:0"]);
+    standby.wait_for_log("ready to take over");
+    let ask = || {
+        exchange(
+            TcpStream::connect((Ipv6Addr::LOCALHOST, node.tls.address().port())).unwrap(),
+            "GET / HTTP/1.0\r\n\r\n",
+        )
+        .code
+    };
+    assert_eq!(ask(), 400, "the server asks for TLS");
+    assert!(hang(&mut next, "pods-io-0"));
+    assert_eq!(ask(), 400, "the standby asks for TLS");
+}
+
+/// Stops one thread, and waits for the end of the server. Returns whether the watchdog has ended it.
+fn hang(server: &mut Server, name: &str) -> bool {
+    let tasks = procfs::process::Process::new(server.pid().try_into().unwrap()).unwrap().tasks().unwrap();
+    let thread = tasks.flatten().find(|task| task.stat().is_ok_and(|stat| stat.comm == name)).unwrap().tid;
+    // The kernel releases the thread when its tracer ends.
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for request in [libc::PTRACE_SEIZE, libc::PTRACE_INTERRUPT] {
+                // SAFETY: these requests use neither pointer.
+                assert_eq!(unsafe { libc::ptrace(request, thread, null_mut::<()>(), null_mut::<()>()) }, 0);
+            }
+            server.wait_for_log("a thread hangs");
+        });
+    });
+    server.wait().code() == Some(70)
+}
