@@ -18,6 +18,8 @@ spec:
     type: RollingUpdate
     rollingUpdate:
       maxUnavailable: 10%
+  # A version that crashes within this time stops the rollout at its first nodes.
+  minReadySeconds: 60
   template:
     metadata:
       labels: *labels
@@ -81,17 +83,20 @@ spec:
               host: 127.0.0.1
               path: /readyz
               port: admin
+            timeoutSeconds: 5
           livenessProbe:
             httpGet:
               host: 127.0.0.1
               path: /healthz
               port: admin
+            timeoutSeconds: 5
+          # On a busy node, the CPU request decides how long agents wait. The memory request is enough for 600 pods.
           # Slow clients can use twice --max-pinned-bytes, by default 512 MiB. The rest of the limit is for the server
           # and its pods. Lower that flag before you lower the limit.
           resources:
             requests:
-              cpu: 5m
-              memory: 56Mi
+              cpu: 100m
+              memory: 128Mi
             limits:
               memory: 768Mi
           securityContext:

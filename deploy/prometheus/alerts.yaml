@@ -1,4 +1,5 @@
-# Alerts for Prometheus, as a file of `rule_files`. They expect that the job of the servers is named pods-api.
+# Alerts for Prometheus, as a file of `rule_files`. They expect the jobs pods-api and pods-api-standby, with the name of
+# the node as the instance. The series `kube_*` come from kube-state-metrics.
 #
 # `pods-api doctor` on the node, or `kubectl exec POD -- pods-api doctor` for the DaemonSet, shows the reason.
 groups:
@@ -10,7 +11,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: pods-api on {{ $labels.instance }} does not run, or Prometheus cannot reach it
-          description: Agents keep the pods that they know, but learn of no changes.
+          description: Moved agents use the standby. Other clients keep the pods that they know, but learn of no changes.
       - alert: PodsApiMissing
         expr: absent(up{job="pods-api"})
         for: 5m
@@ -26,12 +27,51 @@ groups:
           summary: pods-api on {{ $labels.instance }} does not answer calls
           description: It has not read all sources since its start.
       - alert: PodsApiDegraded
-        expr: pods_api_check_ok{job="pods-api"} == 0
+        expr: pods_api_check_ok{job="pods-api", check!="rollout"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: pods-api on {{ $labels.instance }} has a problem with {{ $labels.check }}
-          description: It answers calls, but pods can be missing or old, or some clients cannot connect.
+          description: It answers calls, but pods can be missing or stale, or a labelled pod does not reach it.
+      # A server in a crash loop listens now and then.
+      - alert: PodsApiStandbyServes
+        expr: min_over_time(pods_api_check_ok{job="pods-api-standby", check="server"}[2m]) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The standby of pods-api serves on {{ $labels.instance }}
+          description: The server is down or missing. Moved agents work without the cache, and other clients do not work.
+      - alert: PodsApiStandbyDown
+        expr: |
+          up{job="pods-api-standby"} == 0
+          or pods_api_check_ok{job="pods-api-standby", check="standby"} == 0
+          or (up{job="pods-api"} unless on (instance) up{job="pods-api-standby"}) and on () up{job="pods-api-standby"}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: pods-api has no working standby on {{ $labels.instance }}
+          description: If the server fails, moved agents lose their Kubernetes API.
+      # kube-state-metrics needs --metric-labels-allowlist=pods=[pods-api/view].
+      - alert: PodsApiAgentsWithoutServer
+        expr: |
+          count by (node) (kube_pod_info{node!=""} and on (namespace, pod) kube_pod_labels{label_pods_api_view!=""})
+          unless on (node) kube_pod_info{created_by_kind="DaemonSet", created_by_name="pods-api"}
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The node {{ $labels.node }} has moved agents, but no pods-api
+          description: Check the nodeSelector, the affinity and the tolerations of the DaemonSet pods-api.
+      - alert: PodsApiRolloutStalled
+        expr: |
+          min by (instance) (min_over_time(pods_api_check_ok{job="pods-api", check="rollout"}[2m])) == 0
+          or kube_daemonset_status_updated_number_scheduled{daemonset="pods-api"}
+            < kube_daemonset_status_desired_number_scheduled
+          and changes(kube_daemonset_status_updated_number_scheduled[5m]) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A rollout of pods-api is stalled
+          description: The new servers do not become ready, or crash. pods-api doctor names their pods.
       # Any TLS client that reaches --kubernetes-listen, such as a scanner, can fire this with the reason `certificate`.
       - alert: PodsApiClientRefused
         expr: increase(pods_api_requests_rejected_total{job="pods-api"}[10m]) > 0

@@ -12,12 +12,13 @@ image:
 # For example, [{name: registry}].
 imagePullSecrets: []
 
+# On a busy node, the CPU request decides how long agents wait. The memory request is enough for 600 pods.
 # Slow clients can use twice --max-pinned-bytes, by default 512 MiB. The rest of the limit is for the server
 # and its pods. Lower that flag before you lower the limit.
 resources:
   requests:
-    cpu: 5m
-    memory: 56Mi
+    cpu: 100m
+    memory: 128Mi
   limits:
     memory: 768Mi
 
@@ -37,13 +38,28 @@ access:
 agents:
   enabled: false
   # Upgrades as with surge.enabled, because moved agents depend on the server. On a full node, the second pod can preempt
-  # another pod. With false, agents get no answer for some seconds instead.
+  # another pod. With false, agents use the standby for some seconds instead.
   surge: true
   # Leads the name kubernetes.default.svc of moved pods to the server, too (docs/injection.md). This needs kube-proxy, or
   # a replacement that implements internalTrafficPolicy.
   hostAlias: true
   # The address of the Service for that, if your manifests must know it in advance. It cannot change later.
   serviceIP: ""
+  # Helm refuses an upgrade that would cut off moved pods. Its message has the number that forces this one upgrade.
+  forceRevision: 0
+
+# With agents.enabled, a second pod on each node forwards the requests of moved agents while the server is down. An
+# upgrade does not replace these pods (docs/production.md).
+standby:
+  enabled: true
+  # The port of its metrics and probes, at metrics.address.
+  metricsPort: 9478
+  resources:
+    requests:
+      cpu: 25m
+      memory: 24Mi
+    limits:
+      memory: 512Mi
 
 # The Kubernetes API over TLS at the address of each node, for agents with service account tokens
 # (docs/kubernetes-api.md).
@@ -112,6 +128,8 @@ extraCapabilities: []
 podLabels: {}
 podAnnotations: {}
 priorityClassName: system-node-critical
+# A rollout goes on to the next nodes only after the new servers have been ready for this long.
+minReadySeconds: 60
 updateStrategy:
   type: RollingUpdate
   rollingUpdate:

@@ -10,6 +10,7 @@ mod fields;
 mod host_alias;
 mod invisible;
 mod layout;
+mod no_proxy;
 mod obstacles;
 mod pod;
 mod render;

@@ -168,7 +168,7 @@ fn values_reach_the_pod() {
     assert_eq!(template["spec"]["nodeSelector"], json!({"kubernetes.io/os": "linux", "pool": "a"}));
     assert_eq!(
         template["metadata"]["labels"],
-        json!({"app.kubernetes.io/name": "pods-api", "team": "nodes"})
+        json!({"app.kubernetes.io/name": "pods-api", "pods-api/endpoint": "true", "team": "nodes"})
     );
     assert_eq!(template["metadata"]["annotations"]["note"], "true");
 }
@@ -192,11 +192,37 @@ fn agents_get_the_listener_the_rights_and_the_policies() {
         let objects = render(kubernetes, values).unwrap();
         objects.iter().filter(|object| object["kind"].as_str().unwrap().contains("AdmissionPolicy")).count()
     };
-    assert_eq!(policies(VERSION, values), 8);
-    assert_eq!(policies(VERSION, "agents: {enabled: true, hostAlias: null}"), 8);
-    assert_eq!(policies(VERSION, "agents: {enabled: true, hostAlias: false}"), 6);
+    assert_eq!(policies(VERSION, values), 10);
+    assert_eq!(policies(VERSION, "agents: {enabled: true, hostAlias: null}"), 10);
+    assert_eq!(policies(VERSION, "agents: {enabled: true, hostAlias: false}"), 8);
     assert_eq!(policies(OLDEST_VERSION, values), 0);
     assert_eq!(policies(VERSION, "kubernetesApi: {enabled: true}"), 0);
+}
+
+#[test]
+fn standby_has_no_privileges_and_outlasts_upgrades() {
+    if !has_helm() {
+        return;
+    }
+    let standby = |values: &str| {
+        let objects = render(VERSION, &format!("{{agents: {{enabled: true}}, {values}}}")).unwrap();
+        objects
+            .into_iter()
+            .find(|it| it["kind"] == "DaemonSet" && it["metadata"]["name"] == "pods-api-standby")
+    };
+    let daemonset = standby("").unwrap();
+    assert_eq!(daemonset["spec"]["updateStrategy"]["type"], "OnDelete");
+    assert_eq!(daemonset["spec"]["template"]["spec"]["hostPID"], Value::Null);
+    let container = daemonset.pointer(CONTAINER).unwrap();
+    assert_eq!(container["securityContext"]["capabilities"], json!({"drop": ["ALL"]}));
+    assert_eq!(
+        container["volumeMounts"],
+        json!([{"name": "state", "mountPath": "/var/lib/pods-api", "readOnly": true}])
+    );
+    // As after an upgrade with --reuse-values from a release without these values.
+    assert_eq!(standby("standby: null"), Some(daemonset));
+    assert_eq!(object("DaemonSet", "minReadySeconds: null")["spec"]["minReadySeconds"], 60);
+    assert_eq!([standby("standby: {enabled: false}"), standby("image: {tag: 0.2.0}")], [None, None]);
 }
 
 #[test]
@@ -251,8 +277,9 @@ fn surge_lets_two_pods_run_on_a_node() {
         assert_eq!(*strategy, json!({"maxSurge": nodes, "maxUnavailable": 0}), "{values}");
         let container = daemonset.pointer(CONTAINER).unwrap();
         assert_eq!(container["ports"], Value::Null);
-        for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
-            assert_eq!(container[probe]["exec"]["command"][1], "probe", "{probe}");
+        assert_eq!(container["startupProbe"]["exec"]["command"], json!(["pods-api", "probe", "ready"]));
+        for probe in ["readinessProbe", "livenessProbe"] {
+            assert_eq!(container[probe]["httpGet"]["port"], 9477, "{probe}");
         }
     }
     let without = object("DaemonSet", "agents: {enabled: true, surge: false}");

@@ -7,9 +7,10 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use pods_api_testnode::twins;
+use pods_api_testnode::{architecture, twins};
 
 use crate::cache;
+use crate::debian::Release;
 use crate::setup::conda;
 use crate::shell::{cargo, in_root, root, run, target};
 
@@ -227,4 +228,18 @@ pub(super) fn prometheus() -> PathBuf {
 /// Installs Prometheus from conda-forge, because Debian's cannot discover pods.
 pub(super) fn install_prometheus() -> Result<()> {
     conda::create_environment(&["prometheus=2.34.0".to_owned()], &target().join("clients/prometheus"))
+}
+
+/// The directory in which its test expects promtool.
+pub(super) fn promtool() -> PathBuf {
+    target().join("clients/promtool")
+}
+
+/// Only unpacks Debian's package, because its installation would start a service. That of conda-forge lacks promtool.
+pub(super) fn install_promtool() -> Result<()> {
+    cache::keep(&promtool(), |work, programs| {
+        let unpacked = work.join("unpacked");
+        Release::fetch("bookworm", architecture(), work)?.unpack(&["prometheus"], &unpacked)?;
+        fs::rename(unpacked.join("usr/bin/promtool"), programs.join("promtool")).context("moving promtool")
+    })
 }

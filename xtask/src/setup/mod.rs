@@ -44,6 +44,8 @@ pub(crate) enum Purpose {
     Bench,
     /// `bench` as root, which runs containers.
     Containers,
+    /// What `bench chart` needs in addition to a node.
+    Chart,
     Fuzz,
     Vm,
     /// `vm --node`.

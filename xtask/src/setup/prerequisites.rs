@@ -98,6 +98,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Debian(&["ruby", "ruby-kubeclient"]),
     },
     Prerequisite {
+        description: "promtool, for the tests of the alerts",
+        purposes: &[Purpose::Test],
+        is_present: || clients::promtool().is_dir(),
+        seconds: 10,
+        installation: Installation::Other(clients::install_promtool),
+    },
+    Prerequisite {
         description: "systemd, for the tests of restarts",
         purposes: &[Purpose::Test],
         is_present: || Path::new("/lib/systemd/systemd").exists(),
@@ -224,7 +231,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "Helm, to test and package the chart",
-        purposes: &[Purpose::Test, Purpose::Release],
+        purposes: &[Purpose::Test, Purpose::Release, Purpose::Chart],
         is_present: || programs::helm().is_file(),
         seconds: 10,
         installation: Installation::Other(conda::install_helm),

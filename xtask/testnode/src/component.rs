@@ -104,10 +104,7 @@ impl Component {
         let mut arguments: Vec<_> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
         match self {
             Self::ApiServer => arguments.push(format!("--advertise-address={NODE_ADDRESS}")),
-            Self::Kubelet => {
-                arguments.push(format!("--node-ip={NODE_ADDRESS}"));
-                arguments.push(format!("--hostname-override={}", crate::NODE_NAME));
-            }
+            Self::Kubelet => arguments.push(format!("--node-ip={NODE_ADDRESS}")),
             _ => {}
         }
         arguments

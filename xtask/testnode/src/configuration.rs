@@ -8,6 +8,8 @@ use crate::node::SANDBOX_IMAGE;
 use crate::slot::Slot;
 use crate::{NodeError, Options, Version};
 
+pub(crate) const POD_SUBNET: &str = "10.244.0.0/16";
+
 /// Writes all configuration files without credentials.
 pub(crate) fn write(slot: Slot, options: Options) -> Result<(), NodeError> {
     let state = &slot.state();
@@ -53,10 +55,10 @@ fn containerd() -> String {
 fn network() -> String {
     r#"{"cniVersion": "0.4.0", "name": "pods", "plugins": [{
   "type": "bridge", "bridge": "pods0", "isGateway": true, "ipMasq": false,
-  "ipam": {"type": "host-local", "ranges": [[{"subnet": "10.244.0.0/16"}]], "routes": [{"dst": "0.0.0.0/0"}]}
+  "ipam": {"type": "host-local", "ranges": [[{"subnet": "SUBNET"}]], "routes": [{"dst": "0.0.0.0/0"}]}
 }]}
 "#
-    .to_owned()
+    .replace("SUBNET", POD_SUBNET)
 }
 
 /// The settings of kubeadm that are not the default, and settings for development machines: the kubelet must also run

@@ -130,6 +130,7 @@ impl TestNode {
         let errors = log.try_clone().map_err(NodeError::at("opening", &path))?;
         command.args(component.arguments()).current_dir("/").process_group(0);
         if component == Component::Kubelet {
+            command.arg(format!("--hostname-override={}", self.name));
             // Of two equal flags, the last one counts.
             command.args(self.new_address.map(|address| format!("--node-ip={address}")));
             command.env("DBUS_SYSTEM_BUS_ADDRESS", format!("unix:path={}", logind::BUS));

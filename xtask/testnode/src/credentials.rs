@@ -30,12 +30,25 @@ pub(crate) fn create(state: &Path) -> Result<(), NodeError> {
     authority.issue("apiserver", "/CN=kube-apiserver", &["extendedKeyUsage=serverAuth", &names])?;
     authority
         .issue_client("apiserver-kubelet-client", "/O=system:masters/CN=kube-apiserver-kubelet-client")?;
+    write_kubeconfigs(&authority, state, NODE_NAME)
+}
 
+/// Creates `/etc/kubernetes/*.conf` and the CA certificate on the second node.
+pub(crate) fn create_for_worker(control_plane: &Path, state: &Path) -> Result<(), NodeError> {
+    let [directory, copy] =
+        [control_plane, state].map(|state| outside(state, Path::new("/etc/kubernetes/pki")));
+    fs::create_dir(&copy)
+        .and_then(|()| fs::copy(directory.join("ca.crt"), copy.join("ca.crt")))
+        .map_err(NodeError::at("filling", &copy))?;
+    write_kubeconfigs(&Authority { directory }, state, crate::WORKER_NAME)
+}
+
+fn write_kubeconfigs(authority: &Authority, state: &Path, node: &str) -> Result<(), NodeError> {
     let users = [
         ("admin", "/O=system:masters/CN=kubernetes-admin".to_owned()),
         ("controller-manager", "/CN=system:kube-controller-manager".to_owned()),
         ("scheduler", "/CN=system:kube-scheduler".to_owned()),
-        ("kubelet", format!("/O=system:nodes/CN=system:node:{NODE_NAME}")),
+        ("kubelet", format!("/O=system:nodes/CN=system:node:{node}")),
     ];
     for (name, subject) in users {
         let (certificate, key) = authority.issue_client(name, &subject)?;

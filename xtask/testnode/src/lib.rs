@@ -35,6 +35,7 @@ mod reboot;
 mod requirements;
 mod slot;
 pub mod twins;
+mod worker;
 
 pub use child::stop_child;
 pub use component::Component;
@@ -44,3 +45,4 @@ pub use lock::NodeLock;
 pub use logind::Logind;
 pub use node::{NODE_NAME, Options, Runtime, TEST_IMAGE, TestNode, Version};
 pub use requirements::check_machine;
+pub use worker::WORKER_NAME;

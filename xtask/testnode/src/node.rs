@@ -87,6 +87,7 @@ impl Default for Options {
 #[derive(Debug)]
 pub struct TestNode {
     pub(crate) slot: Slot,
+    pub(crate) name: &'static str,
     runtime: Runtime,
     /// Replaces the address with which the node has started.
     pub(crate) new_address: Option<Ipv4Addr>,
@@ -207,6 +208,7 @@ impl TestNode {
         Ok(Self {
             slot,
             runtime: options.runtime,
+            name: NODE_NAME,
             new_address: None,
             children: Vec::new(),
             owned: Some(Owned { lock, janitor, keeper }),
@@ -230,6 +232,7 @@ impl TestNode {
         Ok(Self {
             slot: Slot::Main,
             runtime: Runtime::Containerd,
+            name: NODE_NAME,
             new_address: None,
             children: Vec::new(),
             owned: None,

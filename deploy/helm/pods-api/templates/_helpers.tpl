@@ -30,6 +30,80 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- if and (.Values.agents).enabled (ne (toString .Values.agents.hostAlias) "false") }}true{{ end }}
 {{- end }}
 
+{{- /* Not empty if the chart installs the standby. */}}
+{{- define "pods-api.hasStandby" -}}
+{{- if and (.Values.agents).enabled (ne (toString (.Values.standby).enabled) "false") (not (include "pods-api.hasEarlierImage" .)) }}true{{ end }}
+{{- end }}
+
+{{- /* Not empty if the image is that of a release without the standby and the check for moved pods. */}}
+{{- define "pods-api.hasEarlierImage" -}}
+{{- if regexMatch "^v?0[.][12][.][0-9]" (.Values.image.tag | default "") }}true{{ end }}
+{{- end }}
+
+{{- /* Not empty if Helm talks to a cluster, which `helm template` does not. */}}
+{{- define "pods-api.isLive" -}}
+{{- if lookup "apps/v1" "DaemonSet" .Release.Namespace "" }}true{{ end }}
+{{- end }}
+
+{{- /* The label by which the Service selects servers and standbys. */}}
+{{- define "pods-api.endpointLabel" -}}
+pods-api/endpoint: "true"
+{{- end }}
+
+{{- /* The fields of a pod that decide where it runs. */}}
+{{- define "pods-api.placement" -}}
+{{- range $key := list "priorityClassName" "nodeSelector" "affinity" "tolerations" "imagePullSecrets" }}
+{{- with get $.Values $key }}
+{{ dict $key . | toYaml }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* The variables that the server, the standby and the hook have in common. */}}
+{{- define "pods-api.commonEnv" -}}
+{{- $listens := or .Values.kubernetesApi.enabled (.Values.agents).enabled -}}
+- name: PODS_API_NODE_NAME
+  valueFrom:
+    fieldRef:
+      fieldPath: spec.nodeName
+- name: HOST_IP
+  valueFrom:
+    fieldRef:
+      fieldPath: status.hostIP
+{{- if or $listens (hasPrefix "0.0.0.0" (include "pods-api.admin" .)) }}
+- name: PODS_API_NODE_IPS
+  valueFrom:
+    fieldRef:
+      fieldPath: status.hostIPs
+{{- end }}
+{{- with .Values.access.rules }}
+- name: PODS_API_ALLOW
+  value: {{ join ";" . | quote }}
+{{- end }}
+{{- if $listens }}
+- name: PODS_API_KUBERNETES_LISTEN
+  value: "$(HOST_IP):{{ .Values.kubernetesApi.port }}"
+{{- end }}
+{{- if .Values.kubernetesApi.caSecret }}
+- name: PODS_API_TLS_CA
+  value: /etc/pods-api/ca
+{{- end }}
+{{- if include "pods-api.hasStandby" . }}
+- name: PODS_API_STANDBY_ADMIN
+  value: {{ regexReplaceAll "[0-9]+$" (include "pods-api.admin" .) (include "pods-api.standbyPort" .) | quote }}
+{{- end }}
+{{- if .Values.apiServer.host }}
+- name: KUBERNETES_SERVICE_HOST
+  value: {{ quote .Values.apiServer.host }}
+- name: KUBERNETES_SERVICE_PORT
+  value: {{ quote .Values.apiServer.port }}
+{{- end }}
+{{- end }}
+
+{{- define "pods-api.standbyPort" -}}
+{{ (.Values.standby).metricsPort | default 9478 }}
+{{- end }}
+
 {{- /* With a surge, the DaemonSet upgrades as many nodes at a time as it would without. */}}
 {{- define "pods-api.updateStrategy" -}}
 {{- $strategy := .Values.updateStrategy | default dict }}

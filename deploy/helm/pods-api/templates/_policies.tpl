@@ -8,7 +8,7 @@ matchConstraints:
     matchExpressions:
       - {key: pods-api/view, operator: Exists}
       # The server would ask itself for the pods.
-      - {key: app.kubernetes.io/name, operator: NotIn, values: [pods-api]}
+      - {key: app.kubernetes.io/name, operator: NotIn, values: [pods-api, pods-api-standby]}
 matchConditions:
   # The kubelet runs a static pod from its file, whatever the mirror says.
   - name: is-no-mirror
@@ -68,8 +68,20 @@ dyn(object).spec.?jobTemplate.orValue(dyn(object)).spec.?template.orValue(dyn(ob
       term.?matchExpressions.orValue([]).exists(it, it.key in variables.labelsWithoutServer && (
         it.operator == 'In' && it.?values.orValue([]).all(value, value == variables.labelsWithoutServer[it.key])
         || it.operator == 'NotIn' && it.key.endsWith('/os') && 'linux' in it.?values.orValue([]))))
+- name: forbidsHostPath
+  expression: >-
+    dyn(namespaceObject).metadata.?labels[?'pod-security.kubernetes.io/enforce'].orValue('privileged') != 'privileged'
+# Such a pod writes its own address of the API server into a kubeconfig, with a token that names no pod.
+- name: installsCniPlugin
+  expression: >-
+    variables.pod.spec.?volumes.orValue([]).exists(volume,
+      volume.?hostPath.?path.orValue('').matches('(^/etc/cni|/cni(/.*)?/net[.]d)/*$')
+      && variables.containers.exists(container, container.?volumeMounts.orValue([])
+        .exists(mount, mount.name == volume.name && !mount.?readOnly.orValue(false))))
 - name: isMoved
-  expression: "!variables.hasNoServer && variables.unmoved.size() < variables.containers.size()"
+  expression: >-
+    !variables.hasNoServer && !variables.forbidsHostPath && !variables.installsCniPlugin
+    && variables.unmoved.size() < variables.containers.size()
 - name: aliasChoice
   expression: variables.pod.?metadata.?annotations[?'pods-api/host-alias'].orValue('')
 # An alias counts for all containers, but only moved ones trust the certificate of the server.

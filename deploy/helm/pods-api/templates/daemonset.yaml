@@ -21,10 +21,17 @@ spec:
   updateStrategy:
     {{- toYaml . | nindent 4 }}
   {{- end }}
+  {{- /* A first installation replaces no server, so nobody should have to wait for it. */}}
+  {{- if not (and .Release.IsInstall (include "pods-api.isLive" .)) }}
+  minReadySeconds: {{ kindIs "invalid" .Values.minReadySeconds | ternary 60 .Values.minReadySeconds }}
+  {{- end }}
   template:
     metadata:
       labels:
         {{- merge (include "pods-api.selector" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+        {{- if $listens }}
+        {{- include "pods-api.endpointLabel" . | nindent 8 }}
+        {{- end }}
       annotations:
         {{- /* Also with a newer API server: a kubelet before 1.30 does not know the field appArmorProfile. */}}
         container.apparmor.security.beta.kubernetes.io/pods-api: unconfined
@@ -32,11 +39,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      {{- range $key := list "priorityClassName" "nodeSelector" "affinity" "tolerations" "imagePullSecrets" }}
-      {{- with get $.Values $key }}
-      {{- dict $key . | toYaml | nindent 6 }}
-      {{- end }}
-      {{- end }}
+      {{- include "pods-api.placement" . | trim | nindent 6 }}
       serviceAccountName: pods-api
       hostPID: true
       hostNetwork: true
@@ -48,18 +51,7 @@ spec:
           {{- end }}
           args: {{ prepend (.Values.extraArgs | default list) "serve" | toJson }}
           env:
-            - name: PODS_API_NODE_NAME
-              valueFrom:
-                fieldRef:
-                  fieldPath: spec.nodeName
-            - name: HOST_IP
-              valueFrom:
-                fieldRef:
-                  fieldPath: status.hostIP
-            {{- with .Values.access.rules }}
-            - name: PODS_API_ALLOW
-              value: {{ join ";" . | quote }}
-            {{- end }}
+            {{- include "pods-api.commonEnv" . | nindent 12 }}
             {{- with .Values.access.socketMode }}
             - name: PODS_API_SOCKET_MODE
               value: {{ quote . }}
@@ -67,14 +59,6 @@ spec:
             {{- if not (kindIs "invalid" .Values.access.socketGroup) }}
             - name: PODS_API_SOCKET_GROUP
               value: {{ int64 .Values.access.socketGroup | quote }}
-            {{- end }}
-            {{- if $listens }}
-            - name: PODS_API_KUBERNETES_LISTEN
-              value: "$(HOST_IP):{{ $api.port }}"
-            {{- end }}
-            {{- if $api.caSecret }}
-            - name: PODS_API_TLS_CA
-              value: /etc/pods-api/ca
             {{- end }}
             {{- with .Values.runtime.socket }}
             - name: PODS_API_CRI_SOCKET
@@ -91,35 +75,22 @@ spec:
             - name: PODS_API_ADMIN
               value: {{ quote $admin }}
             {{- end }}
-            {{- if .Values.apiServer.host }}
-            - name: KUBERNETES_SERVICE_HOST
-              value: {{ quote .Values.apiServer.host }}
-            - name: KUBERNETES_SERVICE_PORT
-              value: {{ quote .Values.apiServer.port }}
-            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           {{- if $hasSurge }}
           {{- /*
-          Two pods run on a node. With hostNetwork, a port would keep the second from being scheduled, and either server
-          could answer a probe at the admin listener.
+          Two pods run on a node. With hostNetwork, a port would keep the second from being scheduled. Until the new server
+          has taken over, the old one answers at the admin listener. So the startup probe runs a command, although that
+          costs more CPU time than the server itself.
           */}}
           startupProbe:
             exec:
-              command: [pods-api, probe, live]
+              command: [pods-api, probe, ready]
             timeoutSeconds: 5
             initialDelaySeconds: 2
             periodSeconds: 2
-            failureThreshold: 30
-          readinessProbe:
-            exec:
-              command: [pods-api, probe, ready]
-            timeoutSeconds: 5
-          livenessProbe:
-            exec:
-              command: [pods-api, probe, live]
-            timeoutSeconds: 5
+            failureThreshold: 1800
           {{- else }}
           ports:
             - name: admin
@@ -132,16 +103,26 @@ spec:
             initialDelaySeconds: 2
             periodSeconds: 2
             failureThreshold: 15
+          {{- end }}
+          {{- if and $hasSurge (regexMatch "\"(--admin[=\"]|PODS_API_ADMIN\")" (toJson (list .Values.extraArgs .Values.extraEnv))) }}
+          {{- /* The chart does not know where the admin listener is. */}}
+          readinessProbe: {exec: {command: [pods-api, probe, ready]}, timeoutSeconds: 5}
+          livenessProbe: {exec: {command: [pods-api, probe, live]}, timeoutSeconds: 5}
+          {{- else }}
+          {{- $port := empty $hasSurge | ternary "admin" .Values.metrics.port }}
           readinessProbe:
-            httpGet:
-              host: 127.0.0.1
-              path: /readyz
-              port: admin
+            httpGet: {host: 127.0.0.1, path: /readyz, port: {{ $port }}}
+            timeoutSeconds: 5
           livenessProbe:
-            httpGet:
-              host: 127.0.0.1
-              path: /healthz
-              port: admin
+            httpGet: {host: 127.0.0.1, path: /healthz, port: {{ $port }}}
+            {{- if include "pods-api.hasStandby" . }}
+            {{- /* A stopped process has no watchdog, and keeps agents from the standby until it is killed. */}}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            terminationGracePeriodSeconds: 1
+            {{- else }}
+            timeoutSeconds: 5
+            {{- end }}
           {{- end }}
           {{- with .Values.resources }}
           resources:

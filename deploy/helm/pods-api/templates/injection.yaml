@@ -1,6 +1,6 @@
 {{- /*
 Moves new pods with the label pods-api/view to the server of their node. `pods-api inject` makes the same changes in a
-manifest; change pods-api/src/cli/inject/pod.rs together with this file.
+manifest; change pod.rs and no_proxy.rs in pods-api/src/cli/inject together with this file.
 
 A mutating policy cannot refuse a pod with a message of its own, so a validating policy does that.
 */}}
@@ -31,7 +31,13 @@ spec:
               {
                 'path': dyn('/spec/{{ $list }}/' + string(i)),
                 'env': dyn(container.?env.orValue([]).map(variable, variable.name)),
-                'mount': dyn(string(j))
+                'mount': dyn(string(j)),
+                'noProxy': dyn(container.?env.orValue([]).transformList(k, variable,
+                  variable.name in ['NO_PROXY', 'no_proxy'] && variable.?value.orValue('') != '*', k)),
+                'lacksNoProxy': dyn(
+                  !container.?env.orValue([]).exists(variable, variable.name in ['NO_PROXY', 'no_proxy'])
+                  && (container.?envFrom.orValue([]).size() > 0 || container.?env.orValue([])
+                    .exists(variable, variable.name in ['HTTPS_PROXY', 'https_proxy', 'ALL_PROXY', 'all_proxy'])))
               }))
           {{- end }}
         ].flatten(2)
@@ -54,6 +60,19 @@ spec:
             container.env.transformList(i, name, string(name).matches('^(REPLACED_)*KUBERNETES_SERVICE_(HOST|PORT)$'),
               JSONPatch{op: 'replace', path: string(container.path) + '/env/' + string(i) + '/name',
                 value: 'REPLACED_' + string(name)})
+            + container.noProxy.transformList(added, i, [
+              JSONPatch{op: 'replace', path: string(container.path) + '/env/' + string(int(i) + int(added)) + '/name',
+                value: 'REPLACED_' + string(container.env[i])},
+              JSONPatch{op: 'add', path: string(container.path) + '/env/' + string(int(i) + int(added) + 1), value: {
+                'name': string(container.env[i]),
+                'value': '$(KUBERNETES_SERVICE_HOST),$(REPLACED_' + string(container.env[i]) + ')'
+              }}
+            ]).flatten()
+            + [
+              {'name': 'NO_PROXY', 'value': '$(KUBERNETES_SERVICE_HOST),$(NO_PROXY),$(no_proxy)'},
+              {'name': 'no_proxy', 'value': '$(KUBERNETES_SERVICE_HOST),$(NO_PROXY)'}
+            ].map(variable, container.lacksNoProxy == true,
+              JSONPatch{op: 'add', path: string(container.path) + '/env/-', value: variable})
             + [
               JSONPatch{op: 'add', path: string(container.path) + '/env/0', value: {
                 'name': dyn('KUBERNETES_SERVICE_HOST'), 'valueFrom': dyn({'fieldRef': {'fieldPath': 'status.hostIP'}})

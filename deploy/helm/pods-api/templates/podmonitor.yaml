@@ -34,4 +34,25 @@ spec:
       {{- with .Values.podMonitor.interval }}
       interval: {{ . }}
       {{- end }}
+{{- if include "pods-api.hasStandby" . }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: pods-api-standby
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- merge dict (.Values.podMonitor.labels | default dict) (include "pods-api.labels" . | fromYaml) | toYaml | nindent 4 }}
+spec:
+  jobLabel: app.kubernetes.io/name
+  selector:
+    matchLabels: {app.kubernetes.io/name: pods-api-standby}
+  podMetricsEndpoints:
+    - port: admin
+      relabelings:
+        - {action: replace, sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: instance}
+      {{- with .Values.podMonitor.interval }}
+      interval: {{ . }}
+      {{- end }}
+{{- end }}
 {{- end }}

@@ -37,11 +37,13 @@ spec:
         !('pods-api/view' in variables.labels) ? 'it is not in the pod template; put it there'
         : !(variables.labels['pods-api/view'] in ['node', 'cluster']) ? 'its value is neither node nor cluster'
         : variables.isPod && oldObject != null ? 'this pod exists already; put it into the pod template'
-        : variables.labels[?'app.kubernetes.io/name'].orValue('') == 'pods-api' ? 'this is pods-api itself'
+        : variables.labels[?'app.kubernetes.io/name'].orValue('') in ['pods-api', 'pods-api-standby']
+          ? 'this is pods-api itself'
         : variables.hasNoServer ? 'no server runs on Windows, Fargate and virtual nodes; remove it'
+        : variables.forbidsHostPath ? 'the Pod Security level of the namespace forbids hostPath; use the level privileged'
+        : variables.installsCniPlugin
+          ? 'it writes a CNI configuration, and pods-api does not serve the CNI plugin on the host; remove it'
         : !variables.isMoved ? 'no container has a service account token in a projected volume that lists its items'
-        : namespaceObject.metadata.?labels[?'pod-security.kubernetes.io/enforce'].orValue('privileged') != 'privileged'
-          ? 'the Pod Security level of the namespace forbids hostPath; use the level privileged'
         : ''
   validations:
     - expression: variables.obstacle == ''
@@ -63,10 +65,6 @@ spec:
           || [container.?command.orValue([]), container.?args.orValue([])]
             .exists(words, words.exists(word, word.contains('-kubeconfig'))))
       message: a container has a kubeconfig, and still asks the server that this file names
-    - expression: >-
-        variables.obstacle != '' || !variables.containers.exists(container,
-          container.?env.orValue([]).exists(variable, variable.name in ['HTTPS_PROXY', 'https_proxy']))
-      message: a container has a proxy; its NO_PROXY must cover the addresses of the nodes
     - expression: variables.aliasChoice in ['', 'true', 'false']
       message: the annotation pods-api/host-alias must be "true" or "false"
     - expression: "!variables.hasAlias || variables.aliasChoice == 'true' || variables.unmoved.size() == 0"

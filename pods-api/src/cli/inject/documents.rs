@@ -72,7 +72,9 @@ impl Document<'_> {
     pub(super) fn rewrite(&self, changed: &Value) -> Result<String, Remark> {
         let attempt = || {
             let layout = layout::parse(&self.text, self.notation.is_json).ok()??;
-            let is_added = |item: &Value| pod::is_added(item) || host_alias::is_added(item);
+            let is_added = |item: &Value| {
+                pod::is_added(item) || host_alias::is_added(item) || super::no_proxy::is_added(item)
+            };
             let text = edit::apply(&self.text, self.notation, &layout, &self.value, changed, is_added)?;
             // YAML has more notations than `edit` knows. So never print a text without reading it again.
             let value = to_value(&parse_tree(&text, self.notation).ok()?, &mut Budget::new()).ok()?;

@@ -7,24 +7,22 @@ use serde_json::{Value, json};
 
 use super::fields::{items, remove_items};
 use super::pod::Finding;
+use crate::pod::injection::ALIAS_MARKER;
 
 /// With `"false"`, a pod gets no alias. With `"true"`, it gets one even if some of its containers are not moved.
 const ANNOTATION: &str = "pods-api/host-alias";
-
-/// Tells this alias from those of the pod's author. No host has such a name (RFC 6761, section 6.4).
-const MARKER: &str = "pods-api.invalid";
 
 const NAMES: [&str; 5] = [
     "kubernetes.default.svc.cluster.local",
     "kubernetes.default.svc",
     "kubernetes.default",
     "kubernetes",
-    MARKER,
+    ALIAS_MARKER,
 ];
 
 /// Whether [`add`] has added this item of `hostAliases`.
 pub(super) fn is_added(alias: &Value) -> bool {
-    items(&alias["hostnames"]).iter().any(|name| name == MARKER)
+    items(&alias["hostnames"]).iter().any(|name| name == ALIAS_MARKER)
 }
 
 /// Returns the address that an earlier run has given to the pod.

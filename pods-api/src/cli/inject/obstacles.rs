@@ -1,6 +1,8 @@
 //! Finds what keeps a pod or a container from the server. `templates/_policies.tpl` and `templates/warnings.yaml` of the
 //! chart have the same rules.
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 
 use super::fields::items;
@@ -21,6 +23,17 @@ pub(super) fn of_pod(pod: &Value) -> Option<&'static str> {
     if pod["metadata"]["annotations"].get("kubernetes.io/config.mirror").is_some() {
         return Some("it is the mirror of a static pod");
     }
+    if installs_cni_plugin(&pod["spec"]) {
+        return Some("it writes a CNI configuration, and pods-api does not serve the CNI plugin on the host");
+    }
+    let annotation =
+        |name: &str| &pod["metadata"]["annotations"][format!("vault.hashicorp.com/agent-{name}")];
+    if annotation("inject") == "true" && annotation("service-account-token-volume-name").is_null() {
+        return Some(
+            "the containers of Vault's injector would get no token; let the chart's admission policy move the pod, or set the \
+             annotation vault.hashicorp.com/agent-service-account-token-volume-name to pods-api-serviceaccount-token",
+        );
+    }
     let (spec, selector) = (&pod["spec"], &pod["spec"]["nodeSelector"]);
     let required = &spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
     let terms = items(&required["nodeSelectorTerms"]);
@@ -34,17 +47,25 @@ pub(super) fn of_pod(pod: &Value) -> Option<&'static str> {
 }
 
 /// Says why the requests of a moved container may not reach the server.
-pub(super) fn of_container(container: &Value) -> impl Iterator<Item = &'static str> + use<> {
+pub(super) fn of_container(container: &Value) -> Option<&'static str> {
     let sets = |name: &str| items(&container["env"]).iter().any(|variable| variable["name"] == name);
     let words = items(&container["command"]).iter().chain(items(&container["args"]));
     let has_kubeconfig =
         sets("KUBECONFIG") || words.filter_map(Value::as_str).any(|word| word.contains("-kubeconfig"));
-    let has_proxy = sets("HTTPS_PROXY") || sets("https_proxy");
-    let obstacles = [
-        has_kubeconfig.then_some("has a kubeconfig, and still asks the server that this file names"),
-        has_proxy.then_some("has a proxy; its NO_PROXY must cover the addresses of the nodes"),
-    ];
-    obstacles.into_iter().flatten()
+    has_kubeconfig.then_some("has a kubeconfig, and still asks the server that this file names")
+}
+
+/// Such a pod writes its own address of the API server into a kubeconfig, with a token that names no pod.
+fn installs_cni_plugin(spec: &Value) -> bool {
+    let containers = items(&spec["initContainers"]).iter().chain(items(&spec["containers"]));
+    let mounts = containers.flat_map(|container| items(&container["volumeMounts"]));
+    let written: HashSet<_> =
+        mounts.filter(|mount| mount["readOnly"] != true).map(|mount| &mount["name"]).collect();
+    items(&spec["volumes"]).iter().any(|volume| {
+        let path = volume["hostPath"]["path"].as_str().unwrap_or_default().trim_end_matches('/');
+        (path == "/etc/cni" || (path.contains("/cni/") && path.ends_with("/net.d")))
+            && written.contains(&volume["name"])
+    })
 }
 
 /// Whether a volume has a token that names the pod, which one from a Secret does not. It must also name its other files,

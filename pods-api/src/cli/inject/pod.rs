@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 
 use super::documents::Budget;
 use super::fields::{items, push, remove_if_empty, remove_items};
-use super::{host_alias, obstacles};
+use super::{host_alias, no_proxy, obstacles};
+use crate::pod::injection::DIRECTORY_VOLUME;
 
 /// The label that selects what the server shows to a pod.
 pub(super) const LABEL: &str = "pods-api/view";
@@ -21,8 +22,6 @@ const STANDARD_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const MOVED_PATH: &str = "/var/run/secrets/pods-api";
 const NODE_DIRECTORY: &str = "/var/lib/pods-api/serviceaccount";
 
-/// A pod that has this volume is injected.
-const DIRECTORY_VOLUME: &str = "pods-api-serviceaccount";
 const TOKEN_VOLUME: &str = "pods-api-serviceaccount-token";
 
 const HOST: &str = "KUBERNETES_SERVICE_HOST";
@@ -91,7 +90,8 @@ pub(super) fn change(
         return Ok(Vec::new());
     };
     let metadata = &pod["metadata"];
-    if metadata["labels"]["app.kubernetes.io/name"] == "pods-api" {
+    if matches!(metadata["labels"]["app.kubernetes.io/name"].as_str(), Some("pods-api" | "pods-api-standby"))
+    {
         let message = "this is pods-api itself, which needs the API server; leave it out of the input";
         return Err(Finding::new("/metadata/labels", message));
     }
@@ -228,6 +228,7 @@ fn inject(
         }
         push(mounts, json!({"name": DIRECTORY_VOLUME, "mountPath": STANDARD_PATH, "readOnly": true}));
         set_address(&mut container["env"], port);
+        no_proxy::add(container);
         is_moved = true;
         needs_token |= own.is_none();
     }
@@ -274,6 +275,7 @@ fn restore(pod: &mut Value, containers: &[(&str, usize)]) {
                 mount["mountPath"] = STANDARD_PATH.into();
             }
         }
+        no_proxy::remove(container);
         for variable in remove_items(container, "env", is_added) {
             if let Some(name) = address_name(variable).and_then(|name| name.strip_prefix(REPLACED)) {
                 variable["name"] = name.into();

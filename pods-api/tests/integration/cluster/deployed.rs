@@ -4,30 +4,33 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use pods_api_testnode::TestNode;
+use pods_api_testnode::{TestNode, twins};
 use serde_json::json;
 
 use super::agent::KUBECTL_TIMEOUT;
 use super::served::TIMEOUT;
-use crate::harness::{BINARY, eventually, root, succeed};
+use crate::harness::{BINARY, ChildGuard, eventually, root, succeed};
 
 /// Selects the pod of the DaemonSet.
 pub(super) const SELECTOR: &str = "--selector=app.kubernetes.io/name=pods-api";
 
 /// Creates the image with the binary under test, and loads it.
 pub(super) fn load_image(node: &TestNode) {
-    load_image_of(node, BINARY.as_ref());
+    load_image_of(&[node], BINARY.as_ref());
 }
 
 /// Creates the image with any version of the program, and loads it.
-pub(super) fn load_image_of(node: &TestNode, program: &Path) {
+pub(super) fn load_image_of(nodes: &[&TestNode], program: &Path) {
     let xtask = Path::new(BINARY).with_file_name("xtask");
     assert!(xtask.exists(), "no {}: build the whole workspace first", xtask.display());
     let files = tempfile::tempdir().unwrap();
     succeed(Command::new(xtask).args(["image", "--binary"]).arg(program).arg("--output").arg(files.path()));
     let mut files = fs::read_dir(files.path()).unwrap().map(|file| file.unwrap().path());
     let archive = files.find(|path| path.extension().is_some_and(|extension| extension == "tar"));
-    node.import_image(&archive.expect("the command creates an archive")).unwrap();
+    let archive = archive.expect("the command creates an archive");
+    for node in nodes {
+        node.import_image(&archive).unwrap();
+    }
 }
 
 /// Applies a directory of `deploy/` unchanged, and waits until the new pod is ready. `option` is `--filename` or
@@ -42,8 +45,15 @@ pub(super) fn path(name: &str) -> PathBuf {
     root().join("deploy").join(name)
 }
 
-/// Waits until the pod with the newest settings is ready.
+/// Waits until the pod with the newest settings is ready, but not for `minReadySeconds`.
 pub(super) fn wait_until_ready(node: &TestNode) {
+    node.kubectl(&[
+        "patch",
+        "--namespace=kube-system",
+        "daemonset/pods-api",
+        r#"--patch={"spec": {"minReadySeconds": null}}"#,
+    ])
+    .unwrap();
     let rollout = ["rollout", "status", "--namespace=kube-system", "daemonset/pods-api", KUBECTL_TIMEOUT];
     if let Err(error) = node.kubectl(&rollout) {
         let describe = node.kubectl(&["describe", "pods", "--namespace=kube-system", SELECTOR]);
@@ -95,4 +105,24 @@ pub(super) fn expect_checks(node: &TestNode, expected: &[&str]) {
     for check in expected {
         assert!(checks.contains(&format!("[+]{check}")), "{check}:\n{checks}");
     }
+}
+
+pub(super) fn start_kube_proxy(node: &TestNode, name: &str) -> ChildGuard {
+    // The API server has the address of this Service itself. kube-proxy would block it, because it has no endpoints.
+    node.kubectl(&["label", "service/kubernetes", "service.kubernetes.io/service-proxy-name=none"]).unwrap();
+    let mut proxy = node.command(twins::directory(root()).join("kube-proxy")).unwrap();
+    proxy.args([
+        "--kubeconfig=/etc/kubernetes/admin.conf",
+        "--proxy-mode=iptables",
+        "--hostname-override",
+        name,
+    ]);
+    // Leave the settings of the machine as they are.
+    proxy.args([
+        "--conntrack-max-per-core=0",
+        "--conntrack-tcp-timeout-established=0",
+        "--conntrack-tcp-timeout-close-wait=0",
+        "--oom-score-adj=0",
+    ]);
+    ChildGuard(proxy.spawn().unwrap())
 }

@@ -25,7 +25,7 @@ const ACCOUNT: &str =
     "{apiVersion: v1, kind: ServiceAccount, metadata: {name: plain}, automountServiceAccountToken: false}";
 
 /// The `spec` of each pod, and the containers that must move. `STANDARD` stands for [`STANDARD_PATH`].
-const CASES: [(&str, &[&str]); 17] = [
+const CASES: [(&str, &[&str]); 21] = [
     ("containers: [{name: a}]", &["a"]),
     ("{containers: [{name: a, env: [], volumeMounts: []}], volumes: [], hostNetwork: true}", &["a"]),
     (
@@ -79,6 +79,23 @@ const CASES: [(&str, &[&str]); 17] = [
           volumes: [{name: own, projected: {sources: [{serviceAccountToken: {path: token}}, {secret: {name: a}}]}}]}",
         &[],
     ),
+    (
+        "containers: [{name: a, env: [{name: NO_PROXY, valueFrom: {configMapKeyRef: {name: a, key: a}}},
+           {name: KUBERNETES_SERVICE_PORT, value: '1'}, {name: no_proxy, value: $(NO_PROXY)}, {name: Z}]},
+           {name: b, env: [{name: no_proxy, value: '*'}]}]",
+        &["a", "b"],
+    ),
+    ("containers: [{name: a, envFrom: [{configMapRef: {name: a}}]}, {name: b, env: [{name: https_proxy}]}]", &["a", "b"]),
+    (
+        "{containers: [{name: a}], initContainers: [{name: b, volumeMounts: [{name: cni, mountPath: /cni}]}],
+          volumes: [{name: cni, hostPath: {path: /var/lib/rancher/k3s/agent/etc/cni/net.d/}}]}",
+        &[],
+    ),
+    (
+        "{containers: [{name: a, volumeMounts: [{name: cni, mountPath: /cni, readOnly: true}]}],
+          volumes: [{name: cni, hostPath: {path: /etc/cni/net.d}}]}",
+        &["a"],
+    ),
     // A token from a Secret names no pod.
     (
         "{containers: [{name: a, volumeMounts: [{name: old, mountPath: STANDARD}]}],
@@ -113,7 +130,19 @@ fn policy_and_command_give_the_same_pods() {
     expect_other_pods_to_stay(&node);
     expect_refusals(&node);
     expect_aliases(&node);
+    expect_token_for_copied_mount(&node, &injected[0]);
     warnings::expect(&node);
+}
+
+/// Adds a container as Vault's injector does.
+fn expect_token_for_copied_mount(node: &TestNode, injected: &Value) {
+    let mut pod = injected.clone();
+    let [token, directory] = [0, 1].map(|index| &injected["spec"]["containers"][0]["volumeMounts"][index]);
+    pod["spec"]["initContainers"] = json!([{"name": "vault", "image": "vault", "volumeMounts": [directory]}]);
+    assert_eq!(
+        admit(node, &pod).unwrap()["spec"]["initContainers"][0]["volumeMounts"],
+        json!([directory, token])
+    );
 }
 
 fn expect_aliases(node: &TestNode) {

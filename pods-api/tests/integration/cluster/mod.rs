@@ -9,6 +9,7 @@ mod daemonset;
 mod deployed;
 mod differential;
 mod events;
+mod failover;
 mod follower;
 mod helm;
 mod injection;

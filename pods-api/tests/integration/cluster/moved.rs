@@ -3,7 +3,7 @@
 //! `tests/clients/agents` has their manifests. They first run without the label, which shows that the comparisons hold
 //! for the API server itself. The [`twins`] run with and without it at the same time.
 
-mod agents;
+pub(super) mod agents;
 mod kubectl;
 mod objects;
 mod outage;

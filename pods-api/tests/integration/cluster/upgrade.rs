@@ -257,7 +257,7 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     let Some(node) = super::start(Options::default()).filter(|_| chart::has_helm()) else { return };
     let version = released_version();
     let release_image = &format!("localhost/pods-api:{version}");
-    deployed::load_image_of(&node, &released("pods-api"));
+    deployed::load_image_of(&[&node], &released("pods-api"));
     succeed(node.command("ctr").unwrap().args(["--namespace=k8s.io", "images", "tag", IMAGE, release_image]));
     deployed::load_image(&node);
     node.kubectl(&["run", "web", "--image", TEST_IMAGE]).unwrap();
@@ -305,7 +305,25 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     };
     expect_server(IMAGE);
     assert!(deployed::log(&node).contains(handover));
-    helm(&node, &["rollback", "pods-api"]);
+    if !is_first_release() {
+        expect_standby(&node, "ready to take over");
+        // The standby stays, although the release does not share a port that it binds itself.
+        kubectl(&node, &format!("set image -n kube-system daemonset/pods-api pods-api={release_image}"));
+        expect_server(release_image);
+        kubectl(&node, &format!("delete pods -n kube-system {}", deployed::SELECTOR));
+        expect_server(release_image);
+        expect_standby(&node, "the server is older than 0.3.0");
+    }
+    helm(&node, &["rollback", "pods-api", "--force-conflicts"]);
     expect_server(release_image);
     assert!(is_first_release() || deployed::log(&node).contains(handover));
+}
+
+#[track_caller]
+fn expect_standby(node: &TestNode, state: &str) {
+    eventually(&format!("the standby to say {state:?}"), TIMEOUT, || {
+        node.kubectl(&["logs", "--namespace=kube-system", "daemonset/pods-api-standby", "--tail=1"])
+            .ok()?
+            .find(state)
+    });
 }

@@ -104,6 +104,22 @@ fn alerts_name_what_is_wrong() {
 }
 
 #[test]
+fn each_failure_fires_its_alert() {
+    match Command::new(installed().join("promtool/promtool"))
+        .args(["test", "rules"])
+        .arg(root().join("pods-api/tests/alerts.yaml"))
+        .output()
+    {
+        Ok(output) => assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+        ),
+        Err(_) => cannot_run("promtool is missing"),
+    }
+}
+
+#[test]
 fn prometheus_discovers_pods_over_a_restart() {
     let Some(program) = program() else { return };
     // Prometheus ignores pods without an address, and shows one target for each address.

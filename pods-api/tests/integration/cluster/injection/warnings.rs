@@ -29,7 +29,11 @@ const CASES: [(&str, &str, &str); 11] = [
     ("DaemonSet", PARTLY_MOVED, "is not moved, because it has no service account token"),
     ("DaemonSet", PARTLY_MOVED, "still leads to the API server, because not all containers are moved"),
     ("DaemonSet", "containers: [{name: a, args: [--kubeconfig=/a]}]", "has a kubeconfig"),
-    ("DaemonSet", "containers: [{name: a, env: [{name: HTTPS_PROXY, value: a}]}]", "has a proxy"),
+    (
+        "DaemonSet",
+        "containers: [{name: a, volumeMounts: [{name: a, mountPath: /a}]}], volumes: [{name: a, hostPath: {path: /etc/cni}}]",
+        "writes a CNI configuration",
+    ),
 ];
 
 /// Deletes the Service at the end.
@@ -60,6 +64,9 @@ pub(super) fn expect(node: &TestNode) {
     let mut confined = workload("DaemonSet", PLAIN);
     confined["metadata"]["namespace"] = "kube-public".into();
     eventually("a warning about Pod Security", TIMEOUT, || of(&confined).find("forbids hostPath"));
+    let mut confined = plain.clone();
+    confined["metadata"]["namespace"] = "kube-public".into();
+    assert!(!super::admit(node, &confined).unwrap()["spec"].to_string().contains("pods-api"));
 
     node.kubectl(&["delete", "--namespace=kube-system", "service/local-pods-api"]).unwrap();
     eventually("a warning about the Service", TIMEOUT, || of(&plain).find("local-pods-api is missing"));

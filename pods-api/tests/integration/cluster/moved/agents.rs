@@ -208,7 +208,7 @@ pub(super) fn files(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Runs a command. Returns its standard output, or all that it printed if it fails.
-pub(super) fn output(command: &mut Command) -> Result<String, String> {
+pub(in crate::cluster) fn output(command: &mut Command) -> Result<String, String> {
     let output = command.output().unwrap();
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     if output.status.success() { Ok(stdout.into_owned()) } else { Err(format!("{stdout}{stderr}")) }
@@ -216,7 +216,7 @@ pub(super) fn output(command: &mut Command) -> Result<String, String> {
 
 /// Repeats `attempt` until it succeeds. Fails the test with its last error after [`TIMEOUT`].
 #[track_caller]
-pub(super) fn retry<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
+pub(in crate::cluster) fn retry<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         match attempt() {

@@ -48,7 +48,7 @@ pub(super) struct Twins {
 
 impl Twins {
     pub(super) fn start(cluster: &Cluster) -> Self {
-        let kube_proxy = pods::start_kube_proxy(cluster);
+        let kube_proxy = crate::cluster::deployed::start_kube_proxy(&cluster.node, NODE_NAME);
         let metadata = json!({"name": STORE, "annotations": {"owner": OWNER}});
         cluster.create(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}));
         for namespace in [STORE, MISSING_NAMESPACE] {

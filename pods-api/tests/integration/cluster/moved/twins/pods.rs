@@ -1,4 +1,4 @@
-//! Starts the pods of `tests/clients/twins/pods.yaml`, and the kube-proxy that one of them needs.
+//! Starts the pods of `tests/clients/twins/pods.yaml`.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use super::Twin;
 use crate::clients::installed;
 use crate::cluster::agent::KUBECTL_TIMEOUT;
 use crate::cluster::moved::agents::Cluster;
-use crate::harness::{ChildGuard, cannot_run, root, stderr};
+use crate::harness::{cannot_run, root, stderr};
 
 const RBAC: &str = "rbac.authorization.k8s.io/v1";
 
@@ -23,26 +23,6 @@ pub(crate) fn are_installed() -> bool {
         cannot_run("the real agents or the packages of the Java client are missing");
     }
     are_installed
-}
-
-pub(super) fn start_kube_proxy(cluster: &Cluster) -> ChildGuard {
-    // The API server has the address of this Service itself. kube-proxy would block it, because it has no endpoints.
-    cluster.kubectl(&["label", "service/kubernetes", "service.kubernetes.io/service-proxy-name=none"]);
-    let mut proxy = cluster.node.command(twins::directory(root()).join("kube-proxy")).unwrap();
-    proxy.args([
-        "--kubeconfig=/etc/kubernetes/admin.conf",
-        "--proxy-mode=iptables",
-        "--hostname-override",
-        NODE_NAME,
-    ]);
-    // Leave the settings of the machine as they are.
-    proxy.args([
-        "--conntrack-max-per-core=0",
-        "--conntrack-tcp-timeout-established=0",
-        "--conntrack-tcp-timeout-close-wait=0",
-        "--oom-score-adj=0",
-    ]);
-    ChildGuard(proxy.spawn().unwrap())
 }
 
 /// Creates both pods of each program, and waits until they are ready.

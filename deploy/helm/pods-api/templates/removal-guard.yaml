@@ -1,0 +1,50 @@
+{{- /*
+Refuses `helm uninstall`, and `helm rollback` to a revision without the listener, while there are moved pods. Helm renders
+no template for these commands, so a Job checks. A rollback runs the hooks of the revision that it goes to.
+*/}}
+{{- if and (include "pods-api.isLive" .) (not (include "pods-api.hasEarlierImage" .)) }}
+{{- $listens := or .Values.kubernetesApi.enabled (.Values.agents).enabled }}
+{{- $advice := "Remove the label pods-api/view from them first, or force the command with --no-hooks." }}
+{{- if $listens }}
+{{- /* Helm has marked the release by then, and refuses to upgrade it. */}}
+{{- $advice = printf "%s To keep pods-api, end the state uninstalling with: helm rollback %s %d --namespace %s" $advice .Release.Name .Release.Revision .Release.Namespace }}
+{{- end -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  # If the pod cannot start, Helm prints only this name.
+  name: pods-api-checks-for-moved-agents-unless--no-hooks
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "pods-api.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ if $listens }}pre-delete{{ else }}pre-rollback{{ end }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  activeDeadlineSeconds: 90
+  ttlSecondsAfterFinished: 600
+  template:
+    spec:
+      {{- include "pods-api.placement" . | trim | nindent 6 }}
+      serviceAccountName: pods-api
+      hostNetwork: true
+      restartPolicy: Never
+      containers:
+        - name: check
+          image: {{ include "pods-api.image" . | quote }}
+          {{- with .Values.image.pullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
+          args: [doctor, --refuse-moved-pods, {{ quote $advice }}]
+          env:
+            {{- include "pods-api.commonEnv" . | nindent 12 }}
+          resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 256Mi}}
+          securityContext:
+            runAsUser: 65534
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
+{{- end }}

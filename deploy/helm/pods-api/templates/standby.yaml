@@ -1,0 +1,107 @@
+{{- /*
+The standby forwards the requests of moved pods while the server is down. It has its own DaemonSet and service account, so
+that one bad release, value or role does not reach both. Its name label differs, because `kubectl exec daemonset/pods-api`
+takes any pod with the server's.
+*/}}
+{{- if include "pods-api.hasStandby" . }}
+{{- $name := dict "app.kubernetes.io/name" "pods-api-standby" }}
+{{- $labels := merge dict $name (include "pods-api.labels" . | fromYaml) | toJson -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: pods-api-standby, namespace: {{ .Release.Namespace | quote }}, labels: {{ $labels }}}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: pods-api-standby, labels: {{ $labels }}}
+rules:
+  # It gets the pod of each caller, and lists the pods of its node for /pods.
+  - {apiGroups: [""], resources: [pods], verbs: [get, list]}
+  - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: pods-api-standby, labels: {{ $labels }}}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: pods-api-standby}
+subjects:
+  - {kind: ServiceAccount, name: pods-api-standby, namespace: {{ .Release.Namespace | quote }}}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: pods-api-standby, namespace: {{ .Release.Namespace | quote }}, labels: {{ $labels }}}
+spec:
+  selector:
+    matchLabels: {{ toJson $name }}
+  updateStrategy: {type: OnDelete}
+  template:
+    metadata:
+      labels: {{ merge (include "pods-api.endpointLabel" . | fromYaml) $name (.Values.podLabels | default dict) | toJson }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
+    spec:
+      {{- include "pods-api.placement" . | trim | nindent 6 }}
+      serviceAccountName: pods-api-standby
+      hostNetwork: true
+      containers:
+        - name: standby
+          image: {{ include "pods-api.image" . | quote }}
+          {{- with .Values.image.pullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
+          args: {{ prepend (.Values.extraArgs | default list) "standby" | toJson }}
+          env:
+            {{- include "pods-api.commonEnv" . | nindent 12 }}
+            - {name: PODS_API_ADMIN, value: {{ include "pods-api.admin" . | quote }}}
+            {{- range .Values.extraEnv }}
+            {{- if ne .name "PODS_API_ADMIN" }}
+            - {{ toJson . }}
+            {{- end }}
+            {{- end }}
+          ports:
+            - {name: admin, containerPort: {{ include "pods-api.standbyPort" . }}}
+          # On a new node, it waits until the server has created the CA.
+          startupProbe:
+            httpGet: {host: 127.0.0.1, path: /readyz, port: admin}
+            initialDelaySeconds: 2
+            periodSeconds: 2
+            failureThreshold: 1800
+          livenessProbe:
+            httpGet: {host: 127.0.0.1, path: /healthz, port: admin}
+            periodSeconds: 20
+            timeoutSeconds: 10
+          {{- /* With --reuse-values, the defaults of values.yaml can be missing. */}}
+          resources: {{ (.Values.standby).resources | default (fromYaml "{requests: {cpu: 25m, memory: 24Mi}, limits: {memory: 512Mi}}") | toJson }}
+          securityContext:
+            # The kernel shares a port only between sockets of one user, and the CA key belongs to root.
+            runAsUser: 0
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
+              {{- if has "NET_BIND_SERVICE" (.Values.extraCapabilities | default list) }}
+              add: [NET_BIND_SERVICE]
+              {{- end }}
+            seccompProfile: {type: RuntimeDefault}
+            {{- with .Values.seLinux.type }}
+            seLinuxOptions: {type: {{ quote . }}}
+            {{- end }}
+          volumeMounts:
+            - {name: state, mountPath: /var/lib/pods-api, readOnly: true}
+            {{- if .Values.kubernetesApi.caSecret }}
+            - {name: ca, mountPath: /etc/pods-api/ca, readOnly: true}
+            {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ merge (dict "readOnly" true) . | toJson }}
+            {{- end }}
+      volumes:
+        - name: state
+          hostPath:
+            path: "/var/lib/pods-api"
+            type: DirectoryOrCreate
+        {{- with .Values.kubernetesApi.caSecret }}
+        - {name: ca, secret: {secretName: {{ quote . }}}}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+{{- end }}

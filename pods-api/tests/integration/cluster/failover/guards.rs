@@ -1,0 +1,105 @@
+//! Helm refuses to cut off moved agents, and `doctor` fails for each state that would otherwise go unnoticed.
+
+use super::*;
+
+const FORCE: &str = "--set agents.forceRevision=3";
+
+/// Installs revision 1 without agents, and revision 2 with them. A labelled pod is created in between.
+pub(super) fn install(fleet: &Fleet) {
+    let (node, chart) = (&fleet.control_plane, chart::path());
+    helm(node, &["install", "pods-api", chart.to_str().unwrap()]);
+    fleet.run_pod("early", &labelled_pod(&json!([])));
+    upgrade(fleet, "--set=agents.enabled=true,updateStrategy.rollingUpdate.maxSurge=2").unwrap();
+    deployed::wait_until_ready(node);
+    retry("the policies to change pods", || {
+        let pod =
+            fleet.kubectl("run trial --image=none --labels=pods-api/view=node --dry-run=server -o=json");
+        if pod.contains("KUBERNETES_SERVICE_HOST") && pod.contains("hostAliases") { Ok(()) } else { Err(pod) }
+    });
+    fleet.run_pod("astray", &labelled_pod(&json!([{"ip": "10.0.0.254", "hostnames": ["pods-api.invalid"]}])));
+    expect_doctor(
+        &fleet.worker,
+        "pods-api",
+        Ok(concat!("version ", env!("CARGO_PKG_VERSION"), "; ready to take over")),
+    );
+}
+
+pub(super) fn expect_findings_of_doctor(fleet: &Fleet) {
+    for finding in [
+        "default/early has the label pods-api/view, but has not called: it was not injected",
+        "default/astray, kubernetes.default.svc is 10.0.0.254, which does not lead to pods-api",
+    ] {
+        expect_doctor(&fleet.control_plane, "pods-api", Err(finding));
+    }
+    fleet.kubectl("delete pods early astray --now");
+}
+
+pub(super) fn expect_refusals(fleet: &Fleet) {
+    let expect = |result: Result<String, String>, advice: &str| {
+        let message = result.unwrap_err();
+        assert!(
+            message.contains("default/by-address, default/by-name") && message.contains(advice),
+            "{message}"
+        );
+    };
+    let on =
+        |node| format!(r#"--reuse-values --set-json=nodeSelector={{"kubernetes.io/hostname":"{node}"}}"#);
+    let terms =
+        json!([{"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": [WORKER_NAME]}]}]);
+    fleet.kubectl("taint node node-2 dedicated=a:NoSchedule");
+    for flags in [
+        "--set=resources.limits.memory=1Gi",
+        "--set=agents.forceRevision=2",
+        "--reuse-values --set=kubernetesApi.port=10271",
+        "--reuse-values --set=kubernetesApi.caSecret=other",
+        "--reuse-values --set=tolerations[0].key=dedicated,tolerations[0].value=b",
+        &format!(
+            "--reuse-values --set-json=affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms={terms}"
+        ),
+        &on(NODE_NAME),
+    ] {
+        expect(upgrade(fleet, flags), FORCE);
+    }
+    for flags in [FORCE, &on(WORKER_NAME)] {
+        upgrade(fleet, &format!("--dry-run=server {flags}")).unwrap();
+    }
+    expect(
+        run_helm(fleet, "uninstall pods-api"),
+        "--no-hooks. To keep pods-api, end the state uninstalling with: helm rollback pods-api 2",
+    );
+    expect(run_helm(fleet, "rollback pods-api 1"), "--no-hooks");
+    run_helm(fleet, "rollback pods-api 2").unwrap();
+}
+
+pub(super) fn expect_bad_release_to_stop(fleet: &Fleet) {
+    fleet.server();
+    let is_bad = "--set=agents.enabled=true,extraArgs[0]=--unknown";
+    upgrade(fleet, &format!("--force-conflicts {is_bad}")).unwrap();
+    expect_doctor(&fleet.worker, "pods-api", Err("or run helm rollback"));
+    let arguments = fleet.kubectl("get pods --namespace=kube-system --output=jsonpath={..args}");
+    assert_eq!(
+        arguments.matches("--unknown").count(),
+        1,
+        "only one server and no standby is replaced: {arguments}"
+    );
+}
+
+fn labelled_pod(aliases: &Value) -> Value {
+    json!({"metadata": {"labels": {"pods-api/view": "node"}}, "spec": {"nodeName": NODE_NAME, "hostAliases": aliases}})
+}
+
+fn upgrade(fleet: &Fleet, flags: &str) -> Result<String, String> {
+    run_helm(fleet, &format!("upgrade pods-api . {flags}"))
+}
+
+fn run_helm(fleet: &Fleet, arguments: &str) -> Result<String, String> {
+    output(
+        fleet
+            .control_plane
+            .command("helm")
+            .unwrap()
+            .current_dir(chart::path())
+            .arg("--namespace=kube-system")
+            .args(arguments.split(' ')),
+    )
+}
