@@ -19,7 +19,7 @@ const DOCUMENT: &str = "docs/performance.md";
 
 /// The experiments, and whether each needs root: it creates cgroups or containers, or needs several callers that the
 /// server can distinguish.
-const EXPERIMENTS: [(&str, bool); 12] = [
+const EXPERIMENTS: [(&str, bool); 13] = [
     ("compare", false),
     ("density", false),
     ("quota", true),
@@ -32,6 +32,7 @@ const EXPERIMENTS: [(&str, bool); 12] = [
     ("informers", true),
     ("fleet", true),
     ("moved", true),
+    ("chart", true),
 ];
 
 /// The arguments of `cargo xtask bench`.
@@ -62,8 +63,11 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     if is_root && is_wanted("detect") {
         setup::ensure(Purpose::Containers)?;
     }
-    if is_root && ["cluster", "dense", "informers", "fleet", "moved"].into_iter().any(is_wanted) {
+    if is_root && ["cluster", "dense", "informers", "fleet", "moved", "chart"].into_iter().any(is_wanted) {
         setup::ensure(Purpose::Cluster)?;
+    }
+    if is_root && is_wanted("chart") {
+        setup::ensure(Purpose::Chart)?;
     }
     run(cargo().args(["build", "--release", "--package", "pods-api", "--package", "pods-bench"]))?;
     // Sources without git can be measured, but not published.

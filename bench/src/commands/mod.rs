@@ -13,7 +13,7 @@ use crate::cluster::{ClusterOptions, DenseOptions, InformerOptions, cluster, den
 use crate::compare::{CompareOptions, compare};
 use crate::density::{DensityOptions, density};
 use crate::detect::detect;
-use crate::fleet::{FleetOptions, MovedOptions, fleet, moved};
+use crate::fleet::{FleetOptions, MovedOptions, chart, fleet, moved};
 use crate::kernel::kernel;
 use crate::launch;
 use crate::neighbour::{neighbour, run_greedy_caller};
@@ -59,6 +59,8 @@ enum Command {
     Fleet(ExperimentCommand<FleetOptions>),
     /// Experiment: compare the first sync and the gets of a moved agent with those at the API server. Needs root.
     Moved(ExperimentCommand<MovedOptions>),
+    /// Experiment: measure the containers of the Helm chart at rest, and on a saturated node. Needs root.
+    Chart(ExperimentCommand<()>),
     /// Experiment: measure how much a greedy caller slows down another caller.
     Neighbour(ExperimentCommand<()>),
     /// Experiment: measure the cost of resuming all watches after their connections were lost.
@@ -91,6 +93,7 @@ pub(crate) fn run(line: CommandLine) -> anyhow::Result<ExitCode> {
         Command::Informers(command) => command.execute(informers)?,
         Command::Fleet(command) => command.execute(fleet)?,
         Command::Moved(command) => command.execute(moved)?,
+        Command::Chart(command) => command.execute(|(), setup| chart(setup))?,
         Command::Neighbour(command) => command.execute(|(), setup| neighbour(setup))?,
         Command::Resume(command) => command.execute(|(), setup| resume(setup))?,
         Command::Soak(options) => soak(&options)?,

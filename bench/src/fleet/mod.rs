@@ -2,9 +2,11 @@
 //!
 //! Two experiments use a real API server with simulated nodes: [`fleet`] measures what the control plane saves, and
 //! [`moved`] what changes for one agent. Each runs on one thread, which enters the network namespace of the API server.
+//! [`chart()`] measures what the installed chart costs a real node.
 
 mod agents;
 mod changes;
+mod chart;
 mod control_plane;
 mod distant;
 mod figures;
@@ -12,6 +14,7 @@ mod node_server;
 mod one_agent;
 mod runs;
 
+pub(crate) use chart::chart;
 pub(crate) use one_agent::{MovedOptions, moved};
 pub(crate) use runs::{FleetOptions, fleet};
 

@@ -13,7 +13,7 @@ use crate::generate::Random;
 
 /// Faults begin in this order, and end in the opposite one. The kubelet does not start without the runtime.
 const COMPONENTS: [Component; 3] = [Component::ApiServer, Component::Kubelet, Component::Containerd];
-const OF_SERVER: [Fault; 3] = [Fault::Handover, Fault::KilledInSave, Fault::Killed];
+const OF_SERVER: [Fault; 4] = [Fault::Handover, Fault::KilledInSave, Fault::Killed, Fault::Gone];
 const OF_CONNECTIONS: [Fault; 2] = [Fault::SilentConnections, Fault::ClosedConnections];
 const OTHERS: [Fault; 4] =
     [Fault::FullDisk, Fault::Overload, Fault::NotReady, Fault::Frozen(Component::Etcd)];
@@ -41,6 +41,8 @@ pub(super) enum Fault {
     NotReady,
     /// pods-api is killed, and started again.
     Killed,
+    /// pods-api is killed, and only the standby serves until the fault ends.
+    Gone,
     Handover,
     /// The node loses power, and boots. pods-api starts before the kubelet.
     Reboot,
@@ -80,7 +82,8 @@ impl Fault {
                 node.stop_component(Component::Etcd);
                 api.wait_for_readiness(false)
             }
-            Self::Killed => server.kill(node),
+            Self::Killed => server.kill().and_then(|()| server.restart(node)),
+            Self::Gone => server.kill(),
             Self::Handover => server.start_beside(node),
             Self::Reboot => server.reboot(node),
         }
@@ -89,11 +92,12 @@ impl Fault {
     pub(super) fn end(
         self,
         node: &mut TestNode,
-        server: &SoakServer,
+        server: &mut SoakServer,
         api: &mut ApiFaults,
     ) -> anyhow::Result<()> {
         match self {
             Self::FullDisk => server.free_disk(),
+            Self::Gone => server.restart(node),
             Self::Stopped(component) => Ok(node.start_component(component)?),
             Self::Frozen(component) => signal(node, component, Signal::CONT),
             Self::Reboot => Ok(node.start_component(Component::Kubelet)?),
@@ -129,7 +133,7 @@ impl Fault {
             Self::Stopped(component) | Self::Frozen(component) | Self::Restarted(component) => {
                 2 + COMPONENTS.iter().take_while(|other| **other != component).count()
             }
-            Self::Killed | Self::Handover | Self::Reboot => 2 + COMPONENTS.len(),
+            Self::Killed | Self::Gone | Self::Handover | Self::Reboot => 2 + COMPONENTS.len(),
         }
     }
 }
@@ -147,6 +151,7 @@ impl fmt::Display for Fault {
             Self::Overload => write!(formatter, "kube-apiserver overloaded"),
             Self::NotReady => write!(formatter, "kube-apiserver not ready"),
             Self::Killed => write!(formatter, "pods-api killed"),
+            Self::Gone => write!(formatter, "only the standby"),
             Self::Handover => write!(formatter, "handover"),
             Self::Reboot => write!(formatter, "reboot"),
         }
@@ -222,7 +227,7 @@ mod tests {
                 assert!(faults.is_sorted_by(|first, second| first.place() < second.place()), "{faults:?}");
                 seen.extend(faults.iter().map(Fault::to_string));
             }
-            assert_eq!(seen.len(), 19);
+            assert_eq!(seen.len(), 20);
             let mut last = (0..15).flat_map(|_| plan.next_round(false, SILENCE_TIMEOUT).0);
             assert!(last.all(|fault| !OF_SERVER.contains(&fault)
                 && ![Fault::SilentConnections, Fault::Reboot].contains(&fault)));

@@ -164,11 +164,12 @@ impl Soak<'_> {
             fault.begin(&mut self.node, &mut self.server, &mut self.api)?;
         }
         std::thread::sleep(duration);
-        if faults.iter().any(|fault| fault.is_of_api_server()) {
+        // The cache needs no API server, and the standby needs no cache.
+        if faults.iter().any(|fault| fault.is_of_api_server()) != faults.contains(&Fault::Gone) {
             self.api.check_agent()?;
         }
         for fault in faults.iter().rev() {
-            fault.end(&mut self.node, &self.server, &mut self.api)?;
+            fault.end(&mut self.node, &mut self.server, &mut self.api)?;
         }
         self.server.end_replaced()?;
         std::thread::sleep(duration / 2);

@@ -33,6 +33,7 @@ pub(super) struct SoakServer {
     started: usize,
     current: ServerProcess,
     replaced: Option<ServerProcess>,
+    standby: ServerProcess,
 }
 
 /// Dropping it kills the process.
@@ -52,8 +53,9 @@ impl SoakServer {
         ensure!(mounted.success(), "cannot mount a file system for the state directory");
         let direct = fs::read_to_string(node.path("/etc/kubernetes/kubelet.conf"))?;
         fs::write(node.path(KUBECONFIG), direct.replace(&API_SERVER.ip().to_string(), RELAY_ADDRESS))?;
-        let current = ServerProcess::spawn(node, logs.join("pods-api-1.log"))?;
-        let mut server = Self { root, logs, started: 1, current, replaced: None };
+        let current = ServerProcess::spawn(node, "serve", logs.join("pods-api-1.log"))?;
+        let standby = ServerProcess::spawn(node, "standby", logs.join("standby.log"))?;
+        let mut server = Self { root, logs, started: 1, current, replaced: None, standby };
         let authority = server.authority();
         wait_for("the first server to start", || server.check_running().map(|()| authority.exists()))?;
         Ok(server)
@@ -64,16 +66,18 @@ impl SoakServer {
         self.state("serviceaccount/ca.crt")
     }
 
-    pub(super) fn kill(&mut self, node: &TestNode) -> anyhow::Result<()> {
+    pub(super) fn kill(&mut self) -> anyhow::Result<()> {
         self.current.child.kill()?;
-        self.current.child.wait()?;
+        Ok(self.current.child.wait().map(drop)?)
+    }
+
+    pub(super) fn restart(&mut self, node: &TestNode) -> anyhow::Result<()> {
         self.start_next(node).map(drop)
     }
 
     /// Cuts the power of the node, and starts the runtime and the next server.
     pub(super) fn reboot(&mut self, node: &mut TestNode) -> anyhow::Result<()> {
-        self.current.child.kill()?;
-        self.current.child.wait()?;
+        self.kill()?;
         node.power_off()?;
         node.start_component(Component::Containerd)?;
         self.start_next(node).map(drop)
@@ -129,8 +133,13 @@ impl SoakServer {
         Ok(fs::remove_file(self.state("filler"))?)
     }
 
-    /// Fails if the newest server has ended.
+    /// Fails if the newest server or the standby has ended.
     pub(super) fn check_running(&mut self) -> anyhow::Result<()> {
+        ensure!(
+            self.standby.child.try_wait()?.is_none(),
+            "the standby has ended; see {}",
+            self.standby.log.display()
+        );
         match self.current.child.try_wait()? {
             Some(status) => bail!("the server has ended with {status}; see {}", self.current.log.display()),
             None => Ok(()),
@@ -160,13 +169,14 @@ impl SoakServer {
     /// Returns the previous process.
     fn start_next(&mut self, node: &TestNode) -> anyhow::Result<ServerProcess> {
         self.started += 1;
-        let next = ServerProcess::spawn(node, self.logs.join(format!("pods-api-{}.log", self.started)))?;
+        let next =
+            ServerProcess::spawn(node, "serve", self.logs.join(format!("pods-api-{}.log", self.started)))?;
         Ok(std::mem::replace(&mut self.current, next))
     }
 }
 
 impl ServerProcess {
-    fn spawn(node: &TestNode, log: PathBuf) -> anyhow::Result<Self> {
+    fn spawn(node: &TestNode, role: &str, log: PathBuf) -> anyhow::Result<Self> {
         let mut command = node.command("pods-api")?;
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("PODS_API_"))
@@ -174,7 +184,7 @@ impl ServerProcess {
             command.env_remove(name);
         }
         // With the small buffer, a burst of changes is too much for slow clients.
-        command.args(["serve", "--watch-buffer=32", "--kubernetes-listen", TLS_ADDRESS]);
+        command.args([role, "--watch-buffer=32", "--kubernetes-listen", TLS_ADDRESS]);
         command.args(["--kubeconfig", KUBECONFIG, "--cgroup-root"]).arg(node.cgroup_root());
         let mut file = File::create(&log).with_context(|| format!("creating {}", log.display()))?;
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;

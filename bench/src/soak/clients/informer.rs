@@ -13,6 +13,9 @@ use crate::soak::pods::PodState;
 
 const PODS: &str = "/api/v1/pods";
 
+/// Revisions of pods-api begin at the time in microseconds.
+const MIN_REVISION: u64 = 1_000_000_000_000_000;
+
 #[derive(Clone)]
 pub(super) enum Informer {
     OnSocket(PathBuf),
@@ -25,7 +28,7 @@ impl Informer {
     pub(super) async fn follow(&self, client: &Client) -> anyhow::Result<Infallible> {
         let list: Value = serde_json::from_slice(&self.connect().await?.get(PODS).await?)?;
         let mut version = version_of(&list)?;
-        client.see_revision(version);
+        self.see_version(client, version);
         client.set_pods(PodState::read_list(&list));
         loop {
             let mut connection = self.connect().await?;
@@ -44,10 +47,17 @@ impl Informer {
                         _ => bail!("the watch has ended with {event}"),
                     }
                     version = version_of(&event["object"])?;
-                    client.see_revision(version);
+                    self.see_version(client, version);
                     client.work().await;
                 }
             }
+        }
+    }
+
+    /// From the standby, an agent gets the resource versions of the API server.
+    fn see_version(&self, client: &Client, version: u64) {
+        if matches!(self, Self::OnSocket(_)) || version >= MIN_REVISION {
+            client.see_revision(version);
         }
     }
 
