@@ -13,8 +13,8 @@ image:
 imagePullSecrets: []
 
 # On a busy node, the CPU request decides how long agents wait. The memory request is enough for 600 pods.
-# Slow clients can use twice --max-pinned-bytes, by default 512 MiB. The rest of the limit is for the server
-# and its pods. Lower that flag before you lower the limit.
+# Slow clients can hold twice --max-pinned-bytes, which is 2 x 256 MiB by default. The rest of the limit is for pods-api
+# and its cache. Lower that flag before you lower the limit.
 resources:
   requests:
     cpu: 100m
@@ -22,34 +22,35 @@ resources:
   limits:
     memory: 768Mi
 
-# Who may call, and what they see (docs/access.md).
+# Which clients may call pods-api, and what they see (docs/access.md). Moved agents use RBAC, and need no rule.
 access:
-  # The rules of --allow, in order. Without rules, only root may call. With rules, only these count. For example:
+  # The rules of --allow, in order. Without rules, only root may call. Your rules replace that default. For example:
   #   - serviceaccount=monitoring/agent,profile=no-env
   #   - uid=0
   rules: []
   # Which users can connect to the sockets. Use quotes: "0666" lets every user connect, and the rules decide.
   socketMode: ""
-  # The number of a group whose members can connect.
+  # The ID of a group whose members can connect.
   socketGroup: null
 
-# Moves each pod with the label pods-api/view to the server of its node. This also turns on kubernetesApi, and lets the
-# server read nodes and namespaces. Before Kubernetes 1.36, pods need `pods-api inject` as well.
+# Moves agents: each pod with the label pods-api/view sends its Kubernetes API requests to the pods-api of its node
+# (docs/agents.md). This also turns on kubernetesApi and the standby, and adds nodes and namespaces to the ClusterRole.
+# Before Kubernetes 1.36, pods need `pods-api inject` as well.
 agents:
   enabled: false
-  # Upgrades as with surge.enabled, because moved agents depend on the server. On a full node, the second pod can preempt
+  # Upgrades pods-api without downtime, as surge.enabled does. On a full node, the second pod can preempt
   # another pod. With false, agents use the standby for some seconds instead.
   surge: true
-  # Leads the name kubernetes.default.svc of moved pods to the server, too (docs/injection.md). This needs kube-proxy, or
+  # Gives moved pods a host alias from kubernetes.default.svc to pods-api (docs/injection.md). This needs kube-proxy, or
   # a replacement that implements internalTrafficPolicy.
   hostAlias: true
-  # The address of the Service for that, if your manifests must know it in advance. It cannot change later.
+  # The cluster IP of the Service local-pods-api, if your manifests must know it in advance. It cannot change later.
   serviceIP: ""
   # Helm refuses an upgrade that would cut off moved pods. Its message has the number that forces this one upgrade.
   forceRevision: 0
 
 # With agents.enabled, a second pod on each node forwards the requests of moved agents while the server is down. An
-# upgrade does not replace these pods (docs/production.md).
+# upgrade does not replace these pods: delete them to apply a new image or new values (docs/production.md).
 standby:
   enabled: true
   # The port of its metrics and probes, at metrics.address.
@@ -61,17 +62,17 @@ standby:
     limits:
       memory: 512Mi
 
-# The Kubernetes API over TLS at the address of each node, for agents with service account tokens
+# Serves the Kubernetes API over TLS at each node IP, for agents with service account tokens
 # (docs/kubernetes-api.md).
 kubernetesApi:
   enabled: false
   port: 10270
-  # A Secret of the type kubernetes.io/tls with a certificate authority for all nodes. Without it, each server creates
-  # its own.
+  # A Secret of the type kubernetes.io/tls with one CA certificate and key for all nodes. Without it, each node creates
+  # its own CA.
   caSecret: ""
 
 runtime:
-  # The CRI socket on the nodes, such as /run/cri-dockerd.sock. The pod mounts its directory. Without a value, the server
+  # The CRI socket on the nodes, such as /run/cri-dockerd.sock. The pod mounts its directory. Without a value, pods-api
   # finds containerd, CRI-O and the runtimes of k3s, RKE2 and k0s.
   socket: ""
 
@@ -81,13 +82,13 @@ kubelet:
   # The directory that is the kubelet's staticPodPath.
   manifestsDirectory: /etc/kubernetes/manifests
 
-# With this, an exit has its termination message at once, also while the API server is away. Otherwise the message
+# Shows termination messages at once, also while the API server is unreachable. Otherwise the message
 # follows when the kubelet reports it. The pod then mounts the logs and the volumes of all pods, including their Secrets.
 terminationMessages:
   enabled: false
 
-# The address of the API server. Without a host, the server uses the Service `kubernetes`. Set it if a CNI agent provides
-# the addresses of Services and also waits for pods-api: on a new node, each would wait for the other.
+# The address of the API server. Without a host, pods-api uses the Service `kubernetes`. Set it if a CNI agent replaces
+# kube-proxy and also waits for pods-api: on a new node, each would wait for the other.
 apiServer:
   host: ""
   port: 6443
@@ -98,18 +99,18 @@ seLinux:
   type: spc_t
 
 seccomp:
-  # Recent container runtimes refuse io_uring in their default profile, and the server then uses epoll. Copy
+  # Recent container runtimes block io_uring in their default profile, and pods-api then uses epoll. Copy
   # deploy/seccomp/pods-api.json to the directory `seccomp` below kubelet.rootDirectory on every node, and set this to
   # pods-api.json. On a node without the file, the container does not start.
   localhostProfile: ""
 
-# The admin listener, in the network of the node. It has the metrics and the probes, and can name static pods.
+# The admin listener, in the host network. It serves metrics and probes without authentication, and can name pods.
 metrics:
   port: 9477
   # 127.0.0.1, or for all addresses 0.0.0.0 or "[::]". The default is 0.0.0.0 with a PodMonitor, and otherwise 127.0.0.1.
   address: ""
 
-# For the Prometheus Operator. The job is named pods-api, as deploy/prometheus/alerts.yaml expects.
+# For the Prometheus Operator. The jobs are pods-api and pods-api-standby, as deploy/prometheus/alerts.yaml expects.
 podMonitor:
   enabled: false
   # For example, 30s. The default is that of Prometheus.
@@ -117,7 +118,7 @@ podMonitor:
   # The labels by which your Prometheus selects its PodMonitors.
   labels: {}
 
-# More flags and variables of `pods-api serve` (docs/operation.md), such as [--log-format=json].
+# More flags and variables of `pods-api serve` (docs/operation.md), such as [--log-format=json]. The standby gets them, too.
 extraArgs: []
 extraEnv: []
 extraVolumes: []
@@ -128,13 +129,13 @@ extraCapabilities: []
 podLabels: {}
 podAnnotations: {}
 priorityClassName: system-node-critical
-# A rollout goes on to the next nodes only after the new servers have been ready for this long.
+# A rollout continues to the next nodes only after the new servers have been ready for this long.
 minReadySeconds: 60
 updateStrategy:
   type: RollingUpdate
   rollingUpdate:
     maxUnavailable: 10%
-# With this, an upgrade refuses no client: the new server starts beside the old one, and takes over its sockets
+# Upgrades without downtime: the new server starts beside the old one, and takes over its sockets
 # (docs/install.md). maxUnavailable above then is the number of nodes with two servers. The pod declares no port.
 # agents.enabled turns this on, too, unless agents.surge is false.
 surge:
