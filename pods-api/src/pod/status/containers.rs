@@ -167,7 +167,10 @@ fn last_terminated(
     if let Some(second) = second {
         return Some(messages::terminated(context, second));
     }
-    let last = last?;
+    // If a report of another container outranks the shown entry of this one, its exits can be those of later attempts.
+    let shown = entry::find(context.inputs.previous, spec.name);
+    let is_own = |entry: &&v1::ContainerStatus| ContainerProgress::of_container_in(entry, newest).is_some();
+    let last = last.filter(is_own).or(shown.filter(is_own)).or(last)?;
     // `last` may be about a container that the runtime has removed. Its exit counts only if it ran before this one.
     // After `crictl rm` of the newest container, it ran later.
     let is_earlier = |exit: &&v1::ContainerStateTerminated| {

@@ -2,6 +2,7 @@
 
 use v1::ContainerRestartRule;
 
+use super::entry::RESTARTING_ALL;
 use super::v1;
 use crate::wire::annotations::CONFIG_SOURCE;
 
@@ -140,9 +141,12 @@ impl<'a> SpecContainer<'a> {
         }
     }
 
-    /// Whether the kubelet restarts the container after an exit with this code.
-    pub(super) fn restarts_after(&self, exit_code: i32) -> bool {
-        if self.role == Role::Sidecar || self.restart_rules.iter().any(|rule| rule_restarts(rule, exit_code))
+    /// Whether the kubelet restarts the container after this exit.
+    pub(super) fn restarts_after(&self, exit: &v1::ContainerStateTerminated) -> bool {
+        let exit_code = exit.exit_code();
+        if self.role == Role::Sidecar
+            || exit.reason() == RESTARTING_ALL
+            || self.restart_rules.iter().any(|rule| rule_restarts(rule, exit_code))
         {
             return true;
         }

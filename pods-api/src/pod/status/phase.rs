@@ -159,9 +159,8 @@ impl ContainerCounts {
     /// Counts an init container as pending until it exits.
     fn add_init(&mut self, spec: &SpecContainer<'_>, status: &v1::ContainerStatus) {
         let waiting_after = || entry::waiting(status).and_then(|_| entry::last_terminated(status));
-        match entry::terminated(status).or_else(waiting_after).map(|terminated| terminated.exit_code()) {
-            Some(0) => {}
-            Some(code) => self.has_failed_init |= !spec.restarts_after(code),
+        match entry::terminated(status).or_else(waiting_after) {
+            Some(exit) => self.has_failed_init |= exit.exit_code() != 0 && !spec.restarts_after(exit),
             None => self.pending_init += 1,
         }
     }
@@ -189,12 +188,12 @@ impl ContainerCounts {
         } else if let Some(terminated) = entry::terminated(status) {
             self.stopped += 1;
             self.succeeded += usize::from(terminated.exit_code() == 0);
-            self.restarting += usize::from(spec.restarts_after(terminated.exit_code()));
+            self.restarting += usize::from(spec.restarts_after(terminated));
         } else if entry::waiting(status).is_some() {
             match entry::last_terminated(status) {
                 Some(last) => {
                     self.stopped += 1;
-                    let restarts = spec.restarts_after(last.exit_code()) || spec.restart_policy != "Never";
+                    let restarts = spec.restarts_after(last) || spec.restart_policy != "Never";
                     self.restarting += usize::from(restarts);
                 }
                 None => self.waiting += 1,

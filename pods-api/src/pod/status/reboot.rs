@@ -8,7 +8,7 @@ use prost::Message as _;
 use super::choice::{choose, is_ahead};
 use super::facts::PodFacts;
 use super::forgotten::is_later;
-use super::{Context, RuntimePod, StatusInputs, containers, convert, entry, phase, v1};
+use super::{Container, Context, RunState, RuntimePod, StatusInputs, containers, convert, entry, phase, v1};
 use crate::pod::reported::KUBELET_DISRUPTION_REASON;
 use crate::pod::{BaseOrigin, Now, SourcePod, shows_running_container, status_of};
 use crate::wire::{PodView, with_future_fields};
@@ -52,17 +52,17 @@ pub(super) fn ran_in_earlier_boot(inputs: &StatusInputs<'_>, entry: &v1::Contain
         && current.is_none_or(|current| current.container_id() != entry.container_id())
 }
 
-/// Whether a status has a final phase, and the runtime or the `shown` status has a later container.
+/// Whether a status has a final phase, and the runtime or the `shown` status has a container of a later run.
 pub(super) fn runs_again(
     status: &v1::PodStatus,
     runtime: &RuntimePod,
     shown: Option<&v1::PodStatus>,
 ) -> bool {
     let is_replaced = |last: &v1::ContainerStatus| {
-        let newest = runtime
-            .named(last.name())
-            .next()
-            .filter(|it| entry::ContainerProgress::of_container_in(last, it).is_none());
+        let newest = runtime.named(last.name()).next().filter(|it| {
+            entry::ContainerProgress::of_container_in(last, it).is_none()
+                && !has_ended_with(status, it, runtime)
+        });
         let shown = entry::find(shown.filter(|shown| !phase::is_terminal(shown.phase())), last.name());
         let is_first = last.container_id().is_empty()
             && entry::waiting(last).is_some()
@@ -74,6 +74,15 @@ pub(super) fn runs_again(
         }) || shown.is_some_and(|shown| shown.container_id() != last.container_id() && is_ahead(shown, last))
     };
     phase::is_terminal(status.phase()) && entry::all(status).any(is_replaced)
+}
+
+/// Whether a container has ended in the same run of the pod as those of a status. A read can miss a container that starts
+/// just before the sandbox stops, and the kubelet never uses a stopped sandbox again.
+fn has_ended_with(status: &v1::PodStatus, container: &Container, runtime: &RuntimePod) -> bool {
+    let mut siblings = runtime.containers().iter().filter(|it| it.sandbox == container.sandbox);
+    container.state == RunState::Exited
+        && runtime.active_sandbox().is_none()
+        && siblings.any(|it| entry::all(status).any(|entry| entry::is_about(entry, it)))
 }
 
 /// Returns a status without its final phase, and without the reasons for it.

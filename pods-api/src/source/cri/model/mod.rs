@@ -89,11 +89,19 @@ fn status_advances_and_ends_as_the_kubelets() {
     const DEAD_SANDBOX: u64 = 18_479;
     /// After a reboot, a report or the shown status has containers of both boots.
     const MIXED_BOOTS: [u64; 2] = [5_863, 6_623];
+    /// The kubelet counts restarts from 0 again, and its report is two attempts ahead of the runtime.
+    const RECOUNTED_ATTEMPTS: u64 = 7_979;
+    /// The last attempt of a sidecar is first read after the final phase.
+    const LATE_SIDECAR: u64 = 54_286;
+    /// After `RestartAllContainers` and a reboot, the kubelet has not created the containers again.
+    const UNFINISHED_RESTARTS: [u64; 3] = [15_743, 22_359, 90_753];
     let seeds = std::env::var("MODEL_SEEDS").unwrap_or_else(|_| "0..1000".into());
     let (first, end) = seeds.split_once("..").expect("MODEL_SEEDS is a range, such as 0..100000");
     let mut failures = BTreeMap::<String, Vec<_>>::new();
     let seeds = (first.parse::<u64>().unwrap()..end.parse().unwrap())
         .chain(MIXED_BOOTS)
+        .chain([RECOUNTED_ATTEMPTS, LATE_SIDECAR])
+        .chain(UNFINISHED_RESTARTS)
         .map(|seed| (seed, seed % 2 == 1));
     for (seed, has_reboots) in seeds.chain([(MISSED_SIDECAR, false), (DEAD_SANDBOX, false)]) {
         let mut node = ModelNode::new(seed);
