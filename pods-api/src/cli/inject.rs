@@ -157,7 +157,9 @@ fn filter_text(text: &str, change: Change) -> Result<(String, Vec<Remark>), Rema
         }
     }
     output.push_str(&text[copied..]);
-    if !has_pods {
+    if text.trim().is_empty() {
+        notes.push(Remark::new(1, "the file is empty; nothing has changed"));
+    } else if !has_pods {
         notes.push(Remark::new(
             1,
             "there is no pod and no workload, such as a DaemonSet; nothing has changed",

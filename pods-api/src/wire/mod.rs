@@ -15,6 +15,7 @@ mod project;
 mod quantity;
 mod schema;
 mod selected;
+pub(crate) mod spaces;
 pub(crate) mod splice;
 #[doc(hidden)]
 pub mod testing;

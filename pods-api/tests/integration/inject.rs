@@ -216,7 +216,7 @@ fn pods_that_cannot_be_moved_stay_with_a_note() {
         (AGENT.replace("apps/v1", "apps.kruise.io/v1alpha1"), "does not know this kind"),
         (AGENT.replace("DaemonSet", "Rollout"), "Rollout \"agent\": stays as it is"),
         (OTHERS.to_owned(), "no pod and no workload"),
-        (String::new(), "no pod and no workload"),
+        (String::new(), "the file is empty"),
     ] {
         let output = run(&[], &input);
         assert!(output.status.success() && stderr(&output).contains(note), "{input}: {}", stderr(&output));

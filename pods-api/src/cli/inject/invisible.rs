@@ -3,6 +3,7 @@
 
 use super::Remark;
 use super::layout::LayoutNode;
+use crate::wire::spaces::{describe, find_near, is_unusual_space};
 
 const LINE_ENDS: &str = "lines end with CR alone; save the file with the line ends LF or CRLF";
 
@@ -32,40 +33,14 @@ pub(super) fn check_keys(text: &str, node: &LayoutNode) -> Result<(), Remark> {
 
 /// Adds the probable cause to an error, if the input has such a character.
 pub(super) fn explain(text: &str, error: Remark) -> Remark {
-    let spaces =
-        text.lines().zip(1_usize..).filter_map(|(line, number)| Some((number, misplaced_space(line)?)));
     let cause = if text.lines().any(|line| line.contains('\r')) {
         LINE_ENDS.to_owned()
-    } else if let Some((number, space)) = spaces.min_by_key(|(number, _)| number.abs_diff(error.line))
-        && !error.message.ends_with(&describe(space))
+    } else if let Some((number, space)) = find_near(text, error.line)
+        && !error.message.ends_with(&space)
     {
-        format!("line {number} has {}", describe(space))
+        format!("line {number} has {space}")
     } else {
         return error;
     };
     Remark::new(error.line, format!("{}; {cause}", error.message))
-}
-
-/// Returns an unusual space, unless it is in a comment or between two words.
-fn misplaced_space(line: &str) -> Option<char> {
-    let (line, _) = line.split_once('#').unwrap_or((line, ""));
-    let misplaced = line.char_indices().find(|&(at, c)| {
-        is_unusual_space(c)
-            && !(line[..at].ends_with(char::is_alphanumeric)
-                && line[at + c.len_utf8()..].starts_with(char::is_alphanumeric))
-    });
-    misplaced.map(|(_, space)| space)
-}
-
-fn is_unusual_space(c: char) -> bool {
-    (c.is_whitespace() && !c.is_ascii()) || matches!(c, '\u{200B}' | '\u{2060}')
-}
-
-fn describe(space: char) -> String {
-    let (name, advice) = match space {
-        '\u{200B}' | '\u{2060}' => ("an invisible character", "remove it"),
-        '\u{A0}' | '\u{2007}' | '\u{202F}' => ("a non-breaking space", "replace it with a plain space"),
-        _ => ("an unusual space", "replace it with a plain space"),
-    };
-    format!("{name} (U+{:04X}); {advice}", u32::from(space))
 }

@@ -5,7 +5,9 @@ use super::identity::{Origin, place_on_node, pod_uid};
 use super::problem::{Problem, Problems};
 use super::validate::{Findings, text, validate};
 use crate::pod::{PodUid, SourcePod};
-use crate::wire::{TextError, TreeNode, Value, encode_pod, parse_json, parse_yaml, unknown_fields};
+use crate::wire::{
+    TextError, TreeNode, Value, decode_yaml_text, encode_pod, parse_json, parse_yaml, spaces, unknown_fields,
+};
 
 /// The number of unknown fields that are reported for a manifest.
 const MAX_UNKNOWN_FIELDS: usize = 16;
@@ -24,6 +26,25 @@ pub struct DecodedManifest {
 /// # Errors
 /// The manifest is not valid JSON or YAML, is not a pod, or is a pod that every kubelet rejects.
 pub fn decode(
+    bytes: &[u8],
+    origin: Origin<'_>,
+    seen: impl FnOnce(&PodUid) -> String,
+) -> Result<DecodedManifest, Problems> {
+    decode_pod(bytes, origin, seen).map_err(|mut problems| {
+        let Ok(text) = decode_yaml_text(bytes) else { return problems };
+        if text.trim().is_empty() {
+            return Problems::one(1, "", "the file is empty");
+        }
+        let first_line = problems.kept().first().map_or(0, |problem| problem.line as usize);
+        if let Some((line, space)) = spaces::find_near(&text, first_line) {
+            let line = line.try_into().unwrap_or_default();
+            problems.insert(Problem { line, field: String::new(), reason: format!("this line has {space}") });
+        }
+        problems
+    })
+}
+
+fn decode_pod(
     bytes: &[u8],
     origin: Origin<'_>,
     seen: impl FnOnce(&PodUid) -> String,

@@ -1,11 +1,13 @@
 //! Reads kubeconfig files like kubectl, and selects the cluster and the user of the current context.
 
+use std::fmt::Display;
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use kube_client::config::{AuthInfo, Cluster, Kubeconfig, KubeconfigError};
 
 use super::configuration::FileError;
+use crate::wire::spaces;
 
 /// Merges the files, of which there is at least one. The first file that sets a value wins. Skips missing files,
 /// unless all are missing.
@@ -20,7 +22,7 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<(Cluster, AuthInfo), FileError> 
             }
             Err(KubeconfigError::ReadConfig(error, _)) => return Err(FileError::new(path, error)),
             // The snippet around the error can contain a key or a token.
-            Err(KubeconfigError::Parse(error)) => return Err(FileError::new(path, error.without_snippet())),
+            Err(KubeconfigError::Parse(error)) => return Err(with_cause(path, error.without_snippet())),
             Err(error) => return Err(FileError::new(path, error)),
         };
         // kubectl writes an empty name into a file without a current context.
@@ -30,7 +32,17 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<(Cluster, AuthInfo), FileError> 
     if missing.len() == paths.len() {
         return Err(missing.swap_remove(0));
     }
-    select(merged).map_err(|reason| FileError::new(&paths[0], reason))
+    select(merged).map_err(|reason| with_cause(&paths[0], reason))
+}
+
+/// Adds the probable cause to an error, if the file has one that an editor does not show.
+fn with_cause(path: &Path, reason: impl Display) -> FileError {
+    let text = std::fs::read_to_string(path).ok();
+    match text.as_deref().map(|text| (text.trim(), spaces::find_near(text, 0))) {
+        Some(("", _)) => FileError::new(path, "the file is empty"),
+        Some((_, Some((line, space)))) => FileError::new(path, format!("{reason}; line {line} has {space}")),
+        _ => FileError::new(path, reason),
+    }
 }
 
 fn select(kubeconfig: Kubeconfig) -> Result<(Cluster, AuthInfo), String> {
@@ -65,4 +77,20 @@ fn select(kubeconfig: Kubeconfig) -> Result<(Cluster, AuthInfo), String> {
         path.take_if(|path| path.is_empty() || path.ends_with('/'));
     }
     Ok((cluster, user))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn invisible_cause_is_named() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, cause) in [
+            ("\n", "the file is empty"),
+            ("kind: Config\ncurrent-context:\u{A0}a\n", "line 2 has a non-breaking space"),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let error = super::read(&[file.path().to_owned()]).unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
 }

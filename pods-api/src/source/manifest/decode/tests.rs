@@ -72,7 +72,17 @@ fn only_the_first_document_is_decoded() {
     let text = format!("# first\n---\n{MINIMAL}---\n{other}---\nnot: [closed\n");
     assert_eq!(decode_text(text).unwrap().pod.name.as_str(), "web-node-1");
     fails(format!("---\n---\n{MINIMAL}"), "2: column 1: the first document is empty");
-    fails("", "1: column 1: the file has no document");
+    fails("", "1: the file is empty");
+}
+
+#[test]
+fn non_breaking_space_is_named() {
+    for (plain, line) in [("apiVersion: ", 1), ("  name", 4), ("image: ", 8)] {
+        let error = decode_text(MINIMAL.replace(plain, &plain.replace(' ', "\u{A0}")))
+            .unwrap_err()
+            .describe(Path::new("/a"));
+        assert!(error.contains(&format!("/a:{line}: this line has a non-breaking space")), "{error}");
+    }
 }
 
 #[test]
