@@ -54,7 +54,10 @@ groups:
       # kube-state-metrics needs --metric-labels-allowlist=pods=[pods-api/view].
       - alert: PodsApiAgentsWithoutServer
         expr: |
-          count by (node) (kube_pod_info{node!=""} and on (namespace, pod) kube_pod_labels{label_pods_api_view!=""})
+          count by (node) (
+            kube_pod_info{node!=""} and on (namespace, pod) kube_pod_labels{label_pods_api_view!=""}
+            unless on (namespace, pod) kube_pod_status_phase{phase=~"Succeeded|Failed"} == 1
+          )
           unless on (node) kube_pod_info{created_by_kind="DaemonSet", created_by_name="pods-api"}
         for: 5m
         labels: {severity: critical}

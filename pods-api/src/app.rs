@@ -227,7 +227,6 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
 
     match server.supervise(signal.as_mut(), handover, &corrected_name).await {
         Ok(Some(successor)) => {
-            tokio::spawn(admin::answer_probes_if_unserved(config.admin));
             server.hand_over(successor).await;
             tokio::select! {
                 error = outgoing::idle(config) => Err(error),

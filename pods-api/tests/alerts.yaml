@@ -81,6 +81,17 @@ tests:
         exp_samples:
           - {labels: '{alertname="PodsApiAgentsWithoutServer"}', value: 1}
           - {labels: '{alertname="PodsApiMissing"}', value: 1}
+  - name: a finished pod without a server
+    interval: 1m
+    input_series:
+      - {series: 'up{job="pods-api", instance="b"}', values: '1+0x12'}
+      - {series: 'kube_pod_info{namespace="n", pod="agent", node="a"}', values: '1+0x12'}
+      - {series: 'kube_pod_labels{namespace="n", pod="agent", label_pods_api_view="node"}', values: '1+0x12'}
+      - {series: 'kube_pod_status_phase{namespace="n", pod="agent", phase="Succeeded"}', values: '1+0x12'}
+    promql_expr_test:
+      - expr: group by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples: []
   - name: a new server crashes beside the old one
     interval: 1m
     input_series:

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
-use super::admin::AdminThread;
+use super::admin::{AdminThread, answer_probes_if_unserved};
 use super::clients::ClientServer;
 use super::handover::outgoing::{HandoverSocket, OfferingServer, Successor};
 use super::malloc::FreeMemory;
@@ -125,6 +125,7 @@ impl Server<'_> {
         let admin = self.admin.take().inspect(AdminThread::stop_accepting);
         self.clients.stop_accepting(&successor.names);
         successor.release().await;
+        tokio::spawn(answer_probes_if_unserved(self.config.admin));
         self.finish(admin).await;
     }
 

@@ -118,7 +118,7 @@ spec:
             {{- if include "pods-api.hasStandby" . }}
             {{- /* A stopped process has no watchdog, and keeps agents from the standby until it is killed. */}}
             periodSeconds: 2
-            timeoutSeconds: 2
+            timeoutSeconds: 1
             terminationGracePeriodSeconds: 1
             {{- else }}
             timeoutSeconds: 5

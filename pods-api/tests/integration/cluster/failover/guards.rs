@@ -73,7 +73,8 @@ pub(super) fn expect_refusals(fleet: &Fleet) {
 
 pub(super) fn expect_bad_release_to_stop(fleet: &Fleet) {
     fleet.server();
-    let is_bad = "--set=agents.enabled=true,extraArgs[0]=--unknown";
+    // Otherwise, the server that has just restarted would count as unavailable, and be replaced, too.
+    let is_bad = "--set=agents.enabled=true,minReadySeconds=0,extraArgs[0]=--unknown";
     upgrade(fleet, &format!("--force-conflicts {is_bad}")).unwrap();
     expect_doctor(&fleet.worker, "pods-api", Err("or run helm rollback"));
     let arguments = fleet.kubectl("get pods --namespace=kube-system --output=jsonpath={..args}");
