@@ -17,7 +17,7 @@ spec:
       labels:
         app: agent
     spec:
-      serviceAccountName: agent # Needs the right to list and watch pods, as without pods-api.
+      serviceAccountName: agent # Needs the RBAC permission to list and watch pods, as without pods-api.
       containers:
         - name: agent
           image: localhost/agent:1

@@ -121,7 +121,7 @@ impl Config {
             |peer| !matches!(self.policy.decide(peer, &Snapshot::default()), Decision::Granted(_));
         if self.kubernetes_http.is_some() && is_refused(&Peer::anonymous()) {
             remarks.push(
-                "--kubernetes-http admits nobody, because its callers are anonymous; add a rule like --allow unknown, \
+                "--kubernetes-http allows nobody, because its callers are anonymous; add a rule like --allow unknown, \
                  before rules about pods"
                     .to_owned(),
             );
@@ -135,14 +135,14 @@ impl Config {
             && let Some(rule) = self.policy.rules().iter().find(admits_others)
         {
             remarks.push(format!(
-                "--allow {:?} admits users who cannot connect; add --socket-group, or --socket-mode 0666",
+                "--allow {:?} matches users who cannot connect; add --socket-group, or --socket-mode 0666",
                 rule.grant.rule
             ));
         }
         let is_about_server = |rule: &Rule| matches!(rule.subject, Subject::Uid(_)) && !admits_others(&rule);
         if self.socket_group.is_some() && self.policy.rules().iter().all(is_about_server) {
             remarks.push(
-                "no rule admits the members of --socket-group; add --allow 'gid=NUMBER;uid=0'".to_owned(),
+                "no rule matches the members of --socket-group; add --allow 'gid=NUMBER;uid=0'".to_owned(),
             );
         }
         remarks

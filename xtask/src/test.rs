@@ -47,7 +47,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     }
     if arguments.nextest.is_empty() && !arguments.remaining {
         say(
-            "all tests take 35 to 70 minutes on two cores; `cargo xtask test --quick` runs most of them in minutes",
+            "all tests can take over an hour on two cores; `cargo xtask test --quick` runs most of them in minutes",
         );
     }
     setup::ensure(Purpose::Test)?;

@@ -163,7 +163,7 @@ fn subject(text: &str) -> Result<Subject, String> {
                 Ok(Subject::ServiceAccount { namespace: namespace(account_namespace)?, name: name.into() })
             }
             _ => {
-                Err("give it as NAMESPACE/NAME; namespace=NAMESPACE admits all pods of a namespace"
+                Err("give it as NAMESPACE/NAME; namespace=NAMESPACE matches all pods of a namespace"
                     .to_owned())
             }
         },

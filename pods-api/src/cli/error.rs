@@ -97,10 +97,10 @@ pub(super) enum ClientError {
          with another --root-dir, give --kubelet-socket"
     )]
     NoKubelet(PathBuf),
-    #[error("permission denied on {0}\nthe kubelet admits only root; run this as root")]
+    #[error("permission denied on {0}\nthe kubelet allows only root; run this as root")]
     KubeletPermission(PathBuf),
     #[error(
-        "some differences are unexpected\nwhile the API server is away, and for up to two minutes after that, the \
+        "some differences are unexpected\nwhile the API server is unreachable, and for up to two minutes after that, the \
          kubelet misses changes of pods. If the differences last longer and pods-api doctor finds no problem, pods-api \
          or the kubelet has a bug"
     )]
@@ -268,13 +268,13 @@ fn permission_advice(socket: &Path) -> String {
                 _ => String::new(),
             };
             format!(
-                "this user may not search the directory {0}\nrun this as root, {group}or admit all users to the \
+                "this user may not search the directory {0}\nrun this as root, {group}or allow all users into the \
                  directory with chmod o+x {0}",
                 directory.display()
             )
         }
-        None => "run this as root. To admit a group, start the server with --socket-group GROUP --allow \
-                 'gid=NUMBER;uid=0'. To admit pods, use --socket-mode 0666 --allow \
+        None => "run this as root. To allow a group, start the server with --socket-group GROUP --allow \
+                 'gid=NUMBER;uid=0'. To allow pods, use --socket-mode 0666 --allow \
                  'serviceaccount=NAMESPACE/NAME;uid=0'. Connecting needs write permission on the socket, but a \
                  read-only mount of its directory is enough"
             .to_owned(),

@@ -34,7 +34,7 @@ const STATISTICS: &str = "Memory cgroup stats for ";
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(super) struct KeyArguments {
-    /// A name, UID or address of the pod, the ID of a process or container in it, the path of its network namespace or
+    /// A name, UID or IP of the pod, the ID of a process or container in it, the path of its network namespace or
     /// of one of its logs or volumes, or what --cgroup takes. NAMESPACE/NAME works, too
     #[arg(value_name = "POD", add = pod_or_path(), value_parser = parse_word)]
     pod: Option<String>,
@@ -44,7 +44,7 @@ pub(super) struct KeyArguments {
     /// The pod's name, with or without a namespace
     #[arg(long, value_name = "[NAMESPACE/]NAME", add = pod())]
     name: Option<String>,
-    /// One of the pod's addresses
+    /// One of the pod's IP addresses
     #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     ip: Option<IpAddr>,
     /// A container or sandbox ID, complete or a unique prefix of it, with or without containerd://

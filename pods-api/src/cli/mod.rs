@@ -49,7 +49,7 @@ use error::ClientError;
 pub enum Command {
     /// Show the pods of this node, their containers, or the open watches
     Get(get::Get),
-    /// Find one pod by its UID, name, address, container, process, cgroup or network namespace
+    /// Find one pod by its UID, name, IP, container, process, cgroup or network namespace
     Lookup(lookup::Lookup),
     /// Show how the server identifies this caller, and what it may do
     Whoami(whoami::WhoAmI),
@@ -59,7 +59,7 @@ pub enum Command {
     Kubeconfig(kubeconfig::PrintKubeconfig),
     /// Print manifests so that their pods use the pods-api of their node as their API server
     Inject(inject::Inject),
-    /// Print the version and the commit of this program, and of the server on this machine
+    /// Print the version and the commit of this binary, and of the server on this machine
     Version(version::Version),
     /// Print a script with which a shell completes commands, namespaces and pods
     #[command(after_help = completion::EXAMPLES)]

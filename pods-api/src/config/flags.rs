@@ -52,21 +52,21 @@ pub struct ServeArgs {
     /// [default: /run/pods-api/kubernetes.sock; off if --socket is not the default]
     #[arg(long, env = "PODS_API_KUBERNETES_SOCKET", value_name = "PATH")]
     pub(super) kubernetes_socket: Option<String>,
-    /// Address of this node at which the Kubernetes API is also served over TLS, such as 10.0.0.7:10270. Callers
+    /// Node IP and port at which the Kubernetes API is also served over TLS, such as 10.0.0.7:10270. Callers
     /// identify themselves by their service account tokens [default: none]
     #[arg(long, env = "PODS_API_KUBERNETES_LISTEN", value_name = "ADDRESS", value_parser = parse_node_address)]
     pub(super) kubernetes_listen: Option<SocketAddr>,
-    /// Addresses of this node, comma-separated, as in status.hostIPs. --kubernetes-listen also listens at the one of the
+    /// IPs of this node, comma-separated, as in status.hostIPs. --kubernetes-listen also listens at the one of the
     /// other IP family. If the first is IPv6, `--admin 0.0.0.0` includes IPv6 [default: none]
     #[arg(long, env = "PODS_API_NODE_IPS", value_delimiter = ',', value_name = "LIST")]
     pub(super) node_ips: Vec<IpAddr>,
-    /// Directory with tls.crt and tls.key of a certificate authority, as in a Secret of the type kubernetes.io/tls. It
+    /// Directory with a CA certificate and key, tls.crt and tls.key, as in a Secret of the type kubernetes.io/tls. It
     /// signs the server's certificate for --kubernetes-listen, so that agents can trust all nodes [default: each server
     /// creates its own]
     #[arg(long, env = "PODS_API_TLS_CA", value_name = "DIR")]
     pub(super) tls_ca: Option<PathBuf>,
     /// Port on 127.0.0.1 at which the Kubernetes API is also served without TLS and tokens. The server cannot know who
-    /// calls: every process on this machine, and in pods with hostNetwork, gets the rights of `--allow unknown`
+    /// calls: every process on this machine, and in pods with hostNetwork, gets the permissions of `--allow unknown`
     /// [default: none]
     #[arg(long, env = "PODS_API_KUBERNETES_HTTP", value_name = "PORT", value_parser = parse_port)]
     pub(super) kubernetes_http: Option<u16>,
@@ -108,7 +108,7 @@ pub struct ServeArgs {
     /// none [default: /var/lib/pods-api; off if --socket is not the default]
     #[arg(long, env = "PODS_API_STATE_DIR", value_name = "PATH", help_heading = SOURCES)]
     pub(super) state_dir: Option<String>,
-    /// Seconds for which a deleted pod, and the address of a finished one, can still be looked up
+    /// Seconds for which a deleted pod, and the pod IP of a finished one, can still be looked up
     #[arg(long, env = "PODS_API_TOMBSTONE_SECONDS", default_value_t = 60, value_name = "SECONDS", help_heading = SOURCES)]
     pub(super) tombstone_seconds: u32,
 
@@ -121,7 +121,7 @@ pub struct ServeArgs {
     /// Access rule. It begins with the callers: `uid=N`, `gid=N`, `namespace=NS`, `serviceaccount=NS/NAME`,
     /// `pod-uid=UID` or `unknown`. Then it can limit them: `,methods=list+get+watch+lookup`, `,fields=a.b+c.d`,
     /// `,namespaces=a+b`, `,profile=no-env`. Repeat the flag for more rules, or separate them by `;`. The first rule
-    /// that names a caller applies. With a rule, root needs one, too: `uid=0` [default: `uid=0` and the server's own
+    /// that matches a caller applies. With a rule, root needs one, too: `uid=0` [default: `uid=0` and the server's own
     /// user]
     #[arg(long, env = "PODS_API_ALLOW", value_delimiter = ';', value_name = "RULE", help_heading = ACCESS,
           value_parser = parse_rule)]
@@ -147,7 +147,7 @@ pub struct ServeArgs {
     #[arg(long, env = "PODS_API_WATCH_BUFFER", default_value = "1024", value_name = "EVENTS", help_heading = LIMITS,
           value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     pub(super) watch_buffer: u32,
-    /// Maximum number of connections of callers that a rule admits
+    /// Maximum number of connections of callers that an access rule allows
     #[arg(long, env = "PODS_API_MAX_CONNECTIONS", default_value = "1024", value_name = "N", help_heading = LIMITS)]
     pub(super) max_connections: NonZeroUsize,
     /// Maximum number of watches

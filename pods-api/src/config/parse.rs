@@ -31,7 +31,7 @@ pub(super) fn parse_mode(text: &str) -> Result<u32, String> {
 pub(super) fn parse_rule(text: &str) -> Result<Rule, String> {
     if text.trim().is_empty() {
         return Err(
-            "an empty rule; give one like uid=0, or leave out --allow and PODS_API_ALLOW to admit root and the server's \
+            "an empty rule; give one like uid=0, or leave out --allow and PODS_API_ALLOW to allow root and the server's \
              own user".into()
         );
     }

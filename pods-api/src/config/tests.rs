@@ -200,7 +200,7 @@ fn api_server_is_mandatory_if_the_user_names_it() {
 fn rule_for_users_who_cannot_connect_gets_a_remark() {
     for rule in ["--allow=uid=54321", "--allow=gid=54321"] {
         let remarks = |flags: &[&str]| config(&[&[rule], flags].concat()).unwrap().remarks().concat();
-        assert!(remarks(&[]).contains("admits users who cannot connect"), "{rule}");
+        assert!(remarks(&[]).contains("matches users who cannot connect"), "{rule}");
         assert_eq!([remarks(&["--socket-group=54321"]), remarks(&["--socket-mode=0666"])], ["", ""]);
     }
 }
@@ -208,5 +208,5 @@ fn rule_for_users_who_cannot_connect_gets_a_remark() {
 #[test]
 fn group_without_a_rule_gets_a_remark() {
     let remarks = config(&["--socket-group=54321"]).unwrap().remarks().concat();
-    assert!(remarks.contains("no rule admits the members"), "{remarks}");
+    assert!(remarks.contains("no rule matches the members"), "{remarks}");
 }

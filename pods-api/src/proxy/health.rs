@@ -37,9 +37,9 @@ impl ApiServerHealth {
             Self::Ready => return None,
             Self::WithoutDatabase => "cannot read its database, etcd",
             Self::Starting => "is not ready",
-            Self::Away => "is away",
+            Self::Away => "is unreachable",
         };
-        Some(format!("the API server {state}; where it cannot answer, agents get what this server has saved"))
+        Some(format!("the API server {state}; where it cannot answer, agents get what pods-api has saved"))
     }
 }
 

@@ -1,4 +1,4 @@
-//! What agents have asked, for metrics and `pods-api doctor`. Runs on the admin thread and the control thread.
+//! What agents have asked, for metrics and `pods-api doctor`. Runs on the thread `pods-admin` and the control thread.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -53,7 +53,7 @@ impl AgentProxy {
         let reviews = accounts.iter().map(|account| {
             let reason = account.reviews.problem().filter(|_| !self.link.is_away())?;
             Some(format!(
-                "cannot check the rights of {}, so its last ones hold for a while: {reason}",
+                "cannot check the RBAC permissions of {}, so the last decisions hold for a while: {reason}",
                 account.name
             ))
         });
@@ -62,7 +62,7 @@ impl AgentProxy {
             self.availability
                 .borrow()
                 .is_cache_stale
-                .then(|| "the cache is stale; see the check apiserver".to_owned()),
+                .then(|| "the cache is stale; see the check source/apiserver".to_owned()),
             self.directory.problem(),
             self.node.problem(),
             self.namespaces.problem(),

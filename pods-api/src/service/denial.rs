@@ -25,7 +25,7 @@ impl Denial {
                 let subject = Policy::narrowest_subject(peer, pods);
                 // The first --allow replaces the default rules.
                 let root = if subject == Subject::Uid(0) { "" } else { ", and keep uid=0 for root" };
-                format!("no --allow rule admits this caller; add the rule {subject} to admit it{root}")
+                format!("no --allow rule matches this caller; add the rule {subject} to allow it{root}")
             }
             // A TCP connection without a token.
             Self::Undecided(grant) if !peer.is_known() && peer.user().is_none() => format!(

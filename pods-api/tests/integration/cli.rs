@@ -261,12 +261,12 @@ fn directory_that_refuses_the_user_is_named() {
         stderr(&output)
     };
     let expected =
-        format!("may not search the directory {}\nrun this as root, or admit all", closed.display());
+        format!("may not search the directory {}\nrun this as root, or allow all", closed.display());
     assert!(error().contains(&expected), "{}", error());
     if is_root {
         std::os::unix::fs::chown(&closed, None, Some(7)).unwrap();
         fs::set_permissions(&closed, Permissions::from_mode(0o010)).unwrap();
-        assert!(error().contains("add this user to the group with the ID 7, or admit all"), "{}", error());
+        assert!(error().contains("add this user to the group with the ID 7, or allow all"), "{}", error());
     }
 }
 

@@ -218,7 +218,7 @@ mod tests {
             crate::cli::in_runtime(connect_kubelet(&socket)).unwrap_err().to_string()
         };
         let error = std::thread::scope(|scope| scope.spawn(connect).join().unwrap());
-        assert!(error.ends_with("the kubelet admits only root; run this as root"), "{error}");
+        assert!(error.ends_with("the kubelet allows only root; run this as root"), "{error}");
     }
 
     #[test]

@@ -138,7 +138,7 @@ static RULES_FOR_STATES: [StateRule; 4] = [
         rule: ExpectedDifference {
             name: "missed-transitions",
             reason: "The kubelet can miss that a condition changed and changed back, for example if a container restarts \
-                     while the API server is away and the kubelet restarts, too. pods-api then has the later time.",
+                     while the API server is unreachable and the kubelet restarts, too. pods-api then has the later time.",
             covers: |difference| {
                 let [kubelet, ours] =
                     [&difference.kubelet, &difference.ours].map(|time| time.as_ref()?.as_str());

@@ -37,7 +37,7 @@ async fn failing_reviews_keep_a_right_for_ten_minutes() {
     node.server.state().failure = Some(StatusCode::TOO_MANY_REQUESTS);
     let mut watch = node.get(WATCH).await;
     assert_eq!(watch.within(599).await, "stays");
-    node.assert_reports("cannot check the rights of shop/agent");
+    node.assert_reports("cannot check the RBAC permissions of shop/agent");
     assert_eq!(watch.within(70).await, "ends");
 }
 

@@ -90,7 +90,7 @@ fn other_user_needs_a_rule_for_its_user_or_group() {
     let message = stderr(&output);
     assert!(!output.status.success());
     assert!(
-        message.contains("add the rule uid=65534 to admit it") && message.contains("gid 65533"),
+        message.contains("add the rule uid=65534 to allow it") && message.contains("gid 65533"),
         "{message}"
     );
     assert!(message.contains(", in no pod"), "{message}");
@@ -103,7 +103,7 @@ fn other_user_needs_a_rule_for_its_user_or_group() {
         assert!(succeed(&mut as_other_user(&server, &program, &["get", "pods", "-A"])).contains("web"));
         // The rule does not match root.
         let refused = server.client(&["get", "pods", "-A"]);
-        assert!(stderr(&refused).contains("add the rule uid=0 to admit it"));
+        assert!(stderr(&refused).contains("add the rule uid=0 to allow it"));
     }
 }
 
@@ -250,7 +250,7 @@ fn callers_in_pods_are_rejected_as_not_ready_before_the_first_read() {
     assert!(inside.contains("not ready: waiting for manifest"), "{inside}");
     // A caller outside of pods is rejected immediately.
     let outside = list(&mut command);
-    assert!(outside.contains("no --allow rule admits this caller"), "{outside}");
+    assert!(outside.contains("no --allow rule matches this caller"), "{outside}");
 }
 
 #[test]

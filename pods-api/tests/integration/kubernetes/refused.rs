@@ -61,7 +61,7 @@ fn pods_without_a_rule_hold_no_connections_over_tls() {
         }
     }
     assert!(succeed(&mut tls.server.client_command(&["get", "pods", "-A"])).contains("p4-node-1"));
-    logged(&tls.server, &["shop/p4-node-1", "no --allow rule admits this caller"]);
+    logged(&tls.server, &["shop/p4-node-1", "no --allow rule matches this caller"]);
     for mut connection in held {
         connection.read_to_end(&mut Vec::new()).expect("the server closes the connection");
     }
@@ -146,7 +146,7 @@ fn name_of_a_refused_program_stays_text_in_the_log() {
     let mut curl = Command::new(&program);
     curl.args(["--silent", "--unix-socket"]).arg(server.kubernetes_socket()).arg("http://node/api/v1/pods");
     assert!(succeed(&mut curl).contains("Forbidden"));
-    logged(&server, &["call refused by the access policy", "no --allow rule admits this caller"]);
+    logged(&server, &["call refused by the access policy", "no --allow rule matches this caller"]);
     let log = server.log();
     let mut lines = log.lines().filter(|line| line.contains("SECOND-LINE"));
     assert!(lines.next().unwrap().contains("call refused") && lines.next().is_none(), "{log}");

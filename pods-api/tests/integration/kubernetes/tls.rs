@@ -168,7 +168,7 @@ fn access_rules_apply_to_the_pod_of_a_token() {
         (tls.get(&other, "/api/v1/pods").code == 403).then_some(())
     });
     let message = tls.get(&other, "/api/v1/pods").json()["message"].to_string();
-    assert!(message.contains("add the rule namespace=shop to admit it"), "{message}");
+    assert!(message.contains("add the rule namespace=shop to allow it"), "{message}");
 }
 
 #[test]

@@ -27,7 +27,7 @@ impl Right {
             }
             Self::ReadKeys => {
                 "this server may not read the keys of tokens at /openid/v1/jwks, so new tokens can fail while the API \
-                 server is away; bind its service account to the ClusterRole system:service-account-issuer-discovery"
+                 server is unreachable; bind its service account to the ClusterRole system:service-account-issuer-discovery"
             }
         }
     }
@@ -38,7 +38,7 @@ impl MissingRights {
     pub(super) fn record(&self, right: Right, is_granted: bool) {
         match (self.0[right as usize].swap(!is_granted, Ordering::Relaxed), is_granted) {
             (false, false) => tracing::warn!("{}", right.description()),
-            (true, true) => tracing::info!(?right, "the API server grants a right that was missing"),
+            (true, true) => tracing::info!(?right, "the API server grants a permission that was missing"),
             _ => {}
         }
     }

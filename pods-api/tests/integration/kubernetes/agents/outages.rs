@@ -22,7 +22,7 @@ fn agent_starts_after_a_restart_in_an_outage() {
     node.api_server.set_away(true);
     node.restart();
     assert_eq!(start(&node), before);
-    node.tls.server.wait_for_report("the API server is away");
+    node.tls.server.wait_for_report("the API server is unreachable");
 
     for (target, code) in [
         ("/livez", 200),
@@ -96,7 +96,7 @@ fn five_thousand_namespaces_are_listed_once_and_in_pages() {
 
     let mut watch = node.get("/api/v1/namespaces?watch=1&fieldSelector=metadata.name%3Dnew");
     node.api_server.set_away(true);
-    node.tls.server.wait_for_report("the API server is away");
+    node.tls.server.wait_for_report("the API server is unreachable");
     objects.add_namespace("new");
     node.api_server.set_away(false);
     assert_eq!(watch.event_of("new"), "ADDED");
