@@ -23,6 +23,7 @@ pub(crate) fn install_semver_checks() -> Result<()> {
     shell::run(
         cargo()
             .args(["install", "--locked", "--debug", "cargo-semver-checks", "--version", "0.51.0"])
+            .args(["--config", r#"profile.dev.package."*".opt-level=0"#])
             .env("CARGO_PROFILE_DEV_DEBUG", "false"),
     )
 }
