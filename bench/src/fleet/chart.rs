@@ -63,7 +63,7 @@ fn install(node: &TestNode, program: &Path) -> anyhow::Result<()> {
         image.file(&library, &fs::read(&library)?)?;
     }
     node.load_image(image)?;
-    let values = "--set=agents.enabled=true,image.tag=bench";
+    let values = "--set=agents.enabled=true,image.tag=bench,minReadySeconds=0";
     let output = node
         .command("helm")?
         .args(["install", "pods-api", CHART, "--namespace=kube-system", "--wait", values])

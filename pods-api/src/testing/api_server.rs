@@ -45,6 +45,8 @@ struct Shared {
 pub(crate) struct ClusterState {
     /// `VERB RESOURCE`, with ` NAMESPACE` for a Role.
     pub(crate) rights: Vec<&'static str>,
+    /// The CA certificates of the cluster.
+    pub(crate) authorities: &'static str,
     pub(crate) rejected_token: Option<String>,
     /// The status of each request, except those for the health.
     pub(crate) failure: Option<StatusCode>,

@@ -21,10 +21,7 @@ spec:
   updateStrategy:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- /* A first installation replaces no server, so nobody should have to wait for it. */}}
-  {{- if not (and .Release.IsInstall (include "pods-api.isLive" .)) }}
   minReadySeconds: {{ kindIs "invalid" .Values.minReadySeconds | ternary 60 .Values.minReadySeconds }}
-  {{- end }}
   template:
     metadata:
       labels:

@@ -6,6 +6,7 @@ use axum::body::to_bytes;
 use http::{Uri, header};
 
 use super::{Answer, Exchange};
+use crate::access::Resource;
 use crate::api::kubernetes::agents::ServeAgents as _;
 use crate::api::kubernetes::answer::response;
 use crate::api::kubernetes::status::KubernetesStatus;
@@ -46,6 +47,9 @@ impl Exchange<'_> {
     /// Lists with the standby's own credentials, because the agent may have only a right for the kubelet.
     async fn kubelet_pods_of_standby(&self) -> Answer {
         self.api.service.admit_http(self.caller, CallKind::List)?;
+        self.api.service.check_memory(self.caller)?;
+        let mut reserved = self.caller.share.take_none(Resource::Bytes);
+        reserved.set(MAX_LIST_BYTES);
         let target =
             format!("/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D{}", self.proxy.node_name);
         let reason = match self.proxy.link.get_as_server(&target).await {

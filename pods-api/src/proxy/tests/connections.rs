@@ -136,3 +136,16 @@ async fn watches_and_reviews_work_behind_a_proxy_without_http2() {
     node.server.send_event();
     assert_eq!(watch.within(1).await, "sends");
 }
+
+#[tokio::test(start_paused = true)]
+async fn new_ca_of_the_cluster_reaches_agents_within_half_a_minute() {
+    let node = Node::start(&[]);
+    sleep(3 * SECOND).await;
+    node.server.state().authorities = "the next CA";
+    sleep(30 * SECOND).await;
+    assert!(
+        std::fs::read_to_string(node.state.path().join("serviceaccount/ca.crt"))
+            .unwrap()
+            .contains("the next CA")
+    );
+}

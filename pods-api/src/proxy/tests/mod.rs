@@ -152,7 +152,9 @@ impl ReachApiServer for MemoryAccess {
     }
 
     fn connector(&self) -> Result<AnonymousConnector, String> {
-        Ok(self.1.clone())
+        let mut connector = self.1.clone();
+        connector.authorities = self.0.state().authorities.into();
+        Ok(connector)
     }
 }
 
