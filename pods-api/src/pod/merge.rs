@@ -128,7 +128,8 @@ impl SourcePods {
             let old = self.known(source, &uid);
             if old.is_none_or(|old| old.pod != pod) {
                 let is_new = old.is_none();
-                has_new_state |= old.is_none_or(|old| status_of(&old.pod.pod) != status_of(&pod.pod));
+                has_new_state |= source == SourceId::ApiServer
+                    && old.is_none_or(|old| status_of(&old.pod.pod) != status_of(&pod.pod));
                 let mut new = KnownPod::new(source, pod, old, now);
                 if is_new && !new.is_static {
                     new.is_dropped = self.record_arrival(source, &uid, now);

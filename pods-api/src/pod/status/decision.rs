@@ -76,8 +76,9 @@ fn as_reported(evidence: &PodEvidence<'_>) -> StatusDecision {
 fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError> {
     let PodEvidence { runtime, origin, node_addresses, now, .. } = *evidence;
     let report = evidence.base.map(|base| &*base.pod).or(runtime.is_none().then_some(evidence.pod));
-    let (report, shown) = (report.and_then(status_of), evidence.shown.and_then(status_of));
-    if runtime.is_none() && (report.is_none() || report == shown) {
+    let report = report.and_then(status_of);
+    let shown = evidence.shown.filter(|_| runtime.is_some() || report.is_some()).and_then(status_of);
+    if runtime.is_none() && report == shown {
         return Ok(as_reported(evidence));
     }
     let base = report.map(v1::PodStatus::decode).transpose()?;
