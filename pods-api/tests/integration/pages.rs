@@ -51,6 +51,11 @@ impl StalledCall {
     }
 }
 
+/// Whether the kernel is new enough for sends without a copy.
+pub(crate) fn kernel_takes_pages() -> bool {
+    procfs::KernelVersion::current().unwrap() >= procfs::KernelVersion::new(6, 5, 0)
+}
+
 /// Fills every `step`th pod with this letter. Returns all pods.
 fn change_pods(server: &Server, letter: &str, step: usize) -> Vec<Vec<u8>> {
     let padding = letter.repeat(PADDING_BYTES);
@@ -73,7 +78,8 @@ fn stalled_clients_read_their_own_revision_and_fields() {
     for (letter, step) in [("a", 1), ("b", 5)] {
         let (whole, masked) =
             (change_pods(&server, letter, step), StalledCall::start(&server, LIST, MASK).finish_list());
-        assert!(whole != masked && sent_as_pages() > (PODS * PADDING_BYTES) as f64);
+        assert!(whole != masked);
+        assert_eq!(sent_as_pages() > (PODS * PADDING_BYTES) as f64, kernel_takes_pages());
         let lists = [&[], MASK].map(|metadata| StalledCall::start(&server, LIST, metadata));
         let watches = [(); 3].map(|()| StalledCall::start(&server, WATCH, &[]));
         stalled.push((lists, watches, [whole, masked]));
@@ -81,7 +87,8 @@ fn stalled_clients_read_their_own_revision_and_fields() {
     let newest = change_pods(&server, "c", 2);
     let before = sent_as_pages();
     assert!(StalledCall::start(&server, WATCH, &[]).finish_sync() == newest);
-    assert!(sent_as_pages() - before > (PODS * PADDING_BYTES / 2) as f64);
+    assert_eq!(sent_as_pages() - before > (PODS * PADDING_BYTES / 2) as f64, kernel_takes_pages());
+    assert_eq!(sent_as_pages() > 0.0, kernel_takes_pages());
     for (lists, watches, expected) in stalled {
         assert!(lists.map(StalledCall::finish_list) == expected);
         assert!(watches.into_iter().all(|watch| watch.finish_sync() == expected[0]));

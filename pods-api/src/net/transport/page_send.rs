@@ -9,6 +9,7 @@
 use std::io::{self, PipeReader, PipeWriter, Read as _};
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::ptr::null_mut;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use rustix::io::{Errno, ioctl_fionbio};
 
@@ -30,10 +31,14 @@ const COPIES_BYTES: usize = 128 * 1024;
 /// The most pieces that one system call takes.
 const VECTORS: usize = 128;
 
+/// The first version of Linux in which `splice` cannot wait for the client. Before, `unix_stream_sendpage` takes a lock
+/// that the reader holds during its page faults, even if the socket does not block.
+const MIN_KERNEL: [u32; 2] = [6, 5];
+
 /// Sends pages for one worker.
 #[derive(Debug)]
 pub(super) struct PageSender {
-    /// `None` if the kernel refuses one of the system calls.
+    /// `None` if the kernel is unsuitable, or refuses one of the system calls.
     pipe: Option<(PipeReader, PipeWriter)>,
     /// Copies of the bytes between the pages. When it is full, a new mapping replaces it.
     copies: Option<AppendOnlyPages>,
@@ -48,12 +53,34 @@ pub(super) enum UnsentBytes {
     Wait,
 }
 
+/// Why a worker sends no pages.
+#[derive(Debug, thiserror::Error)]
+enum PagesUnavailable {
+    #[error("before Linux 6.5, a send without a copy can wait for the client")]
+    OldKernel,
+    #[error("cannot create a pipe: {0}; raise the sysctl fs.pipe-user-pages-soft, and restart the server")]
+    Pipe(#[source] io::Error),
+    #[error("vmsplice fails: {0}; allow vmsplice and splice in the seccomp profile")]
+    Refused(#[source] io::Error),
+    #[error("vmsplice copies in this kernel")]
+    Copied,
+}
+
 impl PageSender {
     pub(super) fn new() -> Self {
-        let pipe = open_pipe().inspect_err(|error| {
-            tracing::info!(%error, "large answers are copied, which takes more CPU time; raise the sysctl fs.pipe-user-pages-soft, and restart the server");
-        });
+        Self::on_kernel(&rustix::system::uname().release().to_string_lossy())
+    }
+
+    fn on_kernel(release: &str) -> Self {
+        let pipe = open_checked_pipe(release).inspect_err(
+            |reason| tracing::info!(%reason, "large answers are copied, which takes more CPU time"),
+        );
         Self { pipe: pipe.ok(), copies: None }
+    }
+
+    /// Whether this sender can send pages. Otherwise, it leaves all bytes to be copied.
+    pub(super) fn is_enabled(&self) -> bool {
+        self.pipe.is_some()
     }
 
     /// Sends from the start of `outgoing` while that consists of pages. The socket must not block.
@@ -63,7 +90,7 @@ impl PageSender {
         outgoing: &mut Outgoing,
         counters: &TransportCounters<WorkerCounter>,
     ) -> UnsentBytes {
-        if self.pipe.is_none() || !starts_with_pages(outgoing) {
+        if !self.is_enabled() || !starts_with_pages(outgoing) {
             return UnsentBytes::Copy;
         }
         match self.fill_socket(socket, outgoing, counters) {
@@ -182,6 +209,35 @@ fn pieces(outgoing: &Outgoing, limit: usize) -> impl Iterator<Item = (&[u8], boo
 /// How many of so many bytes may be outside of sealed pages. Their copy needs new pages, which cost more than the socket's.
 fn max_copied(bytes: usize) -> usize {
     2048 + bytes / 8
+}
+
+/// Opens the pipe of a worker, if the kernel with this release is suitable.
+fn open_checked_pipe(release: &str) -> Result<(PipeReader, PipeWriter), PagesUnavailable> {
+    let version =
+        release.split(|letter: char| !letter.is_ascii_digit()).map_while(|number| number.parse::<u32>().ok());
+    if version.lt(MIN_KERNEL) {
+        return Err(PagesUnavailable::OldKernel);
+    }
+    let pipe = open_pipe().map_err(PagesUnavailable::Pipe)?;
+    if passes_references(&pipe.0, &pipe.1).map_err(PagesUnavailable::Refused)? {
+        Ok(pipe)
+    } else {
+        Err(PagesUnavailable::Copied)
+    }
+}
+
+/// Whether the reader of a pipe sees a change that is made after `vmsplice`. Leaves the pipe empty.
+fn passes_references(mut reader: &PipeReader, writer: &PipeWriter) -> io::Result<bool> {
+    // Atomic, because the kernel shares the byte until the read.
+    let byte = AtomicU8::new(0);
+    let vector = libc::iovec { iov_base: byte.as_ptr().cast(), iov_len: 1 };
+    // SAFETY: the vector refers to `byte`, which outlives the call. This is the pipe's end for writing, so the kernel
+    // only reads it.
+    count(unsafe { libc::vmsplice(writer.as_raw_fd(), &raw const vector, 1, libc::SPLICE_F_NONBLOCK) })?;
+    byte.store(1, Ordering::SeqCst);
+    let mut received = [0];
+    reader.read_exact(&mut received)?;
+    Ok(received == [1])
 }
 
 fn open_pipe() -> io::Result<(PipeReader, PipeWriter)> {

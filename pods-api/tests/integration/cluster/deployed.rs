@@ -93,7 +93,7 @@ pub(super) fn expect_sends_without_copy(node: &TestNode) {
         let metrics = succeed(node.command("/bin/busybox").unwrap().args(["wget", "-qO-", url]));
         let sent =
             metrics.lines().find_map(|line| line.strip_prefix("pods_api_sent_without_copy_bytes_total "));
-        (sent.unwrap().parse::<f64>().unwrap() > 0.0).then_some(())
+        ((sent.unwrap().parse::<f64>().unwrap() > 0.0) == crate::pages::kernel_takes_pages()).then_some(())
     });
 }
 

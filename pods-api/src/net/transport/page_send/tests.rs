@@ -13,6 +13,11 @@ use crate::net::pages::concat_in_pages;
 
 const FRAME: usize = 16 * 1024;
 
+/// A sender that uses its pipe on every kernel. No client of these tests reads during a send.
+fn sender() -> PageSender {
+    PageSender { pipe: Some(open_pipe().unwrap()), copies: None }
+}
+
 /// The server's socket and the client's.
 fn sockets(buffer: usize) -> (UnixStream, UnixStream) {
     let (server, client) = UnixStream::pair().unwrap();
@@ -51,7 +56,7 @@ fn assert_has_only(mut client: UnixStream, value: u8) {
 
 #[test]
 fn stalled_clients_read_their_own_bytes_after_the_memory_was_freed() {
-    let mut sender = PageSender::new();
+    let mut sender = sender();
     // Their headers fill several mappings.
     let clients: Vec<_> = (1..100).map(|value| (stall(&mut sender, value), value)).collect();
     drop(sender);
@@ -60,7 +65,7 @@ fn stalled_clients_read_their_own_bytes_after_the_memory_was_freed() {
 
 #[test]
 fn bytes_that_a_socket_has_not_taken_reach_no_other_client() {
-    let mut sender = PageSender::new();
+    let mut sender = sender();
     for is_closed in [false, true] {
         let (server, client) = sockets(MIN_BYTES);
         let _open = (!is_closed).then_some(client);
@@ -77,8 +82,22 @@ fn small_buffers_and_memory_of_the_allocator_get_copies() {
     allocated.push(Bytes::from(vec![1; 16 * FRAME]));
     for (buffer, mut outgoing) in [(MEDIUM_BYTES / 2, frames(1)), (MEDIUM_BYTES, allocated)] {
         let ((server, _client), length) = (sockets(buffer), outgoing.len());
-        let unsent = PageSender::new().send(server.as_fd(), &mut outgoing, &TransportCounters::default());
+        let unsent = sender().send(server.as_fd(), &mut outgoing, &TransportCounters::default());
         assert_eq!((unsent, outgoing.len()), (UnsentBytes::Copy, length));
+    }
+}
+
+#[test]
+fn kernels_in_which_splice_can_wait_get_copies() {
+    for release in ["5.10.0-32-amd64", "5.15.167", "6.1.0-28-cloud-amd64", "6.4.16", "6", "unknown", ""] {
+        let ((server, _client), mut outgoing) = (sockets(MEDIUM_BYTES), frames(1));
+        let length = outgoing.len();
+        let unsent =
+            PageSender::on_kernel(release).send(server.as_fd(), &mut outgoing, &TransportCounters::default());
+        assert_eq!((unsent, outgoing.len()), (UnsentBytes::Copy, length), "{release}");
+    }
+    for release in ["6.5-rc1", "6.5.0", "6.12.9+bpo-amd64", "7.0.1"] {
+        assert!(!matches!(open_checked_pipe(release), Err(PagesUnavailable::OldKernel)), "{release}");
     }
 }
 

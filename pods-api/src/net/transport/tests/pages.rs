@@ -3,6 +3,7 @@
 use std::net::Shutdown;
 
 use super::*;
+use crate::net::transport::page_send::PageSender;
 use crate::net::transport::testing::{Helper, helper_directory, refuse};
 
 const LENGTH: usize = 4 << 20;
@@ -22,7 +23,8 @@ over_both_drivers! {
         let client = start_answer(&server);
         assert_answers(&mut server.connect());
         assert_pattern_and_end(client, LENGTH);
-        assert!(server.total(|counters| counters.bytes_sent_as_pages) > LENGTH as u64 * 9 / 10);
+        let as_pages = server.total(|counters| counters.bytes_sent_as_pages);
+        assert_eq!(as_pages > LENGTH as u64 * 9 / 10, PageSender::new().is_enabled());
     }
 
     fn client_can_close_one_side_or_both_while_pages_wait(transport) {
