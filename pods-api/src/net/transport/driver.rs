@@ -93,6 +93,11 @@ pub(super) trait Driver {
         self.send(slot)
     }
 
+    /// Returns a descriptor that keeps the socket of a connection open. Call [`Driver::remove`] next.
+    fn detach(&mut self, slot: Slot) -> Option<OwnedFd> {
+        self.socket(slot).try_clone_to_owned().ok()
+    }
+
     /// Closes a connection. The driver reports nothing more about it.
     fn remove(&mut self, slot: Slot);
 

@@ -228,9 +228,14 @@ impl Driver for EpollDriver {
         Ok(Sending::Started)
     }
 
+    fn detach(&mut self, slot: Slot) -> Option<OwnedFd> {
+        let socket = self.sockets.try_remove(slot.index())?.socket;
+        epoll::delete(&self.set, &socket).ok().map(|()| socket)
+    }
+
     fn remove(&mut self, slot: Slot) {
         // This closes the only descriptor of the socket, which also removes it from the epoll set. There is no socket
-        // if `adopt` could not register it.
+        // after `detach`, or if `adopt` could not register it.
         self.sockets.try_remove(slot.index());
     }
 

@@ -7,16 +7,22 @@
 //!
 //! The contents of a buffer that was taken earlier would stay in memory without being counted. Sizes do not adapt to
 //! how a client behaves, because a thousand clients could first behave well and then stall.
+//!
+//! Unread bytes also outlast the connection, until the client reads them or closes its socket. So a huge or large buffer
+//! counts until then, and the worker keeps a descriptor to find out when that is. Medium buffers would need too many
+//! descriptors, and are only twice as large as the usual one.
 
 use std::collections::VecDeque;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::sockopt::set_socket_send_buffer_size;
+use rustix::net::{Shutdown, shutdown};
 
 use super::driver::{Driver, Slot};
+use super::page_send::send_buffer;
 
 /// The most send buffers of a worker that take a long list without a wait. Each wait costs about as much as sending
 /// 300 kB without a copy.
@@ -66,6 +72,8 @@ struct BufferPool {
     max_holders: usize,
     /// The connections that have one. A search begins at the front.
     holders: VecDeque<Slot>,
+    /// The sockets of closed connections whose clients have not read the buffer. They count as holders.
+    unread: Vec<OwnedFd>,
     /// When a search last found no empty buffer.
     exhausted_at: Option<Instant>,
 }
@@ -77,6 +85,7 @@ impl SendBuffers {
             from,
             max_holders,
             holders: VecDeque::new(),
+            unread: Vec::new(),
             exhausted_at: None,
         };
         let pools = [
@@ -101,10 +110,16 @@ impl SendBuffers {
         }
     }
 
-    /// Removes a connection that closes.
-    pub(super) fn remove(&mut self, slot: Slot) {
+    /// Removes a connection that closes. Call this before [`Driver::remove`].
+    pub(super) fn remove(&mut self, slot: Slot, driver: &mut impl Driver) {
         for pool in &mut self.pools {
-            pool.holders.retain(|holder| *holder != slot);
+            let index = pool.holders.iter().position(|holder| *holder == slot);
+            if index.and_then(|index| pool.holders.remove(index)).is_some() && pool.bytes > MEDIUM_BYTES {
+                // After the shutdown, the client sees the end of the connection.
+                pool.unread
+                    .extend(driver.detach(slot).filter(|socket| shutdown(socket, Shutdown::Both).is_ok()));
+            }
+            pool.close_read_sockets();
         }
     }
 }
@@ -113,16 +128,30 @@ impl BufferPool {
     /// Gives a buffer to a connection. Returns whether one was available.
     fn assign(&mut self, slot: Slot, usual_bytes: usize, now: Instant, driver: &impl Driver) -> bool {
         let is_assigned = self.bytes > usual_bytes
-            && (self.holders.len() < self.max_holders || self.make_room(usual_bytes, now, driver))
+            && (self.has_room() || self.make_room(usual_bytes, now, driver))
             && set_socket_send_buffer_size(driver.socket(slot), self.bytes).is_ok();
         self.holders.extend(is_assigned.then_some(slot));
         is_assigned
+    }
+
+    fn has_room(&self) -> bool {
+        self.holders.len() + self.unread.len() < self.max_holders
+    }
+
+    /// Closes the sockets in `unread` that no longer keep more than a medium buffer does.
+    fn close_read_sockets(&mut self) {
+        self.unread
+            .retain(|socket| send_buffer(socket.as_fd()).is_ok_and(|(_, used)| used > 2 * MEDIUM_BYTES));
     }
 
     /// Takes an empty buffer from its holder. Returns whether it found one.
     fn make_room(&mut self, usual_bytes: usize, now: Instant, driver: &impl Driver) -> bool {
         if self.exhausted_at.is_some_and(|at| now < at + SEARCH_INTERVAL) {
             return false;
+        }
+        self.close_read_sockets();
+        if self.has_room() {
+            return true;
         }
         for _ in 0..MAX_SEARCHED {
             let Some(holder) = self.holders.pop_front() else { break };

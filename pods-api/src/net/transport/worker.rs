@@ -199,8 +199,8 @@ impl<A: Accept> Worker<A> {
 
     pub(super) fn close(&mut self, slot: Slot, reason: CloseReason, driver: &mut impl Driver) {
         if self.table.remove(slot).is_some() {
+            self.send_buffers.remove(slot, driver);
             driver.remove(slot);
-            self.send_buffers.remove(slot);
             self.count_closed(reason);
         }
     }

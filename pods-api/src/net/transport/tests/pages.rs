@@ -4,6 +4,7 @@ use std::net::Shutdown;
 
 use super::*;
 use crate::net::transport::page_send::PageSender;
+use crate::net::transport::send_buffers::{MAX_HUGE, MAX_LARGE, MEDIUM_BYTES};
 use crate::net::transport::testing::{Helper, helper_directory, refuse};
 
 const LENGTH: usize = 4 << 20;
@@ -34,6 +35,25 @@ over_both_drivers! {
         drop(start_answer(&server));
         eventually("the end of a connection", || server.closed_for(CloseReason::PeerGone) == 1);
         assert_pattern_and_end(client, LENGTH);
+    }
+
+    fn unread_buffers_of_closed_connections_count_until_they_are_read(transport) {
+        const ANSWER: usize = 256 << 10;
+        let server = Server::with(ReactorConfig { transport, workers: 1, ..ReactorConfig::default() });
+        let ask = || {
+            let mut client = server.connect();
+            command(&mut client, SEND_PAGES, ANSWER as u32);
+            client.shutdown(Shutdown::Write).unwrap();
+            rustix::net::recv(&client, &mut [0], rustix::net::RecvFlags::PEEK).unwrap();
+            // The only worker has finished its send when it answers another client.
+            assert_answers(&mut server.connect());
+            client
+        };
+        let has_large_buffer = |client: &UnixStream| rustix::io::ioctl_fionread(client).unwrap() > 3 * MEDIUM_BYTES as u64;
+        let clients: Vec<_> = (0..MAX_HUGE + MAX_LARGE + 4).map(|_| ask()).collect();
+        assert_eq!(clients.iter().filter(|client| has_large_buffer(client)).count(), MAX_HUGE + MAX_LARGE);
+        clients.into_iter().for_each(|client| assert_pattern_and_end(client, ANSWER));
+        eventually("a free buffer", || has_large_buffer(&ask()));
     }
 
     fn client_that_reads_no_pages_is_closed(transport) {
