@@ -261,9 +261,8 @@ fn negotiate(
     headers: &HeaderMap,
     mirrors: Option<&Arc<Mirrors>>,
 ) -> Result<PodFormat, KubernetesStatus> {
-    let encoding = if mirrors.is_some() { Encoding::AsPreferred } else { Encoding::JsonIfAccepted };
     let mirror_owner = mirrors.map(|mirrors| mirrors.owner());
-    Ok(PodFormat { mirror_owner, ..format(reader, Form::of_request(headers, encoding)?) })
+    Ok(PodFormat { mirror_owner, ..format(reader, Form::of_request(headers, Encoding::AsPreferred)?) })
 }
 
 /// The pods of a list are encoded while it is sent, so the body keeps the timer.

@@ -26,6 +26,7 @@ pub(crate) enum Form {
 /// How the server chooses between JSON and protobuf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Encoding {
+    /// For objects that the server has only as JSON.
     JsonIfAccepted,
     /// The one that the client gives the highest `q`, or else names first. Go clients decode protobuf much faster.
     AsPreferred,

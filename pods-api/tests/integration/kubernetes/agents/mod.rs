@@ -190,7 +190,7 @@ fn first_request_fixes_the_view() {
 }
 
 #[test]
-fn only_agents_get_protobuf_if_they_also_accept_json() {
+fn callers_with_and_without_the_label_get_protobuf_if_they_prefer_it() {
     let node = Node::start("node", &[&format!("--allow=pod-uid={OTHER}")]);
     let content_type = |token: &str| {
         let accept = "Accept: application/vnd.kubernetes.protobuf,application/json";
@@ -199,7 +199,7 @@ fn only_agents_get_protobuf_if_they_also_accept_json() {
         headers.iter().find_map(|header| header.strip_prefix("content-type: ")).unwrap().to_owned()
     };
     assert_eq!(content_type(&node.token), "application/vnd.kubernetes.protobuf");
-    assert_eq!(content_type(&token_of(&node.tls.issuer, OTHER)), "application/json");
+    assert_eq!(content_type(&token_of(&node.tls.issuer, OTHER)), "application/vnd.kubernetes.protobuf");
 }
 
 #[test]
