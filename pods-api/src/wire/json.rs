@@ -136,7 +136,7 @@ fn read_int_or_string(bytes: &[u8]) -> Value {
 }
 
 /// Converts the field set of managedFields, which contains JSON text. Other text becomes a string.
-fn read_fields_v1(bytes: &[u8]) -> Value {
+pub(super) fn read_fields_v1(bytes: &[u8]) -> Value {
     let raw = find_text(bytes, 1);
     serde_json::from_str(&raw).unwrap_or_else(|_| raw.into())
 }

@@ -2,11 +2,13 @@
 
 pub(crate) mod annotations;
 mod canonical;
+#[cfg(test)]
 mod complete;
 mod encode;
 mod future_fields;
 mod json;
 mod json_parse;
+mod json_write;
 mod mask;
 mod mask_parse;
 pub(crate) mod names;
@@ -32,12 +34,12 @@ mod yaml_write;
 
 pub use canonical::canonical_pod;
 pub(crate) use canonical::canonical_pod_with;
-pub(crate) use complete::complete_pod_json;
 pub use encode::encode_pod;
 pub(crate) use encode::{FieldError, PathSegment};
 pub(crate) use future_fields::with_future_fields;
 pub use json::pod_to_json;
 pub use json_parse::parse_json;
+pub(crate) use json_write::{json_text, put_pod_member};
 pub use mask::Mask;
 pub use mask_parse::MAX_MASK_BYTES;
 pub(crate) use mask_parse::split_unquoted;

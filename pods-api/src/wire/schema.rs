@@ -5,6 +5,7 @@
 //!
 //! Descriptors do not contain everything that conversion needs. The rest is in the schema's markers and in `go_types`.
 
+pub(super) mod always_written;
 mod go_types;
 
 use std::sync::LazyLock;
@@ -12,6 +13,7 @@ use std::sync::LazyLock;
 use pods_api_proto::markers::{INLINED, ZERO_IS_KEPT};
 use prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MessageDescriptor};
 
+use always_written::{RequiredField, required_fields};
 use go_types::LEAVES;
 
 const POD: &str = "k8s.io.api.core.v1.Pod";
@@ -69,6 +71,8 @@ pub(crate) struct MessageSchema {
     pub(crate) leaf: Option<Leaf>,
     /// The fields in the order of their numbers.
     pub(crate) fields: Box<[FieldSchema]>,
+    /// The fields that the Kubernetes API always writes, in the same order.
+    pub(crate) required: Box<[RequiredField]>,
     /// For each field number the index into `fields` plus one, or 0 if there is no such field.
     by_number: Box<[u8]>,
 }
@@ -144,6 +148,7 @@ fn read_descriptors() -> Vec<MessageSchema> {
         MessageSchema {
             name: descriptor.name().into(),
             leaf,
+            required: required_fields(descriptor.name(), &fields),
             by_number: index_by_number(&fields),
             fields: fields.into(),
         }

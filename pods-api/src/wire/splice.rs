@@ -72,6 +72,23 @@ impl<'a> PodEdit<'a> {
         self.set(number::META_DELETION_TIMESTAMP, "", &time)
     }
 
+    /// Sets `metadata.creationTimestamp` to seconds since 1970.
+    pub(crate) fn creation_timestamp(&mut self, seconds: i64) -> &mut Self {
+        let mut time = Vec::new();
+        put_int_field(&mut time, 1, seconds);
+        self.set(number::META_CREATION_TIMESTAMP, "", &time)
+    }
+
+    /// Sets `metadata.resourceVersion`.
+    pub(crate) fn resource_version(&mut self, version: &str) -> &mut Self {
+        self.set(number::META_RESOURCE_VERSION, "", version.as_bytes())
+    }
+
+    /// Replaces `metadata.ownerReferences` with one encoded OwnerReference.
+    pub(crate) fn owner(&mut self, owner: &[u8]) -> &mut Self {
+        self.set(number::META_OWNER_REFERENCES, "", owner)
+    }
+
     /// Sets one annotation.
     pub fn annotation(&mut self, key: &str, value: &str) -> &mut Self {
         let mut entry = Vec::with_capacity(key.len() + value.len() + 8);

@@ -15,6 +15,7 @@ mod discovery;
 pub(crate) mod form;
 pub(crate) mod format;
 mod list;
+mod metadata;
 pub(crate) mod mirrors;
 pub(crate) mod network;
 mod open_watch;

@@ -9,14 +9,10 @@
 //! ```
 
 use bytes::Bytes;
-use pods_api_proto::k8s::io::api::core::v1::Pod;
-use prost::Message as _;
-use serde_json::{Map, Value, json};
 
-use crate::columns::creation_time;
+use super::metadata::served_metadata;
 use crate::pod::{NodeUid, Record, Revision};
-use crate::wire::annotations::{CONFIG_HASH, CONFIG_MIRROR, CONFIG_SEEN, CONFIG_SOURCE};
-use crate::wire::{Mask, complete_pod_json, format_rfc3339, number, pod_to_json, varint};
+use crate::wire::{Mask, number, put_pod_member};
 
 /// Where the text after the type begins.
 const TYPE: &str = r#"{"kind":"Pod","apiVersion":"v1","#;
@@ -47,23 +43,31 @@ impl PodJson {
         dialect: Dialect,
         owner: Option<&NodeUid>,
     ) -> Self {
-        let mut object = fields(record, visible);
-        complete_pod_json(&mut object);
-        let mut member = |name: &str| match object.remove(name) {
-            Some(Value::Object(member)) => member,
-            _ => Map::new(),
+        let write = |visible: &Mask| {
+            Self::write(
+                &served_metadata(record, revision, visible, dialect, owner),
+                &record.projection(visible),
+            )
         };
-        let mut metadata = member("metadata");
-        metadata.insert("resourceVersion".to_owned(), revision.to_string().into());
-        adapt_metadata(&mut metadata, record, visible, dialect);
-        if let Some(owner) = owner {
-            mark_as_mirror(&mut metadata, record, visible, owner);
-        }
-        let mut text = format!("{TYPE}\"metadata\":{}", text_of(metadata));
+        // A value can have no form in JSON, such as a time after the year 9999. Then only the identity is shown.
+        write(visible)
+            .or_else(|| write(&visible.intersection(&Mask::identity())))
+            .or_else(|| Self::write(&[], &[]))
+            .expect("an empty pod has a form in JSON")
+    }
+
+    /// Writes the metadata of one encoded Pod, and the spec and the status of another.
+    fn write(metadata: &[u8], pod: &[u8]) -> Option<Self> {
+        let mut text = Vec::with_capacity(2 * pod.len());
+        text.extend_from_slice(TYPE.as_bytes());
+        put_pod_member(&mut text, metadata, number::POD_METADATA)?;
         let metadata_end = text.len();
-        let (spec, status) = (text_of(member("spec")), text_of(member("status")));
-        text.push_str(&format!(",\"spec\":{spec},\"status\":{status}}}"));
-        Self { text: text.into(), metadata_end }
+        for number in [number::POD_SPEC, number::POD_STATUS] {
+            text.push(b',');
+            put_pod_member(&mut text, pod, number)?;
+        }
+        text.push(b'}');
+        Some(Self { text: text.into_boxed_slice().into(), metadata_end })
     }
 
     /// The whole object.
@@ -82,73 +86,17 @@ impl PodJson {
     }
 }
 
-/// Writes an object. Escapes the line separators of Unicode as the API server does, because some clients split the
-/// events of a watch at them.
-pub(crate) fn text_of(object: Map<String, Value>) -> String {
-    let text = Value::Object(object).to_string();
-    if text.is_ascii() { text } else { text.replace('\u{2028}', r"\u2028").replace('\u{2029}', r"\u2029") }
-}
-
-/// The visible fields of a pod.
-fn fields(record: &Record, visible: &Mask) -> Map<String, Value> {
-    let identity = || visible.intersection(&Mask::identity());
-    // A value can have no form in JSON, such as a time after the year 9999. Then only the identity is shown.
-    let object =
-        pod_to_json(&record.projection(visible)).or_else(|_| pod_to_json(&record.projection(&identity())));
-    match object {
-        Ok(Value::Object(object)) => object,
-        _ => Map::new(),
-    }
-}
-
-/// Changes the metadata where this server's pods differ from those of `dialect`.
-fn adapt_metadata(metadata: &mut Map<String, Value>, record: &Record, visible: &Mask, dialect: Dialect) {
-    let view = record.view();
-    let is_from_api_server = view.annotation(CONFIG_SOURCE).as_deref() == Some("api");
-    if dialect == Dialect::ApiServer
-        && is_from_api_server
-        && let Some(Value::Object(annotations)) = metadata.get_mut("annotations")
-    {
-        annotations.shift_remove(CONFIG_SOURCE);
-        annotations.shift_remove(CONFIG_SEEN);
-        if annotations.is_empty() {
-            metadata.shift_remove("annotations");
-        }
-    }
-    // Static pods have no creation time, but clients sort by it and compute ages.
-    if !metadata.contains_key("creationTimestamp")
-        && visible.contains("metadata.creationTimestamp")
-        && let Ok(pod) = Pod::decode(record.pod_bytes())
-        && let Some(text) = creation_time(&pod).and_then(format_rfc3339)
-    {
-        metadata.insert("creationTimestamp".to_owned(), text.into());
-    }
-}
-
-/// Adds what the kubelet adds to the mirror of a static pod.
-fn mark_as_mirror(metadata: &mut Map<String, Value>, record: &Record, visible: &Mask, owner: &NodeUid) {
-    if let Some(Value::Object(annotations)) = metadata.get_mut("annotations")
-        && let Some(hash) = annotations.get(CONFIG_HASH).cloned()
-    {
-        annotations.insert(CONFIG_MIRROR.to_owned(), hash);
-    }
-    if visible.contains("metadata.ownerReferences") {
-        let name = varint::text_of(record.view().spec, number::SPEC_NODE_NAME);
-        let node = json!({"apiVersion": "v1", "kind": "Node", "name": name, "uid": owner.as_str(), "controller": true});
-        metadata.insert("ownerReferences".to_owned(), json!([node]));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::pod::SourcePod;
     use crate::pod::testing::{PodSketch, record_of};
-    use crate::wire::{encode_pod, parse_json};
+    use crate::wire::annotations::{CONFIG_SEEN, CONFIG_SOURCE};
+    use crate::wire::{PodEdit, encode_pod, parse_json};
 
     fn record(pod: &Value) -> Arc<Record> {
         let pod = encode_pod(&parse_json(pod.to_string().as_bytes()).unwrap()).unwrap();
@@ -206,6 +154,18 @@ mod tests {
         let pod = json!({"metadata": {"name": "web", "annotations": {"a": "é\u{2028}\u{2029}"}}});
         let json = PodJson::new(&record(&pod), Revision(7), &Mask::All, Dialect::ApiServer, None);
         assert!(str::from_utf8(json.object()).unwrap().contains(r#""é\u2028\u2029""#));
+    }
+
+    #[test]
+    fn pod_with_an_impossible_time_keeps_its_identity() {
+        let mut source = PodSketch::new("u").name("web").source_pod();
+        source.pod = PodEdit::new(&source.pod).deletion_timestamp(i64::MAX).finish().unwrap();
+        let json = PodJson::new(&record_of(&source, 3), Revision(7), &Mask::All, Dialect::ApiServer, None);
+        let pod: Value = serde_json::from_slice(json.object()).unwrap();
+        assert_eq!(
+            pod["metadata"],
+            json!({"name": "web", "namespace": "default", "uid": "u", "resourceVersion": "7"})
+        );
     }
 
     #[test]

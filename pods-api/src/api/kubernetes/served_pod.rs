@@ -1,15 +1,13 @@
 //! A pod as the requests of this module share it.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::metadata::served_metadata;
 use super::pod_json::{Dialect, PodJson};
-use super::protobuf;
 use crate::pod::{MaskCache, NodeUid, Record, Revision};
 use crate::wire::Mask;
-
-static METADATA: LazyLock<Mask> = LazyLock::new(|| Mask::parse("metadata").expect("pods have metadata"));
 
 /// One state of a pod, and its JSON once a client has asked for it.
 #[derive(Debug)]
@@ -47,17 +45,10 @@ impl ServedPod {
         self.json[dialect as usize].get_or_make(visible, make)
     }
 
-    /// An encoded pod that has only the metadata in `visible`. It is made from JSON, so that both forms agree.
+    /// An encoded pod that has only the metadata in `visible`.
     pub(crate) fn encoded_metadata(&self, visible: &Mask) -> Bytes {
         self.encoded_metadata.get_or_make(visible, || {
-            let json = PodJson::new(
-                &self.record,
-                self.revision,
-                &visible.intersection(&METADATA),
-                Dialect::ApiServer,
-                self.owner.as_ref(),
-            );
-            protobuf::from_json(&[b"{", json.metadata(), b"}"].concat())
+            served_metadata(&self.record, self.revision, visible, Dialect::ApiServer, self.owner.as_ref())
         })
     }
 }

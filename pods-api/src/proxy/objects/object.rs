@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
 
-use crate::api::kubernetes::pod_json::text_of;
 use crate::pod::{Revision, Selector};
 use crate::wire::annotations::INITIAL_EVENTS_END;
+use crate::wire::json_text;
 
 /// A kind of object that this server copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,13 +54,14 @@ impl ClusterObject {
         object.retain(|name, _| name != "kind" && name != "apiVersion");
         let labels =
             metadata.get("labels").map(Option::<BTreeMap<&str, &str>>::deserialize).transpose().ok()?;
-        let rest = if object.is_empty() { "}".to_owned() } else { text_of(object).replacen('{', ",", 1) };
+        let rest =
+            if object.is_empty() { "}".to_owned() } else { json_text(&object.into()).replacen('{', ",", 1) };
         // Copies have their exact size. A text that shrinks in place leaves a hole in the heap.
         Some(Self {
             name: metadata.get("name")?.as_str()?.into(),
             version: metadata.get("resourceVersion")?.as_str()?.parse().ok()?,
             labels: RawValue::to_owned(&to_raw_value(&labels.flatten().unwrap_or_default()).ok()?),
-            metadata: text_of(metadata).as_str().into(),
+            metadata: json_text(&metadata.into()).as_str().into(),
             rest: rest.as_str().into(),
         })
     }
@@ -87,7 +88,7 @@ impl ClusterObject {
         let mut metadata: Map<String, Value> = serde_json::from_str(&self.metadata).ok()?;
         metadata.insert("resourceVersion".to_owned(), version.to_string().into());
         let (name, labels, rest) = (self.name.clone(), self.labels.clone(), self.rest.clone());
-        Some(Self { name, version: version.0, labels, metadata: text_of(metadata).into(), rest })
+        Some(Self { name, version: version.0, labels, metadata: json_text(&metadata.into()).into(), rest })
     }
 
     pub(super) fn text_bytes(&self) -> usize {

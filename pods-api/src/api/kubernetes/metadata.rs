@@ -1,0 +1,61 @@
+//! The metadata of a pod as clients of the Kubernetes API get it. JSON and protobuf are both made from this.
+
+use bytes::Bytes;
+use pods_api_proto::k8s::io::api::core::v1::Pod;
+use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use prost::Message as _;
+
+use super::pod_json::Dialect;
+use crate::columns::creation_time;
+use crate::pod::{NodeUid, Record, Revision};
+use crate::wire::annotations::{CONFIG_HASH, CONFIG_MIRROR, CONFIG_SEEN, CONFIG_SOURCE};
+use crate::wire::varint::{text_of, valid_fields};
+use crate::wire::{Mask, PodEdit, PodView, format_rfc3339, number};
+
+/// Encodes a Pod that has only the metadata in `visible`. `revision` becomes its resource version, which every client
+/// needs. With an `owner`, the pod has what the kubelet adds to the mirror of a static pod.
+pub(super) fn served_metadata(
+    record: &Record,
+    revision: Revision,
+    visible: &Mask,
+    dialect: Dialect,
+    owner: Option<&NodeUid>,
+) -> Bytes {
+    let projection = record.projection(visible);
+    let metadata = valid_fields(&projection).find(|field| field.number == number::POD_METADATA);
+    let metadata = metadata.map_or(&[][..], |field| field.raw);
+    let (stored, mut edit) = (PodView::of_metadata(record.pod_bytes()), PodEdit::new(metadata));
+    edit.resource_version(&revision.to_string());
+    if dialect == Dialect::ApiServer && stored.annotation(CONFIG_SOURCE).as_deref() == Some("api") {
+        edit.without_annotation(CONFIG_SOURCE).without_annotation(CONFIG_SEEN);
+    }
+    // Static pods have no creation time, but clients sort by it and compute ages.
+    if stored.creation_timestamp().is_none()
+        && visible.contains("metadata.creationTimestamp")
+        && let Ok(pod) = Pod::decode(record.pod_bytes())
+        && let Some(seconds) = creation_time(&pod).filter(|seconds| format_rfc3339(*seconds).is_some())
+    {
+        edit.creation_timestamp(seconds);
+    }
+    if let Some(owner) = owner {
+        if let Some(hash) = PodView::of_metadata(metadata).annotation(CONFIG_HASH) {
+            edit.annotation(CONFIG_MIRROR, &hash);
+        }
+        if visible.contains("metadata.ownerReferences") {
+            edit.owner(&node_reference(record, owner).encode_to_vec());
+        }
+    }
+    // The sources reject malformed metadata.
+    edit.finish().unwrap_or_default()
+}
+
+fn node_reference(record: &Record, node: &NodeUid) -> OwnerReference {
+    OwnerReference {
+        api_version: Some("v1".into()),
+        kind: Some("Node".into()),
+        name: Some(text_of(record.view().spec, number::SPEC_NODE_NAME).into()),
+        uid: Some(node.as_str().into()),
+        controller: Some(true),
+        block_owner_deletion: None,
+    }
+}

@@ -1,0 +1,258 @@
+//! Writes an encoded pod as the JSON text of the Kubernetes API, in one pass and without a tree of values.
+//!
+//! The values are those of [`super::pod_to_json`], and the members that the API server always writes. Each value is
+//! written with a comma after it, and the end of an object or a list replaces the last comma.
+
+use std::io::Write as _;
+
+use serde_json::Value;
+
+use super::canonical::canonical_pod;
+use super::json::read_fields_v1;
+use super::schema::always_written::RequiredField;
+use super::schema::{self, Cardinality, FieldSchema, FieldType, Leaf, MessageSchema};
+use super::text::repair_text;
+use super::time::format_rfc3339;
+use super::varint::{FieldValue, Fields, last_field, values_of};
+use super::view::read_time;
+
+/// Appends the field `number` of an encoded Pod as a member, such as `"spec":{…}`. The Pod need not be canonical.
+///
+/// Returns `None` and appends nothing if the field is malformed, or contains a time that RFC 3339 cannot express.
+pub(crate) fn put_pod_member(out: &mut Vec<u8>, pod: &[u8], number: u32) -> Option<()> {
+    let (field, start) = (schema::pod().by_number(number)?, out.len());
+    let mut put = |pod: &[u8]| {
+        let mut parts = values_of(pod, number);
+        put_name(out, field);
+        let value = FieldValue::Length(parts.next().unwrap_or_default());
+        let written = put_value(out, field, value).filter(|()| parts.next().is_none());
+        out.truncate(if written.is_some() { out.len() - 1 } else { start });
+        written
+    };
+    put(pod).or_else(|| put(&canonical_pod(&pod.to_vec().into()).ok()?))
+}
+
+/// Writes a value. Escapes the line separators of Unicode as the API server does, because some clients split the events
+/// of a watch at them.
+pub(crate) fn json_text(value: &Value) -> String {
+    let text = value.to_string();
+    if text.is_ascii() { text } else { text.replace('\u{2028}', r"\u2028").replace('\u{2029}', r"\u2029") }
+}
+
+/// Appends the members of a message. Also returns `None` if its fields are not in canonical order.
+fn put_members(out: &mut Vec<u8>, message: &MessageSchema, bytes: &[u8]) -> Option<()> {
+    let mut required = &*message.required;
+    let (mut last_number, mut last_key) = (0, None);
+    // The bracket that ends the list or the map of the last field.
+    let mut bracket = None;
+    for wire in Fields::new(bytes) {
+        let wire = wire.ok().filter(|wire| wire.number >= last_number)?;
+        let is_first = std::mem::replace(&mut last_number, wire.number) != wire.number;
+        let Some(field) = message.by_number(wire.number) else { continue };
+        if is_first {
+            if is_omitted(field, wire.value) {
+                continue;
+            }
+            if let Some(bracket) = bracket.take() {
+                close(out, bracket);
+            }
+            while let Some((next, rest)) =
+                required.split_first().filter(|(next, _)| next.number <= wire.number)
+            {
+                if next.number < wire.number {
+                    put_missing(out, message, *next)?;
+                }
+                required = rest;
+            }
+            put_name(out, field);
+        }
+        match field.cardinality {
+            Cardinality::Singular if !is_first => return None,
+            Cardinality::Singular => put_value(out, field, wire.value)?,
+            Cardinality::Repeated => {
+                if bracket.replace(b']').is_none() {
+                    out.push(b'[');
+                }
+                put_value(out, field, wire.value)?;
+            }
+            Cardinality::Map => {
+                if bracket.replace(b'}').is_none() {
+                    out.push(b'{');
+                }
+                let key = put_entry(out, field, wire.bytes()?)?;
+                if last_key.replace(key) >= Some(key) && !is_first {
+                    return None;
+                }
+            }
+        }
+    }
+    if let Some(bracket) = bracket {
+        close(out, bracket);
+    }
+    required.iter().try_for_each(|missing| put_missing(out, message, *missing))
+}
+
+/// Whether a value means the same as a missing field.
+fn is_omitted(field: &FieldSchema, value: FieldValue<'_>) -> bool {
+    matches!(value, FieldValue::Varint(0) | FieldValue::Length([]))
+        && field.cardinality == Cardinality::Singular
+        && field.message().map_or(!field.keeps_zero, |message| message.leaf == Some(Leaf::Time))
+}
+
+fn put_missing(out: &mut Vec<u8>, message: &MessageSchema, missing: RequiredField) -> Option<()> {
+    let field = message.by_number(missing.number)?;
+    put_name(out, field);
+    match (field.cardinality, field.field_type) {
+        _ if missing.is_nullable => out.extend_from_slice(b"null,"),
+        (Cardinality::Repeated, _) => out.extend_from_slice(b"[],"),
+        (Cardinality::Map, _) => out.extend_from_slice(b"{},"),
+        (_, FieldType::Bool | FieldType::Int32 | FieldType::Int64) => {
+            put_value(out, field, FieldValue::Varint(0))?;
+        }
+        _ => put_value(out, field, FieldValue::Length(&[]))?,
+    }
+    Some(())
+}
+
+/// Appends an entry of a map, and returns its key.
+fn put_entry<'a>(out: &mut Vec<u8>, field: &FieldSchema, entry: &'a [u8]) -> Option<&'a [u8]> {
+    let mut parts = Fields::new(entry);
+    let mut next = |number| parts.next()?.ok().filter(|part| part.number == number);
+    let (key, value) = (next(1)?.bytes()?, next(2)?.value);
+    put_text(out, key);
+    out.push(b':');
+    put_value(out, field, value)?;
+    parts.next().is_none().then_some(key)
+}
+
+fn put_name(out: &mut Vec<u8>, field: &FieldSchema) {
+    if !field.is_inlined {
+        out.push(b'"');
+        out.extend_from_slice(field.name.as_bytes());
+        out.extend_from_slice(b"\":");
+    }
+}
+
+fn put_value(out: &mut Vec<u8>, field: &FieldSchema, value: FieldValue<'_>) -> Option<()> {
+    match (field.field_type, value) {
+        (FieldType::String | FieldType::Bytes, FieldValue::Length(text)) => put_text(out, text),
+        (FieldType::Bool, FieldValue::Varint(0)) => out.extend_from_slice(b"false"),
+        (FieldType::Bool, FieldValue::Varint(_)) => out.extend_from_slice(b"true"),
+        (FieldType::Int32, FieldValue::Varint(number)) => write!(out, "{}", number as i32).ok()?,
+        (FieldType::Int64, FieldValue::Varint(number)) => write!(out, "{}", number.cast_signed()).ok()?,
+        (FieldType::Message(id), FieldValue::Length(bytes)) => match id.get().leaf {
+            Some(leaf) => put_leaf(out, leaf, bytes)?,
+            None if field.is_inlined => return put_members(out, id.get(), bytes),
+            None => {
+                out.push(b'{');
+                return put_members(out, id.get(), bytes).map(|()| close(out, b'}'));
+            }
+        },
+        _ => return None,
+    }
+    out.push(b',');
+    Some(())
+}
+
+fn put_leaf(out: &mut Vec<u8>, leaf: Leaf, bytes: &[u8]) -> Option<()> {
+    let text = |number| values_of(bytes, number).last().filter(|text| !text.is_empty());
+    let integer = |number| last_field(bytes, number).and_then(|field| field.varint()).unwrap_or_default();
+    match leaf {
+        Leaf::Time => match read_time(bytes).ok()? {
+            Some(seconds) => put_text(out, format_rfc3339(seconds)?.as_bytes()),
+            None => out.extend_from_slice(b"null"),
+        },
+        Leaf::Quantity => put_text(out, text(1).unwrap_or(b"0")),
+        Leaf::IntOrString if integer(1) == 1 => put_text(out, text(3).unwrap_or_default()),
+        Leaf::IntOrString => write!(out, "{}", integer(2) as i32).ok()?,
+        Leaf::FieldsV1 => out.extend_from_slice(json_text(&read_fields_v1(bytes)).as_bytes()),
+    }
+    Some(())
+}
+
+fn put_text(out: &mut Vec<u8>, text: &[u8]) {
+    // Without an early exit, the compiler checks many bytes with each instruction.
+    let needs_care = |byte: u8| (byte.cast_signed() < 0x20) | (byte == b'"') | (byte == b'\\');
+    if text.iter().fold(false, |found, byte| found | needs_care(*byte)) {
+        return out.extend_from_slice(json_text(&repair_text(text).into()).as_bytes());
+    }
+    out.push(b'"');
+    out.extend_from_slice(text);
+    out.push(b'"');
+}
+
+/// Ends an object or a list.
+fn close(out: &mut Vec<u8>, bracket: u8) {
+    out.pop_if(|last| *last == b',');
+    out.extend_from_slice(&[bracket, b',']);
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::wire::complete::complete_pod_json;
+    use crate::wire::pod_to_json;
+    use crate::wire::testing::{Choices, pod_bytes, scrambled, with_unknown_fields};
+    use crate::wire::varint::{put_length_field, put_varint_field};
+
+    fn written(pod: &[u8], field: &FieldSchema) -> Option<Value> {
+        let mut text = b"{".to_vec();
+        put_pod_member(&mut text, pod, field.number)?;
+        text.push(b'}');
+        let mut object: Value = serde_json::from_slice(&text).unwrap();
+        assert_eq!(json_text(&object).len(), text.len(), "a member occurs twice in {object}");
+        Some(object[&*field.name].take())
+    }
+
+    fn assert_equals_tree(pod: &[u8]) {
+        let mut tree = pod_to_json(pod).unwrap();
+        complete_pod_json(tree.as_object_mut().unwrap());
+        for field in &schema::pod().fields {
+            assert_eq!(written(pod, field).as_ref(), tree.get(&*field.name));
+        }
+    }
+
+    /// Encodes every field down to this depth with its zero value, as the API server does for many.
+    fn zeros(message: &MessageSchema, depth: usize) -> Vec<u8> {
+        let mut out = Vec::new();
+        for field in message.fields.iter().filter(|_| depth > 0) {
+            match field.field_type {
+                FieldType::Bool | FieldType::Int32 | FieldType::Int64 => {
+                    put_varint_field(&mut out, field.number, 0);
+                }
+                FieldType::Message(id) => {
+                    put_length_field(&mut out, field.number, &zeros(id.get(), depth - 1));
+                }
+                FieldType::String | FieldType::Bytes => put_length_field(&mut out, field.number, &[]),
+            }
+        }
+        out
+    }
+
+    #[test]
+    fn zero_values_and_empty_messages_are_as_in_the_tree() {
+        (0..10).for_each(|depth| assert_equals_tree(&zeros(schema::pod(), depth)));
+    }
+
+    #[test]
+    fn every_byte_of_a_text_is_as_in_the_tree() {
+        (0..=u8::MAX).for_each(|byte| assert_equals_tree(&[0x0a, 3, 0x0a, 1, byte]));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(48))]
+        #[test]
+        fn text_equals_the_tree_of_values(entropy in vec(any::<u8>(), 0..3000), more in vec(any::<u8>(), 2..500)) {
+            let (pod, mut choices) = (pod_bytes(&mut Choices::new(&entropy)), Choices::new(&more));
+            assert_equals_tree(&pod);
+            assert_equals_tree(&scrambled(&with_unknown_fields(&pod, &mut choices), &mut choices));
+            // Damaged bytes give valid JSON or none.
+            let mut damaged = pod.to_vec();
+            damaged[usize::from(more[0]) * pod.len() / 256] ^= more[1];
+            schema::pod().fields.iter().for_each(|field| drop(written(&damaged, field)));
+        }
+    }
+}
