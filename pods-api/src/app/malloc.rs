@@ -18,11 +18,14 @@ const MIN_NEW_PAGES: u64 = 256;
 ///
 /// By default, glibc raises this size to that of the largest freed allocation. After it has read a list of all pods,
 /// the server would then keep such an amount of free memory. With 500 pods, this is a quarter of its memory.
+///
+/// The free end of a heap can hold the buffers for one part of a list. With the default of 128 KiB, glibc would return
+/// them after each part.
 pub(super) fn return_large_allocations() {
     #[cfg(target_env = "gnu")]
-    {
+    for (parameter, bytes) in [(libc::M_MMAP_THRESHOLD, 1 << 20), (libc::M_TRIM_THRESHOLD, 384 << 10)] {
         // SAFETY: `mallopt` must not run while other threads allocate. There are none yet.
-        let is_set = unsafe { libc::mallopt(libc::M_MMAP_THRESHOLD, 1 << 20) };
+        let is_set = unsafe { libc::mallopt(parameter, bytes) };
         debug_assert_eq!(is_set, 1);
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::form::Form;
 use super::options::IncludeObject;
 use super::pod_json::{Dialect, PodJson};
-use super::protobuf;
+use super::protobuf::{self, EncodedPod};
 use super::served_pod::ServedPod;
 use super::status::KubernetesStatus;
 use crate::columns::{COLUMNS, PodRow, Shown, creation_time};
@@ -52,11 +52,8 @@ impl PodFormat {
         let metadata = json!({"resourceVersion": revision.to_string()});
         let text = match self.form {
             Form::Protobuf => {
-                let length = |pod| {
-                    let mut item = Vec::new();
-                    self.put_item(pod, &mut item);
-                    item.len()
-                };
+                let length =
+                    |pod| EncodedPod::new(self.mirror(pod).as_ref().unwrap_or(pod), &self.visible).item_len();
                 return protobuf::list_start(revision, items.map(length).sum());
             }
             Form::Pod => format!(r#"{{"kind":"PodList","apiVersion":"v1","metadata":{metadata},"items":["#),
@@ -85,7 +82,7 @@ impl PodFormat {
             }
             Form::Metadata => self.put_metadata(pod, out),
             Form::Table => self.put_row(pod, out),
-            Form::Protobuf => protobuf::put_item(&protobuf::pod(pod, &self.visible), out),
+            Form::Protobuf => EncodedPod::new(pod, &self.visible).put_item(out),
         }
     }
 
@@ -96,7 +93,7 @@ impl PodFormat {
         let mut text = Vec::new();
         match self.form {
             Form::Pod | Form::KubeletPod => return self.json(pod).object().clone(),
-            Form::Protobuf => return protobuf::pod_object(&protobuf::pod(pod, &self.visible)),
+            Form::Protobuf => return EncodedPod::new(pod, &self.visible).to_object(),
             Form::Metadata => self.put_metadata(pod, &mut text),
             Form::Table => {
                 let metadata = json!({"resourceVersion": pod.revision.to_string()});
@@ -135,7 +132,7 @@ impl PodFormat {
     pub(crate) fn bookmark_event(&self, revision: Revision, ends_initial_events: bool) -> Bytes {
         let mut object = Bytes::from(self.bookmark(revision, ends_initial_events).to_string());
         if self.form == Form::Protobuf {
-            object = protobuf::pod_object(&protobuf::from_json(&object));
+            object = protobuf::bookmark(&object);
         }
         self.event("BOOKMARK", &object)
     }

@@ -11,8 +11,11 @@ use super::timeline::{NotInHistory, PodKey, PodTimeline};
 use crate::pod::{Record, Revision};
 use crate::service::Selection;
 
-/// A part of the body ends at the first pod after this many bytes.
-const PART_BYTES: usize = 64 << 10;
+/// The size of a part. With the framing of HTTP and TLS, it fits into the 64 KiB that rustls encrypts for one write.
+const PART_BYTES: usize = 63 << 10;
+
+/// The most bytes of a part's last pod that wait for the next part. A larger pod makes its part longer.
+const MAX_EXCESS_BYTES: usize = 16 << 10;
 
 /// Writes the selected pods of one revision, in parts.
 #[derive(Debug)]
@@ -25,6 +28,8 @@ pub(super) struct PodList {
     progress: ListProgress,
     /// The last pod in the parts so far.
     last: Option<PodKey>,
+    /// The bytes of that pod that did not fit.
+    excess: Vec<u8>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +63,7 @@ impl PodList {
             format,
             progress: ListProgress::Start,
             last: None,
+            excess: Vec::new(),
         })
     }
 
@@ -66,25 +72,30 @@ impl PodList {
         let step = timeline.at(self.revision)?;
         let selects =
             |record: &Record| self.selection.selects(record) && !self.withheld.contains(record.uid());
-        let mut text = Vec::new();
+        let mut text = Vec::with_capacity(PART_BYTES + MAX_EXCESS_BYTES);
+        text.append(&mut self.excess);
         if self.progress == ListProgress::Start {
             let items = step.pods.values().map(|pod| &**pod).filter(|pod| selects(&pod.record));
-            text = self.format.list_start(self.revision, items);
+            text.extend(self.format.list_start(self.revision, items));
             self.progress = ListProgress::FirstItem;
         }
         let (separator, end) = self.format.list_separator_and_end();
-        while text.len() < PART_BYTES {
-            let Some(pod) = step.next_pod(&mut self.last, selects) else {
-                text.extend_from_slice(end);
-                self.progress = ListProgress::End;
-                break;
-            };
+        for (key, pod) in step.pods_after(self.last.as_ref()).filter(|(_, pod)| selects(&pod.record)) {
             if self.progress == ListProgress::LaterItems {
                 text.extend_from_slice(separator);
             }
             self.progress = ListProgress::LaterItems;
             self.format.put_item(pod, &mut text);
+            if let Some(excess) = text.len().checked_sub(PART_BYTES) {
+                if excess <= MAX_EXCESS_BYTES {
+                    self.excess = text.split_off(PART_BYTES);
+                }
+                self.last = Some(key.clone());
+                return Ok(text.into());
+            }
         }
+        text.extend_from_slice(end);
+        self.progress = ListProgress::End;
         Ok(text.into())
     }
 }

@@ -3,35 +3,63 @@
 //! An object is in an envelope that names its type: a magic number, and then a `runtime.Unknown`. An event of a watch is
 //! its length, and then a `WatchEvent` that contains such an object.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 
 use super::served_pod::ServedPod;
 use super::status::KubernetesStatus;
 use crate::pod::Revision;
-use crate::wire::varint::{length_field_len, put_length_field, put_length_head, put_varint_field, values_of};
+use crate::wire::varint::{
+    length_field_len, put_length_field, put_length_head, put_varint_field, valid_fields,
+};
 use crate::wire::{Mask, encode_pod, number, parse_json};
 
 pub(crate) const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
 pub(super) const WATCH_MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 
-/// Encodes the fields of a pod that are in `visible`.
-pub(super) fn pod(pod: &ServedPod, visible: &Mask) -> Vec<u8> {
-    let mut encoded = pod.encoded_metadata(visible).to_vec();
-    let stored = pod.record.projection(visible);
-    for number in [number::POD_SPEC, number::POD_STATUS] {
-        values_of(&stored, number).for_each(|value| put_length_field(&mut encoded, number, value));
+/// `PodList.items`.
+const LIST_ITEMS: u32 = 2;
+
+/// The fields of a pod that a caller may see, without a copy of its spec and status.
+pub(super) struct EncodedPod {
+    metadata: Bytes,
+    /// The stored pod from the end of its metadata, which is the first field.
+    rest: Bytes,
+}
+
+impl EncodedPod {
+    pub(super) fn new(pod: &ServedPod, visible: &Mask) -> Self {
+        let mut rest = pod.record.projection(visible);
+        let stored_metadata = valid_fields(&rest).next().filter(|field| field.number == number::POD_METADATA);
+        let skipped = stored_metadata.map_or(0, |field| field.raw.len());
+        rest.advance(skipped);
+        Self { metadata: pod.encoded_metadata(visible), rest }
     }
-    encoded
+
+    /// The pod in an envelope.
+    pub(super) fn to_object(&self) -> Bytes {
+        [&envelope("Pod", self.len())[..], &self.metadata[..], &self.rest[..]].concat().into()
+    }
+
+    /// The number of bytes that [`EncodedPod::put_item`] appends.
+    pub(super) fn item_len(&self) -> usize {
+        length_field_len(LIST_ITEMS, self.len())
+    }
+
+    /// Appends the pod to the items of a list.
+    pub(super) fn put_item(&self, out: &mut Vec<u8>) {
+        put_length_head(out, LIST_ITEMS, self.len());
+        out.extend_from_slice(&self.metadata);
+        out.extend_from_slice(&self.rest);
+    }
+
+    fn len(&self) -> usize {
+        self.metadata.len() + self.rest.len()
+    }
 }
 
-/// Encodes a pod whose JSON this server has written. Only metadata of more than 10 MiB can fail, and gives an empty pod.
-pub(super) fn from_json(pod: &[u8]) -> Bytes {
-    parse_json(pod).ok().and_then(|pod| encode_pod(&pod).ok()).unwrap_or_default()
-}
-
-/// Puts an encoded pod into an envelope.
-pub(super) fn pod_object(pod: &[u8]) -> Bytes {
-    object("Pod", pod)
+/// Encodes the JSON of a bookmark's pod, with an envelope.
+pub(super) fn bookmark(pod: &[u8]) -> Bytes {
+    object("Pod", &parse_json(pod).ok().and_then(|pod| encode_pod(&pod).ok()).unwrap_or_default())
 }
 
 /// The bytes of a `PodList` before its items, which take `items_bytes`.
@@ -42,11 +70,6 @@ pub(super) fn list_start(revision: Revision, items_bytes: usize) -> Vec<u8> {
     let mut start = envelope("PodList", length_field_len(1, metadata.len()) + items_bytes);
     put_length_field(&mut start, 1, &metadata);
     start
-}
-
-/// Appends an encoded pod to the items of a list.
-pub(super) fn put_item(pod: &[u8], out: &mut Vec<u8>) {
-    put_length_field(out, 2, pod);
 }
 
 /// The object of an error event.

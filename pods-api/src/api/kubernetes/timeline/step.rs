@@ -74,15 +74,21 @@ impl Step {
         }
     }
 
+    /// Iterates over the pods after `last`. `None` is the start.
+    pub(crate) fn pods_after<'a>(
+        &'a self,
+        last: Option<&PodKey>,
+    ) -> impl Iterator<Item = (&'a PodKey, &'a Arc<ServedPod>)> + use<'a> {
+        self.pods.range::<_, PodKey>((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+    }
+
     /// Returns the first selected pod after `last`, and stores its key there. `None` in `last` is the start.
     pub(crate) fn next_pod(
         &self,
         last: &mut Option<PodKey>,
         is_selected: impl Fn(&Record) -> bool,
     ) -> Option<&Arc<ServedPod>> {
-        let start = last.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-        let mut pods = self.pods.range::<_, PodKey>((start, Bound::Unbounded));
-        let (key, pod) = pods.find(|(_, pod)| is_selected(&pod.record))?;
+        let (key, pod) = self.pods_after(last.as_ref()).find(|(_, pod)| is_selected(&pod.record))?;
         *last = Some(key.clone());
         Some(pod)
     }
