@@ -52,11 +52,16 @@ impl FreeMemory {
         let has_grown = status.minflt >= self.faults + MIN_NEW_PAGES;
         if std::mem::replace(&mut self.had_grown, has_grown) || has_grown {
             self.faults = status.minflt;
-            #[cfg(target_env = "gnu")]
-            // SAFETY: `malloc_trim` has no preconditions. It locks each arena, and touches only free memory.
-            unsafe {
-                libc::malloc_trim(0);
-            }
+            return_free_pages();
         }
+    }
+}
+
+/// Returns the free pages between allocations now.
+pub(super) fn return_free_pages() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: `malloc_trim` has no preconditions. It locks each arena, and touches only free memory.
+    unsafe {
+        libc::malloc_trim(0);
     }
 }

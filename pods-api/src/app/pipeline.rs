@@ -105,6 +105,12 @@ impl Pipeline {
         Ok(())
     }
 
+    /// Evicts idle caches. Returns whether the allocator has got memory back; pages go straight to the kernel.
+    pub(super) fn sweep_caches(&self) -> bool {
+        self.store.load_full().sweep();
+        self.timeline.as_ref().is_some_and(PodTimeline::sweep)
+    }
+
     /// The name of a thread that has panicked.
     pub(super) fn panicked_thread(&self) -> Option<&'static str> {
         if self.store_thread.is_running() { self.sources.panicked_thread() } else { Some("store") }

@@ -9,7 +9,7 @@ use tracing::{error, info, warn};
 use super::admin::{AdminThread, answer_probes_if_unserved};
 use super::clients::ClientServer;
 use super::handover::outgoing::{HandoverSocket, OfferingServer, Successor};
-use super::malloc::FreeMemory;
+use super::malloc::{FreeMemory, return_free_pages};
 use super::node_name::CorrectedName;
 use super::pipeline::Pipeline;
 use super::socket_store::SocketStore;
@@ -20,6 +20,7 @@ use super::watchdog::Watchdog;
 use super::{AppError, CHECK_INTERVAL, READINESS_INTERVAL, every, saved_rules};
 use crate::config::Config;
 use crate::net::transport::Listener;
+use crate::pod::idle::SWEEP_INTERVAL;
 use crate::state;
 
 /// All running parts.
@@ -78,6 +79,7 @@ impl Server<'_> {
         let handover_checks = Notify::new();
         let mut successor = pin!(handover.successor(server, &handover_checks));
         let (mut checks, mut readiness) = (every(CHECK_INTERVAL), every(READINESS_INTERVAL));
+        let mut sweeps = every(SWEEP_INTERVAL);
         let mut is_ready = false;
         let mut free_memory = FreeMemory::default();
         let mut removals = state::RemovalCheck::default();
@@ -90,6 +92,11 @@ impl Server<'_> {
                     if is_ready {
                         info!(pods = pipeline.store.load().len(), "ready");
                         clients.health.report_ready().await;
+                    }
+                }
+                _ = sweeps.tick() => {
+                    if pipeline.sweep_caches() {
+                        return_free_pages();
                     }
                 }
                 _ = checks.tick() => {

@@ -11,6 +11,7 @@
 #![allow(unsafe_code, reason = "maps memory")]
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use arc_swap::{ArcSwap, Guard};
@@ -25,6 +26,9 @@ const MAX_SEALED: usize = 8192;
 
 /// The addresses of each [`SealedMapping`], sorted. Any thread adds and removes them, and workers read them.
 static SEALED: LazyLock<ArcSwap<Vec<Range<usize>>>> = LazyLock::new(ArcSwap::default);
+
+/// The sum of the lengths in [`SEALED`]. Relaxed, because it is independent of other memory.
+static SEALED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// A mapping to which bytes can only be appended.
 #[derive(Debug)]
@@ -95,7 +99,7 @@ impl Drop for AppendOnlyPages {
 impl SealedMapping {
     fn new(parts: &[impl AsRef<[u8]>]) -> Option<Self> {
         let length = parts.iter().map(|part| part.as_ref().len()).sum();
-        if length < MIN_SEALED_BYTES || SEALED.load().len() >= MAX_SEALED {
+        if SEALED.load().len() >= MAX_SEALED {
             return None;
         }
         let mut pages = AppendOnlyPages::new(length)?;
@@ -109,6 +113,7 @@ impl SealedMapping {
             sealed.insert(sealed.partition_point(|other| other.start < start), start..start + length);
             sealed
         });
+        SEALED_BYTES.fetch_add(length, Ordering::Relaxed);
         Some(Self(pages))
     }
 }
@@ -121,6 +126,7 @@ impl AsRef<[u8]> for SealedMapping {
 
 impl Drop for SealedMapping {
     fn drop(&mut self) {
+        SEALED_BYTES.fetch_sub(self.0.length, Ordering::Relaxed);
         // This comes before `munmap`, after which the allocator can get the same addresses.
         let start = self.0.start.addr();
         SEALED.rcu(|sealed| sealed.iter().filter(|other| other.start != start).cloned().collect::<Vec<_>>());
@@ -142,10 +148,25 @@ impl SealedPages {
 
 /// Joins the parts in a mapping of their own. If they are too short for that, or it fails, uses the allocator.
 pub(crate) fn concat_in_pages(parts: &[impl AsRef<[u8]>]) -> Bytes {
-    match SealedMapping::new(parts) {
-        Some(mapping) => Bytes::from_owner(mapping),
-        None => parts.iter().map(AsRef::as_ref).collect::<Vec<_>>().concat().into(),
+    if parts.iter().map(|part| part.as_ref().len()).sum::<usize>() < MIN_SEALED_BYTES {
+        concat(parts)
+    } else {
+        seal(parts)
     }
+}
+
+/// Like [`concat_in_pages`], but also for a few bytes, which will be sent between other pages.
+pub(crate) fn seal(parts: &[impl AsRef<[u8]>]) -> Bytes {
+    SealedMapping::new(parts).map_or_else(|| concat(parts), Bytes::from_owner)
+}
+
+/// The size of all sealed mappings.
+pub(crate) fn sealed_bytes() -> usize {
+    SEALED_BYTES.load(Ordering::Relaxed)
+}
+
+fn concat(parts: &[impl AsRef<[u8]>]) -> Bytes {
+    parts.iter().map(AsRef::as_ref).collect::<Vec<_>>().concat().into()
 }
 
 #[cfg(test)]

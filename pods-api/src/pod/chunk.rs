@@ -10,16 +10,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::chunk_pages::{PageCache, PageLayout, PagedPods};
 use super::id::UidPrefix;
 use super::mask_cache::MaskCache;
 use super::record::Record;
-use crate::net::pages::concat_in_pages;
+use crate::net::pages::{MIN_SEALED_BYTES, concat_in_pages};
 use crate::wire::Mask;
 
 /// The maximum number of pods in a chunk. A change copies this many `Arc`s.
 pub(super) const MAX_PODS: usize = 64;
 
-/// The maximum size of a chunk in bytes, unless a single pod is larger. The next list after a change encodes this much.
+/// The maximum size of a chunk in bytes, unless a single pod is larger. After a change, a list with a mask reads this much.
 pub(super) const MAX_BYTES: usize = 256 * 1024;
 
 /// Pods in UID order, each UID once.
@@ -30,8 +31,10 @@ pub(super) struct Chunk {
     prefixes: Vec<UidPrefix>,
     /// The length of all pods in a ListPodsResponse.
     bytes: usize,
-    /// The encoded pods. Every change clears the cache.
+    /// The encoded pods for each mask. Every change clears the cache.
     bodies: MaskCache<Bytes>,
+    /// The whole pods in each [`PageLayout`], unless the chunk is too small for pages.
+    pages: Arc<[PageCache; 3]>,
 }
 
 impl Chunk {
@@ -44,16 +47,34 @@ impl Chunk {
     }
 
     /// The pods with the fields in `mask`, encoded as elements of a ListPodsResponse. Sockets need no copy of them.
-    pub(super) fn body(&self, mask: &Mask) -> Bytes {
-        self.bodies.get_or_make(mask, || {
-            if mask.is_all() {
-                let elements: Vec<_> = self.records.iter().map(|record| record.list_element()).collect();
-                return concat_in_pages(&elements);
-            }
+    pub(super) fn body(&self, mask: &Mask) -> Vec<Bytes> {
+        if mask.is_all() && self.bytes >= MIN_SEALED_BYTES {
+            return self.pages[PageLayout::List as usize]
+                .get(&self.records, PageLayout::List)
+                .parts()
+                .collect();
+        }
+        vec![self.bodies.get_or_make(mask, || {
             let mut body = Vec::new();
             self.records.iter().for_each(|record| record.append_list_element(mask, &mut body));
             concat_in_pages(&[body])
-        })
+        })]
+    }
+
+    /// The messages of an initial sync in pages. `None` if copies into the socket cost less.
+    pub(super) fn sync_pages(&self, layout: PageLayout) -> Option<Arc<PagedPods>> {
+        let cache = &self.pages[layout as usize];
+        (self.bytes >= MIN_SEALED_BYTES && cache.count_sync()).then(|| cache.get(&self.records, layout))
+    }
+
+    /// Evicts idle caches. `is_listed` is whether clients have got the bodies from the snapshot since the last sweep.
+    pub(super) fn sweep(&self, is_listed: bool) {
+        if is_listed {
+            self.bodies.idle.record_use();
+            self.pages[PageLayout::List as usize].idle.record_use();
+        }
+        self.bodies.sweep();
+        self.pages.iter().for_each(PageCache::sweep);
     }
 
     /// Inserts a record. Returns the previous record with the same UID.
@@ -109,7 +130,7 @@ impl Chunk {
             records: self.records.split_off(middle),
             prefixes: self.prefixes.split_off(middle),
             bytes: self.bytes - lower,
-            bodies: MaskCache::default(),
+            ..Self::default()
         };
         self.bytes = lower;
         self.bodies = MaskCache::default();

@@ -4,9 +4,11 @@
 //! answer twice.
 
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use super::arc_cell::ArcCell;
+use arc_swap::ArcSwapOption;
+
+use super::idle::IdleCountdown;
 use crate::wire::Mask;
 
 /// The number of masks whose answers are cached. A node has a few agents, each with its own mask. A cached answer is at
@@ -16,37 +18,41 @@ const MAX_MASKS: usize = 8;
 /// The answer with whole pods, and one for each of the last masks. A clone is empty, because chunks are cloned to be
 /// changed.
 pub(crate) struct MaskCache<T> {
-    whole: OnceLock<T>,
-    masked: ArcCell<Vec<(Mask, T)>>,
+    /// The oldest first. Readers add answers, and the control thread evicts them.
+    answers: ArcSwapOption<Vec<(Mask, T)>>,
+    pub(super) idle: IdleCountdown,
 }
 
 impl<T: Clone> MaskCache<T> {
     /// Returns the cached answer with the fields in `mask`, or else the result of `make`.
     pub(crate) fn get_or_make(&self, mask: &Mask, make: impl FnOnce() -> T) -> T {
-        if mask.is_all() {
-            if self.whole.get().is_none() {
-                // Fails if another reader was faster. Its answer is kept.
-                let _ = self.whole.set(make());
-            }
-            return self.whole.get().expect("it was just set").clone();
-        }
-        let cached = self.masked.load();
+        self.idle.record_use();
+        let cached = self.answers.load();
+        let cached = cached.as_deref().map_or(&[][..], Vec::as_slice);
         if let Some((_, answer)) = cached.iter().find(|(known, _)| known == mask) {
             return answer.clone();
         }
         let answer = make();
-        let newest = cached.len().saturating_sub(MAX_MASKS - 1);
-        let mut answers = cached[newest..].to_vec();
-        answers.push((mask.clone(), answer.clone()));
+        let mut answers: Vec<_> = cached.iter().cloned().chain([(mask.clone(), answer.clone())]).collect();
+        if let Some(oldest) =
+            (0..answers.len()).rev().filter(|index| !answers[*index].0.is_all()).nth(MAX_MASKS)
+        {
+            answers.remove(oldest);
+        }
         // This may drop an answer that another reader has stored meanwhile. It is made again when it is needed.
-        self.masked.store(Arc::new(answers));
+        self.answers.store(Some(Arc::new(answers)));
         answer
+    }
+
+    /// Evicts the answers if the cache has become idle. Returns whether it did.
+    pub(crate) fn sweep(&self) -> bool {
+        self.idle.count_sweep() == Some(0) && self.answers.swap(None).is_some()
     }
 }
 
 impl<T> Default for MaskCache<T> {
     fn default() -> Self {
-        Self { whole: OnceLock::new(), masked: ArcCell::default() }
+        Self { answers: ArcSwapOption::empty(), idle: IdleCountdown::default() }
     }
 }
 
@@ -91,6 +97,6 @@ mod tests {
         assert_eq!(made.get(), MAX_MASKS + 1);
         get(&paths[0]);
         assert_eq!(made.get(), MAX_MASKS + 2);
-        assert!(cache.clone().masked.load().is_empty());
+        assert!(cache.clone().answers.load().is_none());
     }
 }

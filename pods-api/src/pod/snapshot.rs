@@ -6,14 +6,19 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::chunk::Chunk;
+use super::chunk_pages::{PageLayout, PagedPods};
 use super::id::{ContainerId, Namespace, PodName, PodUid, Revision};
 use super::mask_cache::MaskCache;
 use super::record::{MESSAGE_PREFIX_BYTES, Record, put_message_prefix};
 use super::selector::Selector;
 use super::table::{ChunkKey, PodTable};
 use super::tombstone::Tombstones;
+use crate::net::pages::sealed_bytes;
 use crate::wire::varint::{text_of, values_of};
 use crate::wire::{DecodeError, Mask, PodView, canonical_pod_with, number};
+
+/// Without stalled clients, the pages for lists and initial syncs take at most about this multiple of the pods' size.
+const PAGES_PER_POD_BYTE: usize = 3;
 
 /// All pods at one revision, and the tombstones of those that left recently. Immutable.
 #[derive(Debug, Default)]
@@ -88,7 +93,7 @@ impl Snapshot {
     /// encodes it, and all others share it. After a change, only the chunk with the changed pod is encoded again.
     pub fn list_message(&self, mask: &Mask) -> Arc<[Bytes]> {
         self.lists
-            .get_or_make(mask, || with_message_prefix(self.table.chunks().map(|chunk| chunk.body(mask))))
+            .get_or_make(mask, || with_message_prefix(self.table.chunks().flat_map(|chunk| chunk.body(mask))))
     }
 
     /// Like [`Snapshot::list_message`], with the selected pods only. Encoded for each caller.
@@ -98,6 +103,13 @@ impl Snapshot {
             record.append_list_element(mask, &mut body);
         }
         with_message_prefix([body.into()])
+    }
+
+    /// Evicts the encoded lists and the pages that have become idle.
+    pub(crate) fn sweep(&self) {
+        let is_listed = self.lists.idle.is_just_used();
+        self.lists.sweep();
+        self.table.chunks().for_each(|chunk| chunk.sweep(is_listed));
     }
 
     /// Brings a pod of a source into canonical form. This is cheaper if the served pod has the same spec.
@@ -141,9 +153,16 @@ impl SnapshotCursor {
         cursor
     }
 
-    /// The pods of the current chunk, and the index of the one that was returned last.
-    pub(crate) fn current_chunk(&self) -> Option<(&[Arc<Record>], usize)> {
-        Some((self.chunk.as_ref()?.1.records(), self.index.checked_sub(1)?))
+    /// The index in its chunk of the pod that was returned last.
+    pub(crate) fn index_in_chunk(&self) -> usize {
+        self.index.saturating_sub(1)
+    }
+
+    /// The messages of that chunk in pages, if they are worth it. A stalled watch keeps its pages, so this returns `None`
+    /// while the process has `spare_bytes` more in pages than the pods need.
+    pub(crate) fn chunk_pages(&self, layout: PageLayout, spare_bytes: usize) -> Option<Arc<PagedPods>> {
+        let has_room = sealed_bytes() <= PAGES_PER_POD_BYTE * self.snapshot.table.held_bytes() + spare_bytes;
+        self.chunk.as_ref().filter(|_| has_room)?.1.sync_pages(layout)
     }
 
     fn next_chunk(&mut self) {
@@ -174,6 +193,7 @@ mod tests {
     use pods_api_proto::v1alpha1::ListPodsResponse;
 
     use super::*;
+    use crate::pod::idle::IDLE_SWEEPS;
     use crate::pod::testing::{PodSketch, decode_message, record_of};
 
     fn snapshot(pods: usize, padding: usize) -> Snapshot {
@@ -196,6 +216,27 @@ mod tests {
         let pods: Vec<_> = snapshot.iter().map(|record| record.pod()).collect();
         assert_eq!(response.pods, pods);
         assert!(Arc::ptr_eq(&list, &snapshot.list_message(&Mask::All)), "the second caller gets no copy");
+    }
+
+    #[test]
+    fn pages_stay_while_clients_list_and_are_evicted_afterwards() {
+        let snapshot = snapshot(10, 6_000);
+        let first = snapshot.list_message(&Mask::All);
+        for _ in 0..3 {
+            (1..IDLE_SWEEPS).for_each(|_| snapshot.sweep());
+            assert!(Arc::ptr_eq(&first, &snapshot.list_message(&Mask::All)));
+        }
+        assert_eq!(snapshot.table.chunks().next().unwrap().body(&Mask::All)[0].as_ptr(), first[1].as_ptr());
+        (0..IDLE_SWEEPS).for_each(|_| snapshot.sweep());
+        assert_ne!(snapshot.list_message(&Mask::All)[1].as_ptr(), first[1].as_ptr());
+    }
+
+    #[test]
+    fn only_repeated_syncs_get_pages_and_only_within_the_limit() {
+        let cursor = SnapshotCursor::new(Arc::new(snapshot(10, 6_000)));
+        let has_pages = |spare_bytes| cursor.chunk_pages(PageLayout::Added, spare_bytes).is_some();
+        let _stalled = crate::net::pages::seal(&[vec![0; 300_000]]);
+        assert_eq!([1 << 30, 1 << 30, 1 << 30, 0].map(has_pages), [false, false, true, false]);
     }
 
     #[test]

@@ -193,7 +193,7 @@ mod tests {
         let chunks: Vec<_> = table.chunks().collect();
         for chunk in &chunks {
             let bytes: usize = chunk.records().iter().map(|record| record.list_element().len()).sum();
-            assert_eq!(chunk.body(&Mask::All).len(), bytes);
+            assert_eq!(chunk.body(&Mask::All).concat().len(), bytes);
             assert!(chunk.records().len() <= MAX_PODS);
             assert!(bytes <= MAX_BYTES || chunk.records().len() == 1);
             assert!(!chunk.is_empty() || chunks.len() == 1);

@@ -30,7 +30,6 @@ use super::registry::{Registration, Registry};
 use super::start::{StartContent, WatchStart};
 use super::stats::HubStats;
 use super::sync::{AtomicU64, Mutex, MutexGuard};
-use super::sync_pages::SyncPages;
 use super::view::View;
 use super::wakers::{WakerId, Wakers};
 use super::watcher::Watcher;
@@ -62,7 +61,6 @@ pub(super) struct HubState {
     snapshot: Arc<ArcCell<Snapshot>>,
     pub(super) meter: ByteMeter,
     pub(super) max_pinned_bytes: usize,
-    pub(super) sync_pages: SyncPages,
     registry: Mutex<Registry>,
     pub(super) wakers: Wakers,
     /// All events up to this revision are in the logs. The publisher writes it.
@@ -96,7 +94,6 @@ impl Hub {
             snapshot,
             meter,
             max_pinned_bytes,
-            sync_pages: SyncPages::new(max_pinned_bytes),
             registry: Mutex::new(Registry::new(history.start.clone())),
             wakers: Wakers::new(),
             published: CachePadded::new(AtomicU64::new(0)),
@@ -146,7 +143,7 @@ impl Hub {
             }
         };
         registration.set_oldest(after.unwrap_or(revision).0);
-        let start = WatchStart::new(content, &view_log, registration.selector.as_deref(), &state.meter);
+        let start = WatchStart::new(content, &view_log, &state.meter);
         Ok(Watcher::new(state.clone(), registration, view_log, reader, start, revision, queue_capacity))
     }
 

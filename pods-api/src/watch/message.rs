@@ -39,14 +39,6 @@ impl EventMessage {
         }
     }
 
-    /// The head and the rest.
-    pub(super) fn into_parts(self) -> [Bytes; 2] {
-        match self {
-            Self::Parts(parts) => parts,
-            Self::Frame(frame) => [Bytes::new(), frame.payload()],
-        }
-    }
-
     /// The length in bytes.
     #[must_use]
     #[allow(clippy::len_without_is_empty)] // It is never empty: the prefix has five bytes.

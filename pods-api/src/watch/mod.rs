@@ -26,7 +26,6 @@ mod start;
 mod start_cache;
 mod stats;
 mod sync;
-mod sync_pages;
 mod view;
 mod wakers;
 mod watcher;

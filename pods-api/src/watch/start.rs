@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::entry::{LogEntry, is_selected};
 use super::history::MissedChanges;
 use super::hub::HubState;
 use super::message::EventMessage;
 use super::registry::ViewLog;
 use super::start_cache::StartCache;
-use super::sync_pages::PagedMessages;
-use crate::pod::{ByteMeter, Selector, SnapshotCursor};
+use super::view::Contract;
+use crate::pod::{ByteMeter, PageLayout, PagedPods, Selector, SnapshotCursor};
 
-/// With so many starting watches, pages save more than they cost.
-const MIN_WATCHES_FOR_PAGES: usize = 3;
+/// The pages of stalled watches may use this fraction of the limit for slow watches, in addition to it.
+const PAGES_SHARE_OF_LIMIT: usize = 16;
 
 /// What a watch sends before the changes in its view's log.
 #[derive(Debug)]
@@ -21,7 +23,7 @@ pub(super) struct WatchStart {
     /// Messages that other starting watches share. `None` if the messages are slices of the records.
     cache: Option<Arc<StartCache>>,
     /// The messages for the current chunk of the snapshot, if they are in pages.
-    paged: Option<Arc<PagedMessages>>,
+    paged: Option<Arc<PagedPods>>,
 }
 
 #[derive(Debug)]
@@ -33,14 +35,8 @@ pub(super) enum StartContent {
 }
 
 impl WatchStart {
-    pub(super) fn new(
-        content: StartContent,
-        log: &ViewLog,
-        selector: Option<&Selector>,
-        meter: &ByteMeter,
-    ) -> Self {
-        let sends_all_pods = selector.is_none() && matches!(content, StartContent::Pods(_));
-        let shares = sends_all_pods || !log.view.mask().is_all();
+    pub(super) fn new(content: StartContent, log: &ViewLog, meter: &ByteMeter) -> Self {
+        let shares = !log.view.mask().is_all();
         Self { content, cache: shares.then(|| log.start_cache.join(meter)), paged: None }
     }
 
@@ -55,19 +51,23 @@ impl WatchStart {
         match &mut self.content {
             StartContent::Pods(pods) => {
                 let record = pods.find(|record| is_selected(selector, record))?;
-                let shared = match (cache, pods.current_chunk()) {
-                    (Some(cache), _) if !view.mask().is_all() => Some(cache.added(view, &record)),
-                    (Some(cache), Some((chunk, index))) => {
-                        if index == 0 {
-                            let pages = (Arc::strong_count(cache) >= MIN_WATCHES_FOR_PAGES)
-                                .then_some(&hub.sync_pages);
-                            self.paged = cache.paged(chunk, || pages?.write(view, chunk));
-                        }
-                        self.paged.as_ref().and_then(|paged| paged.get(index))
-                    }
-                    _ => None,
-                };
-                Some(shared.unwrap_or_else(|| view.added(&record)))
+                if let Some(cache) = cache {
+                    return Some(cache.added(view, &record));
+                }
+                if selector.is_none() && pods.index_in_chunk() == 0 {
+                    let layout = match view.contract() {
+                        Contract::V1alpha1 => PageLayout::Added,
+                        Contract::Documented => PageLayout::Documented,
+                    };
+                    self.paged = pods.chunk_pages(layout, hub.max_pinned_bytes / PAGES_SHARE_OF_LIMIT);
+                }
+                let paged = self.paged.as_ref().and_then(|paged| paged.get(pods.index_in_chunk()));
+                Some(
+                    paged.map_or_else(
+                        || view.added(&record),
+                        |message| EventMessage::new(Bytes::new(), message),
+                    ),
+                )
             }
             StartContent::Changes(changes) => changes.find_map(|change| {
                 let entry = match cache {

@@ -2,15 +2,13 @@
 //!
 //! After a restart, a thousand clients may ask for the same fields of the same pods, or miss the same changes. Each pod
 //! and each change is then encoded once, not a thousand times. The messages are dropped when no watch of the view is
-//! starting any more. Until then they count as memory that slow watches keep. Whole pods need no encoding, but their
-//! watches share [`PagedMessages`].
+//! starting any more. Until then they count as memory that slow watches keep.
 
 use std::sync::{Arc, Weak};
 
 use super::entry::LogEntry;
 use super::message::EventMessage;
 use super::sync::Mutex;
-use super::sync_pages::PagedMessages;
 use super::view::View;
 use crate::pod::{ArcCell, ByteMeter, Charge, PodChange, PodUid, Record, Revision};
 
@@ -25,8 +23,6 @@ pub(super) struct StartCache {
     added: SharedMap<PodUid, Arc<CachedMessage>>,
     /// The log entry for each missed change. `None` if the change needs none in this view.
     missed: SharedMap<Revision, Option<Arc<LogEntry>>>,
-    /// The messages of each chunk of whole pods, by its first pod.
-    paged: SharedMap<PodUid, Arc<PagedMessages>>,
     meter: ByteMeter,
 }
 
@@ -57,7 +53,7 @@ impl CurrentStartCache {
         let mut current = self.0.lock().expect("no holder panics");
         current.upgrade().unwrap_or_else(|| {
             let (added, missed) = (SharedMap::new(), SharedMap::new());
-            let cache = Arc::new(StartCache { added, missed, paged: SharedMap::new(), meter: meter.clone() });
+            let cache = Arc::new(StartCache { added, missed, meter: meter.clone() });
             *current = Arc::downgrade(&cache);
             cache
         })
@@ -74,19 +70,6 @@ impl StartCache {
             Arc::new(CachedMessage { revision: record.revision(), message, _charge: charge })
         });
         cached.message.clone()
-    }
-
-    /// Returns the ADDED messages of a chunk that another watch has written, or else the result of `write`.
-    pub(super) fn paged(
-        &self,
-        chunk: &[Arc<Record>],
-        write: impl FnOnce() -> Option<PagedMessages>,
-    ) -> Option<Arc<PagedMessages>> {
-        let first = chunk.first()?.uid();
-        self.paged
-            .get(first)
-            .filter(|paged| paged.are_of(chunk))
-            .or_else(|| Some(self.paged.insert(first, Arc::new(write()?))))
     }
 
     /// Returns the log entry for a missed change.

@@ -85,6 +85,10 @@ fn stalled_clients_read_their_own_revision_and_fields() {
         stalled.push((lists, watches, [whole, masked]));
     }
     let newest = change_pods(&server, "c", 2);
+    // Only repeated syncs get pages.
+    for _ in 0..2 {
+        assert!(StalledCall::start(&server, WATCH, &[]).finish_sync() == newest);
+    }
     let before = sent_as_pages();
     assert!(StalledCall::start(&server, WATCH, &[]).finish_sync() == newest);
     assert_eq!(sent_as_pages() - before > (PODS * PADDING_BYTES / 2) as f64, kernel_takes_pages());

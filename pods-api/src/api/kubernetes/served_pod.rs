@@ -45,6 +45,11 @@ impl ServedPod {
         self.json[dialect as usize].get_or_make(visible, make)
     }
 
+    /// Evicts the encodings that have become idle. Returns whether there were any.
+    pub(crate) fn sweep(&self) -> bool {
+        self.json.iter().fold(self.encoded_metadata.sweep(), |has_evicted, json| has_evicted | json.sweep())
+    }
+
     /// An encoded pod that has only the metadata in `visible`.
     pub(crate) fn encoded_metadata(&self, visible: &Mask) -> Bytes {
         self.encoded_metadata.get_or_make(visible, || {

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
+use crate::pod::idle::IdleCountdown;
 use crate::pod::{ArcCell, EventSink, PodChange, Revision, Snapshot};
 use namesakes::Namesakes;
 pub(crate) use step::{PodKey, Step};
@@ -32,6 +33,8 @@ pub struct PodTimeline {
     newest: Arc<ArcCell<Steps>>,
     /// Notified by the store's thread after each publication. One task waits for it.
     publication: Arc<Notify>,
+    /// Saves the sweeps while no client reads the timeline.
+    idle: Arc<IdleCountdown>,
 }
 
 /// Appends the store's changes to the timeline. The store's thread owns it.
@@ -47,13 +50,20 @@ impl PodTimeline {
     #[must_use]
     pub fn new(start: Revision) -> (Self, Recorder) {
         let newest = Arc::new(ArcCell::new(Steps::new(start)));
-        let timeline = Self { newest, publication: Arc::default() };
+        let timeline = Self { newest, publication: Arc::default(), idle: Arc::default() };
         (timeline.clone(), Recorder { timeline, namesakes: Namesakes::default() })
     }
 
     /// The newest steps. Keep them only for a moment, because they keep their pods in memory.
     pub(crate) fn load(&self) -> Arc<Steps> {
+        self.idle.record_use();
         self.newest.load_full()
+    }
+
+    /// Evicts the encodings of pods that have become idle. Returns whether there were any.
+    pub(crate) fn sweep(&self) -> bool {
+        self.idle.count_sweep().is_some()
+            && self.newest.load_full().states().fold(false, |has_evicted, pod| has_evicted | pod.sweep())
     }
 
     /// Waits for the next publication, or returns at once if there was one since the last call. Only one task can wait.
@@ -67,7 +77,7 @@ impl EventSink for Recorder {
         if changes.is_empty() {
             return;
         }
-        let mut steps = Steps::clone(&self.timeline.load());
+        let mut steps = Steps::clone(&self.timeline.newest.load_full());
         changes.iter().for_each(|change| steps.apply(change, &mut self.namesakes));
         self.timeline.newest.store(Arc::new(steps));
         self.timeline.publication.notify_one();

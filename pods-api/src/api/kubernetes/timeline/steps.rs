@@ -55,6 +55,13 @@ impl Steps {
         self.steps.len() - self.index_after(revision).unwrap_or(0)
     }
 
+    /// Iterates over each state of each pod once.
+    pub(super) fn states(&self) -> impl Iterator<Item = &Arc<ServedPod>> {
+        let oldest = &self.steps[0];
+        let later = self.steps.iter().skip(1).flat_map(|step| step.old.iter().chain(&step.new));
+        oldest.pods.values().chain(&oldest.old).chain(later)
+    }
+
     /// The index of the first step after `revision`, which is at least 1.
     fn index_after(&self, revision: Revision) -> Result<usize, NotInHistory> {
         let index = match self.steps.binary_search_by(|step| step.revision.cmp(&revision)) {

@@ -8,6 +8,7 @@ use super::super::pod_json::Dialect;
 use super::steps::MAX_REPLACED_BYTES;
 use super::*;
 use crate::pod::Record;
+use crate::pod::idle::IDLE_SWEEPS;
 use crate::pod::testing::{PodSketch, record_of};
 use crate::wire::Mask;
 
@@ -172,4 +173,15 @@ fn json_is_made_once() {
     let text = |mask: &Mask| pod.json(mask, Dialect::ApiServer).object().clone();
     assert_eq!(text(&Mask::All).as_ptr(), text(&Mask::All).as_ptr());
     assert_ne!(text(&Mask::All), text(&Mask::parse("metadata").unwrap()));
+}
+
+#[test]
+fn idle_json_is_evicted_also_from_replaced_pods() {
+    let mut store = Store::new();
+    let web = store.add(&pod("u-1", "web"));
+    store.modify(&web, &pod("u-1", "web").generation(2));
+    let steps = store.timeline.load();
+    let texts: Vec<_> = steps.states().map(|pod| pod.json(&Mask::All, Dialect::ApiServer)).collect();
+    assert!((1..IDLE_SWEEPS).all(|_| !store.timeline.sweep()) && store.timeline.sweep());
+    assert_eq!(texts.iter().filter(|text| text.object().is_unique()).count(), 3);
 }

@@ -1,0 +1,197 @@
+//! The whole pods of a chunk in pages, which sockets send without a copy.
+//!
+//! New pages cost more than a copy into a socket, so they must outlast changes. A reader writes only the pods that have
+//! changed, into a mapping of their own. When the old states waste too much memory, it writes all pods again.
+//!
+//! All versions of a chunk share one cache, so an old snapshot keeps no pages here. No reader waits for another.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
+
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+
+use super::idle::IdleCountdown;
+use super::record::Record;
+use crate::net::pages::seal;
+
+/// So many initial syncs get copies before the next one writes pages. Unlike a list, a sync is rarely repeated.
+const COPIED_SYNCS: u32 = 2;
+
+/// What the pages contain for each pod.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum PageLayout {
+    /// An element of ListPodsResponse.
+    List,
+    /// The ADDED message of a v1alpha1 watch.
+    Added,
+    /// The message of the documented watch.
+    Documented,
+}
+
+/// The pages of one chunk in one layout.
+#[derive(Debug, Default)]
+pub(super) struct PageCache {
+    /// Workers replace it, and the control thread evicts it.
+    last: ArcSwapOption<PagedPods>,
+    /// The initial syncs since the last eviction. Relaxed, because it only decides what is cheaper.
+    syncs: AtomicU32,
+    pub(super) idle: IdleCountdown,
+}
+
+/// One version of a chunk in pages.
+#[derive(Debug)]
+pub(crate) struct PagedPods {
+    pods: Vec<PagedPod>,
+    /// The memory that was mapped for changed pods since all were written.
+    added_bytes: usize,
+    /// The length of all pods at that time.
+    first_bytes: usize,
+}
+
+#[derive(Debug, Clone)]
+struct PagedPod {
+    /// Identifies the pod's state. No other record can get this address while the reference exists.
+    record: Weak<Record>,
+    mapping: Bytes,
+    range: Range<usize>,
+}
+
+impl PageLayout {
+    fn parts(self, record: &Record) -> [Bytes; 2] {
+        match self {
+            Self::List => [Bytes::new(), record.get_message().slice_ref(record.list_element())],
+            Self::Added => [record.added_head(), record.pod()],
+            Self::Documented => [Bytes::new(), record.get_message()],
+        }
+    }
+}
+
+impl PageCache {
+    /// Returns the pages of these records, and writes those that are missing.
+    pub(super) fn get(&self, records: &[Arc<Record>], layout: PageLayout) -> Arc<PagedPods> {
+        self.idle.record_use();
+        let pages = match self.last.load_full() {
+            Some(last)
+                if last.pods.iter().map(|pod| pod.record.as_ptr()).eq(records.iter().map(Arc::as_ptr)) =>
+            {
+                return last;
+            }
+            last => last.and_then(|last| last.updated(records, layout)),
+        };
+        let pages = Arc::new(pages.unwrap_or_else(|| PagedPods::new(records, layout)));
+        self.last.store(Some(pages.clone()));
+        pages
+    }
+
+    /// Counts an initial sync. Returns whether syncs are frequent enough for pages.
+    pub(super) fn count_sync(&self) -> bool {
+        self.idle.record_use();
+        self.syncs.fetch_add(1, Ordering::Relaxed) >= COPIED_SYNCS
+    }
+
+    /// Evicts the pages if the cache has become idle.
+    pub(super) fn sweep(&self) {
+        if self.idle.count_sweep() == Some(0) {
+            self.syncs.store(0, Ordering::Relaxed);
+            self.last.store(None);
+        }
+    }
+}
+
+impl PagedPods {
+    fn new(records: &[Arc<Record>], layout: PageLayout) -> Self {
+        let pods = write(&records.iter().collect::<Vec<_>>(), layout);
+        Self { first_bytes: pods.last().map_or(0, |pod| pod.range.end), added_bytes: 0, pods }
+    }
+
+    /// Adds pages for the records that have none. `None` if more than a third of the memory could then be unused.
+    fn updated(&self, records: &[Arc<Record>], layout: PageLayout) -> Option<Self> {
+        let find = |record| self.pods.iter().find(|pod| pod.record.as_ptr() == Arc::as_ptr(record));
+        let kept: Vec<_> = records.iter().map(find).collect();
+        let changed: Vec<_> =
+            records.iter().zip(&kept).filter_map(|(record, kept)| kept.is_none().then_some(record)).collect();
+        let changed_bytes: usize = changed.iter().map(|record| record.held_bytes()).sum();
+        let used_bytes = changed_bytes + kept.iter().flatten().map(|pod| pod.range.len()).sum::<usize>();
+        let added_bytes = self.added_bytes + changed_bytes.next_multiple_of(rustix::param::page_size());
+        if self.first_bytes + added_bytes > used_bytes + used_bytes / 2 {
+            return None;
+        }
+        let mut written = write(&changed, layout).into_iter();
+        let pods = kept.into_iter().filter_map(|kept| kept.cloned().or_else(|| written.next())).collect();
+        Some(Self { pods, added_bytes, first_bytes: self.first_bytes })
+    }
+
+    /// The bytes of the pod with this index in the chunk.
+    pub(crate) fn get(&self, index: usize) -> Option<Bytes> {
+        self.pods.get(index).map(|pod| pod.mapping.slice(pod.range.clone()))
+    }
+
+    /// The bytes of all pods, in as few parts as possible.
+    pub(super) fn parts(&self) -> impl Iterator<Item = Bytes> {
+        self.pods
+            .chunk_by(|pod, next| {
+                pod.mapping.as_ptr() == next.mapping.as_ptr() && pod.range.end == next.range.start
+            })
+            .map(|run| run[0].mapping.slice(run[0].range.start..run[run.len() - 1].range.end))
+    }
+}
+
+/// Writes pods into one new mapping.
+fn write(records: &[&Arc<Record>], layout: PageLayout) -> Vec<PagedPod> {
+    let parts: Vec<_> = records.iter().map(|record| layout.parts(record)).collect();
+    let (mapping, mut end) = (seal(parts.as_flattened()), 0);
+    let pods = records.iter().zip(&parts).map(|(record, [head, body])| {
+        let start = end;
+        end += head.len() + body.len();
+        PagedPod { record: Arc::downgrade(record), mapping: mapping.clone(), range: start..end }
+    });
+    pods.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::pod::testing::{PodSketch, record_of};
+
+    fn record(number: usize) -> Arc<Record> {
+        record_of(&PodSketch::new(&number.to_string()).padding(6_000).source_pod(), 1)
+    }
+
+    #[test]
+    fn change_writes_only_the_changed_pod() {
+        let (cache, mut records) = (PageCache::default(), (0..30).map(record).collect::<Vec<_>>());
+        let before = cache.get(&records, PageLayout::List);
+        records[7] = record(30);
+        let after = cache.get(&records, PageLayout::List);
+        assert!(
+            (0..30)
+                .filter(|index| before.get(*index).unwrap().as_ptr() != after.get(*index).unwrap().as_ptr())
+                .eq([7])
+        );
+        assert_eq!(after.parts().count(), 3);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(8))]
+        #[test]
+        fn pages_have_the_pods_of_any_version_in_bounded_memory(
+            versions in prop::collection::vec(prop::sample::subsequence((0..16).collect::<Vec<usize>>(), 9..16), 20),
+        ) {
+            let (cache, all) = (PageCache::default(), (0..16).map(record).collect::<Vec<_>>());
+            for version in versions {
+                let records: Vec<_> = version.iter().map(|index| all[*index].clone()).collect();
+                let pages = cache.get(&records, PageLayout::List);
+                let expected = records.iter().map(|record| record.list_element()).collect::<Vec<_>>().concat();
+                prop_assert!(pages.parts().collect::<Vec<_>>().concat() == expected);
+                let mappings: HashMap<_, _> = pages.pods.iter().map(|pod| (pod.mapping.as_ptr(), pod.mapping.len())).collect();
+                prop_assert!(mappings.values().sum::<usize>() <= expected.len() * 8 / 5);
+            }
+        }
+    }
+}
