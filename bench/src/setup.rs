@@ -14,10 +14,6 @@ use crate::report::text::progress;
 /// The program to measure, the CPUs to use, and the state of the signal handler.
 pub(crate) struct ExperimentSetup {
     pods_api: Option<PathBuf>,
-    /// The first released program, with which some experiments compare.
-    pub(crate) release: Option<PathBuf>,
-    /// The newest released program.
-    pub(crate) last_release: Option<PathBuf>,
     pub(crate) is_quick: bool,
     /// A CPU for the server and another one for the client. `None` if this process may use only one.
     cpus: Option<(usize, usize)>,
@@ -26,12 +22,7 @@ pub(crate) struct ExperimentSetup {
 }
 
 impl ExperimentSetup {
-    pub(crate) fn new(
-        pods_api: Option<&Path>,
-        release: Option<&Path>,
-        last_release: Option<&Path>,
-        is_quick: bool,
-    ) -> anyhow::Result<Self> {
+    pub(crate) fn new(pods_api: Option<&Path>, is_quick: bool) -> anyhow::Result<Self> {
         let absolute = |path: &Path| {
             path.canonicalize().with_context(|| format!("looking for the program {}", path.display()))
         };
@@ -41,8 +32,6 @@ impl ExperimentSetup {
         }
         Ok(Self {
             pods_api: pods_api.map(absolute).transpose()?,
-            release: release.map(absolute).transpose()?,
-            last_release: last_release.map(absolute).transpose()?,
             is_quick,
             cpus: launch::cpus()?,
             interrupted,

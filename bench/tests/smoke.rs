@@ -335,27 +335,15 @@ fn moved_agent_on_a_kubernetes_node_uses_both_servers() {
     }
 }
 
-/// The experiment itself fails unless both servers have each new label. This build takes the place of the releases.
+/// The experiment itself fails unless the server has each new label.
 #[test]
 fn dense_kubernetes_node_has_a_figure_for_each_budget() {
-    let program = &pods_api();
-    let arguments = [
-        "--running=1",
-        "--jobs=1",
-        "--pods=8",
-        "--seconds=1",
-        "--release",
-        program,
-        "--last-release",
-        program,
-    ];
+    let arguments = ["--running=1", "--jobs=1", "--pods=8", "--seconds=1"];
     // This is the name of the experiment in the releases.
     let Some(dense) = run_on_kubernetes_node("footprint", &arguments) else { return };
     assert_budgets_are_measured(&dense);
-    for server in ["pods-api", "release"] {
-        let [heap, resident] = ["heap", "resident"].map(|column| figure(&dense, server, column));
-        assert!(heap > 0.0 && heap < resident, "{dense}");
-    }
+    let [heap, resident] = ["heap", "resident"].map(|column| figure(&dense, "pods-api", column));
+    assert!(heap > 0.0 && heap < resident, "{dense}");
 }
 
 #[test]

@@ -11,7 +11,6 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use clap::builder::PossibleValue;
 
-use crate::release::{self, RELEASES};
 use crate::setup::{self, Purpose};
 use crate::shell::{cargo, exit_code, in_root, read_output, run, say, status, target};
 
@@ -74,11 +73,6 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let commit =
         read_output(in_root("git").args(["describe", "--always", "--dirty", "--abbrev=8", "--exclude=*"]));
     let commit = if arguments.publish { Some(commit?) } else { commit.ok() };
-    let needs_release = is_root && ["detect", "dense", "kernel"].into_iter().any(is_wanted);
-    // The budgets are ratios over these two.
-    let [first, second, ..] = RELEASES;
-    let release = needs_release.then(|| release::program(first)).transpose()?;
-    let last_release = (is_root && is_wanted("dense")).then(|| release::program(second)).transpose()?;
     let (started, mut failed) = (SystemTime::now(), None);
     for (name, needs_root) in EXPERIMENTS.into_iter().filter(|(name, _)| is_wanted(name)) {
         if needs_root && !is_root {
@@ -94,12 +88,6 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         command.arg("--ours").arg(target().join("release/pods-api")).arg("--results").arg(results());
         if let Some(commit) = &commit {
             command.args(["--commit", commit.trim()]);
-        }
-        if let Some(release) = &release {
-            command.arg("--release").arg(release);
-        }
-        if let Some(release) = &last_release {
-            command.arg("--last-release").arg(release);
         }
         if arguments.quick {
             command.arg("--quick");

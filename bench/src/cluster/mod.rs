@@ -9,6 +9,7 @@ mod informers;
 mod lead;
 mod metrics;
 mod pods;
+mod server;
 mod workload;
 
 use std::time::{Duration, Instant};

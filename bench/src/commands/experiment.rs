@@ -20,12 +20,9 @@ pub(super) struct ExperimentCommand<O: clap::Args> {
     /// The commit from which that program was built.
     #[arg(long)]
     commit: Option<String>,
-    /// The first released pods-api program. `dense`, `detect` and `kernel` compare with it.
-    #[arg(long, value_name = "PROGRAM")]
-    release: Option<PathBuf>,
-    /// The newest released pods-api program. `dense` compares the cost of jobs with it.
-    #[arg(long, value_name = "PROGRAM")]
-    last_release: Option<PathBuf>,
+    /// Has no effect. Scripts for earlier versions pass it.
+    #[arg(long = "release", alias = "last-release", value_name = "PROGRAM", hide = true)]
+    _releases: Vec<PathBuf>,
     /// Measure less, in a fraction of the time.
     #[arg(long)]
     quick: bool,
@@ -42,12 +39,7 @@ impl<O: clap::Args> ExperimentCommand<O> {
         &self,
         experiment: impl FnOnce(&O, &ExperimentSetup) -> anyhow::Result<Experiment>,
     ) -> anyhow::Result<()> {
-        let setup = ExperimentSetup::new(
-            self.ours.as_deref(),
-            self.release.as_deref(),
-            self.last_release.as_deref(),
-            self.quick,
-        )?;
+        let setup = ExperimentSetup::new(self.ours.as_deref(), self.quick)?;
         // Call this before the experiment pins this thread to one CPU, which would then be the only one it sees.
         let machine = Machine::this()?;
         let clock = ConditionsClock::start(self.ours.as_deref(), self.commit.clone())?;

@@ -37,13 +37,9 @@ struct Detection {
     kills: usize,
 }
 
-const EBPF_ALONE: &[&str] = &["--ebpf=require", "--runtime-events=off"];
-/// The way that uses the released program.
-const RELEASE: &str = "eBPF of the release";
-
-const DETECTIONS: [Detection; 6] = [
+const DETECTIONS: [Detection; 5] = [
     Detection { name: "default", arguments: &[], kills: 120 },
-    Detection { name: "eBPF", arguments: EBPF_ALONE, kills: 120 },
+    Detection { name: "eBPF", arguments: &["--ebpf=require", "--runtime-events=off"], kills: 120 },
     Detection { name: "events", arguments: &["--ebpf=off"], kills: 120 },
     // After an event of inotify, the server asks the container runtime.
     Detection { name: "inotify", arguments: &["--ebpf=off", "--runtime-events=off"], kills: 30 },
@@ -53,7 +49,6 @@ const DETECTIONS: [Detection; 6] = [
         arguments: &["--ebpf=off", "--runtime-events=off", "--cgroup-root=/pods-bench-none"],
         kills: 30,
     },
-    Detection { name: RELEASE, arguments: EBPF_ALONE, kills: 30 },
 ];
 /// The median of a way may be at most this multiple of that of another. The figure is the excess over this limit,
 /// because a ratio of times that can be negative says nothing.
@@ -62,18 +57,13 @@ const LIMITS: [(&str, f64, &str); 3] =
 
 /// Measures each way. If one is not available, a note says why.
 pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
-    setup.pods_api()?;
+    let program = setup.pods_api()?;
     let title = "From the end of a container to the event at a watch";
     let mut experiment = Experiment::new("detect", title.to_owned());
     let (mut figures, mut lines) = (Figures::new("Noticed by"), Vec::new());
     let mut after_end = Figures::new("After the pidfd has reported the end (negative: before)");
     let mut medians = HashMap::new();
     for Detection { name, arguments, kills } in DETECTIONS {
-        let program = match (name, &setup.release) {
-            (RELEASE, Some(release)) if !setup.is_quick => release,
-            (RELEASE, _) => continue,
-            _ => setup.pods_api()?,
-        };
         let kills = if setup.is_quick { kills / 3 } else { kills };
         let result = measure(name, program, arguments, kills, setup);
         setup.check_for_signal()?;

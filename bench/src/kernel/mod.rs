@@ -1,6 +1,5 @@
 //! Measures the CPU time that pods-api needs to identify callers, with eBPF and with procfs, the latency of lookups, and
-//! the CPU time of the eBPF programs while processes start as fast as possible. Compares with the release, if the
-//! command line names it.
+//! the CPU time of the eBPF programs while processes start as fast as possible.
 
 mod lookups;
 mod programs;
@@ -13,7 +12,7 @@ use anyhow::{Context as _, ensure};
 use pods_api_testnode::cgroups;
 
 use crate::generate::{PodPlan, uid_of};
-use crate::launch::{RunningServer, ServerProgram};
+use crate::launch::RunningServer;
 use crate::load;
 use crate::measure::Usage;
 use crate::report::{Experiment, Figures, Sample, Unit};
@@ -35,9 +34,6 @@ pub(crate) fn kernel(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     setup.step("starting the servers")?;
     let ours = node.start(&setup.program("eBPF", EBPF)?)?;
     let procfs = node.start(&setup.program("procfs", &["--ebpf=off"])?)?;
-    let release =
-        setup.release.clone().map(|path| ServerProgram { name: "release", pods_api: Some((path, EBPF)) });
-    let release = release.map(|program| node.start(&program)).transpose()?;
     let pods = load::list_pods(&ours.target)?;
     let uid = uid_of(pods.first().context("the server has no pods")?)?;
     let cgroup = SandboxCgroup::create(&uid)?;
@@ -56,22 +52,15 @@ pub(crate) fn kernel(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
                 callers.add(&format!("client {place}"), server.name, Unit::Micros, cost);
                 anyhow::Ok(cost)
             };
-            let cost = cost_of(&ours)?;
-            for other in [&procfs].into_iter().chain(&release) {
-                let row = format!("connection {place}, over {}", other.name);
-                ratios.add(&row, "ratio", Unit::Factor, cost / cost_of(other)?);
-            }
+            let ratio = cost_of(&ours)? / cost_of(&procfs)?;
+            ratios.add(&format!("connection {place}, over procfs"), "ratio", Unit::Factor, ratio);
         }
         setup.step(&format!("lookups, round {round}"))?;
         let ratio = look_up(&mut lookups, &ours, &uid, &cgroup, seconds)?;
         ratios.add("lookup by process, over GetPod", "ratio", Unit::Factor, ratio);
         for place in places {
             setup.step(&format!("starting processes {}, round {round}", place.0))?;
-            let servers: Vec<_> = [&ours].into_iter().chain(&release).collect();
-            if let [cost, of_release] = start_processes(&mut processes, place, &servers, seconds)?[..] {
-                let row = format!("processes {}, over release", place.0);
-                ratios.add(&row, "ratio", Unit::Factor, cost / of_release);
-            }
+            start_processes(&mut processes, place, &ours, seconds)?;
         }
     }
     let mut experiment = Experiment::new("kernel", "Following processes in the kernel".to_owned());
@@ -88,44 +77,36 @@ fn connect(server: &RunningServer, cgroup: Option<&SandboxCgroup>) -> anyhow::Re
     serde_json::from_slice(&output.stdout).context("decoding the client's result")
 }
 
-/// Starts processes as fast as possible, one after the other. All servers see the same processes. Adds a row for each
-/// server, and returns the share of a CPU that it and its eBPF programs have used.
+/// Starts processes as fast as possible, one after the other. Adds a row with their cost.
 fn start_processes(
     figures: &mut Figures,
     (place, cgroup): Place<'_>,
-    servers: &[&RunningServer],
+    server: &RunningServer,
     seconds: f64,
-) -> anyhow::Result<Vec<f64>> {
+) -> anyhow::Result<()> {
     let statistics = ProgramStatistics::enable()?;
-    let read = |server: &&RunningServer| {
-        anyhow::Ok((RunTime::of(server.target.pid)?, Usage::of(server.target.pid)?))
-    };
-    let read_all = || servers.iter().map(read).collect::<anyhow::Result<Vec<_>>>();
-    let before = read_all()?;
+    let read = || anyhow::Ok((RunTime::of(server.target.pid)?, Usage::of(server.target.pid)?));
+    let before = read()?;
     // Prints an empty line for each process.
     let mut starts = command_in(cgroup, Path::new("timeout"));
     let output =
         starts.arg(seconds.to_string()).args(["sh", "-c", "while /bin/true; do echo; done"]).output()?;
-    let after = read_all()?;
+    let after = read()?;
     drop(statistics);
     let processes = output.stdout.len() as f64;
     ensure!(processes > 0.0, "no process was started: {}", String::from_utf8_lossy(&output.stderr));
-    let mut costs = Vec::new();
-    for (server, (before, after)) in servers.iter().zip(before.iter().zip(&after)) {
-        let (programs, usage) = (after.0.since(&before.0), after.1.since(&before.1));
-        let share = programs.nanos as f64 / usage.elapsed().as_nanos() as f64;
-        for (column, unit, value) in [
-            ("processes a second", Unit::Count, processes / seconds),
-            ("eBPF programs for each", Unit::Factor, programs.count as f64 / processes),
-            ("eBPF time for each", Unit::Micros, programs.nanos as f64 / 1e3 / processes),
-            ("CPU use of eBPF", Unit::Percent, share * 1e2),
-            ("CPU use of the server", Unit::Percent, usage.utilisation() * 1e2),
-        ] {
-            figures.add(&format!("{place}, {}", server.name), column, unit, value);
-        }
-        costs.push(share + usage.utilisation());
+    let (programs, usage) = (after.0.since(&before.0), after.1.since(&before.1));
+    let share = programs.nanos as f64 / usage.elapsed().as_nanos() as f64;
+    for (column, unit, value) in [
+        ("processes a second", Unit::Count, processes / seconds),
+        ("eBPF programs for each", Unit::Factor, programs.count as f64 / processes),
+        ("eBPF time for each", Unit::Micros, programs.nanos as f64 / 1e3 / processes),
+        ("CPU use of eBPF", Unit::Percent, share * 1e2),
+        ("CPU use of the server", Unit::Percent, usage.utilisation() * 1e2),
+    ] {
+        figures.add(&format!("{place}, {}", server.name), column, unit, value);
     }
-    Ok(costs)
+    Ok(())
 }
 
 /// Returns a command that runs `program` in a cgroup, if there is one.

@@ -1,4 +1,4 @@
-//! Builds the released versions of pods-api from their commits, to compare with them.
+//! Builds the released versions of pods-api from their commits, for the tests of upgrades.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,11 +10,6 @@ use crate::shell::{in_root, run, say, target, testing_cargo};
 
 /// The commit of each release, the oldest first.
 pub(crate) const RELEASES: [&str; 3] = ["90467359", "2a2dcc82", "7e07f903"];
-
-/// Returns the optimized program of a release. Builds it if it is missing.
-pub(crate) fn program(commit: &str) -> Result<PathBuf> {
-    Ok(files(commit)?.join("pods-api"))
-}
 
 /// Returns a directory with the program `pods-api` and the directory `deploy` of a release. Creates it if it is missing.
 pub(crate) fn files(commit: &str) -> Result<PathBuf> {

@@ -10,7 +10,7 @@ use std::time::Instant;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 
-pub(crate) use self::earlier::{RELEASES, files, program};
+pub(crate) use self::earlier::{RELEASES, files};
 pub(crate) use self::interfaces::install_semver_checks;
 use crate::setup::{self, Purpose};
 use crate::shell::{bold, say, status};

@@ -1,14 +1,14 @@
 //! Runs short jobs at a fixed rate, and measures their cost. A job is a pod that runs for a second, and is then deleted.
 
-use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use pods_api_testnode::Component;
 
+use super::DenseNode;
 use super::saved_age::{CreatedPod, longest_unsaved};
-use super::{DenseNode, state_directory};
+use crate::cluster::server::state_directory;
 use crate::cluster::{metrics, pods};
 use crate::measure::{Usage, stored_bytes};
 use crate::report::Unit;
@@ -29,36 +29,17 @@ pub(super) struct JobCosts {
     pub(super) server: f64,
 }
 
-/// Runs the jobs beside pods-api and a release. Returns the CPU time of the first over that of the second.
-///
-/// Both run at once, because the speed of a virtual machine can change by half between two series of jobs.
-pub(super) fn compare_with(node: &mut DenseNode<'_>, release: &Path) -> anyhow::Result<f64> {
-    const ROWS: [&str; 2] = ["pods-api beside the last release", "last release"];
-    pods::delete_jobs(&node.node)?;
-    let servers = [node.start_server("beside", node.setup.pods_api()?)?, node.start_server("last", release)?];
-    node.wait(node.period + node.period / 6)?;
-    let read = || anyhow::Ok([Usage::of(servers[0].target.pid)?, Usage::of(servers[1].target.pid)?]);
-    let before = read()?;
-    run_jobs(node, ROWS[0], drop)?;
-    let after = read()?;
-    let micros = [0, 1].map(|index| after[index].since(&before[index]).micros_per(1));
-    for (row, micros) in ROWS.into_iter().zip(micros) {
-        node.job_costs.add(row, "CPU of the server", Unit::Micros, micros);
-    }
-    Ok(micros[0] / micros[1])
-}
-
-/// Runs the jobs beside the server with this name and program, and adds a row to the table of the jobs.
+/// Runs the jobs beside the server with this name, and adds a row to the table of the jobs.
 pub(super) fn measure(
     node: &mut DenseNode<'_>,
     row: &str,
-    server: Option<(&'static str, &Path)>,
+    server: Option<&'static str>,
 ) -> anyhow::Result<JobCosts> {
     node.setup.step(&format!("{row}: at rest"))?;
     pods::delete_jobs(&node.node)?;
     let runtime = node.node.pid(Component::Containerd).context("containerd has ended")?;
     let runtime = runtime.as_raw_pid().cast_unsigned();
-    let server = server.map(|(name, program)| node.start_server(name, program)).transpose()?;
+    let server = server.map(|name| node.start_server(name)).transpose()?;
     // After its start, a server reads its sources more often.
     node.wait(node.period / 6)?;
     let rest = Usage::of(runtime)?;

@@ -1,23 +1,21 @@
 //! Measures what pods-api costs a Kubernetes node with many running pods, on which no client asks for anything. The work
 //! that it causes in containerd, the kubelet and the disk counts, too.
 //!
-//! The same [`jobs`] run with a tenth of the pods, and then with all of them: without a server, with pods-api, and with
-//! the last release beside it. The [`footprint`] comes last, because its changes keep the kubelet busy for a while.
+//! The same [`jobs`] run with a tenth of the pods, and then with all of them: without a server, and with pods-api.
+//! The [`footprint`] comes last, because its changes keep the kubelet busy for a while.
 
 mod footprint;
 mod jobs;
 mod saved_age;
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use pods_api_testnode::TestNode;
 
-use super::{KUBELET_SOCKET, STEP, pods};
+use super::{STEP, pods, server};
 use crate::generate::PodPlan;
 use crate::launch::RunningServer;
-use crate::measure::ServerCgroups;
 use crate::report::{Experiment, Figures, PODS_API, Unit};
 use crate::setup::ExperimentSetup;
 use jobs::JobCosts;
@@ -89,23 +87,16 @@ pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::
 
 impl DenseNode<'_> {
     fn compare_jobs(&mut self, running: usize) -> anyhow::Result<()> {
-        let (setup, program) = (self.setup, self.setup.pods_api()?);
         self.run_pods(running.div_ceil(10))?;
         // The kubelet reports a running pod once more at its first periodic sync, after 60 to 90 s. Each measurement of
         // jobs begins with another period at rest.
         self.wait(self.period * 2)?;
-        let few = self.measure_jobs("pods-api, a tenth of the pods", Some(("few", program)))?;
+        let few = self.measure_jobs("pods-api, a tenth of the pods", Some("few"))?;
         self.run_pods(running)?;
         // Without a server, these reports cost nothing that is measured.
         self.wait(self.period / 3)?;
         let without = self.measure_jobs("no server", None)?;
-        let ours = self.measure_jobs(PODS_API, Some(("all", program)))?;
-        if let Some(release) = &setup.last_release {
-            let ratio = jobs::compare_with(self, release);
-            if let Some(ratio) = self.note_failure("last release", ratio)? {
-                self.add_ratio("CPU during the jobs, over the last release", ratio);
-            }
-        }
+        let ours = self.measure_jobs(PODS_API, Some("all"))?;
         let Some(ours) = ours else { return Ok(()) };
         if let Some(without) = without {
             self.add_ratio("containerd during the jobs, over no server", ours.runtime / without.runtime);
@@ -124,11 +115,7 @@ impl DenseNode<'_> {
         self.setup.step("waiting until the kubelet is at rest")
     }
 
-    fn measure_jobs(
-        &mut self,
-        row: &str,
-        server: Option<(&'static str, &Path)>,
-    ) -> anyhow::Result<Option<JobCosts>> {
+    fn measure_jobs(&mut self, row: &str, server: Option<&'static str>) -> anyhow::Result<Option<JobCosts>> {
         let costs = jobs::measure(self, row, server);
         self.note_failure(row, costs)
     }
@@ -147,24 +134,8 @@ impl DenseNode<'_> {
         self.ratios.add(row, RATIO, Unit::Factor, ratio);
     }
 
-    /// Starts a server with everything that the default one has, but at paths of its own.
-    fn start_server(&self, name: &'static str, program: &Path) -> anyhow::Result<RunningServer> {
-        let directory = format!("/run/pods-api/{name}");
-        std::fs::create_dir_all(self.node.path(&directory))?;
-        let socket = format!("{directory}/pods-api.sock");
-        let mut command = self.node.command(program)?;
-        command.args([
-            "serve",
-            "--admin=127.0.0.1:0",
-            "--socket",
-            &socket,
-            "--kubelet-socket",
-            KUBELET_SOCKET,
-        ]);
-        command.arg(format!("--kubernetes-socket={directory}/kubernetes.sock"));
-        command.args(["--state-dir", &state_directory(name)]);
-        let mut server =
-            RunningServer::spawn(name, command, self.node.path(&socket), ServerCgroups::default())?;
+    fn start_server(&self, name: &'static str) -> anyhow::Result<RunningServer> {
+        let mut server = server::start(&self.node, name, &[], self.setup)?;
         server.wait_for_pods(self.pods)?;
         Ok(server)
     }
@@ -194,8 +165,4 @@ impl DenseNode<'_> {
         }
         Ok(())
     }
-}
-
-fn state_directory(server: &str) -> String {
-    format!("/var/lib/pods-api/{server}")
 }

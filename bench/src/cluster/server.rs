@@ -1,0 +1,35 @@
+//! Starts a pods-api on the node that has everything that the default one has, but at paths of its own.
+
+use pods_api_testnode::TestNode;
+
+use super::KUBELET_SOCKET;
+use crate::launch::RunningServer;
+use crate::measure::ServerCgroups;
+use crate::setup::ExperimentSetup;
+
+/// Starts the server with this name and additional arguments. Does not wait until it is ready.
+pub(super) fn start(
+    node: &TestNode,
+    name: &'static str,
+    arguments: &[&str],
+    setup: &ExperimentSetup,
+) -> anyhow::Result<RunningServer> {
+    std::fs::create_dir_all(node.path(format!("/run/pods-api/{name}")))?;
+    let mut command = node.command(setup.pods_api()?)?;
+    command.args(["serve", "--admin=127.0.0.1:0", "--kubelet-socket", KUBELET_SOCKET]);
+    command.args(["--socket", &socket(name), "--kubernetes-socket", &kubernetes_socket(name)]);
+    command.args(["--state-dir", &state_directory(name)]).args(arguments);
+    RunningServer::spawn(name, command, node.path(socket(name)), ServerCgroups::default())
+}
+
+pub(super) fn socket(server: &str) -> String {
+    format!("/run/pods-api/{server}/pods-api.sock")
+}
+
+pub(super) fn kubernetes_socket(server: &str) -> String {
+    format!("/run/pods-api/{server}/kubernetes.sock")
+}
+
+pub(super) fn state_directory(server: &str) -> String {
+    format!("/var/lib/pods-api/{server}")
+}
