@@ -75,7 +75,7 @@ impl PodList {
         let mut text = Vec::with_capacity(PART_BYTES + MAX_EXCESS_BYTES);
         text.append(&mut self.excess);
         if self.progress == ListProgress::Start {
-            let items = step.pods.values().map(|pod| &**pod).filter(|pod| selects(&pod.record));
+            let items = step.pods_after(None).map(|(_, pod)| &**pod).filter(|pod| selects(&pod.record));
             text.extend(self.format.list_start(self.revision, items));
             self.progress = ListProgress::FirstItem;
         }

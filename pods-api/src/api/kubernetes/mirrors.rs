@@ -170,5 +170,5 @@ impl MirrorFilter {
 }
 
 fn records(step: &Step) -> impl Iterator<Item = &Arc<Record>> {
-    step.pods.values().map(|pod| &pod.record)
+    step.pods_after(None).map(|(_, pod)| &pod.record)
 }

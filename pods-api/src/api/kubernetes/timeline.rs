@@ -78,7 +78,7 @@ impl EventSink for Recorder {
             return;
         }
         let mut steps = Steps::clone(&self.timeline.newest.load_full());
-        changes.iter().for_each(|change| steps.apply(change, &mut self.namesakes));
+        steps.apply_additions(changes).iter().for_each(|change| steps.apply(change, &mut self.namesakes));
         self.timeline.newest.store(Arc::new(steps));
         self.timeline.publication.notify_one();
     }

@@ -28,7 +28,15 @@ pub(crate) struct Step {
     /// state in a DELETED event.
     pub(crate) old: Option<Arc<ServedPod>>,
     pub(crate) new: Option<Arc<ServedPod>>,
+    /// Pods that were added together share one map. So unless this is the newest step, the map can have pods of later
+    /// revisions, which [`Step::pods_after`] leaves out.
     pub(crate) pods: PodsByName,
+}
+
+impl PodKey {
+    pub(super) fn of(record: &Record) -> Self {
+        Self { namespace: record.namespace().clone(), name: record.name().clone() }
+    }
 }
 
 /// The API server sorts by the text `NAMESPACE/NAME`, in which `shop-2/` comes before `shop/`.
@@ -79,7 +87,9 @@ impl Step {
         &'a self,
         last: Option<&PodKey>,
     ) -> impl Iterator<Item = (&'a PodKey, &'a Arc<ServedPod>)> + use<'a> {
-        self.pods.range::<_, PodKey>((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+        self.pods
+            .range::<_, PodKey>((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+            .filter(|(_, pod)| pod.revision <= self.revision)
     }
 
     /// Returns the first selected pod after `last`, and stores its key there. `None` in `last` is the start.

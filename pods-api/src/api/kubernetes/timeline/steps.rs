@@ -7,7 +7,7 @@ use imbl::Vector;
 use super::super::served_pod::ServedPod;
 use super::namesakes::Namesakes;
 use super::step::{PodKey, PodsByName, Step};
-use crate::pod::{PodChange, Record, Revision};
+use crate::pod::{ChangeKind, PodChange, Record, Revision};
 
 /// The limits of the timeline. The history in `watch` has the same limits, so that both keep the same pods. The bytes
 /// count encoded pods that have been replaced. If a client has asked for their JSON, it takes about twice as much
@@ -59,7 +59,7 @@ impl Steps {
     pub(super) fn states(&self) -> impl Iterator<Item = &Arc<ServedPod>> {
         let oldest = &self.steps[0];
         let later = self.steps.iter().skip(1).flat_map(|step| step.old.iter().chain(&step.new));
-        oldest.pods.values().chain(&oldest.old).chain(later)
+        oldest.pods_after(None).map(|(_, pod)| pod).chain(&oldest.old).chain(later)
     }
 
     /// The index of the first step after `revision`, which is at least 1.
@@ -72,11 +72,32 @@ impl Steps {
         if index == 0 || revision > self.newest().revision { Err(NotInHistory(revision)) } else { Ok(index) }
     }
 
+    /// Appends the steps of the first changes, as long as they add pods with new names. Returns the other changes.
+    ///
+    /// These steps share one map. The first list of a source would otherwise leave a version of it for each pod.
+    pub(super) fn apply_additions<'a>(&mut self, changes: &'a [Arc<PodChange>]) -> &'a [Arc<PodChange>] {
+        let (mut pods, mut added) = (self.newest().pods.clone(), Vec::new());
+        for change in changes.iter().take_while(|change| change.kind() == ChangeKind::Added) {
+            let key = PodKey::of(change.record());
+            if pods.contains_key(&key) {
+                break;
+            }
+            let pod = Arc::new(ServedPod::new(change.record().clone(), change.revision()));
+            pods.insert(key, pod.clone());
+            added.push(pod);
+        }
+        let others = &changes[added.len()..];
+        for pod in added {
+            self.append(Step { revision: pod.revision, old: None, new: Some(pod), pods: pods.clone() });
+        }
+        others
+    }
+
     /// Appends the steps of a change. There is none if clients see another pod of that name, and two if they see
     /// another pod than before.
     pub(super) fn apply(&mut self, change: &PodChange, namesakes: &mut Namesakes) {
         let record = change.record();
-        let key = PodKey { namespace: record.namespace().clone(), name: record.name().clone() };
+        let key = PodKey::of(record);
         let shown = self.newest().pods.get(&key).map(|pod| pod.record.clone());
         let next = namesakes.apply(&key, shown.as_ref(), change);
         match (&shown, &next) {
@@ -90,7 +111,7 @@ impl Steps {
         self.push(change.revision(), key, next);
     }
 
-    /// Appends a step in which the pod `key` changes to `new`, and evicts old steps.
+    /// Appends a step in which the pod `key` changes to `new`.
     fn push(&mut self, revision: Revision, key: PodKey, new: Option<Arc<Record>>) {
         let mut pods = self.newest().pods.clone();
         let new = new.map(|record| Arc::new(ServedPod::new(record, revision)));
@@ -99,7 +120,11 @@ impl Steps {
             None => pods.remove(&key),
         };
         let old = replaced.map(|pod| Arc::new(ServedPod::new(pod.record.clone(), revision)));
-        let step = Step { revision, old, new, pods };
+        self.append(Step { revision, old, new, pods });
+    }
+
+    /// Appends a step, and evicts old ones.
+    fn append(&mut self, step: Step) {
         self.replaced_bytes += step.replaced_bytes();
         self.steps.push_back(Arc::new(step));
         while self.steps.len() > MAX_STEPS

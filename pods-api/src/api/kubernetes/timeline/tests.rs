@@ -185,3 +185,15 @@ fn idle_json_is_evicted_also_from_replaced_pods() {
     assert!((1..IDLE_SWEEPS).all(|_| !store.timeline.sweep()) && store.timeline.sweep());
     assert_eq!(texts.iter().filter(|text| text.object().is_unique()).count(), 3);
 }
+
+#[test]
+fn pods_that_are_added_together_share_a_map_and_appear_one_by_one() {
+    let mut store = Store::new();
+    let changes = ["c", "a", "b"].map(|name| Arc::new(PodChange::added(store.record(&pod(name, name)), 0)));
+    store.recorder.publish(&Snapshot::default(), &changes);
+    assert_eq!(store.events_after(101, |_| true), ["ADDED a @102", "ADDED b @103"]);
+    let steps = store.timeline.load();
+    let step = steps.at(Revision(102)).unwrap();
+    assert!(step.pods.ptr_eq(&steps.newest().pods));
+    assert!(step.pods_after(None).map(|(key, _)| key.name.as_str()).eq(["a", "c"]));
+}
