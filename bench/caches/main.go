@@ -1,4 +1,5 @@
-// Fills one cache with the pods of a node, and prints as JSON what that has cost this process.
+// Fills one cache with the pods of a node, and prints as JSON what that has cost this process. With --call, it
+// makes single calls instead, whose cost the bench measures in the server.
 package main
 
 import (
@@ -6,6 +7,7 @@ import (
 	"encoding/json"
 	"flag"
 	"log"
+	"net"
 	"os"
 	"runtime"
 	"strings"
@@ -16,15 +18,17 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/clientcmd"
 	"pods-api/clients/go/podsapi"
 )
 
 var (
-	kubeconfig = flag.String("kubeconfig", "", "run an informer of client-go with this configuration")
-	node       = flag.String("node", "", "the node of the informer")
-	socket     = flag.String("socket", "", "run the cache of the library at this socket")
+	kubeconfig = flag.String("kubeconfig", "", "the configuration of client-go")
+	socket     = flag.String("socket", "", "the UNIX socket of the server, without a kubeconfig")
+	node       = flag.String("node", "", "the node whose pods client-go reads; without it, the library runs")
+	callName   = flag.String("call", "", "ListPods or WatchPods with grpc-go, or a list with client-go: protobuf or json")
 	mask       = flag.String("mask", "", "the field mask of the library")
 )
 
@@ -37,10 +41,14 @@ type cost struct {
 
 func main() {
 	flag.Parse()
+	if *callName != "" {
+		repeat(*callName)
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	run := library
-	if *kubeconfig != "" {
+	if *node != "" {
 		run = informer
 	}
 	check(json.NewEncoder(os.Stdout).Encode(run(ctx)))
@@ -63,11 +71,20 @@ func library(ctx context.Context) cost {
 	return result
 }
 
-// The informer gets protobuf, which costs it less than JSON, and has no index of containers or addresses.
-func informer(ctx context.Context) cost {
+func restConfig() *rest.Config {
+	if *kubeconfig == "" {
+		return &rest.Config{Host: "http://node", Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", *socket)
+		}}
+	}
 	config, err := clientcmd.BuildConfigFromFlags("", *kubeconfig)
 	check(err)
-	config.ContentType = "application/vnd.kubernetes.protobuf"
+	return config
+}
+
+// The informer has the defaults of client-go: it keeps whole pods, and has no index of containers or addresses.
+func informer(ctx context.Context) cost {
+	config := restConfig()
 	onNode := informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.FieldSelector = "spec.nodeName=" + *node })
 	factory := informers.NewSharedInformerFactoryWithOptions(kubernetes.NewForConfigOrDie(config), 0, onNode)
 	pods := factory.Core().V1().Pods().Informer()

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -10,6 +11,9 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use crate::generate::PodPlan;
 use crate::launch::{self, ServerProgram, SimulatedNode};
 use crate::report::text::progress;
+
+/// The time between checks for an interruption.
+pub(crate) const STEP: Duration = Duration::from_millis(200);
 
 /// The program to measure, the CPUs to use, and the state of the signal handler.
 pub(crate) struct ExperimentSetup {
@@ -68,6 +72,19 @@ impl ExperimentSetup {
     pub(crate) fn step(&self, text: &str) -> anyhow::Result<()> {
         progress(text);
         self.check_for_signal()
+    }
+
+    /// Sleeps. Fails after a signal.
+    pub(crate) fn wait(&self, period: Duration) -> anyhow::Result<()> {
+        self.wait_until(Instant::now() + period)
+    }
+
+    pub(crate) fn wait_until(&self, end: Instant) -> anyhow::Result<()> {
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            self.check_for_signal()?;
+            std::thread::sleep(left.min(STEP));
+        }
+        Ok(())
     }
 
     /// Fails after a signal.

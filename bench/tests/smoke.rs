@@ -273,7 +273,7 @@ fn soak_on_a_kubernetes_node_finds_no_wrong_pod() {
 
 #[test]
 fn informers_on_a_kubernetes_node_follow_both_servers() {
-    let arguments = ["--pods=20", "--informers=5", "--changes=10"];
+    let arguments = ["--pods=20", "--informers=5", "--changes=10", "--calls=1", "--idle-seconds=0"];
     let Some(informers) = run_on_kubernetes_node("informers", &arguments) else { return };
     let cells = informers["tables"][0]["cells"].as_array().unwrap();
     for server in ["pods-api", "API server"] {
@@ -294,11 +294,13 @@ fn figure(experiment: &Value, row: &str, column: &str) -> f64 {
     cell.unwrap_or_else(|| panic!("no {row}, {column}: {experiment}"))["values"][0].as_f64().unwrap()
 }
 
-/// Asserts that an experiment has the figure of each of its budgets.
+/// Asserts that an experiment has the figure of each of its budgets that names a row.
 fn assert_budgets_are_measured(experiment: &Value) {
     let budgets: Value = toml::from_str(include_str!("../budgets.toml")).unwrap();
     let budgets = budgets["figure"].as_array().unwrap().iter();
-    let budgets: Vec<_> = budgets.filter(|budget| budget["experiment"] == experiment["name"]).collect();
+    let budgets: Vec<_> = budgets
+        .filter(|budget| budget["experiment"] == experiment["name"] && budget["row"].is_string())
+        .collect();
     assert!(!budgets.is_empty());
     for budget in budgets {
         figure(experiment, budget["row"].as_str().unwrap(), budget["column"].as_str().unwrap());
@@ -348,14 +350,15 @@ fn dense_kubernetes_node_has_a_figure_for_each_budget() {
 
 #[test]
 fn clients_on_a_kubernetes_node_share_one_watch() {
-    let arguments = ["--pods=20", "--clients=5", "--seconds=1", "--timed-pods=2"];
+    let arguments = ["--pods=20", "--clients=5", "--seconds=1", "--timed-pods=2", "--calls=1"];
     let Some(cluster) = run_on_kubernetes_node("cluster", &arguments) else { return };
-    assert_eq!(cluster["notes"], Value::Array(Vec::new()), "a part of the experiment has failed");
+    assert!(!cluster["notes"].to_string().contains("not measured"), "{}", cluster["notes"]);
+    assert_budgets_are_measured(&cluster);
     let cells = |table: usize| cluster["tables"][table]["cells"].as_array().unwrap().iter();
     let watches = cells(1).filter(|cell| cell["column"] == "watches at the API server");
     assert!(watches.map(|cell| &cell["values"][0]).eq([&Value::from(1.0); 2]), "{cluster}");
     let workloads = cluster["workloads"].as_array().unwrap();
-    assert_eq!(workloads.len(), 4, "{cluster}");
+    assert_eq!(workloads.len(), 2, "{cluster}");
     for server in workloads.iter().flat_map(|workload| workload["servers"].as_array().unwrap()) {
         assert!(server["samples"][0]["operations"].as_u64().unwrap() > 0, "{server}");
     }

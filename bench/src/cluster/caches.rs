@@ -2,13 +2,13 @@
 //! informer of client-go at the API server. Each measurement is a new process of the program in `bench/caches`.
 
 use std::path::Path;
-use std::process::Command;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use pods_api::wire::testing::plausible_json;
-use pods_api_testnode::{Component, NODE_NAME, TestNode};
+use pods_api_testnode::{Component, TestNode};
 use serde_json::json;
 
+use super::go_client::{AT_API_SERVER, GoClient, output};
 use crate::launch::RunningServer;
 use crate::measure::ServerCgroups;
 use crate::report::{Figures, PODS_API, Unit};
@@ -20,32 +20,14 @@ const DIRECTORY: &str = "/run/pods-api/caches";
 /// The pods that one kubectl changes. It limits its rate, so several run at a time.
 const CHUNK: usize = 50;
 
-/// What the program prints.
-#[derive(serde::Deserialize)]
-struct CacheCost {
-    pods: usize,
-    micros: f64,
-    heap_bytes: f64,
-    allocations: f64,
-}
-
 /// Measures both caches in turn. Stops the kubelet, so nothing else can be measured on the node afterwards.
 pub(super) fn caches(
     node: &mut TestNode,
-    pods: usize,
+    client: &GoClient,
     rounds: u16,
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
-    setup.step("building the caches in Go")?;
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let directory = tempfile::Builder::new().prefix("pods-bench-").tempdir()?;
-    let program = directory.path().join("caches");
-    output(
-        Command::new("go")
-            .args(["build", "-buildvcs=false", "-o"])
-            .arg(&program)
-            .current_dir(sources.join("caches")),
-    )?;
+    let (pods, sources) = (client.pods, Path::new(env!("CARGO_MANIFEST_DIR")));
     let page = std::fs::read_to_string(sources.join("../docs/field-masks.md"))?;
     let mask = page.lines().find_map(|line| line.strip_prefix("| Log shipper | `")?.strip_suffix("` |"));
     let mask = mask.context("docs/field-masks.md has no mask for a log shipper")?;
@@ -64,16 +46,11 @@ pub(super) fn caches(
     let mut server = RunningServer::spawn(PODS_API, command, node.path(&socket), ServerCgroups::default())?;
     server.wait_for_pods(pods)?;
 
-    let measure = |arguments: [&str; 4]| {
-        let cost: CacheCost = serde_json::from_slice(&output(node.command(&program)?.args(arguments))?)?;
-        ensure!(cost.pods == pods, "the cache with {arguments:?} has {} of {pods} pods", cost.pods);
-        Ok(cost)
-    };
     let mut figures = Figures::new("Caches in Go");
     for round in 1..=rounds {
         setup.step(&format!("round {round} of {rounds}: caches in Go"))?;
-        let library = measure(["--socket", &socket, "--mask", mask])?;
-        let informer = measure(["--kubeconfig", "/etc/kubernetes/admin.conf", "--node", NODE_NAME])?;
+        let library = client.library(node, &socket, mask)?;
+        let informer = client.informer(node, AT_API_SERVER)?;
         for (column, unit, ours, theirs) in [
             ("CPU of the agent's first sync", Unit::Micros, library.micros, informer.micros),
             ("heap", Unit::Bytes, library.heap_bytes, informer.heap_bytes),
@@ -104,10 +81,4 @@ fn report_running(node: &TestNode, pods: usize) -> anyhow::Result<()> {
         let parts: Vec<_> = statuses.chunks(CHUNK).map(|part| scope.spawn(move || apply(part))).collect();
         parts.into_iter().try_for_each(|part| part.join().expect("no thread panics"))
     })
-}
-
-fn output(command: &mut Command) -> anyhow::Result<Vec<u8>> {
-    let output = command.output().with_context(|| format!("starting {command:?}"))?;
-    ensure!(output.status.success(), "{command:?} has failed: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(output.stdout)
 }

@@ -1,8 +1,8 @@
 //! Measures what informers cost pods-api, and what they cost the API server of the same Kubernetes node.
 //!
-//! Informers reach the API server through `kubectl proxy`, so that both servers have the same clients. This favours the
-//! API server: the CPU time of the proxy is not counted, and the proxy shares a few TLS connections among all
-//! informers.
+//! [`SingleCalls`] and [`caches()`] use client-go. The many informers of this file are simulated, and get JSON that
+//! pods-api has cached. They reach the API server through `kubectl proxy`. This favours the API server: the CPU time of
+//! the proxy is not counted, and the proxy shares a few TLS connections among all informers.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -12,7 +12,9 @@ use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Component, TestNode};
 
 use super::caches::caches;
+use super::go_client::GoClient;
 use super::pods;
+use super::single_calls::{SingleCallOptions, SingleCalls};
 use crate::load::Informers;
 use crate::measure::{Cost, Memory, Usage};
 use crate::report::{Experiment, Figures, PODS_API, Unit};
@@ -38,6 +40,11 @@ pub(crate) struct InformerOptions {
     /// Rounds, each with both servers [default: 3, with --quick 1].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: Option<u16>,
+    /// Seconds between the last list and the measurement of the heap.
+    #[arg(long, default_value_t = 60)]
+    idle_seconds: u16,
+    #[command(flatten)]
+    single_calls: SingleCallOptions,
 }
 
 /// A server of the Kubernetes API.
@@ -67,6 +74,9 @@ pub(crate) fn informers(options: &InformerOptions, setup: &ExperimentSetup) -> a
     let rounds = options.rounds.unwrap_or(if setup.is_quick { 1 } else { 3 });
     let (pods, informers) = (usize::from(options.pods), usize::from(options.informers));
     let mut node = pods::start_node(pods, setup)?;
+    let (client, idle) = (GoClient::build(pods, setup)?, Duration::from_secs(options.idle_seconds.into()));
+    let single_calls =
+        SingleCalls::new(&node, &client, options.single_calls, setup)?.of_kubernetes_api(rounds, idle)?;
     node.start_component(Component::PodsApi)?;
     let _proxy = KubectlProxy::start(&node)?;
     let names = node.kubectl(&["get", "pods", "--output=name"])?;
@@ -92,8 +102,9 @@ pub(crate) fn informers(options: &InformerOptions, setup: &ExperimentSetup) -> a
     let title = format!("{informers} informers on a Kubernetes node with {pods} pods");
     let mut experiment = Experiment::new("informers", title);
     experiment.tables.push(figures);
+    experiment.tables.extend(single_calls);
     // These rounds take a fraction of a second.
-    experiment.tables.push(caches(&mut node, pods, 3 * rounds, setup)?);
+    experiment.tables.push(caches(&mut node, &client, 3 * rounds, setup)?);
     Ok(experiment)
 }
 

@@ -5,11 +5,13 @@
 
 mod caches;
 mod dense;
+mod go_client;
 mod informers;
 mod lead;
 mod metrics;
 mod pods;
 mod server;
+mod single_calls;
 mod workload;
 
 use std::time::{Duration, Instant};
@@ -20,9 +22,11 @@ use pods_api_testnode::{Component, TestNode};
 use crate::load::{self, Target, Watchers, listener_of};
 use crate::measure::{Memory, Usage};
 use crate::report::{Experiment, Figures, Unit, bytes};
-use crate::setup::ExperimentSetup;
+use crate::setup::{ExperimentSetup, STEP};
 pub(crate) use dense::{DenseOptions, dense};
+use go_client::GoClient;
 pub(crate) use informers::{InformerOptions, informers};
+use single_calls::{SingleCallOptions, SingleCalls};
 #[cfg(test)]
 pub(crate) use workload::workload_names;
 
@@ -31,8 +35,6 @@ const KUBELET_SOCKET: &str = "/var/lib/kubelet/pods-api/pods-api.sock";
 /// How long to wait after a start or after new connections, until the server is at rest.
 const SETTLE: Duration = Duration::from_secs(2);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time between checks for an interruption.
-const STEP: Duration = Duration::from_millis(200);
 
 /// Options of `cluster`.
 #[derive(Clone, Debug, clap::Args)]
@@ -46,13 +48,15 @@ pub(crate) struct ClusterOptions {
     /// Starts of the server, each followed by every measurement [default: 3, with --quick 1].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: Option<u16>,
-    /// Seconds for which the server is observed at rest; each kind of call takes half of that [default: 10, with
+    /// Seconds for which the server is observed at rest; the calls of GetPod take half of that [default: 10, with
     /// --quick 3].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: Option<u64>,
     /// Pods with containers whose changes are timed [default: 40, with --quick 10].
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=100))]
     timed_pods: Option<u8>,
+    #[command(flatten)]
+    single_calls: SingleCallOptions,
 }
 
 /// Starts a node, measures, and removes the node.
@@ -68,8 +72,8 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     // The watches of the kubelet, the scheduler and the controllers.
     let other_watches = metrics::pod_watches(&node)?;
     let (mut starts, mut rest) = (Figures::new("Start"), Figures::new("At rest"));
-    let (mut calls, mut events) = (workload::calls(), workload::events_result());
-    let mut pods_bytes = 0;
+    let (mut gets, mut events) = (workload::gets_result(), workload::events_result());
+    let (mut pods_bytes, mut notes) = (0, Vec::new());
     for round in 1..=rounds {
         let step = |what: &str| setup.step(&format!("round {round} of {rounds}: {what}"));
         step("starting pods-api")?;
@@ -98,15 +102,16 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
                 idle = shares;
             }
         }
-        for calls in &mut calls {
-            step(&calls.result.id)?;
-            calls.measure(&servers, period / 2, idle)?;
-        }
+        step("GetPod")?;
+        let mut sample = |index: usize| workload::gets(&servers[index], period / 2, idle[index], &mut notes);
+        gets.add([sample(0)?, sample(1)?]);
         node.stop_component(Component::PodsApi);
     }
+    let client = GoClient::build(pods, setup)?;
+    let single_calls = SingleCalls::new(&node, &client, options.single_calls, setup)?.of_grpc(rounds)?;
 
     // If one of these fails, the results above are still valid.
-    let (mut notes, mut leads) = (Vec::new(), None);
+    let mut leads = None;
     let mut note = |what: &str, result: anyhow::Result<()>| {
         notes.extend(result.err().map(|error| format!("{what}: not measured to the end: {error:#}")));
         setup.check_for_signal()
@@ -129,8 +134,8 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
 
     let title = format!("On a Kubernetes node with {pods} pods of {} in all", bytes(pods_bytes as f64));
     let mut experiment = Experiment::new("cluster", title);
-    experiment.workloads = calls.into_iter().map(|calls| calls.result).chain([events]).collect();
-    experiment.tables = [starts, rest].into_iter().chain(leads).collect();
+    experiment.workloads = vec![gets, events];
+    experiment.tables = [starts, rest].into_iter().chain(leads).chain([single_calls]).collect();
     experiment.notes = notes;
     Ok(experiment)
 }

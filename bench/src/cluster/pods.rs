@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use crate::generate::{self, PodPlan};
 use crate::setup::ExperimentSetup;
 
-const POD_BYTES: usize = 8_000;
+/// With what the API server and the kubelet add, a pod has 6 kB.
+const POD_BYTES: usize = 5_400;
 /// The environment variables of a running pod. With them, it has about 5 kB.
 const VARIABLES: usize = 36;
 /// The most pods that a kubelet runs by default.

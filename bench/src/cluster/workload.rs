@@ -7,19 +7,15 @@ use anyhow::{Context as _, bail, ensure};
 use pods_api_testnode::TestNode;
 use tonic::Code;
 
-use crate::client::EncodedCall;
 use crate::load::{self, RequestPace, RequestPlan, Target, Watchers};
 use crate::measure::{Cost, Costs, Latency, Usage};
 use crate::report::{PODS_API, Sample, WorkloadResult};
-use crate::setup::ExperimentSetup;
+use crate::setup::{ExperimentSetup, STEP};
 
-// Both servers accept at most 100 calls a second, in bursts of 10. The rates stay below that.
+/// Both servers accept at most 100 calls a second, in bursts of 10.
 const GETS_PER_SECOND: f64 = 80.0;
-const LISTS_PER_SECOND: f64 = 20.0;
 /// If the machine pauses, the calls that have become due exceed a burst. That measurement is repeated.
 const MAX_ATTEMPTS: usize = 20;
-/// The number of watches that are opened at the same time.
-const FIRST_SYNCS: usize = 20;
 /// The most pods that are deleted at a time. The kubelet sends several events for each pod, and ends a watch for which
 /// more than 100 are queued.
 pub(super) const MAX_DELETIONS: usize = 20;
@@ -27,34 +23,10 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the measurement continues after the last deletion, because the kubelet then removes the pods' directories.
 const SETTLE: Duration = Duration::from_secs(3);
-const STEP: Duration = Duration::from_millis(200);
 
-/// Calls that both servers accept, and their results.
-pub(super) struct NodeCalls {
-    pub(super) result: WorkloadResult,
-    /// Loads a server for a while.
-    run: fn(&Target, Duration) -> anyhow::Result<Sample>,
-}
-
-/// The calls to measure.
-pub(super) fn calls() -> [NodeCalls; 3] {
-    let get = format!("GetPod on a Kubernetes node, {GETS_PER_SECOND} a second");
-    let list = format!("ListPods on a Kubernetes node, {LISTS_PER_SECOND} a second");
-    let first_sync = format!("first sync of {FIRST_SYNCS} watches on a Kubernetes node");
-    [
-        NodeCalls {
-            result: result("get-on-node", &get, "request"),
-            run: |server, period| request(server, load::get_calls(server)?, GETS_PER_SECOND, period),
-        },
-        NodeCalls {
-            result: result("list-on-node", &list, "request"),
-            run: |server, period| request(server, vec![EncodedCall::list()], LISTS_PER_SECOND, period),
-        },
-        NodeCalls {
-            result: result("sync-on-node", &first_sync, "pod"),
-            run: |server, _| load::initial_sync(server, FIRST_SYNCS),
-        },
-    ]
+/// The results of [`gets`].
+pub(super) fn gets_result() -> WorkloadResult {
+    result("get-on-node", &format!("GetPod on a Kubernetes node, {GETS_PER_SECOND} a second"), "request")
 }
 
 /// The results of [`events`].
@@ -69,41 +41,34 @@ fn result(id: &str, title: &str, operation: &str) -> WorkloadResult {
 /// The names of the workloads, to check those in the budget file.
 #[cfg(test)]
 pub(crate) fn workload_names() -> Vec<String> {
-    calls().map(|calls| calls.result).into_iter().chain([events_result()]).map(|result| result.id).collect()
+    vec![gets_result().id, events_result().id]
 }
 
-fn request(server: &Target, calls: Vec<EncodedCall>, rate: f64, period: Duration) -> anyhow::Result<Sample> {
-    let plan = RequestPlan::new(calls, RequestPace::Open { rate, is_poisson: false }, period);
-    let plan = RequestPlan { streams: 4, ..plan };
-    for _ in 0..MAX_ATTEMPTS {
+/// Loads a server with GetPod. `idle_share` is the share of a CPU that it uses without requests. This is subtracted,
+/// because the kubelet also has other work. A note reports each repetition.
+pub(super) fn gets(
+    server: &Target,
+    period: Duration,
+    idle_share: f64,
+    notes: &mut Vec<String>,
+) -> anyhow::Result<Sample> {
+    let pace = RequestPace::Open { rate: GETS_PER_SECOND, is_poisson: false };
+    let plan = RequestPlan { streams: 4, ..RequestPlan::new(load::get_calls(server)?, pace, period) };
+    for attempt in 1..=MAX_ATTEMPTS {
         let outcome = load::request(server, &plan)?;
-        if !outcome.failed.keys().eq([&Code::ResourceExhausted]) {
-            return outcome.sample();
+        if outcome.failed.keys().eq([&Code::ResourceExhausted]) {
+            continue;
         }
+        if attempt > 1 {
+            notes
+                .push(format!("a round of GetPod took {attempt} attempts, because it exceeded a rate limit"));
+        }
+        let mut sample =
+            outcome.sample().with_context(|| format!("GetPod at {}", server.socket.display()))?;
+        sample.cpu_micros -= idle_share * 1e6 / sample.per_second;
+        return Ok(sample);
     }
     bail!("{MAX_ATTEMPTS} attempts exceeded the server's rate limit: is the machine busy?")
-}
-
-impl NodeCalls {
-    /// Measures both servers once. `idle_shares` are the shares of a CPU that they use without requests. These are
-    /// subtracted, because the kubelet also has other work.
-    pub(super) fn measure(
-        &mut self,
-        servers: &[Target; 2],
-        period: Duration,
-        idle_shares: [f64; 2],
-    ) -> anyhow::Result<()> {
-        let sample = |server: usize| {
-            let target = &servers[server];
-            let mut sample = (self.run)(target, period)
-                .with_context(|| format!("{} at {}", self.result.id, target.socket.display()))?;
-            sample.cpu_micros -= idle_shares[server] * 1e6 / sample.per_second;
-            anyhow::Ok(sample)
-        };
-        let samples = [sample(0)?, sample(1)?];
-        self.result.add(samples);
-        Ok(())
-    }
 }
 
 /// Deletes pods while clients watch the first server, and as many again while they watch the second one.

@@ -37,7 +37,7 @@ pub(super) fn measure(dense: &mut DenseNode<'_>, rejected: PodPlan, rounds: u16)
     dense.notes.push(format!("after the jobs, {} pods of {} in all", dense.pods, bytes(pods_bytes as f64)));
     // After its start, the server lists the kubelet's pods more often.
     setup.step("waiting until the server is at rest")?;
-    dense.wait(dense.period + dense.period / 6)?;
+    dense.setup.wait(dense.period + dense.period / 6)?;
     let kubelet = target(&dense.node, KUBELET_SOCKET)?.pid;
     let mut footprint =
         Footprint { server, kubelet, at_rest: 0.0, pods_bytes, costs: Figures::new("Costs"), dense };
@@ -57,7 +57,7 @@ pub(super) fn measure(dense: &mut DenseNode<'_>, rejected: PodPlan, rounds: u16)
 impl Footprint<'_, '_> {
     fn measure_rest(&mut self) -> anyhow::Result<()> {
         let kubelet = Usage::of(self.kubelet)?;
-        let cost = self.cost_of(|| self.dense.wait(self.dense.period))?;
+        let cost = self.cost_of(|| self.dense.setup.wait(self.dense.period))?;
         let kubelet = Usage::of(self.kubelet)?.since(&kubelet).utilisation();
         self.at_rest = cost.utilisation();
         let memory = self.server.memory()?;
@@ -81,7 +81,7 @@ impl Footprint<'_, '_> {
                 "--overwrite",
                 &format!("{LABEL}={value}"),
             ])?;
-            self.dense.wait(SETTLE)
+            self.dense.setup.wait(SETTLE)
         })?;
         let pods = list_pods(&self.server.target)?;
         for pod in &pods {

@@ -41,9 +41,9 @@ pub(super) fn measure(
     let runtime = runtime.as_raw_pid().cast_unsigned();
     let server = server.map(|name| node.start_server(name)).transpose()?;
     // After its start, a server reads its sources more often.
-    node.wait(node.period / 6)?;
+    node.setup.wait(node.period / 6)?;
     let rest = Usage::of(runtime)?;
-    node.wait(node.period)?;
+    node.setup.wait(node.period)?;
     let runtime_at_rest = Usage::of(runtime)?.since(&rest).utilisation();
 
     let read_server = || {
@@ -103,7 +103,7 @@ fn run_jobs(node: &DenseNode<'_>, row: &str, on_created: impl Fn(CreatedPod)) ->
             ])?;
             node.node.kubectl(&["delete", "--wait=false", &pod])?;
         }
-        node.wait_until(start + interval * u32::from(step + 1))?;
+        node.setup.wait_until(start + interval * u32::from(step + 1))?;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use pods_api_testnode::TestNode;
 
-use super::{STEP, pods, server};
+use super::{pods, server};
 use crate::generate::PodPlan;
 use crate::launch::RunningServer;
 use crate::report::{Experiment, Figures, PODS_API, Unit};
@@ -90,11 +90,11 @@ impl DenseNode<'_> {
         self.run_pods(running.div_ceil(10))?;
         // The kubelet reports a running pod once more at its first periodic sync, after 60 to 90 s. Each measurement of
         // jobs begins with another period at rest.
-        self.wait(self.period * 2)?;
+        self.setup.wait(self.period * 2)?;
         let few = self.measure_jobs("pods-api, a tenth of the pods", Some("few"))?;
         self.run_pods(running)?;
         // Without a server, these reports cost nothing that is measured.
-        self.wait(self.period / 3)?;
+        self.setup.wait(self.period / 3)?;
         let without = self.measure_jobs("no server", None)?;
         let ours = self.measure_jobs(PODS_API, Some("all"))?;
         let Some(ours) = ours else { return Ok(()) };
@@ -146,23 +146,11 @@ impl DenseNode<'_> {
             || self.node.kubectl(&["get", "pods", "--output=jsonpath={.items[*].metadata.resourceVersion}"]);
         let (deadline, mut last) = (Instant::now() + CHANGE_TIMEOUT, versions()?);
         loop {
-            self.wait(quiet)?;
+            self.setup.wait(quiet)?;
             if std::mem::replace(&mut last, versions()?) == last {
                 return Ok(());
             }
             ensure!(Instant::now() < deadline, "pods still change after {CHANGE_TIMEOUT:?}");
         }
-    }
-
-    fn wait(&self, period: Duration) -> anyhow::Result<()> {
-        self.wait_until(Instant::now() + period)
-    }
-
-    fn wait_until(&self, end: Instant) -> anyhow::Result<()> {
-        while let Some(left) = end.checked_duration_since(Instant::now()) {
-            self.setup.check_for_signal()?;
-            std::thread::sleep(left.min(STEP));
-        }
-        Ok(())
     }
 }

@@ -1,0 +1,187 @@
+//! Measures calls as agents make them: with the defaults of grpc-go or client-go, one at a time, while pods change.
+//!
+//! Each round starts pods-api with epoll, which the DaemonSet gets under the default seccomp profile. Before each pair
+//! of calls some pods change, and before each call the servers are idle.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use pods_api_testnode::{Component, TestNode};
+
+use super::go_client::{AT_API_SERVER, GoClient, output};
+use super::{KUBELET_SOCKET, server};
+use crate::launch::RunningServer;
+use crate::load::list_pods;
+use crate::measure::{Spread, Usage};
+use crate::report::{Figures, PODS_API, Unit};
+use crate::setup::ExperimentSetup;
+
+const CHANGED_PODS: usize = 10;
+const PAUSE: Duration = Duration::from_millis(250);
+const SERVER: &str = "single-calls";
+
+/// Options of the experiments that measure single calls.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct SingleCallOptions {
+    /// Calls of each kind with a stock client in a round, after the first one.
+    #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    calls: u16,
+}
+
+/// The node, and what has been measured on it.
+pub(super) struct SingleCalls<'a> {
+    node: &'a TestNode,
+    client: &'a GoClient,
+    calls: u16,
+    names: Vec<String>,
+    /// How often pods have been changed.
+    changes: usize,
+    figures: Figures,
+    setup: &'a ExperimentSetup,
+}
+
+/// A server as the client in Go reaches it.
+struct CalledServer<'a> {
+    name: &'static str,
+    address: [&'a str; 2],
+    pid: u32,
+}
+
+impl<'a> SingleCalls<'a> {
+    pub(super) fn new(
+        node: &'a TestNode,
+        client: &'a GoClient,
+        options: SingleCallOptions,
+        setup: &'a ExperimentSetup,
+    ) -> anyhow::Result<Self> {
+        let names = node.kubectl(&["get", "pods", "--output=name"])?.lines().map(str::to_owned).collect();
+        let figures = Figures::new("CPU of single calls with stock clients");
+        Ok(Self { node, client, calls: options.calls, names, changes: 0, figures, setup })
+    }
+
+    /// Compares the gRPC API with the kubelet.
+    pub(super) fn of_grpc(mut self, rounds: u16) -> anyhow::Result<Figures> {
+        let socket = server::socket(SERVER);
+        for _ in 0..rounds {
+            let server = self.start_server()?;
+            let servers = [
+                CalledServer { name: PODS_API, address: ["--socket", &socket], pid: server.target.pid },
+                CalledServer {
+                    name: "kubelet",
+                    address: ["--socket", KUBELET_SOCKET],
+                    pid: self.pid(Component::Kubelet)?,
+                },
+            ];
+            self.compare("ListPods", "ListPods", &servers)?;
+            self.compare("initial sync", "WatchPods", &servers)?;
+        }
+        Ok(self.figures)
+    }
+
+    /// Compares the Kubernetes API with the API server. Also measures the heap of the last server after it was `idle`.
+    pub(super) fn of_kubernetes_api(mut self, rounds: u16, idle: Duration) -> anyhow::Result<[Figures; 2]> {
+        let kubeconfig = format!("{}/kubeconfig", server::state_directory(SERVER));
+        let (socket, mut memory) = (server::kubernetes_socket(SERVER), Figures::new("Memory after lists"));
+        for round in 1..=rounds {
+            let server = self.start_server()?;
+            let servers = [
+                CalledServer {
+                    name: PODS_API,
+                    address: ["--kubeconfig", &kubeconfig],
+                    pid: server.target.pid,
+                },
+                CalledServer {
+                    name: "API server",
+                    address: AT_API_SERVER,
+                    pid: self.pid(Component::ApiServer)?,
+                },
+            ];
+            self.compare("list in protobuf", "protobuf", &servers)?;
+            self.compare("list in JSON", "json", &servers)?;
+            for _ in 0..self.calls {
+                self.setup.step("informers of client-go")?;
+                let sync = |address| anyhow::Ok(self.client.informer(self.node, address)?.micros);
+                let micros = [sync(["--socket", &socket])?, sync(AT_API_SERVER)?];
+                self.add("informer's own first sync", &servers, micros);
+            }
+            let pods_bytes: usize = list_pods(&server.target)?.iter().map(|pod| pod.len()).sum();
+            for (row, wait) in [("after the last list", Duration::ZERO)]
+                .into_iter()
+                .chain((round == rounds).then_some(("idle", idle)))
+            {
+                self.setup.step(&format!("memory, {row}"))?;
+                self.setup.wait(wait)?;
+                let heap = server.memory()?.heap as f64;
+                memory.add(row, "heap", Unit::Bytes, heap);
+                memory.add(row, "heap over size of the pods", Unit::Factor, heap / pods_bytes as f64);
+            }
+        }
+        Ok([self.figures, memory])
+    }
+
+    /// Starts pods-api, and waits until it has read its sources.
+    fn start_server(&self) -> anyhow::Result<RunningServer> {
+        let arguments = ["--transport=epoll", "--kubernetes-listen=127.0.0.1:10270"];
+        let mut server = server::start(self.node, SERVER, &arguments, self.setup)?;
+        // A list of all pods would fill a cache.
+        let probe = ["get", "pods", "--selector=no-such-label", "--socket", &server::socket(SERVER)];
+        server.wait_until(|_| output(self.node.command("pods-api")?.args(probe)))?;
+        self.setup.wait(PAUSE * u32::from(self.calls))?;
+        Ok(server)
+    }
+
+    /// Calls both servers in turn. Adds a row for the first call, which also connects, and one for the median of the others.
+    fn compare(&mut self, row: &str, call: &str, servers: &[CalledServer<'_>; 2]) -> anyhow::Result<()> {
+        self.setup.step(&format!("single calls: {row}"))?;
+        let start = |index: usize| self.client.caller(self.node, call, servers[index].address);
+        let (mut callers, mut micros) = ([start(0)?, start(1)?], [Vec::new(), Vec::new()]);
+        for _ in 0..=self.calls {
+            self.change_pods()?;
+            for ((server, caller), micros) in servers.iter().zip(&mut callers).zip(&mut micros) {
+                self.setup.wait(PAUSE)?;
+                let before = Usage::of(server.pid)?;
+                caller.call().with_context(|| format!("{row} at {}", server.name))?;
+                micros.push(Usage::of(server.pid)?.since(&before).micros_per(1));
+            }
+        }
+        self.add(&format!("first {row}"), servers, [micros[0][0], micros[1][0]]);
+        self.add(
+            row,
+            servers,
+            micros.map(|micros| Spread::of(&micros[1..]).expect("there is a second call").median),
+        );
+        Ok(())
+    }
+
+    /// Changes a label of the next pods.
+    fn change_pods(&mut self) -> anyhow::Result<()> {
+        self.changes += 1;
+        let label = format!("change={}", self.changes);
+        let pods = self
+            .names
+            .iter()
+            .cycle()
+            .skip(self.changes * CHANGED_PODS)
+            .take(CHANGED_PODS.min(self.names.len()));
+        let arguments: Vec<_> =
+            ["label", "--overwrite"].into_iter().chain(pods.map(String::as_str)).chain([&*label]).collect();
+        self.node.kubectl(&arguments)?;
+        Ok(())
+    }
+
+    fn add(&mut self, row: &str, servers: &[CalledServer<'_>; 2], micros: [f64; 2]) {
+        for (server, micros) in servers.iter().zip(micros) {
+            self.figures.add(row, server.name, Unit::Micros, micros);
+        }
+        self.figures.add(row, "ratio", Unit::Factor, micros[0] / micros[1]);
+    }
+
+    fn pid(&self, component: Component) -> anyhow::Result<u32> {
+        Ok(self
+            .node
+            .pid(component)
+            .with_context(|| format!("{component} does not run"))?
+            .as_raw_pid()
+            .cast_unsigned())
+    }
+}
