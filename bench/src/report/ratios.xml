@@ -3,11 +3,14 @@
   <rect width="100%" height="100%" fill="#fff"/>
   <text x="12" y="26" font-size="15" font-weight="bold">{{ title }}</text>
 {%- for bar in bars %}
-  <svg x="300" y="{{ 44 + 28 * loop.index0 }}" width="400" height="20" overflow="visible">
-    <text x="-10" y="15" text-anchor="end">{{ bar.work }}</text><text x="410" y="15">{{ bar.alternative }}</text>
+  <svg x="480" y="{{ 44 + 28 * loop.index0 }}" width="300" height="20" overflow="visible">
+{%- if loop.changed(bar.alternative) %}
+    <text x="-468" y="15" font-weight="bold">{{ bar.alternative }}</text>
+{%- endif %}
+    <text x="-10" y="15" text-anchor="end">{{ bar.work }}</text>
     <rect width="{{ whole }}" height="20" fill="#ddd"/><rect width="{{ bar.median }}" height="20" fill="#4a94d6"/>
     <line x1="{{ bar.min }}" x2="{{ bar.max }}" y1="10" y2="10" stroke="#000"/>
-    <text x="394" y="15" text-anchor="end">{{ bar.value }}</text>
+    <text x="{{ bar.max }}" dx="6" y="15">{{ bar.value }}</text>
   </svg>
 {%- endfor %}
 </svg>
