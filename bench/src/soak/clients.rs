@@ -56,6 +56,8 @@ struct ClientView {
     pods: PodStates,
     /// The newest revision that the client has seen.
     revision: u64,
+    /// The statuses are then those of the API server, which can go back.
+    is_from_standby: bool,
     /// Why the client does not follow the server now.
     problem: Option<String>,
     /// The pods that have left after they had a container, since the client last got all pods.
@@ -158,7 +160,11 @@ impl Client {
         for lost in view.pods.values().filter(|pod| !pods.contains_key(&pod.uid)) {
             self.check_deletion(lost);
         }
-        *view = ClientView { revision: view.revision, ..ClientView::default() };
+        *view = ClientView {
+            revision: view.revision,
+            is_from_standby: view.is_from_standby,
+            ..ClientView::default()
+        };
         pods.values().for_each(|pod| self.check_status(&mut view, pod));
         view.pods = pods;
     }
@@ -193,7 +199,9 @@ impl Client {
             .status
             .as_ref()
             .map_or_else(|| Err("it is unreadable".to_owned()), |it| history.add(it, false));
-        if let Some(problem) = checked.err().filter(|_| !self.name.ends_with(FORWARDED)) {
+        if let Some(problem) =
+            checked.err().filter(|_| !view.is_from_standby && !self.name.ends_with(FORWARDED))
+        {
             self.report(&format!("got a wrong status of the pod {} ({}): {problem}", pod.name, pod.uid));
         }
     }

@@ -56,7 +56,9 @@ impl Informer {
 
     /// From the standby, an agent gets the resource versions of the API server.
     fn see_version(&self, client: &Client, version: u64) {
-        if matches!(self, Self::OnSocket(_)) || version >= MIN_REVISION {
+        let is_from_standby = matches!(self, Self::Agent(..)) && version < MIN_REVISION;
+        super::lock(&client.view).is_from_standby = is_from_standby;
+        if !is_from_standby {
             client.see_revision(version);
         }
     }
