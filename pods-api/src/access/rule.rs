@@ -110,7 +110,8 @@ impl FromStr for Rule {
             }
             .map_err(|reason| at(part, reason))?;
         }
-        if !grant.visible_fields.contains("spec") {
+        // A path needs the schema, whose memory the standby can do without.
+        if grant.require_visible(["spec"]).is_err() {
             grant.visible_fields = grant.visible_fields.difference(&copies_of_the_spec());
         }
         Ok(Self { subject, grant: Arc::new(grant) })

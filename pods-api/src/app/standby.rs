@@ -20,7 +20,7 @@ use tracing::info;
 use self::listeners::StandbyListeners;
 use self::status::{StandbyState, StandbyStatus};
 use super::kubernetes::SharedAccess;
-use super::malloc::FreeMemory;
+use super::malloc::return_free_pages;
 use super::node::{ApiServerAccess, LocalNode};
 use super::privileges::{self, PrivilegedWork};
 use super::telemetry::LogOutput;
@@ -80,7 +80,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError
 
     let mut standby = Standby { config, tls, node, access, takeover: None, failure: None };
     let mut listeners = StandbyListeners::new(config, tls);
-    let (mut next_check, mut free_memory) = (Instant::now(), FreeMemory::default());
+    let mut next_check = Instant::now();
     loop {
         tokio::select! {
             _ = &mut signal => break,
@@ -93,7 +93,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError
                 let state = standby.check(listeners.check().await);
                 next_check = Instant::now() + if state == StandbyState::Waiting { REST_INTERVAL } else { CHECK_INTERVAL };
                 status.set(state);
-                free_memory.check();
+                return_free_pages();
             }
         }
     }
