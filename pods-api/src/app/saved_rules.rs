@@ -1,4 +1,4 @@
-//! The file `ruled-callers`, in which the server tells the standby which callers its access rules are about.
+//! The file `ruled-callers`, in which the server saves the subjects of its access rules for the standby.
 //!
 //! An upgrade does not restart the standby, so its own flags can be outdated. The file is a JSON list with the first part
 //! of each rule, such as `namespace=shop`.

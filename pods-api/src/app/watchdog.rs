@@ -17,7 +17,8 @@ use crate::net::tcp_port::TcpPort;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The ping comes up to [`INTERVAL`] after the thread has stopped, so the process ends within 8 s.
+/// The ping comes up to [`INTERVAL`] after a thread has blocked, so the process ends after 6 to 8 s. A thread in a
+/// busy loop takes at least one interval more, because its CPU time needs two samples.
 const LIMIT: Duration = Duration::from_millis(5500);
 
 /// An interval that takes longer shows that the watchdog itself did not run.

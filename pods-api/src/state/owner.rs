@@ -28,10 +28,13 @@ impl SecretsOwner {
     /// Moves the secrets of another node aside. Records the owner if there are secrets, or if the server `needs_secrets`.
     pub(crate) fn claim(&self, directory: &Path, needs_secrets: bool) -> io::Result<()> {
         let has_secrets = SECRETS.iter().any(|name| directory.join(name).exists());
+        if !has_secrets && !needs_secrets {
+            return Ok(());
+        }
         // Releases up to 0.2.0 have the name only in the saved pods.
         let last = load_file(directory, FILE, |text| serde_json::from_slice(&text))
             .unwrap_or_else(|| Self { node: SavedPods::node_in(directory), host: None });
-        if last == *self || !(has_secrets || needs_secrets) {
+        if last == *self {
             return Ok(());
         }
         if has_secrets && self.is_other_than(&last) {
