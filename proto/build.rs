@@ -72,7 +72,6 @@ fn declare_pods(schemas: &mut FileDescriptorSet) {
 fn generate(schemas: &[&str], file: &str) -> anyhow::Result<FileDescriptorSet> {
     let set = protox::compile(schemas, ["."]).with_context(|| format!("compiling {schemas:?}"))?;
     tonic_prost_build::configure()
-        .build_server(std::env::var_os("CARGO_FEATURE_SERVER").is_some())
         .bytes(".v1alpha1")
         .bytes(".podsapi")
         // Maps are sorted by key, so that equal messages have equal bytes.

@@ -3,8 +3,8 @@
 //!
 //! Field masks, the conversion to JSON and server reflection use the descriptor set.
 //!
-//! The default feature `server` adds what only a server needs: the server side of each service, and the schemas of
-//! container runtimes.
+//! The default feature `server` turns on the server of tonic. No item of this crate may depend on it, because programs
+//! with `default-features = false` use them, too.
 
 #![forbid(unsafe_code)]
 
@@ -14,12 +14,10 @@ mod schemas {
 }
 
 #[allow(missing_docs, clippy::all, unreachable_pub, unused_qualifications)]
-#[cfg(feature = "server")]
 mod runtime_schemas {
     include!(concat!(env!("OUT_DIR"), "/runtime_schemas.rs"));
 }
 
-#[cfg(feature = "server")]
 pub use runtime_schemas::{containerd, runtime};
 pub use schemas::k8s;
 pub use schemas::podsapi;
@@ -27,11 +25,9 @@ pub use schemas::v1alpha1;
 
 /// The service `Pods` that kubernetes.io documents. It has no package.
 pub mod documented {
-    #[cfg(feature = "server")]
-    pub use super::schemas::pods_server;
     pub use super::schemas::{
         PodGetRequest, PodGetResponse, PodListRequest, PodListResponse, PodWatchRequest, PodWatchResponse,
-        pods_client,
+        pods_client, pods_server,
     };
 }
 
@@ -49,6 +45,5 @@ pub mod markers {
 pub static DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
 /// An encoded `google.protobuf.FileDescriptorSet` with the services of container runtimes.
-#[cfg(feature = "server")]
 pub static RUNTIME_DESCRIPTOR_SET: &[u8] =
     include_bytes!(concat!(env!("OUT_DIR"), "/runtime_descriptors.bin"));
