@@ -13,6 +13,8 @@ use super::{Contract, EndReason, Hub, Next, SubscribeError, View, WatchOptions, 
 use crate::pod::testing::{PodSketch, decode_message};
 use crate::pod::{ArcCell, ByteMeter, Now, Revision, SourceId, StoreConfig, StoreWriter, Update};
 
+const STACK_WORDS: usize = 32 << 10;
+
 fn explore(model: impl Fn() + Send + Sync + 'static) {
     explore_preemptions(3, model);
 }
@@ -22,7 +24,16 @@ fn explore(model: impl Fn() + Send + Sync + 'static) {
 fn explore_preemptions(preemptions: usize, model: impl Fn() + Send + Sync + 'static) {
     let mut builder = loom::model::Builder::new();
     builder.preemption_bound = Some(preemptions);
-    builder.check(model);
+    let model = Arc::new(model);
+    builder.check(move || {
+        let model = model.clone();
+        spawn(move || model()).join().unwrap();
+    });
+}
+
+/// Starts a thread of the model. Loom's default stack is too small for the store in a debug build.
+fn spawn(run: impl FnOnce() + Send + 'static) -> thread::JoinHandle<()> {
+    thread::Builder::new().stack_size(STACK_WORDS).spawn(run).unwrap()
 }
 
 /// A reader returns every later entry once and in order, across segments.
@@ -34,7 +45,7 @@ fn loom_reader_follows_the_writer_across_segments() {
         let mut reader = log.reader();
         let writer = {
             let log = log.clone();
-            thread::spawn(move || (1..5).for_each(|entry| log.append(entry)))
+            spawn(move || (1..5).for_each(|entry| log.append(entry)))
         };
         let mut seen = Vec::new();
         for _ in 0..2 {
@@ -62,7 +73,7 @@ fn loom_new_reader_misses_nothing_appended_after_it() {
         let log = Arc::new(Log::new());
         let writer = {
             let log = log.clone();
-            thread::spawn(move || (0..4).for_each(|entry: u64| log.append(entry)))
+            spawn(move || (0..4).for_each(|entry: u64| log.append(entry)))
         };
         let mut reader = log.reader();
         let appended = log.appended();
@@ -123,7 +134,7 @@ fn loom_subscription_neither_loses_nor_repeats_an_event() {
     explore(|| {
         let mut node = Node::new();
         let hub = node.hub.clone();
-        let writer = thread::spawn(move || {
+        let writer = spawn(move || {
             (1..4).for_each(|generation| node.put(generation));
         });
         let mut watcher = hub.subscribe(View::whole(Contract::V1alpha1), WatchOptions::default()).unwrap();
@@ -174,7 +185,7 @@ fn loom_resumed_watch_receives_each_change_once_or_expires() {
             let mut node = Node::with_history(HistoryLimits { changes, bytes: usize::MAX });
             node.put(1);
             let hub = node.hub.clone();
-            let writer = thread::spawn(move || (2..4).for_each(|generation| node.put(generation)));
+            let writer = spawn(move || (2..4).for_each(|generation| node.put(generation)));
             let resumed = resume(&hub, 1);
             writer.join().unwrap();
             match resumed {
@@ -195,7 +206,7 @@ fn loom_watch_that_is_opened_again_continues_without_a_gap() {
         let mut node = Node::new();
         node.put(1);
         let hub = node.hub.clone();
-        let writer = thread::spawn(move || (2..4).for_each(|generation| node.put(generation)));
+        let writer = spawn(move || (2..4).for_each(|generation| node.put(generation)));
         let (first, mut seen) = resume(&hub, 1).expect("nothing is evicted");
         drop(first);
         let last = seen.last().copied().unwrap_or(1);
@@ -214,7 +225,7 @@ fn loom_log_is_kept_for_a_new_watch() {
         let mut node = Node::new();
         let hub = node.hub.clone();
         let first = hub.subscribe(View::whole(Contract::V1alpha1), WatchOptions::default()).unwrap();
-        let leaving = thread::spawn(move || drop(first));
+        let leaving = spawn(move || drop(first));
         let mut watcher = hub.subscribe(View::whole(Contract::V1alpha1), WatchOptions::default()).unwrap();
         node.put(1);
         leaving.join().unwrap();
@@ -232,7 +243,7 @@ fn loom_closing_ends_every_watch() {
         let hub = Node::new().hub;
         let closing = {
             let hub = hub.clone();
-            thread::spawn(move || hub.close())
+            spawn(move || hub.close())
         };
         let watcher = hub.subscribe(View::whole(Contract::V1alpha1), WatchOptions::default());
         closing.join().unwrap();
