@@ -3,6 +3,8 @@
 //! `field=value`, `field==value` and `field!=value`, joined by commas that mean "and". A backslash before a comma, an
 //! equals sign or a backslash makes it a part of the value. The fields are those that the API server offers for pods.
 
+use std::cell::LazyCell;
+
 use crate::wire::varint::text_of;
 use crate::wire::{PodView, number};
 
@@ -109,14 +111,18 @@ impl FieldSelector {
 
     /// Whether an encoded pod is selected.
     pub fn matches(&self, pod: &[u8]) -> bool {
-        if self.is_everything() {
-            return true;
-        }
-        let pod = PodView::parse(pod).unwrap_or_default();
-        let matches = |FieldRequirement { field, value, is_negated }: &FieldRequirement| {
-            FIELDS[*field].1(&pod, value) != *is_negated
-        };
-        self.0.iter().all(matches)
+        self.matches_on_node(pod, || None)
+    }
+
+    /// Like [`FieldSelector::matches`], for a caller that may know the pod's `spec.nodeName`. Most agents select by
+    /// nothing else, and to parse each pod would take a third of a list's CPU time.
+    pub(super) fn matches_on_node<'a>(&self, pod: &[u8], node_name: impl Fn() -> Option<&'a [u8]>) -> bool {
+        let pod = LazyCell::new(|| PodView::parse(pod).unwrap_or_default());
+        self.0.iter().all(|FieldRequirement { field, value, is_negated }| {
+            let (path, has_value) = FIELDS[*field];
+            let known = if path == NODE_NAME { node_name() } else { None };
+            known.map_or_else(|| has_value(&pod, value), |name| name == value.as_bytes()) != *is_negated
+        })
     }
 }
 
@@ -173,6 +179,8 @@ fn unescape(value: &str) -> Result<Box<str>, FieldSelectorError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pod::testing::record_of;
+    use crate::pod::{Selector, SourcePod};
     use crate::wire::{encode_pod, parse_json};
 
     #[test]
@@ -181,6 +189,11 @@ mod tests {
             "spec": {"nodeName": "n1", "restartPolicy": "Always", "serviceAccountName": "web", "hostNetwork": true},
             "status": {"phase": "Running", "podIPs": [{"ip": "10.0.0.7"}, {"ip": "fd00::7"}]}}"#;
         let pod = encode_pod(&parse_json(pod).unwrap()).unwrap();
+        let record = record_of(&SourcePod::new("a".into(), "shop".into(), "web-1".into(), &pod), 1);
+        let matches = |text| {
+            let fields = FieldSelector::parse(text).unwrap();
+            [fields.matches(&pod), record.is_selected_by(&Selector::default().with_fields(fields))]
+        };
         for selector in [
             "",
             "metadata.name=web-1,metadata.namespace==shop",
@@ -190,10 +203,10 @@ mod tests {
             "status.podIP=10.0.0.7,status.podIPs=fd00::7,status.nominatedNodeName=",
             r"metadata.name!=a\,b\=c\\d",
         ] {
-            assert!(FieldSelector::parse(selector).unwrap().matches(&pod), "{selector}");
+            assert_eq!(matches(selector), [true; 2], "{selector}");
         }
         for selector in ["metadata.name=web", "spec.nodeName!=n1", "status.podIP=fd00::7", "status.phase="] {
-            assert!(!FieldSelector::parse(selector).unwrap().matches(&pod), "{selector}");
+            assert_eq!(matches(selector), [false; 2], "{selector}");
         }
     }
 

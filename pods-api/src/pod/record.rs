@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::SmallVec;
@@ -27,9 +27,10 @@ use super::selector::Selector;
 use super::update::SourcePod;
 use crate::wire::splice::encode_identity;
 use crate::wire::varint::{
-    length_field_len, put_length_field, put_length_head, put_nested, put_varint_field, varint_len,
+    length_field_len, put_length_field, put_length_head, put_nested, put_varint_field, text_of, values_of,
+    varint_len,
 };
-use crate::wire::{DecodeError, Mask, PodView};
+use crate::wire::{DecodeError, Mask, PodView, number};
 
 /// The prefix of a Length-Prefixed-Message in gRPC: the compressed flag, and the length in big-endian order.
 pub(crate) const MESSAGE_PREFIX_BYTES: usize = 5;
@@ -45,6 +46,8 @@ pub struct Record {
     labels: BTreeMap<Box<str>, Box<str>>,
     pod_ips: SmallVec<[IpAddr; 2]>,
     containers: Box<[ContainerRef]>,
+    /// The part of `buffer` with `spec.nodeName`, once a selector has needed it.
+    node_name: OnceLock<Bytes>,
     revision: Revision,
     buffer: Bytes,
     /// The offsets in `buffer` of the MODIFIED head, the GetPod message and the Pod.
@@ -101,6 +104,7 @@ impl Record {
             labels,
             containers: containers_of(&view, live, old.map_or(&[], Self::containers)),
             pod_ips: view.pod_ips,
+            node_name: OnceLock::new(),
             revision,
             modified_at: small(event_head),
             get_at: small(2 * event_head),
@@ -123,6 +127,7 @@ impl Record {
             name: self.name.clone(),
             labels: self.labels.clone(),
             pod_ips: self.pod_ips.clone(),
+            node_name: self.node_name.clone(),
             containers: containers_of(&self.view(), live, &self.containers),
             buffer: self.buffer.clone(),
             owner: BufferOwner::Earlier(owner.clone()),
@@ -229,7 +234,14 @@ impl Record {
     /// Whether the selector matches this pod.
     pub fn is_selected_by(&self, selector: &Selector) -> bool {
         selector.matches(&self.namespace, |key| self.labels.get(key).map(|value| &**value))
-            && selector.fields().matches(self.pod_bytes())
+            && selector.fields().matches_on_node(self.pod_bytes(), || Some(self.node_name()))
+    }
+
+    fn node_name(&self) -> &[u8] {
+        self.node_name.get_or_init(|| {
+            let spec = values_of(self.pod_bytes(), number::POD_SPEC).last().unwrap_or_default();
+            self.buffer.slice_ref(text_of(spec, number::SPEC_NODE_NAME).as_bytes())
+        })
     }
 
     /// The pod as an element of ListPodsResponse: field 1 with tag and length.
