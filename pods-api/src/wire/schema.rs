@@ -6,20 +6,15 @@
 //! Descriptors do not contain everything that conversion needs. The rest is in the schema's markers and in `go_types`.
 
 pub(super) mod always_written;
+mod descriptors;
 mod go_types;
 
 use std::sync::LazyLock;
 
-use pods_api_proto::markers::{INLINED, ZERO_IS_KEPT};
-use prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MessageDescriptor};
-
-use always_written::{RequiredField, required_fields};
-use go_types::LEAVES;
-
-const POD: &str = "k8s.io.api.core.v1.Pod";
+use always_written::RequiredField;
 
 /// The schemas of Pod and of every message in it, by [`MessageId`]. Pod is the first.
-static MESSAGES: LazyLock<Vec<MessageSchema>> = LazyLock::new(read_descriptors);
+static MESSAGES: LazyLock<Vec<MessageSchema>> = LazyLock::new(descriptors::read);
 
 /// A message that JSON does not write as an object of its fields. Field masks cannot select a part of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,9 +82,9 @@ pub(crate) struct FieldSchema {
     pub(crate) number: u32,
     pub(crate) field_type: FieldType,
     pub(crate) cardinality: Cardinality,
-    /// Whether JSON writes the fields of this message into the parent object; see [`INLINED`].
+    /// Whether JSON writes the fields of this message into the parent object; see [`pods_api_proto::markers::INLINED`].
     pub(crate) is_inlined: bool,
-    /// Whether a zero value is written; see [`ZERO_IS_KEPT`].
+    /// Whether a zero value is written; see [`pods_api_proto::markers::ZERO_IS_KEPT`].
     pub(crate) keeps_zero: bool,
 }
 
@@ -133,94 +128,9 @@ pub(crate) fn pod() -> &'static MessageSchema {
     &MESSAGES[0]
 }
 
-fn read_descriptors() -> Vec<MessageSchema> {
-    let pool =
-        DescriptorPool::decode(pods_api_proto::DESCRIPTOR_SET).expect("the build wrote a descriptor set");
-    let pod = pool.get_message_by_name(POD).expect("the descriptor set has the message Pod");
-    // Breadth-first search from Pod. The index of a message in `found` is its ID.
-    let mut found = vec![pod];
-    let mut fields = Vec::new();
-    while let Some(message) = found.get(fields.len()).cloned() {
-        fields.push(read_fields(&message, &mut found));
-    }
-    let messages = found.iter().zip(fields).map(|(descriptor, fields)| {
-        let leaf = LEAVES.iter().find(|(name, _)| *name == descriptor.full_name()).map(|(_, leaf)| *leaf);
-        MessageSchema {
-            name: descriptor.name().into(),
-            leaf,
-            required: required_fields(descriptor.name(), &fields),
-            by_number: index_by_number(&fields),
-            fields: fields.into(),
-        }
-    });
-    messages.collect()
-}
-
-/// Converts the fields of a message. Messages that were not seen before are added to `found`.
-fn read_fields(message: &MessageDescriptor, found: &mut Vec<MessageDescriptor>) -> Vec<FieldSchema> {
-    let mut fields: Vec<FieldSchema> = message
-        .fields()
-        .map(|field| {
-            let value = if field.is_map() { map_value(&field) } else { field.clone() };
-            let is_message = matches!(value.kind(), Kind::Message(_));
-            FieldSchema {
-                name: field.name().into(),
-                qualified_name: format!("{}.{}", message.name(), field.name()).into(),
-                number: field.number(),
-                field_type: field_type(&value, found),
-                cardinality: match (field.is_map(), field.is_list()) {
-                    (true, _) => Cardinality::Map,
-                    (false, true) => Cardinality::Repeated,
-                    (false, false) => Cardinality::Singular,
-                },
-                is_inlined: is_message && INLINED.contains(&(message.name(), field.name())),
-                keeps_zero: ZERO_IS_KEPT.contains(&(message.name(), field.name())),
-            }
-        })
-        .collect();
-    fields.sort_by_key(|field| field.number);
-    fields
-}
-
-/// Creates the table for [`MessageSchema::by_number`].
-fn index_by_number(fields: &[FieldSchema]) -> Box<[u8]> {
-    let highest = fields.last().map_or(0, |field| field.number as usize);
-    let mut indexes = vec![0; highest + 1];
-    for (index_plus_one, field) in (1..).zip(fields) {
-        indexes[field.number as usize] = index_plus_one;
-    }
-    indexes.into()
-}
-
-fn map_value(field: &FieldDescriptor) -> FieldDescriptor {
-    let Kind::Message(entry) = field.kind() else { unreachable!("a map is a repeated message") };
-    assert_eq!(entry.map_entry_key_field().kind(), Kind::String, "every map of a Pod has string keys");
-    entry.map_entry_value_field()
-}
-
-/// Converts the type of a field. A message that was not seen before is added to `found`.
-fn field_type(field: &FieldDescriptor, found: &mut Vec<MessageDescriptor>) -> FieldType {
-    match field.kind() {
-        Kind::Bool => FieldType::Bool,
-        Kind::Int32 => FieldType::Int32,
-        Kind::Int64 => FieldType::Int64,
-        Kind::String => FieldType::String,
-        Kind::Bytes => FieldType::Bytes,
-        Kind::Message(message) => {
-            let index = found.iter().position(|known| *known == message).unwrap_or_else(|| {
-                found.push(message);
-                found.len() - 1
-            });
-            FieldType::Message(MessageId(
-                u16::try_from(index).expect("the schema has far fewer than 65,536 messages"),
-            ))
-        }
-        other => unreachable!("the schema of a Pod has no field of type {other:?}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use pods_api_proto::markers::ZERO_IS_KEPT;
     use serde_json::json;
 
     use super::*;

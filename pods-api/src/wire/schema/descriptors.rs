@@ -1,0 +1,113 @@
+//! Builds the schema from the embedded descriptor set.
+//!
+//! This does not use prost-reflect, which keeps 400 kB of well-known types for the life of the process.
+
+use std::collections::HashMap;
+
+use pods_api_proto::markers::{INLINED, ZERO_IS_KEPT};
+use prost::Message as _;
+use prost_types::field_descriptor_proto::{Label, Type};
+use prost_types::{DescriptorProto, FieldDescriptorProto};
+
+use super::always_written::required_fields;
+use super::go_types::LEAVES;
+use super::{Cardinality, FieldSchema, FieldType, MessageId, MessageSchema};
+use crate::wire::varint::{text_of, values_of};
+
+const POD: &str = "k8s.io.api.core.v1.Pod";
+
+/// The schemas of Pod and of every message in it, by [`MessageId`].
+pub(super) fn read() -> Vec<MessageSchema> {
+    let encoded = encoded_messages();
+    // Breadth-first search from Pod. The index of a message in `found` is its ID.
+    let (mut found, mut messages) = (vec![POD.to_owned()], Vec::new());
+    while let Some(name) = found.get(messages.len()) {
+        let message = DescriptorProto::decode(encoded[name]).expect("the build wrote a descriptor set");
+        let leaf = LEAVES.iter().find(|(leaf, _)| leaf == name).map(|(_, leaf)| *leaf);
+        let mut fields: Vec<_> =
+            message.field.iter().map(|field| read_field(&message, field, &mut found)).collect();
+        fields.sort_by_key(|field| field.number);
+        messages.push(MessageSchema {
+            name: message.name().into(),
+            leaf,
+            required: required_fields(message.name(), &fields),
+            by_number: index_by_number(&fields),
+            fields: fields.into(),
+        });
+    }
+    messages
+}
+
+/// The encoded descriptor of each message, by its full name. Skips the comments, which are most of the set.
+fn encoded_messages() -> HashMap<String, &'static [u8]> {
+    // FileDescriptorSet {file = 1: {package = 2, message_type = 4: {name = 1}}}
+    let messages = values_of(pods_api_proto::DESCRIPTOR_SET, 1).flat_map(|file| {
+        let package = text_of(file, 2);
+        values_of(file, 4).map(move |message| (format!("{package}.{}", text_of(message, 1)), message))
+    });
+    messages.collect()
+}
+
+fn read_field(
+    message: &DescriptorProto,
+    field: &FieldDescriptorProto,
+    found: &mut Vec<String>,
+) -> FieldSchema {
+    let (map_value, names) = (map_value(message, field), (message.name(), field.name()));
+    FieldSchema {
+        name: field.name().into(),
+        qualified_name: format!("{}.{}", names.0, names.1).into(),
+        number: field.number().cast_unsigned(),
+        field_type: field_type(map_value.unwrap_or(field), found),
+        cardinality: match (map_value, field.label()) {
+            (Some(_), _) => Cardinality::Map,
+            (None, Label::Repeated) => Cardinality::Repeated,
+            (None, _) => Cardinality::Singular,
+        },
+        is_inlined: INLINED.contains(&names),
+        keeps_zero: ZERO_IS_KEPT.contains(&names),
+    }
+}
+
+/// Returns the field with the value of an entry if `field` is a map. Entries are the only nested types of a Pod.
+fn map_value<'a>(
+    message: &'a DescriptorProto,
+    field: &FieldDescriptorProto,
+) -> Option<&'a FieldDescriptorProto> {
+    let (_, name) = field.type_name().rsplit_once('.')?;
+    let entry = message.nested_type.iter().find(|nested| nested.name() == name)?;
+    assert_eq!(entry.field[0].r#type(), Type::String, "every map of a Pod has string keys");
+    entry.field.get(1)
+}
+
+/// Converts the type of a field. A message that was not seen before is added to `found`.
+fn field_type(field: &FieldDescriptorProto, found: &mut Vec<String>) -> FieldType {
+    match field.r#type() {
+        Type::Bool => FieldType::Bool,
+        Type::Int32 => FieldType::Int32,
+        Type::Int64 => FieldType::Int64,
+        Type::String => FieldType::String,
+        Type::Bytes => FieldType::Bytes,
+        Type::Message => {
+            let name = field.type_name().trim_start_matches('.');
+            let index = found.iter().position(|known| known == name).unwrap_or_else(|| {
+                found.push(name.to_owned());
+                found.len() - 1
+            });
+            FieldType::Message(MessageId(
+                u16::try_from(index).expect("the schema has far fewer than 65,536 messages"),
+            ))
+        }
+        other => unreachable!("the schema of a Pod has no field of type {other:?}"),
+    }
+}
+
+/// Creates the table for [`MessageSchema::by_number`].
+fn index_by_number(fields: &[FieldSchema]) -> Box<[u8]> {
+    let highest = fields.last().map_or(0, |field| field.number as usize);
+    let mut indexes = vec![0; highest + 1];
+    for (index_plus_one, field) in (1..).zip(fields) {
+        indexes[field.number as usize] = index_plus_one;
+    }
+    indexes.into()
+}
