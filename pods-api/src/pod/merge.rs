@@ -36,7 +36,7 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(super) struct SourcePods {
     /// By [`SourceId`].
-    pods: [HashMap<PodUid, KnownPod>; SourceId::ALL.len()],
+    pods: [KnownPods; SourceId::ALL.len()],
     /// Whether the pods of the API server are saved ones.
     are_saved: bool,
     /// The pods that stay in the kubelet's list although it has restarted without them. See [`kubelet_list`].
@@ -61,6 +61,9 @@ enum SourceConnection {
         since: Instant,
     },
 }
+
+/// The pods of one source. They are boxed, because up to half of a table is unused.
+type KnownPods = HashMap<PodUid, Box<KnownPod>>;
 
 /// A pod of one source.
 #[derive(Debug)]
@@ -134,7 +137,7 @@ impl SourcePods {
                 if is_new && !new.is_static {
                     new.is_dropped = self.record_arrival(source, &uid, now);
                 }
-                self.pods[source as usize].insert(uid.clone(), new);
+                self.pods[source as usize].insert(uid.clone(), Box::new(new));
                 changed.insert(uid);
             }
         }
@@ -192,7 +195,7 @@ impl SourcePods {
             changed.insert(uid.clone());
         }
         if is_kubelet_away {
-            let is_gone = |uid: &PodUid, known: &mut KnownPod| {
+            let is_gone = |uid: &PodUid, known: &mut Box<KnownPod>| {
                 !known.is_static && !known.is_dropped && !api_pods.contains_key(uid)
             };
             changed.extend(listed.extract_if(is_gone).map(|(uid, _)| uid));
@@ -298,17 +301,17 @@ impl SourcePods {
         uids.into_iter().map(|uid| (uid.clone(), self.served(&uid))).collect()
     }
 
-    fn api_and_listed_pods(&mut self) -> [&mut HashMap<PodUid, KnownPod>; 2] {
+    fn api_and_listed_pods(&mut self) -> [&mut KnownPods; 2] {
         let indices = [SourceId::ApiServer as usize, SourceId::Upstream as usize];
         self.pods.get_disjoint_mut(indices).expect("the sources differ")
     }
 
-    fn pods_of(&self, source: SourceId) -> &HashMap<PodUid, KnownPod> {
+    fn pods_of(&self, source: SourceId) -> &KnownPods {
         &self.pods[source as usize]
     }
 
     fn known(&self, source: SourceId, uid: &PodUid) -> Option<&KnownPod> {
-        self.pods_of(source).get(uid)
+        self.pods_of(source).get(uid).map(Box::as_ref)
     }
 }
 
