@@ -7,6 +7,7 @@ use crate::access::{ResourceLimits, Shares};
 use crate::api::kubernetes::max_new_connections;
 use crate::app::admin;
 use crate::config::Config;
+use crate::net::transport::MAX_UNREAD_SOCKETS;
 
 /// File descriptors for the server itself, which uses about 60, and for 64 connections that it is about to reject.
 const OWN: u64 = 128;
@@ -16,7 +17,7 @@ pub(crate) fn make_room(config: &Config) -> Shares {
     let before = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: before.maximum, ..before };
     let limit = if setrlimit(Resource::Nofile, raised).is_ok() { raised.current } else { before.current };
-    let (room, wanted) = (room(limit), config.limits.connections);
+    let (room, wanted) = (room(limit, config.workers.get()), config.limits.connections);
     let (connections, streams) = if config.kubernetes_tls.is_some() {
         // A connection that no share counts can have a second one, too.
         divide(room.saturating_sub(max_new_connections(limit)), wanted)
@@ -40,9 +41,10 @@ fn divide(room: usize, wanted: usize) -> (usize, usize) {
 }
 
 /// Returns the number of connections that a limit allows. `None` means that there is no limit.
-fn room(limit: Option<u64>) -> usize {
+fn room(limit: Option<u64>, workers: usize) -> usize {
     let Some(limit) = limit else { return usize::MAX };
-    let reserved = OWN + (admin::MAX_CONNECTIONS + max_new_connections(Some(limit))) as u64;
+    let reserved = OWN
+        + (admin::MAX_CONNECTIONS + max_new_connections(Some(limit)) + workers * MAX_UNREAD_SOCKETS) as u64;
     let free = usize::try_from(limit.saturating_sub(reserved)).unwrap_or(usize::MAX);
     // Callers without a rule can have as many connections as the others, up to their own limit.
     (free - free.div_ceil(2).min(ResourceLimits::MAX_UNADMITTED_CONNECTIONS)).max(1)
@@ -54,11 +56,11 @@ mod tests {
 
     #[test]
     fn some_descriptors_are_reserved_for_the_server() {
-        assert_eq!(room(Some(1024)), 1024 - 3 * 128 - 64);
-        assert_eq!(room(Some(8192)), 8192 - 2 * 128 - 1024 - 64);
-        assert_eq!(room(Some(400)), 8);
-        assert_eq!(room(Some(100)), 1);
-        assert_eq!(room(None), usize::MAX);
+        assert_eq!(room(Some(1024), 2), 1024 - 3 * 128 - 64 - 36);
+        assert_eq!(room(Some(8192), 2), 8192 - 2 * 128 - 1024 - 64 - 36);
+        assert_eq!(room(Some(436), 2), 8);
+        assert_eq!(room(Some(100), 2), 1);
+        assert_eq!(room(None, 2), usize::MAX);
     }
 
     #[test]

@@ -37,5 +37,6 @@ pub use listener::{BindError, Listener, ListenerConfig, OtherServer, Rebound, So
 pub use probe::RingError;
 pub use protocol::{Accept, Outgoing, Protocol};
 pub use reactor::{Reactor, ReactorConfig, ReactorMonitor, ShutdownOutcome, TransportMode};
+pub(crate) use send_buffers::MAX_UNREAD_SOCKETS;
 pub(crate) use short_queue::ShortQueue;
 pub use start::StartError;

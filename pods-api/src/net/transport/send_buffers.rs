@@ -37,6 +37,9 @@ const HUGE_BYTES: usize = 1 << 20;
 /// The most large send buffers of a worker.
 pub(super) const MAX_LARGE: usize = 16;
 
+/// The most sockets of closed connections that a worker keeps open.
+pub(crate) const MAX_UNREAD_SOCKETS: usize = MAX_HUGE + MAX_LARGE;
+
 /// A connection with more bytes to send than this gets a large buffer. A medium buffer has less space.
 const LARGE_FROM: usize = 64 * 1024;
 
