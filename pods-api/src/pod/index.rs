@@ -1,4 +1,4 @@
-//! Finds pods by namespace and name, by address, and by container ID.
+//! Finds pods by namespace and name, by address, by container ID, and by the label of agents.
 //!
 //! These are persistent sets: after a change, all but O(log n) nodes are shared with the published copy. Their elements
 //! are pairs of key and UID, because several pods can have the same name (while an old one terminates) or the same
@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use imbl::{OrdMap, OrdSet};
 
 use super::id::{ContainerId, Namespace, PodName, PodUid};
+use super::injection::VIEW_LABEL;
 use super::record::Record;
 
 type NameEntry = (Namespace, PodName, PodUid);
@@ -21,6 +22,8 @@ pub(super) struct Index {
     ips: OrdSet<IpEntry>,
     /// The pod of each container and sandbox.
     containers: OrdMap<ContainerId, PodUid>,
+    /// The pods with [`VIEW_LABEL`].
+    pub(super) agents: OrdSet<PodUid>,
 }
 
 impl Index {
@@ -28,6 +31,11 @@ impl Index {
     pub(super) fn replace(&mut self, old: Option<&Record>, new: &Record) {
         if old.is_none() {
             self.names.insert(name_entry(new));
+        }
+        match (self.agents.contains(new.uid()), new.labels().contains_key(VIEW_LABEL)) {
+            (false, true) => drop(self.agents.insert(new.uid().clone())),
+            (true, false) => drop(self.agents.remove(new.uid())),
+            _ => {}
         }
         let old_ips = old.map_or(&[][..], Record::pod_ips);
         for ip in old_ips.iter().filter(|ip| !new.pod_ips().contains(ip)) {
@@ -51,6 +59,7 @@ impl Index {
     /// Removes a record.
     pub(super) fn remove(&mut self, record: &Record) {
         self.names.remove(&name_entry(record));
+        self.agents.remove(record.uid());
         for ip in record.pod_ips() {
             self.ips.remove(&(*ip, record.uid().clone()));
         }
@@ -99,4 +108,23 @@ impl Index {
 
 fn name_entry(record: &Record) -> NameEntry {
     (record.namespace().clone(), record.name().clone(), record.uid().clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pod::testing::{PodSketch, record_of};
+
+    #[test]
+    fn pod_is_an_agent_while_it_has_the_label() {
+        let plain = record_of(&PodSketch::new("a").source_pod(), 1);
+        let agent = record_of(&PodSketch::new("a").label(VIEW_LABEL, "node").source_pod(), 2);
+        let (mut index, mut old) = (Index::default(), None);
+        for (new, agents) in [(&*agent, 1), (&plain, 0), (&plain, 0), (&agent, 1), (&agent, 1)] {
+            index.replace(old.replace(new), new);
+            assert_eq!(index.agents.len(), agents);
+        }
+        index.remove(&agent);
+        assert!(index.agents.is_empty());
+    }
 }

@@ -5,6 +5,9 @@ use std::net::IpAddr;
 use pods_api_proto::k8s::io::api::core::v1;
 use prost::Message as _;
 
+/// The label that makes a pod an agent.
+pub(crate) const VIEW_LABEL: &str = "pods-api/view";
+
 /// A pod that has this volume is injected.
 pub(crate) const DIRECTORY_VOLUME: &str = "pods-api-serviceaccount";
 

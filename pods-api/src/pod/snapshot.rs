@@ -84,6 +84,11 @@ impl Snapshot {
         self.table.iter()
     }
 
+    /// The pods with the label of agents, in UID order. The cost does not depend on the number of other pods.
+    pub(crate) fn agents(&self) -> impl Iterator<Item = &Arc<Record>> {
+        self.table.index.agents.iter().filter_map(|uid| self.get(uid.as_str()))
+    }
+
     /// The pods that have left recently.
     pub fn tombstones(&self) -> &Tombstones {
         &self.tombstones

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use super::{VIEW_LABEL, lock};
+use super::lock;
 use crate::api::kubernetes::network::provider;
 use crate::pod::injection::Injection;
 use crate::pod::{PodStore, Snapshot};
@@ -98,7 +98,7 @@ impl HostAliases {
 
 /// The name and the alias of each moved pod that has not finished.
 fn aliases(pods: &Snapshot) -> impl Iterator<Item = (String, IpAddr)> {
-    let agents = pods.iter().filter(|pod| pod.labels().contains_key(VIEW_LABEL) && !pod.view().is_finished());
+    let agents = pods.agents().filter(|pod| !pod.view().is_finished());
     agents.filter_map(|pod| {
         Some((format!("{}/{}", pod.namespace(), pod.name()), Injection::of(pod.view().spec)?.host_alias?))
     })

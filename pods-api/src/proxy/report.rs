@@ -103,7 +103,7 @@ impl AgentProxy {
 
     /// Describes the pods that have the label, but have never called. Also says whether each lacks the injection.
     fn unmoved(&self, pods: &Snapshot) -> impl Iterator<Item = (String, bool)> {
-        pods.iter().filter_map(|pod| {
+        pods.agents().filter_map(|pod| {
             let label = pod.labels().get(VIEW_LABEL).filter(|_| self.accounts.pod(pod.uid()).is_none())?;
             let view = pod.view();
             let lacks_injection = view.phase == "Running" && !view.is_static() && Injection::of(view.spec).is_none();

@@ -16,9 +16,7 @@ use super::status::KubernetesStatus;
 use super::tokens::ServiceAccountToken;
 use crate::access::Peer;
 use crate::pod::NodeName;
-
-/// The label that makes a pod an agent.
-pub(crate) const VIEW_LABEL: &str = "pods-api/view";
+pub(crate) use crate::pod::injection::VIEW_LABEL;
 
 /// Answers one request of a known agent. The second argument is when the request has arrived.
 pub(crate) type AnswerAgent<'a> =

@@ -7,7 +7,6 @@ use std::collections::{BTreeSet, HashMap};
 
 use serde_json::Value;
 
-use super::super::VIEW_LABEL;
 use super::{AUTHORITIES, MOVED_VOLUME};
 use crate::pod::{PodUid, Snapshot};
 use crate::wire::pod_to_json;
@@ -26,7 +25,7 @@ impl FileNames {
     /// Returns the names that these pods need.
     pub(super) fn of(&mut self, pods: &Snapshot) -> BTreeSet<String> {
         self.0.retain(|uid, _| pods.get(uid.as_str()).is_some());
-        for pod in pods.iter().filter(|pod| pod.labels().contains_key(VIEW_LABEL)) {
+        for pod in pods.agents() {
             let decode = || pod_to_json(pod.pod_bytes()).map(|pod| names(&pod["spec"])).unwrap_or_default();
             self.0.entry(pod.uid().clone()).or_insert_with(decode);
         }
