@@ -42,7 +42,7 @@ pub(super) struct PageCache {
 
 /// One version of a chunk in pages.
 #[derive(Debug)]
-pub(crate) struct PagedPods {
+pub(super) struct PagedPods {
     pods: Vec<PagedPod>,
     /// The memory that was mapped for changed pods since all were written.
     added_bytes: usize,
@@ -123,19 +123,30 @@ impl PagedPods {
         Some(Self { pods, added_bytes, first_bytes: self.first_bytes })
     }
 
-    /// The bytes of the pod with this index in the chunk.
-    pub(crate) fn get(&self, index: usize) -> Option<Bytes> {
-        self.pods.get(index).map(|pod| pod.mapping.slice(pod.range.clone()))
+    /// Returns the bytes of the pod with this index, and of the pods that follow it in memory within `max_bytes`. Also
+    /// returns the number of these pods.
+    pub(super) fn run(&self, index: usize, max_bytes: usize) -> Option<(Bytes, usize)> {
+        let start = self.pods.get(index)?.range.start;
+        let mut runs = self.pods[index..]
+            .chunk_by(|pod, next| pod.precedes(next) && next.range.end - start <= max_bytes);
+        runs.next().map(|run| (bytes_of(run), run.len()))
     }
 
     /// The bytes of all pods, in as few parts as possible.
     pub(super) fn parts(&self) -> impl Iterator<Item = Bytes> {
-        self.pods
-            .chunk_by(|pod, next| {
-                pod.mapping.as_ptr() == next.mapping.as_ptr() && pod.range.end == next.range.start
-            })
-            .map(|run| run[0].mapping.slice(run[0].range.start..run[run.len() - 1].range.end))
+        self.pods.chunk_by(PagedPod::precedes).map(bytes_of)
     }
+}
+
+impl PagedPod {
+    fn precedes(&self, next: &Self) -> bool {
+        self.mapping.as_ptr() == next.mapping.as_ptr() && self.range.end == next.range.start
+    }
+}
+
+/// The bytes of one or more pods, of which each precedes the next.
+fn bytes_of(run: &[PagedPod]) -> Bytes {
+    run[0].mapping.slice(run[0].range.start..run[run.len() - 1].range.end)
 }
 
 /// Writes pods into one new mapping.
@@ -171,10 +182,13 @@ mod tests {
         let after = cache.get(&records, PageLayout::List);
         assert!(
             (0..30)
-                .filter(|index| before.get(*index).unwrap().as_ptr() != after.get(*index).unwrap().as_ptr())
+                .filter(|index| before.run(*index, 0).unwrap().0.as_ptr()
+                    != after.run(*index, 0).unwrap().0.as_ptr())
                 .eq([7])
         );
         assert_eq!(after.parts().count(), 3);
+        let pods = |(index, max_bytes)| after.run(index, max_bytes).map_or(0, |(_, pods)| pods);
+        assert_eq!([(0, 0), (0, 20_000), (2, 1 << 20), (7, 1 << 20), (30, 0)].map(pods), [1, 3, 5, 1, 0]);
     }
 
     proptest! {

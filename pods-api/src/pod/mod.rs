@@ -65,7 +65,7 @@ pub use update::{SourceId, SourcePod, Update};
 pub use writer::{EventSink, Now, StoreWriter};
 
 pub(crate) use activity::ApiServerActivity;
-pub(crate) use chunk_pages::{PageLayout, PagedPods};
+pub(crate) use chunk_pages::PageLayout;
 pub(crate) use cluster::ClusterFacts;
 pub(crate) use mask_cache::MaskCache;
 pub(crate) use record::put_message_prefix;

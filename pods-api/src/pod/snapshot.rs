@@ -148,33 +148,47 @@ fn with_message_prefix(body: impl IntoIterator<Item = Bytes>) -> Arc<[Bytes]> {
 pub(crate) struct SnapshotCursor {
     snapshot: Arc<Snapshot>,
     chunk: Option<(ChunkKey, Arc<Chunk>)>,
+    /// The messages of that chunk, if they are in pages.
+    pages: Option<Arc<PagedPods>>,
     index: usize,
 }
 
 impl SnapshotCursor {
     pub(crate) fn new(snapshot: Arc<Snapshot>) -> Self {
-        let mut cursor = Self { snapshot, chunk: None, index: 0 };
+        let mut cursor = Self { snapshot, chunk: None, pages: None, index: 0 };
         cursor.next_chunk();
         cursor
     }
 
-    /// The index in its chunk of the pod that was returned last.
-    pub(crate) fn index_in_chunk(&self) -> usize {
-        self.index.saturating_sub(1)
-    }
-
-    /// The messages of that chunk in pages, if they are worth it. A stalled watch keeps its pages, so this returns `None`
-    /// while the process has `spare_bytes` more in pages than the pods need.
-    pub(crate) fn chunk_pages(&self, layout: PageLayout, spare_bytes: usize) -> Option<Arc<PagedPods>> {
-        let has_room = sealed_bytes() <= PAGES_PER_POD_BYTE * self.snapshot.table.held_bytes() + spare_bytes;
-        self.chunk.as_ref().filter(|_| has_room)?.1.sync_pages(layout)
+    /// Returns the messages of the next pods in pages, and their number: one pod, and its neighbours within `max_bytes`.
+    /// `None` if the caller must use the next record instead.
+    ///
+    /// A stalled watch keeps its pages, so a cursor gets no new ones while the process has `spare_bytes` more in pages
+    /// than the pods need.
+    pub(crate) fn next_in_pages(
+        &mut self,
+        layout: PageLayout,
+        max_bytes: usize,
+        spare_bytes: usize,
+    ) -> Option<(Bytes, usize)> {
+        while self.index == self.chunk.as_ref()?.1.records().len() {
+            self.next_chunk();
+        }
+        if self.index == 0
+            && sealed_bytes() <= PAGES_PER_POD_BYTE * self.snapshot.table.held_bytes() + spare_bytes
+        {
+            self.pages = self.chunk.as_ref()?.1.sync_pages(layout);
+        }
+        let (messages, pods) = self.pages.as_ref()?.run(self.index, max_bytes)?;
+        self.index += pods;
+        Some((messages, pods))
     }
 
     fn next_chunk(&mut self) {
         let key = self.chunk.take().map(|(key, _)| key);
         self.chunk =
             self.snapshot.table.chunk_after(key.as_ref()).map(|(key, chunk)| (key.clone(), chunk.clone()));
-        self.index = 0;
+        (self.pages, self.index) = (None, 0);
     }
 }
 

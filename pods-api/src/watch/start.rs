@@ -11,7 +11,7 @@ use super::message::EventMessage;
 use super::registry::ViewLog;
 use super::start_cache::StartCache;
 use super::view::Contract;
-use crate::pod::{ByteMeter, PageLayout, PagedPods, Selector, SnapshotCursor};
+use crate::pod::{ByteMeter, PageLayout, Selector, SnapshotCursor};
 
 /// The pages of stalled watches may use this fraction of the limit for slow watches, in addition to it.
 const PAGES_SHARE_OF_LIMIT: usize = 16;
@@ -22,8 +22,6 @@ pub(super) struct WatchStart {
     content: StartContent,
     /// Messages that other starting watches share. `None` if the messages are slices of the records.
     cache: Option<Arc<StartCache>>,
-    /// The messages for the current chunk of the snapshot, if they are in pages.
-    paged: Option<Arc<PagedPods>>,
 }
 
 #[derive(Debug)]
@@ -37,44 +35,40 @@ pub(super) enum StartContent {
 impl WatchStart {
     pub(super) fn new(content: StartContent, log: &ViewLog, meter: &ByteMeter) -> Self {
         let shares = !log.view.mask().is_all();
-        Self { content, cache: shares.then(|| log.start_cache.join(meter)), paged: None }
+        Self { content, cache: shares.then(|| log.start_cache.join(meter)) }
     }
 
-    /// Returns the next message. `None` after the last one.
+    /// Returns the next messages, and their number. More than one have at most `max_bytes`. `None` after the last one.
     pub(super) fn next(
         &mut self,
         log: &ViewLog,
         selector: Option<&Selector>,
         hub: &HubState,
-    ) -> Option<EventMessage> {
+        max_bytes: usize,
+    ) -> Option<(EventMessage, usize)> {
         let (view, cache) = (&log.view, self.cache.as_ref());
         match &mut self.content {
             StartContent::Pods(pods) => {
+                let layout = match view.contract() {
+                    Contract::V1alpha1 => PageLayout::Added,
+                    Contract::Documented => PageLayout::Documented,
+                };
+                if cache.is_none()
+                    && selector.is_none()
+                    && let Some((messages, count)) =
+                        pods.next_in_pages(layout, max_bytes, hub.max_pinned_bytes / PAGES_SHARE_OF_LIMIT)
+                {
+                    return Some((EventMessage::new(Bytes::new(), messages), count));
+                }
                 let record = pods.find(|record| is_selected(selector, record))?;
-                if let Some(cache) = cache {
-                    return Some(cache.added(view, &record));
-                }
-                if selector.is_none() && pods.index_in_chunk() == 0 {
-                    let layout = match view.contract() {
-                        Contract::V1alpha1 => PageLayout::Added,
-                        Contract::Documented => PageLayout::Documented,
-                    };
-                    self.paged = pods.chunk_pages(layout, hub.max_pinned_bytes / PAGES_SHARE_OF_LIMIT);
-                }
-                let paged = self.paged.as_ref().and_then(|paged| paged.get(pods.index_in_chunk()));
-                Some(
-                    paged.map_or_else(
-                        || view.added(&record),
-                        |message| EventMessage::new(Bytes::new(), message),
-                    ),
-                )
+                Some((cache.map_or_else(|| view.added(&record), |cache| cache.added(view, &record)), 1))
             }
             StartContent::Changes(changes) => changes.find_map(|change| {
                 let entry = match cache {
                     Some(cache) => cache.missed(view, &change),
                     None => LogEntry::new(view.event(&change), &change, &hub.meter).map(Arc::new),
                 }?;
-                entry.kind_for(selector).map(|kind| entry.message(view, kind))
+                entry.kind_for(selector).map(|kind| (entry.message(view, kind), 1))
             }),
         }
     }

@@ -131,13 +131,18 @@ impl Watcher {
     /// Returns what to send next.
     #[allow(clippy::should_implement_trait)] // After `Idle` there can be more, so a watch is not an iterator.
     pub fn next(&mut self) -> Next {
+        self.next_within(0)
+    }
+
+    /// Like [`Watcher::next`], but can join the messages of an initial sync, up to `max_bytes`.
+    pub(crate) fn next_within(&mut self, max_bytes: usize) -> Next {
         self.end_if_requested();
         loop {
             match &mut self.phase {
                 WatchPhase::Starting(start) => {
                     let selector = self.selector.as_deref();
-                    if let Some(message) = start.next(&self.log, selector, &self.hub) {
-                        return self.count_sent(message);
+                    if let Some((messages, count)) = start.next(&self.log, selector, &self.hub, max_bytes) {
+                        return self.count_sent(messages, count);
                     }
                     let is_initial_sync = start.is_initial_sync();
                     if !is_initial_sync {
@@ -152,18 +157,18 @@ impl Watcher {
                     if is_initial_sync
                         && let Some(message) = self.log.view.initial_sync_complete(self.revision)
                     {
-                        return self.count_sent(message);
+                        return self.count_sent(message, 1);
                     }
                 }
                 WatchPhase::Live => match self.next_pending() {
-                    Some(message) => return self.count_sent(message),
+                    Some(message) => return self.count_sent(message, 1),
                     None if self.tail.is_none() => self.end(EndReason::Lagged),
                     None => {
                         let published = self.published();
                         self.fill();
                         if self.pending() == 0 && self.tail.is_some() {
                             let message = self.revision_message(published);
-                            return message.map_or(Next::Idle, |message| self.count_sent(message));
+                            return message.map_or(Next::Idle, |message| self.count_sent(message, 1));
                         }
                     }
                 },
@@ -172,10 +177,12 @@ impl Watcher {
         }
     }
 
-    /// Counts a message that is sent now, and returns it.
-    fn count_sent(&self, message: EventMessage) -> Next {
+    /// Counts messages that are sent now, and returns them.
+    fn count_sent(&self, message: EventMessage, count: usize) -> Next {
         let counters = &self.registration.counters;
-        for (counter, amount) in [(&counters.sent, 1), (&counters.sent_bytes, message.len() as u64)] {
+        for (counter, amount) in
+            [(&counters.sent, count as u64), (&counters.sent_bytes, message.len() as u64)]
+        {
             // Only this worker writes the counters, so they need no atomic addition.
             counter.store(counter.load(Ordering::Relaxed) + amount, Ordering::Relaxed);
         }

@@ -55,11 +55,11 @@ impl WatchCall {
     pub(super) fn pump(&mut self, http2: &mut http2::Connection, budget: &mut WorkBudget) -> PumpEnd {
         // Also while the client does not read: a slow watch must end and free its memory.
         self.watcher.fill();
-        while http2.queued(self.stream) < QUEUE_LOW_WATER {
+        while let room @ 1.. = QUEUE_LOW_WATER.saturating_sub(http2.queued(self.stream)) {
             if budget.is_spent() {
                 return PumpEnd::BudgetSpent;
             }
-            match self.watcher.next() {
+            match self.watcher.next_within(room) {
                 Next::Message(message) => {
                     budget.spend(MESSAGE_COST);
                     response::send_event(http2, self.stream, message);
