@@ -252,10 +252,28 @@ mod tests {
 
     #[test]
     fn only_repeated_syncs_get_pages_and_only_within_the_limit() {
-        let cursor = SnapshotCursor::new(Arc::new(snapshot(10, 6_000)));
-        let has_pages = |spare_bytes| cursor.chunk_pages(PageLayout::Added, spare_bytes).is_some();
+        let snapshot = Arc::new(snapshot(10, 6_000));
+        let has_pages = |spare_bytes| {
+            SnapshotCursor::new(snapshot.clone()).next_in_pages(PageLayout::Added, 0, spare_bytes).is_some()
+        };
         let _stalled = crate::net::pages::seal(&[vec![0; 300_000]]);
         assert_eq!([1 << 30, 1 << 30, 1 << 30, 0].map(has_pages), [false, false, true, false]);
+    }
+
+    #[test]
+    fn sync_has_each_pod_once_with_and_without_pages() {
+        let snapshot = Arc::new(snapshot(100, 6_000));
+        let expected = snapshot.iter().map(|record| record.get_message()).collect::<Vec<_>>().concat();
+        for has_pages in [false, false, true] {
+            let mut cursor = SnapshotCursor::new(snapshot.clone());
+            let next = || {
+                let paged = cursor.next_in_pages(PageLayout::Documented, 20_000, 1 << 30);
+                paged.or_else(|| Some((cursor.next()?.get_message(), 1)))
+            };
+            let (parts, pods): (Vec<_>, Vec<_>) = std::iter::from_fn(next).unzip();
+            assert!(parts.concat() == expected, "with pages: {has_pages}");
+            assert_eq!((pods.iter().sum::<usize>(), pods.contains(&3)), (100, has_pages), "{pods:?}");
+        }
     }
 
     #[test]
