@@ -35,7 +35,8 @@ spec:
     - name: obstacle
       expression: >-
         !('pods-api/view' in variables.labels) ? 'it is not in the pod template; put it there'
-        : !(variables.labels['pods-api/view'] in ['node', 'cluster']) ? 'its value is neither node nor cluster'
+        : !(variables.labels['pods-api/view'] in ['node', 'cluster'])
+          ? 'its value is neither node nor cluster; new pods are rejected until you correct it'
         : variables.isPod && oldObject != null ? 'this pod exists already; put it into the pod template'
         : variables.labels[?'app.kubernetes.io/name'].orValue('') in ['pods-api', 'pods-api-standby']
           ? 'this is pods-api itself'
