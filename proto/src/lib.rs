@@ -3,8 +3,7 @@
 //!
 //! Field masks, the conversion to JSON and server reflection use the descriptor set.
 //!
-//! The default feature `server` turns on the server of tonic. No item of this crate may depend on it, because programs
-//! with `default-features = false` use them, too.
+//! The default feature `server` enables tonic's server. Every item of this crate is available without it.
 
 #![forbid(unsafe_code)]
 

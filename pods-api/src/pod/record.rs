@@ -46,7 +46,8 @@ pub struct Record {
     labels: BTreeMap<Box<str>, Box<str>>,
     pod_ips: SmallVec<[IpAddr; 2]>,
     containers: Box<[ContainerRef]>,
-    /// The part of `buffer` with `spec.nodeName`, once a selector has needed it.
+    /// The part of `buffer` with `spec.nodeName`, once a field selector has needed it. Only the thread `http` uses
+    /// field selectors, so no worker waits here.
     node_name: OnceLock<Bytes>,
     revision: Revision,
     buffer: Bytes,

@@ -59,12 +59,13 @@ use link::ApiServerLink;
 pub(crate) use link::ReachApiServer;
 use objects::{ObjectCache, ObjectKind};
 
-use crate::api::kubernetes::agents::{AgentSession, ServeAgents, VIEW_LABEL};
+use crate::api::kubernetes::agents::{AgentSession, ServeAgents};
 use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::mirrors::Mirrors;
 use crate::api::kubernetes::network::Identified;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
+use crate::pod::injection::VIEW_LABEL;
 use crate::pod::{ClusterFacts, NodeName};
 use crate::util::lock;
 

@@ -38,7 +38,8 @@ impl WatchStart {
         Self { content, cache: shares.then(|| log.start_cache.join(meter)) }
     }
 
-    /// Returns the next messages, and their number. More than one have at most `max_bytes`. `None` after the last one.
+    /// Returns the next messages and their number, or `None` after the last one. Joins messages only while they fit
+    /// into `max_bytes`.
     pub(super) fn next(
         &mut self,
         log: &ViewLog,

@@ -134,7 +134,8 @@ impl Watcher {
         self.next_within(0)
     }
 
-    /// Like [`Watcher::next`], but can join the messages of an initial sync, up to `max_bytes`.
+    /// Like [`Watcher::next`], but can join the messages of an initial sync, up to `max_bytes`. HTTP/2 counts them as
+    /// one part of the body, which the client must read within its time limit for stalled streams.
     pub(crate) fn next_within(&mut self, max_bytes: usize) -> Next {
         self.end_if_requested();
         loop {

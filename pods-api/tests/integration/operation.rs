@@ -274,7 +274,7 @@ fn systemd_is_notified_of_the_start_before_the_sources_have_been_read() {
 
 #[test]
 fn connections_leave_file_descriptors_for_manifests() {
-    let server = Setup::new().within(&["prlimit", "--nofile=436"]).start();
+    let server = Setup::new().within(&["prlimit", "--nofile=400"]).start();
     let admin = server.admin().unwrap();
     // More than the limit, all of them idle.
     let _requests: Vec<_> = (0..300).map(|_| TcpStream::connect(admin).unwrap()).collect();

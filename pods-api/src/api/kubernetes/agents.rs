@@ -16,7 +16,6 @@ use super::status::KubernetesStatus;
 use super::tokens::ServiceAccountToken;
 use crate::access::Peer;
 use crate::pod::NodeName;
-pub(crate) use crate::pod::injection::VIEW_LABEL;
 
 /// Answers one request of a known agent. The second argument is when the request has arrived.
 pub(crate) type AnswerAgent<'a> =

@@ -8,9 +8,9 @@ use kube_client::core::Request;
 use kube_client::core::params::ListParams;
 use serde_json::Value;
 
-use crate::api::kubernetes::agents::VIEW_LABEL;
 use crate::cli::error::ClientError;
 use crate::pod::injection::DIRECTORY_VOLUME;
+use crate::pod::injection::VIEW_LABEL;
 use crate::pod::rollout::{SERVER_LABEL, stall};
 use crate::service::{CheckState, ReadinessCheck};
 use crate::source::apiserver::credentials::{Credentials, Discovery};

@@ -38,7 +38,7 @@ pub(super) fn read() -> Vec<MessageSchema> {
     messages
 }
 
-/// The encoded descriptor of each message, by its full name. Skips the comments, which are most of the set.
+/// The encoded descriptor of each message, by its full name. Does not decode the comments.
 fn encoded_messages() -> HashMap<String, &'static [u8]> {
     // FileDescriptorSet {file = 1: {package = 2, message_type = 4: {name = 1}}}
     let messages = values_of(pods_api_proto::DESCRIPTOR_SET, 1).flat_map(|file| {

@@ -12,13 +12,14 @@ use tokio::time::{Instant, timeout};
 use super::client_socket::BlockedSince;
 use super::new_connections::Identified;
 use crate::access::Peer;
-use crate::api::kubernetes::agents::{AgentSession, AnswerAgent, ServeAgents, VIEW_LABEL, needs_server};
+use crate::api::kubernetes::agents::{AgentSession, AnswerAgent, ServeAgents, needs_server};
 use crate::api::kubernetes::answer::{KubernetesApi, error_response};
 use crate::api::kubernetes::connection::closing;
 use crate::api::kubernetes::counters::RequestKind;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::{Authenticator, ServiceAccountToken, TokenError};
 use crate::pod::PodUid;
+use crate::pod::injection::VIEW_LABEL;
 use crate::service::{Caller, ConnectionShare, Refusal, Service};
 
 /// How long a request waits for its pod. The kubelet can start a pod before this server has received it.
