@@ -95,7 +95,7 @@ spec:
           # and its pods. Lower that flag before you lower the limit.
           resources:
             requests:
-              cpu: 100m
+              cpu: 150m
               memory: 128Mi
             limits:
               memory: 768Mi
