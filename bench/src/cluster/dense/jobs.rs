@@ -3,7 +3,7 @@
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use pods_api_testnode::Component;
 
 use super::DenseNode;
@@ -12,12 +12,17 @@ use crate::cluster::server::state_directory;
 use crate::cluster::{metrics, pods};
 use crate::measure::{Usage, stored_bytes};
 use crate::report::Unit;
+use crate::setup::STEP;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 
 /// A job is deleted so many intervals after its creation, or else when it has ended. With this margin, each measurement
 /// takes the same time, so each includes the same cost at rest.
 const LIFE_INTERVALS: u16 = 3;
+
+/// containerd has a directory here for each pod sandbox.
+const SANDBOXES: &str = "/run/containerd/io.containerd.grpc.v1.cri/sandboxes";
+const COLLECTION_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// What one series of jobs has cost.
 pub(super) struct JobCosts {
@@ -35,13 +40,18 @@ pub(super) fn measure(
     row: &str,
     server: Option<&'static str>,
 ) -> anyhow::Result<JobCosts> {
-    node.setup.step(&format!("{row}: at rest"))?;
     pods::delete_jobs(&node.node)?;
+    // A short period is for a check that everything works.
+    if node.period >= INTERVAL {
+        wait_for_garbage_collection(node)?;
+    }
+    let start = Instant::now();
+    node.setup.step(&format!("{row}: at rest"))?;
     let runtime = node.node.pid(Component::Containerd).context("containerd has ended")?;
     let runtime = runtime.as_raw_pid().cast_unsigned();
     let server = server.map(|name| node.start_server(name)).transpose()?;
     // After its start, a server reads its sources more often.
-    node.setup.wait(node.period / 6)?;
+    node.setup.wait_until(start + node.period / 3)?;
     let rest = Usage::of(runtime)?;
     node.setup.wait(node.period)?;
     let runtime_at_rest = Usage::of(runtime)?.since(&rest).utilisation();
@@ -82,10 +92,26 @@ pub(super) fn measure(
     Ok(costs)
 }
 
+/// Returns right after the kubelet's next garbage collection.
+///
+/// Once a minute, the kubelet removes the sandboxes of deleted pods, which is a large part of a job's cost in containerd.
+/// A series that begins after a collection pays for no earlier jobs, and for as many of its own as any other series.
+fn wait_for_garbage_collection(node: &DenseNode<'_>) -> anyhow::Result<()> {
+    node.setup.step("waiting for the kubelet's garbage collection")?;
+    // A collection is only visible if it has something to remove.
+    pods::create_job(&node.node, "garbage")?;
+    delete_after_success(node, "garbage")?;
+    let deadline = Instant::now() + COLLECTION_TIMEOUT;
+    while node.node.path(SANDBOXES).read_dir().context("listing the sandboxes")?.count() > node.pods {
+        ensure!(Instant::now() < deadline, "deleted pods still have sandboxes after {COLLECTION_TIMEOUT:?}");
+        node.setup.wait(STEP)?;
+    }
+    Ok(())
+}
+
 /// Creates each job, and deletes it after it has succeeded.
 fn run_jobs(node: &DenseNode<'_>, row: &str, on_created: impl Fn(CreatedPod)) -> anyhow::Result<()> {
     let name = |number: u16| format!("short-job-{number:03}");
-    // A short period is for a check that everything works.
     let (start, interval) = (Instant::now(), INTERVAL.min(node.period));
     for step in 0..node.jobs + LIFE_INTERVALS {
         if step < node.jobs {
@@ -94,16 +120,15 @@ fn run_jobs(node: &DenseNode<'_>, row: &str, on_created: impl Fn(CreatedPod)) ->
             on_created(CreatedPod { name: name(step), at: Instant::now() });
         }
         if let Some(ended) = step.checked_sub(LIFE_INTERVALS) {
-            let pod = format!("pod/{}", name(ended));
-            node.node.kubectl(&[
-                "wait",
-                "--for=jsonpath={.status.phase}=Succeeded",
-                "--timeout=120s",
-                &pod,
-            ])?;
-            node.node.kubectl(&["delete", "--wait=false", &pod])?;
+            delete_after_success(node, &name(ended))?;
         }
         node.setup.wait_until(start + interval * u32::from(step + 1))?;
     }
+    Ok(())
+}
+
+fn delete_after_success(node: &DenseNode<'_>, job: &str) -> anyhow::Result<()> {
+    node.node.kubectl(&["wait", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=120s", "pod", job])?;
+    node.node.kubectl(&["delete", "--wait=false", "pod", job])?;
     Ok(())
 }
