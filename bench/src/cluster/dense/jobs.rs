@@ -41,7 +41,7 @@ pub(super) fn measure(
     server: Option<&'static str>,
 ) -> anyhow::Result<JobCosts> {
     pods::delete_jobs(&node.node)?;
-    // A short period is for a check that everything works.
+    // The smoke test sets a short period, and must not wait a minute for each series.
     if node.period >= INTERVAL {
         wait_for_garbage_collection(node)?;
     }
@@ -50,7 +50,8 @@ pub(super) fn measure(
     let runtime = node.node.pid(Component::Containerd).context("containerd has ended")?;
     let runtime = runtime.as_raw_pid().cast_unsigned();
     let server = server.map(|name| node.start_server(name)).transpose()?;
-    // After its start, a server reads its sources more often.
+    // After its start, a server reads its sources more often. The wait counts from the garbage collection, so that the
+    // server's start does not delay the series.
     node.setup.wait_until(start + node.period / 3)?;
     let rest = Usage::of(runtime)?;
     node.setup.wait(node.period)?;
@@ -95,15 +96,18 @@ pub(super) fn measure(
 /// Returns right after the kubelet's next garbage collection.
 ///
 /// Once a minute, the kubelet removes the sandboxes of deleted pods, which is a large part of a job's cost in containerd.
-/// A series that begins after a collection pays for no earlier jobs, and for as many of its own as any other series.
+/// If each series begins after a garbage collection, all include about the same number of these removals.
 fn wait_for_garbage_collection(node: &DenseNode<'_>) -> anyhow::Result<()> {
     node.setup.step("waiting for the kubelet's garbage collection")?;
-    // A collection is only visible if it has something to remove.
+    // A garbage collection is only visible if it has something to remove.
     pods::create_job(&node.node, "garbage")?;
     delete_after_success(node, "garbage")?;
     let deadline = Instant::now() + COLLECTION_TIMEOUT;
     while node.node.path(SANDBOXES).read_dir().context("listing the sandboxes")?.count() > node.pods {
-        ensure!(Instant::now() < deadline, "deleted pods still have sandboxes after {COLLECTION_TIMEOUT:?}");
+        ensure!(
+            Instant::now() < deadline,
+            "the kubelet has not removed unused sandboxes within {COLLECTION_TIMEOUT:?}; try fewer pods with --running"
+        );
         node.setup.wait(STEP)?;
     }
     Ok(())
@@ -112,6 +116,7 @@ fn wait_for_garbage_collection(node: &DenseNode<'_>) -> anyhow::Result<()> {
 /// Creates each job, and deletes it after it has succeeded.
 fn run_jobs(node: &DenseNode<'_>, row: &str, on_created: impl Fn(CreatedPod)) -> anyhow::Result<()> {
     let name = |number: u16| format!("short-job-{number:03}");
+    // A short period is for a check that everything works.
     let (start, interval) = (Instant::now(), INTERVAL.min(node.period));
     for step in 0..node.jobs + LIFE_INTERVALS {
         if step < node.jobs {
