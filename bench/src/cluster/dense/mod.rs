@@ -1,7 +1,7 @@
 //! Measures what pods-api costs a Kubernetes node with many running pods, on which no client asks for anything. The work
 //! that it causes in containerd, the kubelet and the disk counts, too.
 //!
-//! The same [`jobs`] run with a tenth of the pods, and then with all of them: without a server, and with pods-api.
+//! The same [`jobs`] run with a tenth of the pods, and then with all of them: in turn without a server and with pods-api.
 //! The [`footprint`] comes last, because its changes keep the kubelet busy for a while.
 
 mod footprint;
@@ -36,7 +36,7 @@ pub(crate) struct DenseOptions {
     /// Further pods after the jobs, which run no containers.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=5_000))]
     pods: u16,
-    /// Rounds at rest and of changed labels [default: 2, with --quick 1].
+    /// Rounds of jobs, at rest and of changed labels [default: 4, with --quick 1].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: Option<u16>,
     /// Seconds of a round at rest. The default is the interval at which the servers list their sources.
@@ -61,8 +61,9 @@ struct DenseNode<'a> {
 
 /// Starts a node, measures, and removes the node.
 pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
-    let (running, jobs, rounds) = if setup.is_quick { (100, 5, 1) } else { (400, 20, 2) };
+    let (running, jobs, rounds) = if setup.is_quick { (100, 5, 1) } else { (400, 20, 4) };
     let (running, jobs) = (usize::from(options.running.unwrap_or(running)), options.jobs.unwrap_or(jobs));
+    let rounds = options.rounds.unwrap_or(rounds);
     let rejected = PodPlan { pods: options.pods.into(), pod_bytes: REJECTED_POD_BYTES };
     let mut node = DenseNode {
         node: pods::start_empty_node(running + usize::from(jobs), setup)?,
@@ -74,8 +75,8 @@ pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::
         notes: Vec::new(),
         setup,
     };
-    node.compare_jobs(running)?;
-    let costs = footprint::measure(&mut node, rejected, options.rounds.unwrap_or(rounds));
+    node.compare_jobs(running, rounds)?;
+    let costs = footprint::measure(&mut node, rejected, rounds);
     let costs = node.note_failure("the footprint", costs)?;
 
     let title = format!("A Kubernetes node with {running} running pods and {jobs} short jobs");
@@ -86,7 +87,7 @@ pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::
 }
 
 impl DenseNode<'_> {
-    fn compare_jobs(&mut self, running: usize) -> anyhow::Result<()> {
+    fn compare_jobs(&mut self, running: usize, rounds: u16) -> anyhow::Result<()> {
         self.run_pods(running.div_ceil(10))?;
         // The kubelet reports a running pod once more at its first periodic sync, after 60 to 90 s. Each measurement of
         // jobs begins with another period at rest.
@@ -95,9 +96,23 @@ impl DenseNode<'_> {
         self.run_pods(running)?;
         // Without a server, these reports cost nothing that is measured.
         self.setup.wait(self.period / 3)?;
-        let without = self.measure_jobs("no server", None)?;
-        let ours = self.measure_jobs(PODS_API, Some("all"))?;
-        let Some(ours) = ours else { return Ok(()) };
+        for round in 1..=rounds {
+            self.setup.step(&format!("jobs, round {round} of {rounds}"))?;
+            let (mut without, mut ours) = (None, None);
+            let mut series = [(&mut without, "no server", None), (&mut ours, PODS_API, Some("all"))];
+            // The order alternates, so that a drift in the machine's speed favours neither side.
+            series.rotate_left(usize::from((round - 1) % 2));
+            for (costs, row, server) in series {
+                *costs = self.measure_jobs(row, server)?;
+            }
+            if let Some(ours) = ours {
+                self.add_comparisons(&ours, without.as_ref(), few.as_ref());
+            }
+        }
+        Ok(())
+    }
+
+    fn add_comparisons(&mut self, ours: &JobCosts, without: Option<&JobCosts>, few: Option<&JobCosts>) {
         if let Some(without) = without {
             self.add_ratio("containerd during the jobs, over no server", ours.runtime / without.runtime);
             let added = (ours.runtime_at_rest - without.runtime_at_rest) * 1e2;
@@ -106,7 +121,6 @@ impl DenseNode<'_> {
         if let Some(few) = few {
             self.add_ratio("CPU during the jobs, over a tenth of the pods", ours.server / few.server);
         }
-        Ok(())
     }
 
     /// Starts pods until so many run.
@@ -134,7 +148,12 @@ impl DenseNode<'_> {
         self.ratios.add(row, RATIO, Unit::Factor, ratio);
     }
 
+    /// Starts a server without saved state, in which [`saved_age`] would find the jobs of the previous round.
     fn start_server(&self, name: &'static str) -> anyhow::Result<RunningServer> {
+        let state = self.node.path(server::state_directory(name));
+        if state.exists() {
+            std::fs::remove_dir_all(state)?;
+        }
         let mut server = server::start(&self.node, name, &[], self.setup)?;
         server.wait_for_pods(self.pods)?;
         Ok(server)
