@@ -39,10 +39,10 @@ impl SuspendedServer {
     pub(crate) fn new(server: &Server) -> Self {
         let pid = Pid::from_raw(server.pid().cast_signed()).unwrap();
         kill_process(pid, Signal::STOP).unwrap();
-        let stat = format!("/proc/{}/stat", server.pid());
-        eventually("the server to be stopped", TIMEOUT, || {
-            let stat = fs::read_to_string(&stat).unwrap();
-            stat.rsplit_once(") ").unwrap().1.starts_with('T').then_some(())
+        eventually("each thread of the server to be stopped", TIMEOUT, || {
+            let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap().flatten();
+            let mut stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+            stats.all(|stat| stat.rsplit_once(") ").unwrap().1.starts_with('T')).then_some(())
         });
         Self(pid)
     }

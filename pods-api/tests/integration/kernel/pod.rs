@@ -1,6 +1,7 @@
 //! The cgroups of a pod, for tests that start processes in them.
 
 use std::fs;
+use std::io::{Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -63,6 +64,18 @@ impl PodCgroups {
 /// Starts a program in a cgroup.
 pub(super) fn start_in(cgroup: &Path, program: &Command) -> Child {
     within(cgroup, program).stdin(Stdio::piped()).spawn().unwrap()
+}
+
+/// Starts a process that ends when its input closes, and moves it into a cgroup.
+///
+/// `spawn` can return before the tracepoint of the exec fires. If the move coincides with the exec, both programs can
+/// count the process. So this waits until the process has answered.
+pub(super) fn start_and_move_to(cgroup: &Path) -> Child {
+    let mut child = Command::new("cat").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+    child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    fs::write(cgroup.join("cgroup.procs"), child.id().to_string()).unwrap();
+    child
 }
 
 /// The ID of a cgroup, which is its inode number.

@@ -1,14 +1,14 @@
 //! One pod cannot use up the maps of the eBPF programs, and the server says when they are full.
 
 use std::fs;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use aya::maps::{Array, Map, MapData};
 use pods_api::source::kernel::{DEFAULT_RING_BYTES, KernelEvent};
 use pods_api_common::{Counters, ENDED_SLOTS, EndedProcess, POD_PROCESSES, ProcessEntry, TrackedCgroup};
 
 use super::callers::{AGENT, BANK, Fixture};
-use super::pod::{PodCgroups, id};
+use super::pod::{PodCgroups, id, start_and_move_to};
 use super::{Programs, can_load};
 use crate::access::SuspendedServer;
 use crate::cgroups::{CgroupDriver, Cgroups};
@@ -54,11 +54,7 @@ fn processes_and_cgroups_of_a_pod_get_only_its_share_of_the_maps() {
     // A time in the future keeps this count high.
     assert!((0..1_000).all(|_| entry.ends.add(u64::MAX, u32::MAX).is_some()));
     tracked.insert(pod, entry, 0).unwrap();
-    let children = [&busy, &busy, &other].map(|cgroup| {
-        let child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
-        fs::write(cgroup.join("cgroup.procs"), child.id().to_string()).unwrap();
-        child
-    });
+    let children = [&busy, &busy, &other].map(|cgroup| start_and_move_to(cgroup));
     assert_eq!(children.each_ref().map(|child| processes.get(&child.id(), 0).is_ok()), [true, false, true]);
 
     let ended = Map::Array(MapData::from_pin(fixture.mounts.pins().join("pods_ended")).unwrap());

@@ -1,16 +1,15 @@
 //! Tests with more events than the ring buffer can hold.
 
 use std::fs;
-use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use pods_api::source::kernel::{Feed as _, KernelEvent};
 use pods_api_common::{CgroupEntry, Counters};
-use rustix::process::{Pid, Signal};
 
 use super::pins::MountNamespace;
-use super::pod::PodCgroups;
+use super::pod::{PodCgroups, start_and_move_to};
 use super::{Programs, can_load};
+use crate::access::SuspendedServer;
 use crate::harness::{TIMEOUT, eventually};
 
 /// The smallest ring buffer.
@@ -39,11 +38,7 @@ fn flood_with_processes(programs: &Programs) {
     fs::create_dir(&other).unwrap();
     // Two of them keep both cgroups populated.
     let places = [cgroups.container(), &other];
-    let children = [places[0], places[1], places[0]].map(|place| {
-        let child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
-        fs::write(place.join("cgroup.procs"), child.id().to_string()).unwrap();
-        child
-    });
+    let children = [places[0], places[1], places[0]].map(start_and_move_to);
     let is_limited = places.iter().cycle().take(20_000).any(|place| {
         fs::write(place.join("cgroup.procs"), children[2].id().to_string()).unwrap();
         // The pods of other tests can cause a few.
@@ -116,15 +111,13 @@ fn server_scans_the_cgroups_after_lost_events() {
     };
     let scans = metric("pods_api_kernel_scans_total");
     // While the server is stopped, the ring buffer fills up, and the event of a new cgroup is lost.
-    let stop =
-        |signal| rustix::process::kill_process(Pid::from_raw(server.pid().cast_signed()).unwrap(), signal);
-    stop(Signal::STOP).unwrap();
+    let stopped = SuspendedServer::new(&server);
     let events = flood();
     let unseen = cgroups.pod().join("beef".repeat(16));
     fs::create_dir(&unseen).unwrap();
     let unseen_id = super::pod::id(&unseen).0;
     let map = mounts.map::<u64, CgroupEntry>("pods_cgroups");
-    stop(Signal::CONT).unwrap();
+    drop(stopped);
     eventually("a scan to find the cgroup", TIMEOUT, || {
         let known = map.get(&unseen_id, 0).is_ok();
         (known && metric("pods_api_kernel_scans_total") > scans).then_some(())
