@@ -10,7 +10,7 @@ mod saved_age;
 
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use pods_api_testnode::TestNode;
 
 use super::{pods, server};
@@ -36,7 +36,7 @@ pub(crate) struct DenseOptions {
     /// Further pods after the jobs, which run no containers.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=5_000))]
     pods: u16,
-    /// Rounds of jobs, at rest and of changed labels [default: 4, with --quick 1].
+    /// Rounds of each measurement with all pods [default: 4, with --quick 1].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: Option<u16>,
     /// Seconds of a round at rest. The default is the interval at which the servers list their sources.
@@ -148,11 +148,12 @@ impl DenseNode<'_> {
         self.ratios.add(row, RATIO, Unit::Factor, ratio);
     }
 
-    /// Starts a server without saved state, in which [`saved_age`] would find the jobs of the previous round.
+    /// Starts a server without saved state. Each round uses the same job names, so [`saved_age`] would otherwise
+    /// count a new job as already saved.
     fn start_server(&self, name: &'static str) -> anyhow::Result<RunningServer> {
         let state = self.node.path(server::state_directory(name));
         if state.exists() {
-            std::fs::remove_dir_all(state)?;
+            std::fs::remove_dir_all(&state).with_context(|| format!("removing {}", state.display()))?;
         }
         let mut server = server::start(&self.node, name, &[], self.setup)?;
         server.wait_for_pods(self.pods)?;
