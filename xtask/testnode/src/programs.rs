@@ -91,7 +91,8 @@ pub(crate) fn install(bin: &Path, options: Options) -> Result<(), NodeError> {
         symlink(kubernetes.join(name), &link).map_err(NodeError::at("creating", &link))?;
     }
     let configuration = bin.join("crictl.yaml");
-    fs::write(&configuration, format!("runtime-endpoint: {}\n", options.runtime.endpoint()))
+    // By default, crictl waits 2 s for each call, which is too short on a busy machine. The kubelet waits 120 s.
+    fs::write(&configuration, format!("runtime-endpoint: {}\ntimeout: 120\n", options.runtime.endpoint()))
         .map_err(NodeError::at("writing", &configuration))?;
     let administrator = Path::new("/etc/kubernetes/admin.conf");
     for (name, program, variable, value) in [

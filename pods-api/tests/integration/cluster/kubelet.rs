@@ -22,7 +22,7 @@ spec:
   containers:
   - name: main
     image: localhost/test:1
-    readinessProbe: {exec: {command: [test, -e, /tmp/ready]}, periodSeconds: 1, failureThreshold: 1}
+    readinessProbe: {exec: {command: [test, -e, /tmp/ready]}, periodSeconds: 1, timeoutSeconds: 60, failureThreshold: 1}
 ---
 apiVersion: v1
 kind: Pod

@@ -285,7 +285,7 @@ spec:
   - name: fails
     image: localhost/test:1
     command: [sh, -c, 'test $(wc -l < /dev/shm/runs) -gt 2 && touch /tmp/ready && sleep 10000; sleep 3; exit 42']
-    readinessProbe: {exec: {command: [test, -e, /tmp/ready]}, periodSeconds: 1}
+    readinessProbe: {exec: {command: [test, -e, /tmp/ready]}, periodSeconds: 1, timeoutSeconds: 60}
     restartPolicy: Never
     restartPolicyRules: [{action: RestartAllContainers, exitCodes: {operator: In, values: [42]}}]
   - {name: other, image: localhost/test:1}

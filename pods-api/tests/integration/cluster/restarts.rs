@@ -17,7 +17,10 @@ spec:
   nodeName: NODE
   terminationGracePeriodSeconds: 1
   containers:
-    - {name: main, image: IMAGE, command: [sleep, '10000'], readinessProbe: {exec: {command: ['true']}}}
+    - name: main
+      image: IMAGE
+      command: [sleep, '10000']
+      readinessProbe: {exec: {command: ['true']}, timeoutSeconds: 60}
 ---
 apiVersion: v1
 kind: Pod
