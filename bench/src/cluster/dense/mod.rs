@@ -89,13 +89,8 @@ pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::
 impl DenseNode<'_> {
     fn compare_jobs(&mut self, running: usize, rounds: u16) -> anyhow::Result<()> {
         self.run_pods(running.div_ceil(10))?;
-        // The kubelet reports a running pod once more at its first periodic sync, after 60 to 90 s. Each measurement of
-        // jobs begins with another period at rest.
-        self.setup.wait(self.period * 2)?;
         let few = self.measure_jobs("pods-api, a tenth of the pods", Some("few"))?;
         self.run_pods(running)?;
-        // Without a server, these reports cost nothing that is measured.
-        self.setup.wait(self.period / 3)?;
         for round in 1..=rounds {
             self.setup.step(&format!("jobs, round {round} of {rounds}"))?;
             let (mut without, mut ours) = (None, None);
@@ -123,10 +118,12 @@ impl DenseNode<'_> {
         }
     }
 
-    /// Starts pods until so many run.
+    /// Starts pods until so many run, and waits until the node is at rest.
     fn run_pods(&mut self, count: usize) -> anyhow::Result<()> {
         pods::create_running(&self.node, std::mem::replace(&mut self.pods, count)..count, self.setup)?;
-        self.setup.step("waiting until the kubelet is at rest")
+        self.setup.step("waiting until the kubelet is at rest")?;
+        // The kubelet reports a running pod once more at its first periodic sync, after 60 to 90 s.
+        self.setup.wait(self.period * 3)
     }
 
     fn measure_jobs(&mut self, row: &str, server: Option<&'static str>) -> anyhow::Result<Option<JobCosts>> {
