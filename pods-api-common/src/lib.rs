@@ -37,6 +37,8 @@ pub mod map {
     pub const CGROUPS: &str = "pods_cgroups";
     /// The same entries as in [`CGROUPS`], with room for [`MAP_ENTRIES`](crate::MAP_ENTRIES).
     pub const LARGE_CGROUPS: &str = "pods_cgroups16k";
+    /// The number of new cgroups that may belong to a pod, but got no event. A `u64` at index 0.
+    pub const UNREPORTED: &str = "pods_unreported";
 }
 
 #[cfg(feature = "user")]

@@ -11,7 +11,7 @@ use aya_ebpf::bindings::{BPF_RB_AVAIL_DATA, BPF_RB_FORCE_WAKEUP, BPF_RB_NO_WAKEU
 use aya_ebpf::helpers::generated::{bpf_ringbuf_output, bpf_ringbuf_query};
 use pods_api_common::{Counters, EventHeader, EventKind, PATH_BYTES, PathEvent};
 
-use crate::maps::{COUNTERS, EVENTS};
+use crate::maps::{COUNTERS, EVENTS, UNREPORTED};
 
 /// Waiting events wake the reader when they fill this part of the buffer. An exit waits until they are read.
 const WAITING_SHARE: u64 = 16;
@@ -60,6 +60,16 @@ pub fn report_path(event: &mut PathEvent, length: usize, cgroup_id: u64) {
     // less than `PATH_BYTES`.
     let outcome = unsafe { bpf_ringbuf_output(ring, from_ref(event).cast_mut().cast(), bytes, flags) };
     count_outcome(outcome == 0);
+}
+
+/// Counts a new cgroup that gets no event, although it may belong to a pod. Returns `None`, which ends the program.
+#[inline(always)]
+pub fn omit_cgroup() -> Option<()> {
+    let count = UNREPORTED.get_ptr_mut(0)?;
+    // SAFETY: the map exists as long as the program, and no other program writes it at the same time.
+    let count = unsafe { &mut *count };
+    *count = count.wrapping_add(1);
+    None
 }
 
 #[inline(always)]

@@ -22,7 +22,7 @@ use aya_ebpf::programs::RawTracePointContext;
 use aya_log_ebpf::debug;
 use pods_api_common::{EventKind, PATH_BYTES, PeerState};
 
-use crate::events::{count, report, report_path};
+use crate::events::{count, omit_cgroup, report, report_path};
 use crate::kernel::{Cgroup, Task};
 use crate::maps::{CGROUPS, FIRSTS, LARGE_CGROUPS};
 
@@ -38,21 +38,22 @@ fn pods_mkdir(ctx: RawTracePointContext) -> Option<()> {
     let cgroup = Cgroup::of_cgroup2(ctx.arg(0))?;
     // A deeper cgroup could be in a container although no owner is found.
     if cgroup.level()? > cgroups::MAX_DEPTH {
-        return None;
+        return omit_cgroup();
     }
     let (id, parent) = (cgroup.id()?, cgroup.parent()?);
     let role = path::role(ctx.arg(1))?;
     let (event, length) = path::read(ctx.arg(1))?;
     match cgroups::owner(parent) {
         None if kernel::is_of_node_user() => cgroups::track(id, role, id),
-        None => return None,
+        // Its pod may not have fit into `pods_tracked`.
+        None => return omit_cgroup(),
         Some(_) if kernel::is_of_node_user() && cgroups::track_container(id, parent.id()?) => {}
         // This is no loss, because a loss makes the server read all cgroups and containers.
         Some(_) if length >= PATH_BYTES => {
             count(|counters| &mut counters.over_share);
-            return None;
+            return omit_cgroup();
         }
-        Some(owner) => cgroups::admit_nested_event(owner)?,
+        Some(owner) => cgroups::admit_nested_event(owner).or_else(omit_cgroup)?,
     }
     report_path(event, length, id);
     debug!(&ctx, "cgroup {} created", id);

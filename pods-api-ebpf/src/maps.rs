@@ -19,6 +19,11 @@ pub static EVENTS: RingBuf<EventHeader, { 512 * 1024 }> = RingBuf::new();
 #[btf_map(name = "pods_counters")]
 pub static COUNTERS: PerCpuArray<Counters, 1> = PerCpuArray::new();
 
+/// The number of new cgroups that may belong to a pod, but got no event. Only `pods_mkdir` writes it, and the kernel runs
+/// that program under a lock. While the number stays the same, the server knows all cgroups of pods without a scan.
+#[btf_map(name = "pods_unreported")]
+pub static UNREPORTED: Array<u64, 1> = Array::new();
+
 /// The cgroups whose events are reported: those that root or the node's user has created from `kubepods` down to the
 /// containers.
 #[btf_map(name = "pods_tracked")]

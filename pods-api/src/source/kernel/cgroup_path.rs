@@ -106,9 +106,7 @@ impl<'a> PodPath<'a> {
         if input.len() > MAX_PATH_BYTES {
             return None;
         }
-        let path = ProcLine::parse(input).map_or(input, |line| line.path);
-        let path = path.trim_end_matches(['\n', '\r']);
-        let path = path.strip_suffix(" (deleted)").unwrap_or(path);
+        let path = path_of(input);
         let mut parts = components(path).peekable();
         // A cgroup namespace shows `..` instead of the components above its root.
         let mut is_cut_off = false;
@@ -214,6 +212,20 @@ pub(super) fn leads_to_pods(path: &str, root: &CgroupRoot) -> bool {
     is_root || root.is_pods() || below.any(is_pods)
 }
 
+/// Returns the first component after the `..` with which a path leaves the cgroup namespace of its reader. `None` for
+/// other paths.
+pub(super) fn first_below_namespace(input: &str) -> Option<&str> {
+    let mut parts = components(path_of(input));
+    parts.next().filter(|first| *first == "..")?;
+    parts.find(|part| *part != "..")
+}
+
+/// Returns the path in a line of /proc/PID/cgroup, or the text itself if it is only a path.
+fn path_of(input: &str) -> &str {
+    let path = ProcLine::parse(input).map_or(input, |line| line.path).trim_end_matches(['\n', '\r']);
+    path.strip_suffix(" (deleted)").unwrap_or(path)
+}
+
 fn components(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').filter(|part| !part.is_empty() && *part != ".")
 }
@@ -247,7 +259,7 @@ fn systemd_pod(name: &str) -> Option<UidText<'_>> {
 }
 
 /// Returns the container ID in the path component after that of the pod.
-fn container_of(part: &str) -> Option<&str> {
+pub(super) fn container_of(part: &str) -> Option<&str> {
     let name = part.strip_suffix(".scope").unwrap_or(part);
     if name.starts_with(MONITOR_PREFIX) {
         return None;

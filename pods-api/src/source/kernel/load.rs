@@ -139,6 +139,7 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     let (mut processes, mut tracked) =
         (take_map(&mut ebpf, map::PROCESSES)?, take_map(&mut ebpf, map::TRACKED)?);
     let (ended, firsts) = (take_map(&mut ebpf, map::ENDED)?, take_map(&mut ebpf, map::FIRSTS)?);
+    let unreported = take_map(&mut ebpf, map::UNREPORTED)?;
     let (small, large) = (take_map(&mut ebpf, map::CGROUPS)?, take_map(&mut ebpf, map::LARGE_CGROUPS)?);
     let (found, seeded_processes) = seed::fill(&hierarchy, node_user, &mut tracked, &mut processes);
     let cgroups = SharedMaps::new(small, large, |id| found.contains(&id) || tracked.get(&id, 0).is_ok());
@@ -161,7 +162,8 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
         "attached the eBPF programs"
     );
     let (programs, has_initial_pids) = (Arc::new(ebpf), is_in_initial_pid_namespace());
-    let readers = Arc::new(ProcessMaps { running, ended, programs: programs.clone(), has_initial_pids });
+    let readers =
+        Arc::new(ProcessMaps { running, ended, unreported, programs: programs.clone(), has_initial_pids });
     Ok(KernelPrograms {
         exits: ExitWatcher::new(firsts, readers.clone(), status.clone()),
         processes: readers,

@@ -1,7 +1,8 @@
 //! Finds the pods of processes, cgroups and containers, with the maps of the eBPF programs, the tables of the `kernel`
 //! thread, and `/proc`. Every thread can use it.
 //!
-//! The maps can only show that a process is in a pod. That it is in none always comes from `/proc`.
+//! The maps can only show that a process is in a pod. That it is in none always comes from `/proc`. A cgroup that the
+//! tables lack is in no pod, unless the events may have missed it. Only then a lookup requests a scan.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt as _;
@@ -11,7 +12,9 @@ use std::task::Waker;
 use rustix::io::Errno;
 use rustix::process::{PidfdFlags, pidfd_open};
 
-use super::cgroup_path::{CgroupRoot, MAX_PATH_BYTES, PodPath, ProcLine};
+use super::cgroup_path::{
+    CgroupRoot, MAX_PATH_BYTES, PodPath, ProcLine, container_of, first_below_namespace,
+};
 use super::hierarchy::{Hierarchy, V1_CONTROLLERS};
 use super::namespace::CgroupNamespace;
 use super::node_user::NodeUser;
@@ -124,9 +127,52 @@ impl Locator {
         locate(&pod, pods).filter(|_| !is_forgeable)
     }
 
-    /// Finds the pod of a process that has exited, if the eBPF programs have recorded it. Else returns `reason`.
-    fn locate_exited(&self, pid: Pid, pods: &Snapshot, reason: String) -> Located {
-        self.recorded_process(pid, pods).map_or(Located::Never(reason), Located::Found)
+    /// Finds the pod of a process in `/proc`.
+    fn locate_in_proc(&self, pid: Pid, pods: &Snapshot) -> Located {
+        if !has_proc_of_this_namespace() {
+            return Located::Never(
+                "this server's /proc is of another PID namespace; mount a new /proc for the server".into(),
+            );
+        }
+        let raw = rustix::process::Pid::from_raw(pid.as_raw()).expect("a Pid is not 0");
+        let pidfd = match pidfd_open(raw, PidfdFlags::empty()) {
+            Ok(pidfd) => pidfd,
+            Err(Errno::SRCH) => {
+                return Located::Never(format!(
+                    "there is no process {pid} in this server's PID namespace; ended processes are found for ten \
+                     seconds, if they ran in a pod and eBPF is in use; ended threads are not found"
+                ));
+            }
+            // For a thread that is not the first of its process, the error is EINVAL, and from Linux 6.9 on ENOENT.
+            Err(error) => {
+                return match thread_group(pid) {
+                    Some(process) if process != pid => self.process(process, pods),
+                    _ => Located::Never(format!("process {pid} cannot be opened: {error}")),
+                };
+            }
+        };
+        match self.membership(pid, pidfd.as_fd(), pods) {
+            Some(Membership::In(location)) => Located::Found(location),
+            Some(Membership::Outside(path)) => {
+                Located::NotYet(format!("process {pid} runs in no pod: its cgroup is {path}"))
+            }
+            Some(Membership::Unsure(path)) => Located::NotYet(format!(
+                "the pod of process {pid} is unknown: its cgroup is {path}, which belongs to an unknown pod, \
+                 is not below --cgroup-root, may have been created by a user, or is hidden by this server's cgroup \
+                 namespace"
+            )),
+            None if !is_alive(pidfd.as_fd()) => Located::Never(format!("process {pid} has ended")),
+            None => Located::NotYet(format!("the cgroup of process {pid} cannot be read")),
+        }
+    }
+
+    /// Finds the container that a path names without its pod, as `/../ID` does for a reader in the same pod.
+    fn locate_container(&self, id: &str, pods: &Snapshot) -> Option<PodLocation> {
+        let reported = pods.by_container_prefix(id).next();
+        let reported =
+            reported.map(|(id, pod)| PodLocation { pod: pod.clone(), container: Some(id.clone()) });
+        let mut locations = reported.into_iter().chain(self.containers(id, 1, pods));
+        locations.find(|location| location.container.as_ref().is_some_and(|found| found.as_str() == id))
     }
 }
 
@@ -161,43 +207,13 @@ impl Locate for Locator {
     }
 
     fn process(&self, pid: Pid, pods: &Snapshot) -> Located {
-        if !has_proc_of_this_namespace() {
-            return Located::Never(
-                "this server's /proc is of another PID namespace; mount a new /proc for the server".into(),
-            );
+        if let Some(location) = self.recorded_process(pid, pods) {
+            return Located::Found(location);
         }
-        let raw = rustix::process::Pid::from_raw(pid.as_raw()).expect("a Pid is not 0");
-        let pidfd = match pidfd_open(raw, PidfdFlags::empty()) {
-            Ok(pidfd) => pidfd,
-            Err(Errno::SRCH) => {
-                let reason = format!(
-                    "there is no process {pid} in this server's PID namespace; ended processes are found for ten \
-                     seconds, if they ran in a pod and eBPF is in use; ended threads are not found"
-                );
-                return self.locate_exited(pid, pods, reason);
-            }
-            // For a thread that is not the first of its process, the error is EINVAL, and from Linux 6.9 on ENOENT.
-            Err(error) => {
-                return match thread_group(pid) {
-                    Some(process) if process != pid => self.process(process, pods),
-                    _ => Located::Never(format!("process {pid} cannot be opened: {error}")),
-                };
-            }
-        };
-        match self.membership(pid, pidfd.as_fd(), pods) {
-            Some(Membership::In(location)) => Located::Found(location),
-            Some(Membership::Outside(path)) => {
-                Located::NotYet(format!("process {pid} runs in no pod: its cgroup is {path}"))
-            }
-            Some(Membership::Unsure(path)) => Located::NotYet(format!(
-                "the pod of process {pid} is unknown: its cgroup is {path}, which belongs to an unknown pod, \
-                 is not below --cgroup-root, may have been created by a user, or is hidden by this server's cgroup \
-                 namespace"
-            )),
-            None if !is_alive(pidfd.as_fd()) => {
-                self.locate_exited(pid, pods, format!("process {pid} has ended"))
-            }
-            None => Located::NotYet(format!("the cgroup of process {pid} cannot be read")),
+        match self.locate_in_proc(pid, pods) {
+            found @ Located::Found(_) => found,
+            // A process beyond the share of its pod is recorded only when it ends, which it may have done meanwhile.
+            missed => self.recorded_process(pid, pods).map_or(missed, Located::Found),
         }
     }
 
@@ -206,14 +222,15 @@ impl Locate for Locator {
         if let Some(cgroup) = tables.cgroups.get(id).filter(|_| tables.is_v2) {
             return self.cgroup_path(&cgroup.path, pods);
         }
-        let report = self.view.report();
-        if report.last_scan.is_some() && !tables.is_v2 {
+        if !tables.is_v2 && self.view.report().last_scan.is_some() {
             return Located::Never(
                 "cgroups have IDs only in cgroup v2, but this node's pods use v1; look up the path".into(),
             );
         }
-        // A container may have created it below its own cgroup, or its event was lost.
-        self.view.request_scan();
+        // The `kernel` thread scans by itself after it has lost events.
+        if tables.unreported_before_scan.is_none_or(|count| self.view.unreported_cgroups() != Some(count)) {
+            self.view.request_scan();
+        }
         Located::NotYet(format!("no pod has a cgroup with the ID {id}"))
     }
 
@@ -221,12 +238,20 @@ impl Locate for Locator {
         // Also accept the path of the directory, which shells show.
         let mount = self.view.report().hierarchy;
         let path = mount.and_then(|mount| path.strip_prefix(&*mount)).unwrap_or(path);
-        let Some(pod) = PodPath::parse(path, &self.root) else {
-            if PodPath::is_of_user(path, &self.root) {
+        // The caller's cgroup namespace can hide the root. The pod's UID still shows whether it is one of this node.
+        let (whole, first_shown) = (CgroupRoot::default(), first_below_namespace(path));
+        let root = if first_shown.is_some() { &whole } else { &self.root };
+        let Some(pod) = PodPath::parse(path, root) else {
+            if PodPath::is_of_user(path, root) {
                 return Located::Never(format!(
                     "the cgroup path {path:?} is in user.slice, where any user can create it; if this node's \
                      pods are there, set --cgroup-root"
                 ));
+            }
+            if let Some(id) = first_shown.and_then(container_of) {
+                let unknown =
+                    || Located::NotYet(format!("the container of the cgroup path {path:?} is unknown"));
+                return self.locate_container(id, pods).map_or_else(unknown, Located::Found);
             }
             return Located::Never(format!("the cgroup path {path:?} names no pod below {}", self.root));
         };

@@ -19,6 +19,7 @@ use crate::pod::{CgroupId, Pid};
 pub(crate) struct ProcessMaps {
     pub(super) running: HashMap<MapData, u32, ProcessEntry>,
     pub(super) ended: Array<MapData, EndedProcess>,
+    pub(super) unreported: Array<MapData, u64>,
     /// Keeps the programs attached, so that the maps are current for as long as they can be read.
     pub(super) programs: Arc<Ebpf>,
     /// Whether the server is in the initial PID namespace. The maps have the IDs of that one, so they give no answer in
@@ -44,6 +45,11 @@ impl ProcessMaps {
     pub(super) fn end_of(&self, pid: Pid) -> Option<EndedProcess> {
         let key = self.key(pid)?;
         self.ended.get(&(key % ENDED_SLOTS), 0).ok().filter(|end| end.is_of(key))
+    }
+
+    /// The number of new cgroups that may belong to a pod, but got no event.
+    pub(super) fn unreported_cgroups(&self) -> Option<u64> {
+        self.unreported.get(&0, 0).ok()
     }
 
     /// The number of processes that run in pods. Takes a system call for each.

@@ -26,7 +26,7 @@ use crate::pod::{Pid, PodStore, RuntimeHint};
 /// The shortest time between requested scans.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest pause before a requested scan, as a multiple of the duration of the last scan. With a thousand pods, a
-/// scan takes half a second, and any client can request one by a lookup.
+/// scan takes half a second, and a lookup requests one if the events may have missed a cgroup.
 const MIN_SCAN_PAUSE_FACTOR: u32 = 10;
 /// The time between scans while there are events. These scans find cgroups that inotify does not report: those that
 /// containers create below their own, and those below a new `kubepods` deep in the hierarchy.
@@ -232,7 +232,12 @@ impl KernelLoop {
     fn scan(&mut self) {
         let now = Instant::now();
         let mut problems = Vec::new();
+        // Read this first, because the scan can miss a cgroup that is created while it runs.
+        let unreported = self.view.unreported_cgroups().filter(|_| self.has_initial_pids);
         let found = self.scan_mounted(&mut problems);
+        let is_complete =
+            found.as_ref().is_some_and(|(hierarchy, scan)| hierarchy.is_v2 && scan.missing.is_none());
+        self.tracker.set_unreported_before_scan(unreported.filter(|_| is_complete));
         let mut lacks_watches = false;
         if let Some((hierarchy, scan)) = &found {
             self.tracker.apply_scan(scan, hierarchy.is_v2, now, &self.store.load());

@@ -52,6 +52,8 @@ pub(super) struct Tracker<H> {
     view: Arc<KernelView>,
     /// Whether the pods are in cgroup2. The eBPF programs know only this hierarchy.
     pub(super) is_v2: bool,
+    /// See [`KernelTables::unreported_before_scan`].
+    unreported_before_scan: Option<u64>,
     /// Whether the tables have changed since they were published.
     is_changed: bool,
     is_scan_requested: bool,
@@ -80,6 +82,7 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
             hint,
             view,
             is_v2: false,
+            unreported_before_scan: None,
             is_changed: false,
             is_scan_requested: false,
             is_everything_due: false,
@@ -133,6 +136,11 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         }
     }
 
+    /// Sets [`KernelTables::unreported_before_scan`].
+    pub(super) fn set_unreported_before_scan(&mut self, count: Option<u64>) {
+        self.is_changed |= std::mem::replace(&mut self.unreported_before_scan, count) != count;
+    }
+
     /// Reports the exit of a container's first process, if that process has run in the container's cgroup. Otherwise it
     /// was something else, such as a virtual machine, and its exit code is not that of the container.
     pub(super) fn exit(&mut self, FirstExit { container, first_cgroup, cgroup, code }: FirstExit) {
@@ -169,7 +177,11 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         }
         if std::mem::take(&mut self.is_changed) {
             self.view.edit_report(|report| report.is_table_full = self.cgroups.is_full());
-            self.view.publish(KernelTables { cgroups: self.cgroups.cgroups().clone(), is_v2: self.is_v2 });
+            self.view.publish(KernelTables {
+                cgroups: self.cgroups.cgroups().clone(),
+                is_v2: self.is_v2,
+                unreported_before_scan: self.unreported_before_scan,
+            });
         }
     }
 
@@ -198,6 +210,10 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         cgroup.is_populated = !is_seen_from_start;
         let container = cgroup.own_container().cloned();
         if !self.cgroups.insert(id, cgroup) {
+            // The table or the pod's share of it is full. A later scan may find room.
+            if is_seen_from_start && self.cgroups.get(id).is_none() {
+                self.set_unreported_before_scan(None);
+            }
             return;
         }
         self.is_changed = true;

@@ -24,6 +24,9 @@ pub(crate) struct KernelTables {
     pub(crate) cgroups: PodCgroups,
     /// Whether the cgroups are in cgroup2.
     pub(crate) is_v2: bool,
+    /// The value of [`KernelView::unreported_cgroups`] before the last scan. While that value is current, every new
+    /// cgroup of a pod has had an event. `None` if the table can lack cgroups for another reason.
+    pub(crate) unreported_before_scan: Option<u64>,
 }
 
 /// The state of the `kernel` thread.
@@ -150,6 +153,11 @@ impl KernelView {
     /// Whether the `kernel` thread can report the exits of first processes.
     pub(crate) fn can_watch_exits(&self) -> bool {
         self.processes.as_ref().is_some_and(|processes| processes.has_initial_pids)
+    }
+
+    /// The number of new cgroups that may belong to a pod, but got no event. `None` without eBPF.
+    pub(super) fn unreported_cgroups(&self) -> Option<u64> {
+        self.processes.as_ref()?.unreported_cgroups()
     }
 
     /// Returns the first processes that were added since the last call.

@@ -135,7 +135,11 @@ fn without_ebpf_cgroups_are_found_and_exited_processes_are_not() {
     let mut cgroups = CgroupTable::default();
     let path = format!("/kubepods/pod{UID}/c1");
     cgroups.insert(CgroupId(3), PodCgroup::of(&path, &CgroupRoot::default()).unwrap());
-    fixture.view.publish(KernelTables { cgroups: cgroups.cgroups().clone(), is_v2: true });
+    fixture.view.publish(KernelTables {
+        cgroups: cgroups.cgroups().clone(),
+        is_v2: true,
+        ..KernelTables::default()
+    });
     let location = PodLocation { pod: UID.into(), container: Some("c1".into()) };
     assert_eq!(fixture.locator.cgroup(CgroupId(3), &Snapshot::default()), Located::Found(location));
     assert!(matches!(fixture.locator.cgroup(CgroupId(4), &Snapshot::default()), Located::NotYet(_)));
@@ -168,4 +172,35 @@ fn path_that_names_no_pod_is_a_final_error() {
     assert!(matches!(locate("/kubepods/pododd"), Located::NotYet(_)));
     let pod = PodLocation { pod: UID.into(), container: None };
     assert_eq!(locate(&format!("0::/kubepods/pod{UID}")), Located::Found(pod));
+}
+
+#[test]
+fn path_is_accepted_as_an_agent_in_a_cgroup_namespace_reads_it() {
+    let fixture = Fixture::new();
+    let location = Located::Found(PodLocation { pod: UID.into(), container: Some("c1".into()) });
+    let slice = format!("kubepods-burstable-pod{}.slice", UID.replace('-', "_"));
+    for root in ["/", "/node"].map(CgroupRoot::new) {
+        let mut cgroups = CgroupTable::default();
+        cgroups.insert(CgroupId(3), PodCgroup::of(&format!("/node/kubepods/pod{UID}/c1"), &root).unwrap());
+        fixture.view.publish(KernelTables { cgroups: cgroups.cgroups().clone(), ..KernelTables::default() });
+        let locator = Locator { root, ..fixture.locator.clone() };
+        let locate = |path: &str| locator.cgroup_path(path, &Snapshot::default());
+        for path in [
+            // The agent is in another pod, in another QoS class, or on the host.
+            format!("0::/../../pod{UID}/c1\n"),
+            format!("4:memory:/../../../burstable/pod{UID}/c1"),
+            format!("/../../{slice}/cri-containerd-c1.scope"),
+            format!("/../../node/kubepods/pod{UID}/c1/below"),
+            // It is in the same pod.
+            "0::/../c1".to_owned(),
+            "/../../crio-c1.scope/container".to_owned(),
+        ] {
+            assert_eq!(locate(&path), location, "{path}");
+        }
+        assert!(matches!(locate("/../c"), Located::NotYet(_)), "the beginning of an ID is not enough");
+        for path in ["/", "/..", "/../../../system.slice/c1", &format!("/../../user.slice/kubepods/pod{UID}")]
+        {
+            assert!(matches!(locate(path), Located::Never(_)), "{path}");
+        }
+    }
 }
