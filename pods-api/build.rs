@@ -31,6 +31,7 @@ const CHOICE: &str = "PODS_API_BUILD_EBPF";
 /// Debian's compiler. It is called by its path, because the compiler in `PATH` can be another one.
 const DEBIAN_RUSTC: &str = "/usr/bin/rustc";
 const DEBIAN_CARGO: &str = "/usr/bin/cargo";
+const DEBIAN_PACKAGES: &str = "/var/lib/dpkg/status";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-env-changed={CHOICE}");
@@ -44,6 +45,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 }
                 // If a toolchain is installed, a failed build is an error.
                 strip(&toolchain.build()?, &object)?;
+                mark_bytes_as_text(&object)?;
             }
             Err(missing) if choice == "require" => {
                 return Err(
@@ -54,6 +56,10 @@ fn main() -> Result<(), Box<dyn Error>> {
                 // Run again when a program is installed there: it can be bpf-linker.
                 if let Some(home) = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(default_cargo_home) {
                     println!("cargo::rerun-if-changed={}", home.join("bin").display());
+                }
+                // If only the compiler is missing, run again when a Debian package is installed.
+                if has_linker() && Path::new(DEBIAN_PACKAGES).exists() {
+                    println!("cargo::rerun-if-changed={DEBIAN_PACKAGES}");
                 }
                 fs::write(&object, [])?;
             }
@@ -91,7 +97,7 @@ enum Toolchain {
 impl Toolchain {
     /// Finds an installed toolchain. Otherwise returns what is missing.
     fn find() -> Result<Self, String> {
-        if !succeeds(Command::new("bpf-linker").arg("--version")) {
+        if !has_linker() {
             return Err("bpf-linker is not installed".into());
         }
         let core = Path::new("/usr/lib/rustlib").join(target()?);
@@ -183,6 +189,42 @@ fn strip(from: &Path, to: &Path) -> Result<(), Box<dyn Error>> {
         fs::copy(from, to)?;
     }
     Ok(())
+}
+
+/// Sets the flag `BTF_INT_CHAR` of the type `u8`, so that bpftool prints byte arrays as text. Rust has no type with
+/// that flag. Documentation/bpf/btf.rst of the kernel describes the format.
+fn mark_bytes_as_text(path: &Path) -> Result<(), Box<dyn Error>> {
+    const MAGIC: u16 = 0xEB9F;
+    const HEADER_BYTES: u32 = 24;
+    const KIND_INT: u32 = 1 << 24;
+    const INT_CHAR: u32 = 2 << 24;
+    let is_big = target()?.starts_with("bpfeb");
+    let encode = |word: u32| if is_big { word.to_be_bytes() } else { word.to_le_bytes() };
+    let decode = |bytes: [u8; 4]| if is_big { u32::from_be_bytes(bytes) } else { u32::from_le_bytes(bytes) };
+    let find = |bytes: &[u8], wanted: &[u8]| bytes.windows(wanted.len()).position(|part| part == wanted);
+    let mut object = fs::read(path)?;
+
+    // The header begins with the magic number, the version, the flags, and its own length.
+    let magic = if is_big { MAGIC.to_be_bytes() } else { MAGIC.to_le_bytes() };
+    let header = find(&object, &[&magic[..], &[1, 0], &encode(HEADER_BYTES)].concat())
+        .ok_or("the object has no BTF")?;
+    // It continues with the offset and the length of the types, and with those of the strings.
+    let (words, _) = object[header..].as_chunks();
+    let [types, strings] = [2, 4].map(|index| {
+        let start = header + (HEADER_BYTES + decode(words[index])) as usize;
+        start..start + decode(words[index + 1]) as usize
+    });
+    let name = find(&object[strings], b"\0u8\0").ok_or("the BTF has no name u8")? as u32 + 1;
+    // An integer type consists of its name, its kind, its size in bytes, and a word with its flags and bits.
+    let byte = |flags: u32| [name, KIND_INT, 1, flags | 8].map(encode).concat();
+    let start = types.start + find(&object[types], &byte(0)).ok_or("the BTF has no type u8")?;
+    let marked = byte(INT_CHAR);
+    object[start..start + marked.len()].copy_from_slice(&marked);
+    Ok(fs::write(path, object)?)
+}
+
+fn has_linker() -> bool {
+    succeeds(Command::new("bpf-linker").arg("--version"))
 }
 
 fn succeeds(command: &mut Command) -> bool {
