@@ -2,25 +2,21 @@
 #
 #   kubectl apply -k deploy/seccomp
 #
-# First copy pods-api.json to the directory `seccomp` below the kubelet's root directory on every node, which is usually
-# /var/lib/kubelet/seccomp. Without it, the containers do not start.
+# An init container installs the profile on each node. If the kubelet's root directory is not /var/lib/kubelet, change
+# the paths in daemonset.yaml.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - ../kubernetes
+configMapGenerator:
+  - name: pods-api-seccomp
+    namespace: kube-system
+    files: [pods-api.json]
 patches:
-  - patch: |-
-      apiVersion: apps/v1
-      kind: DaemonSet
-      metadata:
-        name: pods-api
-        namespace: kube-system
-      spec:
-        template:
-          spec:
-            containers:
-              - name: pods-api
-                securityContext:
-                  seccompProfile:
-                    type: Localhost
-                    localhostProfile: pods-api.json
+  - path: daemonset.yaml
+# The init container runs the image of the server, also if you have changed that in the base.
+replacements:
+  - source: {kind: DaemonSet, fieldPath: "spec.template.spec.containers.[name=pods-api].image"}
+    targets:
+      - select: {kind: DaemonSet}
+        fieldPaths: ["spec.template.spec.initContainers.[name=seccomp].image"]

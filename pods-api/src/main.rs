@@ -36,6 +36,9 @@ enum Command {
     Serve(Box<ServeArgs>),
     /// Forward the requests of moved agents while the server is down. Give it the flags of the server
     Standby(Box<StandbyArgs>),
+    /// Write a seccomp profile to the node, for the init container of the DaemonSet
+    #[command(hide = true)]
+    InstallSeccompProfile(cli::InstallSeccompProfile),
     #[command(flatten)]
     Client(Box<cli::Command>),
 }
@@ -70,6 +73,7 @@ fn main() -> ExitCode {
     match program.command {
         Command::Serve(args) => app::serve(*args),
         Command::Standby(args) => app::standby(*args),
+        Command::InstallSeccompProfile(command) => command.run(),
         Command::Client(command) => cli::run(*command, Program::command),
     }
 }

@@ -98,10 +98,14 @@ seLinux:
   # container runtime chooses the type.
   type: spc_t
 
+# Recent container runtimes block io_uring in their default seccomp profile, and pods-api then uses epoll. With this
+# value, an init container installs a profile that allows io_uring below kubelet.rootDirectory, which must be correct.
+ioUring:
+  enabled: false
+
 seccomp:
-  # Recent container runtimes block io_uring in their default profile, and pods-api then uses epoll. Copy
-  # deploy/seccomp/pods-api.json to the directory `seccomp` below kubelet.rootDirectory on every node, and set this to
-  # pods-api.json. On a node without the file, the container does not start.
+  # A profile of your own for the server, in the directory `seccomp` below kubelet.rootDirectory. It replaces that of
+  # ioUring.enabled. On a node without the file, the container does not start.
   localhostProfile: ""
 
 # The admin listener, in the host network. It serves metrics and probes without authentication, and can name pods.

@@ -23,6 +23,7 @@ mod output;
 mod pods;
 mod probe;
 mod processes;
+mod seccomp;
 mod selection;
 mod sort;
 mod status;
@@ -43,6 +44,7 @@ use crate::util::causes::with_causes;
 pub use arguments::{advice_for_kubectl_command, advice_for_several_processes, arrange_arguments};
 pub use completion::complete;
 use error::ClientError;
+pub use seccomp::InstallSeccompProfile;
 
 /// What a client can ask of a server.
 #[derive(Debug, Subcommand)]

@@ -1,5 +1,6 @@
 {{- /* deploy/kubernetes/daemonset.yaml has the reasons for the settings that no value changes. */ -}}
 {{- $directories := (include "pods-api.directories" . | fromYaml).directories }}
+{{- $installsProfile := include "pods-api.installsProfile" . }}
 {{- $api := .Values.kubernetesApi }}
 {{- $listens := or $api.enabled (.Values.agents).enabled }}
 {{- if and $api.caSecret (not $listens) }}
@@ -32,6 +33,9 @@ spec:
       annotations:
         {{- /* Also with a newer API server: a kubelet before 1.30 does not know the field appArmorProfile. */}}
         container.apparmor.security.beta.kubernetes.io/pods-api: unconfined
+        {{- if $installsProfile }}
+        kubectl.kubernetes.io/default-container: pods-api
+        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -40,6 +44,10 @@ spec:
       serviceAccountName: pods-api
       hostPID: true
       hostNetwork: true
+      {{- if $installsProfile }}
+      initContainers:
+        - {{ include "pods-api.profileInstaller" . | nindent 10 | trim }}
+      {{- end }}
       containers:
         - name: pods-api
           image: {{ include "pods-api.image" . | quote }}
@@ -134,7 +142,7 @@ spec:
               {{- $capabilities := list "SYS_PTRACE" "BPF" "PERFMON" "CHOWN" }}
               add: {{ concat $capabilities (.Values.extraCapabilities | default list) | toJson }}
             seccompProfile:
-              {{- with .Values.seccomp.localhostProfile }}
+              {{- with include "pods-api.profileName" . }}
               type: Localhost
               localhostProfile: {{ quote . }}
               {{- else }}
@@ -170,6 +178,14 @@ spec:
           hostPath:
             path: {{ quote .path }}
             type: {{ if .mustExist }}Directory{{ else }}DirectoryOrCreate{{ end }}
+        {{- end }}
+        {{- if $installsProfile }}
+        {{- range list "seccomp" "pods" }}
+        - name: kubelet-{{ . }}
+          hostPath:
+            path: {{ print (clean $.Values.kubelet.rootDirectory) "/" . | quote }}
+            type: DirectoryOrCreate
+        {{- end }}
         {{- end }}
         {{- with $api.caSecret }}
         - name: ca

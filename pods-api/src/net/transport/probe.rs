@@ -30,7 +30,7 @@ pub enum RingError {
     /// A seccomp filter does not allow it.
     #[error(
         "a seccomp filter refuses {call}: allow io_uring_setup, io_uring_enter and io_uring_register in the \
-         container's seccomp profile"
+         container's seccomp profile, for example with the chart's ioUring.enabled"
     )]
     Seccomp {
         /// The rejected system call.

@@ -97,7 +97,14 @@ impl<A: Accept> WorkerThread<A> {
         };
         // The reason is the same for all workers, so log it once.
         if let Some(refusal) = refusal.as_ref().filter(|_| self.index == 0) {
-            tracing::warn!(%refusal, "io_uring is not available; connections use epoll");
+            const MESSAGE: &str = "io_uring is not available; connections use epoll";
+            match **refusal {
+                RingError::NoMemory { .. } | RingError::Failed { .. } => {
+                    tracing::warn!(%refusal, "{MESSAGE}");
+                }
+                // The container runtime or the operator has chosen this, or the kernel is older.
+                _ => tracing::info!(%refusal, "{MESSAGE}"),
+            }
         }
         let mut worker = self.start_worker(&mut epoll, DriverKind::Epoll, refusal);
         if let Err(cause) = worker.run(&mut epoll) {
