@@ -1,5 +1,11 @@
-//! `cargo xtask run`: serves a copy of the example manifests on a separate socket, and shows changes of the pods on the
-//! terminal. All files are in one temporary directory, which is removed when the command ends.
+//! `cargo xtask run`: serves the pods of a recorded node and of one manifest, and shows their changes on the terminal.
+//!
+//! The server is the ordinary one. It gets the recorded pods from an API server that this command plays. All files are in
+//! one temporary directory, which is removed when the command ends.
+
+mod record;
+mod recording;
+mod replay;
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
@@ -11,11 +17,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use pods_api_testnode::stop_child;
+use pods_api_testnode::{NODE_NAME, stop_child};
+use serde_json::json;
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use self::recording::Recording;
 use crate::shell::{bold, cargo, in_root, root, run, say, target};
+
+/// The manifest that the user can edit.
+const MANIFEST: &str = "examples/manifests/web-with-sidecar.yaml";
+const UID: &str = "6f1c2a9e-3b7d-4c58-9a04-d2e8b5f7c613";
 
 /// Time limit for the first answer of the server, which normally takes milliseconds.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -32,10 +44,16 @@ pub(crate) struct Arguments {
     /// Serve with this pods-api binary instead of building one.
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
+    /// Replace the recording by a new one, from a test node. Needs root.
+    #[arg(long, exclusive = true)]
+    record: bool,
 }
 
 /// Runs `cargo xtask run`.
 pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
+    if arguments.record {
+        return record::record().map(|()| ExitCode::SUCCESS);
+    }
     // Register first, so that a signal during the build or the start does not leave processes or files behind.
     let mut signals =
         Signals::new([SIGINT, SIGTERM, SIGHUP, SIGCHLD]).context("registering signal handlers")?;
@@ -49,6 +67,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     if arguments.once {
+        say("the running pods are from a recording of a real node");
         run(&mut demo.client(&["get", "pods", "--all-namespaces"]))?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -61,7 +80,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
 pub(crate) fn build() -> Result<PathBuf> {
     let binary = target().join("debug/pods-api");
     if !binary.exists() {
-        say("building pods-api; the first time, this takes a few minutes");
+        say("building pods-api; the first time, this takes some minutes");
     }
     run(cargo().args(["build", "--package", "pods-api", "--bin", "pods-api"]))?;
     Ok(binary)
@@ -96,6 +115,8 @@ struct Demo {
     directory: tempfile::TempDir,
     binary: PathBuf,
     admin: SocketAddr,
+    /// The IP of a recorded pod that always runs.
+    pod_ip: String,
 }
 
 impl Demo {
@@ -104,15 +125,33 @@ impl Demo {
             tempfile::Builder::new().prefix("pods-api-run-").tempdir().context("creating a directory")?;
         // A free port. A server of this machine can have the default one.
         let admin = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr())?;
-        let demo = Self { directory, binary: binary.to_owned(), admin };
-        let examples = root().join("examples/manifests");
+        let recording = Recording::embedded()?;
+        let pod_ip = recording.lasting_pod_ip().context("the recording has no running pod")?.to_owned();
+        let demo = Self { directory, binary: binary.to_owned(), admin, pod_ip };
         fs::create_dir(demo.manifests())?;
-        for entry in fs::read_dir(&examples).with_context(|| format!("reading {}", examples.display()))? {
-            let entry = entry?;
-            fs::copy(entry.path(), demo.manifests().join(entry.file_name()))
-                .with_context(|| format!("copying {}", entry.path().display()))?;
-        }
+        let manifest =
+            fs::read_to_string(root().join(MANIFEST)).with_context(|| format!("reading {MANIFEST}"))?;
+        // Without a UID, the server would wait for the one of the kubelet, at the start and after each edit.
+        fs::write(
+            demo.manifest(),
+            manifest.replacen("metadata:\n", &format!("metadata:\n  uid: {UID}\n"), 1),
+        )?;
+        let kubeconfig = json!({
+            "clusters": [{"name": "recording", "cluster": {"server": format!("http://{}", replay::serve(recording)?)}}],
+            "users": [{"name": "recording", "user": {}}],
+            "contexts": [{"name": "recording", "context": {"cluster": "recording", "user": "recording"}}],
+            "current-context": "recording",
+        });
+        fs::write(demo.kubeconfig(), kubeconfig.to_string()).context("writing the kubeconfig")?;
         Ok(demo)
+    }
+
+    fn kubeconfig(&self) -> PathBuf {
+        self.directory.path().join("kubeconfig")
+    }
+
+    fn manifest(&self) -> PathBuf {
+        self.manifests().join("web.yaml")
     }
 
     fn manifests(&self) -> PathBuf {
@@ -128,7 +167,8 @@ impl Demo {
         server.arg("serve").arg("--socket").arg(self.socket()).arg("--manifests").arg(self.manifests());
         // Use no other source, even on a machine that belongs to a cluster.
         // There are no containers to observe.
-        server.args(["--node-name", "example-node", "--sources", "manifest", "--ebpf", "off"]);
+        server.args(["--node-name", NODE_NAME, "--sources", "apiserver,manifest", "--ebpf", "off"]);
+        server.arg("--kubeconfig").arg(self.kubeconfig()).env("NO_PROXY", "127.0.0.1").env_remove("no_proxy");
         server.arg("--admin").arg(self.admin.to_string());
         // The terminal shows only what is wrong with a manifest.
         server.args(["--log", "pods_api::source::manifest=warn"]).stdin(Stdio::null());
@@ -165,23 +205,29 @@ impl Demo {
     }
 
     fn print_introduction(&self) {
+        let command = |arguments: &str| bold(format_args!("{} {arguments}", self.binary.display()));
         eprintln!(
             "
-  Edit, add or remove manifests in this directory, and see the pods change below. Ctrl-C stops the server.
-    {}
-  The pods stay Pending, because no kubelet runs them.
+  This is the real server, with a recording: one minute of a Kubernetes node, which repeats. Pods start, become ready,
+  crash, are OOM-killed and are deleted. On a node, the server also follows the kubelet, the runtime and the kernel.
 
-  From another terminal:
+  From another terminal, try a field mask, a lookup by pod IP, and the server's checks:
     {}
     {}
+    {}
+    {}
+
+  The pod web-{NODE_NAME} comes from a manifest. Edit it, or add others beside it. No kubelet runs them, so they stay Pending.
+  A pod without a UID appears after 5 seconds, in which the server waits for the kubelet to give it one.
+    {}
+
+  Ctrl-C stops the server.
 ",
-            bold(self.manifests().display()),
-            bold(format_args!(
-                "export PODS_API_SOCKET={} PODS_API_ADMIN={}",
-                self.socket().display(),
-                self.admin
-            )),
-            bold(format_args!("{} get containers -A", self.binary.display())),
+            bold(format_args!("export PODS_API_SOCKET={} PODS_API_ADMIN={}", self.socket().display(), self.admin)),
+            command("get pods --fields metadata.name,status.podIP -o yaml"),
+            command(&format!("lookup {}", self.pod_ip)),
+            command("doctor"),
+            bold(self.manifest().display()),
         );
     }
 }

@@ -1,6 +1,6 @@
 //! Tests `cargo xtask run` like a user runs it. It shows the pods and their changes, and leaves nothing behind.
 
-#![allow(clippy::unwrap_used, reason = "test code that clippy takes for the product's")]
+#![allow(clippy::unwrap_used, clippy::print_stderr, reason = "test code that clippy takes for the product's")]
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -9,11 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use pods_api_testnode::stop_child;
 use rustix::process::{Pid, Signal, kill_process};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the command `xtask run` with the server from the same build. Its temporary files are below `directory`.
 fn xtask_run(directory: &Path) -> Command {
@@ -23,10 +24,6 @@ fn xtask_run(directory: &Path) -> Command {
     let mut command = Command::new(xtask);
     command.args(["run", "--binary"]).arg(server).env("TMPDIR", directory).stdin(Stdio::null());
     command
-}
-
-fn examples() -> usize {
-    fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/manifests")).unwrap().count()
 }
 
 /// Checks that `directory` is empty, and that no process has its path in the command line.
@@ -43,12 +40,13 @@ fn assert_nothing_left(directory: &Path) {
 }
 
 #[test]
-fn once_lists_the_examples_and_cleans_up() {
+fn once_lists_running_pods_and_cleans_up() {
     let directory = tempfile::tempdir().unwrap();
     let output = xtask_run(directory.path()).arg("--once").output().unwrap();
     let table = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert_eq!(table.lines().count(), 1 + examples(), "{table}");
+    assert!(table.matches(" Running ").count() >= 3 && table.contains("web-node-1"), "{table}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("recording"));
     assert!(table.starts_with("NAMESPACE"), "{table}");
     assert_nothing_left(directory.path());
 }
@@ -62,11 +60,13 @@ struct RunningCommand {
 impl RunningCommand {
     fn start(directory: &Path) -> Self {
         // Use a new process group, like a shell.
-        let mut child = xtask_run(directory).process_group(0).stdout(Stdio::piped()).spawn().unwrap();
-        let stdout = BufReader::new(child.stdout.take().unwrap());
+        let (output, writer) = std::io::pipe().unwrap();
+        let child =
+            xtask_run(directory).process_group(0).stdout(writer.try_clone().unwrap()).stderr(writer).spawn();
+        let (child, output) = (child.unwrap(), BufReader::new(output));
         let (sender, lines) = channel();
         thread::spawn(move || {
-            for line in stdout.lines() {
+            for line in output.lines() {
                 // This fails if the test has ended.
                 if sender.send(line.unwrap()).is_err() {
                     break;
@@ -76,8 +76,18 @@ impl RunningCommand {
         Self { child, lines }
     }
 
-    fn line(&self) -> String {
-        self.lines.recv_timeout(TIMEOUT).expect("a line is printed")
+    /// Returns the next line that contains a text.
+    #[track_caller]
+    fn line_with(&self, text: &str) -> String {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let line = self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now()));
+            let line = line.unwrap_or_else(|error| panic!("no line with {text:?}: {error}"));
+            eprintln!("{line}");
+            if line.contains(text) {
+                return line;
+            }
+        }
     }
 
     /// Sends a signal and returns the exit code.
@@ -87,28 +97,50 @@ impl RunningCommand {
     }
 }
 
+impl Drop for RunningCommand {
+    fn drop(&mut self) {
+        // After a failure, let the command remove what it has started.
+        stop_child(&mut self.child, TIMEOUT);
+    }
+}
+
 #[test]
 fn edits_are_shown_until_a_signal_ends_the_command() {
     for signal in [Signal::INT, Signal::TERM] {
         let directory = tempfile::tempdir().unwrap();
         let command = RunningCommand::start(directory.path());
-        for _ in 0..=examples() {
-            command.line();
-        }
+        command.line_with("web-node-1   ");
         let demo = fs::read_dir(directory.path()).unwrap().next().unwrap().unwrap().path();
         let manifest = demo.join("manifests/late.json");
         fs::write(
             &manifest,
-            r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "late"},
+            r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "late", "uid": "late"},
                 "spec": {"containers": [{"name": "main", "image": "registry.example/main:1"}]}}"#,
         )
         .unwrap();
-        let row = command.line();
-        assert!(row.starts_with("default") && row.contains("late-example-node"), "{row}");
+        let row = command.line_with("late-node-1");
+        assert!(row.starts_with("default") && row.contains("Pending"), "{row}");
         fs::remove_file(&manifest).unwrap();
-        let row = command.line();
-        assert!(row.contains("late-example-node") && row.contains("Deleted"), "{row}");
+        let row = command.line_with("late-node-1");
+        assert!(row.contains("Deleted"), "{row}");
         assert_eq!(command.end(signal), Some(0));
         assert_nothing_left(directory.path());
     }
+}
+
+#[test]
+fn printed_commands_work_while_the_recording_plays() {
+    let directory = tempfile::tempdir().unwrap();
+    let command = RunningCommand::start(directory.path());
+    let variables = command.line_with("export ");
+    for (name, expected) in
+        [(" --fields ", "podIP: "), (" lookup ", " Running "), (" doctor", "source/apiserver")]
+    {
+        let script = format!("{variables}\n{}", command.line_with(name));
+        let output = Command::new("sh").args(["-c", &script]).output().unwrap();
+        let has_expected = String::from_utf8_lossy(&output.stdout).contains(expected);
+        assert!(output.status.success() && has_expected, "{script}: {output:?}");
+    }
+    command.line_with("checkout");
+    assert_eq!(command.end(Signal::INT), Some(0));
 }
