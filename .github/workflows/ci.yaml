@@ -35,6 +35,11 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      # Kubernetes, the real agents and the tools take most of the setup, and change seldom.
+      - uses: actions/cache@v4
+        with:
+          path: ~/.cache/pods-api
+          key: tools-${{ hashFiles('xtask/src/tools.rs', 'xtask/testnode/src/programs.rs', 'xtask/testnode/kubernetes/go.sum', 'pods-api/tests/clients/twins/**') }}
       - name: Let root use the checkout
         run: chown -R root .
       - name: Check and test

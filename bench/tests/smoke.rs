@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use pods_api_testnode::cannot_run;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -223,8 +224,7 @@ fn results_with_a_quota_are_stored_separately() {
     stdout(&bench(&[&common[..], &["--only", "get-1x1"]].concat()));
     let output = bench(&[&common[..], &["--only", "get-32x8", "--cpu-quota", "0.5"]].concat());
     if String::from_utf8_lossy(&output.stderr).contains("needs the right to create cgroups") {
-        assert!(std::env::var_os("CI").is_none(), "cannot run: no cgroup with a CPU quota can be made");
-        return;
+        return cannot_run("no cgroup with a CPU quota can be made");
     }
     stdout(&output);
     let run = stored_results(directory.path());
@@ -236,14 +236,12 @@ fn results_with_a_quota_are_stored_separately() {
 }
 
 /// Runs a command that needs a Kubernetes node, and returns its output. `None` if this machine cannot run a node.
-#[allow(clippy::print_stderr, reason = "a skipped test says why")]
 fn bench_on_kubernetes_node(arguments: &[&str]) -> Option<String> {
     let output = bench(&[arguments, &["--ours", &pods_api()]].concat());
     let error = String::from_utf8_lossy(&output.stderr);
     let obstacles = ["needs root", "setup --for cluster", "pods run on this machine already"];
     if obstacles.iter().any(|obstacle| error.contains(obstacle)) {
-        assert!(std::env::var_os("CI").is_none(), "cannot run: {error}");
-        eprintln!("skipped: {error}");
+        cannot_run(&error);
         return None;
     }
     Some(stdout(&output))
@@ -272,6 +270,7 @@ fn soak_on_a_kubernetes_node_finds_no_wrong_pod() {
 }
 
 #[test]
+#[ignore = "cargo xtask release runs it"]
 fn informers_on_a_kubernetes_node_follow_both_servers() {
     let arguments = ["--pods=20", "--informers=5", "--changes=10", "--calls=1", "--idle-seconds=0"];
     let Some(informers) = run_on_kubernetes_node("informers", &arguments) else { return };
@@ -309,6 +308,7 @@ fn assert_budgets_are_measured(experiment: &Value) {
 
 /// The experiment itself fails unless the agents get exactly the changes of their view.
 #[test]
+#[ignore = "cargo xtask release runs it"]
 fn fleet_on_a_kubernetes_node_gets_fewer_bytes_when_moved() {
     let arguments = ["--nodes=3", "--pods=8", "--seconds=1"];
     let Some(fleet) = run_on_kubernetes_node("fleet", &arguments) else { return };
@@ -325,6 +325,7 @@ fn fleet_on_a_kubernetes_node_gets_fewer_bytes_when_moved() {
 
 /// The experiment itself fails unless both servers give the agent all pods, and the same object.
 #[test]
+#[ignore = "cargo xtask release runs it"]
 fn moved_agent_on_a_kubernetes_node_uses_both_servers() {
     let Some(moved) =
         run_on_kubernetes_node("moved", &["--pods=8", "--syncs=1", "--gets=5", "--list-size=1"])
@@ -339,6 +340,7 @@ fn moved_agent_on_a_kubernetes_node_uses_both_servers() {
 
 /// The experiment itself fails unless the server has each new label.
 #[test]
+#[ignore = "cargo xtask release runs it"]
 fn dense_kubernetes_node_has_a_figure_for_each_budget() {
     let arguments = ["--running=1", "--jobs=1", "--pods=8", "--seconds=1"];
     // This is the name of the experiment in the releases.
@@ -349,6 +351,7 @@ fn dense_kubernetes_node_has_a_figure_for_each_budget() {
 }
 
 #[test]
+#[ignore = "cargo xtask release runs it"]
 fn clients_on_a_kubernetes_node_share_one_watch() {
     let arguments = ["--pods=20", "--clients=5", "--seconds=1", "--timed-pods=2", "--calls=1"];
     let Some(cluster) = run_on_kubernetes_node("cluster", &arguments) else { return };

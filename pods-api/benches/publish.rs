@@ -1,12 +1,14 @@
 //! Measures the time to publish a change, and to read it, on nodes with 100 to 10,000 pods of 6 kB.
 //!
-//! Each benchmark measures only the step in its name, without preparation and cleanup.
+//! Each benchmark measures only the step in its name, without preparation and cleanup. An argument selects the
+//! benchmarks whose names contain it.
+
+#![allow(clippy::print_stdout, reason = "the results are the output")]
 
 use std::hint::black_box;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use pods_api::pod::testing::PodSketch;
 use pods_api::pod::{
     ArcCell, ByteMeter, Now, Snapshot, SourceId, SourcePod, StoreConfig, StoreWriter, Update,
@@ -16,6 +18,9 @@ use pods_api::wire::Mask;
 
 const POD_BYTES: usize = 6_000;
 const NODE_SIZES: [usize; 3] = [100, 1_000, 10_000];
+/// How long each benchmark repeats its step, including the preparation.
+const DURATION: Duration = Duration::from_secs(2);
+const MIN_ROUNDS: usize = 10;
 
 struct Node {
     writer: StoreWriter<Publisher>,
@@ -54,17 +59,15 @@ impl Node {
         Update::Changes { source: SourceId::Manifest, pods: vec![self.pod(number)], gone: Vec::new() }
     }
 
-    /// Measures the time that `read` takes with a new snapshot.
-    fn time_after_changes<T>(&mut self, rounds: u64, read: impl Fn(&Snapshot) -> T) -> Duration {
-        let mut took = Duration::ZERO;
-        for _ in 0..rounds {
-            let update = self.change();
-            self.writer.apply([update], Now::read());
-            let start = Instant::now();
-            black_box(read(&self.published.load()));
-            took += start.elapsed();
-        }
-        took
+    /// Applies a change of one pod. Returns the time that this takes.
+    fn publish(&mut self) -> Duration {
+        let (update, now) = (self.change(), Now::read());
+        time(|| self.writer.apply([update], now))
+    }
+
+    /// Encodes the response of ListPods. Returns the time that this takes.
+    fn list(&self, mask: &Mask) -> Duration {
+        time(|| self.published.load().list_message(mask))
     }
 
     fn watchers(&self, count: usize) -> Vec<Watcher> {
@@ -90,116 +93,6 @@ fn drain(watchers: &mut [Watcher]) -> u64 {
     messages
 }
 
-/// Publishes the change of one pod.
-fn publish(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("publish");
-    for pods in NODE_SIZES {
-        for watchers in [0, 1_000] {
-            let mut node = Node::new(pods);
-            let mut open = node.watchers(watchers);
-            drain(&mut open);
-            group.bench_function(BenchmarkId::new(format!("{watchers}_watchers"), pods), |bencher| {
-                bencher.iter_custom(|rounds| {
-                    let mut took = Duration::ZERO;
-                    for _ in 0..rounds {
-                        let (update, now) = (node.change(), Now::read());
-                        let start = Instant::now();
-                        node.writer.apply([update], now);
-                        took += start.elapsed();
-                        drain(&mut open);
-                    }
-                    took
-                });
-            });
-        }
-    }
-    group.finish();
-}
-
-/// Encodes the response of ListPods: for the first time, after one event, and again for the same snapshot.
-fn list(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("list");
-    for pods in NODE_SIZES {
-        group.bench_function(BenchmarkId::new("after_one_event", pods), |bencher| {
-            let mut node = Node::new(pods);
-            black_box(node.published.load_full().list_message(&Mask::All));
-            bencher.iter_custom(|rounds| {
-                node.time_after_changes(rounds, |snapshot| snapshot.list_message(&Mask::All))
-            });
-        });
-        group.bench_function(BenchmarkId::new("unchanged", pods), |bencher| {
-            let node = Node::new(pods);
-            bencher.iter(|| black_box(node.published.load().list_message(&Mask::All)));
-        });
-    }
-    group.sample_size(10);
-    for pods in NODE_SIZES {
-        group.bench_function(BenchmarkId::new("first", pods), |bencher| {
-            bencher.iter_custom(|rounds| {
-                (0..rounds)
-                    .map(|_| {
-                        let node = Node::new(pods);
-                        let start = Instant::now();
-                        black_box(node.published.load().list_message(&Mask::All));
-                        start.elapsed()
-                    })
-                    .sum()
-            });
-        });
-    }
-    group.finish();
-}
-
-/// Finds a pod by UID and encodes the response of GetPod.
-fn get(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("get");
-    for pods in NODE_SIZES {
-        let node = Node::new(pods);
-        let uids: Vec<_> = node.published.load().iter().map(|record| record.uid().clone()).collect();
-        let mut number = 0;
-        group.bench_function(BenchmarkId::new("by_uid", pods), |bencher| {
-            bencher.iter(|| {
-                number = (number + 7919) % uids.len();
-                let snapshot = node.published.load();
-                black_box(snapshot.get(uids[number].as_str()).map(|record| record.get_message()))
-            });
-        });
-    }
-    group.finish();
-}
-
-/// Encodes the response of ListPods for 500 pods, with and without a field mask: for the first caller, for the next
-/// caller with the same mask, and after one event.
-fn masked_list(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("list_500_pods");
-    let mut node = Node::new(500);
-    let mask = Mask::parse("metadata.name,metadata.namespace,metadata.uid,status.phase,status.podIPs");
-    for (name, mask) in [("whole", Mask::All), ("masked", mask.expect("fields of a Pod"))] {
-        let _ = node.published.load().list_message(&mask);
-        group.bench_function(format!("{name}_again"), |bencher| {
-            bencher.iter(|| black_box(node.published.load().list_message(&mask)));
-        });
-        group.bench_function(format!("{name}_after_one_event"), |bencher| {
-            bencher.iter_custom(|rounds| {
-                node.time_after_changes(rounds, |snapshot| snapshot.list_message(&mask))
-            });
-        });
-        group.sample_size(10).bench_function(format!("{name}_first"), |bencher| {
-            bencher.iter_custom(|rounds| {
-                (0..rounds)
-                    .map(|_| {
-                        let fresh = Node::new(500);
-                        let start = Instant::now();
-                        black_box(fresh.published.load().list_message(&mask));
-                        start.elapsed()
-                    })
-                    .sum()
-            });
-        });
-    }
-    group.finish();
-}
-
 /// Like [`drain`], but reads one message from each watcher in turn, as when many clients connect at the same time.
 fn drain_side_by_side(watchers: &mut [Watcher]) -> u64 {
     let mut messages = 0;
@@ -217,45 +110,89 @@ fn drain_side_by_side(watchers: &mut [Watcher]) -> u64 {
     }
 }
 
+fn time<T>(step: impl FnOnce() -> T) -> Duration {
+    let start = Instant::now();
+    let _result = black_box(step());
+    start.elapsed()
+}
+
+/// Repeats `round`, and prints the median and the range of the times that it returns.
+fn measure(name: &str, mut round: impl FnMut() -> Duration) {
+    // Cargo passes `--bench`.
+    if std::env::args().skip(1).any(|filter| !filter.starts_with('-') && !name.contains(&filter)) {
+        return;
+    }
+    let (start, mut times) = (Instant::now(), Vec::new());
+    while times.len() < MIN_ROUNDS || start.elapsed() < DURATION {
+        times.push(round());
+    }
+    times.sort_unstable();
+    let [low, median, high] = [10, 50, 90].map(|percent| times[times.len() * percent / 100]);
+    println!("{name:<48} {median:>9.1?} (p10 {low:.1?}, p90 {high:.1?})");
+}
+
+/// Publishes the change of one pod.
+fn publish(pods: usize) {
+    for watchers in [0, 1_000] {
+        let mut node = Node::new(pods);
+        let mut open = node.watchers(watchers);
+        measure(&format!("publish/{watchers}_watchers/{pods}"), || {
+            drain(&mut open);
+            node.publish()
+        });
+    }
+}
+
+/// Encodes the response of ListPods: for the first time, after one event, and again for the same snapshot.
+fn list(pods: usize, fields: &str, mask: &Mask) {
+    measure(&format!("list/{fields}_first/{pods}"), || Node::new(pods).list(mask));
+    let mut node = Node::new(pods);
+    measure(&format!("list/{fields}_after_one_event/{pods}"), || {
+        node.publish();
+        node.list(mask)
+    });
+    measure(&format!("list/{fields}_unchanged/{pods}"), || node.list(mask));
+}
+
+/// Finds a pod by UID and encodes the response of GetPod.
+fn get(pods: usize) {
+    let node = Node::new(pods);
+    let uids: Vec<_> = node.published.load().iter().map(|record| record.uid().clone()).collect();
+    let mut number = 0;
+    measure(&format!("get/by_uid/{pods}"), || {
+        number = (number + 7919) % uids.len();
+        time(|| node.published.load().get(uids[number].as_str()).map(|record| record.get_message()))
+    });
+}
+
 /// Reads one event with each of 1,000 watchers, and the initial sync of one watcher and of 1,000.
-fn watch(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("watch");
+fn watch(mask: &Mask) {
     let mut node = Node::new(500);
     let mut open = node.watchers(1_000);
     drain(&mut open);
-    group.bench_function("event_to_1000_watchers", |bencher| {
-        bencher.iter_custom(|rounds| {
-            let mut took = Duration::ZERO;
-            for _ in 0..rounds {
-                let update = node.change();
-                node.writer.apply([update], Now::read());
-                let start = Instant::now();
-                assert_eq!(drain(&mut open), 1_000);
-                took += start.elapsed();
-            }
-            took
-        });
+    measure("watch/event_to_1000_watchers", || {
+        node.publish();
+        time(|| assert_eq!(drain(&mut open), 1_000))
     });
     drop(open);
-    group.bench_function("initial_sync_of_500_pods", |bencher| {
-        bencher.iter(|| assert_eq!(drain(&mut node.watchers(1)), 501));
-    });
-    let mask = Mask::parse("metadata.labels,status.phase,status.podIPs").expect("fields of a Pod");
-    let masked = View::new(Contract::V1alpha1, &mask);
-    group.sample_size(10);
-    for (name, view) in [("whole", View::whole(Contract::V1alpha1)), ("masked", masked)] {
-        group.bench_function(format!("1000_{name}_initial_syncs_of_500_pods"), |bencher| {
-            bencher.iter(|| {
-                assert_eq!(drain_side_by_side(&mut node.watchers_of(&view, 1_000)), 501_000);
-            });
+    measure("watch/initial_sync_of_500_pods", || time(|| assert_eq!(drain(&mut node.watchers(1)), 501)));
+    for (name, view) in
+        [("whole", View::whole(Contract::V1alpha1)), ("masked", View::new(Contract::V1alpha1, mask))]
+    {
+        measure(&format!("watch/1000_{name}_initial_syncs_of_500_pods"), || {
+            time(|| assert_eq!(drain_side_by_side(&mut node.watchers_of(&view, 1_000)), 501_000))
         });
     }
-    group.finish();
 }
 
-criterion_group! {
-    name = benches;
-    config = Criterion::default().measurement_time(Duration::from_secs(3)).warm_up_time(Duration::from_millis(500));
-    targets = publish, list, masked_list, get, watch
+fn main() {
+    let mask = Mask::parse("metadata.name,metadata.namespace,metadata.uid,status.phase,status.podIPs");
+    let mask = mask.expect("fields of a Pod");
+    for pods in NODE_SIZES {
+        publish(pods);
+        list(pods, "whole", &Mask::All);
+        list(pods, "masked", &mask);
+        get(pods);
+    }
+    watch(&mask);
 }
-criterion_main!(benches);

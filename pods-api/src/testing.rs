@@ -4,16 +4,11 @@ pub(crate) mod api_server;
 
 use std::time::{Duration, Instant};
 
+pub(crate) use pods_api_testnode::cannot_run;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The time limit for each step of a test. Long enough for a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Reports that a test cannot run on this machine. Fails in CI, which must run every test.
-pub(crate) fn cannot_run(why: &str) {
-    assert!(std::env::var_os("CI").is_none(), "cannot run: {why}");
-    eprintln!("skipped: {why}");
-}
 
 /// Measures the CPU time of a call. Unlike the elapsed time, it hardly depends on the load of the machine.
 pub(crate) fn cpu_time<T>(call: impl FnOnce() -> T) -> Duration {

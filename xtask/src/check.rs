@@ -1,14 +1,16 @@
 //! `cargo xtask check`: checks formatting, lints, the Rust docs, and the rules for dependencies.
 
+use std::collections::BTreeSet;
 use std::process::{Command, ExitCode};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use pods_api_testnode::twins;
 
 use crate::package::ARM64_TARGET;
 use crate::setup::{self, Purpose};
 use crate::shell::{cargo, exit_code, in_root, read_output, root, status, target};
+use crate::test::QUICK_PACKAGES;
 
 /// Files that are older than their check, and do not pass it.
 const UNCHECKED_SCRIPTS: [&str; 2] = ["xtask/src/vm/node/main.sh", "xtask/testnode/src/janitor.sh"];
@@ -72,8 +74,30 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         let rules = ["check", "--hide-inclusion-graph", "bans", "licenses", "sources"];
         stages.push(status(deny().args(rules))?);
     }
+    check_shared_build()?;
     let failed = stages.iter().find(|status| !status.success());
     Ok(failed.map_or(ExitCode::SUCCESS, |status| exit_code(*status)))
+}
+
+/// Checks that `run`, `test --quick` and `test` give each crate of the server the same features. Otherwise, cargo
+/// compiles the server once for each of them.
+fn check_shared_build() -> Result<()> {
+    let crates = |edges: &str, packages: &[String]| -> Result<BTreeSet<String>> {
+        let mut tree = cargo();
+        tree.args(["tree", "--prefix=none", "--format={p} with [{f}]", edges]).args(packages);
+        Ok(read_output(&mut tree)?.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
+    };
+    let server = crates("--edges=normal", &["--package=pods-api".to_owned()])?;
+    let quick = QUICK_PACKAGES.map(|name| format!("--package={name}"));
+    for packages in [&quick[..], &["--workspace".to_owned()]] {
+        let different: Vec<_> =
+            server.difference(&crates("--edges=normal,dev", packages)?).cloned().collect();
+        ensure!(
+            different.is_empty(),
+            "the tests turn on more features than the server in {different:?}; turn them on in Cargo.toml for both"
+        );
+    }
+    Ok(())
 }
 
 fn scripts() -> Result<Vec<String>> {
@@ -90,6 +114,10 @@ pub(crate) fn deny() -> Command {
 
 fn clippy(arguments: &[&str]) -> Command {
     let mut clippy = cargo();
+    // CI checks each crate once, and incremental compilation would only slow that down.
+    if std::env::var_os("CI").is_some() {
+        clippy.env("CARGO_INCREMENTAL", "0");
+    }
     // All workspaces share their compiled dependencies.
     clippy.env("CARGO_TARGET_DIR", target()).arg("clippy").args(arguments).args(["--", "-D", "warnings"]);
     clippy

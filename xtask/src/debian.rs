@@ -80,6 +80,16 @@ impl<'a> Release<'a> {
     }
 }
 
+/// Creates a minimal system of Debian 12 in `root`, with apt and these packages. It reaches the network as this machine
+/// does, and trusts the same additional CAs.
+pub(crate) fn create_system(root: &Path, packages: &[&str]) -> Result<()> {
+    const COPY: &str = r#"--setup-hook=for path in /etc/hosts /etc/pip.conf /usr/local/share/ca-certificates; do
+        if [ -e $path ]; then cp -rL --parents $path "$1"; fi; done"#;
+    let mut install = in_root("mmdebstrap");
+    install.args(["--variant=apt", COPY]).args(packages.iter().map(|package| format!("--include={package}")));
+    run(install.arg("bookworm").arg(root).args(configured_mirror()))
+}
+
 /// Returns the mirror from which this machine installs Debian packages.
 pub(crate) fn configured_mirror() -> Option<String> {
     let format = "$(COMPONENT) $(REPO_URI)";

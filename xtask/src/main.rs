@@ -34,13 +34,16 @@ use clap::{Parser, Subcommand};
 struct Arguments {
     #[command(subcommand)]
     command: Command,
+    /// Only check the arguments. The test of the manual's commands uses this.
+    #[arg(long, hide = true)]
+    parse_only: bool,
 }
 
 #[derive(Subcommand)]
 enum Command {
     /// Installs the tools that a command needs. The other commands do this themselves.
     Setup(setup::Arguments),
-    /// Serves a copy of the example manifests, and shows changes of the pods while you edit the files.
+    /// Serves a recording of a node and a manifest that you can edit, and shows the changes of the pods.
     Run(run::Arguments),
     /// Runs pods-api on a real Kubernetes node, to try it by hand.
     Cluster(cluster::Arguments),
@@ -67,7 +70,9 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let outcome = match Arguments::parse().command {
+    let Arguments { command, parse_only } = Arguments::parse();
+    let outcome = match command {
+        _ if parse_only => Ok(ExitCode::SUCCESS),
         Command::Setup(arguments) => setup::execute(&arguments),
         Command::Run(arguments) => run::execute(&arguments),
         Command::Cluster(arguments) => cluster::execute(&arguments),

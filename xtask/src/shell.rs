@@ -32,16 +32,6 @@ pub(crate) fn cargo() -> Command {
     cargo
 }
 
-/// Cargo for builds that must contain the eBPF programs, because their tests cannot run without them.
-pub(crate) fn testing_cargo() -> Command {
-    const VARIABLE: &str = "PODS_API_BUILD_EBPF";
-    let mut cargo = cargo();
-    if std::env::var_os(VARIABLE).is_none() {
-        cargo.env(VARIABLE, "require");
-    }
-    cargo
-}
-
 /// A command in the root of the work tree. Its PATH includes the tools that `cargo xtask setup` installs.
 pub(crate) fn in_root(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);

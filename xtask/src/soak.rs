@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 
 use crate::setup::{self, Purpose};
-use crate::shell::{exit_code, in_root, run, status, target, testing_cargo};
+use crate::shell::{cargo, exit_code, in_root, run, status, target};
 
 /// The arguments of `cargo xtask soak`.
 #[derive(Args)]
@@ -23,7 +23,7 @@ pub(crate) struct Arguments {
 pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     setup::ensure(Purpose::Cluster)?;
     // The build of the tests, because it checks its assertions.
-    run(testing_cargo().args(["build", "--workspace", "--tests"]))?;
+    run(cargo().args(["build", "--workspace", "--tests"]))?;
     // A build during the soak must not change the program of the next server.
     let copy = tempfile::tempdir_in(target())?;
     let program = copy.path().join("pods-api");

@@ -1,15 +1,19 @@
 //! `cargo xtask test`: runs every test. nextest runs last, so that its summary is at the end of the output.
 
+mod quick;
+mod skipped;
+
 use std::process::{Command, ExitCode};
 use std::thread;
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 
+pub(crate) use self::quick::PACKAGES as QUICK_PACKAGES;
 use crate::containerd;
 use crate::package::Platform;
 use crate::setup::{self, Purpose};
-use crate::shell::{cargo, exit_code, lower_priority, say, status, testing_cargo};
+use crate::shell::{cargo, exit_code, lower_priority, say, status};
 use crate::vm::{self, Kernel, MachineTest};
 
 /// How many more tests run at a time than there are cores. `.config/nextest.toml` gives the reason.
@@ -43,7 +47,7 @@ enum Runtimes {
 /// Runs `cargo xtask test`.
 pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     if arguments.quick {
-        return run_quick_tests(&arguments.nextest);
+        return quick::run(&arguments.nextest);
     }
     if arguments.nextest.is_empty() && !arguments.remaining {
         say(
@@ -65,10 +69,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     }
     let mut nextest = nextest();
     if arguments.remaining {
-        // `default()` is the filter of the profile, so each test is in exactly one of the two runs.
-        nextest.args(["--profile", "quick", "--ignore-default-filter", "--filterset", "not default()"]);
+        nextest.args(["--filterset", &format!("not ({})", quick::filter())]);
     }
-    let last = status(nextest.args(&arguments.nextest))?;
+    let last = skipped::run_and_report(nextest.args(&arguments.nextest))?;
     Ok(if last.success() && !all_passed { ExitCode::FAILURE } else { exit_code(last) })
 }
 
@@ -78,24 +81,29 @@ pub(crate) fn run_with_other_runtimes() -> Result<()> {
     setup::ensure(Purpose::Crio)?;
     let mut failed = Vec::new();
     for suite in containerd::SUITES {
-        let mut tests = integration_tests("runtime::containerd::");
+        let mut tests = system_tests("containerd::");
         if !status(tests.env("PODS_API_TEST_CONTAINERD", containerd::programs(suite)?))?.success() {
             failed.push(format!("the containerd of Debian {suite}"));
         }
     }
-    if !status(integration_tests("our_stream_contains_every_state").env("PODS_API_TEST_CRIO", "1"))?.success()
-    {
+    if !status(system_tests("our_stream_contains_every_state").env("PODS_API_TEST_CRIO", "1"))?.success() {
         failed.push("CRI-O".to_owned());
     }
     ensure!(failed.is_empty(), "tests failed with {}", failed.join(" and "));
     Ok(())
 }
 
-/// A command that runs the integration tests whose names contain `filter`. A test that cannot run fails.
-pub(crate) fn integration_tests(filter: &str) -> Command {
+/// A command that runs the tests in `pods-api/tests/system` whose names contain `filter`. A test that cannot run fails.
+pub(crate) fn system_tests(filter: &str) -> Command {
     let mut nextest = nextest();
-    nextest.env("CI", "true").args(["--test", "integration", filter]);
+    nextest.env("CI", "true").args(["--test", "system", filter]);
     nextest
+}
+
+/// Runs the tests that match a filterset of nextest, and are too slow for CI. A test that cannot run fails.
+pub(crate) fn run_ignored(filterset: &str) -> Result<()> {
+    setup::ensure(Purpose::Test)?;
+    crate::shell::run(nextest().env("CI", "true").args(["--run-ignored", "only", "--filterset", filterset]))
 }
 
 /// Runs the tests that nextest cannot run. Returns whether all passed.
@@ -131,21 +139,14 @@ fn run_doc_tests_and_models() -> Result<bool> {
         &["--no-run"],
     ] {
         // `--workspace` selects the same features of the dependencies each time, so that cargo builds these once.
-        all_passed &= status(testing_cargo().args(["test", "--workspace"]).args(arguments))?.success();
+        all_passed &= status(cargo().args(["test", "--workspace"]).args(arguments))?.success();
     }
     Ok(all_passed)
 }
 
-/// Runs the tests that the profile `quick` in `.config/nextest.toml` selects.
-fn run_quick_tests(arguments: &[String]) -> Result<ExitCode> {
-    setup::ensure(Purpose::QuickTest)?;
-    let nextest = ["nextest", "run", "--workspace", "--profile", "quick"];
-    Ok(exit_code(status(cargo().args(nextest).args(arguments))?))
-}
-
 fn nextest() -> Command {
     const THREADS: &str = "NEXTEST_TEST_THREADS";
-    let mut nextest = testing_cargo();
+    let mut nextest = cargo();
     nextest.args(["nextest", "run", "--workspace"]);
     if std::env::var_os(THREADS).is_none() {
         let cores = thread::available_parallelism().map_or(1, usize::from);

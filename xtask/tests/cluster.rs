@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use pods_api_testnode::{NodeLock, programs};
+use pods_api_testnode::{NodeLock, cannot_run, programs};
 use rustix::process::{Pid, Signal, kill_process};
 
 fn xtask(arguments: &[&str]) -> Command {
@@ -21,25 +21,33 @@ fn run(command: &[&str]) -> Output {
 
 #[test]
 fn node_can_be_used_from_another_terminal_and_is_always_removed() {
-    if !rustix::process::geteuid().is_root() || !programs::are_built() {
-        assert!(std::env::var_os("CI").is_none(), "cannot run: cargo xtask setup --for cluster");
-        eprintln!("skipped: needs root and cargo xtask setup --for cluster");
-        return;
+    if !rustix::process::geteuid().is_root() || !programs::are_built() || !programs::is_oldest_installed() {
+        return cannot_run("it needs root and both versions of Kubernetes");
     }
     let server = Path::new(env!("CARGO_BIN_EXE_xtask")).with_file_name("pods-api");
     assert!(server.exists(), "no {}: build the whole workspace first", server.display());
-    for signal in [Signal::INT, Signal::KILL] {
+    for (signal, flag, version) in
+        [(Signal::INT, None, programs::VERSION), (Signal::KILL, Some("--prebuilt"), programs::OLDEST_VERSION)]
+    {
         // Wait until the node of another test is removed.
         drop(NodeLock::acquire().unwrap());
         let mut cluster = xtask(&["--binary", server.to_str().unwrap()]);
-        let mut cluster = cluster.stderr(Stdio::piped()).spawn().unwrap();
+        let mut cluster = cluster.args(flag).stderr(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(cluster.stderr.take().unwrap()).lines().map(Result::unwrap);
         let mut lines = lines.inspect(|line| eprintln!("{line}"));
-        assert!(lines.any(|line| line.starts_with("Ctrl-C")), "the command prints how to end it");
-        let pods = String::from_utf8(run(&["kubectl", "get", "pods", "-A"]).stdout).unwrap();
-        for name in ["web-", "agent-", "report-", "proxy-node-1"] {
-            assert!(pods.contains(name), "no {name} in\n{pods}");
+        let introduction: Vec<_> = lines.by_ref().take_while(|line| !line.starts_with("Ctrl-C")).collect();
+        let lists = introduction.iter().filter(|line| line.ends_with(" get pods -A"));
+        let lists: Vec<_> =
+            lists.filter_map(|line| line.trim().strip_prefix("cargo xtask cluster ")).collect();
+        assert_eq!(lists.len(), 2, "the command shows how to ask pods-api and the API server");
+        for list in lists {
+            let output = xtask(&list.split(' ').collect::<Vec<_>>()).output().unwrap();
+            let pods = String::from_utf8_lossy(&output.stdout);
+            for name in ["web-", "agent-", "report-", "proxy-node-1"] {
+                assert!(pods.contains(name), "{list}: no {name} in {output:?}");
+            }
         }
+        assert!(String::from_utf8(run(&["kubelet", "--version"]).stdout).unwrap().contains(version));
         let in_shell = run(&["sh", "-c", "kubectl get nodes --output=name"]);
         assert_eq!(String::from_utf8_lossy(&in_shell.stdout), "node/node-1\n", "{in_shell:?}");
         assert!(run(&["grpcurl", "-version"]).status.success());

@@ -6,7 +6,7 @@
 //! before it has cleaned up after the process.
 
 mod container_killer;
-#[path = "../../../pods-api/tests/integration/runtime/node/mod.rs"]
+#[path = "../../../pods-api/tests/support/runtime/node/mod.rs"]
 #[allow(
     dead_code,
     unused_imports,

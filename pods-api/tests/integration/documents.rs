@@ -6,37 +6,7 @@ use std::path::{Path, PathBuf};
 use pods_api::wire::Mask;
 
 use crate::harness::root;
-
-fn read(path: &str) -> String {
-    std::fs::read_to_string(root().join(path)).unwrap()
-}
-
-/// Returns the Markdown files in a directory of the repository.
-pub(crate) fn pages_in(directory: &str) -> Vec<PathBuf> {
-    let files = std::fs::read_dir(root().join(directory)).unwrap().map(|entry| entry.unwrap().path());
-    files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
-}
-
-/// Returns the code blocks of a language below a heading.
-pub(crate) fn code_blocks(page: &str, heading: &str, language: &str) -> Vec<String> {
-    let text = read(page);
-    let (_, section) = text.split_once(&format!("\n{heading}\n")).expect("the heading is there");
-    let start = format!("\n```{language}\n");
-    section.split(&start).skip(1).map(|block| block.split("```").next().unwrap().to_owned()).collect()
-}
-
-/// Returns the first commands below a heading as a script.
-pub(crate) fn commands(page: &str, heading: &str) -> String {
-    let blocks = code_blocks(page, heading, "console");
-    let commands = blocks[0].lines().map(|line| line.strip_prefix("$ ").expect("each line is a command"));
-    commands.collect::<Vec<_>>().join("\n")
-}
-
-#[test]
-fn page_about_performance_stays_short() {
-    let lines = read("docs/performance.md").lines().count();
-    assert!(lines <= 150, "docs/performance.md has {lines} lines; leave details to the report of the bench");
-}
+use crate::support::documents::read;
 
 #[test]
 fn documented_field_masks_are_valid() {
@@ -64,7 +34,7 @@ fn production_files(directory: &Path) -> Vec<PathBuf> {
 /// Returns the other modules of the library that a file uses, each with the line. Ignores what is at the end: unit
 /// tests, and the one re-export that keeps a path of a release.
 fn imports(source: &str) -> Vec<(usize, &str)> {
-    let (source, _) = source.split_once("\n#[cfg(test)]\nmod ").unwrap_or((source, ""));
+    let (source, _) = source.split_once("\n#[cfg(test)]\nmod tests {").unwrap_or((source, ""));
     let source = source.strip_suffix("pub use crate::proxy::fuzzing;\n").unwrap_or(source);
     let lines = source.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with("//"));
     lines
@@ -107,7 +77,7 @@ fn modules_import_only_modules_of_lower_layers() {
 
 #[test]
 fn imports_are_found_outside_of_comments_and_tests() {
-    let source = "use crate::pod::Pod;\n// crate::app\nfn f(a: crate::wire::A, b: crate::access::B) {}\n\n\
+    let source = "\n#[cfg(test)]\nmod tests;\nuse crate::pod::Pod;\n// crate::app\nfn f(a: crate::wire::A, b: crate::access::B) {}\n\n\
                   #[cfg(test)]\nmod tests {\n    use crate::cli;\n}\n";
-    assert_eq!(imports(source), [(1, "pod"), (3, "wire"), (3, "access")]);
+    assert_eq!(imports(source), [(4, "pod"), (6, "wire"), (6, "access")]);
 }

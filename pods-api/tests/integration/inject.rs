@@ -7,6 +7,7 @@ use std::process::Output;
 use serde_json::{Value, json};
 
 use crate::harness::{binary, root, stderr, succeed};
+use crate::support::inject::{inject, run};
 
 const SERVICE_IP: &str = "--service-ip=10.96.0.77";
 
@@ -110,22 +111,6 @@ stringData:
 {\"apiVersion\": \"apps.kruise.io/v1alpha1\", \"kind\": \"DaemonSet\", \"spec\": {\"size\": 1.50}}
 ---
 ";
-
-/// Runs the command with this standard input.
-pub(crate) fn run(flags: &[&str], input: impl AsRef<[u8]>) -> Output {
-    let mut file = tempfile::tempfile().unwrap();
-    file.write_all(input.as_ref()).unwrap();
-    file.rewind().unwrap();
-    binary().arg("inject").args(flags).arg("-").stdin(file).output().unwrap()
-}
-
-/// Returns the output of a run that must succeed.
-#[track_caller]
-pub(crate) fn inject(flags: &[&str], input: &str) -> String {
-    let output = run(flags, input);
-    assert!(output.status.success(), "{input}: {}", stderr(&output));
-    String::from_utf8(output.stdout).unwrap()
-}
 
 #[test]
 fn only_the_lines_of_the_pod_change_in_each_encoding() {

@@ -6,8 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::documents::pages_in;
 use crate::harness::{BINARY, Setup, root};
+use crate::support::documents::pages_in;
 
 /// Flags of other programs that the documentation names without their commands.
 const FOREIGN_FLAGS: [&str; 2] = ["--pod-manifest-path", "--symbols"];
@@ -152,27 +152,53 @@ fn documented_flags_and_variables_exist() {
     });
 }
 
+/// Returns a command that only parses the arguments of a documented one. `None` if that is of another program.
+fn parsing_command(text: &str) -> Option<Vec<String>> {
+    // A number stands for the output of another command, which is always a process ID.
+    let text = match text.split_once("$(") {
+        Some((before, rest)) => format!("{before}1{}", rest.split_once(')')?.1),
+        None => text.to_owned(),
+    };
+    // Optional parts are in brackets. The rest of the line can be another command.
+    let words =
+        shlex::split(&text)?.into_iter().take_while(|word| !word.starts_with(['[', '|', '&', '<', '>']));
+    let words: Vec<_> = words.collect();
+    let words: Vec<_> = words.iter().map(String::as_str).collect();
+    let command = match &words[..] {
+        ["cargo", "xtask", arguments @ ..] if !arguments.is_empty() => {
+            [&["xtask", "--parse-only"], arguments].concat()
+        }
+        // With --help, the program only checks its other arguments. After `--`, it would be the name of a pod.
+        ["pods-api", _, ..] => [words.split(|word| *word == "--").next()?, &["--help"]].concat(),
+        _ => return None,
+    };
+    Some(command.into_iter().map(str::to_owned).collect())
+}
+
+#[test]
+fn documented_commands_are_only_parsed() {
+    for (text, expected) in [
+        ("cargo xtask test -- cluster::failover", Some("xtask --parse-only test -- cluster::failover")),
+        ("cargo xtask bench [--quick]", Some("xtask --parse-only bench")),
+        ("pods-api lookup --pid $(pidof -s httpd) > file", Some("pods-api lookup --pid 1 --help")),
+        ("pods-api get pods -- web", Some("pods-api get pods --help")),
+        ("kubectl delete pods", None),
+    ] {
+        assert_eq!(parsing_command(text).map(|words| words.join(" ")).as_deref(), expected, "{text}");
+    }
+}
+
 #[test]
 fn documented_commands_exist() {
     let path = search_path();
     check_pages(|page| {
-        let mut unknown = Vec::new();
-        for text in page.inline_code().into_iter().chain(page.block_commands()) {
-            let command = text.replace("cargo xtask", "xtask");
-            if !["pods-api ", "xtask "].iter().any(|program| command.starts_with(program)) {
-                continue;
-            }
-            // Optional parts are in brackets. The rest of the line can be another command.
-            let command = command.split(['[', '|', '&', '#']).next().unwrap();
-            // With --help, a program only checks its other arguments. The processes of the examples do not run here.
-            let script = format!("pidof() {{ echo 1; }}; {command} --help");
-            let output = Command::new("sh").env("PATH", &path).args(["-c", &script]).output();
-            let output = output.unwrap();
-            if !output.status.success() {
-                unknown.push(format!("`{text}`: {}", String::from_utf8_lossy(&output.stderr)));
-            }
-        }
-        unknown
+        let problem = |text: String| {
+            let words = parsing_command(&text)?;
+            let output = Command::new(&words[0]).env("PATH", &path).args(&words[1..]).output().unwrap();
+            (!output.status.success())
+                .then(|| format!("`{text}`: {}", String::from_utf8_lossy(&output.stderr)))
+        };
+        page.inline_code().into_iter().chain(page.block_commands()).filter_map(problem).collect()
     });
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use crate::harness::{BINARY, Setup, TIMEOUT, binary, eventually, is_root, stderr, succeed};
-use crate::kubernetes::client::get;
+use crate::support::kubernetes::client::get;
 
 /// Runs a server that must fail to start.
 fn serve(socket: &Path, arguments: &[&str]) -> Output {

@@ -78,7 +78,7 @@ fn removed_directory_is_restored() {
 fn removed_files_are_restored_but_a_withdrawn_token_is_not() {
     const FILES: [&str; 3] = ["pods", "accepted-tokens", "token-keys"];
     let state = tempfile::tempdir().unwrap();
-    let (state, saved) = (state.path(), crate::release::recorded("90467359/state"));
+    let (state, saved) = (state.path(), crate::support::release::recorded("90467359/state"));
     for name in FILES {
         fs::copy(saved.join(name), state.join(name)).unwrap();
     }

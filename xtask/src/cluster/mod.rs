@@ -8,15 +8,15 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use pods_api_testnode::{Component, TEST_IMAGE, TestNode};
+use pods_api_testnode::{Component, Options, TEST_IMAGE, TestNode, Version, programs};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::run;
 use crate::setup::{self, Purpose};
-use crate::shell::{bold, root, say};
+use crate::shell::{bold, has_program, root, say};
 
-const WORKLOADS: &str = "xtask/src/cluster/workloads.yaml";
+pub(crate) const WORKLOADS: &str = "xtask/src/cluster/workloads.yaml";
 const STATIC_POD: &str = "xtask/src/cluster/static-pod.yaml";
 /// Path of the static pod's manifest on the node.
 const MANIFEST: &str = "/etc/kubernetes/manifests/proxy.yaml";
@@ -39,6 +39,10 @@ pub(crate) struct Arguments {
     /// Run this pods-api binary instead of building one.
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
+    /// Download Kubernetes 1.29 with micromamba, instead of compiling the newest version for ten minutes. That node has
+    /// no crictl, and its kubelet has no Pods API.
+    #[arg(long)]
+    prebuilt: bool,
 }
 
 /// Commands for a node that runs in another terminal.
@@ -107,13 +111,21 @@ fn run_node(arguments: &Arguments) -> Result<()> {
              started"
         );
     }
-    setup::ensure(Purpose::Cluster)?;
+    let (purpose, version) = if arguments.prebuilt {
+        (Purpose::PrebuiltCluster, Version::Oldest)
+    } else {
+        (Purpose::Cluster, Version::Newest)
+    };
+    if !arguments.prebuilt && !programs::are_built() && has_program("micromamba") {
+        say("`cargo xtask cluster --prebuilt` starts sooner, because it does not compile Kubernetes");
+    }
+    setup::ensure(purpose)?;
     let binary = match &arguments.binary {
         Some(path) => path.canonicalize().with_context(|| format!("finding {}", path.display()))?,
         None => run::build()?,
     };
     say("starting a Kubernetes node; this takes some seconds");
-    let mut node = TestNode::start_main()?;
+    let mut node = TestNode::start_main_with(Options { version, ..Options::default() })?;
     node.install(&binary)?;
     node.link("grpcurl".as_ref(), &setup::grpcurl())?;
     let manifest = node.path(MANIFEST);
@@ -143,7 +155,7 @@ A debug build of pods-api runs on the node without flags. From another terminal,
   {}
       show the pods, their changes, and the API server's view of them
   {}
-      open a shell on the node. It has kubectl, crictl and grpcurl, but no network: pods can use only
+      open a shell on the node. It has kubectl, grpcurl and bpftool, but no network: pods can use only
       the image {TEST_IMAGE}, a BusyBox
   {}
       let programs outside of the node connect to its server, such as those in examples/clients/. For

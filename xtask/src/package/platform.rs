@@ -10,12 +10,14 @@ use tempfile::TempDir;
 
 use crate::debian::Release;
 use crate::setup::{self, Purpose};
-use crate::shell::{in_root, read_output, run, target, testing_cargo};
+use crate::shell::{cargo, in_root, read_output, run, target};
 
 /// Rust's name for Linux on arm64.
 pub(crate) const ARM64_TARGET: &str = "aarch64-unknown-linux-gnu";
 /// The Debian release whose C library the image for arm64 contains. The cross compiler is from the same one.
 const SUITE: &str = "bookworm";
+/// The variable that `pods-api/build.rs` reads.
+const BUILD_EBPF: &str = "PODS_API_BUILD_EBPF";
 
 /// The architecture that the files of a release are for.
 pub(crate) enum Platform {
@@ -55,7 +57,12 @@ impl Platform {
 
     /// Builds the server with optimisation. Returns its path.
     pub(super) fn build(&self) -> Result<PathBuf> {
-        let mut cargo = testing_cargo();
+        let mut cargo = cargo();
+        // A package must contain the eBPF programs. Other builds leave the variable alone, because each change of it
+        // compiles the server again.
+        if std::env::var_os(BUILD_EBPF).is_none() {
+            cargo.env(BUILD_EBPF, "require");
+        }
         cargo.args(["build", "--release", "--package", "pods-api", "--bin", "pods-api"]);
         let directory = self.select_target(&mut cargo);
         run(&mut cargo)?;

@@ -1,30 +1,40 @@
 //! Builds the released versions of pods-api from their commits, for the tests of upgrades.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 
 use crate::cache;
-use crate::shell::{in_root, run, say, target, testing_cargo};
+use crate::shell::{cargo, in_root, run, say, target};
 
 /// The commit of each release, the oldest first.
-pub(crate) const RELEASES: [&str; 3] = ["90467359", "2a2dcc82", "7e07f903"];
+pub(crate) const RELEASES: [&str; 4] = ["90467359", "2a2dcc82", "7e07f903", "a08bc7b2"];
 
 /// Returns a directory with the program `pods-api` and the directory `deploy` of a release. Creates it if it is missing.
 pub(crate) fn files(commit: &str) -> Result<PathBuf> {
     let kept = target().join("releases").join(commit);
     if !kept.is_dir() {
-        say(format_args!("building the release {commit}, which takes about ten minutes, once"));
+        say(format_args!("building the release {commit}, which takes some minutes, once"));
         cache::keep(&kept, |scratch, files| {
             let source = unpack(commit, scratch)?;
-            // Cargo could take the files of one version for those of the other, so the builds share no directory.
-            let built = scratch.join("target");
-            let mut build = testing_cargo();
-            build.current_dir(&source).env("CARGO_TARGET_DIR", &built).env("CARGO_BUILD_BUILD_DIR", &built);
-            run(build.args(["build", "--release", "--locked", "--package", "pods-api"]))?;
+            let (built, wrapper) = (scratch.join("target"), scratch.join("env"));
+            let mut build = cargo();
+            build.current_dir(&source).env("CARGO_TARGET_DIR", &built).env("PODS_API_BUILD_EBPF", "require");
+            // This is a debug build, like the version under test, and shares the compiled dependencies with that.
+            build.env("CARGO_BUILD_BUILD_DIR", target()).env("CARGO_INCREMENTAL", "0");
+            build.args([
+                "--config=profile.dev.package.'*'.debug=false",
+                "--config=profile.dev.build-override.debug=false",
+            ]);
+            // Cargo could take the crates of one version for those of another. But their file names depend on the path of
+            // this wrapper.
+            symlink("/usr/bin/env", &wrapper).context("creating a wrapper for the compiler")?;
+            build.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
+            run(build.args(["build", "--locked", "--package", "pods-api"]))?;
             fs::rename(source.join("deploy"), files.join("deploy")).context("keeping the manifests")?;
-            fs::rename(built.join("release/pods-api"), files.join("pods-api")).context("keeping the program")
+            fs::rename(built.join("debug/pods-api"), files.join("pods-api")).context("keeping the program")
         })?;
     }
     Ok(kept)

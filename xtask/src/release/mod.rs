@@ -1,8 +1,10 @@
 //! `cargo xtask release`: runs the checks that CI leaves out, and writes the files of a release.
 
+mod dockerfile;
 mod earlier;
 mod interfaces;
 mod libraries;
+mod newcomer;
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -37,6 +39,14 @@ enum Step {
     Upgrade,
     /// Tests with containerd 1.7 and 2.x, and with CRI-O.
     Runtimes,
+    /// Runs the two commands of the README in a fresh clone, in a bare Debian system, as an ordinary user.
+    Newcomer,
+    /// Runs the commands of the manual that build with the release profile.
+    Builds,
+    /// Builds the Dockerfile, and starts the server in its image.
+    Dockerfile,
+    /// Runs a short form of each experiment of the bench that needs a Kubernetes node.
+    Bench,
     /// Adds the Go library to agents with the oldest and the newest client-go.
     Libraries,
     /// Tests the eBPF programs and the packaged program on an emulated machine.
@@ -91,12 +101,23 @@ impl Step {
     fn run(self, package: &package::Arguments) -> Result<Outcome> {
         match self {
             Self::Advisories => return check_advisories(),
-            Self::Upgrade | Self::Runtimes if !rustix::process::geteuid().is_root() => {
+            Self::Upgrade
+            | Self::Runtimes
+            | Self::Newcomer
+            | Self::Builds
+            | Self::Dockerfile
+            | Self::Bench
+                if !rustix::process::geteuid().is_root() =>
+            {
                 return Ok(Outcome::Skipped("it needs root"));
             }
             Self::Interfaces => interfaces::run()?,
             Self::Upgrade => upgrade::run()?,
             Self::Runtimes => test::run_with_other_runtimes()?,
+            Self::Newcomer => newcomer::run()?,
+            Self::Builds => test::run_ignored("test(/^(checkout|cluster::printed)::/)")?,
+            Self::Dockerfile => dockerfile::run()?,
+            Self::Bench => test::run_ignored("package(pods-bench) & test(kubernetes_node)")?,
             Self::Libraries => libraries::run()?,
             Self::Arm64 => vm::run_on_arm64()?,
             Self::Fuzz => fuzz::run(&[], fuzz::SECONDS)?,

@@ -12,7 +12,7 @@ use pods_api_testnode::{architecture, twins};
 use crate::cache;
 use crate::debian::Release;
 use crate::setup::conda;
-use crate::shell::{cargo, in_root, root, run, target};
+use crate::shell::{cargo, has_program, in_root, root, run, target};
 
 /// The packages of one client program.
 pub(super) struct Packages {
@@ -214,10 +214,14 @@ pub(crate) fn grpcurl() -> PathBuf {
     target().join("clients/bin/grpcurl")
 }
 
+/// Installs grpcurl from conda-forge if it can, because the build takes a minute and needs Go.
 pub(super) fn install_grpcurl() -> Result<()> {
+    if has_program("micromamba") {
+        return conda::install_program("grpcurl=1.9", &grpcurl());
+    }
     run(in_root("go")
         .args(["install", "github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4"])
-        .env("GOBIN", target().join("clients/bin")))
+        .env("GOBIN", grpcurl().parent().expect("the program is in a directory")))
 }
 
 /// The path at which its test expects Prometheus.

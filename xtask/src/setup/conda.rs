@@ -9,16 +9,22 @@ use pods_api_testnode::programs;
 use crate::cache;
 use crate::shell::{has_program, in_root, run};
 
-/// Installs the oldest supported version of Kubernetes. Building it would take another ten minutes.
+/// Installs the oldest supported version of Kubernetes, and etcd. Building them would take another ten minutes.
 pub(super) fn install_oldest_kubernetes() -> Result<()> {
     let packages =
         ["server", "node", "client"].map(|part| format!("kubernetes-{part}={}", programs::OLDEST_VERSION));
-    install_programs(&packages, &programs::KUBERNETES, &programs::oldest_directory())
+    install_programs(&packages, &programs::KUBERNETES, &programs::oldest_directory())?;
+    install_program(&format!("etcd={}", programs::OLDEST_ETCD_VERSION), &programs::oldest_etcd())
 }
 
 pub(super) fn install_helm() -> Result<()> {
-    let package = format!("kubernetes-helm={}", programs::HELM_VERSION);
-    install_programs(&[package], &["helm"], programs::helm().parent().expect("the program is in a directory"))
+    install_program(&format!("kubernetes-helm={}", programs::HELM_VERSION), &programs::helm())
+}
+
+/// Installs the program of a package at `path`, in a directory of its own.
+pub(super) fn install_program(package: &str, path: &Path) -> Result<()> {
+    let name = path.file_name().and_then(|name| name.to_str()).expect("the program has a name");
+    install_programs(&[package.to_owned()], &[name], path.parent().expect("the program is in a directory"))
 }
 
 /// Creates an environment with these packages, each written as NAME=VERSION.
@@ -26,7 +32,7 @@ pub(super) fn create_environment(packages: &[String], directory: &Path) -> Resul
     ensure!(
         has_program("micromamba"),
         "cannot install {} without micromamba; install micromamba (https://mamba.readthedocs.io) and run this \
-         command again, or run `cargo xtask test --quick`, which does not need it",
+         command again. `cargo xtask test --quick` and `cargo xtask cluster` without options do not need it",
         packages.join(", ")
     );
     run(in_root("micromamba")

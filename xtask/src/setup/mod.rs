@@ -13,12 +13,15 @@ mod wheels;
 
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 
 pub(crate) use self::clients::grpcurl;
 use self::prerequisites::{Installation, PREREQUISITES, Prerequisite};
 use crate::shell::{in_root, run, say};
+
+/// The variable that the quick tests run with. They must work with what [`Purpose::QuickTest`] has installed.
+pub(crate) const FORBIDDEN: &str = "XTASK_SETUP_FORBIDDEN";
 
 /// The arguments of `cargo xtask setup`.
 #[derive(Args)]
@@ -33,6 +36,8 @@ pub(crate) struct Arguments {
 pub(crate) enum Purpose {
     /// `cluster`, which runs a Kubernetes node.
     Cluster,
+    /// `cluster --prebuilt`.
+    PrebuiltCluster,
     Test,
     /// What `test --runtimes all` needs in addition.
     Crio,
@@ -60,6 +65,10 @@ pub(crate) enum Purpose {
     Release,
     /// The step `interfaces` of `release`.
     Interfaces,
+    /// The step `newcomer` of `release`.
+    Newcomer,
+    /// The step `dockerfile` of `release`.
+    Dockerfile,
 }
 
 /// Runs `cargo xtask setup`.
@@ -71,6 +80,12 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
 
 /// Installs the missing prerequisites of a command.
 pub(crate) fn ensure(purpose: Purpose) -> Result<()> {
+    // This also fails if nothing is missing, so that a machine with all tools finds the mistake.
+    if std::env::var_os(FORBIDDEN).is_some() {
+        bail!(
+            "a quick test must not run a command that installs tools; move the test to pods-api/tests/system"
+        );
+    }
     let missing: Vec<&Prerequisite> = PREREQUISITES
         .iter()
         .filter(|prerequisite| prerequisite.purposes.contains(&purpose) && !(prerequisite.is_present)())

@@ -63,14 +63,14 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "openssl, to create certificates",
-        purposes: &[Purpose::Test, Purpose::QuickTest, Purpose::Cluster],
+        purposes: &[Purpose::Test, Purpose::QuickTest, Purpose::PrebuiltCluster, Purpose::Cluster],
         is_present: || has_program("openssl"),
         seconds: 5,
         installation: Installation::Debian(&["openssl"]),
     },
     Prerequisite {
         description: "curl, a client in the tests and the documentation",
-        purposes: &[Purpose::Test, Purpose::QuickTest, Purpose::Cluster],
+        purposes: &[Purpose::Test, Purpose::QuickTest, Purpose::PrebuiltCluster, Purpose::Cluster],
         is_present: || has_program("curl"),
         seconds: 5,
         installation: Installation::Debian(&["curl"]),
@@ -112,27 +112,45 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Debian(&["systemd"]),
     },
     Prerequisite {
-        description: "protoc, valgrind and bpftool, for the tests",
+        description: "protoc and valgrind, for the tests",
         purposes: &[Purpose::Test],
         is_present: || {
             ["protoc", "valgrind"].iter().all(|program| has_program(program))
                 && Path::new("/usr/include/google/protobuf/duration.proto").is_file()
-                && (has_program("bpftool") || Path::new("/usr/sbin/bpftool").is_file())
         },
-        seconds: 20,
-        installation: Installation::Debian(&["protobuf-compiler", "libprotobuf-dev", "valgrind", "bpftool"]),
+        seconds: 15,
+        installation: Installation::Debian(&["protobuf-compiler", "libprotobuf-dev", "valgrind"]),
+    },
+    Prerequisite {
+        description: "bpftool, which shows the eBPF maps",
+        purposes: &[Purpose::Test, Purpose::PrebuiltCluster, Purpose::Cluster],
+        is_present: || has_program("bpftool") || Path::new("/usr/sbin/bpftool").is_file(),
+        seconds: 5,
+        installation: Installation::Debian(&["bpftool"]),
     },
     // Docker's package contains both, and conflicts with those of Debian.
     Prerequisite {
         description: "containerd with runc, to run containers",
-        purposes: &[Purpose::Test, Purpose::Containers, Purpose::Cluster, Purpose::Node],
+        purposes: &[
+            Purpose::Test,
+            Purpose::Containers,
+            Purpose::PrebuiltCluster,
+            Purpose::Cluster,
+            Purpose::Node,
+        ],
         is_present: || ["containerd", "ctr", "runc"].iter().all(|program| has_program(program)),
         seconds: 10,
         installation: Installation::Debian(&["containerd", "runc"]),
     },
     Prerequisite {
         description: "CNI plugins, iproute2, iptables and busybox, for the containers",
-        purposes: &[Purpose::Test, Purpose::Containers, Purpose::Cluster, Purpose::Node],
+        purposes: &[
+            Purpose::Test,
+            Purpose::Containers,
+            Purpose::PrebuiltCluster,
+            Purpose::Cluster,
+            Purpose::Node,
+        ],
         is_present: || {
             has_program("ip")
                 && ["/usr/lib/cni/bridge", "/bin/busybox"].iter().all(|path| Path::new(path).exists())
@@ -152,6 +170,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
             Purpose::Bench,
             Purpose::Vm,
             Purpose::Node,
+            Purpose::PrebuiltCluster,
             Purpose::Cluster,
             Purpose::Package,
         ],
@@ -205,11 +224,18 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Debian(&["qemu-system-arm"]),
     },
     Prerequisite {
-        description: "mmdebstrap, which creates Debian systems for virtual machines",
-        purposes: &[Purpose::Test, Purpose::Vm],
+        description: "mmdebstrap, which creates Debian systems for virtual machines and for checks",
+        purposes: &[Purpose::Test, Purpose::Vm, Purpose::Newcomer, Purpose::Dockerfile],
         is_present: || has_program("mmdebstrap"),
         seconds: 5,
         installation: Installation::Debian(&["mmdebstrap"]),
+    },
+    Prerequisite {
+        description: "buildah, which builds the Dockerfile",
+        purposes: &[Purpose::Dockerfile],
+        is_present: || has_program("buildah"),
+        seconds: 10,
+        installation: Installation::Debian(&["buildah"]),
     },
     Prerequisite {
         description: "conmon, skopeo, jq and the headers of libseccomp, for CRI-O",
@@ -224,7 +250,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     // These three come first, so that a machine without micromamba fails before the long builds.
     Prerequisite {
         description: "the oldest supported version of Kubernetes, for a second kind of node",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::Test, Purpose::PrebuiltCluster],
         is_present: programs::is_oldest_installed,
         seconds: 20,
         installation: Installation::Other(conda::install_oldest_kubernetes),
@@ -327,6 +353,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
             Purpose::Bench,
             Purpose::Vm,
             Purpose::Node,
+            Purpose::PrebuiltCluster,
             Purpose::Cluster,
             Purpose::Package,
         ],
@@ -386,7 +413,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "grpcurl, for the commands in the documentation",
-        purposes: &[Purpose::Test, Purpose::Cluster],
+        purposes: &[Purpose::Test, Purpose::PrebuiltCluster, Purpose::Cluster],
         is_present: || clients::grpcurl().is_file(),
         seconds: 60,
         installation: Installation::Other(clients::install_grpcurl),

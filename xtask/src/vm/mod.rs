@@ -21,7 +21,7 @@ use serde_json::Value;
 pub(crate) use self::kernel::Kernel;
 use crate::package::Platform;
 use crate::setup::{self, Purpose};
-use crate::shell::{lower_priority, read_output, say, testing_cargo};
+use crate::shell::{cargo, lower_priority, read_output, say};
 
 /// The arguments of `cargo xtask vm`.
 #[derive(Args)]
@@ -180,16 +180,16 @@ impl MachineTest {
 /// Paths of the programs that run in the machines.
 struct Binaries {
     platform: Platform,
-    /// The integration tests.
+    /// The tests in `pods-api/tests/system`.
     tests: PathBuf,
     server: PathBuf,
 }
 
 impl Binaries {
     fn build(platform: Platform) -> Result<Self> {
-        let mut build = testing_cargo();
+        let mut build = cargo();
         // The same build as in `cargo xtask test`, so that cargo does not build twice. It includes the server.
-        build.args(["test", "--workspace", "--test", "integration", "--no-run", "--message-format", "json"]);
+        build.args(["test", "--workspace", "--test", "system", "--no-run", "--message-format", "json"]);
         let directory = platform.select_target(&mut build);
         if !matches!(platform, Platform::Native) {
             // Only the machines use this build, and they get no symbols.
@@ -198,9 +198,9 @@ impl Binaries {
         say("building the tests");
         let messages = read_output(&mut build)?;
         let mut messages = messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        let tests = messages.find(|message| message["target"]["name"] == "integration");
+        let tests = messages.find(|message| message["target"]["name"] == "system");
         let tests = tests.as_ref().and_then(|message| message["executable"].as_str());
-        let tests = tests.context("cargo printed no path of the integration tests")?.into();
+        let tests = tests.context("cargo printed no path of the system tests")?.into();
         Ok(Self { platform, tests, server: directory.join("debug/pods-api") })
     }
 }

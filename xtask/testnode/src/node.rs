@@ -29,8 +29,8 @@ pub(crate) const SANDBOX_IMAGE: &str = "localhost/pause:1";
 pub enum Version {
     /// [`programs::VERSION`], with containerd 2.x.
     Newest,
-    /// [`programs::OLDEST_VERSION`], whose kubelet has no Pods API, with the machine's containerd. Only the tests
-    /// install it.
+    /// [`programs::OLDEST_VERSION`], whose kubelet has no Pods API, with the machine's containerd. It is installed
+    /// ready built.
     Oldest,
 }
 
@@ -130,7 +130,16 @@ impl TestNode {
     ///
     /// See [`TestNode::start`].
     pub fn start_main() -> Result<Self, NodeError> {
-        Self::start_in(&[Slot::Main], Options::default())
+        Self::start_main_with(Options::default())
+    }
+
+    /// Like [`TestNode::start_main`], with options.
+    ///
+    /// # Errors
+    ///
+    /// See [`TestNode::start`].
+    pub fn start_main_with(options: Options) -> Result<Self, NodeError> {
+        Self::start_in(&[Slot::Main], options)
     }
 
     fn start_in(slots: &[Slot], options: Options) -> Result<Self, NodeError> {

@@ -17,6 +17,8 @@ pub const VERSION: &str = "1.37.2";
 
 /// The oldest version of Kubernetes that pods-api supports. The README, docs/platforms.md and the chart name it, too.
 pub const OLDEST_VERSION: &str = "1.29.4";
+/// The version of etcd for [`OLDEST_VERSION`].
+pub const OLDEST_ETCD_VERSION: &str = "3.4.16";
 /// The Debian release that has containerd 2.x.
 pub const CONTAINERD_SUITE: &str = "sid";
 /// The version of Helm.
@@ -59,9 +61,14 @@ pub fn oldest_directory() -> PathBuf {
     cache_directory().join("kubernetes").join(OLDEST_VERSION)
 }
 
-/// Whether [`oldest_directory`] has all programs.
+/// The path of etcd for [`OLDEST_VERSION`].
+pub fn oldest_etcd() -> PathBuf {
+    cache_directory().join("tools").join(format!("{ETCD}-{OLDEST_ETCD_VERSION}")).join(ETCD)
+}
+
+/// Whether [`oldest_directory`] has all programs, and [`oldest_etcd`] exists.
 pub fn is_oldest_installed() -> bool {
-    KUBERNETES.iter().all(|program| oldest_directory().join(program).is_file())
+    KUBERNETES.iter().all(|program| oldest_directory().join(program).is_file()) && oldest_etcd().is_file()
 }
 
 /// The directory with the programs of a Debian release's containerd.
@@ -82,10 +89,11 @@ pub fn helm() -> PathBuf {
 /// Creates in `bin` a `kubectl` and a `helm` that have the administrator's rights on the node, and a `crictl` that finds
 /// the container runtime, also in a shell. Also links the other programs of this version of Kubernetes.
 pub(crate) fn install(bin: &Path, options: Options) -> Result<(), NodeError> {
-    let kubernetes = match options.version {
-        Version::Newest => directory(),
-        Version::Oldest => oldest_directory(),
+    let (kubernetes, etcd) = match options.version {
+        Version::Newest => (directory(), directory().join(ETCD)),
+        Version::Oldest => (oldest_directory(), oldest_etcd()),
     };
+    symlink(etcd, bin.join(ETCD)).map_err(NodeError::at("creating", &bin.join(ETCD)))?;
     for name in KUBERNETES.into_iter().filter(|name| *name != "kubectl") {
         let link = bin.join(name);
         symlink(kubernetes.join(name), &link).map_err(NodeError::at("creating", &link))?;
@@ -100,7 +108,8 @@ pub(crate) fn install(bin: &Path, options: Options) -> Result<(), NodeError> {
         ("helm", helm(), "KUBECONFIG", administrator),
         (CRICTL, directory().join(CRICTL), "CRI_CONFIG_FILE", &configuration),
     ] {
-        // `cargo xtask cluster` does not install Helm. That of the machine can then be used.
+        // `cargo xtask cluster` does not install Helm, and with `--prebuilt` no crictl. Those of the machine can then be
+        // used.
         if !program.exists() {
             continue;
         }

@@ -28,9 +28,9 @@ pub fn check_machine() -> Result<(), NodeError> {
     }
 }
 
-/// Checks whether the programs of Kubernetes are there. The oldest version uses etcd and crictl of the build.
+/// Checks whether the programs of Kubernetes are there.
 pub(crate) fn check_kubernetes(Options { version, runtime, .. }: Options) -> Result<(), NodeError> {
-    if !programs::are_built() {
+    if version == Version::Newest && !programs::are_built() {
         return Err(NodeError::Missing { missing: "the build of Kubernetes is missing".to_owned() });
     }
     if runtime == Runtime::Crio && !crio::directory().is_dir() {

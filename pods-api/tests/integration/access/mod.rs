@@ -1,16 +1,9 @@
 //! Tests of the access policy, of the identification of callers, and of the capabilities of the server.
 
-mod calls;
-mod connect;
-mod kernels;
 mod peers;
 mod pid_namespace;
 mod privileges;
 mod rules;
-
-pub(crate) use calls::CallClient;
-pub(crate) use connect::{connect_if_asked, connected_by};
-pub(crate) use peers::{SuspendedServer, ask};
 
 /// A static pod with a secret in its environment, and an annotation that tests change.
 fn manifest(uid: &str, namespace: &str, secret: &str, note: &str) -> String {

@@ -2,22 +2,20 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use pods_api_proto::podsapi::v1::WhoAmIResponse;
-use rustix::process::{Pid, Signal, kill_process};
 use tonic::Code;
 
-use super::calls::CallClient;
-use super::connect::{connect_if_asked, connected_by, connected_by_command};
 use super::manifest;
 use crate::cgroups::{CgroupDriver, Cgroups, within};
 use crate::harness::{
     BINARY, Server, Setup, TIMEOUT, TRANSPORTS, cannot_run, eventually, is_root, stderr, succeed,
 };
 use crate::leaderless;
+use crate::support::access::calls::CallClient;
+use crate::support::access::connect::{connect_if_asked, connected_by, connected_by_command};
+use crate::support::access::{SuspendedServer, ask};
 
 pub(super) const POD: &str = "7c0f6a52-0000-4000-8000-0000000000a1";
 pub(super) const OTHER: &str = "7c0f6a52-0000-4000-8000-0000000000b2";
@@ -26,32 +24,6 @@ pub(super) const DECOY: &str = "decade00decade00decade00decade00decade00decade00
 
 fn who_am_i(command: &mut Command) -> serde_json::Value {
     serde_json::from_str(&succeed(command)).unwrap()
-}
-
-pub(crate) fn ask(connection: UnixStream) -> WhoAmIResponse {
-    CallClient::over(connection).who_am_i()
-}
-
-/// Suspends the server until this is dropped, so that it does not accept connections.
-pub(crate) struct SuspendedServer(Pid);
-
-impl SuspendedServer {
-    pub(crate) fn new(server: &Server) -> Self {
-        let pid = Pid::from_raw(server.pid().cast_signed()).unwrap();
-        kill_process(pid, Signal::STOP).unwrap();
-        eventually("each thread of the server to be stopped", TIMEOUT, || {
-            let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap().flatten();
-            let mut stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
-            stats.all(|stat| stat.rsplit_once(") ").unwrap().1.starts_with('T')).then_some(())
-        });
-        Self(pid)
-    }
-}
-
-impl Drop for SuspendedServer {
-    fn drop(&mut self) {
-        let _ = kill_process(self.0, Signal::CONT);
-    }
 }
 
 pub(super) fn setup(cgroups: &Cgroups) -> Setup {

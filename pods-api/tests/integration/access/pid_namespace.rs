@@ -7,12 +7,13 @@ use std::process::{Command, Stdio};
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 use tonic::Code;
 
-use super::calls::CallClient;
-use super::connect::{connect_if_asked, connected_by, this_test};
 use super::manifest;
-use super::peers::{CONTAINER, DECOY, OTHER, POD, SuspendedServer, ask, setup};
+use super::peers::{CONTAINER, DECOY, OTHER, POD, setup};
 use crate::cgroups::{CgroupDriver, Cgroups, within};
 use crate::harness::{ChildGuard, Setup, TIMEOUT, TRANSPORTS, eventually, is_root};
+use crate::support::access::calls::CallClient;
+use crate::support::access::connect::{connect_if_asked, connected_by, this_test};
+use crate::support::access::{SuspendedServer, ask};
 
 /// An environment variable of a test that runs again in a PID namespace.
 const INSIDE: &str = "TEST_RUNS_IN_PID_NAMESPACE";

@@ -10,9 +10,9 @@ use pods_api_proto::v1alpha1::EventType;
 use prost::Message as _;
 use tonic::Code;
 
-use super::calls::{CONTRACTS, CallClient};
 use super::manifest;
 use crate::harness::{ChildGuard, Server, Setup, TIMEOUT, eventually};
+use crate::support::access::calls::{CONTRACTS, CallClient};
 
 const UID: &str = "7c0f6a52-0000-4000-8000-0000000000a1";
 const OTHER: &str = "7c0f6a52-0000-4000-8000-0000000000b2";

@@ -1,87 +1,18 @@
 //! One server replaces another, and its clients notice only that their watches end.
 
-pub(crate) mod load;
 mod refusals;
-mod systemd;
 
 use std::fs;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use load::{Addresses, Load, Versions};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
-use serde_json::json;
-use tempfile::TempDir;
 
-use crate::harness::{BINARY, Server, Setup, TIMEOUT, TRANSPORTS, eventually, is_root, pod_manifest, stderr};
-
-/// The directories that the servers of a test share, and their port for plain HTTP.
-struct Shared {
-    directory: TempDir,
-    http: SocketAddr,
-}
-
-impl Shared {
-    fn new() -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        fs::create_dir(directory.path().join("kubelet")).unwrap();
-        Self { directory, http: free_address() }
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.directory.path().join(name)
-    }
-
-    fn kubelet_socket(&self) -> PathBuf {
-        self.path("kubelet/pods-api/pods-api.sock")
-    }
-
-    /// A server with only a state directory.
-    fn plain(&self) -> Setup {
-        Setup::new().argument(&format!("--state-dir={}", self.path("state").display()))
-    }
-
-    /// A server with every listener.
-    fn setup(&self) -> Setup {
-        self.plain().kubernetes().arguments(&load::LIMITS).arguments(&[
-            &format!("--kubelet-socket={}", self.kubelet_socket().display()),
-            &format!("--kubernetes-http={}", self.http.port()),
-            "--kubernetes-listen=127.0.0.1:0",
-            "--allow=unknown",
-            &format!("--allow=uid={}", rustix::process::geteuid().as_raw()),
-        ])
-    }
-
-    fn load(&self, server: &Server) -> Load {
-        Load::start(&Addresses {
-            grpc: vec![server.socket(), self.kubelet_socket()],
-            kubernetes: server.kubernetes_socket(),
-            http: self.http,
-            kubeconfig: self.path("state/kubeconfig"),
-            admin: server.admin().unwrap(),
-        })
-    }
-}
-
-fn free_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
-}
-
-/// Adds a pod, changes one, and removes one.
-fn change_pods(server: &Server, round: u32, versions: &mut Versions) {
-    for name in [format!("pod-{round}"), "changed".to_owned()] {
-        let metadata = json!({"name": name, "uid": name, "labels": {"version": round.to_string()}});
-        server.write_manifest(&format!("{name}.json"), &pod_manifest(&metadata));
-        versions.insert(format!("{name}-node-1"), round.to_string());
-    }
-    if let Some(old) = round.checked_sub(2) {
-        server.remove_manifest(&format!("pod-{old}.json"));
-        versions.remove(&format!("pod-{old}-node-1"));
-    }
-}
+use crate::harness::{BINARY, Server, Setup, TIMEOUT, TRANSPORTS, eventually, is_root, stderr};
+use crate::support::handover::load::Versions;
+use crate::support::handover::{Shared, change_pods, free_address};
 
 #[test]
 fn ten_handovers_under_load_fail_no_call() {

@@ -9,12 +9,11 @@ use k8s_pb::apimachinery::pkg::runtime::Unknown;
 use prost::Message as _;
 use serde_json::json;
 
-use super::client::{exchange, forward, get};
+use super::client::{exchange, get};
 use super::tls::TlsServer;
 use super::{WEB, manifest};
-use crate::clients::installed;
-use crate::documents::commands;
-use crate::harness::{Server, Setup, TIMEOUT, cannot_run, root, succeed};
+use crate::harness::{Server, Setup, TIMEOUT, succeed};
+use crate::support::documents::commands;
 
 const POD: &str = "/api/v1/namespaces/shop/pods/web-node-1";
 
@@ -45,26 +44,6 @@ fn agent_that_starts_can_read_every_pod_without_a_pause() {
     for (target, code, count) in [(POD, 200, 500), ("/api/v1/namespaces/shop", 403, 500), ("/pods", 200, 250)]
     {
         assert!((0..count).all(|_| get(&socket, target).code == code), "{target}");
-    }
-}
-
-#[test]
-fn python_client_reads_pods_whose_required_fields_are_hidden() {
-    let python = installed().join("python/bin/python");
-    if !python.exists() {
-        return cannot_run("the Python packages are missing");
-    }
-    for fields in [
-        "metadata+status.podIPs",
-        "metadata+spec.nodeName",
-        "metadata+spec.containers.image+spec.containers.ports.name+spec.volumes.hostPath.type+status.conditions.type",
-    ] {
-        let rule = format!("--allow=uid={},fields={fields}", rustix::process::geteuid().as_raw());
-        let server = Setup::new().kubernetes().examples().argument(&rule).start();
-        let url = format!("http://{}", forward(server.kubernetes_socket()));
-        let program = root().join("pods-api/tests/clients/python/read_pods.py");
-        let count = std::fs::read_dir(server.manifests()).unwrap().count();
-        assert_eq!(succeed(Command::new(&python).arg(program).arg(url)).lines().count(), count, "{fields}");
     }
 }
 

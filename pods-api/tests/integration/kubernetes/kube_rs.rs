@@ -10,7 +10,7 @@ use tokio_stream::StreamExt as _;
 
 use super::client::forward;
 use super::{OTHER, WEB, manifest, setup};
-use crate::runtime::node::executor;
+use crate::support::runtime::node::executor;
 
 #[test]
 fn kube_rs_lists_and_watches() {

@@ -22,7 +22,7 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, Stream
 use super::client::{Response, exchange, get};
 use super::{OTHER, WEB, manifest, setup};
 use crate::harness::{Server, Setup, TIMEOUT, binary, eventually, stderr, succeed};
-use crate::runtime::node::executor;
+use crate::support::runtime::node::executor;
 
 /// A cluster whose API server has the keys of tokens, and a pods-api that serves agents over TLS.
 pub(super) struct TlsServer {

@@ -1,12 +1,11 @@
-//! Live status from container runtimes: a fake one for what real ones do seldom, and a real containerd.
+//! Live status from a fake container runtime, which can do what real ones do seldom.
 
 mod choice;
-mod containerd;
 mod doctor;
-pub(crate) mod fake;
 mod faults;
 mod fixture;
 mod live;
-pub(crate) mod node;
 mod outages;
 mod text;
+
+use crate::support::runtime::fake;

@@ -16,6 +16,10 @@ systemd-analyze verify --recursive-errors=no /usr/lib/systemd/system/pods-api.se
 echo PODS_API_CRI_SOCKET=none >>/etc/default/pods-api
 systemctl restart pods-api
 eventually serves_pod
+# The restrictions of the unit allow both.
+checks=$(pods-api doctor || true)
+echo "$checks" | grep -E '^ok +transport +io_uring;'
+echo "$checks" | grep -E '^ok +ebpf +attached'
 
 # The process can read which program a caller runs. It cannot regain more than the unit allows: CHOWN, SYS_PTRACE, PERFMON
 # and BPF.

@@ -1,0 +1,30 @@
+//! Reads the pages of the manual.
+
+use std::path::PathBuf;
+
+use crate::harness::root;
+
+pub(crate) fn read(path: &str) -> String {
+    std::fs::read_to_string(root().join(path)).unwrap()
+}
+
+/// Returns the Markdown files in a directory of the repository.
+pub(crate) fn pages_in(directory: &str) -> Vec<PathBuf> {
+    let files = std::fs::read_dir(root().join(directory)).unwrap().map(|entry| entry.unwrap().path());
+    files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
+}
+
+/// Returns the code blocks of a language below a heading.
+pub(crate) fn code_blocks(page: &str, heading: &str, language: &str) -> Vec<String> {
+    let text = read(page);
+    let (_, section) = text.split_once(&format!("\n{heading}\n")).expect("the heading is there");
+    let start = format!("\n```{language}\n");
+    section.split(&start).skip(1).map(|block| block.split("```").next().unwrap().to_owned()).collect()
+}
+
+/// Returns the first commands below a heading as a script.
+pub(crate) fn commands(page: &str, heading: &str) -> String {
+    let blocks = code_blocks(page, heading, "console");
+    let commands = blocks[0].lines().map(|line| line.strip_prefix("$ ").expect("each line is a command"));
+    commands.collect::<Vec<_>>().join("\n")
+}

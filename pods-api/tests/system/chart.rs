@@ -1,0 +1,373 @@
+//! What the Helm chart in `deploy/helm` makes of its values. `cluster::helm` installs it.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use pods_api::access::ResourceLimits;
+use pods_api_testnode::programs::{self, OLDEST_VERSION, VERSION};
+use serde_json::{Value, json};
+
+use crate::harness::{cannot_run, root, succeed};
+use crate::support::documents::code_blocks;
+
+const CONTAINER: &str = "/spec/template/spec/containers/0";
+/// The API by which the chart knows that a cluster can inject pods.
+const POLICY_API: &str = "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy";
+/// The labels that only objects of Helm have.
+const HELM_LABELS: [&str; 4] = [
+    "app.kubernetes.io/instance",
+    "app.kubernetes.io/managed-by",
+    "app.kubernetes.io/version",
+    "helm.sh/chart",
+];
+
+pub(crate) fn path() -> PathBuf {
+    root().join("deploy/helm/pods-api")
+}
+
+/// Whether Helm is installed. If not, reports that the test cannot run.
+pub(crate) fn has_helm() -> bool {
+    let is_installed = programs::helm().is_file();
+    if !is_installed {
+        cannot_run("Helm is missing");
+    }
+    is_installed
+}
+
+/// Returns the objects for a version of Kubernetes and a file of values, or the message of Helm.
+fn render(kubernetes: &str, values: &str) -> Result<Vec<Value>, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, values).unwrap();
+    let mut helm = Command::new(programs::helm());
+    helm.args(["template", "any-name", "--namespace=kube-system", "--kube-version", kubernetes]);
+    if kubernetes == VERSION {
+        helm.args(["--api-versions", POLICY_API]);
+    }
+    let output = helm.arg("--values").arg(file.path()).arg(path()).output().unwrap();
+    if !output.status.success() {
+        return Err(String::from_utf8(output.stderr).unwrap());
+    }
+    Ok(serde_saphyr::from_multiple(&String::from_utf8(output.stdout).unwrap()).unwrap())
+}
+
+#[track_caller]
+fn object(kind: &str, values: &str) -> Value {
+    render(VERSION, values).unwrap().into_iter().find(|object| object["kind"] == kind).unwrap()
+}
+
+/// Returns the element of a list that has this name, or null.
+fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
+    list.as_array().unwrap().iter().find(|item| item["name"] == name).unwrap_or(&Value::Null)
+}
+
+#[test]
+fn manifests_are_the_defaults_of_the_chart() {
+    if !has_helm() {
+        return;
+    }
+    let mut manifests: Vec<Value> = Vec::new();
+    for file in fs::read_dir(root().join("deploy/kubernetes")).unwrap().map(|file| file.unwrap().path()) {
+        if file.extension().is_some() {
+            manifests
+                .extend(serde_saphyr::from_multiple::<Value>(&fs::read_to_string(file).unwrap()).unwrap());
+        }
+    }
+    let comparable = |mut objects: Vec<Value>| {
+        objects.sort_by_key(|object| object["kind"].to_string());
+        for object in &mut objects {
+            let labels = &mut object["metadata"]["labels"];
+            labels["app.kubernetes.io/name"] = "pods-api".into();
+            labels.as_object_mut().unwrap().retain(|name, _| !HELM_LABELS.contains(&name.as_str()));
+        }
+        objects
+    };
+    let mut manifests = comparable(manifests);
+    assert_eq!(comparable(render(OLDEST_VERSION, "").unwrap()), manifests);
+
+    // The manifests must work with every version, so they cannot have this field.
+    let daemonset = manifests.iter_mut().find(|object| object["kind"] == "DaemonSet").unwrap();
+    let container = daemonset.pointer_mut(CONTAINER).unwrap();
+    container["securityContext"]["appArmorProfile"] = json!({"type": "Unconfined"});
+    assert_eq!(container["image"], concat!("localhost/pods-api:", env!("CARGO_PKG_VERSION")));
+    let limit = container["resources"]["limits"]["memory"].as_str().unwrap();
+    let limit_bytes = limit.strip_suffix("Mi").unwrap().parse::<usize>().unwrap() << 20;
+    assert!(
+        limit_bytes >= 2 * ResourceLimits::default().bytes + (256 << 20),
+        "slow clients can exceed {limit}"
+    );
+    for version in ["1.30.0-eks-7f9249a", VERSION] {
+        assert_eq!(comparable(render(version, "").unwrap()), manifests, "{version}");
+    }
+    succeed(Command::new(programs::helm()).args(["lint", "--strict"]).arg(path()));
+}
+
+#[test]
+fn seccomp_overlay_is_the_chart_with_io_uring() {
+    if !has_helm() {
+        return;
+    }
+    let kubectl = programs::directory().join("kubectl");
+    if !kubectl.exists() {
+        return cannot_run("kubectl is missing");
+    }
+    let overlay = succeed(Command::new(kubectl).arg("kustomize").arg(root().join("deploy/seccomp")));
+    let find =
+        |objects: Vec<Value>, kind: &str| objects.into_iter().find(|object| object["kind"] == kind).unwrap();
+    let [mut overlay, map] =
+        ["DaemonSet", "ConfigMap"].map(|kind| find(serde_saphyr::from_multiple(&overlay).unwrap(), kind));
+    // The chart has the profile in the variable itself.
+    overlay["spec"]["template"]["spec"]["initContainers"][0]["env"][1] =
+        json!({"name": "SECCOMP_PROFILE", "value": map["data"]["pods-api.json"]});
+    let mut chart = find(render(OLDEST_VERSION, "ioUring: {enabled: true}").unwrap(), "DaemonSet");
+    for daemonset in [&mut overlay, &mut chart] {
+        let volumes = daemonset["spec"]["template"]["spec"]["volumes"].as_array_mut().unwrap();
+        volumes.sort_by_key(|volume| volume["name"].to_string());
+    }
+    assert_eq!(overlay["spec"], chart["spec"]);
+
+    let own = object("DaemonSet", "{ioUring: {enabled: true}, seccomp: {localhostProfile: own.json}}");
+    assert_eq!(own["spec"]["template"]["spec"]["initContainers"], Value::Null);
+    assert_eq!(
+        own.pointer(CONTAINER).unwrap()["securityContext"]["seccompProfile"]["localhostProfile"],
+        "own.json"
+    );
+}
+
+#[test]
+fn values_reach_the_pod() {
+    if !has_helm() {
+        return;
+    }
+    let digest = format!("sha256:{}", "0".repeat(64));
+    let values = json!({
+        "image": {"repository": "registry.example/pods-api", "tag": "7", "digest": digest, "pullPolicy": "Never"},
+        "imagePullSecrets": [{"name": "registry"}],
+        "resources": {"limits": {"memory": "1Gi"}, "requests": null},
+        "access": {"rules": ["gid=990,fields=metadata", "uid=0"], "socketGroup": 1_000_680_000},
+        "kubernetesApi": {"enabled": true, "port": 443, "caSecret": "authority"},
+        "runtime": {"socket": "/run/cri-dockerd.sock"},
+        "kubelet": {"rootDirectory": "/data/kubelet/", "manifestsDirectory": "/data/static: pods"},
+        "terminationMessages": {"enabled": true},
+        "apiServer": {"host": "api.example"},
+        "seLinux": {"type": ""},
+        "metrics": {"port": 9000},
+        "extraArgs": ["--log-format=json"],
+        "extraEnv": [{"name": "PODS_API_WORKERS", "value": "1"}],
+        "extraVolumes": [{"name": "extra", "emptyDir": {}}],
+        "extraVolumeMounts": [{"name": "extra", "mountPath": "/extra"}],
+        "extraCapabilities": ["SYS_RESOURCE"],
+        "podLabels": {"team": "nodes", "app.kubernetes.io/name": "other"},
+        "podAnnotations": {"note": "true"},
+        "nodeSelector": {"pool": "a"},
+    });
+    let daemonset = object("DaemonSet", &values.to_string());
+    let (template, container) = (&daemonset["spec"]["template"], daemonset.pointer(CONTAINER).unwrap());
+    assert_eq!(container["image"], format!("registry.example/pods-api:7@{digest}"));
+    assert_eq!(container["imagePullPolicy"], "Never");
+    assert_eq!(container["resources"], json!({"limits": {"memory": "1Gi"}}));
+    assert_eq!(container["args"], json!(["serve", "--log-format=json"]));
+    assert_eq!(container["ports"][0]["containerPort"], 9000);
+    assert_eq!(container["securityContext"]["seLinuxOptions"], Value::Null);
+    assert_eq!(container["securityContext"]["capabilities"]["add"][4], "SYS_RESOURCE");
+    for (name, value) in [
+        ("PODS_API_ALLOW", "gid=990,fields=metadata;uid=0"),
+        ("PODS_API_SOCKET_GROUP", "1000680000"),
+        ("PODS_API_KUBERNETES_LISTEN", "$(HOST_IP):443"),
+        ("PODS_API_TLS_CA", "/etc/pods-api/ca"),
+        ("PODS_API_CRI_SOCKET", "/host/run/cri-dockerd.sock"),
+        ("PODS_API_MANIFESTS", "/data/static: pods"),
+        ("PODS_API_ADMIN", "127.0.0.1:9000"),
+        ("PODS_API_WORKERS", "1"),
+        ("KUBERNETES_SERVICE_HOST", "api.example"),
+        ("KUBERNETES_SERVICE_PORT", "6443"),
+    ] {
+        assert_eq!(named(&container["env"], name)["value"], value, "{name}");
+    }
+    for (name, source, value, in_pod) in [
+        ("runtime", "/hostPath/path", json!("/run"), "/host/run"),
+        ("manifests", "/hostPath/path", json!("/data/static: pods"), "/data/static: pods"),
+        ("kubelet-socket", "/hostPath/path", json!("/data/kubelet/pods-api"), "/var/lib/kubelet/pods-api"),
+        ("pods", "/hostPath/path", json!("/data/kubelet/pods"), "/data/kubelet/pods"),
+        ("ca", "/secret/secretName", json!("authority"), "/etc/pods-api/ca"),
+        ("extra", "/emptyDir", json!({}), "/extra"),
+    ] {
+        assert_eq!(named(&template["spec"]["volumes"], name).pointer(source), Some(&value), "{name}");
+        assert_eq!(named(&container["volumeMounts"], name)["mountPath"], in_pod, "{name}");
+    }
+    assert_eq!(*named(&template["spec"]["volumes"], "containerd"), Value::Null);
+    assert_eq!(template["spec"]["imagePullSecrets"], values["imagePullSecrets"]);
+    assert_eq!(template["spec"]["nodeSelector"], json!({"kubernetes.io/os": "linux", "pool": "a"}));
+    assert_eq!(
+        template["metadata"]["labels"],
+        json!({"app.kubernetes.io/name": "pods-api", "pods-api/endpoint": "true", "team": "nodes"})
+    );
+    assert_eq!(template["metadata"]["annotations"]["note"], "true");
+}
+
+#[test]
+fn agents_get_the_listener_the_rights_and_the_policies() {
+    if !has_helm() {
+        return;
+    }
+    let values = "{agents: {enabled: true}, kubernetesApi: {port: 443, caSecret: authority}}";
+    let daemonset = object("DaemonSet", values);
+    let env = &daemonset.pointer(CONTAINER).unwrap()["env"];
+    assert_eq!(named(env, "PODS_API_KUBERNETES_LISTEN")["value"], "$(HOST_IP):443");
+
+    let mut rules = object("ClusterRole", "")["rules"].as_array().unwrap().clone();
+    rules.push(json!({"apiGroups": [""], "resources": ["nodes", "namespaces"], "verbs": ["list", "watch"]}));
+    assert_eq!(object("ClusterRole", values)["rules"], json!(rules));
+
+    // `cluster::injection` checks what the policies do.
+    let policies = |kubernetes: &str, values: &str| {
+        let objects = render(kubernetes, values).unwrap();
+        objects.iter().filter(|object| object["kind"].as_str().unwrap().contains("AdmissionPolicy")).count()
+    };
+    assert_eq!(policies(VERSION, values), 10);
+    assert_eq!(policies(VERSION, "agents: {enabled: true, hostAlias: null}"), 10);
+    assert_eq!(policies(VERSION, "agents: {enabled: true, hostAlias: false}"), 8);
+    assert_eq!(policies(OLDEST_VERSION, values), 0);
+    assert_eq!(policies(VERSION, "kubernetesApi: {enabled: true}"), 0);
+}
+
+#[test]
+fn standby_has_no_privileges_and_outlasts_upgrades() {
+    if !has_helm() {
+        return;
+    }
+    let standby = |values: &str| {
+        let objects = render(VERSION, &format!("{{agents: {{enabled: true}}, {values}}}")).unwrap();
+        objects
+            .into_iter()
+            .find(|it| it["kind"] == "DaemonSet" && it["metadata"]["name"] == "pods-api-standby")
+    };
+    let daemonset = standby("").unwrap();
+    assert_eq!(daemonset["spec"]["updateStrategy"]["type"], "OnDelete");
+    assert_eq!(daemonset["spec"]["template"]["spec"]["hostPID"], Value::Null);
+    let container = daemonset.pointer(CONTAINER).unwrap();
+    assert_eq!(container["securityContext"]["capabilities"], json!({"drop": ["ALL"]}));
+    assert_eq!(
+        container["volumeMounts"],
+        json!([{"name": "state", "mountPath": "/var/lib/pods-api", "readOnly": true}])
+    );
+    // As after an upgrade with --reuse-values from a release without these values.
+    assert_eq!(standby("standby: null"), Some(daemonset));
+    assert_eq!(object("DaemonSet", "minReadySeconds: null")["spec"]["minReadySeconds"], 60);
+    assert_eq!([standby("standby: {enabled: false}"), standby("image: {tag: 0.2.0}")], [None, None]);
+}
+
+#[test]
+fn notes_name_the_command_where_the_cluster_has_no_policies() {
+    if !has_helm() {
+        return;
+    }
+    let notes = |values: &str| {
+        let mut helm = Command::new(programs::helm());
+        succeed(helm.args(["install", "any-name", "--dry-run=client", "--set", values]).arg(path()))
+    };
+    assert!(notes("agents.enabled=true").contains("pods-api inject --view node agent.yaml"));
+    assert!(notes("agents.enabled=true,kubernetesApi.port=443").contains("inject --view node --port 443 "));
+    assert!(notes("agents.enabled=true").contains("set agents.surge=false."));
+    // As after an upgrade with --reuse-values from a release without this value.
+    assert!(!notes("agents=null").contains("pods-api inject"));
+}
+
+#[test]
+fn pod_monitor_selects_a_port_that_prometheus_can_reach() {
+    if !has_helm() {
+        return;
+    }
+    let values = "podMonitor: {enabled: true, interval: 30s, labels: {release: prometheus}}";
+    let (monitor, daemonset) = (object("PodMonitor", values), object("DaemonSet", values));
+    let container = daemonset.pointer(CONTAINER).unwrap();
+    let labels = &daemonset["spec"]["template"]["metadata"]["labels"];
+    assert_eq!(monitor["metadata"]["labels"]["release"], "prometheus");
+    assert_eq!(monitor["spec"]["selector"]["matchLabels"], *labels);
+    // The alerts expect this name of the job.
+    assert_eq!(labels[monitor["spec"]["jobLabel"].as_str().unwrap()], "pods-api");
+    let endpoint = &monitor["spec"]["podMetricsEndpoints"][0];
+    assert_eq!(endpoint["interval"], "30s");
+    assert_eq!(named(&container["ports"], endpoint["port"].as_str().unwrap())["containerPort"], 9477);
+    assert_eq!(named(&container["env"], "PODS_API_ADMIN")["value"], "0.0.0.0:9477");
+}
+
+#[test]
+fn surge_lets_two_pods_run_on_a_node() {
+    if !has_helm() {
+        return;
+    }
+    for (values, nodes) in [
+        ("surge: {enabled: true}", json!("10%")),
+        ("agents: {enabled: true}", json!("10%")),
+        // As after an upgrade with --reuse-values from a release without this value.
+        ("agents: {enabled: true, surge: null}", json!("10%")),
+        ("{surge: {enabled: true}, updateStrategy: {rollingUpdate: {maxUnavailable: 3}}}", json!(3)),
+    ] {
+        let daemonset = object("DaemonSet", values);
+        let strategy = &daemonset["spec"]["updateStrategy"]["rollingUpdate"];
+        assert_eq!(*strategy, json!({"maxSurge": nodes, "maxUnavailable": 0}), "{values}");
+        let container = daemonset.pointer(CONTAINER).unwrap();
+        assert_eq!(container["ports"], Value::Null);
+        assert_eq!(container["startupProbe"]["exec"]["command"], json!(["pods-api", "probe", "ready"]));
+        for probe in ["readinessProbe", "livenessProbe"] {
+            assert_eq!(container[probe]["httpGet"]["port"], 9477, "{probe}");
+        }
+    }
+    let without = object("DaemonSet", "agents: {enabled: true, surge: false}");
+    assert_eq!(without["spec"]["updateStrategy"]["rollingUpdate"], json!({"maxUnavailable": "10%"}));
+    let monitor =
+        object("PodMonitor", "{surge: {enabled: true}, podMonitor: {enabled: true}, metrics: {port: 9000}}");
+    let endpoint = &monitor["spec"]["podMetricsEndpoints"][0];
+    assert_eq!(
+        (&endpoint["port"], &endpoint["relabelings"][1]["replacement"]),
+        (&Value::Null, &json!("${1}:9000"))
+    );
+}
+
+#[test]
+fn wrong_values_are_refused_by_name() {
+    if !has_helm() {
+        return;
+    }
+    for (values, name) in [
+        ("kubernetesAPI: {enabled: true}", "kubernetesAPI"),
+        ("agents: {enable: true}", "enable"),
+        ("kubernetesApi: {port: 70000}", "kubernetesApi/port"),
+        ("kubernetesApi: {caSecret: authority}", "kubernetesApi.enabled"),
+        // Without quotes, this is the number 438.
+        ("access: {socketMode: 0666}", "access/socketMode"),
+        // YAML and --set split a rule at its commas. The first part alone would admit the caller to everything.
+        ("access: {rules: [gid=990,profile=no-env]}", "access/rules/1"),
+        ("runtime: {socket: 'unix:///run/crio/crio.sock'}", "runtime/socket"),
+        ("kubelet: {rootDirectory: var/lib/kubelet}", "kubelet/rootDirectory"),
+        ("seccomp: {localhostProfile: /var/lib/kubelet/seccomp/pods-api.json}", "seccomp/localhostProfile"),
+        ("{ioUring: {enabled: true}, image: {tag: 0.3.0}}", "image.tag"),
+        ("{podMonitor: {enabled: true}, metrics: {address: 127.0.0.1}}", "metrics.address"),
+    ] {
+        let error = render(VERSION, values).unwrap_err();
+        assert!(error.contains(name), "{values}: {error}");
+    }
+    assert!(render("1.28.15", "").unwrap_err().contains(">=1.29.0"));
+}
+
+#[test]
+fn documented_values_are_valid() {
+    if !has_helm() {
+        return;
+    }
+    let defaults: Value =
+        serde_saphyr::from_str(&fs::read_to_string(path().join("values.yaml")).unwrap()).unwrap();
+    let page = fs::read_to_string(root().join("docs/platforms.md")).unwrap();
+    let settings = page.split('`').skip(1).step_by(2).filter_map(|code| code.split_once('='));
+    let settings = settings.filter(|(name, _)| name.starts_with(char::is_lowercase) && !name.contains(' '));
+    let mut count = 0;
+    for (name, value) in settings {
+        assert!(defaults.pointer(&format!("/{}", name.replace('.', "/"))).is_some(), "no value {name}");
+        let mut helm = Command::new(programs::helm());
+        succeed(helm.args(["template", "--set", &format!("{name}={value}")]).arg(path()));
+        count += 1;
+    }
+    assert!(count >= 8, "{count} values");
+    render(VERSION, &code_blocks("docs/install.md", "### With Helm", "yaml")[0]).unwrap();
+}

@@ -1,0 +1,124 @@
+//! The Helm chart on a real node: its installation, an upgrade with other values, and its removal. [`super::surge`] then
+//! uses the same node.
+
+use std::fs;
+
+use pods_api_testnode::{Component, NODE_NAME, Options, TEST_IMAGE, TestNode};
+use serde_json::{Value, json};
+
+use super::agent::{self, Agent, KUBECTL_TIMEOUT, lines};
+use super::deployed::{self, expect_checks, wait_until_ready};
+use super::served::TIMEOUT;
+use crate::chart;
+use crate::harness::{BINARY, eventually, succeed};
+
+/// A socket in a directory that the defaults do not mount.
+const RUNTIME_SOCKET: &str = "/var/lib/containerd/other.sock";
+
+#[test]
+fn chart_is_installed_upgraded_and_uninstalled() {
+    if !chart::has_helm() {
+        return;
+    }
+    let Some(mut node) = super::start(Options::default()) else { return };
+    deployed::load_image(&node);
+    agent::load_image(&node);
+    node.install(BINARY.as_ref()).unwrap();
+    let chart = chart::path();
+    let chart = chart.to_str().unwrap();
+    let script =
+        "trap 'echo farewell > /dev/termination-log; exit 3' TERM; echo started; sleep infinity & wait";
+    node.kubectl(&["run", "ends", "--image", TEST_IMAGE, "--restart=Never", "--", "sh", "-c", script])
+        .unwrap();
+
+    helm(&node, &["install", "pods-api", chart]);
+    wait_until_ready(&node);
+    expect_checks(&node, &["source/apiserver ok: ", "source/manifest ok: ", "source/cri ok: ", "ebpf ok: "]);
+    deployed::expect_token_reviews(&node);
+
+    helm(
+        &node,
+        &[
+            "upgrade",
+            "pods-api",
+            chart,
+            "--set=ioUring.enabled=true,kubelet.rootDirectory=/var/lib/kubelet/other",
+        ],
+    );
+    eventually("the message about the kubelet's directory", TIMEOUT, || {
+        let pods = node.kubectl(&["describe", "pods", "--namespace=kube-system", deployed::SELECTOR]).ok()?;
+        pods.contains("set the chart's kubelet.rootDirectory").then_some(())
+    });
+
+    fs::hard_link(node.path("/run/containerd/containerd.sock"), node.path(RUNTIME_SOCKET)).unwrap();
+    let values = json!({
+        "access": {"rules": ["serviceaccount=default/agent,namespaces=kube-system", "uid=0"], "socketMode": "0666"},
+        "kubernetesApi": {"enabled": true},
+        "runtime": {"socket": RUNTIME_SOCKET},
+        "ioUring": {"enabled": true},
+        "terminationMessages": {"enabled": true},
+        "apiServer": {"host": "192.0.2.1", "port": 443},
+        "metrics": {"address": "0.0.0.0"},
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    serde_json::to_writer(&file, &values).unwrap();
+    helm(&node, &["upgrade", "pods-api", chart, "--values", file.path().to_str().unwrap()]);
+    wait_until_ready(&node);
+    expect_checks(
+        &node,
+        &["source/apiserver ok: ", "source/cri ok: ", "ebpf ok: ", "transport ok: io_uring;"],
+    );
+    let log = deployed::log(&node);
+    assert!(log.contains(RUNTIME_SOCKET), "{log}");
+    deployed::expect_sends_without_copy(&node);
+    succeed(node.command("curl").unwrap().args([
+        "--fail",
+        "--noproxy",
+        "*",
+        "http://127.0.0.2:9477/metrics",
+    ]));
+    let agent = Agent { node: &node, namespace: "default", name: "agent", uid: 1000, host_network: false };
+    let get = ["get", "pods", "--namespace=kube-system", "--output=name"];
+    let expected = lines(&node.kubectl(&get).unwrap());
+    assert_eq!(agent.start_and_list(), expected);
+    let over_tls = node.kubectl(&[&get[..], &["--kubeconfig=/var/lib/pods-api/kubeconfig"]].concat());
+    assert_eq!(lines(&over_tls.unwrap()), expected);
+    expect_termination_message(&mut node);
+
+    helm(&node, &["uninstall", "pods-api"]);
+    let kinds = "daemonsets,pods,serviceaccounts,clusterroles,clusterrolebindings";
+    eventually("all objects of the chart to be removed", TIMEOUT, || {
+        let left = node.kubectl(&["get", kinds, "--all-namespaces", "--output=name"]).unwrap();
+        (!left.contains("pods-api")).then_some(())
+    });
+    assert!(!node.path("/run/pods-api/pods-api.sock").exists());
+
+    node.kubectl(&["delete", "pods", "--all", "--grace-period=1", KUBECTL_TIMEOUT]).unwrap();
+    super::surge::upgrade_under_load_fails_no_call(&node);
+}
+
+#[track_caller]
+pub(super) fn helm(node: &TestNode, arguments: &[&str]) {
+    let output =
+        node.command("helm").unwrap().arg("--namespace=kube-system").args(arguments).output().unwrap();
+    // The warnings of the API server are there, too.
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && errors.is_empty(), "helm {arguments:?}: {errors}");
+}
+
+/// Ends the container of the pod `ends` while the kubelet is stopped, so that the server must read the message itself.
+fn expect_termination_message(node: &mut TestNode) {
+    eventually("the container to start", TIMEOUT, || {
+        node.kubectl(&["logs", "ends"]).ok()?.contains("started").then_some(())
+    });
+    node.stop_component(Component::Kubelet);
+    succeed(node.command("sh").unwrap().args(["-c", "crictl stop --timeout 60 $(crictl ps -q --name ends)"]));
+    eventually("the termination message", TIMEOUT, || {
+        let pod = succeed(node.command("pods-api").unwrap().args(["get", "pods", "ends", "--output=json"]));
+        let pod: Value = serde_json::from_str(&pod).unwrap();
+        (pod["status"]["containerStatuses"][0]["state"]["terminated"]["message"] == "farewell\n")
+            .then_some(())
+    });
+    node.start_component(Component::Kubelet).unwrap();
+    node.kubectl(&["wait", "--for=condition=Ready", "node", NODE_NAME, KUBECTL_TIMEOUT]).unwrap();
+}

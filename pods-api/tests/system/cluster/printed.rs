@@ -1,0 +1,241 @@
+//! Runs the commands in the README, `docs/cli.md` and the help texts as printed, on a node without a running server.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, Stdio};
+
+use pods_api_testnode::{Options, TEST_IMAGE, TestNode, architecture};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use tempfile::{NamedTempFile, TempDir};
+
+use super::deployed::{self, expect_checks};
+use super::served::TIMEOUT;
+use crate::chart;
+use crate::checkout;
+use crate::clients::installed;
+use crate::harness::{BINARY, cannot_run, eventually, root, succeed};
+use crate::support::documents::code_blocks;
+
+/// The pod that the examples name.
+const POD: &str = "etcd-node-1";
+
+/// The processes of a command that runs until it is stopped. Dropping this ends them.
+struct Background(Child);
+
+impl Background {
+    fn start(shell: &mut Command) -> Self {
+        Self(shell.process_group(0).spawn().unwrap())
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        let group = Pid::from_child(&self.0);
+        let _ = kill_process_group(group, Signal::TERM);
+        let _ = self.0.wait();
+        // After the shell has ended, a server can take ten seconds more.
+        eventually("the command to end", TIMEOUT, || test_kill_process_group(group).is_err().then_some(()));
+    }
+}
+
+/// A shell on a node, in a directory like the repository's root. The commands write files there.
+struct Terminal {
+    node: TestNode,
+    directory: TempDir,
+}
+
+impl Terminal {
+    /// Starts a node with the pod and the process that the examples name. Returns `None` if this machine cannot
+    /// run one.
+    fn open() -> Option<Self> {
+        let grpcurl = installed().join("bin/grpcurl");
+        if !grpcurl.exists() {
+            cannot_run("grpcurl is missing");
+            return None;
+        }
+        let node = super::start(Options::default())?;
+        node.link("grpcurl".as_ref(), &grpcurl).unwrap();
+        node.install(BINARY.as_ref()).unwrap();
+        let manifest = format!(
+            "apiVersion: v1
+kind: Pod
+metadata: {{name: etcd, namespace: kube-system}}
+spec: {{containers: [{{name: etcd, image: '{TEST_IMAGE}', command: [httpd, -f]}}]}}
+"
+        );
+        fs::write(node.path("/etc/kubernetes/manifests/etcd.yaml"), manifest).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        for name in ["deploy", "examples"] {
+            symlink(root().join(name), directory.path().join(name)).unwrap();
+        }
+        Some(Self { node, directory })
+    }
+
+    fn shell(&self, command: &str) -> Command {
+        let mut shell = self.node.command("bash").unwrap();
+        // The real `pidof` would also find the web servers of other nodes.
+        let pidof = format!(
+            "pidof() {{ for pid in $(command pidof \"$2\"); do grep -qs :{}/ /proc/$pid/cgroup && echo $pid && break; done; }}",
+            self.node.cgroup_root().display()
+        );
+        shell.args(["-c", &format!("{pidof}\n{command}")]).current_dir(&self.directory).stdin(Stdio::null());
+        shell
+    }
+
+    /// Repeats a command until it succeeds, because the server and the pod may still be starting.
+    fn run(&self, command: &str) -> String {
+        eventually(&format!("`{command}` to succeed"), TIMEOUT, || {
+            let output = self.shell(command).stderr(Stdio::inherit()).output().unwrap();
+            output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+        })
+    }
+
+    /// Checks that a watch prints the pod, and then a new one.
+    fn watch(&self, command: &str) {
+        let output = NamedTempFile::new().unwrap();
+        let _watch = Background::start(self.shell(command).stdout(output.reopen().unwrap()));
+        let expect = |pod: &str| {
+            eventually(&format!("`{command}` to print {pod}"), TIMEOUT, || {
+                fs::read_to_string(&output).unwrap().contains(pod).then_some(())
+            });
+        };
+        expect(POD);
+        let new =
+            self.run(&format!("kubectl run new-$$ --image {TEST_IMAGE} -o jsonpath={{.metadata.name}}"));
+        expect(&new);
+    }
+
+    /// Replaces the server. The previous one must end first, because both have the same socket.
+    fn serve(&self, server: &mut Option<Background>, command: &str) {
+        drop(server.take());
+        *server = Some(Background::start(self.shell(&format!("{command}\nwait")).stdout(Stdio::null())));
+    }
+
+    /// Creates the DaemonSet that the README moves. Its pod watches pods, and logs the status of each response.
+    fn create_agent(&self) {
+        let watcher = fs::read_to_string(root().join("pods-api/tests/clients/agents/watcher.yaml")).unwrap();
+        let agent = watcher.replace("watcher", "fluentd").replace("namespace: agents", "namespace: default");
+        fs::write(self.directory.path().join("agent.yaml"), agent).unwrap();
+        for command in [
+            "kubectl create clusterrole fluentd --verb list,watch --resource pods",
+            "kubectl create clusterrolebinding fluentd --clusterrole fluentd --serviceaccount default:fluentd",
+            "kubectl create --filename agent.yaml",
+        ] {
+            succeed(&mut self.shell(command));
+        }
+    }
+
+    /// Returns the help of each command, and then that of the program.
+    fn help_texts(&self) -> Vec<String> {
+        let program = self.run("pods-api --help");
+        let list = program.lines().skip_while(|line| *line != "Commands:").skip(1);
+        let names = list.take_while(|line| !line.is_empty()).filter_map(|line| line[2..].split(' ').next());
+        let names = names.filter(|name| !["", "help"].contains(name));
+        let mut texts: Vec<_> = names.map(|name| self.run(&format!("pods-api {name} --help"))).collect();
+        texts.push(program);
+        texts
+    }
+}
+
+/// Returns the commands of one program in `docs/cli.md`. They follow a prompt, or begin a row of a table.
+fn printed_commands(program: &str) -> Vec<String> {
+    let page = fs::read_to_string(root().join("docs/cli.md")).unwrap();
+    let commands = page.lines().filter_map(|line| match line.split_at_checked(2)? {
+        ("# " | "$ ", command) => Some(command),
+        ("| ", row) => row.split('`').nth(1),
+        _ => None,
+    });
+    commands.filter(|command| command.starts_with(&format!("{program} "))).map(str::to_owned).collect()
+}
+
+/// Returns the examples in a help text. They follow the options, and are indented by two spaces.
+fn examples(help: &str) -> impl Iterator<Item = String> {
+    let lines =
+        help.lines().skip_while(|line| *line != "Options:").filter_map(|line| line.strip_prefix("  "));
+    lines.filter(|line| line.starts_with(char::is_alphabetic)).map(str::to_owned)
+}
+
+#[test]
+fn printed_commands_work_as_printed() {
+    let Some(terminal) = Terminal::open() else { return };
+    // The page comes first, because it starts the server that the other examples need.
+    let mut commands = ["pods-api", "grpcurl", "curl"].map(printed_commands).concat();
+    commands.extend(terminal.help_texts().iter().flat_map(|help| examples(help)));
+    for start in
+        ["pods-api serve &", "pods-api whoami", "grpcurl", "curl", "kubectl --kubeconfig", "source <("]
+    {
+        assert!(commands.iter().any(|command| command.starts_with(start)), "no `{start}` in {commands:?}");
+    }
+
+    let mut server = None;
+    for command in &commands {
+        if command.starts_with("pods-api kubeconfig") {
+            // The text beside the command says that the server needs this flag.
+            terminal.serve(&mut server, "pods-api serve --kubernetes-listen 127.0.0.1:10270");
+            terminal.run("pods-api doctor");
+        }
+        if command.starts_with("pods-api serve") {
+            terminal.serve(&mut server, command);
+        } else if command.ends_with(" -w") || command.ends_with(" --watch") {
+            terminal.watch(command);
+        } else if command.contains("--pid") || command.starts_with("grpcurl") {
+            assert!(terminal.run(command).contains(POD), "{command}");
+        } else if command.starts_with("curl") {
+            assert!(terminal.run(command).contains("source/apiserver"), "{command}");
+        } else {
+            terminal.run(command);
+        }
+    }
+}
+
+#[test]
+fn daemonset_is_installed_as_printed() {
+    install_as_printed(deployed::load_image);
+}
+
+#[test]
+#[ignore = "cargo xtask release runs it"]
+fn release_image_is_installed_as_printed() {
+    // Build first, because an idle node takes CPU time from the compiler.
+    let image = format!("packages/pods-api-{}-{}.tar", env!("CARGO_PKG_VERSION"), architecture());
+    let image = checkout::create("cargo xtask image", &image);
+    install_as_printed(|node| node.import_image(&image).unwrap());
+}
+
+/// Runs the commands of the README for a node, from the installation of the chart on.
+fn install_as_printed(load_image: impl FnOnce(&TestNode)) {
+    let Some(terminal) = chart::has_helm().then(Terminal::open).flatten() else { return };
+    terminal.create_agent();
+    load_image(&terminal.node);
+    let block = |heading: &str, index: usize| code_blocks("README.md", heading, "console").remove(index);
+
+    // As if pasted: no command is repeated, and none waits for the reader.
+    let script = |block: String| block.replace("\\\n", "").replace("\n$ ", " && ").replace("$ ", "");
+    succeed(&mut terminal.shell(&script(block("## On a node", 0))));
+    expect_checks(
+        &terminal.node,
+        &["source/apiserver ok: ", "source/cri ok: ", "ebpf ok: ", "transport ok: io_uring;"],
+    );
+
+    // Each command is followed by an example of its output.
+    for example in block("## On a node", 1).replace("\\\n", "").split("\n# ") {
+        let (command, example) = example.trim_start_matches("# ").split_once('\n').unwrap();
+        let output = eventually(&format!("`{command}` to print {POD}"), TIMEOUT, || {
+            Some(terminal.run(command)).filter(|output| output.contains(POD))
+        });
+        let names = example
+            .split_whitespace()
+            .filter(|word| word.ends_with("\":") || word.chars().all(char::is_uppercase));
+        for name in names {
+            assert!(output.contains(name), "`{command}` prints no {name}:\n{output}");
+        }
+    }
+
+    succeed(&mut terminal.shell(&script(block("## Existing agents", 0))));
+    terminal.run(
+        "/bin/busybox wget -qO- http://127.0.0.1:9477/metrics \
+         | grep '^pods_api_agent_requests_total.*default/fluentd.*here.* [1-9]'",
+    );
+    terminal.run("kubectl logs daemonset/fluentd | grep '^HTTP/1.1 200'");
+}

@@ -1,0 +1,329 @@
+//! Upgrades from a release, and rollbacks to it. These tests need its program, so only `cargo xtask upgrade` runs them.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use pods_api_testnode::{Component, Options, TEST_IMAGE, TestNode};
+use serde_json::Value;
+
+use super::agent::KUBECTL_TIMEOUT;
+use super::deployed::{self, wait_until_ready};
+use super::helm::helm;
+use super::served::TIMEOUT;
+use super::surge::servers;
+use crate::chart;
+use crate::harness::{BINARY, ChildGuard, eventually, succeed};
+use crate::support::release::{agent, offered, recorded};
+
+const STATE: &str = "/var/lib/pods-api";
+const IMAGE: &str = concat!("localhost/pods-api:", env!("CARGO_PKG_VERSION"));
+
+/// A revision of the year 2100, with its checksum.
+const FAR_AHEAD: &str = "4102444800000000 ae7a03df\n";
+
+/// The credentials of a service account.
+const KUBECONFIG: &str = "{apiVersion: v1, kind: Config, current-context: c,
+    clusters: [{name: c, cluster: {server: 'https://10.0.0.1', certificate-authority: /etc/kubernetes/pki/ca.crt}}],
+    users: [{name: u, user: {tokenFile: /etc/kubernetes/pods-api.token}}],
+    contexts: [{name: c, context: {cluster: c, user: u}}]}";
+const AS_ACCOUNT: [&str; 2] = ["--kubeconfig=/etc/kubernetes/pods-api.conf", "--node-name=node-1"];
+
+/// The program of the release, or its directory `deploy`.
+fn released(name: &str) -> PathBuf {
+    Path::new(&std::env::var_os("PODS_API_TEST_RELEASE").expect("run cargo xtask upgrade")).join(name)
+}
+
+/// Whether this is the first release, which has no chart, no handover and no moved agents.
+fn is_first_release() -> bool {
+    released("").ends_with("90467359")
+}
+
+fn released_version() -> String {
+    let line = succeed(Command::new(released("pods-api")).arg("--version"));
+    line.split_whitespace().nth(1).unwrap().to_owned()
+}
+
+/// Lists the pods of the namespace `default` over TLS, until these are the expected ones. Without `token`, as root.
+#[track_caller]
+fn expect_pods(node: &TestNode, token: Option<&str>, expected: &[&str]) -> Value {
+    let token = token.map(|token| format!("--token={}", token.trim()));
+    let get = ["get", "--kubeconfig=/var/lib/pods-api/kubeconfig", "--raw=/api/v1/namespaces/default/pods"];
+    eventually(&format!("the pods {expected:?} to run"), TIMEOUT, || {
+        let list = node.kubectl(&get.into_iter().chain(token.as_deref()).collect::<Vec<_>>()).ok()?;
+        let list: Value = serde_json::from_str(&list).unwrap();
+        let running = list["items"].as_array()?.iter().filter(|pod| pod["status"]["phase"] == "Running");
+        running.map(|pod| &pod["metadata"]["name"]).eq(expected).then_some(list)
+    })
+}
+
+fn revision(list: &Value) -> u64 {
+    list["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap()
+}
+
+/// The kubeconfig of root, which has the server's authority and token.
+fn secrets(node: &TestNode) -> String {
+    fs::read_to_string(node.path(STATE).join("kubeconfig")).unwrap()
+}
+
+fn start_server(node: &TestNode, program: &Path, flags: &[&str]) -> ChildGuard {
+    node.install(program).unwrap();
+    // The server saves the node's name with the host name, which must not be that of this machine.
+    let mut command = node.command("unshare").unwrap();
+    command.args([
+        "--uts",
+        "sh",
+        "-c",
+        r#"/bin/busybox hostname host-1 && exec "$0" "$@""#,
+        "pods-api",
+        "serve",
+    ]);
+    command.args(["--kubernetes-listen=192.0.2.1:10270", "--allow=uid=0;namespace=default"]).args(flags);
+    let log = File::create(node.log_path(Component::PodsApi)).unwrap();
+    ChildGuard(command.stdin(Stdio::null()).stderr(log).spawn().unwrap())
+}
+
+/// Runs a server on the node while `work` runs.
+fn with_server<T>(
+    node: &mut TestNode,
+    program: &Path,
+    flags: &[&str],
+    work: impl FnOnce(&mut TestNode) -> T,
+) -> T {
+    let mut server = start_server(node, program, flags);
+    let outcome = work(node);
+    node.stop_component(Component::PodsApi);
+    assert!(server.0.wait().unwrap().success() && !node.log(Component::PodsApi).contains("unusable"));
+    outcome
+}
+
+/// Runs kubectl with arguments that contain no spaces.
+#[track_caller]
+fn kubectl(node: &TestNode, arguments: &str) -> String {
+    node.kubectl(&arguments.split(' ').collect::<Vec<_>>()).unwrap()
+}
+
+/// Creates a token of a pod that does not expire in this century.
+const CREATE_TOKEN: &str = "create token default --bound-object-kind=Pod --duration=700000h";
+
+fn token(node: &TestNode) -> String {
+    kubectl(node, &format!("{CREATE_TOKEN} --bound-object-name=web"))
+}
+
+/// Creates a moved agent, in a namespace that no access rule names. Returns its token.
+fn create_agent(node: &TestNode) -> String {
+    kubectl(node, "create clusterrole agent --verb=get,list,watch --resource=pods,nodes,namespaces");
+    kubectl(
+        node,
+        "create clusterrolebinding agent --clusterrole=agent --group=system:serviceaccounts:kube-system",
+    );
+    kubectl(node, &format!("run agent -n kube-system --labels=pods-api/view=node --image={TEST_IMAGE}"));
+    kubectl(node, &format!("wait --for=condition=Ready pod/agent -n kube-system {KUBECTL_TIMEOUT}"));
+    kubectl(node, &format!("{CREATE_TOKEN} --bound-object-name=agent -n kube-system"))
+}
+
+/// Waits until the agent gets all its answers, and the server has saved its copies.
+#[track_caller]
+fn expect_answers(node: &TestNode, token: &str) -> Value {
+    eventually("the answers for the agent", TIMEOUT, || {
+        let is_saved = ["nodes", "namespaces"].iter().all(|name| node.path(STATE).join(name).exists());
+        agent::answers(node.command("curl").unwrap(), "https://192.0.2.1:10270", STATE.as_ref(), token)
+            .filter(|_| is_saved)
+    })
+}
+
+/// The kubelet can report a new status between an answer and the last save.
+fn without_node_status(mut answers: Value) -> Value {
+    let node = &mut answers["/api/v1/nodes/node-1"];
+    *node = node["metadata"]["uid"].take();
+    answers
+}
+
+/// Writes the release's directory in `tests/release` if it is missing, with the node's state and these files.
+fn record(node: &TestNode, files: &[(&str, String)]) {
+    let directory = recorded("").join(released("").file_name().unwrap());
+    let offered = || -> String {
+        offered::by(&released("pods-api"), &directory).into_iter().map(|line| line + "\n").collect()
+    };
+    if !directory.exists() {
+        fs::create_dir(&directory).unwrap();
+        succeed(Command::new("cp").arg("-r").arg(node.path(STATE)).arg(directory.join("state")));
+        // Each start creates the links, which lead to files in the containers of agents, and the socket.
+        succeed(Command::new("find").arg(&directory).args(["-type", "l,s", "-delete"]));
+        files.iter().for_each(|(name, text)| fs::write(directory.join(name), text).unwrap());
+        fs::write(directory.join("version"), released_version() + "\n").unwrap();
+        fs::write(directory.join("offered.txt"), offered()).unwrap();
+    }
+    let listed = fs::read_to_string(directory.join("offered.txt")).unwrap();
+    assert_eq!(listed, offered(), "the list is that of the release");
+}
+
+/// Kills a server while only its journal has the last change. Returns the pods with that change.
+fn crash_with_journal(node: &mut TestNode, program: &Path, flags: &[&str], pods: &[&str]) -> Value {
+    let _server = start_server(node, program, flags);
+    let start = revision(&expect_pods(node, None, pods));
+    let mut changes = (start..).map(|number| format!("change-{number}"));
+    // The first save of a server writes all pods.
+    eventually("the journal", TIMEOUT, || {
+        let change = changes.next()?;
+        kubectl(node, &format!("annotate --overwrite pod/web change={change}"));
+        let has_change = |name: &&str| {
+            fs::read(node.path(STATE).join(name))
+                .is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(&change))
+        };
+        (eventually("a save", TIMEOUT, || ["pods", "pods.journal"].into_iter().find(has_change)) != "pods")
+            .then_some(())
+    });
+    let list = expect_pods(node, None, pods);
+    node.kill_component(Component::PodsApi);
+    list
+}
+
+#[test]
+#[ignore = "cargo xtask upgrade runs it"]
+fn each_version_opens_the_state_of_the_other() {
+    let Some(mut node) = super::start(Options::default()) else { return };
+    let (release, pods) = (released("pods-api"), ["cache", "db", "web"]);
+    for pod in pods {
+        node.kubectl(&["run", pod, "--image", TEST_IMAGE, "--env=MODE=test", "--port=80"]).unwrap();
+    }
+    node.kubectl(&["wait", "--for=condition=Ready", "pods", "--all", KUBECTL_TIMEOUT]).unwrap();
+    node.kubectl(&["apply", "--filename", released("deploy/kubernetes/access.yaml").to_str().unwrap()])
+        .unwrap();
+    let own = node.kubectl(&["create", "token", "pods-api", "--namespace=kube-system"]).unwrap();
+    fs::write(node.path("/etc/kubernetes/pods-api.token"), own).unwrap();
+    fs::write(node.path("/etc/kubernetes/pods-api.conf"), KUBECONFIG).unwrap();
+    fs::write(node.path(STATE).join("revision"), FAR_AHEAD).unwrap();
+
+    let agent = (!is_first_release()).then(|| create_agent(&node));
+    let answers = |node: &TestNode| agent.as_ref().map(|token| expect_answers(node, token));
+
+    // With the kubelet's credentials, the API server reviews a token. A service account may read the keys.
+    let (reviewed, signed) = (token(&node), token(&node));
+    with_server(&mut node, &release, &[], |node| expect_pods(node, Some(&reviewed), &pods));
+    let (first_answers, mut first) = with_server(&mut node, &release, &AS_ACCOUNT, |node| {
+        (answers(node), expect_pods(node, Some(&signed), &pods))
+    });
+    if released_version() != "0.1.0" {
+        first = crash_with_journal(&mut node, &release, &AS_ACCOUNT, &pods);
+    }
+    let mut files = vec![
+        ("pods.json", format!("{first:#}\n")),
+        ("reviewed.token", reviewed.clone()),
+        ("signed.token", signed.clone()),
+    ];
+    if let (Some(token), Some(answers)) = (&agent, first_answers) {
+        files.extend([("agent.token", token.clone()), ("agent.json", format!("{answers:#}\n"))]);
+    }
+    record(&node, &files);
+
+    let (before, later) = (secrets(&node), token(&node));
+    let pods = ["cache", "db", "new", "web"];
+    let second = with_server(&mut node, BINARY.as_ref(), &[], |node| {
+        node.kubectl(&["run", "new", "--image", TEST_IMAGE]).unwrap();
+        expect_pods(node, Some(&later), &pods)
+    });
+    // This version writes the files for agents anew, so that the release does not read its own.
+    for name in ["agents", "discovery", "namespaces", "nodes"].into_iter().filter(|_| agent.is_some()) {
+        fs::remove_file(node.path(STATE).join(name)).unwrap();
+    }
+    let second_answers = with_server(&mut node, BINARY.as_ref(), &AS_ACCOUNT, |node| {
+        expect_pods(node, None, &pods);
+        answers(node)
+    });
+    crash_with_journal(&mut node, BINARY.as_ref(), &[], &pods);
+    node.stop_component(Component::ControllerManager);
+    node.stop_component(Component::ApiServer);
+    // The kubelet would know the pods, too.
+    node.stop_component(Component::Kubelet);
+    // Release 0.1.0 leaves the journal behind, which this version then finds.
+    let [third, fourth] = [&*release, BINARY.as_ref()].map(|program| {
+        with_server(&mut node, program, &[], |node| {
+            [&reviewed, &signed, &later].iter().for_each(|token| drop(expect_pods(node, Some(token), &pods)));
+            assert_eq!(
+                answers(node).map(without_node_status),
+                second_answers.clone().map(without_node_status)
+            );
+            expect_pods(node, None, &pods)
+        })
+    });
+    assert!([first, second, third, fourth].is_sorted_by(|a, b| revision(a) < revision(b)));
+    assert_eq!(secrets(&node), before);
+}
+
+#[test]
+#[ignore = "cargo xtask upgrade runs it"]
+fn daemonset_and_chart_are_upgraded_and_rolled_back() {
+    let Some(node) = super::start(Options::default()).filter(|_| chart::has_helm()) else { return };
+    let version = released_version();
+    let release_image = &format!("localhost/pods-api:{version}");
+    deployed::load_image_of(&[&node], &released("pods-api"));
+    succeed(node.command("ctr").unwrap().args(["--namespace=k8s.io", "images", "tag", IMAGE, release_image]));
+    deployed::load_image(&node);
+    node.kubectl(&["run", "web", "--image", TEST_IMAGE]).unwrap();
+    let old = released("deploy/kubernetes");
+    let (old, new) = (old.to_str().unwrap(), deployed::path("kubernetes"));
+    node.kubectl(&["apply", "--filename", old]).unwrap();
+    let listen = "PODS_API_KUBERNETES_LISTEN=$(HOST_IP):10270";
+    node.kubectl(&["set", "env", "--namespace=kube-system", "daemonset/pods-api", listen]).unwrap();
+
+    let (mut newest, mut first_secrets) = (0, None);
+    let mut expect_server = |image: &str| {
+        wait_until_ready(&node);
+        let [pod] = eventually("one server", TIMEOUT, || <[Value; 1]>::try_from(servers(&node)).ok());
+        assert_eq!(pod["spec"]["containers"][0]["image"], image);
+        let revision = revision(&expect_pods(&node, None, &["web"]));
+        assert!(std::mem::replace(&mut newest, revision) < revision);
+        assert_eq!(*first_secrets.get_or_insert_with(|| secrets(&node)), secrets(&node));
+        assert_eq!(node.path(STATE).join("handover.sock").exists(), image == IMAGE || !is_first_release());
+        eventually("the pins of the server", TIMEOUT, || {
+            let pins = node.command("ls").unwrap().arg("/sys/fs/bpf/pods-api/pods_events").output().unwrap();
+            pins.status.success().then_some(())
+        });
+    };
+    expect_server(release_image);
+    node.kubectl(&["apply", "--filename", new.to_str().unwrap()]).unwrap();
+    expect_server(IMAGE);
+    node.kubectl(&["apply", "--filename", old]).unwrap();
+    expect_server(release_image);
+
+    node.kubectl(&["delete", "--cascade=foreground", "--filename", old, KUBECTL_TIMEOUT]).unwrap();
+    let chart = chart::path();
+    let upgrade = |chart: &Path, flags: &[&str]| {
+        helm(&node, &[&["upgrade", "--install", "pods-api", chart.to_str().unwrap()], flags].concat());
+    };
+    let handover = if is_first_release() {
+        upgrade(&chart, &[&format!("--set=kubernetesApi.enabled=true,image.tag={version}")]);
+        expect_server(release_image);
+        upgrade(&chart, &["--set=kubernetesApi.enabled=true,surge.enabled=true"]);
+        "the running server cannot hand over its sockets"
+    } else {
+        upgrade(&released("deploy/helm/pods-api"), &["--set=agents.enabled=true"]);
+        expect_server(release_image);
+        upgrade(&chart, &["--reuse-values"]);
+        "took over the sockets of the running server"
+    };
+    expect_server(IMAGE);
+    assert!(deployed::log(&node).contains(handover));
+    if !is_first_release() {
+        expect_standby(&node, "ready to take over");
+        // The standby stays, although the release does not share a port that it binds itself.
+        kubectl(&node, &format!("set image -n kube-system daemonset/pods-api pods-api={release_image}"));
+        expect_server(release_image);
+        kubectl(&node, &format!("delete pods -n kube-system {}", deployed::SELECTOR));
+        expect_server(release_image);
+        expect_standby(&node, "the server is older than 0.3.0");
+    }
+    helm(&node, &["rollback", "pods-api", "--force-conflicts"]);
+    expect_server(release_image);
+    assert!(is_first_release() || deployed::log(&node).contains(handover));
+}
+
+#[track_caller]
+fn expect_standby(node: &TestNode, state: &str) {
+    eventually(&format!("the standby to say {state:?}"), TIMEOUT, || {
+        node.kubectl(&["logs", "--namespace=kube-system", "daemonset/pods-api-standby", "--tail=1"])
+            .ok()?
+            .find(state)
+    });
+}

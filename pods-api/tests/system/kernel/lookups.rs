@@ -1,0 +1,68 @@
+//! Tests of lookups by process and by cgroup, on a server with eBPF.
+
+use std::fs;
+use std::process::Command;
+
+use pods_api_proto::k8s::io::api::core::v1::Pod;
+use pods_api_proto::podsapi::v1::lookup_request::Key;
+use prost::Message as _;
+
+use super::callers::{AGENT, Fixture, Successor};
+use super::pod::id;
+use crate::cgroups::{CgroupDriver, within};
+use crate::harness::{TIMEOUT, eventually, succeed};
+use crate::support::access::CallClient;
+
+/// Looks up a key without a wait. Returns the UID of the pod, or the message of the error.
+fn pod_of(calls: &mut CallClient, key: Key) -> Result<String, String> {
+    let found = calls.lookup(key).map_err(|(_, message)| message)?;
+    Ok(Pod::decode(found.pod).unwrap().metadata.unwrap().uid.unwrap())
+}
+
+#[test]
+fn process_is_found_after_its_end_until_its_pid_is_reused() {
+    let Some(fixture) = Fixture::start() else { return };
+    let agent = fixture.container(AGENT);
+    let mut calls = CallClient::connect(&fixture.server.socket());
+    let mut pod_of = |pid: u32| pod_of(&mut calls, Key::Pid(pid.cast_signed()));
+    // The first child executes a program, and the second one only forks.
+    for script in ["/bin/true & echo $!; wait", "(:) & echo $!; wait"] {
+        let pid = succeed(&mut within(&agent, Command::new("sh").args(["-c", script])));
+        let pid = pid.trim().parse().unwrap();
+        assert_eq!(pod_of(pid).as_deref(), Ok(AGENT), "{script}");
+        let successor = Successor::start(pid, &fixture.cgroups.create("system.slice/agent.service"));
+        assert!(pod_of(pid).unwrap_err().contains("runs in no pod"));
+        drop(successor);
+        assert!(pod_of(pid).unwrap_err().contains("there is no process"));
+        let _successor = Successor::start(pid, &agent);
+        assert_eq!(pod_of(pid).as_deref(), Ok(AGENT));
+    }
+}
+
+#[test]
+fn cgroup_of_the_host_causes_a_scan_only_if_events_have_missed_a_cgroup() {
+    let Some(fixture) = Fixture::start() else { return };
+    let mut calls = CallClient::connect(&fixture.server.socket());
+    let metric = |name: &str| fixture.server.metric(name).unwrap();
+    for pod in 0..500 {
+        fixture.cgroups.container(CgroupDriver::Cgroupfs, &format!("{pod:032x}"), "c1");
+    }
+    eventually("the cgroups", TIMEOUT, || {
+        (metric("pods_api_kernel_cgroups{kind=\"containers\"}") == 500.0).then_some(())
+    });
+    let (agent, host) = (fixture.container(AGENT), fixture.cgroups.create("system.slice/ssh.service"));
+    let scans = metric("pods_api_kernel_scans_total");
+    // The server would scan a second after the last scan.
+    let start = std::time::Instant::now();
+    for _ in (0..).take_while(|count| *count < 1_000 || start.elapsed().as_secs() < 3) {
+        assert!(pod_of(&mut calls, Key::CgroupId(id(&host).0)).unwrap_err().contains("no pod has a cgroup"));
+    }
+    assert_eq!(metric("pods_api_kernel_scans_total"), scans);
+
+    // The path is too long for an event.
+    let unreported = agent.join(format!("{0}/{0}/{0}", "d".repeat(250)));
+    fs::create_dir_all(&unreported).unwrap();
+    let found =
+        eventually("the scan", 3 * TIMEOUT, || pod_of(&mut calls, Key::CgroupId(id(&unreported).0)).ok());
+    assert_eq!(found, AGENT);
+}

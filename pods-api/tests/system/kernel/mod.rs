@@ -1,0 +1,72 @@
+//! Tests of the eBPF programs with real cgroups and processes. They need root. `cargo xtask vm` runs them on other
+//! kernels.
+
+mod callers;
+mod events;
+mod exits;
+mod lookups;
+mod maps;
+mod nested_node;
+pub(crate) mod pages;
+mod pins;
+mod pod;
+mod rules;
+mod shares;
+mod storm;
+mod unavailable;
+mod users;
+
+use pods_api::source::kernel::{CgroupRoot, EbpfConfig, EbpfMode, Feed as _, KernelEvent, KernelPrograms};
+
+pub(crate) use self::pins::MountNamespace;
+pub(crate) use self::storm::flood;
+use crate::harness::{cannot_run, eventually};
+
+/// Whether this machine can load the programs. If not, reports the reason.
+#[track_caller]
+pub(crate) fn can_load() -> bool {
+    let problem = if !rustix::process::geteuid().is_root() {
+        "not root"
+    } else if !pods_api::source::kernel::is_built_with_ebpf() {
+        "built without eBPF"
+    } else {
+        return true;
+    };
+    cannot_run(problem);
+    false
+}
+
+/// The programs, attached for one test and not pinned.
+struct Programs(KernelPrograms);
+
+impl Programs {
+    /// Loads the programs. `None` if this machine cannot.
+    #[track_caller]
+    fn load(ring_bytes: u32) -> Option<Self> {
+        if !can_load() {
+            return None;
+        }
+        let config = EbpfConfig {
+            mode: EbpfMode::Require,
+            ring_bytes,
+            is_pinned: false,
+            cgroup_root: CgroupRoot::default(),
+        };
+        Some(Self(pods_api::source::kernel::load(&config).unwrap_or_else(|refusal| panic!("{refusal}"))))
+    }
+
+    /// Reads events until `enough` returns `true`. Returns the events.
+    #[track_caller]
+    fn events_until(
+        &mut self,
+        what: &str,
+        mut enough: impl FnMut(&[KernelEvent]) -> bool,
+    ) -> Vec<KernelEvent> {
+        let mut events = Vec::new();
+        eventually(what, crate::harness::TIMEOUT, || {
+            self.0.ring.drain(&mut |event| events.push(event));
+            enough(&events).then_some(())
+        });
+        events
+    }
+}

@@ -1,0 +1,8 @@
+//! Real clients of the Kubernetes API.
+
+pub(crate) mod informers;
+mod kubectl;
+mod prometheus;
+mod python;
+
+use crate::support::kubernetes::{OTHER, WEB, client, manifest, setup};

@@ -1,0 +1,37 @@
+//! `cargo xtask test --quick`: runs the tests that need no other tools than the README names, and compiles no others.
+//!
+//! A test program that this file does not name belongs to `--remaining`.
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+
+use super::skipped;
+use crate::setup::{self, Purpose};
+use crate::shell::{cargo, exit_code};
+
+/// The packages whose unit tests are quick.
+pub(crate) const PACKAGES: [&str; 5] =
+    ["pods-api", "pods-api-client", "pods-api-common", "pods-api-proto", "xtask"];
+/// The test programs of these packages that are quick.
+const TESTS: [&str; 4] = ["cache", "integration", "run", "upstream"];
+/// The unit tests that need the eBPF programs.
+const WITH_EBPF: &str = "test(kernel::ebpf_maps::)";
+
+/// Runs the quick tests, with these arguments for nextest.
+pub(super) fn run(arguments: &[String]) -> Result<ExitCode> {
+    setup::ensure(Purpose::QuickTest)?;
+    let mut nextest = cargo();
+    nextest.env(setup::FORBIDDEN, "1").args(["nextest", "run", "--profile=quick", "--lib", "--bin=xtask"]);
+    nextest.args(PACKAGES.map(|name| format!("--package={name}")));
+    nextest.args(TESTS.map(|name| format!("--test={name}")));
+    nextest.args(["--filterset", &format!("not {WITH_EBPF}")]).args(arguments);
+    Ok(exit_code(skipped::run_and_report(&mut nextest)?))
+}
+
+/// The filterset of nextest that selects the same tests as [`run`] in the whole workspace.
+pub(super) fn filter() -> String {
+    let packages = PACKAGES.map(|name| format!("package(={name})")).join(" | ");
+    let tests = TESTS.map(|name| format!("binary(={name})")).join(" | ");
+    format!("({packages}) & (kind(lib) | binary_id(=xtask::bin/xtask) | {tests}) & not {WITH_EBPF}")
+}
