@@ -2,7 +2,7 @@
 //! until the pod exists.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use pods_api_proto::k8s::io::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
@@ -12,6 +12,7 @@ use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::podsapi::v1::{LookupRequest, LookupResponse};
 use prost::Message as _;
 use serde_json::Value;
+use tokio::time::Instant;
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -327,7 +328,7 @@ mod tests {
         assert_eq!(run_of_log_link(links.path(), &pod, &container), Some(4));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn calls_are_repeated_until_the_wait_is_over() {
         const MAX: Duration = Duration::from_millis(10);
         let calls = |wait, server_waits| async move {
