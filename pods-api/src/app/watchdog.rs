@@ -2,7 +2,8 @@
 //!
 //! A frozen server keeps its sockets, so neither the standby nor a new server would get its clients. The watchdog pings
 //! each thread, and adds up the time in which a thread could have answered: while it was blocked, or used a CPU. Time in
-//! which it waits for a CPU does not count, and neither does a pause of the whole process or machine.
+//! which it waits for a CPU does not count, and neither does a pause of the whole process or machine. A wait for the disk
+//! counts only after minutes, because the next server would need the same disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,6 +21,9 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// The ping comes up to [`INTERVAL`] after a thread has blocked, so the process ends after 6 to 8 s. A thread in a
 /// busy loop takes at least one interval more, because its CPU time needs two samples.
 const LIMIT: Duration = Duration::from_millis(5500);
+
+/// How long a thread can be silent while the process waits for a disk. The liveness probe is as patient.
+const DISK_LIMIT: Duration = Duration::from_secs(180);
 
 /// An interval that takes longer shows that the watchdog itself did not run.
 const LATE: Duration = Duration::from_secs(3);
@@ -45,6 +49,8 @@ pub(super) struct WatchedThread {
 #[derive(Default)]
 struct Silence {
     time: Duration,
+    /// The further time in which the process has waited for a disk.
+    disk_time: Duration,
     last: Option<ThreadSample>,
 }
 
@@ -52,6 +58,8 @@ struct Silence {
 #[derive(Clone, Copy)]
 struct ThreadSample {
     is_runnable: bool,
+    /// Whether any thread is in an uninterruptible sleep. That thread can hold a lock that this one needs.
+    is_waiting_for_disk: bool,
     cpu_time: Duration,
     major_faults: u64,
 }
@@ -66,7 +74,7 @@ impl Watchdog {
                 let elapsed = std::mem::replace(&mut last, Instant::now()).elapsed();
                 if let Some(index) = threads.iter_mut().position(|thread| thread.hangs(elapsed)) {
                     ports.iter().for_each(|port| port.shut_down());
-                    exit(threads.swap_remove(index).name);
+                    exit(&threads[index]);
                 }
             }
         };
@@ -97,37 +105,59 @@ impl WatchedThread {
     fn hangs(&mut self, elapsed: Duration) -> bool {
         let answers = (self.ping)();
         if self.answers.replace(answers) != Some(answers) {
-            self.silence = Silence::default();
+            let disk_time = std::mem::take(&mut self.silence).disk_time;
+            if disk_time >= LIMIT {
+                tracing::warn!(
+                    thread = self.name,
+                    seconds = disk_time.as_secs(),
+                    "a thread has waited for the disk"
+                );
+            }
             return false;
         }
-        ThreadSample::read(&self.name).is_some_and(|sample| self.silence.add(sample, elapsed) >= LIMIT)
+        ThreadSample::read(&self.name).is_some_and(|sample| self.silence.add(sample, elapsed))
     }
 }
 
 impl Silence {
-    fn add(&mut self, now: ThreadSample, elapsed: Duration) -> Duration {
+    /// Returns whether the silence has reached a limit.
+    fn add(&mut self, now: ThreadSample, elapsed: Duration) -> bool {
         let last = self.last.replace(now).unwrap_or(now);
         // Under memory pressure, a thread also waits for its own code.
-        let is_starved = now.is_runnable || now.major_faults != last.major_faults || elapsed > LATE;
-        self.time +=
-            if is_starved { now.cpu_time.saturating_sub(last.cpu_time).min(INTERVAL) } else { elapsed };
-        self.time
+        if now.is_runnable || now.major_faults != last.major_faults || elapsed > LATE {
+            self.time += now.cpu_time.saturating_sub(last.cpu_time).min(INTERVAL);
+        } else if now.is_waiting_for_disk {
+            self.disk_time += elapsed;
+        } else {
+            self.time += elapsed;
+        }
+        self.time >= LIMIT || self.disk_time >= DISK_LIMIT
     }
 }
 
 impl ThreadSample {
     fn read(name: &str) -> Option<Self> {
-        let mut threads = Process::myself().ok()?.tasks().ok()?.filter_map(|task| task.ok()?.stat().ok());
-        let thread = threads.find(|thread| thread.comm == name)?;
+        let threads: Vec<_> =
+            Process::myself().ok()?.tasks().ok()?.filter_map(|task| task.ok()?.stat().ok()).collect();
+        let is_waiting_for_disk = threads.iter().any(|thread| thread.state == 'D');
+        let thread = threads.iter().find(|thread| thread.comm == name)?;
         let cpu_time =
             Duration::from_millis((thread.utime + thread.stime) * 1000 / procfs::ticks_per_second());
-        Some(Self { is_runnable: thread.state == 'R', cpu_time, major_faults: thread.majflt })
+        Some(Self {
+            is_runnable: thread.state == 'R',
+            is_waiting_for_disk,
+            cpu_time,
+            major_faults: thread.majflt,
+        })
     }
 }
 
-fn exit(thread: String) -> ! {
+fn exit(hung: &WatchedThread) -> ! {
+    let thread = hung.name.clone();
+    let advice =
+        if hung.silence.disk_time >= DISK_LIMIT { "it waits for the disk" } else { "please report this" };
     let log = move || {
-        tracing::error!(thread, "a thread hangs, so the watchdog ends the server; please report this");
+        tracing::error!(thread, "a thread hangs, so the watchdog ends the server; {advice}");
     };
     drop(std::thread::Builder::new().spawn(log));
     std::thread::sleep(LOG_TIME);
@@ -140,24 +170,22 @@ mod tests {
 
     #[test]
     fn only_a_thread_that_could_have_answered_hangs() {
-        for (case, is_runnable, cpu_time, major_faults, elapsed, expected) in [
-            ("blocked", false, Duration::ZERO, 0, INTERVAL, Some(3)),
-            ("in a loop", true, INTERVAL, 0, INTERVAL, Some(4)),
-            ("without a CPU", true, Duration::from_millis(10), 0, INTERVAL, None),
-            ("without memory", false, Duration::ZERO, 1, INTERVAL, None),
-            ("on a machine that pauses", false, Duration::ZERO, 0, 30 * INTERVAL, None),
+        for (case, state, cpu_time, major_faults, elapsed, expected) in [
+            ("blocked", 'S', Duration::ZERO, 0, INTERVAL, Some(3)),
+            ("in a loop", 'R', INTERVAL, 0, INTERVAL, Some(4)),
+            ("without a CPU", 'R', Duration::from_millis(10), 0, INTERVAL, None),
+            ("without memory", 'S', Duration::ZERO, 1, INTERVAL, None),
+            ("on a machine that pauses", 'S', Duration::ZERO, 0, 30 * INTERVAL, None),
+            ("at a stalled disk", 'D', Duration::ZERO, 0, INTERVAL, Some(90)),
         ] {
             let mut silence = Silence::default();
             let sample = |ticks: u32| ThreadSample {
-                is_runnable,
+                is_runnable: state == 'R',
+                is_waiting_for_disk: state == 'D',
                 cpu_time: cpu_time * ticks,
                 major_faults: major_faults * u64::from(ticks),
             };
-            assert_eq!(
-                (1..100).find(|ticks| silence.add(sample(*ticks), elapsed) >= LIMIT),
-                expected,
-                "{case}"
-            );
+            assert_eq!((1..100).find(|ticks| silence.add(sample(*ticks), elapsed)), expected, "{case}");
         }
     }
 }
