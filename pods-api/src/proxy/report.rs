@@ -111,7 +111,7 @@ impl AgentProxy {
                 (_, "Succeeded" | "Failed") => return None,
                 (Err(_), _) => "set the label to node or cluster",
                 _ if lacks_injection => "it was not injected, so it uses the API server without a view; recreate the pod, or see docs/injection.md",
-                (Ok(_), "Running") => "it may still ask the API server; see docs/injection.md",
+                (Ok(_), "Running") => "a NetworkPolicy or a firewall may block the node IP and the port of pods-api, or it may still ask the API server; see docs/injection.md",
                 (Ok(_), _) => "it does not run yet",
             };
             let (namespace, name) = (pod.namespace(), pod.name());

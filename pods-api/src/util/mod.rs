@@ -9,6 +9,7 @@ pub(crate) mod event_buffer;
 pub(crate) mod histogram;
 pub(crate) mod lifecycle;
 pub(crate) mod probe;
+pub(crate) mod small_file;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,8 +1,6 @@
 //! `pods-api inject`. `cluster::injection` compares its pods with those of the admission policy.
 
 use std::fs;
-use std::io::{Seek as _, Write as _};
-use std::process::Output;
 
 use serde_json::{Value, json};
 
@@ -195,7 +193,8 @@ fn pods_that_cannot_be_moved_stay_with_a_note() {
             automount(false),
             "stdin:11: DaemonSet \"agent\": stays as it is, because no container has a service account token",
         ),
-        (format!("{AGENT}{account}"), "no container has a service account token"),
+        (automount(false), "it sets automountServiceAccountToken to false"),
+        (format!("{AGENT}{account}"), "its ServiceAccount sets automountServiceAccountToken to false"),
         (mirror.to_owned(), "mirror of a static pod"),
         (AGENT.replace("    spec:\n", "    spec:\n      os: {name: windows}\n"), "no server runs on Windows"),
         (AGENT.replace("apps/v1", "apps.kruise.io/v1alpha1"), "does not know this kind"),

@@ -113,7 +113,14 @@ pub(super) fn change(
     let mut moved = pod.clone();
     restore(&mut moved, &containers);
     if !inject(&mut moved, &containers, port, surroundings.account_has_token)? {
-        let message = format!("stays as it is, because no container has a {TOKEN}");
+        let cause = match pod["spec"]["automountServiceAccountToken"].as_bool() {
+            Some(false) => "; it sets automountServiceAccountToken to false",
+            None if !surroundings.account_has_token => {
+                "; its ServiceAccount sets automountServiceAccountToken to false"
+            }
+            _ => "",
+        };
+        let message = format!("stays as it is, because no container has a {TOKEN}{cause}");
         return Ok(vec![Finding::new("/spec/automountServiceAccountToken", message)]);
     }
     let mut notes = container_notes(&moved, &containers);

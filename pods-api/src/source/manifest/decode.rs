@@ -52,7 +52,9 @@ fn decode_pod(
     let mut pod = parse(bytes)?;
     check_kind(&pod)?;
     set_defaults(&mut pod);
-    let content = encode_pod(&pod)?;
+    // Some defaults copy a value. An error must name the field that the user has written, and not the copy.
+    let content = encode_pod(&pod)
+        .map_err(|error| parse(bytes).ok().and_then(|written| encode_pod(&written).err()).unwrap_or(error))?;
     check_name(&pod)?;
     let (uid, is_uid_provisional) = pod_uid(&pod, origin, &content);
     let seen = seen(&uid);

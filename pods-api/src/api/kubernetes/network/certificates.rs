@@ -104,7 +104,9 @@ impl CertificateAuthority {
     pub fn read(directory: &Path) -> Result<Self, CertificateError> {
         let read = |name| {
             let path = directory.join(name);
-            std::fs::read_to_string(&path).map_err(|error| CertificateError::File(path, error))
+            crate::util::small_file::check_size(&path)
+                .and_then(|()| std::fs::read_to_string(&path))
+                .map_err(|error| CertificateError::File(path, error))
         };
         Self::parse(directory, read(CERTIFICATE)?, &read(KEY)?)
     }

@@ -16,6 +16,7 @@ use super::proxy::{Proxy, ProxyVariables};
 use super::tls::{ClientIdentity, Pem, ServerTrust};
 use crate::pod::NodeName;
 use crate::source::file_version::FileVersion;
+use crate::util::small_file::check_size;
 
 /// The files of one configuration.
 #[derive(Debug, Clone)]
@@ -208,7 +209,7 @@ fn read_token(user: &AuthInfo) -> Result<(Option<String>, Option<String>), FileE
 }
 
 fn read_file(path: &str) -> Result<Vec<u8>, FileError> {
-    std::fs::read(path).map_err(|error| FileError::new(path, error))
+    check_size(path.as_ref()).and_then(|()| std::fs::read(path)).map_err(|error| FileError::new(path, error))
 }
 
 /// Describes the cluster for a plugin with `provideClusterInfo`.

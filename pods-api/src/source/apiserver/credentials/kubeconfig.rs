@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use kube_client::config::{AuthInfo, Cluster, Kubeconfig, KubeconfigError};
 
 use super::configuration::FileError;
+use crate::util::small_file::check_size;
 use crate::wire::spaces;
 
 /// Merges the files, of which there is at least one. The first file that sets a value wins. Skips missing files,
@@ -14,6 +15,7 @@ use crate::wire::spaces;
 pub(super) fn read(paths: &[PathBuf]) -> Result<(Cluster, AuthInfo), FileError> {
     let (mut merged, mut missing) = (Kubeconfig::default(), Vec::new());
     for path in paths {
+        check_size(path).map_err(|error| FileError::new(path, error))?;
         let mut next = match Kubeconfig::read_from(path) {
             Ok(next) => next,
             Err(KubeconfigError::ReadConfig(error, _)) if error.kind() == ErrorKind::NotFound => {
@@ -81,6 +83,14 @@ fn select(kubeconfig: Kubeconfig) -> Result<(Cluster, AuthInfo), String> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn huge_file_is_not_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(4 << 30).unwrap();
+        let error = super::read(&[file.path().to_owned()]).unwrap_err().to_string();
+        assert!(error.contains("larger than 32 MiB"), "{error}");
+    }
+
     #[test]
     fn invisible_cause_is_named() {
         let file = tempfile::NamedTempFile::new().unwrap();

@@ -296,3 +296,18 @@ fn examples_are_valid_manifests() {
         ]
     );
 }
+
+#[test]
+fn wrong_value_is_named_where_it_stands_and_not_where_a_default_copies_it() {
+    for (container, field) in [
+        (r#"ports: [{containerPort: "8080"}]"#, "ports[0].containerPort"),
+        ("resources: {requests: {}, limits: {cpu: much}}", "resources.limits"),
+    ] {
+        let text = format!(
+            "apiVersion: v1\nkind: Pod\nmetadata: {{name: a}}\n\
+             spec: {{hostNetwork: true, containers: [{{name: a, image: a, {container}}}]}}"
+        );
+        let problems = decode_text(text).unwrap_err().describe(Path::new("/a"));
+        assert!(problems.contains(field), "{problems}");
+    }
+}
