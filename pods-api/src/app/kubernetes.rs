@@ -13,6 +13,7 @@ use crate::api::kubernetes::{
     CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline,
 };
 use crate::config::{Config, KubernetesTls};
+use crate::net::tcp_port::TcpPort;
 use crate::pod::ArcCell;
 use crate::proxy::{AgentProxy, ReachApiServer};
 use crate::service::{CheckState, ReadinessCheck, Service};
@@ -27,6 +28,7 @@ pub(super) struct KubernetesEndpoint {
     /// `None` without an address for TLS.
     pub(super) agents: Option<Arc<AgentProxy>>,
     socket: OwnSocket,
+    ports: Vec<Arc<TcpPort>>,
 }
 
 /// The TCP addresses, before the server starts.
@@ -136,8 +138,9 @@ impl KubernetesEndpoint {
     ) -> Result<Self, AppError> {
         let socket = OwnSocket::new(path.to_owned());
         let TcpAddresses { all: addresses, proxy: agents } = addresses;
+        let ports = addresses.iter().map(|address| address.port().1).collect();
         let server = KubernetesServer::spawn_waiting(path.to_owned(), addresses, service, timeline);
-        Ok(Self { server: server.map_err(AppError::start("the http thread"))?, agents, socket })
+        Ok(Self { server: server.map_err(AppError::start("the http thread"))?, agents, socket, ports })
     }
 
     /// Keeps the socket at its path.
@@ -161,9 +164,17 @@ impl KubernetesEndpoint {
                 detail = format!("{detail}; {problem}");
             }
         }
-        for right in self.server.addresses().iter().flat_map(|address| address.missing_rights()) {
+        let rights = self.server.addresses().iter().flat_map(|address| address.missing_rights());
+        let rivals = self.ports.iter().filter(|port| port.has_rival()).map(|port| {
+            format!(
+                "another program listens at {}, and takes a part of the connections; find it with `ss -ltnp`, and give \
+                 it another port",
+                port.address()
+            )
+        });
+        for problem in rights.map(str::to_owned).chain(rivals) {
             state = if state == CheckState::Ok { CheckState::Degraded } else { state };
-            detail = format!("{detail}\n    {right}");
+            detail = format!("{detail}\n    {problem}");
         }
         ReadinessCheck { name: "kubernetes".to_owned(), state, detail }
     }

@@ -1,7 +1,8 @@
 //! A TCP address and its listening socket, which can come from another server and go on to the next one.
 //!
 //! The server shares its TLS port with the standby, which listens at the wildcard address. The kernel prefers the socket
-//! with the specific address, so the standby gets connections only while the server does not listen.
+//! with the specific address, so the standby gets connections only while the server does not listen. During an
+//! upgrade, two standbys listen at the wildcard address, and the kernel divides these connections between them.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
@@ -19,6 +20,8 @@ const BACKLOG: i32 = 4096;
 pub(crate) struct TcpPort {
     address: SocketAddr,
     is_shared: bool,
+    /// Whether it also binds if another socket listens at exactly this address.
+    may_join: bool,
     may_be_foreign: bool,
     /// The thread that accepts connections and the control thread lock it, each for a few system calls.
     socket: Mutex<Option<TcpListener>>,
@@ -27,12 +30,17 @@ pub(crate) struct TcpPort {
 impl TcpPort {
     /// Does not listen yet. With the port 0, the kernel chooses one.
     pub(crate) fn new(address: SocketAddr) -> Self {
-        Self { address, is_shared: false, may_be_foreign: false, socket: Mutex::default() }
+        Self { address, is_shared: false, may_join: false, may_be_foreign: false, socket: Mutex::default() }
     }
 
     /// Creates a port that the server and the standby share.
     pub(crate) fn shared(address: SocketAddr) -> Self {
         Self { is_shared: true, ..Self::new(address) }
+    }
+
+    /// Creates the port of a standby for the server at `address`. Other standbys can have it, too.
+    pub(crate) fn of_standby(address: SocketAddr) -> Self {
+        Self { may_join: true, ..Self::shared(wildcard_of(address)) }
     }
 
     /// Binds even if no interface has the address, as with a node IP behind NAT.
@@ -43,6 +51,12 @@ impl TcpPort {
     /// Whether a standby gets the connections for this address.
     pub(crate) fn is_left_to_standby(&self) -> bool {
         self.is_shared && self.lock().is_none() && has_listener(wildcard_of(self.address)).unwrap_or(false)
+    }
+
+    /// Whether another socket listens at exactly this address, and so gets a part of the connections. The kernel allows
+    /// that for a shared port, if the socket belongs to the same user and has `SO_REUSEPORT`.
+    pub(crate) fn has_rival(&self) -> bool {
+        self.is_shared && listeners(self.address()).is_ok_and(|listeners| listeners.len() > 1)
     }
 
     /// The address, with the port that the kernel has chosen.
@@ -78,7 +92,7 @@ impl TcpPort {
             Err(error)
                 if self.is_shared
                     && error.kind() == io::ErrorKind::AddrInUse
-                    && !has_listener(self.address).unwrap_or(true) =>
+                    && (self.may_join || !has_listener(self.address).unwrap_or(true)) =>
             {
                 socket.bind(&self.address.into())?;
             }
@@ -142,6 +156,11 @@ pub(crate) fn wildcard_of(address: SocketAddr) -> SocketAddr {
 
 /// Whether a socket in this network namespace listens at exactly this address.
 pub(crate) fn has_listener(address: SocketAddr) -> io::Result<bool> {
+    Ok(!listeners(address)?.is_empty())
+}
+
+/// Returns the inode numbers of the sockets in this network namespace that listen at exactly this address.
+pub(crate) fn listeners(address: SocketAddr) -> io::Result<Vec<u64>> {
     const LISTEN: &str = "0A";
     let (table, octets) = match address.ip() {
         IpAddr::V4(ip) => ("/proc/thread-self/net/tcp", ip.octets().to_vec()),
@@ -150,15 +169,19 @@ pub(crate) fn has_listener(address: SocketAddr) -> io::Result<bool> {
     let words: Vec<_> =
         octets.as_chunks().0.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word))).collect();
     let wanted = format!("{}:{:04X}", words.concat(), address.port());
+    let mut inodes = Vec::new();
     // Listening sockets come first. With small reads, the kernel does not go through all connections of the node.
     for line in BufReader::with_capacity(128, File::open(table)?).lines().skip(1) {
-        match line?.split_whitespace().take(4).collect::<Vec<_>>()[..] {
-            [_, local, _, LISTEN] if local == wanted => return Ok(true),
-            [_, _, _, LISTEN] => {}
+        match line?.split_whitespace().take(10).collect::<Vec<_>>()[..] {
+            [_, local, _, LISTEN, .., inode] if local == wanted => inodes.extend(inode.parse::<u64>()),
+            [_, _, _, LISTEN, ..] => {}
             _ => break,
         }
     }
-    Ok(false)
+    // The table can repeat a socket if it changes between two reads.
+    inodes.sort_unstable();
+    inodes.dedup();
+    Ok(inodes)
 }
 
 #[cfg(test)]
@@ -166,17 +189,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn port_is_shared_by_one_server_and_one_standby() {
+    fn port_is_shared_by_one_server_and_its_standbys() {
         for loopback in ["127.0.0.1:0", "[::1]:0"] {
             let of_release = TcpListener::bind(loopback).unwrap();
             let address = of_release.local_addr().unwrap();
             let [server, second] = [address; 2].map(TcpPort::shared);
-            let standby = TcpPort::shared(wildcard_of(address));
+            let [standby, next_standby] = [address; 2].map(TcpPort::of_standby);
             assert!(standby.bind().is_err() && has_listener(address).unwrap());
             assert_eq!(server.adopt(of_release.into()), None);
             standby.bind().unwrap();
             assert_eq!(second.bind().unwrap_err().kind(), io::ErrorKind::AddrInUse);
-            assert!(TcpPort::shared(wildcard_of(address)).bind().is_err());
+            next_standby.bind().unwrap();
+            assert_eq!(listeners(wildcard_of(address)).unwrap().len(), 2);
+
+            assert!(!server.has_rival());
+            let rival = TcpPort { may_join: true, ..TcpPort::shared(address) };
+            rival.bind().unwrap();
+            assert!(server.has_rival());
+            drop(rival);
 
             server.shut_down();
             assert!(!has_listener(address).unwrap() && second.is_left_to_standby());

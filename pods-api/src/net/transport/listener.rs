@@ -97,7 +97,8 @@ impl Listener {
     /// Binds the socket and listens.
     ///
     /// Creates the directory if it is missing, with mode 0750, or 0751 if every user may connect to the socket. Never
-    /// replaces an existing directory, because clients mount it. Replaces a stale socket, but no other file.
+    /// replaces an existing directory, because clients mount it. Replaces a stale socket or an empty directory at
+    /// the socket's path, but no other file.
     ///
     /// # Errors
     /// Fails if another server uses the path, if another file or a symbolic link has this path, or if the file system
@@ -188,6 +189,7 @@ fn bind_at(
 ) -> Result<(OwnedFd, ListenerFiles), BindError> {
     let stale = match examine(&path, STALE_AFTER)? {
         SocketState::Missing => None,
+        SocketState::EmptyDirectory => path.remove_directory().map(|()| None)?,
         SocketState::Stale(id) => Some(id),
         SocketState::Served(owner) => return Err(BindError::Served { path: path.full().into(), owner }),
     };

@@ -123,6 +123,10 @@ pub(crate) fn update_file(directory: &Path, name: &str, text: &str, mode: u32) -
         keep_file(directory, name);
         return Ok(());
     }
+    // A container runtime creates an empty directory if a pod mounts the file itself while it is missing.
+    if fs::remove_dir(&path).is_ok() {
+        tracing::warn!(path = %path.display(), "replaced an empty directory; let pods mount the directory above instead");
+    }
     let written = replace_file(directory, name, |file| {
         file.get_ref().set_permissions(Permissions::from_mode(mode))?;
         file.write_all(text.as_bytes())

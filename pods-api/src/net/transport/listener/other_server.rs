@@ -18,6 +18,8 @@ pub(super) enum SocketState {
     Missing,
     /// No process listens on the socket.
     Stale(FileId),
+    /// A container runtime creates one if a pod mounts the socket itself while it is missing.
+    EmptyDirectory,
     Served(SocketOwner),
 }
 
@@ -40,7 +42,7 @@ impl OtherServer {
     pub fn find(path: &Path) -> Result<Self, BindError> {
         let Some(path) = SocketPath::find(path)? else { return Ok(Self::None) };
         Ok(match examine(&path, Duration::ZERO)? {
-            SocketState::Missing => Self::None,
+            SocketState::Missing | SocketState::EmptyDirectory => Self::None,
             // A lock file shows that the socket is from a pods-api that was killed. Other servers create none, and a
             // pods-api that stops removes both files.
             SocketState::Stale(_) if path.stat(&path.lock_name())?.is_some() => Self::None,
@@ -86,6 +88,10 @@ pub(super) fn examine(path: &SocketPath, stale_after: Duration) -> Result<Socket
         let Some(found) = path.stat(path.name())? else { return Ok(SocketState::Missing) };
         match found.kind {
             FileType::Socket => {}
+            // Without an extension, the path is more likely that of a directory in which the user wants the socket.
+            FileType::Directory if path.full().extension().is_some() && path.is_empty_directory() => {
+                return Ok(SocketState::EmptyDirectory);
+            }
             FileType::Symlink => return Err(BindError::Symlink { path: path.full().into() }),
             other => return Err(BindError::OtherFile { path: path.full().into(), kind: describe(other) }),
         }

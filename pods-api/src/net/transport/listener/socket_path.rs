@@ -168,6 +168,22 @@ impl SocketPath {
         }
     }
 
+    pub(super) fn is_empty_directory(&self) -> bool {
+        std::fs::read_dir(&self.path).is_ok_and(|mut entries| entries.next().is_none())
+    }
+
+    /// Removes the empty directory that has the name of the socket.
+    pub(super) fn remove_directory(&self) -> Result<(), BindError> {
+        rustix::fs::unlinkat(&self.directory, self.name(), AtFlags::REMOVEDIR)
+            .map_err(|cause| self.error("remove the empty directory at", cause))?;
+        tracing::warn!(
+            path = %self.path.display(),
+            "removed an empty directory at the path of the socket; if a pod mounts this path, let it mount the \
+             directory above instead"
+        );
+        Ok(())
+    }
+
     /// Removes a file, if it exists.
     pub(super) fn remove(&self, name: &OsStr) {
         match rustix::fs::unlinkat(&self.directory, name, AtFlags::empty()) {

@@ -170,12 +170,29 @@ fn other_files_are_not_replaced() {
     std::fs::write(&path, "precious").unwrap();
     refused("a regular file");
     std::fs::remove_file(&path).unwrap();
-    std::fs::create_dir(&path).unwrap();
+    std::fs::create_dir_all(path.join("precious")).unwrap();
     refused("a directory");
-    std::fs::remove_dir(&path).unwrap();
+    std::fs::remove_dir_all(&path).unwrap();
     let datagram = UnixDatagram::bind(&path).unwrap();
     refused("a datagram socket");
     drop(datagram);
+}
+
+#[test]
+fn empty_directory_at_the_path_of_a_socket_is_replaced() {
+    let root = TempDir::new().unwrap();
+    let path = config(&root).path;
+    std::fs::create_dir_all(&path).unwrap();
+    assert_eq!(OtherServer::find(&path).unwrap(), OtherServer::None);
+    let mut listener = Listener::bind(config(&root)).unwrap();
+    std::fs::remove_file(&path).unwrap();
+    std::fs::create_dir(&path).unwrap();
+    assert_eq!(listener.check().unwrap(), Some(Rebound::SocketReplaced));
+    assert!(listener.is_in_place().unwrap());
+
+    drop(listener);
+    let error = Listener::bind(ListenerConfig::new(root.path().join("pods-api"))).unwrap_err();
+    assert!(error.to_string().contains("a directory"), "this path is meant as a directory: {error}");
 }
 
 #[test]
