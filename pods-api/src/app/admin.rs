@@ -1,5 +1,5 @@
-//! The admin listener: /metrics, /healthz, /readyz and /status. Of pods, it shows only the names of static ones that
-//! have problems.
+//! The admin listener: /metrics, /healthz, /readyz and /status. It needs no credentials, and names moved agents, their
+//! service accounts, and pods and manifests that have problems.
 //!
 //! Has its own thread, because every user of the machine can connect, and must not delay the calls of clients.
 

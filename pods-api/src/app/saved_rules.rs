@@ -1,7 +1,8 @@
 //! The file `ruled-callers`, in which the server saves the subjects of its access rules for the standby.
 //!
-//! An upgrade does not restart the standby, so its own flags can be outdated. The file is a JSON list with the first part
-//! of each rule, such as `namespace=shop`.
+//! The standby and the server are not replaced at the same moment, so either can have the newer rules. The standby refuses
+//! the requests that a rule decides, so it is safe with the rules of both. The file is a JSON list with the first part of
+//! each rule, such as `namespace=shop`.
 
 use std::fs::{self, File};
 use std::io;
@@ -31,14 +32,14 @@ pub(super) fn saved_at(directory: &Path) -> Option<SystemTime> {
     directory.join(FILE).metadata().and_then(|file| file.modified()).ok()
 }
 
-/// Returns the saved rules, or `own` if no server has saved any.
+/// Returns the saved rules, followed by those of `own`.
 pub(super) fn load(directory: &Path, own: &Policy) -> Result<Policy, String> {
     let path = directory.join(FILE);
     let parse = |text: &[u8]| -> Option<Vec<Rule>> {
         serde_json::from_slice::<Vec<String>>(text).ok()?.iter().map(|rule| rule.parse().ok()).collect()
     };
     match fs::read(&path) {
-        Ok(text) => parse(&text).map(Policy::new).ok_or_else(|| {
+        Ok(text) => parse(&text).map(|saved| Policy::new([&saved, own.rules()].concat())).ok_or_else(|| {
             format!(
                 "{} is damaged or from a later version; restart the server, or upgrade the standby",
                 path.display()

@@ -2,8 +2,10 @@
 //!
 //! The kernel decides who gets a connection (see `net/tcp_port`), so no check delays a takeover. With its first
 //! connection, the standby reads the CA, the access rules and the views from the state directory. It drops them when the
-//! server is back. One thread does all this, and it writes no file.
+//! server is back. One thread does all this, and it writes no file. At rest, it only checks its [`contact`] with the API
+//! server.
 
+mod contact;
 mod listeners;
 mod status;
 
@@ -17,12 +19,14 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::info;
 
+use self::contact::Contact;
 use self::listeners::StandbyListeners;
 use self::status::{StandbyState, StandbyStatus};
 use super::kubernetes::SharedAccess;
 use super::malloc::return_free_pages;
 use super::node::{ApiServerAccess, LocalNode};
 use super::privileges::{self, PrivilegedWork};
+use super::stage::{SharedStage, Stage};
 use super::telemetry::LogOutput;
 use super::{AppError, CHECK_INTERVAL, admin, descriptors, saved_rules};
 use crate::access::Policy;
@@ -30,6 +34,7 @@ use crate::api::kubernetes::CertificateAuthority;
 use crate::api::kubernetes::network::StandbyConnections;
 use crate::config::{Config, KubernetesTls};
 use crate::proxy::AgentProxy;
+use crate::service::ReportStatus;
 use crate::state::{self, AUTHORITY_DIRECTORY};
 use crate::util::causes::with_causes;
 use crate::util::lifecycle::StopSignals;
@@ -75,9 +80,15 @@ pub(super) async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError
         // On this thread, so that the liveness probe fails if it hangs.
         tokio::spawn(async move { admin::serve(&port, status.clone().registry(), status).await });
     }
+    // During an upgrade, the previous standby has the admin port, so the startup probe asks this thread.
+    let stage = Arc::new(SharedStage::default());
+    stage.status.get_or_init(|| Arc::downgrade(&(status.clone() as Arc<dyn ReportStatus>)));
+    stage.set(Stage::Serving);
+    stage.answer_probes().map_err(AppError::start("the probe thread"))?;
     let admin = port.map(|port| tracing::field::display(port.0.address()));
     info!(version = env!("CARGO_PKG_VERSION"), admin, node = %node.name, "serving");
 
+    let mut contact = contact::watch(access.clone(), &node.name);
     let mut standby = Standby { config, tls, node, access, takeover: None, failure: None };
     let mut listeners = StandbyListeners::new(config, tls);
     let mut next_check = Instant::now();
@@ -89,10 +100,15 @@ pub(super) async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError
                 next_check = next_check.min(Instant::now() + CHECK_INTERVAL);
                 tokio::task::yield_now().await;
             }
+            Ok(()) = contact.changed() => next_check = Instant::now(),
             () = sleep_until(next_check) => {
-                let state = standby.check(listeners.check().await);
+                let Contact { has_reached, mut problem } = contact.borrow().clone();
+                let state = match standby.check(listeners.check(has_reached).await) {
+                    unable @ StandbyState::Unable(_) => unable,
+                    state => problem.take_if(|_| !has_reached).map_or(state, StandbyState::Unable),
+                };
                 next_check = Instant::now() + if state == StandbyState::Waiting { REST_INTERVAL } else { CHECK_INTERVAL };
-                status.set(state);
+                status.set(state, problem.into_iter().chain(listeners.stranger()).collect());
                 return_free_pages();
             }
         }

@@ -163,7 +163,8 @@ pub struct ServeArgs {
           value_parser = clap::value_parser!(u8).range(1..=100))]
     pub(super) caller_share: u8,
 
-    /// Address of /metrics, /status, /healthz and /readyz, which can name static pods; `off` for no listener
+    /// Address of /metrics, /status, /healthz and /readyz; `off` for no listener. They need no credentials, and name
+    /// moved agents, their service accounts, and pods and manifests that have problems
     /// [default: 127.0.0.1:9477; off if --socket is not the default]
     #[arg(long, env = "PODS_API_ADMIN", value_name = "ADDRESS", help_heading = OPERATION)]
     pub(super) admin: Option<String>,

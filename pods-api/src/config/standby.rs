@@ -11,7 +11,7 @@ use super::{Config, ConfigError, ServeArgs, with_family_of_node};
 /// The default address of the standby's admin listener.
 pub(crate) const DEFAULT_STANDBY_ADMIN: &str = "127.0.0.1:9478";
 
-const USED: [&str; 13] = [
+const USED: [&str; 16] = [
     "allow",
     "caller_share",
     "kubeconfig",
@@ -22,6 +22,9 @@ const USED: [&str; 13] = [
     "max_pinned_bytes",
     "node_ips",
     "node_name",
+    "rate_limit_burst",
+    "rate_limit_qps",
+    "rate_limit_scope",
     "standby_admin",
     "state_dir",
     "tls_ca",
@@ -50,4 +53,21 @@ impl StandbyArgs {
 fn hide_unused(flag: Arg) -> Arg {
     let is_used = USED.contains(&flag.get_id().as_str());
     flag.hide(!is_used)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn help_shows_each_used_flag() {
+        let command = StandbyArgs::augment_args(clap::Command::new("standby"));
+        let mut shown: Vec<_> = command
+            .get_arguments()
+            .filter(|flag| !flag.is_hide_set())
+            .map(|flag| flag.get_id().as_str())
+            .collect();
+        shown.sort_unstable();
+        assert_eq!(shown, USED);
+    }
 }

@@ -22,8 +22,9 @@ pub(super) enum StandbyState {
     Unable(String),
 }
 
-/// The last state. Only the standby's main thread locks it.
-pub(super) struct StandbyStatus(Mutex<StandbyState>);
+/// The last state, and the problems despite which the standby is ready. The main thread writes them, and the thread
+/// `probe` reads them, too.
+pub(super) struct StandbyStatus(Mutex<(StandbyState, Vec<String>)>);
 
 impl StandbyState {
     fn describe(&self) -> &str {
@@ -37,14 +38,17 @@ impl StandbyState {
 }
 
 impl StandbyStatus {
-    pub(super) fn set(&self, state: StandbyState) {
+    pub(super) fn set(&self, state: StandbyState, problems: Vec<String>) {
         let mut last = lock(&self.0);
         match state {
-            _ if state == *last => {}
+            _ if state == last.0 => {}
             StandbyState::Serving | StandbyState::Unable(_) => tracing::warn!("{}", state.describe()),
             _ => tracing::info!("{}", state.describe()),
         }
-        *last = state;
+        for problem in problems.iter().filter(|problem| !last.1.contains(problem)) {
+            tracing::warn!("{problem}");
+        }
+        *last = (state, problems);
     }
 
     pub(super) fn registry(self: Arc<Self>) -> Arc<Registry> {
@@ -62,23 +66,25 @@ impl StandbyStatus {
 
 impl Default for StandbyStatus {
     fn default() -> Self {
-        Self(Mutex::new(StandbyState::Unable("not started yet".to_owned())))
+        Self(Mutex::new((StandbyState::Unable("not started yet".to_owned()), Vec::new())))
     }
 }
 
 impl ReportStatus for StandbyStatus {
     fn status(&self) -> ServerStatus {
-        let (version, state) = (env!("CARGO_PKG_VERSION").to_owned(), lock(&self.0));
+        let (version, (state, problems)) = (env!("CARGO_PKG_VERSION").to_owned(), lock(&self.0).clone());
         let mut checks = vec![ReadinessCheck {
             name: "standby".to_owned(),
-            state: if matches!(*state, StandbyState::Unable(_)) {
-                CheckState::Failed
-            } else {
-                CheckState::Ok
+            state: match state {
+                StandbyState::Unable(_) => CheckState::Failed,
+                _ if problems.is_empty() => CheckState::Ok,
+                _ => CheckState::Degraded,
             },
-            detail: format!("version {version}; {}", state.describe()),
+            detail: [vec![format!("version {version}; {}", state.describe())], problems]
+                .concat()
+                .join("\n    "),
         }];
-        checks.extend((*state == StandbyState::Serving).then(|| ReadinessCheck {
+        checks.extend((state == StandbyState::Serving).then(|| ReadinessCheck {
             name: "server".to_owned(),
             state: CheckState::Degraded,
             detail: "it does not listen, so the standby serves; check the pod of the DaemonSet pods-api on this node".to_owned(),

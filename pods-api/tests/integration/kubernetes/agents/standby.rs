@@ -1,9 +1,11 @@
 //! The standby beside a server that fails. `cluster::failover` has real agents and the chart.
 
-use std::net::{Ipv6Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixListener;
 use std::process::Command;
 use std::ptr::null_mut;
+
+use socket2::{Domain, Socket, Type};
 
 use super::*;
 use crate::harness::{Server, succeed};
@@ -100,6 +102,54 @@ fn standby_keeps_the_first_view_and_makes_way_for_an_earlier_release() {
     fs::write(node.tls.state_directory().join("ruled-callers"), r#"["future=kind"]"#).unwrap();
     node.standby().wait_for_report("from a later version");
     assert!(node.tls.connect().write_all(b"GET").is_err(), "nobody is served without the rules");
+}
+
+#[test]
+fn new_standby_shares_the_port_only_after_it_has_reached_the_api_server() {
+    let mut node = Node::start("node", &[]);
+    node.start_standby();
+    assert!(node.tls.server.stop().success());
+    node.api_server.state().forbids_server = true;
+    let next = node.standby().beside(&["--allow=namespace=shop"]);
+    next.wait_for_log("cannot list pods at the API server: it answers 403");
+    assert_eq!(next.http("/readyz").0, 503);
+    let listeners = || {
+        let sockets = procfs::net::tcp().unwrap().into_iter();
+        let port = node.tls.address().port();
+        sockets
+            .filter(|it| it.local_address.port() == port && it.state == procfs::net::TcpState::Listen)
+            .count()
+    };
+    assert_eq!(listeners(), 1);
+
+    node.api_server.state().forbids_server = false;
+    next.wait_for_report("[+]standby ok");
+    assert_eq!(listeners(), 2);
+    assert!(node.standby.as_mut().unwrap().stop().success());
+    // The server has saved no rule for this agent, but the new standby has one.
+    let refusal = node.get("/api/v1/pods");
+    assert_eq!(refusal.code, 503);
+    assert!(refusal.json()["message"].as_str().unwrap().contains("access rules"));
+}
+
+#[test]
+fn listeners_of_other_programs_at_the_port_are_reported() {
+    let mut node = Node::start("node", &[]);
+    let address = node.tls.address();
+    let _listeners = [address, (Ipv4Addr::UNSPECIFIED, address.port()).into()].map(|address: SocketAddr| {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        socket
+            .set_reuse_port(true)
+            .and_then(|()| socket.bind(&address.into()))
+            .and_then(|()| socket.listen(1))
+            .unwrap();
+        socket
+    });
+    node.start_standby();
+    for (server, check) in [(&node.tls.server, "kubernetes"), (node.standby(), "standby")] {
+        server.wait_for_report(&format!("[+]{check} degraded"));
+        server.wait_for_report("another program listens at");
+    }
 }
 
 #[test]

@@ -1,0 +1,107 @@
+//! Checks that the standby reaches the API server with its own credentials.
+//!
+//! Nothing else would show a wrong address or a missing permission before the server fails. A new standby is ready only
+//! after one check has passed, so that it never replaces a standby that works.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backon::{BackoffBuilder as _, ExponentialBuilder};
+use http::{Request, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
+use kube_client::client::Body;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use crate::pod::NodeName;
+use crate::proxy::ReachApiServer;
+use crate::util::causes::with_causes;
+
+/// The time between checks that pass. It is shorter than the idle timeout of the connection.
+const INTERVAL: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_ANSWER_BYTES: usize = 64 << 10;
+
+/// The result of the checks so far.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Contact {
+    /// Whether any check has passed.
+    pub(super) has_reached: bool,
+    /// Why the last check has failed.
+    pub(super) problem: Option<String>,
+}
+
+/// Starts the checks on the current runtime. The receiver is notified when their result changes.
+pub(super) fn watch(reach: Arc<dyn ReachApiServer>, node: &NodeName) -> watch::Receiver<Contact> {
+    // No pod can have this name, so the answer is an empty list from the API server's cache. A kubelet may ask this, too.
+    let node = utf8_percent_encode(node.as_str(), NON_ALPHANUMERIC);
+    let target =
+        format!("/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D{node},metadata.name%3D-");
+    let problem = Some("waiting for the first answer of the API server".to_owned());
+    let (sender, receiver) = watch::channel(Contact { has_reached: false, problem });
+    tokio::spawn(repeat(sender, move || ask(reach.clone(), target.clone())));
+    receiver
+}
+
+async fn repeat<F: Future<Output = Result<(), String>>>(
+    contact: watch::Sender<Contact>,
+    ask: impl Fn() -> F,
+) {
+    let backoff = ExponentialBuilder::new().with_max_delay(INTERVAL / 2).with_jitter().without_max_times();
+    let mut retries = backoff.build();
+    loop {
+        let answer = timeout(TIMEOUT, ask()).await.unwrap_or_else(|_| Err("it does not respond".to_owned()));
+        let problem = answer.err().map(|reason| {
+            format!(
+                "cannot list pods at the API server: {reason}; check the chart's apiServer.host and the ClusterRole \
+                 pods-api-standby"
+            )
+        });
+        let has_passed = problem.is_none();
+        let next = Contact { has_reached: has_passed || contact.borrow().has_reached, problem };
+        contact.send_if_modified(|last| std::mem::replace(last, next.clone()) != next);
+        if has_passed {
+            retries = backoff.build();
+        }
+        sleep(retries.next().filter(|_| !has_passed).unwrap_or(INTERVAL)).await;
+    }
+}
+
+async fn ask(reach: Arc<dyn ReachApiServer>, target: String) -> Result<(), String> {
+    let client = spawn_blocking(move || reach.client()).await.map_err(|error| error.to_string())??;
+    let request = Request::get(target).body(Body::empty()).map_err(|error| error.to_string())?;
+    let (head, body) = client.send(request).await.map_err(|error| with_causes(&error))?.into_parts();
+    // Without the body, the connection could not be used again.
+    let _ = Limited::new(body, MAX_ANSWER_BYTES).collect().await;
+    match head.status {
+        // An overloaded API server has accepted the credentials before it rejects a request.
+        StatusCode::OK | StatusCode::TOO_MANY_REQUESTS => Ok(()),
+        status => Err(format!("it answers {status}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn later_failure_is_reported_and_does_not_undo_the_first_contact() {
+        let is_reachable = Arc::new(AtomicBool::new(false));
+        let (sender, mut contact) = watch::channel(Contact { has_reached: false, problem: None });
+        let reachable = is_reachable.clone();
+        tokio::spawn(repeat(sender, move || {
+            let is_reachable = reachable.load(Ordering::Relaxed);
+            async move { if is_reachable { Ok(()) } else { std::future::pending().await } }
+        }));
+        for (next, has_reached) in [(false, false), (true, true), (false, true), (true, true)] {
+            is_reachable.store(next, Ordering::Relaxed);
+            timeout(INTERVAL + 2 * TIMEOUT, contact.changed()).await.unwrap().unwrap();
+            let contact = contact.borrow_and_update();
+            assert_eq!((contact.has_reached, contact.problem.is_none()), (has_reached, next));
+        }
+    }
+}
