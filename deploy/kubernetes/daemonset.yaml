@@ -77,19 +77,22 @@ spec:
               port: admin
             initialDelaySeconds: 2
             periodSeconds: 2
-            failureThreshold: 15
+            failureThreshold: 90
           readinessProbe:
             httpGet:
               host: 127.0.0.1
               path: /readyz
               port: admin
             timeoutSeconds: 5
+          # The server's watchdog ends it within seconds if a thread hangs. This probe waits three minutes, because a
+          # restart does not help a server whose disk or node is slow.
           livenessProbe:
             httpGet:
               host: 127.0.0.1
               path: /healthz
               port: admin
             timeoutSeconds: 5
+            failureThreshold: 18
           # On a busy node, the CPU request decides how long agents wait. The memory request is enough for 600 pods.
           # Slow clients can use twice --max-pinned-bytes, by default 2 x 256 MiB. The rest of the limit is for the server
           # and its pods. Lower that flag before you lower the limit.

@@ -49,10 +49,13 @@ agents:
   # Helm refuses an upgrade that would cut off moved pods. Its message has the number that forces this one upgrade.
   forceRevision: 0
 
-# With agents.enabled, a second pod on each node forwards the requests of moved agents while the server is down. An
-# upgrade does not replace these pods: delete them to apply a new image or new values (docs/production.md).
+# With agents.enabled, a second pod on each node forwards the requests of moved agents while the server is down.
 standby:
   enabled: true
+  # RollingUpdate starts each new standby beside the old one. With OnDelete, a standby changes only when you delete its
+  # pod, and tools that wait for an upgrade time out (docs/upgrade.md). The default is RollingUpdate if the server
+  # has a surge, too, and otherwise OnDelete.
+  updateStrategy: ""
   # The port of its metrics and probes, at metrics.address.
   metricsPort: 9478
   resources:
@@ -133,14 +136,14 @@ extraCapabilities: []
 podLabels: {}
 podAnnotations: {}
 priorityClassName: system-node-critical
-# A rollout continues to the next nodes only after the new servers have been ready for this long.
+# A rollout continues to the next nodes only after the new servers and standbys have been ready for this long.
 minReadySeconds: 60
 updateStrategy:
   type: RollingUpdate
   rollingUpdate:
     maxUnavailable: 10%
 # Upgrades without downtime: the new server starts beside the old one, and takes over its sockets
-# (docs/install.md). maxUnavailable above then is the number of nodes with two servers. The pod declares no port.
+# (docs/upgrade.md). maxUnavailable above then is the number of nodes with two servers. The pod declares no port.
 # agents.enabled turns this on, too, unless agents.surge is false.
 surge:
   enabled: false

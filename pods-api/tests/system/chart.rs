@@ -232,7 +232,7 @@ fn agents_get_the_listener_the_rights_and_the_policies() {
 }
 
 #[test]
-fn standby_has_no_privileges_and_outlasts_upgrades() {
+fn standby_has_no_privileges_and_rolls_with_a_surge() {
     if !has_helm() {
         return;
     }
@@ -243,7 +243,23 @@ fn standby_has_no_privileges_and_outlasts_upgrades() {
             .find(|it| it["kind"] == "DaemonSet" && it["metadata"]["name"] == "pods-api-standby")
     };
     let daemonset = standby("").unwrap();
-    assert_eq!(daemonset["spec"]["updateStrategy"]["type"], "OnDelete");
+    assert_eq!(
+        daemonset["spec"]["updateStrategy"]["rollingUpdate"],
+        json!({"maxSurge": "10%", "maxUnavailable": 0})
+    );
+    assert_eq!(daemonset["spec"]["minReadySeconds"], 60);
+    assert_eq!(daemonset.pointer(CONTAINER).unwrap()["ports"], Value::Null);
+    for values in
+        ["standby: {updateStrategy: OnDelete}", "updateStrategy: {type: OnDelete}", "image: {tag: 0.3.0}"]
+    {
+        assert_eq!(
+            standby(values).unwrap()["spec"]["updateStrategy"],
+            json!({"type": "OnDelete"}),
+            "{values}"
+        );
+    }
+    let without_room = render(VERSION, "agents: {enabled: true, surge: false}").unwrap();
+    assert!(!json!(without_room).to_string().contains("maxSurge"), "no pod may be preempted");
     assert_eq!(daemonset["spec"]["template"]["spec"]["hostPID"], Value::Null);
     let container = daemonset.pointer(CONTAINER).unwrap();
     assert_eq!(container["securityContext"]["capabilities"], json!({"drop": ["ALL"]}));
@@ -310,6 +326,7 @@ fn surge_lets_two_pods_run_on_a_node() {
         let container = daemonset.pointer(CONTAINER).unwrap();
         assert_eq!(container["ports"], Value::Null);
         assert_eq!(container["startupProbe"]["exec"]["command"], json!(["pods-api", "probe", "ready"]));
+        assert_eq!(container["livenessProbe"]["failureThreshold"], 18, "as patient as the watchdog");
         for probe in ["readinessProbe", "livenessProbe"] {
             assert_eq!(container[probe]["httpGet"]["port"], 9477, "{probe}");
         }

@@ -35,6 +35,17 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- if and (.Values.agents).enabled (ne (toString (.Values.standby).enabled) "false") (not (include "pods-api.hasEarlierImage" .)) }}true{{ end }}
 {{- end }}
 
+{{- /* Not empty if a new standby starts beside the old one. Two standbys of 0.3.0 cannot share the port. */}}
+{{- define "pods-api.hasStandbySurge" -}}
+{{- $isAutomatic := and (include "pods-api.hasSurge" .) (ne ((.Values.updateStrategy).type | default "") "OnDelete") }}
+{{- $strategy := (.Values.standby).updateStrategy | default (empty $isAutomatic | ternary "OnDelete" "RollingUpdate") }}
+{{- if and (eq $strategy "RollingUpdate") (not (regexMatch "^v?0[.]3[.][0-9]" (.Values.image.tag | default ""))) }}true{{ end }}
+{{- end }}
+
+{{- define "pods-api.minReadySeconds" -}}
+{{ kindIs "invalid" .Values.minReadySeconds | ternary 60 .Values.minReadySeconds }}
+{{- end }}
+
 {{- /* Not empty if the image is that of a release without the standby and the check for moved pods. */}}
 {{- define "pods-api.hasEarlierImage" -}}
 {{- if regexMatch "^v?0[.][12][.][0-9]" (.Values.image.tag | default "") }}true{{ end }}
@@ -108,11 +119,15 @@ pods-api/endpoint: "true"
 {{- define "pods-api.updateStrategy" -}}
 {{- $strategy := .Values.updateStrategy | default dict }}
 {{- if and (include "pods-api.hasSurge" .) (ne ($strategy.type | default "") "OnDelete") }}
-{{- $rolling := $strategy.rollingUpdate | default dict }}
-{{- $nodes := $rolling.maxSurge | default $rolling.maxUnavailable | default 1 }}
-{{- $strategy = dict "type" "RollingUpdate" "rollingUpdate" (dict "maxSurge" $nodes "maxUnavailable" 0) }}
+{{- $strategy = include "pods-api.surgeStrategy" . | fromJson }}
 {{- end }}
 {{- toYaml $strategy }}
+{{- end }}
+
+{{- define "pods-api.surgeStrategy" -}}
+{{- $rolling := (.Values.updateStrategy).rollingUpdate | default dict }}
+{{- $nodes := $rolling.maxSurge | default $rolling.maxUnavailable | default 1 }}
+{{- dict "type" "RollingUpdate" "rollingUpdate" (dict "maxSurge" $nodes "maxUnavailable" 0) | toJson }}
 {{- end }}
 
 {{- /* Not empty if the chart installs the admission policies. */}}
@@ -163,4 +178,17 @@ directories:
   - {name: pods, path: {{ print $kubelet "/pods" | quote }}, mustExist: true}
   - {name: logs, path: /var/log/pods}
   {{- end }}
+{{- end }}
+
+{{- /* The endpoint of a PodMonitor. Takes a list with whether the pod has a surge, and so declares no port, and its port. */}}
+{{- define "pods-api.scrapeTarget" -}}
+relabelings:
+  - {action: replace, sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: instance}
+{{- if first . }}
+  {{- /* The second rule is for IPv6. */}}
+  - {action: replace, sourceLabels: [__meta_kubernetes_pod_ip], regex: "([^:]+)", replacement: "${1}:{{ last . }}", targetLabel: __address__}
+  - {action: replace, sourceLabels: [__meta_kubernetes_pod_ip], regex: "(.*:.*)", replacement: "[${1}]:{{ last . }}", targetLabel: __address__}
+{{- else }}
+port: admin
+{{- end }}
 {{- end }}

@@ -34,3 +34,27 @@
 {{- if not $isTolerated }}true{{ end }}
 {{- end }}
 {{- end }}
+
+{{- /*
+The chart's tolerations, without those for the conditions of a node. The scheduler prefers a dead node for a Job, because
+it is empty. A toleration for all keys cannot exclude some, so this replaces it by one for each key that a node has now.
+*/}}
+{{- define "pods-api.tolerationsOfHealthyNodes" -}}
+{{- $tolerations := list }}
+{{- range $toleration := .Values.tolerations }}
+{{- $keys := list .key }}
+{{- if not .key }}
+{{- $keys = list }}
+{{- range (lookup "v1" "Node" "" "").items }}
+{{- range (.spec).taints }}{{ $keys = append $keys .key | uniq }}{{ end }}
+{{- end }}
+{{- end }}
+{{- range sortAlpha $keys }}
+{{- if not (hasPrefix "node.kubernetes.io/" .) }}
+{{- $tolerations = append $tolerations (merge (dict "key" .) $toleration) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- /* The Job uses the host network, as the server does. */}}
+{{- append $tolerations (dict "key" "node.kubernetes.io/network-unavailable" "operator" "Exists") | toJson }}
+{{- end }}

@@ -1,9 +1,14 @@
-{{- /* Selects the pods that the admission policies change or refuse. */}}
+{{- /*
+Selects the pods that the admission policies change or refuse. All policies state the defaults of the API server, so that
+GitOps tools see no drift.
+*/}}
 {{- define "pods-api.labelledPods" -}}
 failurePolicy: Fail
 matchConstraints:
+  matchPolicy: Equivalent
+  namespaceSelector: {}
   resourceRules:
-    - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}
+    - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods], scope: "*"}
   objectSelector:
     matchExpressions:
       - {key: pods-api/view, operator: Exists}

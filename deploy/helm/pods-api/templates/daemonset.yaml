@@ -22,7 +22,7 @@ spec:
   updateStrategy:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-  minReadySeconds: {{ kindIs "invalid" .Values.minReadySeconds | ternary 60 .Values.minReadySeconds }}
+  minReadySeconds: {{ include "pods-api.minReadySeconds" . }}
   template:
     metadata:
       labels:
@@ -107,12 +107,12 @@ spec:
               port: admin
             initialDelaySeconds: 2
             periodSeconds: 2
-            failureThreshold: 15
+            failureThreshold: 90
           {{- end }}
           {{- if and $hasSurge (regexMatch "\"(--admin[=\"]|PODS_API_ADMIN\")" (toJson (list .Values.extraArgs .Values.extraEnv))) }}
           {{- /* The chart does not know where the admin listener is. */}}
           readinessProbe: {exec: {command: [pods-api, probe, ready]}, timeoutSeconds: 5}
-          livenessProbe: {exec: {command: [pods-api, probe, live]}, timeoutSeconds: 5}
+          livenessProbe: {exec: {command: [pods-api, probe, live]}, timeoutSeconds: 5, failureThreshold: 18}
           {{- else }}
           {{- $port := empty $hasSurge | ternary "admin" .Values.metrics.port }}
           readinessProbe:
@@ -120,14 +120,8 @@ spec:
             timeoutSeconds: 5
           livenessProbe:
             httpGet: {host: 127.0.0.1, path: /healthz, port: {{ $port }}}
-            {{- if include "pods-api.hasStandby" . }}
-            {{- /* A stopped process has no watchdog, and keeps agents from the standby until it is killed. */}}
-            periodSeconds: 2
-            timeoutSeconds: 1
-            terminationGracePeriodSeconds: 1
-            {{- else }}
             timeoutSeconds: 5
-            {{- end }}
+            failureThreshold: 18
           {{- end }}
           {{- with .Values.resources }}
           resources:

@@ -12,25 +12,7 @@ spec:
     matchLabels:
       {{- include "pods-api.selector" . | nindent 6 }}
   podMetricsEndpoints:
-    - relabelings:
-        - action: replace
-          sourceLabels: [__meta_kubernetes_pod_node_name]
-          targetLabel: instance
-      {{- if include "pods-api.hasSurge" . }}
-        {{- /* The pod declares no port. The second rule is for IPv6. */}}
-        - action: replace
-          sourceLabels: [__meta_kubernetes_pod_ip]
-          regex: "([^:]+)"
-          replacement: "${1}:{{ .Values.metrics.port }}"
-          targetLabel: __address__
-        - action: replace
-          sourceLabels: [__meta_kubernetes_pod_ip]
-          regex: "(.*:.*)"
-          replacement: "[${1}]:{{ .Values.metrics.port }}"
-          targetLabel: __address__
-      {{- else }}
-      port: admin
-      {{- end }}
+    - {{ include "pods-api.scrapeTarget" (list (include "pods-api.hasSurge" .) .Values.metrics.port) | nindent 6 | trim }}
       {{- with .Values.podMonitor.interval }}
       interval: {{ . }}
       {{- end }}
@@ -48,9 +30,7 @@ spec:
   selector:
     matchLabels: {app.kubernetes.io/name: pods-api-standby}
   podMetricsEndpoints:
-    - port: admin
-      relabelings:
-        - {action: replace, sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: instance}
+    - {{ include "pods-api.scrapeTarget" (list (include "pods-api.hasStandbySurge" .) (include "pods-api.standbyPort" .)) | nindent 6 | trim }}
       {{- with .Values.podMonitor.interval }}
       interval: {{ . }}
       {{- end }}

@@ -27,7 +27,8 @@ spec:
   ttlSecondsAfterFinished: 600
   template:
     spec:
-      {{- include "pods-api.placement" . | trim | nindent 6 }}
+      {{- omit (include "pods-api.placement" . | fromYaml) "tolerations" | toYaml | trimPrefix "{}" | nindent 6 }}
+      tolerations: {{ include "pods-api.tolerationsOfHealthyNodes" . }}
       serviceAccountName: pods-api
       hostNetwork: true
       restartPolicy: Never

@@ -1,9 +1,12 @@
 {{- /*
 The standby forwards the requests of moved pods while the server is down. It has its own DaemonSet and service account, so
-that one bad release, value or role does not reach both. Its name label differs, because `kubectl exec daemonset/pods-api`
-takes any pod with the server's.
+that it outlasts a server that fails, or that has lost its role. A new standby replaces the old one only when it has reached
+the API server and stayed ready, so a bad release or value removes neither. Its name label differs, because
+`kubectl exec daemonset/pods-api` takes any pod with the server's.
 */}}
 {{- if include "pods-api.hasStandby" . }}
+{{- $hasSurge := include "pods-api.hasStandbySurge" . }}
+{{- $port := include "pods-api.standbyPort" . }}
 {{- $name := dict "app.kubernetes.io/name" "pods-api-standby" }}
 {{- $labels := merge dict $name (include "pods-api.labels" . | fromYaml) | toJson -}}
 apiVersion: v1
@@ -31,7 +34,12 @@ metadata: {name: pods-api-standby, namespace: {{ .Release.Namespace | quote }}, 
 spec:
   selector:
     matchLabels: {{ toJson $name }}
+  {{- if $hasSurge }}
+  updateStrategy: {{ include "pods-api.surgeStrategy" . }}
+  minReadySeconds: {{ include "pods-api.minReadySeconds" . }}
+  {{- else }}
   updateStrategy: {type: OnDelete}
+  {{- end }}
   template:
     metadata:
       labels: {{ merge (include "pods-api.endpointLabel" . | fromYaml) $name (.Values.podLabels | default dict) | toJson }}
@@ -57,18 +65,26 @@ spec:
             - {{ toJson . }}
             {{- end }}
             {{- end }}
-          ports:
-            - {name: admin, containerPort: {{ include "pods-api.standbyPort" . }}}
-          # On a new node, it waits until the server has created the CA.
+          # It waits for the API server, and on a new node until the server has created the CA. There is no readiness
+          # probe, because a later failure must not take it out of the Service.
           startupProbe:
-            httpGet: {host: 127.0.0.1, path: /readyz, port: admin}
             initialDelaySeconds: 2
             periodSeconds: 2
             failureThreshold: 1800
+          {{- if $hasSurge }}
+            {{- /* As for the server, the pod declares no port, and the old pod answers at the admin port until it ends. */}}
+            exec: {command: [pods-api, probe, ready]}
+            timeoutSeconds: 5
+          {{- else }}
+            httpGet: {host: 127.0.0.1, path: /readyz, port: admin}
+          ports:
+            - {name: admin, containerPort: {{ $port }}}
+          {{- end }}
           livenessProbe:
-            httpGet: {host: 127.0.0.1, path: /healthz, port: admin}
+            httpGet: {host: 127.0.0.1, path: /healthz, port: {{ $port }}}
             periodSeconds: 20
             timeoutSeconds: 10
+            failureThreshold: 9
           {{- /* With --reuse-values, the defaults of values.yaml can be missing. */}}
           resources: {{ (.Values.standby).resources | default (fromYaml "{requests: {cpu: 25m, memory: 24Mi}, limits: {memory: 512Mi}}") | toJson }}
           securityContext:

@@ -33,6 +33,12 @@ pub(super) fn load_image_of(nodes: &[&TestNode], program: &Path) {
     }
 }
 
+/// Gives the loaded image a second tag.
+pub(super) fn tag_image(node: &TestNode, tag: &str) {
+    let names = [env!("CARGO_PKG_VERSION"), tag].map(|tag| format!("localhost/pods-api:{tag}"));
+    succeed(node.command("ctr").unwrap().args(["--namespace=k8s.io", "images", "tag"]).args(names));
+}
+
 /// Applies a directory of `deploy/` unchanged, and waits until the new pod is ready. `option` is `--filename` or
 /// `--kustomize`.
 pub(super) fn apply(node: &TestNode, option: &str, directory: &str) {

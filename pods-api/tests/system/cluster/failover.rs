@@ -1,19 +1,19 @@
 //! Moved agents keep their Kubernetes API while the server fails, in a cluster of two nodes with the chart.
 
 mod guards;
+mod upgrades;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Instant;
 
 use pods_api_testnode::{NODE_NAME, Options, TEST_IMAGE, TestNode, WORKER_NAME, twins};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::deployed;
-use super::helm::helm;
+use super::helm::{WAIT, helm_and_wait};
 use super::moved::agents::{output, retry};
 use crate::chart;
 use crate::clients::installed;
@@ -41,6 +41,7 @@ fn agents_keep_their_api_while_the_server_fails() {
     fleet.expect_current("start");
     guards::expect_findings_of_doctor(&fleet);
     guards::expect_refusals(&fleet);
+    upgrades::run(&fleet);
 
     // The kubelet restarts the server at once, and then with a back-off.
     for round in ["killed", "crash-loop"] {
@@ -62,17 +63,21 @@ fn agents_keep_their_api_while_the_server_fails() {
     fleet.expect_current("returned");
     fleet.expect_no_line("lost");
 
-    let (frozen, since) = (fleet.server(), Instant::now());
+    // To the kubelet, this is a server on a stalled node.
+    let frozen = fleet.server();
     kill_process(frozen, Signal::STOP).unwrap();
-    retry("the end of the frozen server", || {
-        if fleet.worker.processes().contains(&frozen) { Err("it exists".into()) } else { Ok(()) }
+    retry("a failed liveness probe", || {
+        let events = fleet.kubectl("get events --namespace=kube-system --field-selector=reason=Unhealthy");
+        let is_timeout =
+            |line: &str| line.contains("Liveness probe failed") && line.contains("deadline exceeded");
+        if events.lines().any(is_timeout) { Ok(()) } else { Err(events) }
     });
-    eprintln!("the freeze took {:?}", since.elapsed());
+    kill_process(frozen, Signal::CONT).unwrap();
     fleet.expect_current("frozen");
+    assert_eq!(fleet.server(), frozen, "the server was only slow");
     fleet.expect_no_line("refused");
     let restarts = fleet.kubectl("get pods --output=jsonpath={..restartCount}");
     assert!(restarts.split(' ').all(|count| count == "0"), "{restarts}");
-    guards::expect_bad_release_to_stop(&fleet);
 }
 
 impl Fleet {

@@ -7,7 +7,7 @@ use pods_api_testnode::{Component, NODE_NAME, Options, TEST_IMAGE, TestNode};
 use serde_json::{Value, json};
 
 use super::agent::{self, Agent, KUBECTL_TIMEOUT, lines};
-use super::deployed::{self, expect_checks, wait_until_ready};
+use super::deployed::{self, expect_checks};
 use super::served::TIMEOUT;
 use crate::chart;
 use crate::harness::{BINARY, eventually, succeed};
@@ -31,8 +31,7 @@ fn chart_is_installed_upgraded_and_uninstalled() {
     node.kubectl(&["run", "ends", "--image", TEST_IMAGE, "--restart=Never", "--", "sh", "-c", script])
         .unwrap();
 
-    helm(&node, &["install", "pods-api", chart]);
-    wait_until_ready(&node);
+    helm_and_wait(&node, &["install", "pods-api", chart]);
     expect_checks(&node, &["source/apiserver ok: ", "source/manifest ok: ", "source/cri ok: ", "ebpf ok: "]);
     deployed::expect_token_reviews(&node);
 
@@ -62,8 +61,7 @@ fn chart_is_installed_upgraded_and_uninstalled() {
     });
     let file = tempfile::NamedTempFile::new().unwrap();
     serde_json::to_writer(&file, &values).unwrap();
-    helm(&node, &["upgrade", "pods-api", chart, "--values", file.path().to_str().unwrap()]);
-    wait_until_ready(&node);
+    helm_and_wait(&node, &["upgrade", "pods-api", chart, "--values", file.path().to_str().unwrap()]);
     expect_checks(
         &node,
         &["source/apiserver ok: ", "source/cri ok: ", "ebpf ok: ", "transport ok: io_uring;"],
@@ -97,13 +95,28 @@ fn chart_is_installed_upgraded_and_uninstalled() {
     super::surge::upgrade_under_load_fails_no_call(&node);
 }
 
+/// The flags with which Helm waits for the new pods as in a pipeline, except that they need not stay ready for a minute.
+pub(super) const WAIT: [&str; 3] = ["--wait", "--timeout=5m", "--set=minReadySeconds=0"];
+
+/// Installs or upgrades the chart, and waits for its pods.
+#[track_caller]
+pub(super) fn helm_and_wait(node: &TestNode, arguments: &[&str]) {
+    helm(node, &[arguments, &WAIT].concat());
+}
+
 #[track_caller]
 pub(super) fn helm(node: &TestNode, arguments: &[&str]) {
     let output =
         node.command("helm").unwrap().arg("--namespace=kube-system").args(arguments).output().unwrap();
     // The warnings of the API server are there, too.
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && errors.is_empty(), "helm {arguments:?}: {errors}");
+    let pods = || node.kubectl(&["describe", "pods", "--namespace=kube-system"]).unwrap_or_default();
+    assert!(
+        output.status.success() && errors.is_empty(),
+        "helm {arguments:?}: {errors}\n{}\n{}",
+        pods(),
+        deployed::log(node)
+    );
 }
 
 /// Ends the container of the pod `ends` while the kubelet is stopped, so that the server must read the message itself.

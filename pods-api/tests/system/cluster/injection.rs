@@ -1,6 +1,7 @@
 //! The admission policies of the chart and `pods-api inject` give the same pods. The API server only pretends to create
 //! them, so no server has to run.
 
+mod obstacles;
 mod warnings;
 
 use std::fs;
@@ -119,6 +120,8 @@ fn policy_and_command_give_the_same_pods() {
     let (untouched, by_command) = (admit_all(&node, &pods), admit_all(&node, &injected));
 
     install_policies(&node);
+    expect_no_drift(&node);
+    obstacles::expect_printed_check_to_find_them(&node);
     let (by_policy, by_both) = (admit_all(&node, &pods), admit_all(&node, &injected));
     for (index, (spec, expected)) in CASES.iter().enumerate() {
         assert_eq!(moved_containers(&by_policy[index]), *expected, "{spec}");
@@ -198,8 +201,9 @@ fn install_policies(node: &TestNode) {
         "--set=agents.enabled=true,agents.serviceIP={SERVICE_IP},kubernetesApi.port={PORT},nodeSelector.pool=none"
     );
     let mut helm = node.command("helm").unwrap();
-    let notes =
-        succeed(helm.args(["install", "pods-api", "--namespace=kube-system", &values]).arg(chart::path()));
+    let notes = succeed(
+        helm.args(["install", "pods-api", "--namespace=kube-system", "--wait", &values]).arg(chart::path()),
+    );
     assert!(notes.contains("kubectl patch daemonset"), "{notes}");
     let mut pod = pod(CASES[0].0);
     eventually("the mutating policies to apply", TIMEOUT, || {
@@ -208,6 +212,25 @@ fn install_policies(node: &TestNode) {
     });
     pod["metadata"]["labels"]["pods-api/view"] = "".into();
     eventually("the validating policy to apply", TIMEOUT, || admit(node, &pod).err());
+}
+
+/// Checks that the API server adds no defaults to the policies, which GitOps tools would report as a difference.
+fn expect_no_drift(node: &TestNode) {
+    let manifest = succeed(node.command("helm").unwrap().args([
+        "get",
+        "manifest",
+        "pods-api",
+        "--namespace=kube-system",
+    ]));
+    let mut objects: Vec<Value> = serde_saphyr::from_multiple(&manifest).unwrap();
+    objects.retain(|object| object["kind"].as_str().unwrap().contains("AdmissionPolicy"));
+    assert_eq!(objects.len(), 10);
+    for object in objects {
+        let [kind, name] = [&object["kind"], &object["metadata"]["name"]].map(|text| text.as_str().unwrap());
+        let stored: Value =
+            serde_json::from_str(&node.kubectl(&["get", kind, name, "--output=json"]).unwrap()).unwrap();
+        assert_eq!(stored["spec"], object["spec"], "{kind} {name}");
+    }
 }
 
 /// Returns the names of the containers that have the port of the server.

@@ -32,7 +32,6 @@ fn policy_moves_agents_by_their_label() {
     let Some(mut cluster) = Cluster::start(Version::Newest) else { return };
     helm(&cluster, "install", &[]);
     helm(&cluster, "upgrade", &["--set", "agents.enabled=true"]);
-    deployed::wait_until_ready(&cluster.node);
     wait_for_policy(&cluster);
     rights::grant(&cluster);
     cluster.apply(&manifest(WATCHER.name));
@@ -63,11 +62,14 @@ fn inject_moves_agents_on_the_oldest_kubernetes() {
     // Even the most detailed log of the code that handles requests must have no token.
     let log = r#"extraArgs=["--log=info,pods_api::api=trace,pods_api::proxy=trace,hyper=trace,kube=trace"]"#;
     helm(&cluster, "install", &["--set", "agents.enabled=true", "--set-json", log]);
-    helm(&cluster, "upgrade", &["--reuse-values", "--set", "agents.surge=false"]);
+    helm(
+        &cluster,
+        "upgrade",
+        &["--reuse-values", "--set", "agents.surge=false,standby.updateStrategy=RollingUpdate"],
+    );
     let authority = "--from-literal=service-ca.crt=authority";
     cluster.kubectl(&["create", NAMESPACE, "configmap", "openshift-service-ca.crt", authority]);
     start_unmoved(&mut cluster);
-    deployed::wait_until_ready(&cluster.node);
     for agent in cluster.agents().chain([&WATCHER]) {
         let injected = tempfile::NamedTempFile::new().unwrap();
         let text = succeed(binary().args(["inject", "--view", agent.view]).arg(manifest(agent.name)));
@@ -83,13 +85,17 @@ fn inject_moves_agents_on_the_oldest_kubernetes() {
 
 fn helm(cluster: &Cluster, command: &str, arguments: &[&str]) {
     let mut helm = cluster.node.command("helm").unwrap();
-    succeed(helm.args(["--namespace=kube-system", command, "pods-api"]).arg(chart::path()).args(arguments));
+    succeed(
+        helm.args(["--namespace=kube-system", command, "pods-api"])
+            .arg(chart::path())
+            .args(arguments)
+            .args(super::helm::WAIT),
+    );
 }
 
 /// Lets a new server take over from the running one.
 fn upgrade(cluster: &Cluster) {
     helm(cluster, "upgrade", &["--reuse-values", "--set", "podAnnotations.upgraded=once"]);
-    deployed::wait_until_ready(&cluster.node);
     retry("the end of the old server", || match surge::servers(&cluster.node).len() {
         1 => Ok(()),
         count => Err(format!("there are {count} servers")),

@@ -8,15 +8,15 @@ use pods_api_testnode::{Component, TEST_IMAGE, TestNode};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::{Value, json};
 
-use super::deployed::{self, wait_until_ready};
-use super::helm::helm;
+use super::deployed;
+use super::helm::{WAIT, helm};
 use super::served::TIMEOUT;
 use crate::chart;
 use crate::harness::eventually;
 use crate::support::handover::load::{Addresses, LIMITS, Load, Versions};
 
-/// Installs or upgrades the chart, with every listener and these flags.
-fn upgrade(node: &TestNode, flags: &[&str]) {
+/// Installs or upgrades the chart, with every listener and these flags of the server. `wait` has flags for Helm.
+fn upgrade(node: &TestNode, flags: &[&str], wait: &[&str]) {
     let values = json!({
         "surge": {"enabled": true},
         "kubernetesApi": {"enabled": true},
@@ -26,7 +26,10 @@ fn upgrade(node: &TestNode, flags: &[&str]) {
     let file = tempfile::NamedTempFile::new().unwrap();
     serde_json::to_writer(&file, &values).unwrap();
     let (chart, values) = (chart::path(), file.path().to_str().unwrap());
-    helm(node, &["upgrade", "--install", "pods-api", chart.to_str().unwrap(), "--values", values]);
+    helm(
+        node,
+        &[&["upgrade", "--install", "pods-api", chart.to_str().unwrap(), "--values", values], wait].concat(),
+    );
 }
 
 fn start_load(node: &TestNode) -> Load {
@@ -49,7 +52,7 @@ fn start_load(node: &TestNode) -> Load {
 /// The pods of the DaemonSet, also those that terminate.
 pub(super) fn servers(node: &TestNode) -> Vec<Value> {
     let get = ["get", "pods", "--namespace=kube-system", deployed::SELECTOR, "--output=json"];
-    serde_json::from_str::<Value>(node.kubectl(&get).unwrap()).unwrap()["items"].as_array().unwrap().clone()
+    serde_json::from_str::<Value>(&node.kubectl(&get).unwrap()).unwrap()["items"].as_array().unwrap().clone()
 }
 
 /// Installs the chart on a node that has its image, and upgrades it.
@@ -59,14 +62,13 @@ pub(super) fn upgrade_under_load_fails_no_call(node: &TestNode) {
         node.kubectl(&["label", "--overwrite", "pod/web", &format!("version={version}")]).unwrap();
         Versions::from([("web".to_owned(), version.to_owned())])
     };
-    upgrade(node, &[]);
-    wait_until_ready(node);
+    upgrade(node, &[], &WAIT);
     let first = servers(node).remove(0);
     let load = start_load(node);
     load.expect(&set_version("1"));
 
     // This server finds saved pods, but cannot use the API server.
-    upgrade(node, &["--kubeconfig=/missing"]);
+    upgrade(node, &["--kubeconfig=/missing"], &["--set=minReadySeconds=0"]);
     eventually("the new server to be refused", TIMEOUT, || {
         deployed::log(node).contains("source/apiserver works in the running server").then_some(())
     });
@@ -76,9 +78,11 @@ pub(super) fn upgrade_under_load_fails_no_call(node: &TestNode) {
         "the old pod stays"
     );
 
-    upgrade(node, &["--log-format=json"]);
-    let versions = set_version("3");
-    wait_until_ready(node);
+    let versions = thread::scope(|scope| {
+        scope.spawn(|| upgrade(node, &["--log-format=json"], &WAIT));
+        eventually("the next pod", TIMEOUT, || json!(servers(node)).to_string().find("--log-format"));
+        set_version("3")
+    });
     let last = eventually("the other pods to end", TIMEOUT, || <[Value; 1]>::try_from(servers(node)).ok());
     assert_ne!(last[0]["metadata"]["uid"], first["metadata"]["uid"]);
     assert_eq!(last[0]["status"]["containerStatuses"][0]["restartCount"], 0);

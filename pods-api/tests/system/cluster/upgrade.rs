@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::agent::KUBECTL_TIMEOUT;
 use super::deployed::{self, wait_until_ready};
-use super::helm::helm;
+use super::helm::{helm, helm_and_wait};
 use super::served::TIMEOUT;
 use super::surge::servers;
 use crate::chart;
@@ -258,7 +258,7 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     let version = released_version();
     let release_image = &format!("localhost/pods-api:{version}");
     deployed::load_image_of(&[&node], &released("pods-api"));
-    succeed(node.command("ctr").unwrap().args(["--namespace=k8s.io", "images", "tag", IMAGE, release_image]));
+    deployed::tag_image(&node, &version);
     deployed::load_image(&node);
     node.kubectl(&["run", "web", "--image", TEST_IMAGE]).unwrap();
     let old = released("deploy/kubernetes");
@@ -276,10 +276,15 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
         assert!(std::mem::replace(&mut newest, revision) < revision);
         assert_eq!(*first_secrets.get_or_insert_with(|| secrets(&node)), secrets(&node));
         assert_eq!(node.path(STATE).join("handover.sock").exists(), image == IMAGE || !is_first_release());
-        eventually("the pins of the server", TIMEOUT, || {
-            let pins = node.command("ls").unwrap().arg("/sys/fs/bpf/pods-api/pods_events").output().unwrap();
-            pins.status.success().then_some(())
-        });
+        eventually(
+            &format!("the pins of the server, which has logged:\n{}", deployed::log(&node)),
+            TIMEOUT,
+            || {
+                let pins =
+                    node.command("ls").unwrap().arg("/sys/fs/bpf/pods-api/pods_events").output().unwrap();
+                pins.status.success().then_some(())
+            },
+        );
     };
     expect_server(release_image);
     node.kubectl(&["apply", "--filename", new.to_str().unwrap()]).unwrap();
@@ -290,7 +295,10 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     node.kubectl(&["delete", "--cascade=foreground", "--filename", old, KUBECTL_TIMEOUT]).unwrap();
     let chart = chart::path();
     let upgrade = |chart: &Path, flags: &[&str]| {
-        helm(&node, &[&["upgrade", "--install", "pods-api", chart.to_str().unwrap()], flags].concat());
+        helm_and_wait(
+            &node,
+            &[&["upgrade", "--install", "pods-api", chart.to_str().unwrap()], flags].concat(),
+        );
     };
     let handover = if is_first_release() {
         upgrade(&chart, &[&format!("--set=kubernetesApi.enabled=true,image.tag={version}")]);
@@ -298,15 +306,31 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
         upgrade(&chart, &["--set=kubernetesApi.enabled=true,surge.enabled=true"]);
         "the running server cannot hand over its sockets"
     } else {
-        upgrade(&released("deploy/helm/pods-api"), &["--set=agents.enabled=true"]);
+        let released_chart = released("deploy/helm/pods-api");
+        helm(
+            &node,
+            &["install", "pods-api", released_chart.to_str().unwrap(), "--set=agents.enabled=true", "--wait"],
+        );
         expect_server(release_image);
-        upgrade(&chart, &["--reuse-values"]);
+        start_agent(&node);
+        upgrade(&chart, &["--reuse-values", "--rollback-on-failure"]);
+        eventually("both pods to have the new image", TIMEOUT, || {
+            let images = kubectl(
+                &node,
+                "get pods -A --selector=pods-api/endpoint -o=jsonpath={..spec.containers[0].image}",
+            );
+            images.split(' ').eq([IMAGE; 2]).then_some(())
+        });
+        assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
         "took over the sockets of the running server"
     };
     expect_server(IMAGE);
     assert!(deployed::log(&node).contains(handover));
     if !is_first_release() {
         expect_standby(&node, "ready to take over");
+    }
+    let has_standby = released("deploy/helm/pods-api/templates/standby.yaml").exists();
+    if !is_first_release() && !has_standby {
         // The standby stays, although the release does not share a port that it binds itself.
         kubectl(&node, &format!("set image -n kube-system daemonset/pods-api pods-api={release_image}"));
         expect_server(release_image);
@@ -317,13 +341,37 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     helm(&node, &["rollback", "pods-api", "--force-conflicts"]);
     expect_server(release_image);
     assert!(is_first_release() || deployed::log(&node).contains(handover));
+    if has_standby {
+        // That chart replaces a standby only when it is deleted.
+        kubectl(&node, "delete pods -n kube-system --selector=app.kubernetes.io/name=pods-api-standby");
+        expect_standby(&node, "ready to take over");
+        assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
+    }
+}
+
+/// Starts a moved pod that connects to pods-api again and again, and logs each failure.
+fn start_agent(node: &TestNode) {
+    let run =
+        ["run", "agent", "--namespace=kube-system", "--image", TEST_IMAGE, "--labels=pods-api/view=node"];
+    eventually("the policy to move pods", TIMEOUT, || {
+        node.kubectl(&[&run[..], &["--dry-run=server", "-o=json"]].concat())
+            .ok()?
+            .find("KUBERNETES_SERVICE_HOST")
+    });
+    let script =
+        "echo started; while sleep 0.1; do nc $KUBERNETES_SERVICE_HOST 10270 -e true || echo refused; done";
+    node.kubectl(&[&run[..], &["--", "sh", "-c", script]].concat()).unwrap();
+    kubectl(node, &format!("wait --for=condition=Ready pod/agent -n kube-system {KUBECTL_TIMEOUT}"));
 }
 
 #[track_caller]
 fn expect_standby(node: &TestNode, state: &str) {
     eventually(&format!("the standby to say {state:?}"), TIMEOUT, || {
-        node.kubectl(&["logs", "--namespace=kube-system", "daemonset/pods-api-standby", "--tail=1"])
-            .ok()?
-            .find(state)
+        let status = node
+            .command("/bin/busybox")
+            .unwrap()
+            .args(["wget", "-qO-", "http://127.0.0.1:9478/status"])
+            .output();
+        String::from_utf8(status.unwrap().stdout).unwrap().find(state)
     });
 }

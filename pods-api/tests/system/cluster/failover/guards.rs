@@ -7,10 +7,13 @@ const FORCE: &str = "--set agents.forceRevision=3";
 /// Installs revision 1 without agents, and revision 2 with them. A labelled pod is created in between.
 pub(super) fn install(fleet: &Fleet) {
     let (node, chart) = (&fleet.control_plane, chart::path());
-    helm(node, &["install", "pods-api", chart.to_str().unwrap()]);
+    helm_and_wait(node, &["install", "pods-api", chart.to_str().unwrap()]);
     fleet.run_pod("early", &labelled_pod(&json!([])));
-    upgrade(fleet, "--set=agents.enabled=true,updateStrategy.rollingUpdate.maxSurge=2").unwrap();
-    deployed::wait_until_ready(node);
+    upgrade(
+        fleet,
+        &format!("--set=agents.enabled=true,updateStrategy.rollingUpdate.maxSurge=2 {}", WAIT.join(" ")),
+    )
+    .unwrap();
     retry("the policies to change pods", || {
         let pod =
             fleet.kubectl("run trial --image=none --labels=pods-api/view=node --dry-run=server -o=json");
@@ -63,33 +66,32 @@ pub(super) fn expect_refusals(fleet: &Fleet) {
     for flags in [FORCE, &on(WORKER_NAME)] {
         upgrade(fleet, &format!("--dry-run=server {flags}")).unwrap();
     }
+    fleet.kubectl("taint node node-2 dedicated-");
+
+    // The scheduler prefers this node for the Job of a hook, because it is empty.
+    let capacity = json!({"cpu": "64", "memory": "1Ti", "pods": "110"});
+    let dead = json!({"apiVersion": "v1", "kind": "Node",
+        "metadata": {"name": "dead", "labels": {"kubernetes.io/os": "linux"}},
+        "spec": {"unschedulable": true},
+        "status": {"capacity": capacity, "conditions": [{"type": "Ready", "status": "Unknown"}]}});
+    let file = tempfile::NamedTempFile::new().unwrap();
+    serde_json::to_writer(&file, &dead).unwrap();
+    fleet.kubectl(&format!("create --filename={}", file.path().display()));
     expect(
         run_helm(fleet, "uninstall pods-api"),
         "--no-hooks. To keep pods-api, end the state uninstalling with: helm rollback pods-api 2",
     );
     expect(run_helm(fleet, "rollback pods-api 1"), "--no-hooks");
     run_helm(fleet, "rollback pods-api 2").unwrap();
-}
-
-pub(super) fn expect_bad_release_to_stop(fleet: &Fleet) {
-    fleet.server();
-    // Otherwise, the server that has just restarted would count as unavailable, and be replaced, too.
-    let is_bad = "--set=agents.enabled=true,minReadySeconds=0,extraArgs[0]=--unknown";
-    upgrade(fleet, &format!("--force-conflicts {is_bad}")).unwrap();
-    expect_doctor(&fleet.worker, "pods-api", Err("or run helm rollback"));
-    let arguments = fleet.kubectl("get pods --namespace=kube-system --output=jsonpath={..args}");
-    assert_eq!(
-        arguments.matches("--unknown").count(),
-        1,
-        "only one server and no standby is replaced: {arguments}"
-    );
+    fleet.kubectl("delete node dead");
+    fleet.kubectl("delete pods --namespace=kube-system --field-selector=spec.nodeName=dead --force");
 }
 
 fn labelled_pod(aliases: &Value) -> Value {
     json!({"metadata": {"labels": {"pods-api/view": "node"}}, "spec": {"nodeName": NODE_NAME, "hostAliases": aliases}})
 }
 
-fn upgrade(fleet: &Fleet, flags: &str) -> Result<String, String> {
+pub(super) fn upgrade(fleet: &Fleet, flags: &str) -> Result<String, String> {
     run_helm(fleet, &format!("upgrade pods-api . {flags}"))
 }
 
