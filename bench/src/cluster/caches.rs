@@ -28,9 +28,9 @@ pub(super) fn caches(
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
     let (pods, sources) = (client.pods, Path::new(env!("CARGO_MANIFEST_DIR")));
-    let page = std::fs::read_to_string(sources.join("../docs/field-masks.md"))?;
+    let page = std::fs::read_to_string(sources.join("../docs/grpc.md"))?;
     let mask = page.lines().find_map(|line| line.strip_prefix("| Log shipper | `")?.strip_suffix("` |"));
-    let mask = mask.context("docs/field-masks.md has no mask for a log shipper")?;
+    let mask = mask.context("docs/grpc.md has no mask for a log shipper")?;
 
     // Rejected pods have no containers and addresses, so the library would have little to decode and to index.
     setup.step("giving each pod the status of one that runs")?;

@@ -1,7 +1,7 @@
 //! Parses field masks and resolves their paths against the schema.
 //!
 //! A path consists of JSON field names joined by points. `*` selects every element of a list or every entry of a map,
-//! and can be omitted. A map key is in back quotes, because keys contain points and slashes. `docs/field-masks.md`
+//! and can be omitted. A map key is in back quotes, because keys contain points and slashes. `docs/grpc.md`
 //! describes the syntax for clients.
 
 use prost::Message as _;

@@ -10,8 +10,8 @@ use crate::support::documents::read;
 
 #[test]
 fn documented_field_masks_are_valid() {
-    let text = read("docs/field-masks.md");
-    let (_, agents) = text.split_once("## Masks of common agents").expect("the page has this section");
+    let text = read("docs/grpc.md");
+    let (_, agents) = text.split_once("### Masks of common agents").expect("the page has this section");
     let rows = agents.lines().filter_map(|line| line.strip_prefix("| ")?.split('`').nth(1));
     let masks: Vec<_> = rows.map(|mask| Mask::parse(mask).unwrap()).collect();
     assert!(masks.len() >= 7 && masks.iter().all(|mask| !mask.is_all()), "{masks:?}");

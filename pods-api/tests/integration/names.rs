@@ -13,6 +13,8 @@ use crate::support::documents::pages_in;
 const FOREIGN_FLAGS: [&str; 2] = ["--pod-manifest-path", "--symbols"];
 /// The alerts for Prometheus.
 const ALERTS: &str = "deploy/prometheus/alerts.yaml";
+/// The start of the table in `docs/metrics.md`.
+const TABLE_HEAD: &str = "| Metric | Type | Meaning |\n|---|---|---|\n";
 /// A crate whose name begins like that of a metric.
 const CRATE: &str = "pods_api_common";
 /// A label and an annotation whose names look like paths.
@@ -289,14 +291,8 @@ fn metrics_page(old_page: &str) -> String {
             rows.insert(format!("| `{name}{labels}` | {kind} | {help} |\n"));
         }
     }
-    let introduction = "# Metrics
-
-`http://127.0.0.1:9477/metrics` has these metrics, with the labels in braces. Some have [alerts](operation.md#alerts).
-
-| Metric | Type | Meaning |
-|---|---|---|
-";
-    introduction.to_owned() + &rows.into_iter().collect::<String>()
+    let (introduction, _) = old_page.split_once(TABLE_HEAD).expect("the page ends with the table");
+    [introduction, TABLE_HEAD].concat() + &rows.into_iter().collect::<String>()
 }
 
 #[test]
@@ -313,7 +309,7 @@ fn metrics_page_is_current_and_documented_metrics_exist() {
         let names = ["pods_api_", "kubelet_pod_"].into_iter().flat_map(|prefix| words(text, prefix, "_"));
         names.map(str::to_owned).collect()
     };
-    let mut known = names(&page);
+    let mut known = names(page.split_once(TABLE_HEAD).unwrap().1);
     let alerts = names(&fs::read_to_string(root().join(ALERTS)).unwrap());
     assert!(alerts.len() > 3 && alerts.is_subset(&known), "{ALERTS} has {alerts:?}");
     known.insert(CRATE.to_owned());

@@ -1,4 +1,4 @@
-//! Writes metrics in the exposition format, through prometheus-client. Runs on the control thread.
+//! Writes metrics in the exposition format, through prometheus-client. Runs on the thread of the admin listener.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The differences that are expected, each with its reason. `docs/kubelet-differences.md` has the same texts.
+//! The differences that are expected, each with its reason. `docs/pod-status.md` has the same texts.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use crate::pod::KUBELET_CONDITIONS;
 /// A kind of difference that is expected.
 #[derive(Debug, Serialize)]
 pub struct ExpectedDifference {
-    /// Its name in `docs/kubelet-differences.md`.
+    /// Its name in `docs/pod-status.md`.
     #[serde(rename = "rule")]
     pub name: &'static str,
     /// What differs and why.
@@ -215,12 +215,12 @@ mod tests {
 
     #[test]
     fn documentation_has_every_rule() {
-        let page = include_str!("../../../../docs/kubelet-differences.md");
+        let page = include_str!("../../../../docs/pod-status.md");
         for ExpectedDifference { name, reason, .. } in
             RULES.iter().chain(RULES_FOR_STATES.iter().map(|it| &it.rule))
         {
             let row = format!("| `{name}` | {reason} |");
-            assert!(page.contains(&row), "docs/kubelet-differences.md has no row\n{row}");
+            assert!(page.contains(&row), "docs/pod-status.md has no row\n{row}");
         }
     }
 

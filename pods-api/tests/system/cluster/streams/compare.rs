@@ -5,7 +5,7 @@
 //! a pod is compared by itself, such as the status of one container or one condition: our stream must have the
 //! kubelet's values in the kubelet's order, perhaps with others between them, and end with the same value.
 //!
-//! `docs/kubelet-differences.md` has the rules for everything else.
+//! `docs/pod-status.md` has the rules for everything else.
 
 mod lifetime;
 mod short;

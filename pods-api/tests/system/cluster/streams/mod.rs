@@ -136,7 +136,8 @@ impl Pods {
 
 /// The rules of the documentation that every run needs.
 fn documented_rules() -> Vec<String> {
-    let page = std::fs::read_to_string(root().join("docs/kubelet-differences.md")).unwrap();
+    let page = std::fs::read_to_string(root().join("docs/pod-status.md")).unwrap();
+    let (_, page) = page.split_once("## Differences from the kubelet").expect("the page has this section");
     let (always, _) = page.split_once("These depend on timing").expect("the page says so");
     let names = always.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
     let names: Vec<_> = names.map(|(name, _)| name.to_owned()).collect();
