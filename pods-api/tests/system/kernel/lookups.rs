@@ -42,7 +42,6 @@ fn process_is_found_after_its_end_until_its_pid_is_reused() {
 #[test]
 fn cgroup_of_the_host_causes_a_scan_only_if_events_have_missed_a_cgroup() {
     let Some(fixture) = Fixture::start() else { return };
-    let mut calls = CallClient::connect(&fixture.server.socket());
     let metric = |name: &str| fixture.server.metric(name).unwrap();
     for pod in 0..500 {
         fixture.cgroups.container(CgroupDriver::Cgroupfs, &format!("{pod:032x}"), "c1");
@@ -52,6 +51,8 @@ fn cgroup_of_the_host_causes_a_scan_only_if_events_have_missed_a_cgroup() {
     });
     let (agent, host) = (fixture.container(AGENT), fixture.cgroups.create("system.slice/ssh.service"));
     let scans = metric("pods_api_kernel_scans_total");
+    // Connect only now, because the server closes a connection whose first request is late.
+    let mut calls = CallClient::connect(&fixture.server.socket());
     // The server would scan a second after the last scan.
     let start = std::time::Instant::now();
     for _ in (0..).take_while(|count| *count < 1_000 || start.elapsed().as_secs() < 3) {
