@@ -16,10 +16,11 @@ systemd-analyze verify --recursive-errors=no /usr/lib/systemd/system/pods-api.se
 echo PODS_API_CRI_SOCKET=none >>/etc/default/pods-api
 systemctl restart pods-api
 eventually serves_pod
-# The restrictions of the unit allow both.
+# The restrictions of the unit allow io_uring, eBPF and the pins.
 checks=$(pods-api doctor || true)
 echo "$checks" | grep -E '^ok +transport +io_uring;'
 echo "$checks" | grep -E '^ok +ebpf +attached'
+test -e /sys/fs/bpf/pods-api/pods_cgroups
 
 # The process can read which program a caller runs. It cannot regain more than the unit allows: CHOWN, SYS_PTRACE, PERFMON
 # and BPF.
