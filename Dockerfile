@@ -4,7 +4,7 @@
 #
 # The image has the same files as that of `cargo xtask image`: the program, its libraries and their licences.
 
-# Any image of Debian 12. Only the build runs in it.
+# Any image of Debian 12 whose apt sources include the security updates. Only the build runs in it.
 ARG BASE=debian:12
 
 FROM ${BASE} AS build

@@ -87,7 +87,10 @@ pub(crate) fn create_system(root: &Path, packages: &[&str]) -> Result<()> {
         if [ -e $path ]; then cp -rL --parents $path "$1"; fi; done"#;
     let mut install = in_root("mmdebstrap");
     install.args(["--variant=apt", COPY]).args(packages.iter().map(|package| format!("--include={package}")));
-    run(install.arg("bookworm").arg(root).args(configured_mirror()))
+    // Without a mirror, mmdebstrap adds the security updates by itself. They have the current rustc-web.
+    let mirrors =
+        configured_mirror().map(|mirror| [format!("deb {mirror}-security bookworm-security main"), mirror]);
+    run(install.arg("bookworm").arg(root).args(mirrors.into_iter().flatten()))
 }
 
 /// Returns the mirror from which this machine installs Debian packages.
