@@ -53,12 +53,15 @@ fn main() -> Result<(), Box<dyn Error>> {
                 );
             }
             Err(_) => {
-                // Run again when a program is installed there: it can be bpf-linker.
-                if let Some(home) = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(default_cargo_home) {
-                    println!("cargo::rerun-if-changed={}", home.join("bin").display());
+                // Run again when a program is installed there: it can be bpf-linker. If the directory is missing, cargo
+                // would compile the server in every build.
+                let home = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(default_cargo_home);
+                let programs = home.map(|home| home.join("bin")).filter(|programs| programs.is_dir());
+                if let Some(programs) = &programs {
+                    println!("cargo::rerun-if-changed={}", programs.display());
                 }
-                // If only the compiler is missing, run again when a Debian package is installed.
-                if has_linker() && Path::new(DEBIAN_PACKAGES).exists() {
+                // The compiler is a Debian package, and so are the headers that bpf-linker is built with.
+                if (has_linker() || programs.is_none()) && Path::new(DEBIAN_PACKAGES).exists() {
                     println!("cargo::rerun-if-changed={DEBIAN_PACKAGES}");
                 }
                 fs::write(&object, [])?;
