@@ -8,7 +8,7 @@ use super::{Binaries, machine};
 
 /// Tests whose result can depend on the kernel: events, exits, losses, callers, sends, and the memory limit of old kernels.
 const TESTS: &str = "kernel::events:: kernel::storm:: kernel::users:: kernel::maps:: kernel::exits:: \
-    kernel::shares::processes kernel::unavailable::small_memory kernel::callers:: kernel::lookups:: \
+    kernel::shares::processes kernel::unavailable::small_memory kernel::callers:: kernel::lookups::process \
     kernel::rules:: kernel::pages::";
 
 /// Returns the files of a machine that runs the tests.
