@@ -15,8 +15,8 @@ pub(crate) const PACKAGES: [&str; 5] =
     ["pods-api", "pods-api-client", "pods-api-common", "pods-api-proto", "xtask"];
 /// The test programs of these packages that are quick.
 const TESTS: [&str; 4] = ["cache", "integration", "run", "upstream"];
-/// The unit tests that need the eBPF programs.
-const WITH_EBPF: &str = "test(kernel::ebpf_maps::)";
+/// The unit tests that need the eBPF programs, or busybox.
+const WITH_TOOLS: &str = "(test(kernel::ebpf_maps::) | test(/^files::tests::archive_/))";
 
 /// Runs the quick tests, with these arguments for nextest.
 pub(super) fn run(arguments: &[String]) -> Result<ExitCode> {
@@ -25,7 +25,7 @@ pub(super) fn run(arguments: &[String]) -> Result<ExitCode> {
     nextest.env(setup::FORBIDDEN, "1").args(["nextest", "run", "--profile=quick", "--lib", "--bin=xtask"]);
     nextest.args(PACKAGES.map(|name| format!("--package={name}")));
     nextest.args(TESTS.map(|name| format!("--test={name}")));
-    nextest.args(["--filterset", &format!("not {WITH_EBPF}")]).args(arguments);
+    nextest.args(["--filterset", &format!("not {WITH_TOOLS}")]).args(arguments);
     Ok(exit_code(skipped::run_and_report(&mut nextest)?))
 }
 
@@ -33,5 +33,5 @@ pub(super) fn run(arguments: &[String]) -> Result<ExitCode> {
 pub(super) fn filter() -> String {
     let packages = PACKAGES.map(|name| format!("package(={name})")).join(" | ");
     let tests = TESTS.map(|name| format!("binary(={name})")).join(" | ");
-    format!("({packages}) & (kind(lib) | binary_id(=xtask::bin/xtask) | {tests}) & not {WITH_EBPF}")
+    format!("({packages}) & (kind(lib) | binary_id(=xtask::bin/xtask) | {tests}) & not {WITH_TOOLS}")
 }
