@@ -10,7 +10,7 @@ const WATCH_OF_SERVICES: &str = "/api/v1/services?watch=1";
 #[tokio::test(start_paused = true)]
 async fn go_away_fails_neither_a_write_nor_a_watch() {
     let node = Node::start(&[]);
-    node.server.state().sends_go_away = true;
+    node.server.cluster().sends_go_away = true;
     let mut watches = Vec::new();
     for _ in 0..10 {
         let (watch, writes) = tokio::join!(
@@ -22,7 +22,7 @@ async fn go_away_fails_neither_a_write_nor_a_watch() {
     }
     assert_eq!(node.server.count("/written"), 80);
     sleep(100 * SECOND).await;
-    node.server.send_event();
+    node.server.cluster().bookmark();
     for watch in &mut watches {
         assert_eq!(watch.within(1).await, "sends");
     }
@@ -34,9 +34,9 @@ async fn connection_of_a_client_has_one_to_the_api_server_that_ends_with_it() {
     let mut reply = node.get(SERVICES).await;
     for (method, target) in [("PATCH", SERVICES), ("GET", SERVICES), ("GET", "/log?follow=true")] {
         reply.json().await;
-        reply = node.send_on(reply.connection, method, target).await;
+        reply = node.send_on(reply.connection.unwrap(), method, target).await;
     }
-    assert_eq!(node.server.state().connections, 1);
+    assert_eq!(node.server.cluster().connections, 1);
     drop(reply);
     sleep(SECOND).await;
     assert_eq!(node.server.open_connections(), 0);
@@ -46,10 +46,10 @@ async fn connection_of_a_client_has_one_to_the_api_server_that_ends_with_it() {
 async fn watches_open_as_many_connections_as_the_settings_need() {
     for (max_streams, connections) in [(1000, 1), (100, 3), (21, 10)] {
         let node = Node::start(&[]);
-        node.server.state().max_streams = Some(max_streams);
+        node.server.cluster().max_streams = Some(max_streams);
         let watches = join_all((0..200).map(|_| node.get(WATCH_OF_SERVICES))).await;
         assert!(watches.iter().all(|watch| watch.code == 200));
-        assert_eq!(node.server.state().connections, connections);
+        assert_eq!(node.server.cluster().connections, connections);
         drop(watches);
         sleep(60 * SECOND).await;
         assert_eq!(node.server.open_connections(), 0);
@@ -61,15 +61,15 @@ async fn agent_leaves_an_api_server_without_etcd_for_a_healthy_one() {
     let node = Node::start(&[]);
     let (mut watch, _stuck) = (node.get(WATCH_OF_SERVICES).await, node.get(SERVICES).await);
     assert_eq!(watch.within(100).await, "stays");
-    node.server.state().lacks_etcd = 0..2;
+    node.server.cluster().lacks_etcd = 0..2;
     assert_eq!(timeout(SECOND, node.source(SERVICES)).await.unwrap(), "API server");
     assert_eq!(watch.within(91).await, "ends");
 
     let mut watch = node.get(WATCH_OF_SERVICES).await;
-    node.server.state().lacks_etcd = 0..usize::MAX;
+    node.server.cluster().lacks_etcd = 0..usize::MAX;
     assert_eq!(watch.within(300).await, "stays", "no other server is better");
-    let open = node.server.state().connections;
-    node.server.state().lacks_etcd = 0..open;
+    let open = node.server.cluster().connections;
+    node.server.cluster().lacks_etcd = 0..open;
     node.set_behind(true);
     assert_eq!(watch.within(7).await, "ends", "a failure of the source causes a check at once");
 }
@@ -94,9 +94,9 @@ async fn each_watch_has_a_window_for_a_distant_api_server() {
     let _others = join_all((0..40).map(|_| node.get(WATCH_OF_SERVICES))).await;
     let mut list = node.get("/api/v1/services?watch=1&flood").await;
     sleep(SECOND).await;
-    let unread = node.server.state().flood_bytes;
+    let unread = node.server.cluster().flood_bytes;
     assert!((2 << 20..3 << 20).contains(&unread), "{unread}");
-    while node.server.state().flood_bytes < 2 * unread {
+    while node.server.cluster().flood_bytes < 2 * unread {
         assert_eq!(list.within(1).await, "sends");
     }
 }
@@ -108,7 +108,7 @@ async fn unread_logs_and_watches_hold_back_no_other_watch() {
     let targets = ["/log?follow=true&flood", "/api/v1/services?watch=1&flood"].repeat(22);
     let _unread = join_all(targets.into_iter().map(|target| node.get(target))).await;
     sleep(100 * SECOND).await;
-    node.server.send_event();
+    node.server.cluster().bookmark();
     assert_eq!(watch.within(1).await, "sends");
 }
 
@@ -121,7 +121,7 @@ async fn pods_without_roles_have_one_share_for_their_unread_answers() {
         for _ in 0..200 {
             let (reply, api, blocked_since) =
                 (node.get("/openapi/v2").await, node.api.clone(), socket.subscribe());
-            open.spawn(async move { reply.connection.until_over_share(&api, blocked_since).await });
+            open.spawn(async move { reply.connection.unwrap().until_over_share(&api, blocked_since).await });
         }
     }
     sleep(SECOND).await;
@@ -131,9 +131,9 @@ async fn pods_without_roles_have_one_share_for_their_unread_answers() {
 #[tokio::test(start_paused = true)]
 async fn watches_and_reviews_work_behind_a_proxy_without_http2() {
     let node = Node::start(&["patch pods"]);
-    node.server.state().lacks_http2 = true;
+    node.server.cluster().lacks_http2 = true;
     let mut watch = node.list_and_watch(LIST, WATCH).await;
-    node.server.send_event();
+    node.server.cluster().bookmark();
     assert_eq!(watch.within(1).await, "sends");
 }
 
@@ -141,7 +141,7 @@ async fn watches_and_reviews_work_behind_a_proxy_without_http2() {
 async fn new_ca_of_the_cluster_reaches_agents_within_half_a_minute() {
     let node = Node::start(&[]);
     sleep(3 * SECOND).await;
-    node.server.state().authorities = "the next CA";
+    lock(&node.access.connector).authorities = "the next CA".into();
     sleep(30 * SECOND).await;
     assert!(
         std::fs::read_to_string(node.state.path().join("serviceaccount/ca.crt"))

@@ -8,7 +8,8 @@ use std::time::SystemTime;
 
 use axum::body::{Body, BodyDataStream};
 use futures_util::StreamExt as _;
-use http::{Request, StatusCode};
+use http::{Request, Response, StatusCode};
+use pods_api_fake_apiserver::{FakeApiServer, NODE, TARGET_HEADER};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -16,18 +17,20 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
 use crate::access::testing::NoProcesses;
-use crate::access::{Peer, Policy, Shares};
-use crate::api::kubernetes::PodTimeline;
+use crate::access::{Peer, Policy, RateConfig, ResourceLimits, Shares};
 use crate::api::kubernetes::publications::WatchNotifier;
+use crate::api::kubernetes::timeline::{PodTimeline, Recorder};
 use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::api::kubernetes::tokens::testing::TokenIssuer;
-use crate::pod::{ArcCell, ByteMeter, Now, PodStore, Revision, SourceId, SourcePod, StoreConfig, Update};
+use crate::pod::{
+    ArcCell, ByteMeter, Now, PodStore, Revision, SourceId, SourcePod, StoreConfig, StoreWriter, Update,
+};
 use crate::service::{RefusalLog, Service};
-use crate::testing::api_server::{MemoryApiServer, SECOND};
-use crate::util::connector::{AnonymousConnector, Connecting, ServerStream};
+use crate::testing::api_server::{SECOND, client, connector, encoded, fake_api_server};
+use crate::util::connector::AnonymousConnector;
 use crate::watch::Hub;
-use crate::wire::{encode_pod, parse_json};
 
+const FIRST_REVISION: Revision = Revision(1_800_000_000_000_000);
 const READER: [&str; 5] = ["get pods", "list pods", "watch pods", "list namespaces", "watch namespaces"];
 const LIST: &str = "/api/v1/pods";
 const POD: &str = "/api/v1/namespaces/shop/pods/web";
@@ -37,7 +40,8 @@ const WATCH: &str = "/api/v1/pods?watch=1&labelSelector=none";
 /// A node whose agents have the view `node` and one service account. `web` and `old` are plain, `pinned` has the
 /// annotation for the cache, and `ruled` is under an access rule.
 struct Node {
-    server: MemoryApiServer,
+    server: FakeApiServer,
+    access: Arc<MemoryAccess>,
     facts: watch::Sender<ClusterFacts>,
     api: Arc<KubernetesApi>,
     proxy: Arc<AgentProxy>,
@@ -47,31 +51,39 @@ struct Node {
     background: JoinSet<()>,
 }
 
-struct MemoryAccess(MemoryApiServer, AnonymousConnector);
+struct MemoryAccess {
+    server: FakeApiServer,
+    connector: std::sync::Mutex<AnonymousConnector>,
+}
 
 /// A response, which keeps the client's connection open.
 struct Reply {
     code: u16,
+    /// What the API server was asked, if it has answered.
+    forwarded: Option<String>,
+    retry_after: Option<Duration>,
     body: BodyDataStream,
-    connection: Box<dyn AgentSession>,
+    connection: Option<Box<dyn AgentSession>>,
 }
 
 impl Node {
     /// The account has these rights, besides those of a [`READER`].
     fn start(rights: &[&'static str]) -> Self {
-        let (server, facts, state) =
-            (MemoryApiServer::default(), watch::Sender::default(), TempDir::new().unwrap());
-        server.state().rights = [&READER, rights].concat();
-        let (api, proxy) = (Arc::new(cache()), proxy(&server, &facts, &state));
+        let (server, facts, state) = (fake_api_server(), watch::Sender::default(), TempDir::new().unwrap());
+        server.cluster().permissions = [&READER, rights].concat();
+        let (access, (api, mut writer)) = (MemoryAccess::new(&server), cache(FIRST_REVISION));
+        let pods = ["web", "old", "pinned", "ruled"].map(pod).into();
+        writer.apply([Update::Set { source: SourceId::ApiServer, pods }], Now::read());
+        let proxy = Arc::new(proxy(&access, &facts, &state));
         let background =
             JoinSet::from_iter([proxy.clone().start(api.clone(), Box::pin(std::future::pending()))]);
-        Self { server, facts, api, proxy, token: token_of("web"), state, background }
+        Self { server, access, facts, api, proxy, token: token_of("web"), state, background }
     }
 
     async fn restart(&mut self) {
         self.proxy.finish_saving().await;
         self.background.shutdown().await;
-        self.proxy = proxy(&self.server, &self.facts, &self.state);
+        self.proxy = proxy(&self.access, &self.facts, &self.state).into();
         self.background.spawn(self.proxy.clone().start(self.api.clone(), Box::pin(std::future::pending())));
     }
 
@@ -84,21 +96,14 @@ impl Node {
     }
 
     async fn send_on(&self, connection: Box<dyn AgentSession>, method: &str, target: &str) -> Reply {
-        let token = ServiceAccountToken::read(&self.token, SystemTime::now()).unwrap();
-        let peer = Peer { address: Some(([10, 0, 0, 2], 1).into()), ..Peer::of_pod(token.pod.clone()) };
-        let body = if method == "GET" { Body::empty() } else { "{}".into() };
-        let request = Request::builder().method(method).uri(target).body(body).unwrap();
-        let response =
-            connection.identify(&self.api, &token, &peer).unwrap().unwrap()(request, Instant::now()).await;
-        Reply { code: response.status().as_u16(), body: response.into_body().into_data_stream(), connection }
+        send(connection, &self.api, &self.token, method, target).await.expect("the pod is an agent")
     }
 
     /// Says who answers a read: `cache`, `API server`, or else the status.
     async fn source(&self, target: &str) -> String {
-        let mut reply = self.get(target).await;
-        let code = reply.code;
-        match code {
-            200 if reply.json().await["target"].is_string() => "API server".to_owned(),
+        let reply = self.get(target).await;
+        match reply.code {
+            200 | 404 if reply.forwarded.is_some() => "API server".to_owned(),
             200 => "cache".to_owned(),
             code => code.to_string(),
         }
@@ -123,6 +128,17 @@ impl Node {
 }
 
 impl Reply {
+    fn new(response: Response<Body>, connection: Option<Box<dyn AgentSession>>) -> Self {
+        let header = |name| response.headers().get(name).map(|value| value.to_str().unwrap().to_owned());
+        Self {
+            code: response.status().as_u16(),
+            forwarded: header(TARGET_HEADER),
+            retry_after: header("retry-after").map(|seconds| seconds.parse::<u32>().unwrap() * SECOND),
+            body: response.into_body().into_data_stream(),
+            connection,
+        }
+    }
+
     async fn json(&mut self) -> Value {
         let pieces: Vec<_> = self.body.by_ref().map(Result::unwrap).collect().await;
         serde_json::from_slice(&pieces.concat()).unwrap()
@@ -141,44 +157,58 @@ impl Reply {
     }
 }
 
+impl MemoryAccess {
+    fn new(server: &FakeApiServer) -> Arc<Self> {
+        Arc::new(Self { server: server.clone(), connector: connector(server).into() })
+    }
+}
+
 impl ReachApiServer for MemoryAccess {
     fn client(&self) -> Result<kube_client::Client, String> {
-        let server = Some(self.0.clone()).filter(|server| !server.is_away()).ok_or("refused")?;
-        let send = move |request: Request<kube_client::client::Body>| {
-            let response = server.clone().answer(request.map(Body::new), 0);
-            async { std::io::Result::Ok(response.await) }
-        };
-        Ok(kube_client::Client::new(tower::service_fn(send), "default"))
+        Ok(client(&self.server, "own"))
     }
 
     fn connector(&self) -> Result<AnonymousConnector, String> {
-        let mut connector = self.1.clone();
-        connector.authorities = self.0.state().authorities.into();
-        Ok(connector)
+        Ok(lock(&self.connector).clone())
     }
 }
 
-fn proxy(server: &MemoryApiServer, facts: &watch::Sender<ClusterFacts>, state: &TempDir) -> Arc<AgentProxy> {
-    let balancer = server.clone();
-    let connect = move |version| -> Connecting {
-        let stream = balancer.accept(version).map(|stream| -> Box<dyn ServerStream> { Box::new(stream) });
-        Box::pin(async { Ok(stream?) })
-    };
-    let access =
-        MemoryAccess(server.clone(), AnonymousConnector::new("https://api".parse().unwrap(), connect, ""));
-    Arc::new(AgentProxy::new(Arc::new(access), ("n1".into(), facts.subscribe()), state.path(), ""))
+/// Sends a request as the TLS listener does. `None` if the pod of the token is not known as an agent.
+async fn send(
+    connection: Box<dyn AgentSession>,
+    api: &KubernetesApi,
+    token: &str,
+    method: &str,
+    target: &str,
+) -> Option<Reply> {
+    let token = ServiceAccountToken::read(token, SystemTime::now()).unwrap();
+    let peer = Peer { address: Some(([10, 0, 0, 2], 1).into()), ..Peer::of_pod(token.pod.clone()) };
+    let body = if method == "GET" { Body::empty() } else { "{}".into() };
+    let request = Request::builder().method(method).uri(target).body(body).unwrap();
+    let response = connection.identify(api, &token, &peer).unwrap()?(request, Instant::now()).await;
+    Some(Reply::new(response, Some(connection)))
 }
 
-fn cache() -> KubernetesApi {
-    let (source, first_revision) = (SourceId::ApiServer, Revision(1_800_000_000_000_000));
-    let config = StoreConfig { required: vec![source], first_revision, ..StoreConfig::default() };
+fn proxy(access: &Arc<MemoryAccess>, facts: &watch::Sender<ClusterFacts>, state: &TempDir) -> AgentProxy {
+    AgentProxy::new(access.clone(), (NODE.into(), facts.subscribe()), state.path(), "")
+}
+
+/// The rate limits use the real clock, so these are too high to matter.
+fn shares() -> Shares {
+    let limit = 1_000_000.try_into().unwrap();
+    Shares::new(
+        ResourceLimits::default(),
+        RateConfig { per_second: limit, burst: limit, ..RateConfig::default() },
+    )
+}
+
+/// An empty cache, and its writer.
+fn cache(first_revision: Revision) -> (Arc<KubernetesApi>, StoreWriter<Recorder>) {
+    let config =
+        StoreConfig { required: vec![SourceId::ApiServer], first_revision, ..StoreConfig::default() };
     let (snapshots, (timeline, recorder)) = (Arc::new(ArcCell::default()), PodTimeline::new(first_revision));
     let (hub, _) = Hub::new(snapshots.clone(), ByteMeter::default(), 0);
-    let (store, mut writer, _) = PodStore::without_thread(&config, snapshots, ByteMeter::default(), recorder);
-    writer.apply(
-        [Update::Set { source, pods: ["web", "old", "pinned", "ruled"].map(pod).into() }],
-        Now::read(),
-    );
+    let (store, writer, _) = PodStore::without_thread(&config, snapshots, ByteMeter::default(), recorder);
     let service = Service {
         store,
         hub,
@@ -186,32 +216,31 @@ fn cache() -> KubernetesApi {
         identify: Arc::new(NoProcesses),
         locate: Arc::new(NoProcesses),
         has_sandboxes: false,
-        shares: Shares::default(),
+        shares: shares(),
         refusals: RefusalLog::default(),
         watch_buffer: 1,
         reporter: std::sync::OnceLock::new(),
     };
-    KubernetesApi {
+    let api = KubernetesApi {
         service: service.into(),
         timeline,
         notifier: WatchNotifier::new(),
         requests: Arc::default(),
-    }
+    };
+    (api.into(), writer)
 }
 
 fn pod(name: &str) -> SourcePod {
     let annotations = if name == "pinned" { json!({mode::MODE_ANNOTATION: "cache"}) } else { json!({}) };
     let pod = json!({
         "metadata": {"uid": name, "name": name, "namespace": "shop", "labels": {VIEW_LABEL: "node"}, "annotations": annotations},
-        "spec": {"nodeName": "n1", "containers": [{"name": "c", "env": [{"name": "PASSWORD", "value": "secret"}]}]},
+        "spec": {"nodeName": NODE, "containers": [{"name": "c", "env": [{"name": "PASSWORD", "value": "secret"}]}]},
     });
-    let bytes = encode_pod(&parse_json(pod.to_string().as_bytes()).unwrap()).unwrap();
-    SourcePod::new(name.into(), "shop".into(), name.into(), &bytes)
+    SourcePod::new(name.into(), "shop".into(), name.into(), &encoded(&pod))
 }
 
 /// Issues another token for a pod.
 fn token_of(pod: &str) -> String {
-    let claims =
-        json!({"namespace": "shop", "pod": {"uid": pod}, "serviceaccount": {"name": "agent", "uid": "a1"}});
+    let claims = json!({"namespace": "shop", "pod": {"uid": pod, "name": pod}, "serviceaccount": {"name": "agent", "uid": "a1"}});
     TokenIssuer::new("k1").token_with(pod, &json!({"kubernetes.io": claims}))
 }

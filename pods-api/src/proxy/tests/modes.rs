@@ -7,8 +7,8 @@ async fn agent_that_may_act_on_pods_reads_them_at_the_api_server() {
     for right in ["update pods", "patch pods/status", "get pods/log"] {
         let mut node = Node::start(&[right]);
         assert_eq!(
-            node.get(LIST).await.json().await["target"],
-            "/api/v1/pods?fieldSelector=spec%2EnodeName%3Dn1"
+            node.get(LIST).await.forwarded.unwrap(),
+            "/api/v1/pods?fieldSelector=spec%2EnodeName%3Dnode%2D1"
         );
         assert_eq!(node.list_and_watch(LIST, WATCH).await.within(600).await, "stays");
         node.restart().await;
@@ -33,7 +33,7 @@ async fn attempt_to_act_ends_the_watches_at_the_cache() {
     for (method, part) in [("PUT", ""), ("PATCH", "/status"), ("GET", "/log")] {
         let node = Node::start(&[]);
         let mut watch = node.list_and_watch(LIST, WATCH).await;
-        node.send("PATCH", "/api/v1/nodes/n1").await;
+        node.send("PATCH", "/api/v1/nodes/node-1").await;
         assert_eq!(watch.within(60).await, "stays");
         node.send(method, &format!("{POD}{part}")).await;
         assert_eq!((watch.within(1).await, watch.within(1).await), ("expires", "ends"));
@@ -62,11 +62,11 @@ async fn annotation_and_access_rule_keep_the_cache() {
 async fn failed_review_of_the_rules_is_repeated_for_an_open_watch() {
     let mut node = Node::start(&["patch pods"]);
     node.get(WATCH).await;
-    node.server.set_away(true);
+    node.server.set_unreachable(true);
     node.token = token_of("old");
     let mut watch = node.get(WATCH).await;
     assert_eq!(watch.within(300).await, "stays");
-    node.server.set_away(false);
+    node.server.set_unreachable(false);
     assert_eq!(watch.within(30).await, "expires");
 }
 
@@ -75,7 +75,7 @@ async fn agent_in_pass_through_gets_the_cache_only_while_an_outage_lasts() {
     let mut node = Node::start(&["patch pods"]);
     let mut watch = node.list_and_watch(LIST, WATCH).await;
     let resumed = format!("{WATCH}&resourceVersion=7");
-    node.server.set_away(true);
+    node.server.set_unreachable(true);
     assert_eq!(watch.within(1).await, "breaks");
     node.restart().await;
     assert_eq!(node.source(LIST).await, "cache");
@@ -85,7 +85,7 @@ async fn agent_in_pass_through_gets_the_cache_only_while_an_outage_lasts() {
 
     let mut watch = node.list_and_watch("/api/v1/pods?resourceVersion=7", WATCH).await;
     for is_away in [true, false].repeat(10) {
-        node.server.set_away(is_away);
+        node.server.set_unreachable(is_away);
         assert_eq!(watch.within(5).await, "stays", "an API server that comes and goes causes no list");
     }
     assert_eq!(watch.within(15).await, "expires");
@@ -96,7 +96,7 @@ async fn agent_in_pass_through_gets_the_cache_only_while_an_outage_lasts() {
 async fn loss_of_etcd_brings_open_watches_to_the_cache() {
     let node = Node::start(&["patch pods"]);
     let mut watch = node.list_and_watch(LIST, WATCH).await;
-    node.server.state().lacks_etcd = 0..usize::MAX;
+    node.server.cluster().lacks_etcd = 0..usize::MAX;
     node.set_behind(true);
     assert_eq!(watch.within(6).await, "expires");
     assert_eq!(node.source(LIST).await, "cache");
@@ -113,9 +113,9 @@ async fn stale_cache_answers_only_if_the_api_server_cannot() {
     }
     node.assert_reports("pass-through, because the cache is stale");
     let mut watch = node.list_and_watch(LIST, WATCH).await;
-    node.server.state().failure = Some(StatusCode::TOO_MANY_REQUESTS);
+    node.server.cluster().failure = Some(StatusCode::TOO_MANY_REQUESTS);
     assert_eq!(node.source(LIST).await, "cache");
-    node.server.state().failure = None;
+    node.server.cluster().failure = None;
 
     node.set_behind(false);
     assert_eq!((watch.within(9).await, watch.within(2).await), ("stays", "expires"));
@@ -127,10 +127,10 @@ async fn stale_cache_answers_only_if_the_api_server_cannot() {
 async fn outage_causes_no_list_for_an_agent_that_only_reads() {
     let node = Node::start(&[]);
     let mut watch = node.list_and_watch(LIST, WATCH).await;
-    node.server.set_away(true);
+    node.server.set_unreachable(true);
     node.set_behind(true);
     assert_eq!(watch.within(1800).await, "stays");
-    node.server.set_away(false);
+    node.server.set_unreachable(false);
     assert_eq!(watch.within(12).await, "stays");
     node.set_behind(false);
     assert_eq!(watch.within(600).await, "stays");
@@ -145,7 +145,7 @@ async fn unknown_parameter_goes_to_the_api_server_while_that_can_answer() {
         assert_eq!(node.source(target).await, "API server", "{target}");
         assert_eq!(node.source(target.split('?').next().unwrap()).await, "cache", "{target}");
     }
-    node.server.set_away(true);
+    node.server.set_unreachable(true);
     for target in targets {
         assert_eq!(node.source(target).await, "cache", "{target}");
     }

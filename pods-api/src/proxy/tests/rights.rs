@@ -6,14 +6,14 @@ use super::*;
 async fn withdrawn_right_ends_requests_after_ten_seconds_and_watches_within_five_minutes() {
     let node = Node::start(&[]);
     node.get(LIST).await;
-    node.server.state().rights = vec!["watch pods"];
+    node.server.cluster().permissions = vec!["watch pods"];
     sleep(9 * SECOND).await;
     assert_eq!(node.source(LIST).await, "cache");
     sleep(SECOND).await;
     assert_eq!(node.source(LIST).await, "403");
 
     let mut watch = node.get(WATCH).await;
-    node.server.state().rights.clear();
+    node.server.cluster().permissions.clear();
     assert_eq!((watch.within(239).await, watch.within(60).await), ("stays", "ends"));
 }
 
@@ -21,10 +21,10 @@ async fn withdrawn_right_ends_requests_after_ten_seconds_and_watches_within_five
 async fn right_holds_in_an_outage_until_the_api_server_is_back() {
     let node = Node::start(&[]);
     let mut watch = node.get(WATCH).await;
-    node.server.set_away(true);
-    node.server.state().rights.clear();
+    node.server.set_unreachable(true);
+    node.server.cluster().permissions.clear();
     assert_eq!(watch.within(3000).await, "stays");
-    node.server.set_away(false);
+    node.server.set_unreachable(false);
     assert_eq!(watch.within(10).await, "ends");
     assert_eq!(node.source(WATCH).await, "403");
 }
@@ -34,7 +34,7 @@ async fn failing_reviews_keep_a_right_for_ten_minutes() {
     let mut node = Node::start(&[]);
     node.get(WATCH).await;
     node.restart().await;
-    node.server.state().failure = Some(StatusCode::TOO_MANY_REQUESTS);
+    node.server.cluster().failure = Some(StatusCode::TOO_MANY_REQUESTS);
     let mut watch = node.get(WATCH).await;
     assert_eq!(watch.within(599).await, "stays");
     node.assert_reports("cannot check the RBAC permissions of shop/agent");
@@ -53,8 +53,8 @@ async fn saved_answers_serve_in_an_overload_and_without_etcd() {
     };
     let before = answers(&node).await;
     for (failure, lacks_etcd) in [(Some(StatusCode::TOO_MANY_REQUESTS), 0..0), (None, 0..usize::MAX)] {
-        node.server.state().failure = failure;
-        node.server.state().lacks_etcd = lacks_etcd;
+        node.server.cluster().failure = failure;
+        node.server.cluster().lacks_etcd = lacks_etcd;
         node.restart().await;
         assert_eq!(timeout(10 * SECOND, answers(&node)).await.unwrap(), before);
     }
@@ -66,8 +66,8 @@ async fn api_server_that_has_not_read_its_roles_withdraws_no_right() {
     let node = Node::start(&[]);
     node.get(LIST).await;
     sleep(10 * SECOND).await;
-    node.server.state().rights.clear();
-    node.server.state().is_starting = true;
+    node.server.cluster().permissions.clear();
+    node.server.cluster().is_starting = true;
     assert_eq!(node.source(LIST).await, "cache");
     node.assert_reports("the API server is not ready");
     assert_eq!(node.source("/api/v1/services").await, "API server");
@@ -83,7 +83,7 @@ async fn rejection_is_about_one_token() {
         let mut watch = node.get(WATCH).await;
         node.token.clone_from(&revoked);
         let mut revoked_watch = node.get(WATCH).await;
-        node.server.state().rejected_token = Some(revoked.clone());
+        node.server.cluster().rejected_token = Some(revoked.clone());
         sleep(10 * SECOND).await;
         let check = async |node: &mut Node| {
             for (token, expected) in [(&valid, "cache"), (&revoked, "401")].repeat(3) {
@@ -93,7 +93,7 @@ async fn rejection_is_about_one_token() {
         };
         check(&mut node).await;
         assert_eq!((revoked_watch.within(5).await, watch.within(600).await), ("ends", "stays"));
-        node.server.set_away(true);
+        node.server.set_unreachable(true);
         node.restart().await;
         check(&mut node).await;
     }
@@ -103,9 +103,9 @@ async fn rejection_is_about_one_token() {
 async fn denial_of_a_forwarded_read_holds_in_an_outage() {
     let node = Node::start(&["patch pods"]);
     assert_eq!(node.source(LIST).await, "API server");
-    node.server.state().rights.clear();
+    node.server.cluster().permissions.clear();
     assert_eq!(node.source(LIST).await, "403");
-    node.server.set_away(true);
+    node.server.set_unreachable(true);
     assert_eq!(node.source(LIST).await, "403");
 }
 
@@ -119,11 +119,11 @@ async fn list_of_the_kubelet_needs_one_of_three_rights_and_works_in_an_outage() 
         ("list nodes", "403"),
     ] {
         let mut node = Node::start(&[]);
-        node.server.state().rights = vec![right, "patch pods"];
+        node.server.cluster().permissions = vec![right, "patch pods"];
         assert_eq!(node.source("/pods").await, expected, "{right}");
         let reviews = node.server.count("reviews");
         assert!(node.get("/pods").await.code == 403 || node.server.count("reviews") == reviews, "{right}");
-        node.server.set_away(true);
+        node.server.set_unreachable(true);
         node.restart().await;
         assert_eq!(node.source("/pods").await, expected, "{right}");
     }

@@ -51,10 +51,18 @@ pub(crate) fn spawn(
     connect: impl FnMut() -> Result<Client, ConnectError> + Send + 'static,
     sink: impl FnMut(Update) + Send + 'static,
 ) -> io::Result<SourceHandle<ApiServerReport>> {
+    let (status, source) = follow(config, connect, sink);
+    Ok(SourceHandle { status, thread: AsyncThread::spawn("apiserver", || source)? })
+}
+
+/// Returns the report of a source, and the future that runs it.
+pub(crate) fn follow(
+    config: ApiServerConfig,
+    connect: impl FnMut() -> Result<Client, ConnectError> + Send + 'static,
+    sink: impl FnMut(Update) + Send + 'static,
+) -> (Arc<ArcCell<ApiServerReport>>, impl Future<Output = ()> + Send) {
     let status = Arc::new(ArcCell::new(ApiServerReport::new(Instant::now())));
-    let reflector = reflector::Reflector::new(config, connect, sink, Arc::clone(&status));
-    let thread = AsyncThread::spawn("apiserver", || reflector.run())?;
-    Ok(SourceHandle { status, thread })
+    (status.clone(), reflector::Reflector::new(config, connect, sink, status).run())
 }
 
 #[cfg(test)]

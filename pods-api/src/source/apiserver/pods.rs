@@ -1,9 +1,10 @@
 //! The requests for the pods of this node: lists, streaming lists and watches.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use tokio::time::Instant;
 
 use super::api_pod::{ApiPod, read_or_skip};
 use super::config::ApiServerConfig;

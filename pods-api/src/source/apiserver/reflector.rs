@@ -3,9 +3,10 @@
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kube_client::Client;
+use tokio::time::Instant;
 
 use super::api_pod::read_or_skip;
 use super::config::ApiServerConfig;
@@ -84,9 +85,9 @@ where
             self.end(&error);
             let delay = self.retry_delay.next(error.reason(), error.retry_after(), open_for);
             let next_attempt = Instant::now() + delay;
-            self.report.next_attempt = Some(next_attempt);
+            self.report.next_attempt = Some(next_attempt.into());
             self.publish_report();
-            tokio::time::sleep_until(next_attempt.into()).await;
+            tokio::time::sleep_until(next_attempt).await;
         }
     }
 
@@ -119,7 +120,7 @@ where
     async fn wait_for<T>(&mut self, step: impl Future<Output = T>) -> T {
         let mut step = std::pin::pin!(step);
         if let Some((_, due)) = self.saved {
-            match tokio::time::timeout_at(due.into(), &mut step).await {
+            match tokio::time::timeout_at(due, &mut step).await {
                 Ok(result) => return result,
                 Err(_) => self.use_saved_pods(format!("no list within {:?}", self.config.first_list_timeout)),
             }
@@ -290,7 +291,7 @@ where
         self.watch_opened = Some(now);
         self.report.watches += 1;
         if !self.report.is_connected {
-            (self.report.is_connected, self.report.since, self.report.problem) = (true, now, None);
+            (self.report.is_connected, self.report.since, self.report.problem) = (true, now.into(), None);
             (self.sink)(Update::Connected(SourceId::ApiServer));
             tracing::info!(pods = self.sent.len(), "connected to the API server");
         }
@@ -326,7 +327,7 @@ where
 
     fn report_failure(&mut self, problem: String) {
         if self.report.is_connected {
-            (self.report.is_connected, self.report.since) = (false, Instant::now());
+            (self.report.is_connected, self.report.since) = (false, Instant::now().into());
         }
         if self.report.problem.as_ref() != Some(&problem) {
             let missing = if self.report.is_synced() { "changes" } else { "pods" };
@@ -355,7 +356,7 @@ where
     fn report_response(&mut self) {
         self.report.pods = self.sent.len();
         self.report.has_had_pods |= self.report.pods > 0;
-        self.report.last_response = Some(Instant::now());
+        self.report.last_response = Some(Instant::now().into());
         self.publish_report();
     }
 

@@ -116,17 +116,18 @@ impl<F: Future + Send + 'static> Executor<F> for PoolTasks {
 mod tests {
     use http_body_util::BodyExt as _;
     use hyper_util::rt::TokioIo;
+    use pods_api_fake_apiserver::FakeApiServer;
 
     use super::*;
-    use crate::testing::api_server::{MemoryApiServer, SECOND};
+    use crate::testing::api_server::{SECOND, connect, fake_api_server};
     use crate::util::connector::HttpVersion;
 
     const WATCH: &str = "/api/v1/services?watch=1";
 
-    fn client(server: &MemoryApiServer) -> impl AsyncFn(&str) -> Response<Incoming> + use<> {
+    fn client(server: &FakeApiServer) -> impl AsyncFn(&str) -> Response<Incoming> + use<> {
         let server = server.clone();
         let connect =
-            move |_: http::Uri| std::future::ready(server.accept(HttpVersion::Http2).map(TokioIo::new));
+            move |_: http::Uri| std::future::ready(connect(&server, HttpVersion::Http2).map(TokioIo::new));
         let connection = ServerConnection::new(tower::service_fn(connect));
         async move |target| {
             let request = Request::get(format!("https://api{target}")).body(Body::empty()).unwrap();
@@ -136,16 +137,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn watches_leave_an_api_server_without_etcd_only_for_a_healthy_one() {
-        let server = MemoryApiServer::default();
+        let server = fake_api_server();
         let get = client(&server);
         let mut watch = get(WATCH).await;
-        server.state().lacks_etcd = 0..usize::MAX;
+        server.cluster().lacks_etcd = 0..usize::MAX;
         for _ in 0..3 {
             assert_eq!(get("/livez").await.status(), 500);
         }
         assert!(timeout(60 * SECOND, watch.frame()).await.is_err(), "the watch stays");
 
-        server.state().lacks_etcd = 0..1;
+        server.cluster().lacks_etcd = 0..1;
         assert_eq!(get("/livez").await.status(), 200);
         assert!(timeout(SECOND, watch.frame()).await.is_ok(), "the watch ends");
         let _watches = [get(WATCH).await, get(WATCH).await];
@@ -154,7 +155,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn silent_connection_is_replaced() {
-        let server = MemoryApiServer::default();
+        let server = fake_api_server();
         let get = client(&server);
         let mut watch = get(WATCH).await;
         server.silence_connections();

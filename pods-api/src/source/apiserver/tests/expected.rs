@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde_json::json;
 
-use super::cluster::{Cluster, NODE};
-use super::encoding::StoredPod;
+use super::{Cluster, Object};
+use crate::testing::api_server::encoded;
 use crate::wire::annotations::{CONFIG_SEEN, CONFIG_SOURCE};
 
 /// Returns the pods of this node as the kubelet serves them, by UID.
 pub(super) fn pods(cluster: &Cluster) -> BTreeMap<String, Bytes> {
-    cluster.pods.values().filter(|pod| pod.is_on(NODE)).map(|pod| expected_pod(pod, cluster)).collect()
+    cluster.all("pods").filter(|pod| pod.is_on_node()).map(|pod| expected_pod(pod, cluster)).collect()
 }
 
-fn expected_pod(pod: &StoredPod, cluster: &Cluster) -> (String, Bytes) {
+fn expected_pod(pod: &Object, cluster: &Cluster) -> (String, Bytes) {
     let mut expected = pod.clone();
     let metadata = expected.json["metadata"].as_object_mut().unwrap();
     metadata.remove("resourceVersion");
@@ -38,5 +38,5 @@ fn expected_pod(pod: &StoredPod, cluster: &Cluster) -> (String, Bytes) {
     if cluster.speaks_json_only {
         expected.unknown.clear();
     }
-    (uid, expected.encoded().into())
+    (uid, [encoded(&expected.json), expected.unknown].concat().into())
 }

@@ -1,98 +1,52 @@
-//! Tests of the running source with an API server on loopback.
+//! The running source on a paused clock, against the fake API server.
 
-mod cluster;
-mod encoding;
 mod expected;
-mod fake;
 mod faults;
 mod node_name;
 mod saved;
 mod script;
 mod state;
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use http::{HeaderName, HeaderValue};
-use kube_client::Client;
+use pods_api_fake_apiserver::{Cluster, Disruption, FakeApiServer, NODE, Object};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 
-use super::{ApiServerConfig, ApiServerReport, ConnectError, SourceHandle, spawn};
-use crate::pod::NodeName;
+use super::{ApiServerConfig, ApiServerReport, follow};
+use crate::pod::{ArcCell, NodeName};
 use crate::source::testing::StoredPods;
-use cluster::{Cluster, NODE};
-use fake::FakeApiServer;
-
-/// The time limit for conditions that a test waits for. Long enough for a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The network between the source and the API server.
-#[derive(Debug, Default)]
-struct Network {
-    is_down: AtomicBool,
-    token: Mutex<Option<&'static str>>,
-}
+use crate::testing::api_server::{SECOND, client, fake_api_server};
 
 /// A source, its API server, and the pods in the store.
-#[derive(Debug)]
 struct Fixture {
     server: FakeApiServer,
-    network: Arc<Network>,
+    /// The token in the source's credentials.
+    token: Arc<Mutex<&'static str>>,
     store: Arc<Mutex<StoredPods>>,
-    source: SourceHandle<ApiServerReport>,
+    status: Arc<ArcCell<ApiServerReport>>,
+    _source: JoinSet<()>,
 }
 
-/// Returns a configuration with short delays, in which a watch can always be silent.
-fn quick_config() -> ApiServerConfig {
-    ApiServerConfig {
-        first_delay: Duration::from_millis(2),
-        max_delay: Duration::from_millis(4),
-        silence_limit: TIMEOUT,
-        page_size: 3,
-        ..ApiServerConfig::new(NodeName::from(NODE))
-    }
+fn config() -> ApiServerConfig {
+    ApiServerConfig::new(NodeName::from(NODE))
 }
 
 impl Fixture {
     /// Calls `prepare`, then starts the source.
     fn start(prepare: impl FnOnce(&mut Cluster)) -> Self {
-        Self::with_config(quick_config(), prepare)
+        Self::with_config(config(), prepare)
     }
 
     fn with_config(config: ApiServerConfig, prepare: impl FnOnce(&mut Cluster)) -> Self {
-        let server = FakeApiServer::start();
+        let (server, token, store) = (fake_api_server(), Arc::new(Mutex::new("own")), Arc::default());
         server.change(prepare);
-        let network = Arc::new(Network::default());
-        let store = Arc::new(Mutex::new(StoredPods::default()));
-        let connect = {
-            let (client_config, network) = (server.client_config(), Arc::clone(&network));
-            let mut clients = HashMap::new();
-            move || -> Result<Client, ConnectError> {
-                if network.is_down.load(Ordering::Relaxed) {
-                    return Ok(fake::unreachable_client());
-                }
-                // Creating a client is expensive, because it reads the CA certificates of the system.
-                let client = match clients.entry(*network.token.lock().unwrap()) {
-                    Entry::Occupied(client) => client.into_mut(),
-                    Entry::Vacant(entry) => {
-                        let mut client_config = client_config.clone();
-                        client_config.headers.extend(entry.key().map(|token| {
-                            (HeaderName::from_static("authorization"), HeaderValue::from_static(token))
-                        }));
-                        entry.insert(Client::try_from(client_config)?)
-                    }
-                };
-                Ok(client.clone())
-            }
-        };
-        let sink = {
-            let store = Arc::clone(&store);
-            move |update| store.lock().unwrap().apply(update)
-        };
-        let source = spawn(config, connect, sink).unwrap();
-        Self { server, network, store, source }
+        let (fake, current_token, sink): (_, _, Arc<Mutex<StoredPods>>) =
+            (server.clone(), token.clone(), Arc::clone(&store));
+        let connect = move || Ok(client(&fake, &current_token.lock().unwrap()));
+        let (status, source) = follow(config, connect, move |update| sink.lock().unwrap().apply(update));
+        Self { server, token, store, status, _source: JoinSet::from_iter([source]) }
     }
 
     fn store(&self) -> MutexGuard<'_, StoredPods> {
@@ -105,32 +59,34 @@ impl Fixture {
     }
 
     fn report(&self) -> Arc<ApiServerReport> {
-        self.source.status.load_full()
+        self.status.load_full()
     }
 
-    /// Waits until `holds` returns `true`. Panics at the deadline, with a message that contains `what`.
-    fn eventually(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
+    /// Waits until `holds` returns `true`. Panics after ten minutes, with a message that contains `what`.
+    async fn eventually(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
+        let start = Instant::now();
         while !holds(self) {
-            assert!(Instant::now() < deadline, "waited in vain for {what}; {:?}", self.report());
-            std::thread::sleep(Duration::from_millis(1));
+            assert!(start.elapsed() < 600 * SECOND, "waited in vain for {what}; {:?}", self.report());
+            sleep(Duration::from_millis(1) + start.elapsed() / 8).await;
         }
     }
 
     /// Waits until the source is connected and the store has the pods of the API server.
-    fn eventually_equal(&self) {
+    async fn eventually_equal(&self) {
         let expected = expected::pods(&self.server.cluster());
         self.eventually("the pods of the API server in the store", |fixture| {
             let store = fixture.store();
             let pods = store.pods.iter().map(|(uid, pod)| (uid, &pod.pod));
             fixture.report().is_connected && store.has_set && pods.eq(&expected)
-        });
+        })
+        .await;
     }
 
     /// Waits until the source reports a problem that contains `text`.
-    fn eventually_problem(&self, text: &str) {
+    async fn eventually_problem(&self, text: &str) {
         self.eventually(&format!("a problem with {text:?}"), |fixture| {
             fixture.report().problem.as_ref().is_some_and(|problem| problem.contains(text))
-        });
+        })
+        .await;
     }
 }

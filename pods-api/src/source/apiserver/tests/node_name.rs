@@ -2,74 +2,74 @@
 
 use super::*;
 
-#[test]
-fn unknown_node_is_a_problem_and_not_an_empty_set() {
+#[tokio::test(start_paused = true)]
+async fn unknown_node_is_a_problem_and_not_an_empty_set() {
     let fixture = Fixture::start(|cluster| {
-        cluster.nodes.clear();
-        cluster.nodes.insert("worker-1.example.com", vec!["10.0.0.7"]);
-        cluster.nodes.insert("worker-2.example.com", vec!["10.0.0.8"]);
+        cluster.delete("nodes", NODE);
+        cluster.set_node("node-1.example.com", &["10.0.0.7"]);
+        cluster.set_node("node-2.example.com", &["10.0.0.8"]);
     });
-    fixture.eventually_problem("the cluster has no node worker-1; set the node's name with --node-name");
-    fixture.eventually_problem("existing nodes: worker-1.example.com");
-    assert!(!fixture.report().problem.as_ref().unwrap().contains("worker-2"));
+    fixture.eventually_problem("the cluster has no node node-1; set the node's name with --node-name").await;
+    fixture.eventually_problem("existing nodes: node-1.example.com").await;
+    assert!(!fixture.report().problem.as_ref().unwrap().contains("node-2"));
     assert!(!fixture.store().has_set);
     // The node registers after the start of the source.
-    fixture.server.change(|cluster| cluster.nodes.insert(NODE, vec!["10.0.0.7"]));
-    fixture.eventually_equal();
+    fixture.server.change(|cluster| cluster.set_node(NODE, &["10.0.0.7"]));
+    fixture.eventually_equal().await;
     assert_eq!(fixture.report().problem, None);
 }
 
-#[test]
-fn deletion_of_the_node_does_not_stop_the_source() {
+#[tokio::test(start_paused = true)]
+async fn deletion_of_the_node_does_not_stop_the_source() {
     let fixture = Fixture::start(|cluster| cluster.create("a"));
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
     fixture.server.change(|cluster| {
-        cluster.nodes.clear();
-        cluster.delete("a");
-        cluster.disrupt(cluster::Disruption::Cut);
+        cluster.delete("nodes", NODE);
+        cluster.delete("pods", "a");
+        cluster.disrupt(Disruption::Cut);
     });
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
 }
 
-#[test]
-fn addresses_are_sent_when_they_change() {
+#[tokio::test(start_paused = true)]
+async fn addresses_are_sent_when_they_change() {
     let fixture = Fixture::start(|cluster| {
-        cluster.nodes.insert(NODE, vec!["10.0.0.7", "fd00::7"]);
+        cluster.set_node(NODE, &["10.0.0.7", "fd00::7"]);
     });
-    fixture.eventually_equal();
-    let reopen = |fixture: &Fixture| {
+    fixture.eventually_equal().await;
+    let reopen = async |fixture: &Fixture| {
         let watches = fixture.report().watches;
-        fixture.server.change(|cluster| cluster.disrupt(cluster::Disruption::Close));
-        fixture.eventually("a new watch", |fixture| fixture.report().watches > watches);
+        fixture.server.change(|cluster| cluster.disrupt(Disruption::Close));
+        fixture.eventually("a new watch", |fixture| fixture.report().watches > watches).await;
     };
-    reopen(&fixture);
-    fixture.server.change(|cluster| cluster.nodes.insert(NODE, vec!["10.0.0.9"]));
-    reopen(&fixture);
+    reopen(&fixture).await;
+    fixture.server.change(|cluster| cluster.set_node(NODE, &["10.0.0.9"]));
+    reopen(&fixture).await;
     let addresses: Vec<_> = fixture.store().addresses.iter().flatten().map(ToString::to_string).collect();
     assert_eq!(addresses, ["10.0.0.7", "fd00::7", "10.0.0.9"]);
 }
 
-#[test]
-fn pods_are_served_without_the_permission_to_get_the_node() {
+#[tokio::test(start_paused = true)]
+async fn pods_are_served_without_the_permission_to_get_the_node() {
     let fixture = Fixture::start(|cluster| {
         cluster.create("a");
         cluster.refuse("/nodes/", 403, "Forbidden");
     });
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
     let restriction = fixture.report().restriction.clone().unwrap();
     assert!(restriction.contains("not allowed to get nodes"), "{restriction}");
     assert!(fixture.store().addresses.is_empty());
 }
 
-#[test]
-fn node_without_pods_is_a_problem_if_its_name_cannot_be_checked() {
+#[tokio::test(start_paused = true)]
+async fn node_without_pods_is_a_problem_if_its_name_cannot_be_checked() {
     let fixture = Fixture::start(|cluster| cluster.refuse("/nodes/", 403, "Forbidden"));
-    fixture.eventually("a connection", |fixture| fixture.report().is_connected);
-    let summary = fixture.report().summary(Instant::now());
+    fixture.eventually("a connection", |fixture| fixture.report().is_connected).await;
+    let summary = fixture.report().summary(Instant::now().into_std());
     assert!(!fixture.report().works() && summary.contains("--node-name"), "{summary}");
     fixture.server.change(|cluster| cluster.create("a"));
-    fixture.eventually("the source to work", |fixture| fixture.report().works());
-    fixture.server.change(|cluster| cluster.delete("a"));
-    fixture.eventually("no pods", |fixture| fixture.report().pods == 0);
+    fixture.eventually("the source to work", |fixture| fixture.report().works()).await;
+    fixture.server.change(|cluster| cluster.delete("pods", "a"));
+    fixture.eventually("no pods", |fixture| fixture.report().pods == 0).await;
     assert!(fixture.report().works());
 }

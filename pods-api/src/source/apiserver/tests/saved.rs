@@ -5,9 +5,9 @@ use super::*;
 use crate::state;
 
 /// Saves the pods `a` and `b` and the mirror pod of `static`.
-fn saved() -> tempfile::TempDir {
+async fn saved() -> tempfile::TempDir {
     let fixture = Fixture::start(prepare);
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
     let directory = tempfile::tempdir().unwrap();
     let store = fixture.store();
     let pods = store.pods.values().map(|pod| &*pod.pod);
@@ -19,99 +19,80 @@ fn saved() -> tempfile::TempDir {
 fn prepare(cluster: &mut Cluster) {
     cluster.create("a");
     cluster.create("b");
-    cluster.put(mirror("m", "static"));
+    cluster.put("pods", mirror("m", "static"));
 }
 
-fn config(directory: &tempfile::TempDir) -> ApiServerConfig {
+fn config_with(directory: &tempfile::TempDir) -> ApiServerConfig {
     ApiServerConfig {
         saved_pods: state::SavedPods::load(directory.path(), &NodeName::from(NODE)).unwrap(),
-        first_list_timeout: TIMEOUT,
-        ..quick_config()
+        ..config()
     }
 }
 
-#[test]
-fn saved_pods_are_sent_while_the_api_server_is_unavailable() {
-    let directory = saved();
-    let fixture = Fixture::with_config(config(&directory), |cluster| {
+#[tokio::test(start_paused = true)]
+async fn saved_pods_are_sent_while_the_api_server_is_unavailable() {
+    let directory = saved().await;
+    let fixture = Fixture::with_config(config_with(&directory), |cluster| {
         prepare(cluster);
         // More than the source sends before the test removes the rest.
-        (0..10_000).for_each(|_| cluster.refuse("/", 503, "ServiceUnavailable"));
+        (0..100).for_each(|_| cluster.refuse("/", 503, "ServiceUnavailable"));
     });
-    fixture.eventually("the saved pods", |fixture| fixture.store().has_set);
+    fixture.eventually("the saved pods", |fixture| fixture.store().has_set).await;
     assert_eq!(fixture.store().pods.keys().collect::<Vec<_>>(), ["a", "b", "static"]);
-    fixture.eventually("saved pods in the report", |fixture| fixture.report().saved_at.is_some());
+    fixture.eventually("saved pods in the report", |fixture| fixture.report().saved_at.is_some()).await;
     fixture.server.change(|cluster| {
-        cluster.delete("a");
+        cluster.delete("pods", "a");
         cluster.create("c");
-        cluster.errors.clear();
+        cluster.refusals.clear();
     });
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
     let store = fixture.store();
     assert_eq!((store.changes, &*store.removed), (2, &["a".to_owned()][..]));
     assert_eq!(fixture.report().saved_at, None);
 }
 
-#[test]
-fn saved_pods_are_sent_if_the_api_server_does_not_respond() {
-    let directory = saved();
-    let config = ApiServerConfig { first_list_timeout: Duration::from_millis(10), ..config(&directory) };
-    let (listener, store) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), Arc::default());
-    let address = listener.local_addr().unwrap();
-    // The kernel accepts connections, but no program responds.
-    let connect = move || -> Result<Client, ConnectError> {
-        Ok(Client::try_from(kube_client::Config::new(format!("http://{address}").parse()?))?)
-    };
-    let sink = {
-        let store: Arc<Mutex<StoredPods>> = Arc::clone(&store);
-        move |update| store.lock().unwrap().apply(update)
-    };
-    let _source = spawn(config, connect, sink).unwrap();
-    let deadline = Instant::now() + TIMEOUT;
-    while store.lock().unwrap().pods.len() != 3 {
-        assert!(Instant::now() < deadline, "the saved pods were not sent");
-        std::thread::sleep(Duration::from_millis(1));
-    }
+#[tokio::test(start_paused = true)]
+async fn saved_pods_are_sent_if_the_api_server_does_not_respond() {
+    let fixture = Fixture::with_config(config_with(&saved().await), |cluster| cluster.hanging = Some(""));
+    sleep(2 * SECOND).await;
+    assert_eq!(fixture.store().pods.len(), 3);
 }
 
-#[test]
-fn saved_pods_are_sent_whatever_keeps_the_api_server_from_listing_pods() {
-    let directory = saved();
+#[tokio::test(start_paused = true)]
+async fn saved_pods_are_sent_whatever_keeps_the_api_server_from_listing_pods() {
+    let directory = saved().await;
     for (path, code) in
         [("/pods", 429), ("/pods", 500), ("/pods", 403), ("/pods", 410), ("/", 401), ("/", 404)]
     {
-        let fixture = Fixture::with_config(config(&directory), |cluster| {
-            (0..10_000).for_each(|_| cluster.refuse(path, code, "Refused"));
+        let fixture = Fixture::with_config(config_with(&directory), |cluster| {
+            (0..100).for_each(|_| cluster.refuse(path, code, "Refused"));
         });
-        fixture.eventually("saved pods in the report", |fixture| fixture.report().saved_at.is_some());
+        fixture.eventually("saved pods in the report", |fixture| fixture.report().saved_at.is_some()).await;
         assert_eq!(fixture.store().pods.keys().collect::<Vec<_>>(), ["a", "b", "static"], "{path}: {code}");
     }
 }
 
-#[test]
-fn saved_pods_are_sent_while_the_first_list_does_not_end() {
-    let config = ApiServerConfig {
-        first_list_timeout: Duration::from_millis(200),
-        response_timeout: 2 * TIMEOUT,
-        ..config(&saved())
-    };
-    let fixture = Fixture::with_config(config, |cluster| cluster.drops_initial_bookmark = true);
-    fixture.eventually("the saved pods", |fixture| fixture.store().pods.len() == 3);
+#[tokio::test(start_paused = true)]
+async fn saved_pods_are_sent_while_the_first_list_does_not_end() {
+    let fixture =
+        Fixture::with_config(config_with(&saved().await), |cluster| cluster.drops_initial_bookmark = true);
+    sleep(2 * SECOND).await;
+    assert_eq!(fixture.store().pods.len(), 3);
 }
 
-#[test]
-fn pods_of_a_known_node_are_listed_although_the_node_cannot_be_read() {
-    let fixture = Fixture::with_config(config(&saved()), |cluster| {
+#[tokio::test(start_paused = true)]
+async fn pods_of_a_known_node_are_listed_although_the_node_cannot_be_read() {
+    let fixture = Fixture::with_config(config_with(&saved().await), |cluster| {
         cluster.create("new");
-        (0..100_000).for_each(|_| cluster.refuse("/nodes/", 500, "InternalError"));
+        (0..100).for_each(|_| cluster.refuse("/nodes/", 500, "InternalError"));
     });
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
 }
 
-#[test]
-fn saved_pods_are_not_sent_if_the_api_server_responds() {
-    let directory = saved();
-    let fixture = Fixture::with_config(config(&directory), |cluster| cluster.create("new"));
-    fixture.eventually_equal();
+#[tokio::test(start_paused = true)]
+async fn saved_pods_are_not_sent_if_the_api_server_responds() {
+    let directory = saved().await;
+    let fixture = Fixture::with_config(config_with(&directory), |cluster| cluster.create("new"));
+    fixture.eventually_equal().await;
     assert_eq!((fixture.store().changes, fixture.report().saved_at), (1, None));
 }

@@ -1,15 +1,13 @@
 //! Tests of the pods in the store after lists and events.
 
-use encoding::StoredPod;
 use serde_json::json;
 
-use super::cluster::Disruption;
 use super::*;
 use crate::source::apiserver::RestartReason;
 use crate::wire::varint::put_length_field;
 
-pub(super) fn mirror(uid: &str, static_uid: &str) -> StoredPod {
-    let mut pod = StoredPod::new(uid);
+pub(super) fn mirror(uid: &str, static_uid: &str) -> Object {
+    let mut pod = Object::pod(uid);
     pod.json["metadata"]["ownerReferences"] =
         json!([{"apiVersion": "v1", "kind": "Node", "name": NODE, "uid": "n"}]);
     pod.json["metadata"]["annotations"] = json!({
@@ -19,135 +17,134 @@ pub(super) fn mirror(uid: &str, static_uid: &str) -> StoredPod {
     pod
 }
 
-#[test]
-fn node_without_pods_has_an_empty_set() {
+#[tokio::test(start_paused = true)]
+async fn node_without_pods_has_an_empty_set() {
     let fixture = Fixture::start(|_| {});
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
     assert_eq!(fixture.store().changes, 1);
 }
 
-#[test]
-fn pods_of_this_node_are_requested_from_the_cache() {
+#[tokio::test(start_paused = true)]
+async fn pods_of_this_node_are_requested_from_the_cache() {
     let fixture = Fixture::start(|cluster| cluster.create("a"));
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
     let cluster = fixture.server.cluster();
-    let pods: Vec<_> = cluster.requests.iter().filter(|(_, url)| url.contains("/pods")).collect();
+    let pods: Vec<_> = cluster.requests.iter().filter(|it| it.target.contains("/pods")).collect();
     assert_eq!(pods.len(), 1);
-    for part in ["fieldSelector=spec.nodeName%3Dworker-1&", "resourceVersion=0", "sendInitialEvents=true"] {
-        assert!(pods[0].1.contains(part), "{pods:?}");
+    for part in ["fieldSelector=spec.nodeName%3Dnode-1&", "resourceVersion=0", "sendInitialEvents=true"] {
+        assert!(pods[0].target.contains(part), "{pods:?}");
     }
 }
 
-#[test]
-fn invisible_changes_do_not_change_the_store() {
+#[tokio::test(start_paused = true)]
+async fn invisible_changes_do_not_change_the_store() {
     let fixture = Fixture::start(|cluster| cluster.create("a"));
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
     fixture.server.change(|cluster| cluster.create("b"));
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
     fixture.server.change(|cluster| cluster.label("a", "new"));
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
     // Only the version and the managed fields change.
     fixture.server.change(|cluster| cluster.label("a", "new"));
-    fixture.server.change(|cluster| cluster.delete("b"));
-    fixture.eventually_equal();
+    fixture.server.change(|cluster| cluster.delete("pods", "b"));
+    fixture.eventually_equal().await;
     let store = fixture.store();
     assert_eq!(store.changes, 4, "the first set, the new pod, its removal, and one label");
     assert_eq!(store.removed, ["b"]);
 }
 
-#[test]
-fn protobuf_keeps_unknown_fields() {
-    let mut pod = StoredPod::new("a");
+#[tokio::test(start_paused = true)]
+async fn protobuf_keeps_unknown_fields() {
+    let mut pod = Object::pod("a");
     put_length_field(&mut pod.unknown, 200, b"newer");
-    let fixture = Fixture::start(|cluster| cluster.put(pod.clone()));
-    fixture.eventually_equal();
+    let fixture = Fixture::start(|cluster| drop(cluster.put("pods", pod.clone())));
+    fixture.eventually_equal().await;
     assert!(fixture.store().pods["a"].pod.ends_with(b"newer"));
 }
 
-#[test]
-fn json_is_accepted() {
+#[tokio::test(start_paused = true)]
+async fn json_is_accepted() {
     let fixture = Fixture::start(|cluster| {
         cluster.speaks_json_only = true;
-        cluster.put(mirror("m", "0123"));
+        cluster.put("pods", mirror("m", "0123"));
         cluster.create("a");
     });
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
     fixture.server.change(|cluster| cluster.label("a", "new"));
     fixture.server.change(Cluster::bookmark);
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
 }
 
-#[test]
-fn servers_without_streaming_lists_are_listed_in_pages() {
+#[tokio::test(start_paused = true)]
+async fn servers_without_streaming_lists_are_listed_in_pages() {
     for has_old_etcd in [false, true] {
         let fixture = Fixture::start(|cluster| {
             cluster.has_old_etcd = has_old_etcd;
             cluster.no_streaming_lists = !has_old_etcd;
             cluster.speaks_json_only = has_old_etcd;
-            (0..10).for_each(|pod| cluster.create(&format!("pod-{pod}")));
+            (0..1001).for_each(|pod| cluster.create(&format!("pod-{pod}")));
         });
-        fixture.eventually_equal();
-        // The ten pods need four pages of three.
-        assert_eq!(fixture.server.cluster().requests_with("&continue="), 3);
+        fixture.eventually_equal().await;
+        // The pods need three pages of 500.
+        assert_eq!(fixture.server.count("&continue="), 2);
         fixture.server.change(|cluster| cluster.create("later"));
-        fixture.eventually_equal();
+        fixture.eventually_equal().await;
     }
 }
 
-#[test]
-fn expired_page_causes_a_new_list() {
+#[tokio::test(start_paused = true)]
+async fn expired_page_causes_a_new_list() {
     let fixture = Fixture::start(|cluster| {
         cluster.no_streaming_lists = true;
-        (0..10).for_each(|pod| cluster.create(&format!("pod-{pod}")));
+        (0..501).for_each(|pod| cluster.create(&format!("pod-{pod}")));
         cluster.refuse("&continue=", 410, "Expired");
     });
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
     assert_eq!(fixture.report().restarts(RestartReason::Expired), 1);
 }
 
-#[test]
-fn streaming_list_that_does_not_end_is_replaced_by_pages() {
-    // Some proxies drop the bookmark that ends the initial events. The limit also applies to the page.
-    let config = ApiServerConfig { response_timeout: Duration::from_secs(3), ..quick_config() };
-    let fixture = Fixture::with_config(config, |cluster| {
+#[tokio::test(start_paused = true)]
+async fn streaming_list_that_does_not_end_is_replaced_by_pages() {
+    // Some proxies drop the bookmark that ends the initial events.
+    let fixture = Fixture::start(|cluster| {
         cluster.drops_initial_bookmark = true;
         cluster.create("a");
     });
-    fixture.eventually_equal();
-    assert_eq!(fixture.server.cluster().requests_with("&limit="), 1);
+    fixture.eventually_equal().await;
+    assert_eq!(fixture.server.count("&limit="), 1);
 }
 
-#[test]
-fn mirror_pod_is_sent_as_its_static_pod() {
+#[tokio::test(start_paused = true)]
+async fn mirror_pod_is_sent_as_its_static_pod() {
     let fixture = Fixture::start(|cluster| {
-        cluster.put(mirror("mirror-1", "0123"));
+        cluster.put("pods", mirror("mirror-1", "0123"));
         cluster.create("a");
     });
-    fixture.eventually_equal();
+    fixture.eventually_equal().await;
     assert!(fixture.store().pods.contains_key("0123"));
     // The kubelet creates a new mirror pod after a user deleted it.
-    fixture.server.change(|cluster| cluster.delete("mirror-1"));
-    fixture.eventually_equal();
+    fixture.server.change(|cluster| cluster.delete("pods", "mirror-1"));
+    fixture.eventually_equal().await;
     assert_eq!(fixture.store().removed, ["0123"]);
-    fixture.server.change(|cluster| cluster.put(mirror("mirror-2", "0123")));
-    fixture.eventually_equal();
+    fixture.server.change(|cluster| cluster.put("pods", mirror("mirror-2", "0123")));
+    fixture.eventually_equal().await;
     // If this happens while the source is not connected, the store does not change.
     let changes = fixture.store().changes;
     fixture.server.change(|cluster| {
-        cluster.delete("mirror-2");
+        cluster.delete("pods", "mirror-2");
         let mut pod = mirror("mirror-3", "0123");
         pod.json["metadata"]["name"] = json!("pod-mirror-2");
-        cluster.put(pod);
+        cluster.put("pods", pod);
         cluster.compact();
         cluster.disrupt(Disruption::Cut);
     });
-    fixture.eventually("a new list", |fixture| fixture.report().lists == 2);
-    fixture.eventually_equal();
+    fixture.eventually("a new list", |fixture| fixture.report().lists == 2).await;
+    fixture.eventually_equal().await;
     assert_eq!(fixture.store().changes, changes);
 }
 
-#[test]
-fn mirror_pod_of_the_kubelet_replaces_a_forged_one() {
+#[tokio::test(start_paused = true)]
+async fn mirror_pod_of_the_kubelet_replaces_a_forged_one() {
     let name = |fixture: &Fixture| fixture.name_of("0123");
     let started = |uid: &str| {
         let mut pod = mirror(uid, "0123");
@@ -155,36 +152,36 @@ fn mirror_pod_of_the_kubelet_replaces_a_forged_one() {
         pod
     };
     // The order does not matter, neither in events nor in a list.
-    let fixture = Fixture::start(|cluster| cluster.put(mirror("0-forged", "0123")));
-    fixture.eventually("the pods", |fixture| name(fixture).as_deref() == Some("pod-0-forged"));
-    fixture.server.change(|cluster| cluster.put(started("real")));
-    fixture.eventually("the real pod", |fixture| name(fixture).as_deref() == Some("pod-real"));
-    fixture.server.change(|cluster| cluster.put(mirror("1-forged", "0123")));
+    let fixture = Fixture::start(|cluster| drop(cluster.put("pods", mirror("0-forged", "0123"))));
+    fixture.eventually("the pods", |fixture| name(fixture).as_deref() == Some("pod-0-forged")).await;
+    fixture.server.change(|cluster| cluster.put("pods", started("real")));
+    fixture.eventually("the real pod", |fixture| name(fixture).as_deref() == Some("pod-real")).await;
+    fixture.server.change(|cluster| cluster.put("pods", mirror("1-forged", "0123")));
     fixture.server.change(|cluster| cluster.create("last"));
-    fixture.eventually("the last pod", |fixture| fixture.store().pods.contains_key("last"));
+    fixture.eventually("the last pod", |fixture| fixture.store().pods.contains_key("last")).await;
     assert_eq!(name(&fixture).as_deref(), Some("pod-real"));
 
     let fixture = Fixture::start(|cluster| {
-        cluster.put(mirror("0-forged", "0123"));
-        cluster.put(started("real"));
-        cluster.put(mirror("z-forged", "0123"));
+        cluster.put("pods", mirror("0-forged", "0123"));
+        cluster.put("pods", started("real"));
+        cluster.put("pods", mirror("z-forged", "0123"));
     });
-    fixture.eventually("the pods", |fixture| fixture.store().has_set);
+    fixture.eventually("the pods", |fixture| fixture.store().has_set).await;
     assert_eq!(name(&fixture).as_deref(), Some("pod-real"));
 }
 
-#[test]
-fn forged_mirror_pod_does_not_replace_an_api_pod() {
+#[tokio::test(start_paused = true)]
+async fn forged_mirror_pod_does_not_replace_an_api_pod() {
     let fixture = Fixture::start(|cluster| {
-        cluster.put(mirror("0-forged", "victim"));
+        cluster.put("pods", mirror("0-forged", "victim"));
         cluster.create("victim");
     });
     let name = |fixture: &Fixture| fixture.name_of("victim");
-    fixture.eventually("the pods", |fixture| fixture.store().has_set);
+    fixture.eventually("the pods", |fixture| fixture.store().has_set).await;
     assert_eq!(name(&fixture).as_deref(), Some("pod-victim"));
-    fixture.server.change(|cluster| cluster.put(mirror("1-forged", "victim")));
-    fixture.server.change(|cluster| cluster.delete("1-forged"));
+    fixture.server.change(|cluster| cluster.put("pods", mirror("1-forged", "victim")));
+    fixture.server.change(|cluster| cluster.delete("pods", "1-forged"));
     fixture.server.change(|cluster| cluster.create("last"));
-    fixture.eventually("the last pod", |fixture| fixture.store().pods.contains_key("last"));
+    fixture.eventually("the last pod", |fixture| fixture.store().pods.contains_key("last")).await;
     assert_eq!(name(&fixture).as_deref(), Some("pod-victim"));
 }

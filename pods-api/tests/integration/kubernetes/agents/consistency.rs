@@ -13,7 +13,7 @@ fn patch(node: &Node, path: &str) {
 #[test]
 fn get_has_the_own_write_although_the_copy_is_behind() {
     let node = Node::with_pods_of_cluster();
-    node.api_server.objects().hold_events(true);
+    node.api_server.cluster().holds_events = true;
     for path in PATHS {
         assert!(!node.is_forwarded(path), "{path}");
         patch(&node, path);
@@ -27,13 +27,13 @@ fn list_waits_for_the_own_write() {
     for (path, list, name) in [(PATHS[1], "namespaces", "shop"), (PATHS[2], "pods", "db")] {
         let list = format!("/api/v1/{list}?labelSelector=a");
         assert_eq!(node.names(&list), [""; 0]);
-        node.api_server.objects().hold_events(true);
+        node.api_server.cluster().holds_events = true;
         let mut connection = node.tls.connect();
         patch(&node, path);
         write!(connection, "GET {list} HTTP/1.0\r\nAuthorization: Bearer {}\r\n\r\n", node.token).unwrap();
         // One thread serves both requests, so it has begun the first by now.
         assert_eq!(node.get("/livez").code, 200);
-        node.api_server.objects().hold_events(false);
+        node.api_server.cluster().holds_events = false;
         assert_eq!(exchange(connection, "").json()["items"][0]["metadata"]["name"], name);
     }
 }
@@ -44,7 +44,7 @@ fn get_after_a_conflict_has_the_version_of_the_api_server() {
     let ours = version(&node.get(PATHS[2]).json());
     assert_eq!(node.send(&format!("PUT {}", PATHS[2]), "\r\n").code, 409);
     let theirs = version(&node.get(PATHS[2]).json());
-    assert_eq!(theirs, version(&node.api_server.objects().get("pods", "db").unwrap()));
+    assert_eq!(theirs, version(&node.api_server.cluster().get("pods", "db").unwrap().json));
     for (resource, version) in [("services", ours), ("namespaces", ours), ("pods", theirs)] {
         let mut watch = node.get(&format!("/api/v1/{resource}?watch=1&resourceVersion={version}"));
         assert_eq!(watch.event().unwrap().1["reason"], "Expired", "{resource}");
@@ -54,20 +54,19 @@ fn get_after_a_conflict_has_the_version_of_the_api_server() {
 #[test]
 fn watch_from_before_the_copies_expires_only_without_the_api_server() {
     let node = Node::start("node", &[]);
-    let objects = node.api_server.objects();
-    objects.add_namespace("new");
+    node.api_server.cluster().add_namespace("new");
     let [early, covered] = ["shop", "new"].map(|name| {
         format!(
             "/api/v1/namespaces?watch=1&resourceVersion={}",
-            version(&objects.get("namespaces", name).unwrap())
+            version(&node.api_server.cluster().get("namespaces", name).unwrap().json)
         )
     });
     for (watch, is_forwarded) in [(&early, true), (&covered, false)] {
         assert_eq!(node.get(watch).code, 200);
-        assert_eq!(node.api_server.targets_of(&node.token).contains(watch), is_forwarded, "{watch}");
+        assert_eq!(node.targets_of(&node.token).contains(watch), is_forwarded, "{watch}");
     }
     // The client then lists the copies.
-    node.api_server.set_away(true);
+    node.api_server.set_unreachable(true);
     assert_eq!(node.get(&early).event().unwrap().1["reason"], "Expired");
 }
 
@@ -98,12 +97,11 @@ fn static_pod_looks_like_a_mirror_and_needs_its_namespace() {
     assert_eq!(open.event_of("etcd-node-1"), "ADDED");
     assert_eq!(node.get(&format!("{watch}&resourceVersion={listed}")).event_of("etcd-node-1"), "ADDED");
     assert_eq!(node.names("/api/v1/namespaces"), ["lost", "shop"], "although its own event is late");
-    let objects = node.api_server.objects();
-    objects.change("pods", "DELETED", objects.get("pods", "proof").unwrap());
+    node.api_server.cluster().delete("pods", "proof");
     assert_eq!(open.event_of("etcd-node-1"), "DELETED");
     eventually("the end of both pods", TIMEOUT, || node.names(LIST).is_empty().then_some(()));
 
-    node.api_server.set_away(true);
+    node.api_server.set_unreachable(true);
     node.restart();
     check(&node);
 }

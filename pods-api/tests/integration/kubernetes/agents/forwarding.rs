@@ -24,24 +24,18 @@ fn api_server_gets_the_token_of_the_agent_and_no_other_identity() {
     ];
     let response =
         node.send("GET http://other.example/api/v1/pods?a=b", &format!("{}\r\n\r\n", headers.join("\r\n")));
-    assert_eq!(response.json(), json!({"forwarded": "/api/v1/pods"}));
+    assert_eq!(response.code, 200);
     let timed = r#"pods_api_kubernetes_request_duration_seconds_count{request="forwarded"}"#;
     assert_eq!(node.tls.server.metric(timed), Some(1.0));
-    let head = node
-        .api_server
-        .state()
-        .requests
-        .iter()
-        .find(|head| head.uri.query() == Some("a=b"))
-        .cloned()
-        .unwrap();
+    let requests = node.api_server.cluster().requests.clone();
+    let head = requests.into_iter().find(|request| request.target.ends_with("?a=b")).unwrap().head;
     assert_eq!(head.uri, "/api/v1/pods?a=b");
     let mut received: Vec<_> =
         head.headers.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap())).collect();
     received.sort();
     let expected = [
         format!("authorization: Bearer {}", node.token),
-        node.api_server.url().replace("https://", "host: "),
+        node.listener.url.replace("https://", "host: "),
         "impersonate-user: admin".to_owned(),
         "user-agent: agent/1".to_owned(),
         "x-forwarded-for: 127.0.0.1".to_owned(),
@@ -115,7 +109,7 @@ fn closed_connection_repeats_a_read_once_and_a_write_never() {
     for (method, closures, expected) in
         [("GET", 1, (200, 2, false)), ("GET", 2, (503, 2, true)), ("POST", 1, (503, 1, false))]
     {
-        node.api_server.state().closures = closures;
+        node.api_server.cluster().closures = closures;
         let before = node.api_server.count("/fragile");
         let response = node.send(&format!("{method} /fragile"), "\r\n");
         let may_retry = response.headers.contains(&"retry-after: 1".to_owned());

@@ -1,10 +1,8 @@
 //! Pods with the label `pods-api/view`, against an API server that the tests control. `cluster::moved` has real agents
 //! and the real one.
 
-mod api_server;
 mod consistency;
 mod forwarding;
-mod objects;
 mod outages;
 mod rights;
 mod shares;
@@ -14,13 +12,14 @@ use std::fs;
 use std::io::Write as _;
 
 use pods_api::api::kubernetes::tokens::testing::TokenIssuer;
+use pods_api::wire::{encode_pod, parse_json};
+use pods_api_fake_apiserver::{FakeApiServer, TARGET_HEADER, TlsListener};
 use serde_json::{Value, json};
 
 use super::client::{Response, exchange};
 use super::tls::TlsServer;
 use super::{OTHER, WEB, manifest, setup};
 use crate::harness::{TIMEOUT, eventually, pod_manifest};
-use api_server::FakeApiServer;
 
 const ALL_RIGHTS: [&str; 7] = [
     "get pods",
@@ -36,6 +35,7 @@ const ALL_RIGHTS: [&str; 7] = [
 struct Node {
     tls: TlsServer,
     api_server: FakeApiServer,
+    listener: TlsListener,
     token: String,
     standby: Option<crate::harness::Server>,
 }
@@ -43,14 +43,19 @@ struct Node {
 impl Node {
     fn start(view: &str, arguments: &[&str]) -> Self {
         let issuer = TokenIssuer::new("k1");
-        let api_server = FakeApiServer::start(issuer.public_key());
-        api_server.set_rights(&ALL_RIGHTS);
+        let api_server = FakeApiServer::new(|pod| {
+            encode_pod(&parse_json(pod.to_string().as_bytes()).unwrap()).unwrap().to_vec()
+        });
+        api_server
+            .change(|cluster| (cluster.key, cluster.permissions) = (issuer.public_key(), ALL_RIGHTS.into()));
+        let listener = api_server.listen();
         let setup = setup().arguments(arguments).manifest("web.json", &agent_manifest(view));
         let setup = setup.manifest("other.json", &manifest(OTHER, "other", "a"));
         let token = token_of(&issuer, WEB);
         Self {
-            tls: TlsServer::with_api_server(&api_server.url(), issuer, setup),
+            tls: TlsServer::with_api_server(&listener.url, issuer, setup),
             api_server,
+            listener,
             token,
             standby: None,
         }
@@ -64,7 +69,7 @@ impl Node {
     }
 
     fn add_pod(&self, namespace: &str, name: &str) {
-        self.api_server.objects().change("pods", "ADDED", pod(namespace, name));
+        self.api_server.cluster().put("pods", pod(namespace, name));
         eventually("the new pod", TIMEOUT, || {
             self.names("/api/v1/pods").contains(&name.to_owned()).then_some(())
         });
@@ -97,7 +102,13 @@ impl Node {
     }
 
     fn is_forwarded(&self, target: &str) -> bool {
-        self.get(target).json().get("forwarded").is_some()
+        self.get(target).headers.iter().any(|header| header.starts_with(TARGET_HEADER))
+    }
+
+    /// The targets of the requests with a token at the API server.
+    fn targets_of(&self, token: &str) -> Vec<String> {
+        let cluster = self.api_server.cluster();
+        cluster.requests.iter().filter(|it| it.token() == Some(token)).map(|it| it.target.clone()).collect()
     }
 
     /// Restarts the server, which makes all of its decisions expire.
@@ -151,10 +162,10 @@ fn agent_reads_its_pods_its_node_and_namespaces_here() {
     assert_eq!(node.get("/api/v1/nodes/node-1").json()["kind"], "Node");
     let mut namespaces = node.get("/api/v1/namespaces?watch=1");
     assert_eq!(namespaces.event_of("shop"), "ADDED");
-    node.api_server.objects().add_namespace("new");
+    node.api_server.cluster().add_namespace("new");
     assert_eq!(namespaces.event_of("new"), "ADDED");
     assert_eq!(node.names("/api/v1/namespaces"), ["new", "shop"]);
-    let asked = node.api_server.targets_of(&node.token);
+    let asked = node.targets_of(&node.token);
     assert!(asked.iter().all(|target| target.ends_with("reviews") || target == "/readyz"), "{asked:?}");
 
     assert!(!node.is_forwarded("/api/v1/namespaces/shop/pods/web-node-1"));
@@ -168,8 +179,8 @@ fn agent_reads_its_pods_its_node_and_namespaces_here() {
             .metric(&format!(r#"pods_api_agent_{name}_total{{account="shop/agent",answer="{answer}"}}"#))
     };
     assert_eq!((metric("requests", "here"), metric("requests", "forwarded")), (Some(5.0), Some(2.0)));
-    assert_eq!(metric("sent_bytes", "forwarded"), Some(90.0));
-    node.tls.server.wait_for_report("forwarded: 2 requests, 90 B (nodes, pods)");
+    assert_eq!(metric("sent_bytes", "forwarded"), Some(178.0));
+    node.tls.server.wait_for_report("forwarded: 2 requests, 178 B (nodes, pods)");
     assert!(!node.tls.server.http("/readyz?verbose").1.contains("has not called"));
 }
 
@@ -205,7 +216,7 @@ fn callers_with_and_without_the_label_get_protobuf_if_they_prefer_it() {
 #[test]
 fn server_that_may_not_read_namespaces_forwards_and_says_so() {
     let node = Node::start("node", &[]);
-    node.api_server.state().forbids_server = true;
+    node.api_server.cluster().forbids_server = true;
     assert!(node.is_forwarded("/api/v1/namespaces"));
     node.tls.server.wait_for_report("this server may not list and watch namespaces");
 }

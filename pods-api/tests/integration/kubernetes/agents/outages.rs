@@ -1,7 +1,6 @@
 //! Agents while the API server is away. `proxy::tests` has the cases that depend on time.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 use super::*;
 
@@ -19,7 +18,7 @@ fn agent_starts_after_a_restart_in_an_outage() {
         )
     };
     let before = start(&node);
-    node.api_server.set_away(true);
+    node.api_server.set_unreachable(true);
     node.restart();
     assert_eq!(start(&node), before);
     node.tls.server.wait_for_report("the API server is unreachable");
@@ -37,12 +36,12 @@ fn agent_starts_after_a_restart_in_an_outage() {
         assert_eq!((response.code, has_delay), (code, code == 429), "{target}");
     }
 
-    let mut namespaces = node.get("/api/v1/namespaces?watch=1&resourceVersion=2");
-    node.api_server.set_away(false);
+    let mut namespaces = node.get("/api/v1/namespaces?watch=1&resourceVersion=102");
+    node.api_server.set_unreachable(false);
     eventually("the watch of the server", TIMEOUT, || {
         (node.api_server.count("/api/v1/namespaces?watch") == 2).then_some(())
     });
-    node.api_server.objects().add_namespace("new");
+    node.api_server.cluster().add_namespace("new");
     assert_eq!(namespaces.event_of("new"), "ADDED", "the watch goes on");
     assert!(node.is_forwarded("/api/v1/services"));
 
@@ -76,17 +75,17 @@ fn damaged_files_are_replaced() {
 fn watches_of_the_server_share_one_connection() {
     let node = Node::with_pods_of_cluster();
     assert_eq!(node.names("/api/v1/namespaces"), ["shop"]);
-    let requests = node.api_server.state().requests.clone();
-    let watches = requests.iter().filter(|head| head.uri.to_string().contains("watch="));
-    let connections: BTreeSet<_> = watches.map(|head| head.extensions.get::<SocketAddr>()).collect();
+    let requests = node.api_server.cluster().requests.clone();
+    let watches = requests.iter().filter(|request| request.target.contains("watch="));
+    let connections: BTreeSet<_> = watches.map(|request| request.connection).collect();
     assert_eq!(connections.len(), 1);
 }
 
 #[test]
 fn five_thousand_namespaces_are_listed_once_and_in_pages() {
     let node = Node::start("node", &[]);
-    let objects = node.api_server.objects();
-    let size: usize = (1..5000).map(|number| objects.add_namespace(&format!("team-{number}"))).sum();
+    let size: usize =
+        (1..5000).map(|number| node.api_server.cluster().add_namespace(&format!("team-{number}"))).sum();
     assert_eq!(node.get("/api/v1/nodes/node-1").code, 200);
     let before = node.memory();
     eventually("the copies", TIMEOUT, || (!node.is_forwarded("/api/v1/namespaces/shop")).then_some(()));
@@ -95,10 +94,10 @@ fn five_thousand_namespaces_are_listed_once_and_in_pages() {
     assert!(used < 3 * size, "{used} B for namespaces of {size} B");
 
     let mut watch = node.get("/api/v1/namespaces?watch=1&fieldSelector=metadata.name%3Dnew");
-    node.api_server.set_away(true);
+    node.api_server.set_unreachable(true);
     node.tls.server.wait_for_report("the API server is unreachable");
-    objects.add_namespace("new");
-    node.api_server.set_away(false);
+    node.api_server.cluster().add_namespace("new");
+    node.api_server.set_unreachable(false);
     assert_eq!(watch.event_of("new"), "ADDED");
     assert_eq!(node.api_server.count("/api/v1/namespaces?limit=250"), 20);
 }

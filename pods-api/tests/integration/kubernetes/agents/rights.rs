@@ -9,7 +9,7 @@ use super::*;
 #[test]
 fn cluster_decides_about_each_verb_and_namespace() {
     let node = Node::start("node", &[]);
-    node.api_server.set_rights(&["list pods in shop"]);
+    node.api_server.cluster().permissions = vec!["list pods shop"];
     assert_eq!(node.names("/api/v1/namespaces/shop/pods").len(), 2);
     for target in [
         "/api/v1/pods",
@@ -30,11 +30,11 @@ fn cluster_decides_about_each_verb_and_namespace() {
 #[test]
 fn denial_of_one_namespace_holds_also_in_an_outage() {
     let mut node = Node::start("node", &[]);
-    node.api_server.set_rights(&["get pods"]);
-    node.api_server.state().denied_namespace = Some("shop");
+    node.api_server.cluster().permissions = vec!["get pods"];
+    node.api_server.cluster().denied_namespace = Some("shop");
     assert!(node.is_forwarded("/api/v1/namespaces/other/pods/any"));
     assert_eq!(node.get("/api/v1/namespaces/shop/pods/web-node-1").code, 403);
-    node.api_server.set_away(true);
+    node.api_server.set_unreachable(true);
     node.restart();
     assert_eq!(node.get("/api/v1/namespaces/shop/pods/web-node-1").code, 403);
     assert_eq!(node.get("/api/v1/namespaces/shop/pods/other-node-1").code, 429);
@@ -46,11 +46,11 @@ fn deleted_account_reads_nothing_even_with_a_rule() {
         let mut node = Node::start("node", arguments);
         assert_eq!(node.get("/api/v1/namespaces").code, 200);
         let mut watch = node.get("/api/v1/pods?watch=1&labelSelector=none");
-        node.api_server.state().failure = Some(StatusCode::UNAUTHORIZED);
+        node.api_server.cluster().failure = Some(StatusCode::UNAUTHORIZED);
         assert_eq!(node.get("/api/v1/services").code, 401);
         assert_eq!(watch.event(), None);
         assert_eq!(node.get("/api/v1/pods").code, 401);
-        node.api_server.set_away(true);
+        node.api_server.set_unreachable(true);
         node.restart();
         assert_eq!(["/api/v1/pods", "/api/v1/namespaces"].map(|target| node.get(target).code), [401; 2]);
     }
@@ -65,10 +65,10 @@ fn new_server_knows_what_the_old_one_has_learned_last() {
     let manifests = node.tls.server.manifests().with_file_name("later");
     let new = node.tls.server.beside(&[&format!("--manifests={}", manifests.display())]);
     new.wait_for_log("not taking over yet");
-    node.api_server.set_rights(&["list namespaces"]);
+    node.api_server.cluster().permissions = vec!["list namespaces"];
     let answers = || ["/api/v1/pods", "/api/v1/namespaces", "/api"].map(|target| node.get(target).code);
     eventually("the denial", TIMEOUT, || (answers() == [403, 200, 200]).then_some(()));
-    node.api_server.set_away(true);
+    node.api_server.set_unreachable(true);
     std::os::unix::fs::symlink(node.tls.server.manifests(), manifests).unwrap();
     new.wait_for_log("took over");
     assert_eq!(answers(), [403, 200, 200]);
@@ -77,7 +77,7 @@ fn new_server_knows_what_the_old_one_has_learned_last() {
 #[test]
 fn access_rule_decides_about_pods_and_none_is_forwarded() {
     let node = Node::start("cluster", &[&format!("--allow=pod-uid={WEB},methods=list")]);
-    node.api_server.set_rights(&["watch pods"]);
+    node.api_server.cluster().permissions = vec!["watch pods"];
     assert_eq!(node.names("/api/v1/pods").len(), 2);
     assert_eq!(node.get("/api/v1/pods?watch=1").code, 403);
     assert_eq!(node.get("/api/v1/namespaces/shop/pods/web-node-1/log").code, 403);
@@ -124,18 +124,18 @@ fn connection_of_an_agent_gives_nothing_to_the_next_token() {
 #[test]
 fn caller_without_a_right_gets_no_pod() {
     let mut node = Node::start("node", &[]);
-    node.api_server.set_rights(&[]);
+    node.api_server.cluster().permissions = vec![];
     let mut elsewhere = pod("shop", "elsewhere");
     (elsewhere["spec"]["nodeName"], elsewhere["metadata"]["labels"]) =
         ("node-2".into(), json!({"pods-api/view": "node"}));
-    node.api_server.objects().change("pods", "ADDED", elsewhere);
+    node.api_server.cluster().put("pods", elsewhere);
     node.at_server_and_standby(|node| {
         assert_eq!(node.get("/pods").code, 403);
         // The server waits for a pod that may be new.
         for (pod, codes) in [(OTHER, [403; 2]), ("elsewhere", [401, 429])] {
             let token = token_of(&node.tls.issuer, pod);
             assert!(codes.contains(&node.tls.get(&token, "/api/v1/pods").code), "{pod}");
-            assert_eq!(node.api_server.targets_of(&token), [""; 0]);
+            assert_eq!(node.targets_of(&token), [""; 0]);
         }
         assert_eq!(exchange(node.tls.connect(), "GET /api/v1/pods HTTP/1.0\r\n\r\n").code, 401);
     });
@@ -166,7 +166,7 @@ fn no_path_gets_past_an_access_rule() {
                 ] {
                     node.get(target);
                 }
-                let forwarded = node.api_server.targets_of(&node.token);
+                let forwarded = node.targets_of(&node.token);
                 assert!(
                     !forwarded.concat().contains("pods") && node.is_forwarded("/api/v1/services"),
                     "{forwarded:?}"

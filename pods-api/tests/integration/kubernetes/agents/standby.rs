@@ -24,7 +24,7 @@ impl Node {
         for (uid, labels) in [(WEB, json!({"pods-api/view": "node"})), (OTHER, json!({}))] {
             let mut pod = pod("shop", &uid.replace('-', ""));
             (pod["metadata"]["uid"], pod["metadata"]["labels"]) = (uid.into(), labels);
-            self.api_server.objects().change("pods", "ADDED", pod);
+            self.api_server.cluster().put("pods", pod);
         }
         let standby = self
             .tls
@@ -43,7 +43,7 @@ impl Node {
     }
 
     fn last_forwarded(&self) -> String {
-        self.api_server.targets_of(&self.token).into_iter().rfind(|target| target.contains("/pods")).unwrap()
+        self.targets_of(&self.token).into_iter().rfind(|target| target.contains("/pods")).unwrap()
     }
 }
 
@@ -59,7 +59,7 @@ fn standby_serves_from_the_freeze_of_a_server_until_the_next_one_is_ready() {
     let mut resumed =
         node.get(&format!("/api/v1/pods?watch=1&resourceVersion={}", version.as_str().unwrap()));
     assert_eq!(resumed.event().unwrap().1["code"], 410);
-    let mut watch = node.get("/api/v1/pods?watch=1");
+    let mut watch = node.get("/api/v1/pods?watch=1&labelSelector=none");
     assert!(node.last_forwarded().contains("fieldSelector=spec%2EnodeName%3Dnode%2D1"));
     assert!(node.is_forwarded("/api/v1/nodes/node-1") && node.is_forwarded("/api"));
     assert_eq!(node.names("/pods").len(), 2);
@@ -109,7 +109,7 @@ fn new_standby_shares_the_port_only_after_it_has_reached_the_api_server() {
     let mut node = Node::start("node", &[]);
     node.start_standby();
     assert!(node.tls.server.stop().success());
-    node.api_server.state().forbids_server = true;
+    node.api_server.cluster().forbids_server = true;
     let next = node.standby().beside(&["--allow=namespace=shop"]);
     next.wait_for_log("cannot list pods at the API server: it answers 403");
     assert_eq!(next.http("/readyz").0, 503);
@@ -122,7 +122,7 @@ fn new_standby_shares_the_port_only_after_it_has_reached_the_api_server() {
     };
     assert_eq!(listeners(), 1);
 
-    node.api_server.state().forbids_server = false;
+    node.api_server.cluster().forbids_server = false;
     next.wait_for_report("[+]standby ok");
     assert_eq!(listeners(), 2);
     assert!(node.standby.as_mut().unwrap().stop().success());
