@@ -6,14 +6,15 @@
 
 use super::choice::{Witness, choose, is_ahead};
 use super::facts::PodFacts;
-use super::{Context, StatusInputs, containers, derive, entry, phase, v1};
+use super::forgotten::is_later;
+use super::{Context, StatusInputs, containers, convert, derive, entry, phase, v1};
 use crate::pod::BaseOrigin;
 
 /// Returns the status of a server that has shown nothing yet, if kubelet and runtime agree and `status` differs from it.
 pub(super) fn other_status(inputs: &StatusInputs<'_>, status: &v1::PodStatus) -> Option<v1::PodStatus> {
     let base =
         inputs.base.filter(|base| inputs.origin != BaseOrigin::LastKnown && base.start_time.is_some())?;
-    if inputs.previous.is_none() || has_same_states(base, status) {
+    if inputs.previous.is_none() || has_same_states(base, status) || may_be_removed(inputs, base) {
         return None;
     }
     let inputs = StatusInputs { previous: None, ..*inputs };
@@ -30,6 +31,18 @@ pub(super) fn other_status(inputs: &StatusInputs<'_>, status: &v1::PodStatus) ->
         return None;
     }
     Some(derive(&inputs)).filter(|agreed| !has_same_states(agreed, status))
+}
+
+/// Whether the kubelet may have ended the pod and removed its containers, while its reports wait for the API server. That
+/// wait has no limit, and the empty runtime would agree with a report from before the first container.
+fn may_be_removed(inputs: &StatusInputs<'_>, base: &v1::PodStatus) -> bool {
+    let booted_at = inputs.booted_at.map(convert::time_from_seconds);
+    let mut starts = inputs.previous.into_iter().flat_map(entry::all).filter_map(entry::started_at);
+    inputs.origin == BaseOrigin::ApiServer
+        && !phase::is_terminal(base.phase())
+        && inputs.has_runtime
+        && inputs.runtime.active_sandbox().is_none()
+        && starts.any(|start| !is_later(booted_at, Some(start)))
 }
 
 /// Whether the kubelet is about to end the pod. It reports the final phase to the API server only after it has stopped

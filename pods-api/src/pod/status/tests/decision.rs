@@ -180,3 +180,18 @@ fn kubelet_wins_a_dispute_unless_it_still_has_an_end_to_report() {
         assert_eq!(text(decide_with(&scene, &containerd(), |it| it.is_dispute_over = true)), expected);
     }
 }
+
+#[test]
+fn late_report_of_the_api_server_takes_back_no_removed_container_of_this_boot() {
+    let creating = begun("Pending").waiting("a", "", "ContainerCreating");
+    let failed = begun("Failed").terminated("a", "a0", 7, "Error").with(|entry| {
+        let exit = entry.state.as_mut().and_then(|state| state.terminated.as_mut());
+        exit.unwrap().started_at = Some(convert::time_from_seconds(1_000));
+    });
+    let removed = scene(pod().regular("a").policy("Never"), view()).base(creating).previous(failed);
+    for (booted_at, expected) in [(900, "Failed"), (2_000, "Pending")] {
+        let facts = RuntimeFacts { booted_at: Some(booted_at), ..containerd() };
+        let shown = text(decide_with(&removed, &facts, |it| it.is_dispute_over = true));
+        assert!(shown.starts_with(expected), "boot at {booted_at}: {shown}");
+    }
+}
