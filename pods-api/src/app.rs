@@ -4,6 +4,7 @@
 //! [`Server::supervise`]. The other threads belong to the modules.
 
 mod admin;
+mod api_server;
 mod check;
 mod clients;
 mod decoding;

@@ -18,6 +18,7 @@
 //! | 5 | [`service`] | Admits calls, and selects the pods and fields that a caller sees |
 //! | 6 | [`watch`] | Sends each change to each gRPC watch, once and in order |
 //! | 7 | [`access`] | Identifies callers, and has their rules, shares and rate limits |
+//! | 7 | [`apiserver`] | The client of the API server: its credentials, its health, and lists and watches |
 //! | 7 | [`state`] | Saves pods and the revision for the next start |
 //! | 8 | [`columns`] | The columns of `kubectl get pods` |
 //! | 8 | [`pod`] | The one writer: merges the sources, and publishes snapshots |
@@ -30,6 +31,7 @@
 
 pub mod access;
 pub mod api;
+mod apiserver;
 pub mod app;
 pub mod cli;
 mod columns;

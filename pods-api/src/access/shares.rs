@@ -7,11 +7,12 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::peer::PeerKey;
 use super::rate::{CallerBuckets, RateClass, RateConfig, RateLimited, RateLimits};
 use super::resource::{Exhausted, Resource, ResourceLimits, Scope};
+use crate::util::lock;
 
 /// From this number of shares on, a new caller evicts the share of one that has no connection. Until then the shares
 /// stay, so that a caller cannot reset its rate limit by connecting again.
@@ -80,7 +81,7 @@ impl Shares {
 
     /// Returns the share of a caller. Creates it if the caller is new.
     pub fn of(&self, caller: &PeerKey) -> Arc<Share> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.known);
         known.uses += 1;
         let now = known.uses;
         if let Some((share, used)) = known.shares.get_mut(caller) {

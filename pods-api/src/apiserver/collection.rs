@@ -1,17 +1,17 @@
-//! The requests for the pods of this node: lists, streaming lists and watches.
+//! The requests for the objects of one resource: lists, streaming lists and watches.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use tokio::time::Instant;
+use bytes::Bytes;
+use tokio::time::{Instant, timeout};
 
-use super::api_pod::{ApiPod, read_or_skip};
-use super::config::ApiServerConfig;
-use super::error::ApiServerError;
-use super::event_splitter::EventSplitter;
-use super::request::{ACCEPT_PODS, ApiRequests, ResponseBody};
-use super::response::{MalformedResponse, PodEvent, PodPage, ResourceVersion, read_event, read_page};
+use super::request::{ACCEPT_PODS, RESPONSE_TIMEOUT, ResponseBody};
+use super::response::{ListPage, read_event, read_page};
+use super::{
+    ACCEPT_JSON, ApiServerError, EventSplitter, MalformedResponse, MediaType, Requests, ResourceVersion,
+    WatchEvent, encode,
+};
 
 /// The memory limit for reading a list.
 ///
@@ -19,8 +19,27 @@ use super::response::{MalformedResponse, PodEvent, PodPage, ResourceVersion, rea
 /// of finished pods, which stay until they are garbage-collected.
 const MAX_LIST_BYTES: usize = 256 << 20;
 
-/// Node names consist of letters, digits, `-` and `.`, which need no escaping.
-const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
+/// How long a watch may be silent. The API server sends a bookmark each minute, but after a restart only once an object
+/// of the resource has changed.
+const SILENCE_LIMIT: Duration = Duration::from_secs(150);
+
+/// An object of a [`Collection`].
+pub(crate) trait Object {
+    /// What tells it from the other objects.
+    fn id(&self) -> &str;
+    fn version(&self) -> ResourceVersion;
+}
+
+type Decode<T> = Box<dyn Fn(MediaType, &Bytes) -> Result<Option<T>, MalformedResponse> + Send + Sync>;
+
+/// The objects of one resource that a field selector selects.
+pub(crate) struct Collection<T> {
+    pub(crate) resource: &'static str,
+    /// The value of the selector: the node of pods, or the name of another object. `None` for all objects.
+    pub(crate) selected: Option<String>,
+    /// Returns `None` for an object to skip.
+    pub(crate) decode: Decode<T>,
+}
 
 /// How new a list must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,167 +52,150 @@ pub(super) enum Freshness {
     Latest,
 }
 
-/// All pods of the node at one version.
-#[derive(Debug)]
-pub(super) struct CompleteState {
-    pub(super) version: ResourceVersion,
-    pub(super) pods: Vec<ApiPod>,
-}
-
 /// An open watch.
 #[derive(Debug)]
-pub(super) struct ApiServerWatch {
-    body: ResponseBody,
+pub(super) struct OpenWatch {
+    pub(super) body: ResponseBody,
     splitter: EventSplitter,
-    silence_limit: Duration,
     /// When the API server last sent anything.
     last_piece: Instant,
 }
 
-/// Percent-encodes text for a URL.
-pub(super) fn encode(text: &str) -> impl std::fmt::Display {
-    utf8_percent_encode(text, UNRESERVED)
-}
+impl<T: Object> Collection<T> {
+    /// Only the watch cache has an index of pods by node, so pods are listed from there. Other collections can be large,
+    /// and only etcd serves them in pages.
+    pub(super) fn is_listed_from_cache(&self) -> bool {
+        self.resource == "pods"
+    }
 
-fn pods_path(config: &ApiServerConfig) -> String {
-    // The API server allows a kubelet's credentials only this selector.
-    format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}", encode(config.node_name.as_str()))
-}
+    /// Lists the objects. Also returns the watch that continues the list, if the list was a streaming one.
+    pub(super) async fn list(
+        &self,
+        api: &Requests,
+        freshness: Freshness,
+    ) -> Result<(Vec<T>, ResourceVersion, Option<OpenWatch>), ApiServerError> {
+        let version = match freshness {
+            Freshness::Cached => "&resourceVersion=0".to_owned(),
+            Freshness::NotOlderThan(version) => format!("&resourceVersion={version}"),
+            Freshness::Latest => String::new(),
+        };
+        if self.is_listed_from_cache() {
+            match self.streaming_list(api, &version).await {
+                Err(error) if error.suggests_ordinary_list() => tracing::debug!(%error, "no streaming list"),
+                result => return result,
+            }
+        }
+        let limit = if self.is_listed_from_cache() { "limit=500" } else { "limit=250" };
+        let query = match freshness {
+            // With a limit, the API server would read the list from etcd instead of its cache.
+            Freshness::NotOlderThan(_) => format!("resourceVersionMatch=NotOlderThan{version}"),
+            _ => format!("{limit}{version}"),
+        };
+        let (mut objects, mut budget) = (Vec::new(), MAX_LIST_BYTES);
+        let mut page = self.page(api, &query, &mut budget, &mut objects).await?;
+        // All pages have the version of the first one.
+        let version = page.version;
+        while !page.next.is_empty() {
+            let query = format!("{limit}&continue={}", encode(&page.next));
+            page = self.page(api, &query, &mut budget, &mut objects).await?;
+        }
+        Ok((objects, version, None))
+    }
 
-/// Lists the pods, page by page.
-pub(super) async fn list(
-    api: &ApiRequests,
-    config: &ApiServerConfig,
-    freshness: Freshness,
-) -> Result<CompleteState, ApiServerError> {
-    let path = pods_path(config);
-    let limit = format!("limit={}", config.page_size);
-    let query = match freshness {
-        Freshness::Cached => format!("resourceVersion=0&{limit}"),
-        // With a limit, the API server would read the list from etcd instead of its cache.
-        Freshness::NotOlderThan(version) => {
-            format!("resourceVersion={version}&resourceVersionMatch=NotOlderThan")
+    /// The version that a list would have now.
+    pub(super) async fn latest_version(&self, api: &Requests) -> Result<ResourceVersion, ApiServerError> {
+        Ok(self.page(api, "limit=1", &mut { MAX_LIST_BYTES }, &mut Vec::new()).await?.version)
+    }
+
+    /// Opens a watch. It ends at a random time, so that the nodes do not reconnect together.
+    pub(super) async fn watch(&self, api: &Requests, query: &str) -> Result<OpenWatch, ApiServerError> {
+        let seconds = fastrand::u64(if self.is_listed_from_cache() { 300..600 } else { 1800..3600 });
+        let query = format!("watch=1&allowWatchBookmarks=true&timeoutSeconds={seconds}&{query}");
+        let body = self.get(api, "watch", &query).await?;
+        Ok(OpenWatch { splitter: EventSplitter::new(body.media_type), body, last_piece: Instant::now() })
+    }
+
+    /// Adds the objects of one page to `objects`, and subtracts its length from the budget.
+    async fn page(
+        &self,
+        api: &Requests,
+        query: &str,
+        budget: &mut usize,
+        objects: &mut Vec<T>,
+    ) -> Result<ListPage, ApiServerError> {
+        let response = self.get(api, "list", query).await?;
+        let (media_type, body) = (response.media_type, response.read_to_end(*budget).await?);
+        *budget -= body.len();
+        let mut page = read_page(media_type, &body)?;
+        for item in page.items.drain(..) {
+            objects.extend((self.decode)(media_type, &item)?);
         }
-        Freshness::Latest => limit.clone(),
-    };
-    let mut budget = MAX_LIST_BYTES;
-    let mut page = request_page(api, &format!("{path}&{query}"), &mut budget).await?;
-    config.undecodable.clear();
-    // All pages have the version of the first one.
-    let mut state = CompleteState { version: page.version, pods: Vec::new() };
-    loop {
-        state.pods.extend(page.pods.iter().filter_map(|pod| read_or_skip(pod, config)));
-        if page.next.is_empty() {
-            return Ok(state);
-        }
-        let target = format!("{path}&{limit}&continue={}", encode(&page.next));
-        page = request_page(api, &target, &mut budget).await?;
+        Ok(page)
+    }
+
+    /// Opens a watch, and reads its events up to the bookmark that ends the initial ones. They can include deletions.
+    async fn streaming_list(
+        &self,
+        api: &Requests,
+        version: &str,
+    ) -> Result<(Vec<T>, ResourceVersion, Option<OpenWatch>), ApiServerError> {
+        let query = format!("sendInitialEvents=true&resourceVersionMatch=NotOlderThan{version}");
+        let mut watch = self.watch(api, &query).await?;
+        let (media_type, mut objects, mut bytes) = (watch.body.media_type, HashMap::new(), 0);
+        let read = async {
+            while bytes <= MAX_LIST_BYTES {
+                match watch.next_event().await? {
+                    WatchEvent::Changed(object) => {
+                        bytes += object.len();
+                        objects
+                            .extend((self.decode)(media_type, &object)?.map(|it| (it.id().to_owned(), it)));
+                    }
+                    WatchEvent::Deleted(object) => {
+                        (self.decode)(media_type, &object)?.and_then(|it| objects.remove(it.id()));
+                    }
+                    WatchEvent::Bookmark { version, ends_initial_events: true } => {
+                        return Ok((objects.into_values().collect(), version, Some(watch)));
+                    }
+                    WatchEvent::Failed(status) => return Err(ApiServerError::from_event(status)),
+                    WatchEvent::Bookmark { .. } | WatchEvent::Unknown => {}
+                }
+            }
+            Err(MalformedResponse::new(format!("more than {MAX_LIST_BYTES} bytes of objects")).into())
+        };
+        // An old server ignores `sendInitialEvents`, so it never sends the bookmark.
+        timeout(RESPONSE_TIMEOUT, read).await.unwrap_or(Err(ApiServerError::EndlessList))
+    }
+
+    async fn get(&self, api: &Requests, verb: &str, query: &str) -> Result<ResponseBody, ApiServerError> {
+        // The API server allows a kubelet's credentials only these selectors.
+        let (field, accept) = if self.resource == "pods" {
+            ("spec.nodeName", ACCEPT_PODS)
+        } else {
+            ("metadata.name", ACCEPT_JSON)
+        };
+        let selector =
+            self.selected.as_ref().map(|value| format!("fieldSelector={field}%3D{}&", encode(value)));
+        let target = format!("/api/v1/{}?{}{query}", self.resource, selector.unwrap_or_default());
+        api.get(&target, accept, &format!("{verb} {}", self.resource)).await
     }
 }
 
-/// Requests one page of a list. Subtracts the length of the page from the budget.
-async fn request_page(
-    api: &ApiRequests,
-    target: &str,
-    budget: &mut usize,
-) -> Result<PodPage, ApiServerError> {
-    let response = api.get(target, ACCEPT_PODS, "list pods").await?;
-    let media_type = response.media_type;
-    let body = response.read_to_end(*budget).await?;
-    *budget -= body.len();
-    Ok(read_page(media_type, &body)?)
-}
-
-/// Opens a watch for the changes after `version`.
-pub(super) async fn watch(
-    api: &ApiRequests,
-    config: &ApiServerConfig,
-    version: ResourceVersion,
-) -> Result<ApiServerWatch, ApiServerError> {
-    open(api, config, &format!("resourceVersion={version}")).await
-}
-
-/// Opens a watch that begins with all pods, and reads them.
-pub(super) async fn streaming_list(
-    api: &ApiRequests,
-    config: &ApiServerConfig,
-    freshness: Freshness,
-) -> Result<(CompleteState, ApiServerWatch), ApiServerError> {
-    let version = match freshness {
-        Freshness::Cached => "&resourceVersion=0".to_owned(),
-        Freshness::NotOlderThan(version) => format!("&resourceVersion={version}"),
-        Freshness::Latest => String::new(),
-    };
-    let query = format!("sendInitialEvents=true&resourceVersionMatch=NotOlderThan{version}");
-    let mut watch = open(api, config, &query).await?;
-    // An old server ignores `sendInitialEvents`, so it never sends the bookmark that ends the initial events.
-    let state = tokio::time::timeout(config.response_timeout, watch.read_initial_events(config))
-        .await
-        .unwrap_or(Err(ApiServerError::EndlessList))?;
-    Ok((state, watch))
-}
-
-async fn open(
-    api: &ApiRequests,
-    config: &ApiServerConfig,
-    query: &str,
-) -> Result<ApiServerWatch, ApiServerError> {
-    // The server closes the watch after this time. It is random, so that the nodes do not reconnect at the same time.
-    let seconds = fastrand::u64(300..600);
-    let path = pods_path(config);
-    let target = format!("{path}&watch=1&allowWatchBookmarks=true&timeoutSeconds={seconds}&{query}");
-    let body = api.get(&target, ACCEPT_PODS, "watch pods").await?;
-    let splitter = EventSplitter::new(body.media_type);
-    Ok(ApiServerWatch { body, splitter, silence_limit: config.silence_limit, last_piece: Instant::now() })
-}
-
-impl ApiServerWatch {
+impl OpenWatch {
     /// Waits for the next event. Dropping the future loses nothing.
-    pub(super) async fn next_event(&mut self) -> Result<PodEvent, ApiServerError> {
+    pub(super) async fn next_event(&mut self) -> Result<WatchEvent, ApiServerError> {
         loop {
             if let Some(event) = self.splitter.next_event()? {
                 return Ok(read_event(self.body.media_type, &event)?);
             }
-            match self.body.next_piece(self.silence_limit.saturating_sub(self.last_piece.elapsed())).await {
+            match self.body.next_piece(SILENCE_LIMIT.saturating_sub(self.last_piece.elapsed())).await {
                 Ok(Some(piece)) => {
                     self.last_piece = Instant::now();
                     self.splitter.push(&piece);
                 }
                 Ok(None) if self.splitter.is_between_events() => return Err(ApiServerError::Closed),
                 Ok(None) => return Err(ApiServerError::Incomplete),
-                Err(ApiServerError::Timeout(_)) => return Err(ApiServerError::Silent(self.silence_limit)),
+                Err(ApiServerError::Timeout(_)) => return Err(ApiServerError::Silent(SILENCE_LIMIT)),
                 Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// Reads all events up to the bookmark that ends the initial ones. They can include changes and deletions.
-    async fn read_initial_events(
-        &mut self,
-        config: &ApiServerConfig,
-    ) -> Result<CompleteState, ApiServerError> {
-        config.undecodable.clear();
-        let mut pods = HashMap::new();
-        let mut bytes = 0;
-        loop {
-            match self.next_event().await? {
-                PodEvent::Changed(pod) => {
-                    bytes += pod.len();
-                    if bytes > MAX_LIST_BYTES {
-                        let error =
-                            MalformedResponse::new(format!("more than {MAX_LIST_BYTES} bytes of pods"));
-                        return Err(error.into());
-                    }
-                    pods.extend(read_or_skip(&pod, config).map(|pod| (pod.object.uid.clone(), pod)));
-                }
-                PodEvent::Deleted(pod) => {
-                    read_or_skip(&pod, config).and_then(|pod| pods.remove(&pod.object.uid));
-                }
-                PodEvent::Bookmark { version, ends_initial_events: true } => {
-                    return Ok(CompleteState { version, pods: pods.into_values().collect() });
-                }
-                PodEvent::Failed(status) => return Err(ApiServerError::from_event(status)),
-                PodEvent::Bookmark { .. } | PodEvent::Unknown => {}
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Finds the address of the API server and the credentials for it, and creates clients with them.
 //!
 //! [`Credentials::find`] runs before the process drops its capabilities, because the kubeconfig can belong to another
-//! user. Then the thread of the source owns the [`Credentials`].
+//! user. Then all threads share the [`Credentials`].
 //!
 //! This module builds the connections itself, because kube-client rejects what kubectl accepts: certificates of version
 //! 1, empty entries of `NO_PROXY`, empty fields, and missing files in `KUBECONFIG`. kube-client also keeps a plugin's

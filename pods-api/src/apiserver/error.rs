@@ -4,7 +4,6 @@ use std::error::Error;
 use std::time::Duration;
 
 use super::response::{ApiStatus, MalformedResponse, ResourceVersion};
-use super::status::RestartReason;
 use crate::pod::NodeName;
 use crate::util::causes::{self, with_causes};
 
@@ -13,16 +12,14 @@ pub(crate) type ConnectError = Box<dyn Error + Send + Sync>;
 
 /// Why a connection failed or ended.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ApiServerError {
+pub(crate) enum ApiServerError {
     #[error("no usable credentials for the API server: {}", with_causes(&**.0))]
     Credentials(#[source] ConnectError),
     #[error("the API server cannot be reached: {}", first_cause(.0))]
     Unreachable(#[source] kube_client::Error),
     #[error("the API server did not respond within {} s", .0.as_secs())]
     Timeout(Duration),
-    /// The watch was open, but nothing arrived for longer than [`ApiServerConfig::silence_limit`].
-    ///
-    /// [`ApiServerConfig::silence_limit`]: super::ApiServerConfig::silence_limit
+    /// The watch was open, but nothing arrived.
     #[error("the watch was silent for {} s", .0.as_secs())]
     Silent(Duration),
     #[error(
@@ -32,7 +29,7 @@ pub(super) enum ApiServerError {
     )]
     Unauthorized { status: ApiStatus, origin: Option<String> },
     #[error("not allowed to {action}: {}; {}", .status.message, advice(.status))]
-    Forbidden { action: &'static str, status: ApiStatus },
+    Forbidden { action: String, status: ApiStatus },
     /// The API server no longer has the requested version, or does not have it yet.
     #[error("the API server does not have the requested version: {0}")]
     Gone(String),
@@ -53,9 +50,59 @@ pub(super) enum ApiServerError {
     UnknownNode { name: NodeName, similar: Vec<String> },
 }
 
+/// Why a connection ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RestartReason {
+    /// The server closed the watch, as it does after some minutes.
+    Closed,
+    /// The watch was silent for too long.
+    Silent,
+    /// The server did not have the version to continue from.
+    Expired,
+    /// The connection failed or was lost.
+    Unreachable,
+    /// The credentials are invalid, a permission is missing, or the node is unknown.
+    Denied,
+    /// The server refused the request, for example because of its load.
+    Refused,
+    /// The response was invalid.
+    Malformed,
+}
+
+impl RestartReason {
+    /// All reasons.
+    pub(crate) const ALL: [Self; 7] = [
+        Self::Closed,
+        Self::Silent,
+        Self::Expired,
+        Self::Unreachable,
+        Self::Denied,
+        Self::Refused,
+        Self::Malformed,
+    ];
+
+    /// Whether the API server works, so that an agent with its own credentials and client would do better.
+    pub(crate) fn is_own_fault(self) -> bool {
+        matches!(self, Self::Denied | Self::Malformed)
+    }
+
+    /// The name in metrics.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Closed => "closed",
+            Self::Silent => "silent",
+            Self::Expired => "expired",
+            Self::Unreachable => "unreachable",
+            Self::Denied => "denied",
+            Self::Refused => "refused",
+            Self::Malformed => "malformed",
+        }
+    }
+}
+
 impl ApiServerError {
     /// Converts an ERROR event of a watch.
-    pub(super) fn from_event(status: ApiStatus) -> Self {
+    pub(crate) fn from_event(status: ApiStatus) -> Self {
         if status.is_gone() {
             Self::Gone(status.message)
         } else {
@@ -63,7 +110,7 @@ impl ApiServerError {
         }
     }
 
-    pub(super) fn reason(&self) -> RestartReason {
+    pub(crate) fn reason(&self) -> RestartReason {
         match self {
             Self::Credentials(_)
             | Self::Unauthorized { .. }
@@ -83,7 +130,7 @@ impl ApiServerError {
     /// Servers without streaming lists respond with 422 Invalid: those before 1.27 reject `resourceVersionMatch`, later
     /// ones reject `sendInitialEvents` if the feature gate `WatchList` is off. With an old etcd, such as 3.4.23, the
     /// watch begins with an ERROR event of code 500. Some proxies drop the bookmark that ends the initial events.
-    pub(super) fn suggests_ordinary_list(&self) -> bool {
+    pub(crate) fn suggests_ordinary_list(&self) -> bool {
         match self {
             Self::Refused { status, .. } => !matches!(status.code, 408 | 429 | 502..=504),
             Self::Malformed(_) | Self::Incomplete | Self::Closed | Self::EndlessList => true,
@@ -91,7 +138,17 @@ impl ApiServerError {
         }
     }
 
-    pub(super) fn retry_after(&self) -> Option<Duration> {
+    /// The HTTP status, if the API server has answered with an error.
+    pub(crate) fn code(&self) -> Option<u16> {
+        match self {
+            Self::Unauthorized { status, .. }
+            | Self::Forbidden { status, .. }
+            | Self::Refused { status, .. } => Some(status.code),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Refused { retry_after, .. } => *retry_after,
             _ => None,

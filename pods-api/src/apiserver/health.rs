@@ -1,106 +1,162 @@
-//! Concludes from the answer to `/readyz` how the API server is.
+//! Classifies the answers of the API server. No I/O.
 
 use std::time::Duration;
 
 use axum::body::Body;
-use http::{Request, Response, header};
-use tokio::time::Instant;
+use http::{HeaderMap, Request, Response, StatusCode, header};
+use tokio::time::{Instant, timeout};
 
-/// The API server never queues requests for this path.
-pub(super) const CHECK_PATH: &str = "/readyz";
-pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the API server can take for a health check.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_CHECK_BYTES: usize = 64 << 10;
 
 /// If the API server refuses to say for this long whether it is ready, it counts as ready.
 const MAX_REFUSAL: Duration = Duration::from_secs(30);
 
-/// How the API server is.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum ApiServerHealth {
-    #[default]
-    Ready,
-    /// It answers only from its caches.
-    WithoutDatabase,
-    /// It may not have read its roles yet, and denies everything until then.
-    Starting,
-    /// It does not answer, or only its load balancer does.
-    Away,
+/// An outage begins when the API server has not been ready for the first time, and ends when it has been ready for the
+/// second. So one that comes and goes does not make agents list their pods again each time.
+const OUTAGE_DELAY: Duration = Duration::from_secs(5);
+const RECOVERY_DELAY: Duration = Duration::from_secs(10);
+
+/// The longest delay that a server can request with `Retry-After`.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+
+/// What the status of a response says about the API server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Answered,
+    /// It rejects the credentials, or denies the permission. An API server that starts does that to everyone.
+    Denied,
+    /// It is overloaded, even if its [`Health`] is good.
+    Throttled,
+    Failed,
 }
 
-/// Knows since when the API server refuses to say whether it is ready.
-#[derive(Default)]
-pub(super) struct StartClock(Option<Instant>);
+/// The result of a health check. Flow control exempts these checks, so they say nothing about an overload.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Health {
+    #[default]
+    Ready,
+    /// It answers only from its caches, and its watches are silent.
+    WithoutDatabase,
+    /// It may not have read its roles yet.
+    Starting,
+    /// It does not answer, or only its load balancer does.
+    Unreachable,
+}
 
-impl ApiServerHealth {
-    pub(super) fn problem(self) -> Option<String> {
+/// The result of the health checks so far.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Availability {
+    pub(crate) health: Health,
+    pub(crate) is_outage: bool,
+    pub(crate) last_unreachable: Option<Instant>,
+    /// Since when the checks contradict `is_outage`.
+    changing_since: Option<Instant>,
+    /// Since when the API server refuses the checks.
+    refused_since: Option<Instant>,
+}
+
+impl Verdict {
+    pub(crate) fn of(status: StatusCode) -> Self {
+        match status.as_u16() {
+            401 | 403 => Self::Denied,
+            429 => Self::Throttled,
+            500.. => Self::Failed,
+            _ => Self::Answered,
+        }
+    }
+}
+
+/// The delay that a response asks for.
+pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let seconds = headers.get(header::RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
+    Some(Duration::from_secs(seconds).min(MAX_RETRY_AFTER))
+}
+
+impl Health {
+    /// Sends a health check with `send`. Returns the status of the response and the health that it shows.
+    pub(crate) async fn check(
+        send: impl AsyncFnOnce(Request<()>) -> Option<Response<Body>>,
+    ) -> Option<(Verdict, Self)> {
+        let request = Request::get("/readyz").header(header::USER_AGENT, super::USER_AGENT).body(()).ok()?;
+        timeout(CHECK_TIMEOUT, async { Self::read(send(request).await?).await }).await.ok()?
+    }
+
+    /// The body lists checks, such as `[-]etcd failed: reason withheld`. Only those that affect reads count.
+    pub(super) async fn read(response: Response<Body>) -> Option<(Verdict, Self)> {
+        let status = response.status();
+        let body = axum::body::to_bytes(response.into_body(), MAX_CHECK_BYTES).await.ok()?;
+        let has_failed = |check: &str| String::from_utf8_lossy(&body).contains(&format!("[-]{check}"));
+        let health = match status.as_u16() {
+            501.. => Self::Unreachable,
+            401 | 403 => Self::Starting,
+            _ if has_failed("informer-sync") || has_failed("poststarthook") => Self::Starting,
+            _ if has_failed("etcd") => Self::WithoutDatabase,
+            _ => Self::Ready,
+        };
+        Some((Verdict::of(status), health))
+    }
+
+    pub(crate) fn problem(self) -> Option<String> {
         let state = match self {
             Self::Ready => return None,
             Self::WithoutDatabase => "cannot read its database, etcd",
             Self::Starting => "is not ready",
-            Self::Away => "is unreachable",
+            Self::Unreachable => "is unreachable",
         };
         Some(format!("the API server {state}; where it cannot answer, agents get what pods-api has saved"))
     }
 }
 
-impl StartClock {
-    /// `answer` is the status and the body. The body lists checks, such as `[-]etcd failed: reason withheld`.
-    pub(super) fn judge(&mut self, answer: Option<(u16, String)>, now: Instant) -> ApiServerHealth {
-        let refused_since = self.0.take().unwrap_or(now);
-        match answer {
-            None | Some((501.., _)) => ApiServerHealth::Away,
-            Some((401 | 403, _)) => {
-                self.0 = Some(refused_since);
-                if now < refused_since + MAX_REFUSAL {
-                    ApiServerHealth::Starting
-                } else {
-                    ApiServerHealth::Ready
-                }
-            }
-            Some((_, text)) if text.contains("[-]informer-sync") || text.contains("[-]poststarthook") => {
-                ApiServerHealth::Starting
-            }
-            Some((_, text)) if text.contains("[-]etcd") => ApiServerHealth::WithoutDatabase,
-            Some(_) => ApiServerHealth::Ready,
-        }
+impl Availability {
+    pub(super) fn record(&mut self, check: Option<(Verdict, Health)>, now: Instant) {
+        let (verdict, health) = check.unwrap_or((Verdict::Failed, Health::Unreachable));
+        self.refused_since = (verdict == Verdict::Denied).then(|| self.refused_since.unwrap_or(now));
+        let never_says = self.refused_since.is_some_and(|since| now >= since + MAX_REFUSAL);
+        self.health = if never_says { Health::Ready } else { health };
+        self.last_unreachable = (health == Health::Unreachable).then_some(now).or(self.last_unreachable);
+        let contradicts = (self.health == Health::Ready) == self.is_outage;
+        self.changing_since = contradicts.then(|| self.changing_since.unwrap_or(now));
+        let delay = if self.is_outage { RECOVERY_DELAY } else { OUTAGE_DELAY };
+        self.is_outage ^= self.changing_since.take_if(|since| now >= *since + delay).is_some();
     }
-}
-
-pub(super) fn request() -> Request<()> {
-    Request::get(CHECK_PATH)
-        .header(header::USER_AGENT, super::USER_AGENT)
-        .body(())
-        .expect("the path is valid")
-}
-
-/// Returns the status and the body of an answer.
-pub(super) async fn read(response: Response<Body>) -> Option<(u16, String)> {
-    let status = response.status().as_u16();
-    let text = axum::body::to_bytes(response.into_body(), MAX_CHECK_BYTES).await.ok()?;
-    Some((status, String::from_utf8_lossy(&text).into_owned()))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::ApiServerHealth::*;
+    use super::Health::*;
     use super::*;
 
-    #[test]
-    fn only_checks_that_affect_reads_count() {
-        let (mut clock, start) = (StartClock::default(), Instant::now());
+    #[tokio::test]
+    async fn only_checks_that_affect_reads_count_and_an_outage_needs_time() {
+        let (mut availability, start) = (Availability::default(), Instant::now());
         for (second, status, text, expected) in [
-            (0, 502, "", Away),
-            (1, 403, "", Starting),
-            (30, 403, "", Starting),
-            (31, 403, "", Ready),
-            (32, 500, "[-]etcd failed\n[-]informer-sync failed", Starting),
-            (33, 500, "[-]etcd failed\n[+]informer-sync ok", WithoutDatabase),
-            (34, 500, "[+]etcd ok\n[-]shutdown failed", Ready),
-            (35, 401, "", Starting),
-            (36, 200, "ok", Ready),
+            (0, 502, "", (Unreachable, false)),
+            (1, 403, "", (Starting, false)),
+            (30, 403, "", (Starting, true)),
+            (31, 403, "", (Ready, true)),
+            (32, 500, "[-]etcd failed\n[-]informer-sync failed", (Starting, true)),
+            (33, 500, "[-]etcd failed\n[+]informer-sync ok", (WithoutDatabase, true)),
+            (34, 500, "[+]etcd ok\n[-]shutdown failed", (Ready, true)),
+            (35, 401, "", (Starting, true)),
+            (36, 200, "ok", (Ready, true)),
+            (45, 200, "ok", (Ready, true)),
+            (46, 200, "ok", (Ready, false)),
         ] {
-            let now = start + Duration::from_secs(second);
-            assert_eq!(clock.judge(Some((status, text.to_owned())), now), expected, "at {second} s");
+            let response = Response::builder().status(status).body(text.into()).unwrap();
+            availability.record(Health::read(response).await, start + Duration::from_secs(second));
+            assert_eq!((availability.health, availability.is_outage), expected, "at {second} s");
         }
+    }
+
+    #[test]
+    fn retry_after_has_a_limit() {
+        let delay =
+            |text: &str| retry_after(&HeaderMap::from_iter([(header::RETRY_AFTER, text.parse().unwrap())]));
+        assert_eq!(
+            ["7", "99999", "soon"].map(delay),
+            [Some(Duration::from_secs(7)), Some(MAX_RETRY_AFTER), None]
+        );
     }
 }

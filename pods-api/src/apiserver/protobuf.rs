@@ -5,10 +5,9 @@
 
 use bytes::Bytes;
 
-use super::response::{ApiStatus, MalformedResponse, PodPage, ResourceVersion};
-use crate::wire::number::META_RESOURCE_VERSION;
+use super::response::{ApiStatus, ListPage, MalformedResponse, ResourceVersion};
+use crate::wire::DecodeError;
 use crate::wire::varint::{Fields, last_field, text_of};
-use crate::wire::{DecodeError, PodView};
 
 /// The bytes before the `runtime.Unknown` of each object.
 const MAGIC: &[u8] = b"k8s\0";
@@ -33,15 +32,15 @@ pub(super) fn read_object(object: &Bytes) -> Result<Bytes, MalformedResponse> {
 }
 
 /// Reads a list of pods `{metadata = 1 {resourceVersion = 2, continue = 3}, items = 2}`.
-pub(super) fn read_page(body: &Bytes) -> Result<PodPage, MalformedResponse> {
+pub(super) fn read_page(body: &Bytes) -> Result<ListPage, MalformedResponse> {
     let list = read_object(body)?;
-    let mut page = PodPage::default();
+    let mut page = ListPage::default();
     let mut metadata = &[][..];
     for field in Fields::new(&list) {
         let field = field?;
         match (field.number, field.bytes()) {
             (1, Some(bytes)) => metadata = bytes,
-            (2, Some(pod)) => page.pods.push(list.slice_ref(pod)),
+            (2, Some(pod)) => page.items.push(list.slice_ref(pod)),
             _ => {}
         }
     }
@@ -58,11 +57,6 @@ pub(super) fn read_status(status: &[u8]) -> ApiStatus {
         reason: text_of(status, 4).to_owned(),
         message: text_of(status, 3).to_owned(),
     }
-}
-
-/// Returns the resource version of an encoded pod.
-pub(super) fn pod_version(pod: &[u8]) -> Result<ResourceVersion, MalformedResponse> {
-    ResourceVersion::parse(text_of(PodView::parse(pod)?.metadata, META_RESOURCE_VERSION))
 }
 
 /// Returns the last value of a length-delimited field. Empty if there is none.

@@ -1,87 +1,94 @@
 //! HTTP requests to the API server.
 
-use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt as _;
-use http::header::{ACCEPT, CONTENT_TYPE, RETRY_AFTER};
+use futures_util::future::BoxFuture;
+use http::header::{ACCEPT, CONTENT_TYPE};
 use http::response::Parts;
-use http::{Request, StatusCode};
-use http_body_util::{BodyDataStream, BodyExt as _, Limited};
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyDataStream, BodyExt as _};
 use kube_client::Client;
 use kube_client::client::Body;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::credentials::RejectedCredentials;
-use super::error::ApiServerError;
 use super::response::{ApiStatus, MalformedResponse, MediaType, read_status};
+use super::{ApiServerError, ConnectError, Health, retry_after};
 
 /// The `Accept` header for pods. Some servers and proxies only support JSON.
 pub(super) const ACCEPT_PODS: &str = "application/vnd.kubernetes.protobuf,application/json;q=0.9";
-pub(super) const ACCEPT_JSON: &str = "application/json";
+pub(crate) const ACCEPT_JSON: &str = "application/json";
 
 /// The longest body of an error response. The API server sends less than 1 kB.
 const MAX_ERROR_BYTES: usize = 64 << 10;
 
-/// Sends requests with one client.
-pub(super) struct ApiRequests {
-    client: Client,
-    /// How long a response may take to begin, and how long its body may pause.
-    timeout: Duration,
-}
+/// Names pods-api, also in the requests that it makes with the token of an agent.
+pub(crate) const USER_AGENT: &str = concat!("pods-api/", env!("CARGO_PKG_VERSION"));
+
+/// How long a response may take to begin, and how long its body may pause.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+const PING_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Node names consist of letters, digits, `-` and `.`, which need no escaping.
+const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
+
+/// Returns a client or a connector for the current files. A client must not retry requests, because that hides errors.
+pub(crate) type Connect<T> = Arc<dyn Fn() -> BoxFuture<'static, Result<T, ConnectError>> + Send + Sync>;
+
+/// Sends requests with the credentials of pods-api. No part of a request may come from a caller that is not verified.
+#[derive(Clone)]
+pub(crate) struct Requests(Client);
 
 /// The body of a response.
 #[derive(Debug)]
-pub(super) struct ResponseBody {
+pub(crate) struct ResponseBody {
     pub(super) media_type: MediaType,
     pieces: BodyDataStream<Body>,
-    /// How long the body may pause.
-    timeout: Duration,
 }
 
-impl ApiRequests {
-    pub(super) fn new(client: Client, timeout: Duration) -> Self {
-        Self { client, timeout }
+impl Requests {
+    pub(crate) async fn connect(connect: &Connect<Client>) -> Result<Self, ApiServerError> {
+        connect().await.map(Self).map_err(ApiServerError::Credentials)
     }
 
-    /// Asks whether the API server can read its database, etcd. If not, its open watches are silent.
+    /// Asks whether the API server can read its database, etcd.
     ///
     /// # Errors
     /// The API server does not respond. An HTTP error is a response.
-    pub(super) async fn has_database(&self, timeout: Duration) -> Result<bool, ApiServerError> {
-        // The API server answers this path even if it queues other requests because of its load.
-        let request = get_request("/livez", ACCEPT_JSON)?;
-        within(timeout, async {
-            let response = self.client.send(request).await.map_err(ApiServerError::Unreachable)?;
-            // Without the body, the connection could not be used again.
-            let body = Limited::new(response.into_body(), MAX_ERROR_BYTES).collect().await;
-            let text = body.map_err(|_| ApiServerError::Incomplete)?.to_bytes();
-            // The answer lists checks, such as `[-]etcd failed: reason withheld`.
-            Ok(!String::from_utf8_lossy(&text).contains("[-]etcd "))
-        })
-        .await?
+    pub(crate) async fn has_database(&self) -> Result<bool, ApiServerError> {
+        let check = within(PING_TIMEOUT, async {
+            let response = self.send("/livez", ACCEPT_JSON).await?.map(axum::body::Body::new);
+            Health::read(response).await.ok_or(ApiServerError::Incomplete)
+        });
+        Ok(check.await??.1 != Health::WithoutDatabase)
+    }
+
+    /// Reads a whole response in JSON, up to `limit` bytes. See [`Requests::get`].
+    pub(crate) async fn read(
+        &self,
+        target: &str,
+        action: &str,
+        limit: usize,
+    ) -> Result<Bytes, ApiServerError> {
+        self.get(target, ACCEPT_JSON, action).await?.read_to_end(limit).await
     }
 
     /// Requests `target`, a path with its query. If the permission is missing, the error contains `action`, such as
     /// "list pods".
-    pub(super) async fn get(
+    pub(crate) async fn get(
         &self,
         target: &str,
         accept: &'static str,
-        action: &'static str,
+        action: &str,
     ) -> Result<ResponseBody, ApiServerError> {
-        let request = get_request(target, accept)?;
-        let response =
-            within(self.timeout, self.client.send(request)).await?.map_err(ApiServerError::Unreachable)?;
-        let (head, body) = response.into_parts();
+        let (head, body) = within(RESPONSE_TIMEOUT, self.send(target, accept)).await??.into_parts();
         let content_type =
             head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let media_type = MediaType::from_content_type(content_type);
-        let body = media_type.map(|media_type| ResponseBody {
-            media_type,
-            pieces: body.into_data_stream(),
-            timeout: self.timeout,
-        });
+        let body = media_type.map(|media_type| ResponseBody { media_type, pieces: body.into_data_stream() });
         if head.status == StatusCode::OK {
             let reason = || MalformedResponse::new(format!("its content type is {content_type:?}"));
             return Ok(body.ok_or_else(reason)?);
@@ -95,6 +102,13 @@ impl ApiRequests {
         };
         Err(response_error(&head, status.unwrap_or_default(), action))
     }
+
+    async fn send(&self, target: &str, accept: &str) -> Result<Response<Body>, ApiServerError> {
+        let request = Request::get(target).header(ACCEPT, accept).body(Body::empty());
+        let request =
+            request.map_err(|error| ApiServerError::Unreachable(kube_client::Error::HttpError(error)))?;
+        self.0.send(request).await.map_err(ApiServerError::Unreachable)
+    }
 }
 
 impl ResponseBody {
@@ -105,9 +119,9 @@ impl ResponseBody {
     }
 
     /// Reads the whole body, up to `limit` bytes.
-    pub(super) async fn read_to_end(mut self, limit: usize) -> Result<Bytes, ApiServerError> {
+    pub(crate) async fn read_to_end(mut self, limit: usize) -> Result<Bytes, ApiServerError> {
         let mut body = BytesMut::new();
-        while let Some(piece) = self.next_piece(self.timeout).await? {
+        while let Some(piece) = self.next_piece(RESPONSE_TIMEOUT).await? {
             if body.len() + piece.len() > limit {
                 return Err(MalformedResponse::new(format!("it is longer than {limit} bytes")).into());
             }
@@ -117,17 +131,17 @@ impl ResponseBody {
     }
 }
 
-fn get_request(target: &str, accept: &'static str) -> Result<Request<Body>, ApiServerError> {
-    let request = Request::get(target).header(ACCEPT, accept).body(Body::empty());
-    request.map_err(|error| ApiServerError::Unreachable(kube_client::Error::HttpError(error)))
+/// Percent-encodes text for a URL.
+pub(crate) fn encode(text: &str) -> impl std::fmt::Display {
+    utf8_percent_encode(text, UNRESERVED)
 }
 
 async fn within<T>(timeout: Duration, work: impl Future<Output = T>) -> Result<T, ApiServerError> {
     tokio::time::timeout(timeout, work).await.map_err(|_| ApiServerError::Timeout(timeout))
 }
 
-fn response_error(head: &Parts, mut status: ApiStatus, action: &'static str) -> ApiServerError {
-    let (code, headers) = (head.status, &head.headers);
+fn response_error(head: &Parts, mut status: ApiStatus, action: &str) -> ApiServerError {
+    let code = head.status;
     status.code = code.as_u16();
     if status.message.is_empty() {
         code.canonical_reason().unwrap_or("no reason given").clone_into(&mut status.message);
@@ -140,10 +154,7 @@ fn response_error(head: &Parts, mut status: ApiStatus, action: &'static str) -> 
             let origin = head.extensions.get().map(|RejectedCredentials(origin)| origin.clone());
             ApiServerError::Unauthorized { status, origin }
         }
-        StatusCode::FORBIDDEN => ApiServerError::Forbidden { action, status },
-        _ => {
-            let retry_after = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-            ApiServerError::Refused { status, retry_after: retry_after.map(Duration::from_secs) }
-        }
+        StatusCode::FORBIDDEN => ApiServerError::Forbidden { action: action.to_owned(), status },
+        _ => ApiServerError::Refused { status, retry_after: retry_after(&head.headers) },
     }
 }

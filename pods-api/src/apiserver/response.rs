@@ -1,17 +1,17 @@
-//! Decodes watch events, lists of pods and errors from the API server, in protobuf and JSON. No I/O.
-//!
-//! Pods are always returned as protobuf. A pod that arrives as protobuf keeps fields that this build does not know.
+//! Decodes watch events, lists and errors from the API server, in protobuf and JSON. Objects keep their encoding. No I/O.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ListMeta, ObjectMeta};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::protobuf;
 use crate::wire::annotations::INITIAL_EVENTS_END;
-use crate::wire::{DecodeError, FieldError, PodView, TextError, encode_pod, parse_json};
+use crate::wire::number::META_RESOURCE_VERSION;
+use crate::wire::varint::text_of;
+use crate::wire::{DecodeError, FieldError, PodView, TextError};
 
 /// The encoding of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl MediaType {
 pub struct MalformedResponse(Cow<'static, str>);
 
 impl MalformedResponse {
-    pub(super) fn new(reason: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn new(reason: impl Into<Cow<'static, str>>) -> Self {
         Self(reason.into())
     }
 }
@@ -74,7 +74,7 @@ impl From<FieldError> for MalformedResponse {
 pub struct ResourceVersion(pub u64);
 
 impl ResourceVersion {
-    pub(super) fn parse(text: &str) -> Result<Self, MalformedResponse> {
+    pub(crate) fn parse(text: &str) -> Result<Self, MalformedResponse> {
         text.parse().map(Self).map_err(|_| MalformedResponse::new("a resourceVersion that is not a number"))
     }
 }
@@ -87,10 +87,10 @@ impl std::fmt::Display for ResourceVersion {
 
 /// An event of a watch.
 #[derive(Debug, Clone, PartialEq)]
-pub enum PodEvent {
-    /// A new or changed pod, encoded.
+pub enum WatchEvent {
+    /// A new or changed object, encoded.
     Changed(Bytes),
-    /// A deleted pod, in its last state.
+    /// A deleted object, in its last state.
     Deleted(Bytes),
     /// All changes up to a version have been sent.
     Bookmark {
@@ -105,15 +105,13 @@ pub enum PodEvent {
     Unknown,
 }
 
-/// One page of a list of pods.
+/// One page of a list.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct PodPage {
-    /// The version of the list.
+pub(crate) struct ListPage {
     pub version: ResourceVersion,
     /// The token that requests the next page. Empty on the last page.
     pub next: String,
-    /// The encoded pods.
-    pub pods: Vec<Bytes>,
+    pub items: Vec<Bytes>,
 }
 
 /// A `Status` object, the error of a request or a watch.
@@ -139,52 +137,50 @@ impl ApiStatus {
 }
 
 /// Decodes an event that [`EventSplitter`](super::EventSplitter) returned.
-///
-/// # Errors
-/// The bytes are not an event with a valid pod.
-pub fn read_event(media_type: MediaType, event: &Bytes) -> Result<PodEvent, MalformedResponse> {
+pub(crate) fn read_event(media_type: MediaType, event: &Bytes) -> Result<WatchEvent, MalformedResponse> {
     let (kind, object) = match media_type {
         MediaType::Protobuf => protobuf::read_event(event)?,
         MediaType::Json => {
-            let event: JsonEvent<'_> = serde_json::from_slice(event)?;
-            if event.kind == "ERROR" {
-                return Ok(PodEvent::Failed(serde_json::from_str(event.object.get())?));
-            }
-            (event.kind, pod_from_json(event.object)?)
+            let JsonEvent { kind, object } = serde_json::from_slice(event)?;
+            (kind, event.slice_ref(object.get().as_bytes()))
         }
     };
-    Ok(match kind {
-        "ADDED" | "MODIFIED" => PodEvent::Changed(object),
-        "DELETED" => PodEvent::Deleted(object),
-        "BOOKMARK" => PodEvent::Bookmark {
-            version: protobuf::pod_version(&object)?,
-            ends_initial_events: PodView::parse(&object)?
-                .annotation(INITIAL_EVENTS_END)
-                .is_some_and(|value| value == "true"),
-        },
-        "ERROR" => PodEvent::Failed(protobuf::read_status(&object)),
-        _ => PodEvent::Unknown,
+    let bookmark = |version: &str, end: Option<&str>| {
+        ResourceVersion::parse(version)
+            .map(|version| WatchEvent::Bookmark { version, ends_initial_events: end == Some("true") })
+    };
+    Ok(match (kind, media_type) {
+        ("ADDED" | "MODIFIED", _) => WatchEvent::Changed(object),
+        ("DELETED", _) => WatchEvent::Deleted(object),
+        ("BOOKMARK", MediaType::Protobuf) => {
+            let pod = PodView::parse(&object)?;
+            bookmark(
+                text_of(pod.metadata, META_RESOURCE_VERSION),
+                pod.annotation(INITIAL_EVENTS_END).as_deref(),
+            )?
+        }
+        ("BOOKMARK", MediaType::Json) => {
+            let JsonObject { metadata: ObjectMeta { resource_version, annotations, .. } } =
+                serde_json::from_slice(&object)?;
+            let end = annotations.unwrap_or_default().remove(INITIAL_EVENTS_END);
+            bookmark(&resource_version.unwrap_or_default(), end.as_deref())?
+        }
+        ("ERROR", MediaType::Protobuf) => WatchEvent::Failed(protobuf::read_status(&object)),
+        ("ERROR", MediaType::Json) => WatchEvent::Failed(serde_json::from_slice(&object)?),
+        _ => WatchEvent::Unknown,
     })
 }
 
-/// Decodes one page of a list of pods.
-///
-/// # Errors
-/// The bytes are not a `PodList` of valid pods.
-pub fn read_page(media_type: MediaType, body: &Bytes) -> Result<PodPage, MalformedResponse> {
-    match media_type {
-        MediaType::Protobuf => protobuf::read_page(body),
-        MediaType::Json => {
-            let list: JsonPodList<'_> = serde_json::from_slice(body)?;
-            let pods =
-                list.items.unwrap_or_default().into_iter().map(pod_from_json).collect::<Result<_, _>>()?;
-            Ok(PodPage {
-                version: ResourceVersion::parse(&list.metadata.resource_version.unwrap_or_default())?,
-                next: list.metadata.continue_.unwrap_or_default(),
-                pods,
-            })
-        }
+pub(crate) fn read_page(media_type: MediaType, body: &Bytes) -> Result<ListPage, MalformedResponse> {
+    if media_type == MediaType::Protobuf {
+        return protobuf::read_page(body);
     }
+    let JsonList { metadata, items } = serde_json::from_slice(body)?;
+    Ok(ListPage {
+        version: ResourceVersion::parse(&metadata.resource_version.unwrap_or_default())?,
+        next: metadata.continue_.unwrap_or_default(),
+        items: items.into_iter().flatten().map(|item| body.slice_ref(item.get().as_bytes())).collect(),
+    })
 }
 
 /// Decodes the body of an error response. Returns `None` if it is not a `Status`, for example because a proxy sent it.
@@ -204,16 +200,14 @@ struct JsonEvent<'a> {
 }
 
 #[derive(Deserialize)]
-struct JsonPodList<'a> {
+struct JsonObject {
+    metadata: ObjectMeta,
+}
+
+#[derive(Deserialize)]
+struct JsonList<'a> {
     metadata: ListMeta,
     /// Some servers send null for an empty list.
     #[serde(borrow)]
     items: Option<Vec<&'a RawValue>>,
 }
-
-fn pod_from_json(text: &RawValue) -> Result<Bytes, MalformedResponse> {
-    Ok(encode_pod(&parse_json(text.get().as_bytes())?)?)
-}
-
-#[cfg(test)]
-mod tests;

@@ -1,10 +1,13 @@
-//! Calculates the delay before the next connection. No clock, no I/O.
+//! Calculates the delays between attempts. No clock, no I/O.
 
 use std::time::Duration;
 
-use super::config::ApiServerConfig;
-use super::status::RestartReason;
+use super::RestartReason;
 use crate::util::dial::retry_delays;
+
+/// The first and the longest delay, as in client-go. A random part can double each.
+const FIRST_DELAY: Duration = Duration::from_millis(800);
+const MAX_DELAY: Duration = Duration::from_secs(30);
 
 /// After a watch that was open for this long, the delays begin at the first one again.
 const HEALTHY_AFTER: Duration = Duration::from_secs(120);
@@ -13,37 +16,35 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(120);
 /// API server, and pods are out of date until the next one.
 const MAX_UNREACHABLE_DELAY: Duration = Duration::from_secs(5);
 
-/// The longest delay that a server can request with `Retry-After`.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
-
-/// Calculates the delay before the next connection.
+/// Delays that double with each failure.
 #[derive(Debug)]
+pub(crate) struct Backoff(backon::ExponentialBackoff);
+
+/// Calculates the delay before the next attempt to watch.
+#[derive(Debug, Default)]
 pub(super) struct RetryDelay {
-    first_delay: Duration,
-    max_delay: Duration,
     /// The delays after a response of the API server.
-    backoff: backon::ExponentialBackoff,
+    backoff: Backoff,
     /// The delays after [`RestartReason::Unreachable`].
-    unreachable_backoff: backon::ExponentialBackoff,
+    unreachable_backoff: Option<Backoff>,
     /// Whether the last connection ended for [`RestartReason::Expired`].
     has_expired: bool,
 }
 
+impl Default for Backoff {
+    fn default() -> Self {
+        Self(retry_delays(FIRST_DELAY, MAX_DELAY))
+    }
+}
+
+impl Backoff {
+    /// Returns the next delay, which is at least the one that the API server has asked for.
+    pub(crate) fn next(&mut self, retry_after: Option<Duration>) -> Duration {
+        self.0.next().max(retry_after).unwrap_or(MAX_DELAY)
+    }
+}
+
 impl RetryDelay {
-    pub(super) fn new(config: &ApiServerConfig) -> Self {
-        Self::between(config.first_delay, config.max_delay)
-    }
-
-    fn between(first_delay: Duration, max_delay: Duration) -> Self {
-        Self {
-            first_delay,
-            max_delay,
-            backoff: retry_delays(first_delay, max_delay),
-            unreachable_backoff: retry_delays(first_delay, max_delay.min(MAX_UNREACHABLE_DELAY)),
-            has_expired: false,
-        }
-    }
-
     /// Returns the delay after a connection whose watch was open for `open_for`. `retry_after` is the delay that the
     /// server requested.
     ///
@@ -57,9 +58,9 @@ impl RetryDelay {
         open_for: Duration,
     ) -> Duration {
         if open_for >= HEALTHY_AFTER {
-            *self = Self::between(self.first_delay, self.max_delay);
+            *self = Self::default();
         }
-        let has_worked = open_for >= self.first_delay;
+        let has_worked = open_for >= FIRST_DELAY;
         let had_expired = std::mem::replace(&mut self.has_expired, reason == RestartReason::Expired);
         let is_immediate = match reason {
             RestartReason::Closed | RestartReason::Silent => has_worked,
@@ -69,31 +70,25 @@ impl RetryDelay {
         if is_immediate {
             return Duration::ZERO;
         }
-        let backoff = match reason {
-            RestartReason::Unreachable => &mut self.unreachable_backoff,
-            _ => &mut self.backoff,
-        };
-        let delay = backoff.next().unwrap_or(self.max_delay);
-        delay.max(retry_after.unwrap_or_default().min(MAX_RETRY_AFTER))
+        let unreachable = || Backoff(retry_delays(FIRST_DELAY, MAX_UNREACHABLE_DELAY));
+        match reason {
+            RestartReason::Unreachable => self.unreachable_backoff.get_or_insert_with(unreachable).next(None),
+            _ => self.backoff.next(retry_after),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pod::NodeName;
 
     use RestartReason::{Closed, Expired, Refused, Unreachable};
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn retry_delay() -> RetryDelay {
-        RetryDelay::new(&ApiServerConfig::new(NodeName::from("n")))
-    }
-
     #[test]
     fn delay_doubles_with_each_failure_until_a_watch_was_healthy() {
-        let mut delays = retry_delay();
+        let mut delays = RetryDelay::default();
         // The shortest possible delays in seconds. A random part can double each of them.
         for shortest in [0.8, 1.6, 3.2, 6.4, 12.8, 25.6, 30.0, 30.0] {
             let delay = delays.next(Refused, None, Duration::ZERO).as_secs_f64();
@@ -105,7 +100,7 @@ mod tests {
 
     #[test]
     fn unreachable_server_is_tried_every_five_to_ten_seconds() {
-        let mut delays = retry_delay();
+        let mut delays = RetryDelay::default();
         for attempt in 0..20 {
             let delay = delays.next(Unreachable, None, Duration::ZERO);
             assert!(attempt < 3 || (5 * SECOND..=10 * SECOND).contains(&delay), "{attempt}: {delay:?}");
@@ -114,14 +109,14 @@ mod tests {
 
     #[test]
     fn closed_watch_is_reopened_at_once_unless_it_was_short() {
-        let mut delays = retry_delay();
+        let mut delays = RetryDelay::default();
         assert_eq!(delays.next(Closed, None, 10 * SECOND), Duration::ZERO);
         assert!(delays.next(Closed, None, SECOND / 10) >= SECOND / 2);
     }
 
     #[test]
     fn first_expiry_causes_a_list_at_once() {
-        let mut delays = retry_delay();
+        let mut delays = RetryDelay::default();
         delays.next(Unreachable, None, Duration::ZERO);
         assert_eq!(delays.next(Expired, None, Duration::ZERO), Duration::ZERO);
         assert!(delays.next(Expired, None, Duration::ZERO) > Duration::ZERO);
@@ -129,10 +124,9 @@ mod tests {
     }
 
     #[test]
-    fn retry_after_is_respected_up_to_a_limit() {
-        let mut delays = retry_delay();
+    fn retry_after_is_respected() {
+        let mut delays = RetryDelay::default();
         let mut delay = |retry_after| delays.next(Refused, Some(retry_after), Duration::ZERO);
         assert_eq!(delay(60 * SECOND), 60 * SECOND);
-        assert_eq!(delay(Duration::MAX), MAX_RETRY_AFTER);
     }
 }

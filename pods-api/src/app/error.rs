@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use crate::api::kubernetes::CertificateError;
+use crate::apiserver::credentials::{CredentialsError, NodeNameError};
 use crate::app::privileges::PrivilegesError;
 use crate::config::{ConfigError, EXIT_USAGE};
 use crate::net::transport::{BindError, StartError};
 use crate::pod::NodeName;
-use crate::source::apiserver::credentials::{CredentialsError, NodeNameError};
 use crate::source::kernel::EbpfUnavailable;
 
 /// The exit code for an internal failure.

@@ -10,13 +10,14 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 
 use crate::net::transport::{Listener, ListenerConfig, OtherServer, Reactor, SocketOwner};
 use crate::util::causes::with_causes;
+use crate::util::lock;
 
 /// How long the path must be without another server before pods-api binds it. A kubelet restarts within seconds. After
 /// a failure to bind, the server retries after the same time.
@@ -66,7 +67,7 @@ impl KubeletSocket {
     /// Binds the path or leaves it to another server, and updates the sockets on which `reactor` accepts connections.
     pub(super) fn check(&self, reactor: &Reactor) {
         let Some(path) = &self.0 else { return };
-        let change = path.lock().unwrap_or_else(PoisonError::into_inner).check(Instant::now());
+        let change = lock(path).check(Instant::now());
         if let Some(socket) = change {
             reactor.set_second_socket(socket);
         }
@@ -75,7 +76,7 @@ impl KubeletSocket {
     /// Continues with the socket of the previous server.
     pub(super) fn adopt(&self, listener: Listener, reactor: &Reactor) {
         let Some(path) = &self.0 else { return };
-        let mut path = path.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut path = lock(path);
         reactor.set_second_socket(Some(listener.socket()));
         path.log(&PathState::Ours);
         (path.listener, path.state) = (Some(listener), PathState::Ours);
@@ -84,7 +85,7 @@ impl KubeletSocket {
     /// Calls `visit` with the listener, if this server has the path.
     pub(super) fn visit_listener(&self, visit: impl FnOnce(&Listener)) {
         if let Some(path) = &self.0
-            && let Some(listener) = &path.lock().unwrap_or_else(PoisonError::into_inner).listener
+            && let Some(listener) = &lock(path).listener
         {
             visit(listener);
         }
@@ -93,13 +94,13 @@ impl KubeletSocket {
     /// Removes the socket. Connections stay open.
     pub(super) fn remove(&self) {
         if let Some(path) = &self.0 {
-            path.lock().unwrap_or_else(PoisonError::into_inner).listener = None;
+            lock(path).listener = None;
         }
     }
 
     /// Which server has the path, for `/readyz`.
     pub(super) fn summary(&self) -> Option<String> {
-        let path = self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        let path = lock(self.0.as_ref()?);
         Some(format!("{}: {}", path.config.path.display(), path.state))
     }
 }

@@ -1,25 +1,21 @@
 //! The server of the Kubernetes API, with the state of its socket and its TCP addresses.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-use kube_client::Client;
+use std::sync::Arc;
 
 use super::AppError;
-use super::node::{ApiServerAccess, LocalNode};
+use super::api_server::ApiServerAccess;
+use super::node::LocalNode;
 use super::own_socket::OwnSocket;
-use crate::api::kubernetes::tokens::{ApiServerConnection, Authenticator};
 use crate::api::kubernetes::{
     CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline,
 };
 use crate::config::{Config, KubernetesTls};
 use crate::net::tcp_port::TcpPort;
-use crate::pod::ArcCell;
-use crate::proxy::{AgentProxy, ReachApiServer};
+use crate::proxy::AgentProxy;
 use crate::service::{CheckState, ReadinessCheck, Service};
 use crate::state::AUTHORITY_DIRECTORY;
 use crate::util::causes::with_causes;
-use crate::util::connector::AnonymousConnector;
 
 /// The running server. Dropping it stops the server.
 #[derive(Debug)]
@@ -39,19 +35,12 @@ pub(super) struct TcpAddresses {
     proxy: Option<Arc<AgentProxy>>,
 }
 
-/// Connects to the API server with the current credentials.
-pub(super) struct SharedAccess {
-    /// Blocking tasks of the thread `http` lock it.
-    own: Mutex<ApiServerAccess>,
-    source_client: Arc<ArcCell<Option<Client>>>,
-}
-
 /// Prepares the TCP addresses. Reads keys and credentials that can belong to other users, so this runs before the
 /// process drops its capabilities.
 pub(super) fn addresses(config: &Config, node: &LocalNode) -> Result<TcpAddresses, AppError> {
     let mut addresses = TcpAddresses::default();
     if let (Some(socket), Some(tls)) = (&config.kubernetes_socket, &config.kubernetes_tls) {
-        addresses = tls_address(tls, socket, node, ApiServerAccess::find(config)?)?;
+        addresses = tls_address(tls, socket, node, node.access(config)?)?;
     }
     addresses.all.extend(config.kubernetes_http.map(NetworkAddress::without_tls));
     Ok(addresses)
@@ -61,7 +50,7 @@ fn tls_address(
     tls: &KubernetesTls,
     socket: &Path,
     node: &LocalNode,
-    access: ApiServerAccess,
+    access: Arc<ApiServerAccess>,
 ) -> Result<TcpAddresses, AppError> {
     let state = &tls.state_directory;
     let mut caveat = None;
@@ -83,9 +72,8 @@ fn tls_address(
         }
     }?
     .for_node(&node.name);
-    let access = SharedAccess::new(access, node);
     let proxy = Arc::new(AgentProxy::new(
-        access.clone(),
+        access.clone().monitor(),
         (node.name.clone(), node.facts.subscribe()),
         state,
         authority.certificate(),
@@ -96,37 +84,6 @@ fn tls_address(
         NetworkAddress::with_tls(tls.address, &authority, authenticator, files)?.with_agents(proxy.clone());
     let other = tls.other_family.map(|other| address.for_other_family(other));
     Ok(TcpAddresses { all: [address].into_iter().chain(other).collect(), proxy: Some(proxy) })
-}
-
-impl SharedAccess {
-    pub(super) fn new(access: ApiServerAccess, node: &LocalNode) -> Arc<Self> {
-        Arc::new(Self { own: Mutex::new(access), source_client: node.source_client.clone() })
-    }
-
-    pub(super) fn authenticator(self: Arc<Self>, state: &Path) -> Result<Authenticator, AppError> {
-        Authenticator::new(state.to_owned(), Box::new(move || self.connect()))
-            .map_err(|source| AppError::HostToken { directory: state.to_owned(), source })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ApiServerAccess> {
-        self.own.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn connect(&self) -> Result<ApiServerConnection, String> {
-        let mut access = self.lock();
-        let client = access.client().map_err(|error| with_causes(&*error))?;
-        Ok(ApiServerConnection { client, token: access.token().map(str::to_owned) })
-    }
-}
-
-impl ReachApiServer for SharedAccess {
-    fn client(&self) -> Result<Client, String> {
-        Option::clone(&self.source_client.load_full()).map_or_else(|| Ok(self.connect()?.client), Ok)
-    }
-
-    fn connector(&self) -> Result<AnonymousConnector, String> {
-        self.lock().connector().map_err(|error| with_causes(&*error))
-    }
 }
 
 impl KubernetesEndpoint {

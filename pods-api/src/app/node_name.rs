@@ -10,9 +10,11 @@ use std::sync::{Arc, OnceLock};
 use kube_client::Client;
 use tracing::{debug, warn};
 
+use super::api_server::ApiServerAccess;
+use crate::apiserver::Connect;
+use crate::apiserver::credentials::{ask_node_name, host_name};
 use crate::config::Config;
 use crate::pod::NodeName;
-use crate::source::apiserver::credentials::{Credentials, ask_node_name, host_name};
 use crate::state::{load_node_name, save_node_name};
 
 /// The node's real name, once the server should end so that systemd starts it again. Set by the source of the API
@@ -62,10 +64,21 @@ impl NameCheck {
         Self { assumed, saved, corrected, is_confirmed: false }
     }
 
-    /// Fails if the credentials belong to another node. Can ask the API server, so call this on a blocking thread of
-    /// the client's runtime.
-    pub(super) fn check(&mut self, credentials: &Credentials, client: &Client) -> Result<(), String> {
-        let real = credentials.node_name().cloned().or_else(|| self.ask(client));
+    /// Returns clients that fail if the credentials belong to another node.
+    pub(super) fn guard(self, access: Arc<ApiServerAccess>) -> Connect<Client> {
+        let check = Arc::new(tokio::sync::Mutex::new(self));
+        Arc::new(move || {
+            let (check, access) = (check.clone(), access.clone());
+            Box::pin(async move {
+                let (client, named) = access.client_and_node().await?;
+                check.lock().await.check(named, &client).await?;
+                Ok(client)
+            })
+        })
+    }
+
+    async fn check(&mut self, named: Option<NodeName>, client: &Client) -> Result<(), String> {
+        let real = if named.is_some() { named } else { self.ask(client).await };
         let Some(real) = real.filter(|real| *real != self.assumed) else { return Ok(()) };
         // Without the saved name, the next start could be wrong again. Without systemd, there might be none.
         if self.saved.save(&real) && super::health::is_service_of_systemd() {
@@ -75,11 +88,11 @@ impl NameCheck {
         Err(format!("they belong to the node {real}, but this server uses the name {assumed}; restart it"))
     }
 
-    fn ask(&mut self, client: &Client) -> Option<NodeName> {
+    async fn ask(&mut self, client: &Client) -> Option<NodeName> {
         if self.is_confirmed {
             return None;
         }
-        let answer = tokio::runtime::Handle::current().block_on(ask_node_name(client));
+        let answer = ask_node_name(client).await;
         let name = answer.inspect_err(|error| debug!(error, "cannot ask for the node's name")).ok()?;
         self.is_confirmed = name.as_ref().is_none_or(|name| *name == self.assumed);
         name

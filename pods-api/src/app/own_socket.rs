@@ -4,12 +4,13 @@
 //! this can last for days, so it is logged once and shown in `/readyz` until it is solved.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use tracing::{error, info, warn};
 
 use crate::net::transport::{BindError, Rebound};
 use crate::util::causes::with_causes;
+use crate::util::lock;
 
 /// The socket, and why clients cannot find it at the moment.
 #[derive(Debug)]
@@ -50,12 +51,12 @@ impl OwnSocket {
 
     /// Why clients cannot find the socket.
     pub(super) fn problem(&self) -> Option<String> {
-        self.problem.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.problem).clone()
     }
 
     /// Records the problem, or its end. Returns what has changed since the last check.
     fn record(&self, outcome: Result<Option<Rebound>, BindError>) -> Option<SocketChange> {
-        let mut problem = self.problem.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut problem = lock(&self.problem);
         match outcome {
             Ok(rebound) => {
                 let had_problem = problem.take().is_some();

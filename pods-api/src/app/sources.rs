@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::AppError;
+use super::api_server::ApiServerAddress;
 use super::node::LocalNode;
 use crate::config::Config;
 use crate::pod::{ArcCell, PodStore, SourceId, SourcePod, Update, WatchExits};
@@ -31,10 +32,6 @@ pub(super) struct RunningSources {
     api_server_address: ApiServerAddress,
     upstream: Option<SourceHandle<UpstreamReport>>,
 }
-
-/// The address of the API server in the current credentials. `None` without credentials. The `apiserver` thread writes
-/// it before it connects, and the admin listener reads it.
-pub(super) type ApiServerAddress = Arc<ArcCell<Option<String>>>;
 
 /// The reports of the sources. `None` for those that are not used.
 pub(super) struct SourceReports {
@@ -104,9 +101,9 @@ impl RunningSources {
         });
         let manifests = manifests.transpose().map_err(AppError::start("the manifest thread"))?;
 
-        let api_server_address = ApiServerAddress::default();
-        let api_server = node.api_server.map(|mut access| {
-            let address = Arc::clone(&api_server_address);
+        let api_server_address =
+            node.api_server.as_ref().map(|access| access.address.clone()).unwrap_or_default();
+        let api_server = node.api_server.map(|access| {
             let (saved_pods, undecodable) = (node.saved_pods, store.stats().undecodable_api_pods.clone());
             let api_config = ApiServerConfig {
                 served: store.snapshots(),
@@ -115,14 +112,12 @@ impl RunningSources {
                 undecodable,
                 ..ApiServerConfig::new(node.name.clone())
             };
-            let shared = node.source_client;
-            let connect = move || {
-                let client = access.client();
-                shared.store(Arc::new(client.as_ref().ok().cloned()));
-                address.store(Arc::new(access.address()));
-                client
+            let connect = match node.name_check {
+                Some(check) => check.guard(access.clone()),
+                None => access.clone().client(),
             };
-            apiserver::spawn(api_config, connect, to_store)
+            let source = apiserver::spawn(api_config, connect, to_store);
+            source.inspect(|source| drop(access.runtime.set(source.thread.runtime.clone())))
         });
         let api_server = api_server.transpose().map_err(AppError::start("the apiserver thread"))?;
 

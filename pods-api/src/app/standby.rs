@@ -22,9 +22,9 @@ use tracing::info;
 use self::contact::Contact;
 use self::listeners::StandbyListeners;
 use self::status::{StandbyState, StandbyStatus};
-use super::kubernetes::SharedAccess;
+use super::api_server::ApiServerAccess;
 use super::malloc::return_free_pages;
-use super::node::{ApiServerAccess, LocalNode};
+use super::node::LocalNode;
 use super::privileges::{self, PrivilegedWork};
 use super::stage::{SharedStage, Stage};
 use super::telemetry::LogOutput;
@@ -52,7 +52,7 @@ struct Standby<'a> {
     config: &'a Config,
     tls: &'a KubernetesTls,
     node: LocalNode,
-    access: Arc<SharedAccess>,
+    access: Arc<ApiServerAccess>,
     /// The connections since the server went down, and the files with which they are served.
     takeover: Option<(StandbyConnections, ServerFiles)>,
     /// Why the last connection could not be served.
@@ -70,7 +70,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError
     let tls = config.kubernetes_tls.as_ref().ok_or(AppError::StandbyAddress)?;
     state::stop_writing();
     let node = LocalNode::discover(config)?;
-    let access = SharedAccess::new(ApiServerAccess::find(config)?, &node);
+    let access = node.access(config)?;
     privileges::drop_all_except(PrivilegedWork { socket_group: false, ebpf: false })?;
     log.start().map_err(AppError::start("the log thread"))?;
     let (status, port) = (Arc::new(StandbyStatus::default()), config.admin.map(admin::Port::new));
@@ -88,7 +88,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError
     let admin = port.map(|port| tracing::field::display(port.0.address()));
     info!(version = env!("CARGO_PKG_VERSION"), admin, node = %node.name, "serving");
 
-    let mut contact = contact::watch(access.clone(), &node.name);
+    let mut contact = contact::watch(access.clone().client(), &node.name);
     let mut standby = Standby { config, tls, node, access, takeover: None, failure: None };
     let mut listeners = StandbyListeners::new(config, tls);
     let mut next_check = Instant::now();
@@ -140,7 +140,8 @@ impl Standby<'_> {
         let Self { config, tls, node, access, .. } = self;
         let authority = CertificateAuthority::read(&self.authority())?.for_node(&node.name);
         let cluster = (node.name.clone(), node.facts.subscribe());
-        let proxy = AgentProxy::new(access.clone(), cluster, &tls.state_directory, authority.certificate());
+        let proxy =
+            AgentProxy::new(access.clone().monitor(), cluster, &tls.state_directory, authority.certificate());
         let (proxy, api) = proxy.into_standby(policy, descriptors::make_room(config));
         let authenticator = access.clone().authenticator(&tls.state_directory)?;
         Ok(StandbyConnections::start((tls.address.ip(), &authority), authenticator, api, proxy)?)

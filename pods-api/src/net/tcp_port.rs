@@ -8,9 +8,11 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use socket2::{Domain, SockRef, Socket, Type};
+
+use crate::util::lock;
 
 /// The most clients that can wait until the server accepts them, as at its UNIX sockets.
 const BACKLOG: i32 = 4096;
@@ -143,7 +145,7 @@ impl TcpPort {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<TcpListener>> {
-        self.socket.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.socket)
     }
 }
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
+use crate::util::lock;
 use crate::wire::number::{META_UID, POD_METADATA};
 use crate::wire::varint::{text_of, values_of};
 
@@ -73,7 +74,7 @@ impl Undecodable {
     }
 
     fn current(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.current)
     }
 }
 

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use serde::{Deserialize, Serialize};
 
 use super::lock;
+use super::permissions::Permissions;
 use super::review::AccessReviews;
-use super::rights::Rights;
 use crate::api::kubernetes::tokens::TokenAccount;
 
 /// How many forwarded resources the report names for one account, and how long a name can be.
@@ -39,7 +39,7 @@ pub(super) struct Account {
     pub(super) name: String,
     /// Locked for each request, and by the task that saves it.
     #[serde(flatten)]
-    pub(super) rights: Mutex<Rights>,
+    pub(super) permissions: Mutex<Permissions>,
     #[serde(skip)]
     pub(super) reviews: AccessReviews,
     /// Locked for each forwarded request, and for a report.
@@ -114,7 +114,7 @@ mod tests {
     fn account_in_the_first_format_is_read_and_written() {
         let mut saved = json!({"uid": "u", "name": "shop/agent", "decisions": {"k": {"resource": "pods", "is_allowed": true}}});
         let account: Account = serde_json::from_str(&saved.to_string()).unwrap();
-        assert!(lock(&account.rights).has_any());
+        assert!(lock(&account.permissions).has_any());
         saved["restricted"] = json!([]);
         assert_eq!(json!(account), saved);
     }

@@ -14,10 +14,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::account::Account;
+use super::attributes::Attributes;
 use super::mode::{AgentMode, MODE_ANNOTATION, ModeAnnotation};
 use super::own_writes::OwnWrites;
 use super::token_verdicts::{TokenDigest, TokenVerdicts};
-use super::upstream::AgentPool;
+use super::transport::AgentPool;
 use super::{VIEW_LABEL, lock};
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
@@ -58,6 +59,8 @@ pub(super) struct AgentPod {
     pub(super) mode: watch::Sender<AgentMode>,
     /// Whether an access rule has decided its last request, for the report.
     pub(super) has_rule: AtomicBool,
+    /// Whether it has the view `node` and writes a Lease, for the report.
+    pub(super) may_lead: AtomicBool,
     pub(super) tokens: Mutex<TokenVerdicts>,
     pub(super) writes: Mutex<OwnWrites>,
 }
@@ -106,9 +109,14 @@ impl Agent {
         lock(&self.pod.tokens).is_rejected(self.token)
     }
 
-    /// Whether it has shown a right that a pod without roles lacks, and still has that.
-    pub(super) fn has_any_right(&self) -> bool {
-        lock(&self.account.rights).has_any() && !self.is_token_rejected()
+    /// Whether the last RBAC decision allows this.
+    pub(super) fn had_permission(&self, wanted: &Attributes) -> bool {
+        lock(&self.account.permissions).in_outage(wanted) == Some(true)
+    }
+
+    /// Whether it has shown a permission that a pod without roles lacks, and still has that.
+    pub(super) fn has_any_permission(&self) -> bool {
+        lock(&self.account.permissions).has_any() && !self.is_token_rejected()
     }
 }
 
@@ -199,8 +207,14 @@ impl Accounts {
         lock(&self.known).pods.get(uid.as_str()).map(|known| known.shared.clone())
     }
 
-    pub(super) fn check_connections(&self) {
-        lock(&self.known).pods.values().for_each(|pod| pod.shared.pool.check_soon());
+    pub(super) fn pods(&self) -> Vec<Arc<AgentPod>> {
+        lock(&self.known).pods.values().map(|known| known.shared.clone()).collect()
+    }
+
+    pub(super) fn set_ahead(&self, pod: &AgentPod, is_ahead: bool) {
+        if pod.mode.send_if_modified(|mode| std::mem::replace(&mut mode.is_ahead, is_ahead) != is_ahead) {
+            self.file.mark_changed();
+        }
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Account>> {

@@ -1,7 +1,7 @@
-//! Questions about the rights of an agent. No I/O.
+//! The attributes of a request that RBAC decides on. No I/O.
 //!
-//! A question is a `SelfSubjectAccessReview` with the agent's own token. Every account may send one, so this server
-//! needs no right for it, and all authorizers of the cluster apply.
+//! They go into a `SelfSubjectAccessReview` with the agent's own token. Every account may send one, so this server
+//! needs no permission for it, and all authorizers of the cluster apply.
 
 use std::time::Duration;
 
@@ -18,9 +18,9 @@ use crate::api::kubernetes::status::KubernetesStatus;
 /// When a client without a decision should retry.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// What a request needs a right for. Empty texts mean all.
+/// What a request needs a permission for. Empty texts mean all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Question {
+pub(super) struct Attributes {
     pub(super) verb: &'static str,
     pub(super) resource: &'static str,
     pub(super) subresource: &'static str,
@@ -30,11 +30,11 @@ pub(super) struct Question {
     pub(super) field_selector: String,
 }
 
-/// Identifies a question. It is a digest, so that long selectors take no memory.
+/// Identifies attributes. It is a digest, so that long selectors take no memory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct QuestionKey(String);
+pub(super) struct AttributesKey(String);
 
-impl Question {
+impl Attributes {
     /// Whether the API server accepts the token. Each of its decisions means yes.
     pub(super) const TOKEN: Self = Self {
         verb: "",
@@ -46,13 +46,13 @@ impl Question {
         field_selector: String::new(),
     };
 
-    /// The same question for the whole cluster.
+    /// The same verb and resource in the whole cluster.
     pub(super) fn broad(&self) -> Self {
         let Self { verb, resource, subresource, .. } = *self;
         Self { verb, resource, subresource, ..Self::default() }
     }
 
-    /// The right with which one request returns every object. An account that has it can read all of them anyway, so
+    /// The permission with which one request returns every object. An account that has it can read all of them anyway, so
     /// the broad decision serves for every name. For other accounts, an authorizer can deny single objects.
     pub(super) fn of_everything(&self) -> Self {
         let verb = if self.verb == "get" { "list" } else { self.verb };
@@ -60,10 +60,10 @@ impl Question {
     }
 
     /// Saved decisions have this key, so its form must not change.
-    pub(super) fn key(&self) -> QuestionKey {
+    pub(super) fn key(&self) -> AttributesKey {
         let Self { verb, resource, subresource, namespace, name, label_selector, field_selector } = self;
         let parts = json!([verb, resource, subresource, namespace, name, label_selector, field_selector]);
-        QuestionKey(URL_SAFE_NO_PAD.encode(digest(&SHA256, parts.to_string().as_bytes())))
+        AttributesKey(URL_SAFE_NO_PAD.encode(digest(&SHA256, parts.to_string().as_bytes())))
     }
 
     pub(super) fn request(&self, authorization: &HeaderValue) -> Request<Bytes> {
@@ -107,7 +107,7 @@ pub(super) fn review_request(kind: &str, spec: &Value, authorization: &HeaderVal
     Request::post(format!("/apis/authorization.k8s.io/v1/{}s", kind.to_lowercase()))
         .header(header::AUTHORIZATION, authorization)
         .header(header::CONTENT_TYPE, "application/json")
-        .header(header::USER_AGENT, super::USER_AGENT)
+        .header(header::USER_AGENT, crate::apiserver::USER_AGENT)
         .body(review.to_string().into())
         .expect("the path and the headers are valid")
 }

@@ -9,154 +9,158 @@ use http::StatusCode;
 use tokio::time::{Instant, sleep_until};
 
 use super::accounts::Agent;
-use super::health::ApiServerHealth;
-use super::link::PATIENCE;
-use super::question::Question;
-use super::review::{REVIEW_TIMEOUT, ReviewError};
-use super::{AgentProxy, lock, random_seconds};
-use crate::util::dial::retry_delays;
+use super::attributes::Attributes;
+use super::permissions::LIFETIME;
+use super::review::{RETRY_DELAY, REVIEW_TIMEOUT, ReviewError};
+use super::{AgentProxy, lock};
+use crate::api::kubernetes::status::KubernetesStatus;
+use crate::apiserver::{Health, SLOW_RESPONSE};
 
-/// For how long new requests use a right without a review. The API server accepts a token for as long without a check.
-const RIGHT_LIFETIME: Duration = Duration::from_secs(10);
+/// When open watches check their permissions. With [`REVIEW_TIMEOUT`], this is less than five minutes.
+const RENEWAL_MILLIS: Range<u64> = 240_000..270_000;
 
-/// The same for a broad decision that does not decide a request.
-const BROAD_LIFETIME: Duration = Duration::from_secs(240);
-
-/// After how many seconds open watches check their rights. With [`REVIEW_TIMEOUT`], this is less than five minutes.
-const RENEWAL_SECONDS: Range<u64> = 240..270;
-
-/// The delays after which a watch repeats a failed review.
-const FIRST_DELAY: Duration = Duration::from_secs(2);
-const MAX_DELAY: Duration = Duration::from_secs(30);
-
-/// Whether an agent has a right.
+/// Whether an agent has a permission.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Authorization {
     Confirmed,
     /// The review has failed, and the last decision allows it.
     Kept,
     Denied,
-    TokenRejected,
-    /// The review has failed for this reason, and no decision holds.
-    Unknown(String),
+    /// The review has failed, and no decision holds. The client gets this error unless the API server answers.
+    Unknown(KubernetesStatus),
 }
 
 impl AgentProxy {
-    pub(super) async fn authorize(self: &Arc<Self>, agent: &Agent, question: &Question) -> Authorization {
-        match self.decide(agent, question).await {
+    /// # Errors
+    /// The API server rejects the token.
+    pub(super) async fn authorize(
+        self: &Arc<Self>,
+        agent: &Agent,
+        wanted: &Attributes,
+    ) -> Result<Authorization, KubernetesStatus> {
+        let was_rejected =
+            || agent.is_token_rejected() || lock(&agent.account.permissions).has_saved_rejection();
+        Ok(match self.check_permission(agent, wanted).await {
             Ok(true) => Authorization::Confirmed,
             Ok(false) => Authorization::Denied,
-            Err(ReviewError::TokenRejected) => Authorization::TokenRejected,
-            Err(_) if agent.is_token_rejected() || lock(&agent.account.rights).has_saved_rejection() => {
-                Authorization::TokenRejected
-            }
             // This server has verified the token itself.
-            Err(_) if *question == Question::TOKEN => Authorization::Kept,
-            Err(ReviewError::Failed(reason)) => match self.last_decision(agent, question).await {
-                Some(true) => Authorization::Kept,
-                Some(false) => Authorization::Denied,
-                None => Authorization::Unknown(reason),
-            },
-        }
+            Err(ReviewError::Failed(_)) if !was_rejected() && *wanted == Attributes::TOKEN => {
+                Authorization::Kept
+            }
+            Err(ReviewError::Failed(reason)) if !was_rejected() => {
+                match self.last_decision(agent, wanted).await {
+                    Some(true) => Authorization::Kept,
+                    Some(false) => Authorization::Denied,
+                    None => Authorization::Unknown(wanted.without_decision(&reason)),
+                }
+            }
+            Err(_) => {
+                let message =
+                    "the API server rejects the token; its pod or its service account may be deleted";
+                return Err(KubernetesStatus::unauthorized(message));
+            }
+        })
     }
 
     /// Makes the saved decision agree with the API server's answer to a forwarded read, because an outage needs it.
     pub(super) async fn keep_decision(
         self: &Arc<Self>,
         agent: &Agent,
-        question: &Question,
+        wanted: &Attributes,
         status: StatusCode,
     ) {
-        let is_allowed = lock(&agent.account.rights).in_outage(question) == Some(true);
+        let is_allowed = agent.had_permission(wanted);
         if status == StatusCode::FORBIDDEN && is_allowed {
-            let deciding = lock(&agent.account.rights).deciding(question);
-            let _ = self.review(agent, &deciding, PATIENCE).await;
+            let deciding = lock(&agent.account.permissions).deciding(wanted);
+            let _ = self.review(agent, &deciding, SLOW_RESPONSE).await;
         } else if status.as_u16() < 300 && (!is_allowed || agent.is_token_rejected()) {
-            let _ = tokio::time::timeout(PATIENCE, self.decide(agent, question)).await;
+            let _ = tokio::time::timeout(SLOW_RESPONSE, self.check_permission(agent, wanted)).await;
         }
     }
 
-    /// Completes when an agent has lost the right for an open watch, or its token has expired.
-    pub(super) async fn right_lost(
+    /// Completes when an agent has lost the permission for an open watch, or its token has expired.
+    pub(super) async fn permission_lost(
         self: &Arc<Self>,
         agent: &Agent,
-        question: &Question,
+        wanted: &Attributes,
         mut last: Authorization,
     ) {
         let reviews = &agent.account.reviews;
         let mut withdrawals = reviews.withdrawals.subscribe();
-        let mut delays = retry_delays(FIRST_DELAY, MAX_DELAY);
         while matches!(last, Authorization::Confirmed | Authorization::Kept) {
-            if last == Authorization::Confirmed {
-                delays = retry_delays(FIRST_DELAY, MAX_DELAY);
-            }
             tokio::select! {
                 _ = withdrawals.changed() => {}
                 () = sleep_until(next_renewal(agent)) => {}
-                () = self.link.pause(delays.next().unwrap_or(MAX_DELAY)), if last == Authorization::Kept => {}
+                () = self.api_server.pause(RETRY_DELAY), if last == Authorization::Kept => {}
             }
             // The API server would reject the old token, which says nothing about the account.
             if agent.token_expires <= SystemTime::now() {
                 return;
             }
-            let _turn = tokio::time::timeout(PATIENCE, reviews.renewing.lock()).await;
-            last = self.authorize(agent, question).await;
+            let _turn = tokio::time::timeout(SLOW_RESPONSE, reviews.renewing.lock()).await;
+            last = self.authorize(agent, wanted).await.unwrap_or(Authorization::Denied);
         }
     }
 
-    async fn decide(self: &Arc<Self>, agent: &Agent, question: &Question) -> Result<bool, ReviewError> {
-        let decision = async |asked: Question, right_lifetime| {
-            // A new role works at once, as at the API server.
-            let denial_lifetime = if asked == *question { Duration::ZERO } else { BROAD_LIFETIME };
-            // Another token of the account may have got the decision. A review also shows that this token is valid.
-            let is_valid = lock(&agent.pod.tokens).was_accepted_within(agent.token, RIGHT_LIFETIME);
-            let known = lock(&agent.account.rights).with_age(&asked);
-            match known {
-                Some((true, age))
-                    if age < right_lifetime && (is_valid || right_lifetime > RIGHT_LIFETIME) =>
-                {
-                    Ok(true)
-                }
-                Some((false, age)) if age < denial_lifetime => Ok(false),
-                _ => self.review(agent, &asked, self.patience(agent, question)).await,
-            }
+    async fn check_permission(
+        self: &Arc<Self>,
+        agent: &Agent,
+        wanted: &Attributes,
+    ) -> Result<bool, ReviewError> {
+        self.learn(agent, wanted).await?;
+        // Another token of the account may have got the decisions. A review also shows that this token is valid.
+        let is_token_valid = lock(&agent.pod.tokens).was_accepted_within(agent.token, LIFETIME);
+        let Some(asked) = lock(&agent.account.permissions).to_renew(wanted, is_token_valid) else {
+            return Ok(true);
         };
-        if *question != question.broad() {
-            let reads_all = decision(question.of_everything(), RIGHT_LIFETIME).await?;
-            // For other accounts, the broad decision serves only in an outage.
-            let lifetime = if reads_all { RIGHT_LIFETIME } else { BROAD_LIFETIME };
-            if decision(question.broad(), lifetime).await? && reads_all {
-                return Ok(true);
-            }
+        let is_allowed = self.review(agent, &asked, self.max_wait(agent, wanted)).await?
+            || asked != *wanted && self.review(agent, wanted, self.max_wait(agent, wanted)).await?;
+        if is_allowed {
+            // A Role in the namespace can allow more.
+            let _ = self.learn(agent, wanted).await;
         }
-        decision(question.clone(), RIGHT_LIFETIME).await
+        Ok(is_allowed)
+    }
+
+    /// Reviews the reads that the agent has not tried yet, so that an outage finds a decision for them.
+    async fn learn(self: &Arc<Self>, agent: &Agent, wanted: &Attributes) -> Result<(), ReviewError> {
+        let next = || lock(&agent.account.permissions).to_learn(wanted);
+        while let Some(attributes) = next() {
+            self.review(agent, &attributes, self.max_wait(agent, wanted)).await?;
+        }
+        Ok(())
     }
 
     /// How long a request waits for a review.
-    fn patience(&self, agent: &Agent, question: &Question) -> Duration {
+    fn max_wait(&self, agent: &Agent, wanted: &Attributes) -> Duration {
         let is_known =
-            *question == Question::TOKEN || lock(&agent.account.rights).in_outage(question).is_some();
-        match (is_known, self.link.is_away()) {
+            *wanted == Attributes::TOKEN || lock(&agent.account.permissions).in_outage(wanted).is_some();
+        match (is_known, self.api_server.is_unreachable()) {
             (true, true) => Duration::ZERO,
             (false, false) => REVIEW_TIMEOUT,
-            _ => PATIENCE,
+            _ => SLOW_RESPONSE,
         }
     }
 
-    async fn last_decision(&self, agent: &Agent, question: &Question) -> Option<bool> {
-        let rights = || lock(&agent.account.rights);
-        let in_grace = rights().in_grace(question, self.link.last_away(), Instant::now());
-        if in_grace.is_some() || rights().in_outage(question).is_none() {
+    async fn last_decision(&self, agent: &Agent, wanted: &Attributes) -> Option<bool> {
+        let permissions = || lock(&agent.account.permissions);
+        let in_grace = permissions().in_grace(
+            wanted,
+            self.api_server.availability.borrow().last_unreachable,
+            Instant::now(),
+        );
+        if in_grace.is_some() || permissions().in_outage(wanted).is_none() {
             return in_grace;
         }
-        let is_away = self.link.is_away() || self.link.check().await == ApiServerHealth::Away;
-        rights().in_outage(question).filter(|_| is_away)
+        let is_unreachable =
+            self.api_server.is_unreachable() || self.api_server.recent_health().await == Health::Unreachable;
+        permissions().in_outage(wanted).filter(|_| is_unreachable)
     }
 }
 
-/// All watches of an account check their rights at the same time, so that they need only one connection.
+/// All watches of an account check their permissions at the same time, so that they need only one connection.
 fn next_renewal(agent: &Agent) -> Instant {
     let mut renewal = lock(&agent.account.reviews.renewal);
     renewal.take_if(|due| *due <= Instant::now());
-    *renewal.get_or_insert_with(|| Instant::now() + random_seconds(RENEWAL_SECONDS))
+    *renewal.get_or_insert_with(|| Instant::now() + Duration::from_millis(fastrand::u64(RENEWAL_MILLIS)))
 }

@@ -1,50 +1,12 @@
 //! Bodies of the responses to agents.
 
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-
 use axum::body::Body;
-use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::Response;
-use http_body::{Body as _, Frame, SizeHint};
-
-use super::account::{Account, AnswerPlace};
+use http_body::Body as _;
 
 /// A body up to this size waits for its end before any of the response is sent.
 const SMALL_BYTES: usize = 16 << 10;
-
-/// Counts the bytes of a body in the traffic of an account.
-pub(super) struct CountedBody {
-    pub(super) body: Body,
-    pub(super) account: Arc<Account>,
-    pub(super) place: AnswerPlace,
-}
-
-impl http_body::Body for CountedBody {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        if let Some(data) = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
-            self.account.count_bytes(self.place, data.len());
-        }
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
-}
 
 /// Waits for a small body, so that one write sends it with the head.
 pub(super) async fn in_one_piece(response: Response<Body>) -> Response<Body> {

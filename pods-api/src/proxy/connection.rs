@@ -1,15 +1,15 @@
 //! The connection of an agent, and what it uses of the agent's share.
 //!
 //! Anyone who can create a pod can give it the label. So no share counts the connection until the agent has shown a
-//! right, nor while the share is used up. Such a connection is still served, but it closes after the response, or
+//! permission, nor while the share is used up. Such a connection is still served, but it closes after the response, or
 //! earlier if the server needs room for new connections.
 
 use std::sync::{Arc, Mutex, OnceLock};
 
 use futures_util::future::BoxFuture;
 
+use super::transport::DedicatedConnection;
 use super::unread::UnreadAnswer;
-use super::upstream::DedicatedConnection;
 use super::{AgentProxy, lock};
 use crate::access::{Exhausted, Peer, Resource, Taken};
 use crate::api::kubernetes::agents::{AgentSession, AnswerAgent, ServeAgents as _};
@@ -25,7 +25,7 @@ pub(super) struct AgentConnection {
     identified: Identified,
     /// Nobody waits for the lock, because HTTP/1.1 has one request at a time.
     counted: Mutex<CountedAs>,
-    pub(super) upstream: DedicatedConnection,
+    pub(super) dedicated: DedicatedConnection,
     pub(super) unread: UnreadAnswer,
     /// The first agent that has used the connection, for the log.
     peer: OnceLock<Peer>,
@@ -43,16 +43,17 @@ impl AgentConnection {
             proxy,
             identified,
             counted: Mutex::new(CountedAs::Nothing),
-            upstream: DedicatedConnection::default(),
+            dedicated: DedicatedConnection::default(),
             unread: UnreadAnswer::default(),
             peer: OnceLock::new(),
         }
     }
 
-    /// Counts the connection in the caller's share, unless it is counted already, or there is no room.
-    pub(super) fn count(&self, caller: &Caller) {
+    /// Counts the connection in the caller's share, if there is room. At the start of a request, its last stream has ended.
+    pub(super) fn count(&self, caller: &Caller, is_start: bool) {
         let mut counted = lock(&self.counted);
-        if matches!(*counted, CountedAs::Nothing)
+        if (matches!(*counted, CountedAs::Nothing)
+            || is_start && matches!(*counted, CountedAs::Stream { .. }))
             && let Ok(of_agents) = caller
                 .is_admitted_by_label()
                 .then(|| caller.share.take(Resource::AgentConnections))
@@ -76,7 +77,7 @@ impl AgentConnection {
 
     /// Whether the client can send another request.
     pub(super) fn stays_open(&self) -> bool {
-        matches!(*lock(&self.counted), CountedAs::Connection { .. })
+        !matches!(*lock(&self.counted), CountedAs::Nothing)
     }
 }
 

@@ -17,10 +17,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::file_names::FileNames;
-use super::link::ApiServerLink;
 use super::lock;
 use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::network::update_file;
+use crate::apiserver::HealthMonitor;
 use crate::state::unless_replaced;
 
 const NAME: &str = "serviceaccount";
@@ -64,10 +64,10 @@ impl AccountDirectory {
     }
 
     /// Writes the files, and again when they are outdated or missing. Never returns.
-    pub(super) async fn keep_current(&self, link: &ApiServerLink, api: &KubernetesApi) {
+    pub(super) async fn keep_current(&self, api_server: &HealthMonitor, api: &KubernetesApi) {
         let mut names = FileNames::default();
         loop {
-            let connector = link.connector().await;
+            let connector = api_server.connector().await;
             let (path, own) = (self.path.clone(), self.authority.clone());
             let of_cluster = connector.as_ref().ok().map(|connector| connector.authorities.clone());
             let has_all_pods = api.service.require_ready().is_ok();

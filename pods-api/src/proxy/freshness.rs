@@ -1,82 +1,92 @@
-//! Decides whether the API server, and the cache, can serve the pods of agents.
+//! Collects the evidence that agents get newer pods from the API server than from the cache.
 //!
-//! A change makes agents list their pods again. So each state begins and ends only when its cause has lasted a while.
+//! That the source gets no changes is no such evidence: an API server that fails the source also fails the agents.
 
 use std::time::Duration;
 
-use tokio::sync::watch::{Receiver, Sender};
-use tokio::time::timeout;
+use tokio::sync::watch::Receiver;
+use tokio::time::{sleep, timeout};
 
 use super::AgentProxy;
-use super::health::ApiServerHealth;
-use super::link::{ApiServerLink, CheckResult};
+use super::accounts::AgentPod;
+use super::plan::CacheState;
+use crate::pod::PodFeed;
 
-/// An outage begins when the API server has not been ready for this long.
-const OUTAGE_DELAY: Duration = Duration::from_secs(5);
-
-/// The cache is stale when it has got no changes from a ready API server for this long. After an outage, the source
-/// reconnects sooner, so that the agents of all nodes do not go to the API server when it has just come back.
+/// The cache is stale when a ready API server has turned the source away for this long.
 const STALE_DELAY: Duration = Duration::from_secs(15);
 
-/// Both states end when their cause has been gone for this long.
-pub(super) const RECOVERY_DELAY: Duration = Duration::from_secs(10);
+/// The time within which a new watch delivers the changes that the cache has missed.
+const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
-/// What cannot serve.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Availability {
-    pub(super) is_outage: bool,
-    pub(super) is_cache_stale: bool,
-}
-
-/// Keeps the availability of the proxy current. Never returns.
-pub(super) async fn follow(proxy: &AgentProxy) {
-    tokio::join!(follow_outages(&proxy.availability, &proxy.link), follow_cache(proxy));
-}
-
-async fn follow_outages(state: &Sender<Availability>, link: &ApiServerLink) {
-    let mut checks = link.checks();
-    loop {
-        until_lasting(&mut checks, |check| !check.is_ready(), OUTAGE_DELAY).await;
-        state.send_modify(|state| state.is_outage = true);
-        until_lasting(&mut checks, CheckResult::is_ready, RECOVERY_DELAY).await;
-        state.send_modify(|state| state.is_outage = false);
-    }
-}
-
-async fn follow_cache(proxy: &AgentProxy) {
-    let (state, link, mut facts) = (&proxy.availability, &proxy.link, proxy.facts.clone());
-    loop {
-        until(&mut facts, |facts| facts.is_behind).await;
-        link.doubt();
-        // The agents may be connected to the same API server as the source.
-        proxy.accounts.check_connections();
-        tokio::select! {
-            () = until(&mut facts, |facts| !facts.is_behind) => continue,
-            () = until_surely_ready(link) => {}
-        }
-        tracing::warn!("the cache gets no changes, so agents read their pods from the API server");
-        state.send_modify(|state| state.is_cache_stale = true);
-        until_lasting(&mut facts, |facts| !facts.is_behind, RECOVERY_DELAY).await;
-        tracing::info!("the cache is current again, and serves agents");
-        state.send_modify(|state| state.is_cache_stale = false);
-    }
-}
-
-async fn until_surely_ready(link: &ApiServerLink) {
-    loop {
-        until_lasting(&mut link.checks(), CheckResult::is_ready, STALE_DELAY).await;
-        if link.check().await == ApiServerHealth::Ready {
-            return;
+impl AgentProxy {
+    /// Keeps an agent at the API server, if it has got pods there while the cache gets no changes.
+    pub(super) fn note_pods_from_api_server(&self, agent: &AgentPod) {
+        if !self.facts.borrow().feed.is_watching() {
+            self.accounts.set_ahead(agent, true);
         }
     }
-}
 
-/// Returns when a condition has held for `duration` without a break.
-async fn until_lasting<T>(values: &mut Receiver<T>, holds: fn(&T) -> bool, duration: Duration) {
-    loop {
-        until(values, holds).await;
-        if timeout(duration, until(values, |value| !holds(value))).await.is_err() {
-            return;
+    /// Keeps the state of the cache current. Never returns.
+    pub(super) async fn follow_freshness(&self) {
+        let mut facts = self.facts.clone();
+        loop {
+            let become_stale = async {
+                self.until_rejected().await;
+                tracing::warn!("the cache gets no changes, so agents read their pods from the API server");
+                self.cache.send_replace(CacheState::Stale);
+                std::future::pending().await
+            };
+            let attempts = tokio::select! {
+                attempts = self.until_caught_up() => attempts,
+                never = become_stale => never,
+            };
+            if self.cache.send_replace(CacheState::Usable) == CacheState::Stale {
+                tracing::info!("the cache is current again, and serves agents");
+            }
+            self.accounts.pods().iter().for_each(|agent| self.accounts.set_ahead(agent, false));
+            until(&mut facts, |facts| facts.attempts != attempts).await;
+        }
+    }
+
+    /// Checks the API server when the source fails, because the agents may be connected to the same one. Never returns.
+    pub(super) async fn check_with_source(&self) {
+        let mut facts = self.facts.clone();
+        loop {
+            until(&mut facts, |facts| !matches!(facts.feed, PodFeed::Current | PodFeed::Connecting)).await;
+            self.api_server.suspect();
+            self.accounts.pods().iter().for_each(|agent| agent.pool.check_soon());
+            until(&mut facts, |facts| facts.feed == PodFeed::Current).await;
+        }
+    }
+
+    /// Returns the number of attempts before the open watch.
+    async fn until_caught_up(&self) -> u64 {
+        let mut facts = self.facts.clone();
+        loop {
+            until(&mut facts, |facts| facts.feed.is_watching()).await;
+            let attempts = facts.borrow().attempts;
+            if timeout(CATCH_UP_TIME, until(&mut facts, |facts| facts.attempts != attempts)).await.is_err() {
+                return attempts;
+            }
+        }
+    }
+
+    /// An API server that starts turns everyone away. So the source must fail once more after a good health check.
+    async fn until_rejected(&self) {
+        let (mut facts, mut repeated) = (self.facts.clone(), self.facts.clone());
+        loop {
+            until(&mut facts, |facts| facts.feed == PodFeed::Rejected).await;
+            let confirm = async {
+                self.api_server.check().await;
+                self.api_server.until_ready_is(true).await;
+                let attempts = repeated.borrow().attempts;
+                tokio::join!(sleep(STALE_DELAY), until(&mut repeated, |facts| facts.attempts != attempts));
+            };
+            tokio::select! {
+                biased;
+                () = until(&mut facts, |facts| facts.feed != PodFeed::Rejected) => {}
+                () = confirm => return,
+            }
         }
     }
 }

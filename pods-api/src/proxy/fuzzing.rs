@@ -5,9 +5,10 @@ use http::{HeaderValue, Request};
 
 use super::accounts::AgentView;
 use super::forward::request_head;
-use super::objects::{ObjectCopies, apply_event};
+use super::objects::{ObjectCache, ObjectKind, decode};
 use super::route::{Route, RouteContext};
 use super::target::RequestTarget;
+use crate::apiserver::{Event, MediaType, WatchEvent, read_event};
 use crate::pod::Revision;
 
 /// Routes a request. Its lines are the method, the target, and headers.
@@ -42,9 +43,14 @@ pub fn route_request(text: &str) {
 
 /// Applies each line as an event of a watch.
 pub fn apply_events(text: &[u8]) {
-    let mut copies = ObjectCopies::default();
+    let cache = ObjectCache::new(ObjectKind::Namespace, "".as_ref());
     for line in text.split(|byte| *byte == b'\n') {
-        let _ = apply_event(&mut copies, line);
+        if let Ok(WatchEvent::Changed(object) | WatchEvent::Deleted(object)) =
+            read_event(MediaType::Json, &line.to_vec().into())
+            && let Ok(object) = decode(&object, &imbl::OrdMap::new())
+        {
+            cache.apply(if line.len() % 2 == 0 { Event::Changed(object) } else { Event::Deleted(object) });
+        }
     }
 }
 

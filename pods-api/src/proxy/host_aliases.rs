@@ -17,9 +17,9 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::lock;
-use crate::api::kubernetes::network::provider;
 use crate::pod::injection::Injection;
 use crate::pod::{PodStore, Snapshot};
+use crate::util::tls::provider;
 
 const NAME: &str = "kubernetes.default.svc";
 const SERVICE_PORT: u16 = 443;

@@ -1,36 +1,35 @@
 //! Serves agents: pods of this node that have the label `pods-api/view`, and call over TLS with their tokens.
 //!
-//! An agent has one address for the Kubernetes API, so everything that it asks must work here. [`route`] decides what
-//! the cache could answer: the pods of this node, and the own Node and the namespaces ([`objects`]). The cache does
-//! answer if that is safe for the agent ([`mode`], [`availability`]), and if the API server allows it ([`authorize`]).
-//! Everything else goes to the API server, with the agent's token ([`forward`], [`upstream`]).
+//! An agent has one address for the Kubernetes API, so everything that it asks must work here. [`route`] finds out what a
+//! request is about. [`plan`] decides whether the cache or the API server answers it, and [`answer`] carries that out.
+//! The cache has the pods of this node, and the own Node and the namespaces ([`objects`]). It answers only what RBAC
+//! allows ([`authorize`]). Forwarded requests have the agent's token ([`forward`], [`transport`]).
 //!
 //! All of this runs on the thread `http`, which holds no lock while it waits. Other threads only read the report.
 
 mod account;
 mod accounts;
 mod answer;
+mod attributes;
 mod authorize;
-mod availability;
 mod body;
 mod connection;
 mod directory;
 mod discovery_copies;
 mod events;
 mod forward;
+mod freshness;
 #[doc(hidden)]
 pub mod fuzzing;
-mod health;
 mod host_aliases;
-mod link;
 mod mode;
 mod objects;
 mod own_writes;
 mod path;
-mod question;
+mod permissions;
+mod plan;
 mod report;
 mod review;
-mod rights;
 mod route;
 mod rules_review;
 mod standby;
@@ -38,26 +37,25 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod token_verdicts;
+mod transport;
 mod unread;
-mod upstream;
 
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, select};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 pub(crate) use account::AnswerPlace;
-use accounts::Accounts;
-use availability::Availability;
+use accounts::{Accounts, AgentPod};
 use connection::AgentConnection;
 use directory::AccountDirectory;
 use discovery_copies::DiscoveryCopies;
 use host_aliases::HostAliases;
-use link::ApiServerLink;
-pub(crate) use link::ReachApiServer;
 use objects::{ObjectCache, ObjectKind};
+use plan::{CacheState, ClusterState, Plan, Read};
 
 use crate::api::kubernetes::agents::{AgentSession, ServeAgents};
 use crate::api::kubernetes::answer::KubernetesApi;
@@ -65,20 +63,18 @@ use crate::api::kubernetes::mirrors::Mirrors;
 use crate::api::kubernetes::network::Identified;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
+use crate::apiserver::{Availability, HealthMonitor};
 use crate::pod::injection::VIEW_LABEL;
 use crate::pod::{ClusterFacts, NodeName};
 use crate::util::lock;
 
-/// Names this server in the requests that it makes with the token of an agent.
-const USER_AGENT: &str = concat!("pods-api/", env!("CARGO_PKG_VERSION"));
-
 /// What requests of agents are answered from.
 pub(crate) struct AgentProxy {
     node_name: NodeName,
-    link: Arc<ApiServerLink>,
+    api_server: Arc<HealthMonitor>,
     facts: watch::Receiver<ClusterFacts>,
     /// [`AgentProxy::run`] keeps it current. Watches wait for changes.
-    availability: watch::Sender<Availability>,
+    cache: watch::Sender<CacheState>,
     accounts: Accounts,
     node: ObjectCache,
     namespaces: ObjectCache,
@@ -88,8 +84,8 @@ pub(crate) struct AgentProxy {
     host_aliases: HostAliases,
     /// Only the [`standby`] has them.
     callers: Option<tokio::sync::Mutex<standby::CallerPods>>,
-    /// [`AgentProxy::run`] sets it. Watches wait for it.
-    is_stopped: watch::Sender<bool>,
+    /// [`AgentProxy::run`] cancels it. Watches wait for that.
+    stopped: CancellationToken,
     /// Set at a stop or a handover. [`AgentProxy::run`] has a receiver until it has saved a last time.
     is_saving_over: watch::Sender<bool>,
 }
@@ -97,16 +93,16 @@ pub(crate) struct AgentProxy {
 impl AgentProxy {
     /// `authority` is the certificate that clients must trust, as PEM.
     pub(crate) fn new(
-        reach: Arc<dyn ReachApiServer>,
+        api_server: Arc<HealthMonitor>,
         (node_name, facts): (NodeName, watch::Receiver<ClusterFacts>),
         state_directory: &Path,
         authority: &str,
     ) -> Self {
         Self {
             node_name,
-            link: Arc::new(ApiServerLink::new(reach)),
+            api_server,
             facts: facts.clone(),
-            availability: watch::Sender::default(),
+            cache: watch::Sender::default(),
             accounts: Accounts::new(state_directory),
             node: ObjectCache::new(ObjectKind::Node, state_directory),
             namespaces: ObjectCache::new(ObjectKind::Namespace, state_directory),
@@ -115,7 +111,7 @@ impl AgentProxy {
             directory: AccountDirectory::new(state_directory, authority),
             host_aliases: HostAliases::new(authority),
             callers: None,
-            is_stopped: watch::Sender::new(false),
+            stopped: CancellationToken::new(),
             is_saving_over: watch::Sender::new(false),
         }
     }
@@ -125,14 +121,15 @@ impl AgentProxy {
         let follow = async {
             tokio::select! {
                 () = stop => {}
-                () = self.link.check_on_demand() => {}
-                () = availability::follow(&self) => {}
-                () = self.node.follow(&self.link) => {}
-                () = self.namespaces.follow(&self.link) => {}
-                () = self.directory.keep_current(&self.link, &api) => {}
+                () = self.api_server.run() => {}
+                () = self.follow_freshness() => {}
+                () = self.check_with_source() => {}
+                () = self.node.follow(&self.api_server) => {}
+                () = self.namespaces.follow(&self.api_server) => {}
+                () = self.directory.keep_current(&self.api_server, &api) => {}
                 () = self.host_aliases.keep_checked(&api.service.store) => {}
             }
-            self.is_stopped.send_replace(true);
+            self.stopped.cancel();
             self.is_saving_over.send_replace(true);
         };
         let save = async {
@@ -154,16 +151,21 @@ impl AgentProxy {
         self.is_saving_over.closed().await;
     }
 
-    fn cache(&self, kind: ObjectKind) -> &ObjectCache {
+    /// Decides who answers a request now.
+    fn plan(&self, read: Read, agent: &AgentPod) -> Plan {
+        let Availability { health, is_outage, .. } = *self.api_server.availability.borrow();
+        plan::decide(
+            read,
+            agent.mode.borrow().state(),
+            ClusterState { cache: *self.cache.borrow(), health, is_outage },
+        )
+    }
+
+    fn objects(&self, kind: ObjectKind) -> &ObjectCache {
         match kind {
             ObjectKind::Node => &self.node,
             ObjectKind::Namespace => &self.namespaces,
         }
-    }
-
-    /// Completes when the server stops.
-    fn stopped(&self) -> impl Future<Output = ()> + use<> {
-        is_set(&self.is_stopped)
     }
 }
 
@@ -173,7 +175,14 @@ impl ServeAgents for AgentProxy {
     }
 
     fn is_standby(&self) -> bool {
-        self.callers.is_some()
+        *self.cache.borrow() == CacheState::Missing
+    }
+
+    /// The standby has shown its agents newer pods than the saved ones. It can go on while the API server answers at all.
+    fn prefers_standby(&self) -> bool {
+        let has_only_saved_pods = self.facts.borrow().has_only_saved_pods;
+        has_only_saved_pods.then(|| self.api_server.suspect());
+        has_only_saved_pods && !self.api_server.is_unreachable()
     }
 
     fn find_pod<'a>(
@@ -191,11 +200,8 @@ impl ServeAgents for AgentProxy {
         self.accounts.restore();
         if self.is_standby() {
             return Box::pin(async move {
-                tokio::select! {
-                    () = stop => {}
-                    () = self.link.check_on_demand() => {}
-                }
-                self.is_stopped.send_replace(true);
+                select(stop, pin!(self.api_server.run())).await;
+                self.stopped.cancel();
             });
         }
         self.node.restore();
@@ -221,9 +227,4 @@ impl std::fmt::Debug for AgentProxy {
 fn is_set(flag: &watch::Sender<bool>) -> impl Future<Output = ()> + use<> {
     let mut flag = flag.subscribe();
     async move { drop(flag.wait_for(|is_set| *is_set).await) }
-}
-
-/// Returns a random time in a range, so that the servers of a cluster do not ask at the same moment.
-fn random_seconds(range: std::ops::Range<u64>) -> Duration {
-    Duration::from_millis(fastrand::u64(range.start * 1000..range.end * 1000))
 }

@@ -1,8 +1,8 @@
-//! Whether an agent gets the pods of this node from the cache, or from the API server (*pass-through*). No I/O.
+//! What is known about an agent that decides where it reads pods. No I/O.
 //!
 //! Pods from the cache have the resource versions of this server, and an earlier status. An update of such a pod
 //! conflicts, and a request for the log of its new container can get that of the previous one. So an agent that acts on
-//! pods is in pass-through. It stays there for the life of its pod, except in an outage.
+//! pods reads them at the API server (*pass-through*), for the life of its pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,16 +10,16 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::account::AnswerPlace;
-use super::availability::Availability;
-use super::route::PodScope;
-use super::target::{RequestTarget, VersionOrigin};
+use super::plan::{AgentState, Mode};
 
 /// The annotation with which a pod chooses its mode.
 pub(super) const MODE_ANNOTATION: &str = "pods-api/mode";
 
 /// How long after a 410 an informer lists again, at the latest. client-go waits for up to a minute.
 const RELIST_TIME: Duration = Duration::from_secs(120);
+
+/// How long after a list its watch begins, at the latest.
+const WATCH_TIME: Duration = Duration::from_secs(10);
 
 /// What the mode of one agent depends on.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -37,6 +37,12 @@ pub(super) struct AgentMode {
     /// Whether it has sent a list that the cache cannot answer. Its watches then continue such lists at the API server.
     #[serde(skip)]
     pub(super) lists_at_api_server: bool,
+    /// When the API server has last answered its list.
+    #[serde(skip)]
+    pub(super) listed_at: Option<Instant>,
+    /// See [`AgentState::is_ahead`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_ahead: bool,
     /// When a watch last got 410 to bring the agent back to the cache.
     #[serde(skip)]
     pub(super) recalled_at: Option<Instant>,
@@ -64,40 +70,29 @@ impl ModeAnnotation {
 }
 
 impl AgentMode {
-    /// Whether the agent's rights and requests can still change its mode.
+    /// Whether the agent's permissions and requests can still change its mode.
     pub(super) fn is_open(&self) -> bool {
         self.reason.is_none() && matches!(self.annotation, ModeAnnotation::Missing | ModeAnnotation::Invalid)
     }
 
-    /// Returns who answers the agent's reads of pods, and why.
-    pub(super) fn place(&self, availability: Availability) -> (AnswerPlace, &str) {
-        use AnswerPlace::{Forwarded, Here};
-        match (self.annotation, &self.reason) {
-            _ if availability.is_outage => (Here, "the API server is unhealthy or unreachable"),
-            _ if availability.is_cache_stale => (Forwarded, "the cache is stale"),
-            (ModeAnnotation::Cache, _) => (Here, "its annotation says so"),
-            (ModeAnnotation::PassThrough, _) => (Forwarded, "its annotation says so"),
-            (_, Some(reason)) => (Forwarded, reason),
-            _ if self.reviewed.is_empty() => (Here, "it has not acted on pods"),
-            _ => (Here, "it only reads pods"),
+    pub(super) fn state(&self) -> AgentState {
+        let is_within = |at: Option<Instant>, time| at.is_some_and(|at| at.elapsed() <= time);
+        AgentState {
+            mode: self.mode().0,
+            is_ahead: self.is_ahead,
+            continues_list: self.lists_at_api_server || is_within(self.listed_at, WATCH_TIME),
+            is_recalled: is_within(self.recalled_at, RELIST_TIME),
         }
     }
 
-    /// Whether a read of pods needs the API server, whatever the agent's mode.
-    pub(super) fn needs_api_server(&self, target: &RequestTarget, scope: PodScope) -> bool {
-        if !target.is_understood {
-            // Such an agent lists from the cache again after each 410, so its watch would never begin.
-            return !(self.annotation == ModeAnnotation::Cache && target.needs_own_history());
+    /// Returns the mode, and its reason.
+    pub(super) fn mode(&self) -> (Mode, &str) {
+        match (self.annotation, &self.reason) {
+            (ModeAnnotation::Cache, _) => (Mode::PinnedToCache, "its annotation says so"),
+            (ModeAnnotation::PassThrough, _) => (Mode::PassThrough, "its annotation says so"),
+            (_, Some(reason)) => (Mode::PassThrough, reason),
+            _ if self.reviewed.is_empty() => (Mode::Cache, "it has not acted on pods"),
+            _ => (Mode::Cache, "it only reads pods"),
         }
-        target.version == VersionOrigin::ApiServer
-            && match (scope, target.is_watch) {
-                (PodScope::Unlimited | PodScope::Name, _) => true,
-                // Otherwise, the watch gets 410, which brings an informer back to the cache.
-                (_, true) => self.lists_at_api_server && target.needs_history(),
-                // That informer then lists with its last version.
-                (_, false) => {
-                    target.needs_history() || self.recalled_at.is_none_or(|at| at.elapsed() > RELIST_TIME)
-                }
-            }
     }
 }

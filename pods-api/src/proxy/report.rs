@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use super::account::{AnswerPlace, Traffic};
 use super::accounts::AgentView;
 use super::mode::{MODE_ANNOTATION, ModeAnnotation};
+use super::plan::{CacheState, Read, Reason, Source, Subject};
 use super::{AgentProxy, VIEW_LABEL};
 use crate::pod::Snapshot;
 use crate::pod::injection::Injection;
@@ -51,17 +52,15 @@ impl AgentProxy {
             [not_injected, silent].map(|pods| pods.into_iter().map(|(line, _)| line).take(MAX_UNMOVED));
         lines.extend(silent);
         let reviews = accounts.iter().map(|account| {
-            let reason = account.reviews.problem().filter(|_| !self.link.is_away())?;
+            let reason = account.reviews.problem().filter(|_| !self.api_server.is_unreachable())?;
             Some(format!(
                 "cannot check the RBAC permissions of {}, so the last decisions hold for a while: {reason}",
                 account.name
             ))
         });
         let own = [
-            self.link.health().problem(),
-            self.availability
-                .borrow()
-                .is_cache_stale
+            self.api_server.health().problem(),
+            (*self.cache.borrow() == CacheState::Stale)
                 .then(|| "the cache is stale; see the check source/apiserver".to_owned()),
             self.directory.problem(),
             self.node.problem(),
@@ -81,20 +80,29 @@ impl AgentProxy {
 
     /// Describes where each agent gets its pods, and why.
     fn modes(&self, pods: &Snapshot) -> impl Iterator<Item = String> {
-        let availability = *self.availability.borrow();
         pods.iter().filter_map(move |pod| {
             let agent = self.accounts.pod(pod.uid())?;
-            let mode = agent.mode.borrow();
-            let (name, reason) = match mode.place(availability) {
-                _ if agent.has_rule.load(Ordering::Relaxed) => ("cache", "an access rule applies to it"),
-                (AnswerPlace::Here, reason) => ("cache", reason),
-                (AnswerPlace::Forwarded, reason) => ("pass-through", reason),
+            let subject = if agent.has_rule.load(Ordering::Relaxed) { Subject::RuledPods } else { Subject::Pods };
+            let (plan, mode) = (self.plan(Read { subject, ..Read::LIST }, &agent), agent.mode.borrow());
+            let name = if plan.source == Source::Cache { "cache" } else { "pass-through" };
+            let reason = match plan.reason {
+                Reason::AccessRule => "an access rule applies to it",
+                Reason::Ahead => "it has read pods that the cache may lack",
+                Reason::Stale => "the cache is stale",
+                Reason::Unhealthy => "the API server is unhealthy or unreachable",
+                _ => mode.mode().1,
             };
             let mut line =
                 format!("the pod {}/{} has the mode {name}, because {reason}", pod.namespace(), pod.name());
             if mode.annotation == ModeAnnotation::Invalid {
                 line += &format!(
                     "; its annotation {MODE_ANNOTATION} is ignored: set it to cache or pass-through"
+                );
+            }
+            if agent.may_lead.load(Ordering::Relaxed) {
+                line += &format!(
+                    "; it writes a Lease, but gets only the pods of this node: if its leader reports for the whole \
+                     cluster, set its label {VIEW_LABEL} to cluster"
                 );
             }
             Some(line)

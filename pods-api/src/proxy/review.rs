@@ -1,31 +1,35 @@
-//! Sends a [`Question`] to the API server, and stores its decision.
+//! Sends access reviews to the API server, and stores its decisions.
 //!
-//! A review runs in a task of its own. So requests with the same token and question share it, and a client cannot avoid
+//! A review runs in a task of its own. So requests with the same token and attributes share it, and a client cannot avoid
 //! a denial by leaving early.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
-use http::StatusCode;
+use http::{Request, StatusCode};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::accounts::Agent;
-use super::health::ApiServerHealth;
-use super::question::{Question, QuestionKey};
+use super::attributes::{Attributes, AttributesKey};
 use super::token_verdicts::TokenDigest;
 use super::{AgentProxy, lock};
+use crate::apiserver::{Backoff, Health, Verdict, retry_after};
 
 pub(super) const REVIEW_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// When a failed review is repeated in the background, unless the API server recovers sooner.
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// How many reviews of one account can be under way.
 const MAX_PENDING: usize = 64;
 
-/// The answer repeats the question, whose selectors fit into the head of a request.
+/// The answer repeats the attributes, whose selectors fit into the head of a request.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
 /// For how long the report shows a failed review. Open watches repeat theirs sooner.
@@ -35,14 +39,16 @@ const PROBLEM_LIFETIME: Duration = Duration::from_secs(90);
 #[derive(Default)]
 pub(super) struct AccessReviews {
     /// Each review that is under way, and its start.
-    pending: Mutex<BTreeMap<(TokenDigest, QuestionKey), (PendingReview, Instant)>>,
+    pending: Mutex<BTreeMap<(TokenDigest, AttributesKey), (PendingReview, Instant)>>,
     /// Why and when the last review has failed. `None` after a decision.
     problem: Mutex<Option<(String, Instant)>>,
-    /// Changes when the account loses a right or a token. Its open watches then check theirs.
+    /// After the API server has failed a review, the account sends none until this time.
+    pause: Mutex<Option<(Instant, Backoff)>>,
+    /// Changes when the account loses a permission or a token. Its open watches then check theirs.
     pub(super) withdrawals: watch::Sender<()>,
-    /// When the open watches check their rights next.
+    /// When the open watches check their permissions next.
     pub(super) renewal: Mutex<Option<Instant>>,
-    /// A watch holds it while it checks its right, so that the next one finds the connection open.
+    /// A watch holds it while it checks its permission, so that the next one finds the connection open.
     pub(super) renewing: tokio::sync::Mutex<()>,
 }
 
@@ -63,43 +69,43 @@ impl AccessReviews {
 }
 
 impl AgentProxy {
-    /// Returns whether the API server allows a question. Waits until the review has taken `patience`.
+    /// Returns whether the API server allows a request. Waits until the review has taken `max_wait`.
     pub(super) async fn review(
         self: &Arc<Self>,
         agent: &Agent,
-        question: &Question,
-        patience: Duration,
+        wanted: &Attributes,
+        max_wait: Duration,
     ) -> Result<bool, ReviewError> {
-        let (review, start) = self.pending_review(agent, question)?;
-        timeout_at(start + patience, review).await.unwrap_or_else(|_| Err(too_slow()))
+        let (review, start) = self.pending_review(agent, wanted)?;
+        timeout_at(start + max_wait, review).await.unwrap_or_else(|_| Err(too_slow()))
     }
 
     fn pending_review(
         self: &Arc<Self>,
         agent: &Agent,
-        question: &Question,
+        wanted: &Attributes,
     ) -> Result<(PendingReview, Instant), ReviewError> {
-        let (mut pending, key) = (lock(&agent.account.reviews.pending), (agent.token, question.key()));
+        let (mut pending, key) = (lock(&agent.account.reviews.pending), (agent.token, wanted.key()));
         if pending.len() >= MAX_PENDING && !pending.contains_key(&key) {
             return Err(failed("this account waits for too many decisions"));
         }
         let start = || {
-            let task = tokio::spawn(self.clone().run_review(agent.clone(), question.clone()));
+            let task = tokio::spawn(self.clone().run_review(agent.clone(), wanted.clone()));
             (task.map(|ended| ended.map_err(failed)?).boxed().shared(), Instant::now())
         };
         Ok(pending.entry(key).or_insert_with(start).clone())
     }
 
-    async fn run_review(self: Arc<Self>, agent: Agent, question: Question) -> Result<bool, ReviewError> {
+    async fn run_review(self: Arc<Self>, agent: Agent, wanted: Attributes) -> Result<bool, ReviewError> {
         let (account, asked) = (&agent.account, Instant::now());
-        let had_right = lock(&account.rights).in_outage(&question) == Some(true);
-        let result = timeout(REVIEW_TIMEOUT, self.ask_until_sure(&agent, &question, had_right)).await;
-        let result = result.unwrap_or_else(|_| Err(too_slow()));
-        lock(&account.reviews.pending).remove(&(agent.token, question.key()));
+        let had_permission = agent.had_permission(&wanted);
+        let result = self.ask_until_sure(&agent, &wanted, had_permission).await;
+        lock(&account.reviews.pending).remove(&(agent.token, wanted.key()));
         let (mut is_new, is_withdrawal) = match &result {
-            Ok(is_allowed) => {
-                (lock(&account.rights).record(&question, *is_allowed, asked), had_right && !is_allowed)
-            }
+            Ok(is_allowed) => (
+                lock(&account.permissions).record(&wanted, *is_allowed, asked),
+                had_permission && !is_allowed,
+            ),
             Err(ReviewError::TokenRejected) => (false, true),
             Err(ReviewError::Failed(reason)) => {
                 *lock(&account.reviews.problem) = Some((reason.clone(), Instant::now()));
@@ -117,36 +123,73 @@ impl AgentProxy {
         result
     }
 
-    /// An API server that has just started denies everything. So an answer that takes a right away counts only if the
+    /// An API server that has just started denies everything. So an answer that takes a permission away counts only if the
     /// API server repeats it after a check.
     async fn ask_until_sure(
         &self,
         agent: &Agent,
-        question: &Question,
-        had_right: bool,
+        wanted: &Attributes,
+        had_permission: bool,
     ) -> Result<bool, ReviewError> {
-        match self.ask(agent, question).await {
-            Ok(false) if had_right => {}
-            Err(ReviewError::TokenRejected) if agent.has_any_right() => {}
+        match self.ask(agent, wanted).await {
+            Ok(false) if had_permission => {}
+            Err(ReviewError::TokenRejected) if agent.has_any_permission() => {}
             sure => return sure,
         }
-        if self.link.check().await == ApiServerHealth::Starting {
+        if self.api_server.check().await == Health::Starting {
             return Err(failed("the API server is not ready"));
         }
-        self.ask(agent, question).await
+        self.ask(agent, wanted).await
     }
 
-    async fn ask(&self, agent: &Agent, question: &Question) -> Result<bool, ReviewError> {
-        let response = self.link.send_shared(agent, question.request(&agent.authorization)).await;
-        let (head, body) = response.map_err(failed)?.into_parts();
-        if head.status == StatusCode::UNAUTHORIZED {
-            return Err(ReviewError::TokenRejected);
+    /// Sends a review of any kind. Returns the status of the response, and the member `status` of its body.
+    pub(super) async fn send_review(
+        &self,
+        agent: &Agent,
+        request: Request<Bytes>,
+    ) -> Result<(StatusCode, Value), ReviewError> {
+        let pause = &agent.account.reviews.pause;
+        if lock(pause).as_ref().is_some_and(|(until, _)| Instant::now() < *until) {
+            return Err(failed("the API server is overloaded, or fails"));
         }
-        let answer = axum::body::to_bytes(body, MAX_ANSWER_BYTES).await.map_err(failed)?;
-        let status = &serde_json::from_slice::<Value>(&answer).unwrap_or_default()["status"];
-        match status["allowed"].as_bool().filter(|_| head.status.is_success()) {
-            None => Err(failed(format!("the API server answers {}", head.status))),
-            Some(_) if *question == Question::TOKEN => Ok(true),
+        let send = async {
+            let (head, body) =
+                agent.pod.pool.send_shared(&self.api_server, request).await.map_err(failed)?.into_parts();
+            Ok((head, axum::body::to_bytes(body, MAX_ANSWER_BYTES).await.map_err(failed)?))
+        };
+        let (error, asked) = match timeout(REVIEW_TIMEOUT, send).await.ok().transpose()? {
+            Some((head, _)) if head.status == StatusCode::UNAUTHORIZED => {
+                return Err(ReviewError::TokenRejected);
+            }
+            Some((head, body)) if matches!(Verdict::of(head.status), Verdict::Answered | Verdict::Denied) => {
+                lock(pause).take_if(|(until, _)| *until <= Instant::now());
+                return Ok((
+                    head.status,
+                    serde_json::from_slice::<Value>(&body)
+                        .unwrap_or_default()
+                        .get("status")
+                        .cloned()
+                        .unwrap_or_default(),
+                ));
+            }
+            Some((head, _)) => {
+                (failed(format!("the API server answers {}", head.status)), retry_after(&head.headers))
+            }
+            None => (too_slow(), None),
+        };
+        if asked.is_some() || !self.api_server.is_unreachable() {
+            let mut pause = lock(pause);
+            let (until, backoff) = pause.get_or_insert_with(|| (Instant::now(), Backoff::default()));
+            *until = (*until).max(Instant::now() + backoff.next(asked));
+        }
+        Err(error)
+    }
+
+    async fn ask(&self, agent: &Agent, wanted: &Attributes) -> Result<bool, ReviewError> {
+        let (code, status) = self.send_review(agent, wanted.request(&agent.authorization)).await?;
+        match status["allowed"].as_bool().filter(|_| code.is_success()) {
+            None => Err(failed(format!("the API server answers {code}"))),
+            Some(_) if *wanted == Attributes::TOKEN => Ok(true),
             Some(false) if status["denied"] != true && status["evaluationError"].is_string() => {
                 Err(failed("an authorizer of the API server has failed"))
             }

@@ -1,20 +1,20 @@
-//! Decides who answers a request of an agent. No I/O.
+//! Finds out what a request of an agent is about, and which permission it needs. No I/O.
 
 use std::collections::BTreeSet;
 
 use http::{Method, Request};
 
 use super::accounts::AgentView;
+use super::attributes::Attributes;
 use super::objects::{ObjectKind, ObjectQuery, ObjectRequest};
-use super::question::Question;
-use super::target::{RequestTarget, VersionOrigin};
+use super::target::RequestTarget;
 use crate::api::kubernetes::form::{Encoding, Form};
 use crate::api::kubernetes::options::ListOptions;
 use crate::api::kubernetes::request::ApiRequest;
 use crate::api::kubernetes::status::KubernetesStatus;
-use crate::pod::{FieldSelector, NodeName};
+use crate::pod::NodeName;
 
-/// What the decision depends on, besides the request.
+/// What the route depends on, besides the request.
 #[derive(Clone, Copy)]
 pub(super) struct RouteContext<'a> {
     pub(super) view: AgentView,
@@ -26,26 +26,24 @@ pub(super) struct RouteContext<'a> {
     pub(super) has_pod: &'a dyn Fn(&str, &str) -> bool,
 }
 
-/// Who answers a request.
+/// What a request is about. [`plan`](super::plan) decides who answers it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Route {
-    /// This server, as the agent's access rule allows.
+    /// Pods, as the agent's access rule allows.
     ByRule,
-    /// This server, with its own health.
+    /// The health of this server.
     Health,
-    /// Nobody, because the answer could get past the agent's access rule.
+    /// Something that could get past the agent's access rule.
     Refuse(KubernetesStatus),
-    /// The cache or the API server, by the mode of the agent.
-    Pods(Question, PodScope),
-    /// This server, with the list that the kubelet has at `/pods`.
+    Pods(Attributes, PodScope),
+    /// The list that the kubelet has at `/pods`.
     KubeletPods,
-    /// This server if its copies are current, and otherwise the API server.
-    Objects(Question, Box<ObjectRequest>),
-    /// The API server, or the copy of its last answer.
+    /// The own Node, or namespaces.
+    Objects(Attributes, Box<ObjectRequest>),
     Discovery,
-    /// The API server.
+    /// Something that only the API server has.
     Forward,
-    /// The API server, with pods of this node in a form that the cache does not have.
+    /// Pods of this node, in a form that the cache does not have.
     ForwardForNode(PodScope),
 }
 
@@ -63,6 +61,14 @@ pub(super) enum PodScope {
 }
 
 impl Route {
+    /// What the API server must allow before the cache answers. Under a rule, it must only accept the token.
+    pub(super) fn attributes(&self) -> Option<Attributes> {
+        match self {
+            Self::Pods(attributes, _) | Self::Objects(attributes, _) => Some(attributes.clone()),
+            other => (*other == Self::ByRule).then_some(Attributes::TOKEN),
+        }
+    }
+
     pub(super) fn of(request: &Request<()>, target: &RequestTarget, context: RouteContext<'_>) -> Self {
         if let Some(route) = context.has_rule.then(|| under_rule(target)).flatten() {
             return route;
@@ -111,7 +117,7 @@ fn under_rule(target: &RequestTarget) -> Option<Route> {
     ))))
 }
 
-/// Parses a request for pods with the parser of the code that answers, so that the question is about the same pods.
+/// Parses a request for pods with the parser of the code that answers, so that the access review is about the same pods.
 /// `None` if this server cannot answer it.
 fn parse(request: &Request<()>, target: &RequestTarget) -> Option<ApiRequest> {
     Form::of_request(request.headers(), Encoding::AsPreferred).ok()?;
@@ -120,36 +126,36 @@ fn parse(request: &Request<()>, target: &RequestTarget) -> Option<ApiRequest> {
 
 fn pod(request: &Request<()>, target: &RequestTarget) -> Option<Route> {
     let ApiRequest::Pod(key) = parse(request, target)? else { return None };
-    let question = Question {
+    let attributes = Attributes {
         verb: "get",
         resource: "pods",
         subresource: if target.path.subresource.is_empty() { "" } else { "status" },
         namespace: key.namespace.to_string(),
         name: key.name.to_string(),
-        ..Question::default()
+        ..Attributes::default()
     };
-    Some(Route::Pods(question, PodScope::Unlimited))
+    Some(Route::Pods(attributes, PodScope::Unlimited))
 }
 
 fn pods(request: &Request<()>, target: &RequestTarget, context: RouteContext<'_>) -> Option<Route> {
-    let fields = match &*target.path.name {
-        "" => FieldSelector::parse_known(target.parameters.text("fieldSelector")),
-        name => FieldSelector::of_name(name),
-    };
+    let fields = target.fields();
     let scope = match (fields.required_node(), fields.required_name()) {
         (Some(node), _) => (node == context.node.as_str()).then_some(PodScope::Node)?,
-        _ if context.view == AgentView::Cluster => return None,
+        // The watch after a get of the same pod must have the same source.
+        _ if context.view == AgentView::Cluster && !(target.is_watch && target.selected_pod().is_some()) => {
+            return None;
+        }
         // An empty answer would say that the pod does not exist.
         (None, Some(name)) => (context.has_pod)(&target.path.namespace, name).then_some(PodScope::Name)?,
         (None, None) => PodScope::View,
     };
     Some(match parse(request, target) {
-        Some(ApiRequest::Pods(options)) => Route::Pods(question(target, "pods", &options), scope),
+        Some(ApiRequest::Pods(options)) => Route::Pods(attributes(target, "pods", &options), scope),
         _ => Route::ForwardForNode(scope),
     })
 }
 
-/// `None` for all that the copies cannot answer, such as tables and pages.
+/// `None` for all that the cached objects cannot answer, such as tables and pages.
 fn objects(
     request: &Request<()>,
     target: &RequestTarget,
@@ -166,23 +172,24 @@ fn objects(
         && target.path.namespace.is_empty()
         && !target.path.text.contains("//")
         && target.path.subresource.is_empty()
-        && target.version != VersionOrigin::ThisServer
+        && !target.has_own_version
         && !target.has_unusual_parameter()
         && options.exact.is_none()
         && fields.compared_paths().count() == usize::from(wanted.is_some())
         && (kind == ObjectKind::Namespace || wanted == Some(node.as_str()));
-    let (query, mut question) = match (name, options.watch) {
+    let (query, mut access) = match (name, options.watch) {
         (Some(name), _) if !target.is_watch => {
             let (resource, name) = (kind.resource(), name.to_owned());
-            (ObjectQuery::Get, Question { verb: "get", resource, name, ..Question::default() })
+            (ObjectQuery::Get, Attributes { verb: "get", resource, name, ..Attributes::default() })
         }
-        (_, watch) => {
-            (watch.map_or(ObjectQuery::List, ObjectQuery::Watch), question(target, kind.resource(), &options))
-        }
+        (_, watch) => (
+            watch.map_or(ObjectQuery::List, ObjectQuery::Watch),
+            attributes(target, kind.resource(), &options),
+        ),
     };
     // For RBAC, a namespace that the path names is in itself.
     if kind == ObjectKind::Namespace {
-        question.namespace.clone_from(&target.path.name);
+        access.namespace.clone_from(&target.path.name);
     }
     let objects = ObjectRequest {
         kind,
@@ -193,17 +200,17 @@ fn objects(
         is_only_metadata: form == Form::Metadata,
         required: BTreeSet::new(),
     };
-    is_supported.then(|| Route::Objects(question, Box::new(objects)))
+    is_supported.then(|| Route::Objects(access, Box::new(objects)))
 }
 
-/// The question for a list or a watch.
-fn question(target: &RequestTarget, resource: &'static str, options: &ListOptions) -> Question {
+/// The attributes of a list or a watch.
+fn attributes(target: &RequestTarget, resource: &'static str, options: &ListOptions) -> Attributes {
     // The API server does not read the selectors of the old paths for its authorizers, nor a name in them.
     let has_selectors = !target.path.has_old_watch_path;
     let selected_name = options.selector.fields().required_name().filter(|_| has_selectors);
     let [label_selector, field_selector] = ["labelSelector", "fieldSelector"]
         .map(|it| if has_selectors { target.parameters.text(it) } else { "" }.to_owned());
-    Question {
+    Attributes {
         verb: if options.watch.is_some() { "watch" } else { "list" },
         resource,
         subresource: "",

@@ -1,21 +1,21 @@
 //! Finds out before an agent's first read of pods whether RBAC lets it act on them.
 //!
 //! One `SelfSubjectRulesReview` lists all that the agent may do in a namespace, ClusterRoles included. It can miss the
-//! rights from other authorizers and in other namespaces. Such an agent changes its mode when it first acts.
+//! permissions from other authorizers and in other namespaces. Such an agent changes its mode when it first acts.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use http::StatusCode;
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::AgentProxy;
 use super::accounts::Agent;
-use super::availability::until;
-use super::health::ApiServerHealth;
-use super::question::review_request;
-use super::review::REVIEW_TIMEOUT;
-use crate::util::dial::retry_delays;
+use super::attributes::review_request;
+use super::freshness::until;
+use super::review::{RETRY_DELAY, ReviewError};
+use crate::apiserver::Health;
 
 /// The verbs and the resources with which an agent acts on pods.
 const ACTIONS: [(&str, &str); 5] = [
@@ -32,12 +32,6 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 /// How many namespaces are reviewed for one agent, and how long their names can be.
 const MAX_NAMESPACES: usize = 16;
 const MAX_NAMESPACE_BYTES: usize = 63;
-
-const MAX_ANSWER_BYTES: usize = 1 << 20;
-
-/// The delays after which a failed review is repeated.
-const FIRST_DELAY: Duration = Duration::from_secs(5);
-const MAX_DELAY: Duration = Duration::from_secs(120);
 
 impl AgentProxy {
     /// Puts an agent into pass-through for the life of its pod, unless its annotation decides.
@@ -67,7 +61,7 @@ impl AgentProxy {
             tokio::spawn(self.clone().run_rules_review(agent.clone(), namespace.to_owned()));
         }
         let deadline = agent.pod.mode.borrow().reviewing.get(namespace).copied();
-        if let Some(deadline) = deadline.filter(|_| !self.link.is_away()) {
+        if let Some(deadline) = deadline.filter(|_| !self.api_server.is_unreachable()) {
             let mut modes = agent.pod.mode.subscribe();
             let _ =
                 timeout_at(deadline, until(&mut modes, |it| it.reviewing.get(namespace) != Some(&deadline)))
@@ -78,19 +72,24 @@ impl AgentProxy {
     /// Repeats the review until the API server answers, so that it also reaches an agent that only holds a watch.
     async fn run_rules_review(self: Arc<Self>, agent: Agent, namespace: String) {
         let mode = &agent.pod.mode;
-        for delay in retry_delays(FIRST_DELAY, MAX_DELAY) {
-            let answer = timeout(REVIEW_TIMEOUT, self.ask_for_rules(&agent, &namespace)).await;
-            let health = if matches!(answer, Ok(Some((403, _)))) {
-                self.link.check().await
+        loop {
+            let request = review_request(
+                "SelfSubjectRulesReview",
+                &json!({"namespace": namespace}),
+                &agent.authorization,
+            );
+            let answer = self.send_review(&agent, request).await;
+            let health = if matches!(answer, Ok((StatusCode::FORBIDDEN, _))) {
+                self.api_server.check().await
             } else {
-                self.link.health()
+                self.api_server.health()
             };
             match answer {
                 // The agent's next read starts a review with its new token.
-                Ok(Some((401, _))) => break,
+                Err(ReviewError::TokenRejected) => break,
                 // An API server that starts has not read all roles yet.
-                Ok(Some((..429, rules))) if health != ApiServerHealth::Starting => {
-                    if let Some((verb, resource)) = allowed_action(&rules) {
+                Ok((_, status)) if health != Health::Starting => {
+                    if let Some((verb, resource)) = allowed_action(&status["resourceRules"]) {
                         self.require_pass_through(&agent, &format!("RBAC lets it {verb} {resource}"));
                     }
                     mode.send_modify(|mode| mode.reviewed.extend([namespace.clone()]));
@@ -100,19 +99,9 @@ impl AgentProxy {
                 _ if agent.token_expires <= SystemTime::now() => break,
                 _ => mode.send_modify(|mode| mode.reviewing.extend([(namespace.clone(), Instant::now())])),
             }
-            self.link.pause(delay).await;
+            self.api_server.pause(RETRY_DELAY).await;
         }
         mode.send_if_modified(|mode| mode.reviewing.remove(&namespace).is_some());
-    }
-
-    /// Returns the status of the response, and the rules in it.
-    async fn ask_for_rules(&self, agent: &Agent, namespace: &str) -> Option<(u16, Value)> {
-        let request =
-            review_request("SelfSubjectRulesReview", &json!({"namespace": namespace}), &agent.authorization);
-        let (head, body) = self.link.send_shared(agent, request).await.ok()?.into_parts();
-        let text = axum::body::to_bytes(body, MAX_ANSWER_BYTES).await.ok()?;
-        let answer: Value = serde_json::from_slice(&text).unwrap_or_default();
-        Some((head.status.as_u16(), answer["status"]["resourceRules"].clone()))
     }
 }
 

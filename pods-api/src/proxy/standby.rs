@@ -7,13 +7,12 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use http::StatusCode;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::AgentProxy;
+use super::plan::CacheState;
 use crate::access::testing::NoProcesses;
 use crate::access::{Policy, Shares};
 use crate::api::kubernetes::PodTimeline;
@@ -21,6 +20,7 @@ use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::publications::WatchNotifier;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
+use crate::apiserver::{ApiServerError, Requests, encode};
 use crate::pod::{
     ArcCell, ByteMeter, Now, PodStore, PodUid, Revision, SourceId, SourcePod, StoreConfig, StoreWriter,
     Update,
@@ -38,7 +38,7 @@ const MAX_REVISION: Revision = Revision(10_000_000_000_000_000);
 const MAX_POD_BYTES: usize = 8 << 20;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// For how long a failed lookup is not repeated.
+/// For how long a failed lookup is not repeated, at least.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The pods that have called. Locked during a lookup, so that all callers together cause one request at a time.
@@ -46,13 +46,15 @@ pub(super) struct CallerPods {
     writer: StoreWriter<()>,
     /// The oldest is first.
     known: VecDeque<PodUid>,
+    /// Each with the time of the next attempt.
     failures: HashMap<PodUid, (Instant, LookupError)>,
 }
 
 #[derive(Clone)]
 enum LookupError {
     NotOnNode,
-    NoAnswer(String),
+    /// With the delay that the API server has asked for.
+    NoAnswer(String, Option<Duration>),
 }
 
 impl AgentProxy {
@@ -83,6 +85,7 @@ impl AgentProxy {
         let api =
             KubernetesApi { service, timeline, notifier: WatchNotifier::new(), requests: Arc::default() };
         let callers = CallerPods { writer, known: VecDeque::new(), failures: HashMap::new() };
+        self.cache.send_replace(CacheState::Missing);
         (Arc::new(Self { callers: Some(Mutex::new(callers)), ..self }), Arc::new(api))
     }
 
@@ -90,12 +93,21 @@ impl AgentProxy {
     pub(super) async fn find_caller(&self, token: &ServiceAccountToken<'_>) -> Result<(), KubernetesStatus> {
         let Some(callers) = &self.callers else { return Ok(()) };
         let mut callers = callers.lock().await;
-        callers.failures.retain(|_, (at, _)| at.elapsed() < RETRY_DELAY);
+        callers.failures.retain(|_, (until, _)| Instant::now() < *until);
         if !callers.known.contains(&token.pod) && !callers.failures.contains_key(&token.pod) {
-            let silent = |_| Err(LookupError::NoAnswer("it does not respond".to_owned()));
+            let silent = |_| Err(ApiServerError::Timeout(LOOKUP_TIMEOUT).into());
             match timeout(LOOKUP_TIMEOUT, self.get_pod(token)).await.unwrap_or_else(silent) {
                 Ok(pod) => callers.insert(pod),
-                Err(error) => drop(callers.failures.insert(token.pod.clone(), (Instant::now(), error))),
+                Err(error) => {
+                    let asked = if let LookupError::NoAnswer(_, Some(delay)) = error {
+                        delay
+                    } else {
+                        Duration::ZERO
+                    };
+                    callers
+                        .failures
+                        .insert(token.pod.clone(), (Instant::now() + RETRY_DELAY.max(asked), error));
+                }
             }
         }
         match callers.failures.get(&token.pod) {
@@ -104,7 +116,7 @@ impl AgentProxy {
                 "the token belongs to the pod with UID {}, which is not on this node; connect to pods-api on its own node",
                 token.pod
             ))),
-            Some((_, LookupError::NoAnswer(reason))) => Err(KubernetesStatus::too_many_requests(
+            Some((_, LookupError::NoAnswer(reason, _))) => Err(KubernetesStatus::too_many_requests(
                 format!(
                     "the standby of pods-api cannot get the pod of this token from the API server: {reason}"
                 ),
@@ -115,21 +127,22 @@ impl AgentProxy {
 
     /// Returns the pod with only the fields that views and access rules depend on.
     async fn get_pod(&self, token: &ServiceAccountToken<'_>) -> Result<SourcePod, LookupError> {
-        let [namespace, name] =
-            token.pod_name.each_ref().map(|name| utf8_percent_encode(name, NON_ALPHANUMERIC));
-        let target = format!("/api/v1/namespaces/{namespace}/pods/{name}");
-        let response = self.link.get_as_server(&target).await.map_err(LookupError::NoAnswer)?;
-        let text = match response.status() {
-            StatusCode::OK => axum::body::to_bytes(response.into_body(), MAX_POD_BYTES).await?,
-            StatusCode::NOT_FOUND => return Err(LookupError::NotOnNode),
-            status => return Err(LookupError::NoAnswer(format!("it answers {status}"))),
+        let [namespace, name] = token.pod_name.each_ref().map(String::as_str);
+        let target = format!("/api/v1/namespaces/{}/pods/{}", encode(namespace), encode(name));
+        let text = match Requests::connect(&self.api_server.client)
+            .await?
+            .read(&target, "get pods", MAX_POD_BYTES)
+            .await
+        {
+            Err(error) if error.code() == Some(404) => return Err(LookupError::NotOnNode),
+            Err(error) => return Err(LookupError::NoAnswer(error.to_string(), error.retry_after())),
+            Ok(text) => text,
         };
         let pod: Value = serde_json::from_slice(&text)?;
         let (metadata, spec) = (&pod["metadata"], &pod["spec"]);
         if metadata["uid"] != token.pod.as_str() || spec["nodeName"] != self.node_name.as_str() {
             return Err(LookupError::NotOnNode);
         }
-        let [namespace, name] = token.pod_name.each_ref().map(String::as_str);
         let labels: Value = metadata["labels"][super::VIEW_LABEL]
             .as_str()
             .map(|view| (super::VIEW_LABEL, view))
@@ -155,6 +168,6 @@ impl CallerPods {
 
 impl<E: std::error::Error> From<E> for LookupError {
     fn from(error: E) -> Self {
-        Self::NoAnswer(error.to_string())
+        Self::NoAnswer(error.to_string(), None)
     }
 }

@@ -6,11 +6,13 @@ use http::{Method, Request, Uri, header};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use super::path::ApiPath;
+use super::plan::Version;
 use crate::api::kubernetes::options::Parameters;
 use crate::api::kubernetes::request::ApiRequest;
 use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::kubernetes::timeline::PodKey;
 use crate::api::kubernetes::upgrade;
-use crate::pod::{NodeName, Revision};
+use crate::pod::{FieldSelector, NodeName, Revision};
 
 /// Revisions of this server begin at the time in microseconds. Those of etcd count writes, and stay far below this.
 const MIN_OWN_VERSION: Revision = Revision(1_000_000_000_000_000);
@@ -42,7 +44,9 @@ const KNOWN_MEDIA_PARAMETERS: [&str; 7] = ["as", "charset", "g", "pretty", "q", 
 pub(super) struct RequestTarget {
     pub(super) path: ApiPath,
     pub(super) parameters: Parameters,
-    pub(super) version: VersionOrigin,
+    pub(super) version: Version,
+    /// Whether its resource version is from this server.
+    pub(super) has_own_version: bool,
     pub(super) is_watch: bool,
     /// Whether this server knows each parameter, and reads it as the API server does.
     pub(super) is_understood: bool,
@@ -50,15 +54,6 @@ pub(super) struct RequestTarget {
     pub(super) is_long: bool,
     /// The API server refuses such a watch, although the client also accepts JSON.
     prefers_yaml: bool,
-}
-
-/// Whose resource version a read has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum VersionOrigin {
-    /// It has none, or `0`.
-    Nobody,
-    ThisServer,
-    ApiServer,
 }
 
 impl RequestTarget {
@@ -77,16 +72,22 @@ impl RequestTarget {
         let is_read = request.method() == Method::GET && !path.resource.is_empty() && !path.is_proxied();
         let is_watch = is_read
             && (path.has_old_watch_path || (path.name.is_empty() && parameters.flag("watch") == Some(true)));
+        let has_own_version = is_read
+            && path.is_in_etcd()
+            && parameters
+                .version()
+                .is_ok_and(|it| it.is_some_and(|it| (MIN_OWN_VERSION..=newest).contains(&it)));
+        let resumes = is_watch && parameters.flag("sendInitialEvents") != Some(true);
+        let needs_history = resumes || parameters.text("resourceVersionMatch") == "Exact";
         Ok(Self {
-            version: match parameters.version() {
-                Ok(None) => VersionOrigin::Nobody,
-                Ok(Some(version))
-                    if is_read && path.is_in_etcd() && (MIN_OWN_VERSION..=newest).contains(&version) =>
-                {
-                    VersionOrigin::ThisServer
-                }
-                _ => VersionOrigin::ApiServer,
+            version: match (has_own_version, needs_history) {
+                _ if matches!(parameters.version(), Ok(None)) => Version::Any,
+                (true, true) => Version::CacheHistory,
+                (true, false) => Version::Any,
+                (false, true) => Version::ApiServerHistory,
+                (false, false) => Version::ApiServer,
             },
+            has_own_version,
             is_watch,
             is_understood: is_understood(request, &parameters),
             is_long: is_watch
@@ -111,6 +112,20 @@ impl RequestTarget {
     pub(super) fn unknown_selector(&self) -> Option<&str> {
         let mut unknown = self.parameters.names().filter(|name| !KNOWN_PARAMETERS.contains(name));
         unknown.find(|name| name.ends_with("Selector") && !self.parameters.text(name).is_empty())
+    }
+
+    /// The selector of a list or a watch, also if it is the name in an old path.
+    pub(super) fn fields(&self) -> FieldSelector {
+        match &*self.path.name {
+            "" => FieldSelector::parse_known(self.parameters.text("fieldSelector")),
+            name => FieldSelector::of_name(name),
+        }
+    }
+
+    /// The one pod that a list or a watch selects.
+    pub(super) fn selected_pod(&self) -> Option<PodKey> {
+        let namespace = Some(&*self.path.namespace).filter(|namespace| !namespace.is_empty())?;
+        Some(PodKey { namespace: namespace.into(), name: self.fields().required_name()?.into() })
     }
 
     pub(super) fn watches_all_pods(&self) -> bool {
@@ -140,22 +155,10 @@ impl RequestTarget {
         Duration::from_secs(seconds.unwrap_or(DEFAULT_WATCH_SECONDS).into())
     }
 
-    /// Whether the request needs the history of this server, so that the API server cannot answer it.
-    pub(super) fn needs_own_history(&self) -> bool {
-        self.version == VersionOrigin::ThisServer && self.needs_history()
-    }
-
-    /// Whether only the server from which its resource version comes can answer the request.
-    pub(super) fn needs_history(&self) -> bool {
-        let resumes = self.is_watch && self.parameters.flag("sendInitialEvents") != Some(true);
-        self.version != VersionOrigin::Nobody
-            && (resumes || self.parameters.text("resourceVersionMatch") == "Exact")
-    }
-
     /// Returns the URL for the API server. It asks for the newest state instead of a version of this server, and selects
     /// only the pods of `node`. `None` if that URL is too long.
     pub(super) fn forwarded_url(&self, url: &Uri, node: Option<&NodeName>) -> Option<Uri> {
-        let is_own_version = self.version == VersionOrigin::ThisServer;
+        let is_own_version = self.has_own_version;
         if !is_own_version && node.is_none() {
             return Some(url.clone());
         }
@@ -201,6 +204,7 @@ fn is_understood(request: &Request<()>, parameters: &Parameters) -> bool {
     let mut of_media_types =
         accepted.flat_map(|list| list.split(',')).flat_map(|range| range.split(';').skip(1));
     parameters.names().all(|name| KNOWN_PARAMETERS.contains(&name))
+        && parameters.version().is_ok()
         && !query.contains(';')
         && query.split('%').skip(1).all(is_escape)
         && of_media_types.all(|parameter| match parameter.trim().split_once('=') {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::upstream::Backlog;
+use super::transport::Backlog;
 use crate::access::{Exhausted, Resource, Share, Taken};
 use crate::api::kubernetes::network::BlockedSince;
 use crate::util::lock;

@@ -6,14 +6,15 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::hash::Hash;
 use std::net::IpAddr;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tracing::warn;
 
 use crate::access::{Peer, PeerKey};
 use crate::pod::{PodStore, PodUid};
+use crate::util::lock;
 
 /// How long a caller is not logged again.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -166,7 +167,7 @@ impl<K: Eq + Hash> LoggedCallers<K> {
     /// Registers a call to log. If it must be logged, returns how many calls of the caller were refused without being
     /// logged since the last one that was.
     fn register(&self, caller: K, now: Instant) -> Option<u64> {
-        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = lock(&self.0);
         if let Some(known) = logged.get_mut(&caller) {
             if now.saturating_duration_since(known.logged_at) < LOG_INTERVAL {
                 known.refused_since += 1;

@@ -3,7 +3,6 @@
 
 pub mod apiserver;
 pub mod cri;
-mod file_version;
 pub mod kernel;
 pub(crate) mod kubelet;
 mod kubelet_annotations;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -16,6 +16,7 @@ use tracing::warn;
 use super::directory::write_and_rename;
 use super::revision;
 use super::write_gate::alone_unless_replaced;
+use crate::util::lock;
 
 /// The subdirectory with the server's own certificate authority.
 pub(crate) const AUTHORITY_DIRECTORY: &str = "ca";
@@ -128,5 +129,5 @@ fn removed() -> Vec<(PathBuf, Arc<File>)> {
 }
 
 fn kept() -> MutexGuard<'static, KeptFiles> {
-    KEPT.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&KEPT)
 }

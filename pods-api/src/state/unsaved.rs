@@ -1,11 +1,12 @@
 //! Collects the pods that have changed since the last save, so that a save does not look at the others.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use crossbeam::channel::{self, Receiver, Sender};
 
 use crate::pod::{EventSink, PodChange, PodUid, Record, Snapshot};
+use crate::util::lock;
 
 /// If more pods change before a save, for example because the disk hangs, all pods count as changed.
 const MAX_PODS: usize = 4096;
@@ -45,7 +46,7 @@ impl UnsavedPods {
     }
 
     fn changed(&self) -> MutexGuard<'_, Option<ChangedPods>> {
-        self.changed.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.changed)
     }
 }
 

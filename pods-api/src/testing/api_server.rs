@@ -3,6 +3,7 @@
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use pods_api_fake_apiserver::FakeApiServer;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
+use crate::apiserver::Connect;
 use crate::util::connector::{AnonymousConnector, Connecting, HttpVersion, ServerStream};
 use crate::wire::{encode_pod, parse_json};
 
@@ -43,6 +45,10 @@ pub(crate) fn connector(server: &FakeApiServer) -> AnonymousConnector {
         Box::pin(async { Ok(stream?) })
     };
     AnonymousConnector::new("https://api".parse().unwrap(), connect, "")
+}
+
+pub(crate) fn connect_with<T: Send + 'static>(create: impl Fn() -> T + Send + Sync + 'static) -> Connect<T> {
+    Arc::new(move || Box::pin(std::future::ready(Ok(create()))))
 }
 
 /// A client with the credentials of pods-api. Its requests count as those of the first connection.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use http::Uri;
+use http::{HeaderValue, Request, Uri, header};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tower::BoxError;
 
@@ -67,6 +67,15 @@ impl AnonymousConnector {
     /// Returns the URL at the server for the path and the query of `target`.
     pub(crate) fn url(&self, target: &Uri) -> Option<Uri> {
         url_at(&self.server, target)
+    }
+
+    /// Gives a request of HTTP/1.1 the host and the base path of the server.
+    pub(crate) fn address_http1<B>(&self, mut request: Request<B>) -> Option<Request<B>> {
+        let url = self.url(request.uri())?.into_parts();
+        let host = HeaderValue::from_str(url.authority?.as_str().rsplit('@').next()?).ok()?;
+        request.headers_mut().insert(header::HOST, host);
+        *request.uri_mut() = url.path_and_query?.into();
+        Some(request)
     }
 }
 

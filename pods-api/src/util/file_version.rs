@@ -10,16 +10,16 @@ use std::time::{Duration, SystemTime};
 ///
 /// This uses the change time (ctime). Programs can set the modification time, as `cp -p` and `tar` do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FileVersion {
+pub(crate) struct FileVersion {
     device: u64,
     inode: u64,
     /// When the file last changed.
-    pub(super) changed_at: SystemTime,
+    pub(crate) changed_at: SystemTime,
 }
 
 impl FileVersion {
     /// Returns the version of the file at `path`. Follows symlinks.
-    pub(super) fn of(path: &Path) -> io::Result<Self> {
+    pub(crate) fn of(path: &Path) -> io::Result<Self> {
         std::fs::metadata(path).map(|metadata| Self::from(&metadata))
     }
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::thread::JoinHandle;
 
+use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -38,6 +39,7 @@ impl StopSignals {
 #[derive(Debug)]
 pub(crate) struct AsyncThread {
     pub(crate) name: &'static str,
+    pub(crate) runtime: Handle,
     /// Dropped to stop the thread.
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -52,6 +54,7 @@ impl AsyncThread {
         let (stop, stopped) = oneshot::channel::<()>();
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().max_blocking_threads(MAX_BLOCKING_CALLS).build()?;
+        let handle = runtime.handle().clone();
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
             runtime.block_on(async {
                 tokio::select! {
@@ -62,7 +65,7 @@ impl AsyncThread {
             // Do not wait for a blocking call that hangs.
             runtime.shutdown_background();
         })?;
-        Ok(Self { name, stop: Some(stop), thread: Some(thread) })
+        Ok(Self { name, runtime: handle, stop: Some(stop), thread: Some(thread) })
     }
 
     /// Whether the thread runs. It does until it is stopped, unless it panics.

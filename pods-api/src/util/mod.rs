@@ -6,10 +6,12 @@ pub(crate) mod connector;
 pub(crate) mod dial;
 pub(crate) mod durations;
 pub(crate) mod event_buffer;
+pub(crate) mod file_version;
 pub(crate) mod histogram;
 pub(crate) mod lifecycle;
 pub(crate) mod probe;
 pub(crate) mod small_file;
+pub(crate) mod tls;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

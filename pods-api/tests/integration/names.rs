@@ -6,6 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use pulldown_cmark::{Event, Options, Parser, Tag};
+
 use crate::harness::{BINARY, Setup, root};
 use crate::support::documents::pages_in;
 
@@ -35,30 +37,14 @@ impl Page {
         pages.map(|path| Self { text: fs::read_to_string(&path).unwrap(), path }).collect()
     }
 
-    /// The lines outside of code blocks, joined to paragraphs, because code and links can span two lines.
-    fn prose(&self) -> Vec<String> {
-        let mut paragraphs = vec![String::new()];
-        let mut is_code = false;
-        for line in self.text.lines() {
-            if line.starts_with("```") {
-                is_code = !is_code;
-            } else if line.is_empty() || line.starts_with('|') || line.starts_with('#') {
-                paragraphs.extend([line.to_owned(), String::new()]);
-            } else if !is_code {
-                let paragraph = paragraphs.last_mut().unwrap();
-                paragraph.push(' ');
-                paragraph.push_str(line.trim());
-            }
-        }
-        paragraphs
+    fn events(&self) -> Parser<'_> {
+        Parser::new_ext(&self.text, Options::ENABLE_TABLES)
     }
 
     /// The parts of the prose in backquotes.
     fn inline_code(&self) -> Vec<String> {
-        let code = |paragraph: String| {
-            paragraph.split('`').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>()
-        };
-        self.prose().into_iter().flat_map(code).collect()
+        let code = |event| if let Event::Code(code) = event { Some(code.into_string()) } else { None };
+        self.events().filter_map(code).collect()
     }
 
     /// The commands after a prompt in code blocks. A backslash continues a line.
@@ -71,11 +57,12 @@ impl Page {
 
     /// The targets of links to other pages and files.
     fn links(&self) -> Vec<String> {
-        let targets = |paragraph: String| -> Vec<String> {
-            let parts = paragraph.split("](").skip(1).filter_map(|part| part.split_once(')'));
-            parts.map(|(target, _)| target.to_owned()).collect()
-        };
-        let links = self.prose().into_iter().flat_map(targets);
+        let links = self.events().filter_map(|event| match event {
+            Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
+                Some(dest_url.into_string())
+            }
+            _ => None,
+        });
         links.filter(|target| !target.starts_with("http")).collect()
     }
 

@@ -426,7 +426,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Other(clients::install_python_packages),
     },
     Prerequisite {
-        description: "kopf, an operator for the tests of moved agents",
+        description: "kopf and kr8s, Python clients for the tests of moved agents",
         purposes: &[Purpose::Test],
         is_present: || clients::KOPF.are_installed(),
         seconds: 10,

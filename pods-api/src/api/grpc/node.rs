@@ -10,7 +10,7 @@ use pods_api_proto::podsapi::v1::{
     LookupRequest, LookupResponse, StatusRequest, StatusResponse, Watcher, WatchersRequest, WatchersResponse,
     WhoAmIRequest, WhoAmIResponse,
 };
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::counters::Api;
 use super::head::Metadata;
@@ -33,12 +33,12 @@ pub(super) struct NodeService {
     service: Arc<Service>,
     lookups: Arc<Lookups>,
     /// The server sends `true` when lookups must stop waiting.
-    is_ending: watch::Receiver<bool>,
+    ending: CancellationToken,
 }
 
 impl NodeService {
-    pub(super) fn new(service: Arc<Service>, is_ending: watch::Receiver<bool>) -> Self {
-        Self { lookups: Lookups::new(&service), service, is_ending }
+    pub(super) fn new(service: Arc<Service>, ending: CancellationToken) -> Self {
+        Self { lookups: Lookups::new(&service), service, ending }
     }
 
     async fn look_up(
@@ -54,11 +54,10 @@ impl NodeService {
         metadata.refuse_selectors()?;
         let LookupRequest { key, wait } = request.into_inner();
         let (key, wait) = (lookup::key_of(key)?, lookup::wait_of(wait)?);
-        let mut is_ending = self.is_ending.clone();
         let found = tokio::select! {
             biased;
             found = self.lookups.find(reader, &key, &fields, wait) => found,
-            _ = is_ending.wait_for(|is_ending| *is_ending) => Err(Refusal::ShuttingDown),
+            () = self.ending.cancelled() => Err(Refusal::ShuttingDown),
         }?;
         let mut counted = caller.share.take_none(Resource::Bytes);
         counted.set(found.pod.len());

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
 use pods_api_proto::podsapi::v1::node_server::NodeServer;
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tonic::Code;
 use tonic::service::Routes;
 
@@ -28,7 +28,7 @@ pub struct GrpcServer {
     counters: RequestCounters,
     tower: Tower,
     /// Tells the waiting lookups on the control thread to end.
-    is_ending: watch::Sender<bool>,
+    ending: CancellationToken,
 }
 
 impl GrpcServer {
@@ -36,20 +36,19 @@ impl GrpcServer {
     /// reflection. Except for the Pods services, all of them run on `runtime`.
     #[must_use]
     pub fn new(service: Arc<Service>, others: Routes, runtime: tokio::runtime::Handle) -> Arc<Self> {
-        let is_ending = watch::Sender::new(false);
-        let routes =
-            others.add_service(NodeServer::new(NodeService::new(service.clone(), is_ending.subscribe())));
+        let ending = CancellationToken::new();
+        let routes = others.add_service(NodeServer::new(NodeService::new(service.clone(), ending.clone())));
         Arc::new(Self {
             service,
             counters: RequestCounters::default(),
             tower: Tower { routes, runtime },
-            is_ending,
+            ending,
         })
     }
 
     /// Ends the waiting lookups with UNAVAILABLE, so that their clients repeat them at the next server.
     pub(crate) fn end_waiting_lookups(&self) {
-        self.is_ending.send_replace(true);
+        self.ending.cancel();
     }
 
     /// The calls that have ended.

@@ -28,6 +28,9 @@ pub(crate) trait ServeAgents: std::fmt::Debug + Send + Sync {
     /// Whether this process is the standby, whose store has only the pods of its callers.
     fn is_standby(&self) -> bool;
 
+    /// Whether agents are better served by a standby, although this server is ready.
+    fn prefers_standby(&self) -> bool;
+
     /// In the standby, puts the pod of a verified token into the store.
     ///
     /// # Errors

@@ -157,7 +157,9 @@ impl KubernetesApi {
         let body = match options.watch {
             // After an empty body, Java clients repeat the request without a WebSocket.
             Some(_) if mirrors.is_none() && asks_for_web_socket(headers) => Body::empty(),
-            Some(parameters) => self.watch(caller, parameters, selection, format, mirrors)?,
+            Some(parameters) => {
+                self.watch(caller, (parameters, options.ends_with), selection, format, mirrors)?
+            }
             None => {
                 let list =
                     PodList::new(&self.timeline, options.exact, selection, format, mirrors.map(Arc::as_ref))?;
@@ -170,7 +172,7 @@ impl KubernetesApi {
     fn watch(
         &self,
         caller: &Caller,
-        parameters: WatchParameters,
+        (parameters, ends_with): (WatchParameters, Option<PodKey>),
         selection: Selection,
         format: PodFormat,
         mirrors: Option<&Arc<Mirrors>>,
@@ -186,7 +188,7 @@ impl KubernetesApi {
         let open = OpenWatch::new(&self.service.hub, self.requests.clone(), taken, description);
         let publications = self.notifier.subscribe();
         let watch = PodWatch::new(self.timeline.clone(), publications, parameters, selection, format, open);
-        let events = stream::unfold(watch.filtered_by(mirrors), async |mut watch| {
+        let events = stream::unfold(watch.filtered_by(mirrors).ending_with(ends_with), async |mut watch| {
             let event = watch.next().await?;
             Some((Ok::<_, Infallible>(event), watch))
         });

@@ -1,7 +1,7 @@
 //! Serves one connection with HTTP/1.1.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -21,6 +21,7 @@ use super::server::{Sockets, stopped};
 use super::status::KubernetesStatus;
 use super::upgrade::AfterUpgrade;
 use crate::service::Caller;
+use crate::util::lock;
 
 /// The longest request line with all headers. Selectors can be long.
 const MAX_HEAD_BYTES: usize = 32 << 10;
@@ -53,7 +54,7 @@ pub(super) async fn serve(
     // Nobody waits for the lock, because HTTP/1.1 has one request at a time.
     let share = Mutex::new(share);
     let answer = |request: Request<Incoming>| {
-        let mut share = share.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut share = lock(&share);
         api.service.update_connection(&caller, &mut share);
         let response = match api.service.check_share(&caller, &share) {
             Ok(()) if stays_open => api.answer(&caller, &request, Instant::now()),

@@ -1,12 +1,13 @@
 //! Counts answered requests, by kind and HTTP status, and records their durations.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::time::Instant;
 
 use crate::service::CallKind;
 use crate::util::histogram::{DurationHistogram, RecordedDurations};
+use crate::util::lock;
 
 /// A kind of request. Its text is the value of the label `request`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,7 +61,7 @@ pub struct KubernetesRequestCounters {
 
 impl KubernetesRequestCounters {
     pub(crate) fn count(&self, kind: RequestKind, code: u16) {
-        *self.answered.lock().unwrap_or_else(PoisonError::into_inner).entry((kind, code)).or_default() += 1;
+        *lock(&self.answered).entry((kind, code)).or_default() += 1;
     }
 
     /// Records the duration of a request that this server has answered now, unless it is a watch.
@@ -79,7 +80,7 @@ impl KubernetesRequestCounters {
     /// Every combination that has occurred, with its number of requests.
     #[must_use]
     pub fn answered(&self) -> BTreeMap<(RequestKind, u16), u64> {
-        self.answered.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.answered).clone()
     }
 }
 

@@ -7,6 +7,7 @@ use axum::extract::Query;
 use http::Uri;
 
 use super::status::KubernetesStatus;
+use super::timeline::PodKey;
 use crate::pod::{FieldSelector, Namespace, Revision, Selector};
 
 /// Which pods a client asks for, and how. Parameters that have no effect here, such as `limit`, are not kept.
@@ -19,6 +20,8 @@ pub(crate) struct ListOptions {
     /// `None` for a list.
     pub(crate) watch: Option<WatchParameters>,
     pub(crate) include_object: IncludeObject,
+    /// The watch expires when this pod is not on the node, because the name can go to a pod of another node.
+    pub(crate) ends_with: Option<PodKey>,
 }
 
 /// How a watch begins and ends.
@@ -82,6 +85,7 @@ impl ListOptions {
             (parameters.exact(version)?, None)
         };
         Ok(Self {
+            ends_with: None,
             selector: labels.in_namespace(namespace.map(Namespace::from)).with_fields(fields),
             exact,
             watch,

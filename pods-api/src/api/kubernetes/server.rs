@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -20,6 +20,7 @@ use super::publications::WatchNotifier;
 use super::timeline::PodTimeline;
 use crate::net::transport::{BindError, Listener, Rebound};
 use crate::service::Service;
+use crate::util::lock;
 
 /// The pause after a failed accept, for example because there are too many open files.
 pub(super) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -150,7 +151,7 @@ impl KubernetesServer {
 
     /// The listener, while the server accepts connections.
     pub(crate) fn listener(&self) -> MutexGuard<'_, Option<Listener>> {
-        self.listener.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.listener)
     }
 
     /// Sets whether each response closes its connection.

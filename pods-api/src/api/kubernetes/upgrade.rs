@@ -2,7 +2,7 @@
 //!
 //! The new protocol runs in the task of the connection, so the same limits count it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -24,6 +24,7 @@ use tower::BoxError;
 use super::connection::STALL_TIMEOUT;
 use super::protobuf;
 use super::status::KubernetesStatus;
+use crate::util::lock;
 
 /// The client of a watch sends only pings.
 const MAX_RECEIVED_BYTES: usize = 4 << 10;
@@ -44,7 +45,7 @@ impl AfterUpgrade {
     }
 
     pub(crate) async fn run(&self) {
-        let work = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let work = lock(&self.0).take();
         if let Some(work) = work {
             work.await;
         }

@@ -29,6 +29,8 @@ pub(super) struct PodWatch {
     selection: Selection,
     /// Set for an agent.
     filter: Option<MirrorFilter>,
+    /// The watch expires at the first revision that lacks this pod.
+    ends_with: Option<PodKey>,
     format: PodFormat,
     progress: WatchProgress,
     /// The client has every event up to this revision.
@@ -71,6 +73,7 @@ impl PodWatch {
             publications,
             selection,
             filter: None,
+            ends_with: None,
             format,
             progress,
             revision,
@@ -85,6 +88,10 @@ impl PodWatch {
         let is_resumed = matches!(self.progress, WatchProgress::Live);
         let filter = |mirrors| MirrorFilter::new(mirrors, &self.timeline.load(), self.revision, is_resumed);
         Self { filter: mirrors.cloned().map(filter), ..self }
+    }
+
+    pub(super) fn ending_with(self, ends_with: Option<PodKey>) -> Self {
+        Self { ends_with, ..self }
     }
 
     /// Waits for the next event. Returns `None` at the end of the watch.
@@ -154,7 +161,13 @@ impl PodWatch {
                 return Ok(Some(self.event(kind, &ServedPod::new(record, self.revision))));
             }
         }
-        while let Some(step) = timeline.after(self.revision)? {
+        loop {
+            if let Some(pod) = &self.ends_with
+                && !timeline.at(self.revision)?.pods.contains_key(pod)
+            {
+                return Err(NotInHistory(self.revision));
+            }
+            let Some(step) = timeline.after(self.revision)? else { return Ok(None) };
             self.revision = step.revision;
             self.open.set_revision(step.revision);
             if self.filter.as_mut().is_some_and(|filter| !filter.passes(step, &timeline)) {
@@ -165,7 +178,6 @@ impl PodWatch {
                 return Ok(Some(self.event(kind, pod)));
             }
         }
-        Ok(None)
     }
 
     fn event(&mut self, kind: ChangeKind, pod: &ServedPod) -> Bytes {

@@ -47,7 +47,7 @@ type TcpIo = TokioIo<TcpStream>;
 
 /// Describes the credentials that the API server has rejected. An extension of each response with the status 401.
 #[derive(Debug, Clone)]
-pub(in crate::source::apiserver) struct RejectedCredentials(pub(in crate::source::apiserver) String);
+pub(in crate::apiserver) struct RejectedCredentials(pub(in crate::apiserver) String);
 
 /// Sends the requests of one client.
 struct RequestSender {
@@ -72,9 +72,7 @@ pub(super) fn create(
 
     let mut config = Config::new(configuration.server.clone());
     config.auth_info = configuration.other_settings.clone();
-    config
-        .headers
-        .push((USER_AGENT, HeaderValue::from_static(concat!("pods-api/", env!("CARGO_PKG_VERSION")))));
+    config.headers.push((USER_AGENT, HeaderValue::from_static(crate::apiserver::USER_AGENT)));
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer()?)

@@ -15,7 +15,7 @@ use super::plugin::Plugin;
 use super::proxy::{Proxy, ProxyVariables};
 use super::tls::{ClientIdentity, Pem, ServerTrust};
 use crate::pod::NodeName;
-use crate::source::file_version::FileVersion;
+use crate::util::file_version::FileVersion;
 use crate::util::small_file::check_size;
 
 /// The files of one configuration.

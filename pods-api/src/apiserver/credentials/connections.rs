@@ -8,6 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use http::{Method, Request, Response};
 use http_body::Body as _;
 use hyper::body::Incoming;
@@ -16,8 +17,8 @@ use hyper_util::client::legacy::connect::Connect;
 use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::TokioTimer;
 use kube_client::client::Body;
-use tokio::sync::watch;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use crate::util::connector::{MAX_HEADER_BYTES, PING_INTERVAL, PING_TIMEOUT};
 use crate::util::lock;
@@ -43,9 +44,9 @@ struct ClosablePool<C> {
     tasks: PoolTasks,
 }
 
-/// Runs the tasks of a pool's connections until the flag is set.
+/// Runs the tasks of a pool's connections until the token is cancelled.
 #[derive(Clone, Default)]
-struct PoolTasks(watch::Sender<bool>);
+struct PoolTasks(CancellationToken);
 
 impl<C: Connect + Clone + Send + Sync + 'static> ServerConnection<C> {
     pub(super) fn new(connector: C) -> Self {
@@ -65,7 +66,7 @@ impl<C: Connect + Clone + Send + Sync + 'static> ServerConnection<C> {
         if response.status().is_server_error() {
             self.is_suspect.store(true, Ordering::Relaxed);
         } else if is_new {
-            std::mem::replace(&mut *lock(&self.current), pool.clone()).tasks.0.send_replace(true);
+            std::mem::replace(&mut *lock(&self.current), pool.clone()).tasks.0.cancel();
         }
         Ok(response)
     }
@@ -93,7 +94,7 @@ impl<C: Connect + Clone + Send + Sync + 'static> ClosablePool<C> {
         let (head, body) = request.into_parts();
         let copy = (head.method == Method::GET && body.is_end_stream()).then(|| head.clone());
         let copy = match (self.client.request(Request::from_parts(head, body)).await, copy) {
-            (Err(error), Some(copy)) if !error.is_connect() && !*self.tasks.0.borrow() => copy,
+            (Err(error), Some(copy)) if !error.is_connect() && !self.tasks.0.is_cancelled() => copy,
             (result, _) => return result,
         };
         self.client.request(Request::from_parts(copy, Body::empty())).await
@@ -102,13 +103,7 @@ impl<C: Connect + Clone + Send + Sync + 'static> ClosablePool<C> {
 
 impl<F: Future + Send + 'static> Executor<F> for PoolTasks {
     fn execute(&self, task: F) {
-        let mut is_closed = self.0.subscribe();
-        tokio::spawn(async move {
-            tokio::select! {
-                _ = task => {}
-                Ok(_) = is_closed.wait_for(|is_closed| *is_closed) => {}
-            }
-        });
+        tokio::spawn(self.0.clone().run_until_cancelled_owned(task.map(drop)));
     }
 }
 

@@ -6,8 +6,8 @@
 use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use k8s_openapi::jiff::Timestamp;
@@ -15,6 +15,7 @@ use kube_client::config::ExecConfig;
 use serde_json::{Value, json};
 
 use super::tls::{ClientIdentity, Pem};
+use crate::util::lock;
 
 /// How long a plugin may run.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,7 +57,7 @@ impl Plugin {
 
     /// Returns the current credential. Runs the plugin if there is none.
     pub(super) fn credential(&self) -> Result<PluginCredential, String> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&self.last);
         let is_rejected = self.is_rejected.swap(false, Ordering::Relaxed);
         let soon = SystemTime::now() + EXPIRY_MARGIN;
         let credential = match last.take() {

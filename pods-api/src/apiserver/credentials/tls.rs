@@ -78,6 +78,8 @@ pub(super) fn client_config(
     trust: &ServerTrust,
     identity: Option<&ClientIdentity>,
 ) -> Result<ClientConfig, String> {
+    // The library uses the default provider of the process. If a program has installed its own, that stays.
+    let _ = Arc::unwrap_or_clone(crate::util::tls::provider()).install_default();
     let mut base = Config::new(http::Uri::default());
     base.accept_invalid_certs = matches!(trust, ServerTrust::Any);
     // Without a list, the library reads the authorities of the system, and fails if there are none.

@@ -4,8 +4,9 @@ use std::fmt;
 use std::time::Instant;
 
 use super::Scrape;
+use crate::apiserver::RestartReason;
 use crate::pod::{Snapshot, SourceId};
-use crate::source::apiserver::{ApiServerReport, RestartReason};
+use crate::source::apiserver::ApiServerReport;
 use crate::source::cri::{EventSource, RuntimeStatus};
 use crate::source::kubelet::{UpstreamLink, UpstreamReport};
 use crate::source::manifest::ManifestReport;

@@ -3,21 +3,14 @@
 //! Nothing else would show a wrong address or a missing permission before the server fails. A new standby is ready only
 //! after one check has passed, so that it never replaces a standby that works.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use backon::{BackoffBuilder as _, ExponentialBuilder};
-use http::{Request, StatusCode};
-use http_body_util::{BodyExt as _, Limited};
-use kube_client::client::Body;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use kube_client::Client;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use crate::apiserver::{ApiServerError, Backoff, Connect, Requests, encode};
 use crate::pod::NodeName;
-use crate::proxy::ReachApiServer;
-use crate::util::causes::with_causes;
 
 /// The time between checks that pass. It is shorter than the idle timeout of the connection.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -34,26 +27,28 @@ pub(super) struct Contact {
 }
 
 /// Starts the checks on the current runtime. The receiver is notified when their result changes.
-pub(super) fn watch(reach: Arc<dyn ReachApiServer>, node: &NodeName) -> watch::Receiver<Contact> {
+pub(super) fn watch(connect: Connect<Client>, node: &NodeName) -> watch::Receiver<Contact> {
     // No pod can have this name, so the answer is an empty list from the API server's cache. A kubelet may ask this, too.
-    let node = utf8_percent_encode(node.as_str(), NON_ALPHANUMERIC);
+    let node = encode(node.as_str());
     let target =
         format!("/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D{node},metadata.name%3D-");
     let problem = Some("waiting for the first answer of the API server".to_owned());
     let (sender, receiver) = watch::channel(Contact { has_reached: false, problem });
-    tokio::spawn(repeat(sender, move || ask(reach.clone(), target.clone())));
+    tokio::spawn(repeat(sender, move || ask(connect.clone(), target.clone())));
     receiver
 }
 
-async fn repeat<F: Future<Output = Result<(), String>>>(
+async fn repeat<F: Future<Output = Result<(), ApiServerError>>>(
     contact: watch::Sender<Contact>,
     ask: impl Fn() -> F,
 ) {
-    let backoff = ExponentialBuilder::new().with_max_delay(INTERVAL / 2).with_jitter().without_max_times();
-    let mut retries = backoff.build();
+    let mut retries = Backoff::default();
     loop {
-        let answer = timeout(TIMEOUT, ask()).await.unwrap_or_else(|_| Err("it does not respond".to_owned()));
-        let problem = answer.err().map(|reason| {
+        let error = timeout(TIMEOUT, ask()).await.unwrap_or(Err(ApiServerError::Timeout(TIMEOUT))).err();
+        let retry_after = error.as_ref().and_then(ApiServerError::retry_after);
+        // An overloaded API server has accepted the credentials before it rejects a request.
+        let problem = error.filter(|error| error.code() != Some(429)).map(|error| {
+            let reason = error.code().map_or_else(|| error.to_string(), |code| format!("it answers {code}"));
             format!(
                 "cannot list pods at the API server: {reason}; check the chart's apiServer.host and the ClusterRole \
                  pods-api-standby"
@@ -63,27 +58,24 @@ async fn repeat<F: Future<Output = Result<(), String>>>(
         let next = Contact { has_reached: has_passed || contact.borrow().has_reached, problem };
         contact.send_if_modified(|last| std::mem::replace(last, next.clone()) != next);
         if has_passed {
-            retries = backoff.build();
+            retries = Backoff::default();
         }
-        sleep(retries.next().filter(|_| !has_passed).unwrap_or(INTERVAL)).await;
+        sleep(if has_passed {
+            INTERVAL.max(retry_after.unwrap_or_default())
+        } else {
+            retries.next(retry_after)
+        })
+        .await;
     }
 }
 
-async fn ask(reach: Arc<dyn ReachApiServer>, target: String) -> Result<(), String> {
-    let client = spawn_blocking(move || reach.client()).await.map_err(|error| error.to_string())??;
-    let request = Request::get(target).body(Body::empty()).map_err(|error| error.to_string())?;
-    let (head, body) = client.send(request).await.map_err(|error| with_causes(&error))?.into_parts();
-    // Without the body, the connection could not be used again.
-    let _ = Limited::new(body, MAX_ANSWER_BYTES).collect().await;
-    match head.status {
-        // An overloaded API server has accepted the credentials before it rejects a request.
-        StatusCode::OK | StatusCode::TOO_MANY_REQUESTS => Ok(()),
-        status => Err(format!("it answers {status}")),
-    }
+async fn ask(connect: Connect<Client>, target: String) -> Result<(), ApiServerError> {
+    Requests::connect(&connect).await?.read(&target, "list pods", MAX_ANSWER_BYTES).await.map(drop)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use super::*;

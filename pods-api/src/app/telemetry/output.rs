@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use rustix::fs::{FileType, fstat};
 
+use crate::util::lock;
+
 /// The size of the queue: some thousand lines.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
@@ -123,11 +125,11 @@ impl Write for LogOutput {
 
 impl Shared {
     fn queue(&self) -> MutexGuard<'_, LineQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.queue)
     }
 
     fn write(&self, line: &[u8]) -> io::Result<()> {
-        self.destination.lock().unwrap_or_else(PoisonError::into_inner).write_all(line)
+        lock(&self.destination).write_all(line)
     }
 
     /// Runs until the process ends.

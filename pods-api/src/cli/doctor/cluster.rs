@@ -8,12 +8,12 @@ use kube_client::core::Request;
 use kube_client::core::params::ListParams;
 use serde_json::Value;
 
+use crate::apiserver::credentials::{Credentials, Discovery};
 use crate::cli::error::ClientError;
 use crate::pod::injection::DIRECTORY_VOLUME;
 use crate::pod::injection::VIEW_LABEL;
 use crate::pod::rollout::{SERVER_LABEL, stall};
 use crate::service::{CheckState, ReadinessCheck};
-use crate::source::apiserver::credentials::{Credentials, Discovery};
 use crate::util::causes::with_causes;
 
 /// `doctor` must also work while the API server does not respond.

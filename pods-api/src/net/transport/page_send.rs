@@ -8,10 +8,10 @@
 
 use std::io::{self, PipeReader, PipeWriter, Read as _};
 use std::os::fd::{AsRawFd as _, BorrowedFd};
-use std::ptr::null_mut;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use rustix::io::{Errno, ioctl_fionbio};
+use rustix::pipe::{SpliceFlags, fcntl_setpipe_size, splice};
 
 use super::Outgoing;
 use super::counters::{TransportCounters, WorkerCounter};
@@ -164,11 +164,8 @@ impl PageSender {
     /// Moves the `length` bytes in the pipe to the socket. Returns how many it has taken, and drops the others.
     fn empty_pipe(&mut self, socket: BorrowedFd<'_>, length: usize) -> Result<usize, Errno> {
         let (pipe, _) = self.pipe.as_mut().ok_or(Errno::BADF)?;
-        let (from, to) = (pipe.as_raw_fd(), socket.as_raw_fd());
         // A closed connection raises SIGPIPE, which Rust programs ignore.
-        // SAFETY: both descriptors are open, and without offsets the call uses no memory of this process.
-        let sent =
-            count(unsafe { libc::splice(from, null_mut(), to, null_mut(), length, libc::SPLICE_F_NONBLOCK) });
+        let sent = splice(&*pipe, None, socket, None, length, SpliceFlags::NONBLOCK);
         let left = length - sent.unwrap_or(0);
         if let Err(error) = pipe.read_exact(&mut vec![0; left]) {
             tracing::warn!(%error, "cannot empty the pipe of a worker, so it copies large answers from now on");
@@ -243,8 +240,7 @@ fn passes_references(mut reader: &PipeReader, writer: &PipeWriter) -> io::Result
 fn open_pipe() -> io::Result<(PipeReader, PipeWriter)> {
     let (reader, writer) = io::pipe()?;
     ioctl_fionbio(&reader, true)?;
-    // SAFETY: the descriptor is open, and this command takes an integer.
-    count(unsafe { libc::fcntl(writer.as_raw_fd(), libc::F_SETPIPE_SZ, PIPE_BYTES as libc::c_int) })?;
+    fcntl_setpipe_size(&writer, PIPE_BYTES)?;
     Ok((reader, writer))
 }
 

@@ -5,7 +5,7 @@
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use super::counters::ReactorStatus;
 use super::listener::{BindError, Listener, Rebound};
 use super::start::{StartError, WorkerThread};
 use super::state::{ReactorPhase, ReactorState};
+use crate::util::lock;
 
 /// How often the owner looks whether the accepting worker has stopped. That takes one round of its loop.
 const STOP_POLL_INTERVAL: Duration = Duration::from_micros(200);
@@ -231,7 +232,7 @@ impl Reactor {
     }
 
     fn sockets(&self) -> MutexGuard<'_, ListeningSockets> {
-        self.sockets.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.sockets)
     }
 
     /// Stops accepting, removes the socket, and lets the connections finish. Closes those that take longer than

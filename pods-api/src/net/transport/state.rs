@@ -2,7 +2,7 @@
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use crossbeam::atomic::AtomicCell;
 use crossbeam::queue::ArrayQueue;
@@ -13,6 +13,7 @@ use super::counters::{DriverKind, ReactorStatus, SharedCounters, WorkerStatus};
 use super::notifier::WorkerNotifier;
 use super::probe::RingError;
 use super::reactor::ReactorConfig;
+use crate::util::lock;
 
 /// The phase of the reactor.
 #[derive(Clone, Copy, Debug)]
@@ -122,12 +123,12 @@ impl ReactorState {
 
     /// Gives the accepting worker new listening sockets, which replace the old ones.
     pub(super) fn give_listening(&self, sockets: Vec<Arc<OwnedFd>>) {
-        *self.listening.lock().unwrap_or_else(PoisonError::into_inner) = Some(sockets);
+        *lock(&self.listening) = Some(sockets);
         self.workers[0].notifier.notify();
     }
 
     pub(super) fn take_listening(&self) -> Option<Vec<Arc<OwnedFd>>> {
-        self.listening.lock().unwrap_or_else(PoisonError::into_inner).take()
+        lock(&self.listening).take()
     }
 
     // The atomic operations from here on are relaxed, because each value is independent of other memory. Data that
@@ -174,7 +175,7 @@ impl ReactorState {
     }
 
     pub(super) fn set_driver(&self, worker: usize, kind: DriverKind, refusal: Option<Arc<RingError>>) {
-        *self.workers[worker].driver.lock().unwrap_or_else(PoisonError::into_inner) = (kind, refusal);
+        *lock(&self.workers[worker].driver) = (kind, refusal);
     }
 
     pub(super) fn status(&self) -> ReactorStatus {
@@ -189,7 +190,7 @@ impl ReactorState {
 
 impl WorkerState {
     fn status(&self) -> WorkerStatus {
-        let (driver, refusal) = self.driver.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let (driver, refusal) = lock(&self.driver).clone();
         WorkerStatus {
             is_running: self.is_running.load(Ordering::Relaxed),
             driver,

@@ -1,107 +1,128 @@
-//! Answers from the pods of this server, and from its copies of the Node and the namespaces.
+//! Answers from the cache: the pods of this node, the Node, the namespaces and discovery.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::body::Body;
 use http::Response;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::pass_through::PlaceChoice;
 use super::{Answer, Exchange};
-use crate::access::Resource;
+use crate::access::{Exhausted, Resource};
 use crate::api::kubernetes::answer::json_response;
+use crate::api::kubernetes::request::ApiRequest;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::timeline::PodKey;
 use crate::pod::Namespace;
 use crate::proxy::account::AnswerPlace;
+use crate::proxy::accounts::AgentView;
+use crate::proxy::attributes::Attributes;
 use crate::proxy::authorize::Authorization;
+use crate::proxy::discovery_copies::DiscoveryKey;
 use crate::proxy::events::{WatchEnding, ending_with};
-use crate::proxy::health::ApiServerHealth;
-use crate::proxy::objects::{CopyState, ObjectKind, ObjectQuery, ObjectRequest};
-use crate::proxy::question::Question;
-use crate::proxy::route::PodScope;
+use crate::proxy::objects::{ObjectKind, ObjectQuery, ObjectRequest, ObjectsState};
+use crate::proxy::plan::{Coverage, Read, Source, Version};
+use crate::proxy::route::{PodScope, Route};
 
 /// How long a list of namespaces waits for that of a new pod. The two arrive on different watches.
 const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Whether the agent may read from the cache, and what that has.
+pub(super) struct CacheLookup {
+    authorization: Authorization,
+    pub(super) coverage: Coverage,
+    /// The answer, unless it has pods.
+    response: Option<Response<Body>>,
+}
+
+impl CacheLookup {
+    /// The error for a request that nobody has decided.
+    pub(super) fn refusal(&self) -> Option<KubernetesStatus> {
+        if let Authorization::Unknown(status) = &self.authorization { Some(status.clone()) } else { None }
+    }
+}
+
 impl Exchange<'_> {
-    /// The rule decides, as long as the API server accepts the token.
-    pub(super) async fn pods_by_rule(&mut self) -> Answer {
-        let right = self.authorize(&Question::TOKEN).await?;
-        let response = self.answer_here();
-        Ok(self.while_allowed(response, Question::TOKEN, right, None, ()))
-    }
-
-    pub(super) async fn cached_pods(
-        &mut self,
-        question: Question,
-        scope: PodScope,
-        choice: PlaceChoice,
-    ) -> Answer {
-        let right = self.authorize(&question).await?;
-        if let Authorization::Unknown(reason) = &right {
-            return self.without_decision(&question, scope, reason).await;
-        }
-        self.wait_for_own_writes(None).await;
-        let response = self.answer_here();
-        Ok(self.while_allowed(response, question, right, Some(choice), ()))
-    }
-
-    pub(super) async fn cached_pod(&mut self, question: Question) -> Answer {
-        // Ask first, so that only a caller with the right learns whether the pod is on this node.
-        if let Authorization::Unknown(reason) = self.authorize(&question).await? {
-            return self.without_decision(&question, PodScope::Unlimited, &reason).await;
-        }
-        if !self.has_pod(&question.namespace, &question.name) {
-            return self.forward(Body::empty()).await;
-        }
-        if self.follows_own_write()
-            && let Some(response) = self.try_forward().await
-        {
-            return Ok(response);
-        }
-        Ok(self.answer_here())
-    }
-
-    pub(super) async fn cached_objects(
-        &mut self,
-        question: Question,
-        mut request: ObjectRequest,
-        choice: Option<PlaceChoice>,
-    ) -> Answer {
-        let right = self.authorize(&question).await?;
-        if let Authorization::Unknown(reason) = &right {
-            return self.without_decision(&question, PodScope::Unlimited, reason).await;
-        }
-        self.admit()?;
-        if request.kind == ObjectKind::Namespace {
-            request.required = self.namespaces_of_pods(request.name.as_deref());
-        }
-        let are_exact = self.prepare_copies(&request).await;
-        let Some(body) = self.proxy.cache(request.kind).answer(request) else {
-            return self.forward(Body::empty()).await;
+    /// # Errors
+    /// The API server denies the permission, or rejects the token.
+    pub(super) async fn look_up(&mut self, route: &Route) -> Result<CacheLookup, KubernetesStatus> {
+        let authorization = match route.attributes() {
+            Some(wanted) => self.authorize(&wanted).await?,
+            None if *route == Route::KubeletPods => self.authorize_kubelet_pods().await?,
+            None => Authorization::Confirmed,
         };
-        if !are_exact
-            && self.proxy.link.health() == ApiServerHealth::Ready
-            && let Some(response) = self.try_forward().await
-        {
-            return Ok(response);
-        }
-        let taken = self.target.is_watch.then(|| self.caller.share.take(Resource::Watches)).transpose();
-        let taken = taken.map_err(|limit| self.api.service.log_if_exhausted(self.caller, limit.into()))?;
-        Ok(self.while_allowed(json_response(body), question, right, choice, taken))
+        let (coverage, response) = match route {
+            Route::Objects(_, request) if !matches!(authorization, Authorization::Unknown(_)) => {
+                let mut request = ObjectRequest::clone(request);
+                if request.kind == ObjectKind::Namespace {
+                    request.required = self.namespaces_of_pods(request.name.as_deref());
+                }
+                let is_exact = self.wait_for_objects(&request).await;
+                let response = self.proxy.objects(request.kind).answer(request).map(json_response);
+                (if is_exact { Coverage::Exact } else { Coverage::Outdated }, response)
+            }
+            Route::Discovery => {
+                let key = DiscoveryKey::prepare(&mut self.request, &self.agent.account.uid);
+                (Coverage::Outdated, self.proxy.discovery.get(&key))
+            }
+            _ => return Ok(CacheLookup { authorization, coverage: Coverage::Exact, response: None }),
+        };
+        let coverage = if response.is_some() { coverage } else { Coverage::Nothing };
+        Ok(CacheLookup { authorization, coverage, response })
     }
 
-    pub(super) fn answer_here(&mut self) -> Response<Body> {
+    pub(super) async fn cached(&mut self, route: Route, mut read: Read, lookup: CacheLookup) -> Answer {
+        let (response, held) = match lookup.response {
+            Some(response) => {
+                self.admit()?;
+                let held = read.is_watch.then(|| self.caller.share.take(Resource::Watches)).transpose();
+                let log = |limit: Exhausted| self.api.service.log_if_exhausted(self.caller, limit.into());
+                (response, held.map_err(log)?)
+            }
+            None => (self.cached_pods(&route, read).await, None),
+        };
+        let Some(wanted) = route.attributes().filter(|_| read.is_watch && response.status().is_success())
+        else {
+            return Ok(response);
+        };
+        let (proxy, agent, authorization) = (self.proxy.clone(), self.agent.clone(), lookup.authorization);
+        if read.coverage == Coverage::Outdated {
+            // A watch catches up by itself.
+            read.coverage = Coverage::Exact;
+        }
+        let mut changes =
+            (proxy.api_server.availability.subscribe(), proxy.cache.subscribe(), agent.pod.mode.subscribe());
+        Ok(ending_with(response, self.target.watch_duration(), async move {
+            let _held = held;
+            let plan_changes = async {
+                while proxy.plan(read, &agent.pod).source == Source::Cache {
+                    tokio::select! {
+                        _ = changes.0.changed() => {}
+                        _ = changes.1.changed() => {}
+                        _ = changes.2.changed() => {}
+                    }
+                }
+            };
+            tokio::select! {
+                () = proxy.permission_lost(&agent, &wanted, authorization) => WatchEnding::Close,
+                () = proxy.stopped.cancelled() => WatchEnding::Close,
+                () = plan_changes => WatchEnding::Expire,
+            }
+        }))
+    }
+
+    async fn cached_pods(&mut self, route: &Route, read: Read) -> Response<Body> {
+        let mut request = self.target.for_cache(&self.request);
+        if let (Route::Pods(_, scope), Ok(ApiRequest::Pods(options))) = (route, &mut request) {
+            let is_of_cluster = *scope == PodScope::Name && self.agent.view == AgentView::Cluster;
+            options.ends_with = self.target.selected_pod().filter(|_| is_of_cluster);
+            if read.is_watch && read.version == Version::ApiServerHistory {
+                self.agent.pod.mode.send_modify(|mode| mode.recalled_at = Some(Instant::now()));
+            }
+            self.wait_for_own_writes(None).await;
+        }
         (self.is_counted, self.place) = (true, AnswerPlace::Here);
-        self.api.answer_with(
-            Some(&self.proxy.mirrors),
-            self.caller,
-            self.target.for_cache(&self.request),
-            &self.request,
-            self.received_at,
-        )
+        self.api.answer_with(Some(&self.proxy.mirrors), self.caller, request, &self.request, self.received_at)
     }
 
     /// Whether agents get a pod of this name, now or at the version from which the request continues. An empty
@@ -117,19 +138,22 @@ impl Exchange<'_> {
         pods.any(|pod| !self.proxy.mirrors.withholds(&pod.record, &steps))
     }
 
-    /// Waits a moment for what the copies lack. Returns whether they can answer as well as the API server.
-    async fn prepare_copies(&self, request: &ObjectRequest) -> bool {
-        let cache = self.proxy.cache(request.kind);
+    /// Waits a moment for what the cached objects lack. Returns whether the API server would give the agent nothing better.
+    async fn wait_for_objects(&self, request: &ObjectRequest) -> bool {
+        let cache = self.proxy.objects(request.kind);
         let has_required = || request.required.iter().all(|name| cache.contains(name.as_str()));
         match (cache.start(&self.agent.node).await, request.query) {
             _ if cache.lacks_history_for(request) => false,
-            (CopyState::Current, ObjectQuery::Get) => has_required() && !self.follows_own_write(),
-            (CopyState::Current, query) => {
+            (ObjectsState::Current | ObjectsState::Behind(_), ObjectQuery::Get) => {
+                has_required() && !self.follows_own_write()
+            }
+            (ObjectsState::Current, query) => {
                 let _ = timeout(NAMESPACE_TIMEOUT, cache.until(has_required)).await;
                 self.wait_for_own_writes(Some(cache)).await || query != ObjectQuery::List
             }
-            (CopyState::Failed(_), _) => false,
-            // A watch catches up with the copies.
+            (ObjectsState::Behind(_), ObjectQuery::List) => !self.follows_own_write(),
+            (ObjectsState::Stale(_), _) => false,
+            // A watch catches up with the cached objects.
             _ => self.target.is_watch,
         }
     }
@@ -144,60 +168,10 @@ impl Exchange<'_> {
             .collect()
     }
 
-    /// Checks the agent's right.
-    ///
-    /// # Errors
-    /// The API server denies it.
-    async fn authorize(&self, question: &Question) -> Result<Authorization, KubernetesStatus> {
-        match self.authorize_token(question).await? {
-            Authorization::Denied => self.admit().and(Err(question.denial(&self.agent.account.name))),
+    async fn authorize(&self, wanted: &Attributes) -> Result<Authorization, KubernetesStatus> {
+        match self.proxy.authorize(self.agent, wanted).await? {
+            Authorization::Denied => self.admit().and(Err(wanted.denial(&self.agent.account.name))),
             other => Ok(other),
         }
-    }
-
-    /// As [`Exchange::authorize`], but only a rejected token is an error.
-    pub(super) async fn authorize_token(
-        &self,
-        question: &Question,
-    ) -> Result<Authorization, KubernetesStatus> {
-        match self.proxy.authorize(self.agent, question).await {
-            Authorization::TokenRejected => Err(KubernetesStatus::unauthorized(
-                "the API server rejects the token; its pod or its service account may be deleted",
-            )),
-            other => Ok(other),
-        }
-    }
-
-    /// Lets the API server decide and answer.
-    async fn without_decision(&mut self, question: &Question, scope: PodScope, reason: &str) -> Answer {
-        let refusal = question.without_decision(reason);
-        if self.proxy.link.is_away() || self.target.needs_own_history() {
-            return Err(refusal);
-        }
-        self.forward_read(scope, None).await.or(Err(refusal))
-    }
-
-    /// Ends a watch when the agent loses its right, `choice` changes, or the server stops. The watch keeps `held`.
-    fn while_allowed(
-        &self,
-        response: Response<Body>,
-        question: Question,
-        right: Authorization,
-        choice: Option<PlaceChoice>,
-        held: impl Send + 'static,
-    ) -> Response<Body> {
-        if !self.target.is_watch || !response.status().is_success() {
-            return response;
-        }
-        let (proxy, agent) = (self.proxy.clone(), self.agent.clone());
-        let end = async move {
-            let _held = held;
-            tokio::select! {
-                () = proxy.right_lost(&agent, &question, right) => WatchEnding::Close,
-                () = proxy.stopped() => WatchEnding::Close,
-                () = PlaceChoice::until_not(choice, AnswerPlace::Here) => WatchEnding::Expire,
-            }
-        };
-        ending_with(response, self.target.watch_duration(), end)
     }
 }

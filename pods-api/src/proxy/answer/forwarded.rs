@@ -7,7 +7,6 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use tokio::time::timeout;
 
-use super::pass_through::PlaceChoice;
 use super::{Answer, Exchange};
 use crate::access::Peer;
 use crate::api::kubernetes::answer::response;
@@ -15,16 +14,16 @@ use crate::api::kubernetes::form::{Encoding, Form};
 use crate::api::kubernetes::format::PodFormat;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::upgrade::{self, AfterUpgrade};
+use crate::apiserver::SLOW_RESPONSE;
 use crate::pod::NodeName;
 use crate::proxy::account::AnswerPlace;
+use crate::proxy::attributes::Attributes;
 use crate::proxy::body::in_one_piece;
 use crate::proxy::discovery_copies::DiscoveryKey;
 use crate::proxy::events::{OVERTIME, WatchEnding, ending_with};
-use crate::proxy::health::ApiServerHealth;
-use crate::proxy::link::PATIENCE;
-use crate::proxy::question::Question;
-use crate::proxy::route::PodScope;
-use crate::proxy::upstream::{Backlog, SendError, SmallWindow};
+use crate::proxy::plan::{Plan, Reason, Version};
+use crate::proxy::route::{PodScope, Route};
+use crate::proxy::transport::{Backlog, SendError, SmallWindow};
 use crate::proxy::{forward, lock};
 
 /// How long a response can take to begin. The API server gives up a request after a minute.
@@ -38,24 +37,30 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const WATCH_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 impl Exchange<'_> {
-    /// Forwards the request as it is.
-    pub(super) async fn forward(&mut self, body: Body) -> Answer {
-        self.forward_with(body, None, None).await
+    /// Forwards a request in the form that its route needs.
+    pub(super) async fn forward_on(&mut self, route: &Route, body: Body, plan: Plan) -> Answer {
+        let (proxy, is_standby) = (self.proxy, plan.reason == Reason::NoCache);
+        match route {
+            Route::Pods(_, PodScope::View) | Route::ForwardForNode(PodScope::View) => {
+                self.forward(body, Some(&self.agent.node)).await
+            }
+            Route::KubeletPods if is_standby => self.list_pods_as_standby().await,
+            Route::KubeletPods => self.list_pods_as_agent().await,
+            _ if is_standby => self.forward(body, None).await,
+            Route::Discovery => {
+                let key = DiscoveryKey::prepare(&mut self.request, &self.agent.account.uid);
+                let response = self.forward(body, None).await?;
+                Ok(proxy.discovery.keep(key, response, |uid| proxy.accounts.contains(uid)).await)
+            }
+            _ if self.request.method() == Method::GET => self.forward(body, None).await,
+            _ => self.write(body).await,
+        }
     }
 
-    /// Forwards a read within the agent's view. A watch gets 410 when `choice` changes.
-    pub(super) async fn forward_read(&mut self, scope: PodScope, choice: Option<PlaceChoice>) -> Answer {
-        self.forward_with(Body::empty(), (scope == PodScope::View).then_some(&self.agent.node), choice).await
-    }
-
-    async fn forward_with(
-        &mut self,
-        body: Body,
-        node: Option<&NodeName>,
-        choice: Option<PlaceChoice>,
-    ) -> Answer {
+    /// With `node`, selects only the pods of that node.
+    pub(super) async fn forward(&mut self, body: Body, node: Option<&NodeName>) -> Answer {
         self.admit()?;
-        if self.target.needs_own_history() {
+        if self.target.version == Version::CacheHistory {
             return self.expired();
         }
         self.count_stream()?;
@@ -66,10 +71,10 @@ impl Exchange<'_> {
         let status = response.status();
         if status == StatusCode::UNAUTHORIZED {
             // The token must not read the cache either. The status can also be that of a proxy.
-            let _ = self.proxy.review(self.agent, &Question::TOKEN, PATIENCE).await;
+            let _ = self.proxy.review(self.agent, &Attributes::TOKEN, SLOW_RESPONSE).await;
         }
         let has_succeeded = status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS;
-        lock(&self.agent.account.rights).has_forwarded_right |=
+        lock(&self.agent.account.permissions).has_forwarded_permission |=
             has_succeeded && self.target.path.needs_role();
         if let Some(backlog) = response.extensions_mut().remove() {
             self.count_unread(backlog);
@@ -78,7 +83,7 @@ impl Exchange<'_> {
             return Ok(response);
         }
         self.count_stream()?;
-        let end = self.target.is_watch.then(|| self.end_of_watch(node.is_none(), choice));
+        let end = self.target.is_watch.then(|| self.end_of_watch(node.is_none()));
         if status == StatusCode::SWITCHING_PROTOCOLS {
             let end = end.map(|end| timeout(self.target.watch_duration() + OVERTIME, end));
             let tunnel =
@@ -95,38 +100,6 @@ impl Exchange<'_> {
         Ok(response)
     }
 
-    /// Forwards a read that a copy could answer. `None` if the API server cannot deliver, whatever the reason.
-    pub(super) async fn try_forward(&mut self) -> Option<Response<Body>> {
-        let link = &self.proxy.link;
-        if link.is_away() {
-            return None;
-        }
-        let answer = timeout(PATIENCE, self.forward(Body::empty())).await.inspect_err(|_| link.doubt());
-        let response = answer.ok().and_then(Result::ok);
-        let is_delivered = match response.as_ref().map(|response| response.status().as_u16()) {
-            None | Some(429 | 500..) => false,
-            Some(401 | 403) => link.check().await != ApiServerHealth::Starting,
-            Some(_) => true,
-        };
-        if !is_delivered {
-            self.place = AnswerPlace::Here;
-        }
-        response.filter(|_| is_delivered)
-    }
-
-    pub(super) async fn discovery(&mut self) -> Answer {
-        let proxy = self.proxy;
-        let key = DiscoveryKey::prepare(&mut self.request, &self.agent.account.uid);
-        let response = match proxy.discovery.get(&key) {
-            None => self.forward(Body::empty()).await?,
-            Some(copy) => match self.try_forward().await {
-                Some(response) => response,
-                None => return self.admit().map(|()| copy),
-            },
-        };
-        Ok(proxy.discovery.keep(key, response, |uid| proxy.accounts.contains(uid)).await)
-    }
-
     fn forwarded_head(&self, node: Option<&NodeName>) -> Result<Request<()>, KubernetesStatus> {
         let mut head =
             forward::request_head(self.request.clone(), &self.agent.authorization, self.agent.address);
@@ -140,13 +113,19 @@ impl Exchange<'_> {
     }
 
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, SendError> {
-        let (link, agent) = (&self.proxy.link, self.agent);
+        let (api_server, pool) = (&self.proxy.api_server, &self.agent.pod.pool);
         let response = async {
             // Only HTTP/1.1 can switch to another protocol.
             if self.target.is_watch && upgrade::protocol(request.headers()).is_none() {
-                Box::pin(link.send_shared(agent, request.map(|_| Bytes::new()))).await
+                Box::pin(pool.send_shared(api_server, request.map(|_| Bytes::new()))).await
             } else {
-                Box::pin(link.send_dedicated(agent, &self.connection.upstream, request)).await
+                Box::pin(pool.send_dedicated(
+                    api_server,
+                    &self.connection.dedicated,
+                    request,
+                    self.target.is_long,
+                ))
+                .await
             }
         };
         // A log or a proxied service can be silent for any time.
@@ -174,21 +153,15 @@ impl Exchange<'_> {
             .set(backlog, if self.is_admitted() { self.caller.share.clone() } else { of_all() });
     }
 
-    /// Completes when the server stops, or the cache should serve the watch.
-    fn end_of_watch(
-        &self,
-        is_for_all_nodes: bool,
-        choice: Option<PlaceChoice>,
-    ) -> impl Future<Output = WatchEnding> + use<> {
+    /// Completes when the server stops.
+    fn end_of_watch(&self, is_for_all_nodes: bool) -> impl Future<Output = WatchEnding> + use<> {
         let is_reported = is_for_all_nodes && self.target.watches_all_pods();
         let reported = is_reported.then(|| self.agent.account.watches_of_all_pods.clone());
-        let stopped = self.proxy.stopped();
+        let stopped = self.proxy.stopped.clone();
         async move {
             let _reported = reported;
-            tokio::select! {
-                () = stopped => WatchEnding::Close,
-                () = PlaceChoice::until_not(choice, AnswerPlace::Forwarded) => WatchEnding::Expire,
-            }
+            stopped.cancelled().await;
+            WatchEnding::Close
         }
     }
 
@@ -215,7 +188,7 @@ impl Exchange<'_> {
         }
         let status = KubernetesStatus::unavailable(message);
         let is_repeatable = self.request.method() == Method::GET || error.is_unprocessed;
-        if is_repeatable && !self.proxy.link.is_away() {
+        if is_repeatable && !self.proxy.api_server.is_unreachable() {
             status.with_retry_after(RETRY_DELAY)
         } else {
             status

@@ -1,5 +1,7 @@
 //! Forwards writes, and lets later reads of the agent see them.
 
+use std::time::Duration;
+
 use axum::body::Body;
 use http::{Response, header};
 use serde_json::Value;
@@ -9,7 +11,6 @@ use super::{Answer, Exchange};
 use crate::api::kubernetes::pod_json::Dialect;
 use crate::api::kubernetes::timeline::PodKey;
 use crate::proxy::body::read_up_to;
-use crate::proxy::link::PATIENCE;
 use crate::proxy::lock;
 use crate::proxy::objects::ObjectCache;
 use crate::proxy::own_writes::{OwnWrite, WriteEffect, read_object};
@@ -17,6 +18,9 @@ use crate::wire::Mask;
 
 /// The size of a response that the server reads.
 const MAX_OBJECT_BYTES: usize = 256 << 10;
+
+/// How long after its write an agent's list waits for the cache.
+const MAX_WAIT: Duration = Duration::from_secs(2);
 
 impl Exchange<'_> {
     pub(super) async fn write(&mut self, body: Body) -> Answer {
@@ -26,27 +30,25 @@ impl Exchange<'_> {
             _ => false,
         };
         if !has_copy || self.target.is_long {
-            return self.forward(body).await;
+            return self.forward(body, None).await;
         }
         // The write can succeed although the client leaves, or the response is lost.
         if !self.target.path.name.is_empty() {
             self.note_write(&self.target.path.name, None);
         }
         self.request.headers_mut().remove(header::ACCEPT_ENCODING);
-        let response = self.forward(body).await?;
+        let response = self.forward(body, None).await?;
         if !response.status().is_success() || !self.target.parameters.text("dryRun").is_empty() {
             return Ok(response);
         }
-        let (head, body) = response.into_parts();
-        let body = read_up_to(body, MAX_OBJECT_BYTES).await;
-        let object = body.as_deref().ok().and_then(read_object).unwrap_or_default();
+        let (response, object) = with_object(response).await;
         let name = object["metadata"]["name"].as_str().unwrap_or(&self.target.path.name);
         let is_here = self.target.path.resource != "pods"
             || name.is_empty()
             || object["spec"]["nodeName"] == self.agent.node.as_str()
             || self.has_pod(&self.target.path.namespace, name);
         self.note_write(name, is_here.then(|| WriteEffect::of(&self.target, &object)));
-        Ok(Response::from_parts(head, body.map_or_else(|unread| unread, Body::from)))
+        Ok(response)
     }
 
     /// Whether the agent has just tried to write the object that it gets.
@@ -60,8 +62,8 @@ impl Exchange<'_> {
         let Some(written) = awaited() else { return true };
         let are_copied = || awaited().is_none();
         match cache {
-            Some(cache) => timeout_at(written + PATIENCE, cache.until(are_copied)).await.is_ok(),
-            None => timeout_at(written + PATIENCE, self.api.notifier.until(are_copied)).await.is_ok(),
+            Some(cache) => timeout_at(written + MAX_WAIT, cache.until(are_copied)).await.is_ok(),
+            None => timeout_at(written + MAX_WAIT, self.api.notifier.until(are_copied)).await.is_ok(),
         }
     }
 
@@ -94,4 +96,12 @@ impl Exchange<'_> {
         let text = self.api.timeline.load().newest().pods.get(&key)?.json(&Mask::All, Dialect::ApiServer);
         serde_json::from_slice(text.object()).ok()
     }
+}
+
+/// Reads the object in a response. It is null if the body is too long, or has none.
+pub(super) async fn with_object(response: Response<Body>) -> (Response<Body>, Value) {
+    let (head, body) = response.into_parts();
+    let body = read_up_to(body, MAX_OBJECT_BYTES).await;
+    let object = body.as_deref().ok().and_then(read_object).unwrap_or_default();
+    (Response::from_parts(head, body.map_or_else(|unread| unread, Body::from)), object)
 }

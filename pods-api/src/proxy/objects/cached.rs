@@ -14,12 +14,12 @@ use crate::state::saved_file::shared_values;
 /// The size of the changes that are kept. An open watch that needs an older one expires.
 const MAX_HISTORY_BYTES: usize = 2 << 20;
 
-pub(super) type ObjectsByName = OrdMap<Box<str>, Arc<ClusterObject>>;
+pub(in crate::proxy) type ObjectsByName = OrdMap<Box<str>, Arc<ClusterObject>>;
 
 /// The objects.
 #[derive(Debug, Default)]
-pub(in crate::proxy) struct ObjectCopies {
-    pub(super) state: CopyState,
+pub(super) struct CachedObjects {
+    pub(super) state: ObjectsState,
     /// The node for which the objects were requested.
     pub(super) node: String,
     pub(super) objects: ObjectsByName,
@@ -27,7 +27,7 @@ pub(in crate::proxy) struct ObjectCopies {
     pub(super) version: Revision,
     /// Counts how often the objects were replaced. Each replacement expires the open watches.
     pub(super) replacements: u64,
-    /// Counts the attempts that have ended as [`CopyState::Failed`]. Each ends the open watches.
+    /// Counts the attempts that have ended as [`ObjectsState::Stale`]. Each ends the open watches.
     pub(super) failures: u64,
     /// The history has all changes after this version.
     oldest: Revision,
@@ -39,17 +39,17 @@ pub(in crate::proxy) struct ObjectCopies {
 
 /// How the objects relate to those of the API server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::proxy) enum CopyState {
+pub(in crate::proxy) enum ObjectsState {
     /// No agent has asked for them.
     #[default]
     Unused,
     /// The first list is under way, since this time.
     Starting(Instant),
     Current,
-    /// The watch is interrupted for this reason. They will catch up when the API server works again.
+    /// The watch is interrupted for this reason, which agents would meet, too.
     Behind(String),
     /// The API server works, but this server cannot follow it.
-    Failed(String),
+    Stale(String),
 }
 
 /// One change of an object.
@@ -74,7 +74,7 @@ pub(super) struct SavedObjects {
     objects: Vec<Arc<ClusterObject>>,
 }
 
-impl ObjectCopies {
+impl CachedObjects {
     pub(super) fn restore(SavedObjects { node, version, objects }: SavedObjects) -> Self {
         let (objects, version) = (by_name(objects), Revision(version));
         Self { node, objects, version, oldest: version, ..Self::default() }
@@ -87,14 +87,21 @@ impl ObjectCopies {
 
     /// Records that an agent on this node needs the objects. Returns whether it is the first.
     pub(super) fn start(&mut self, node: &NodeName) -> bool {
-        if self.state != CopyState::Unused {
+        if self.state != ObjectsState::Unused {
             return false;
         }
         if self.node != node.as_str() {
             *self = Self { node: node.to_string(), ..Self::default() };
         }
-        self.state = CopyState::Starting(Instant::now());
+        self.state = ObjectsState::Starting(Instant::now());
         true
+    }
+
+    /// Records a failed attempt. Stale objects stay so until the next watch.
+    pub(super) fn interrupt(&mut self, problem: String) {
+        if !matches!(self.state, ObjectsState::Stale(_)) {
+            self.state = ObjectsState::Behind(problem);
+        }
     }
 
     /// Whether there was a list, in this process or in an earlier one.

@@ -1,12 +1,11 @@
-//! Copies of the own Node and of the namespaces.
+//! Caches the own Node and the namespaces.
 //!
-//! Each kind has one watch at the API server, which begins when an agent first asks for it. The copies keep the
+//! Each kind has one watch at the API server, which begins when an agent first asks for it. The cached objects keep the
 //! resource versions of the API server. So each request that they cannot answer can go there, and a client can continue
 //! at either server.
 
-mod copies;
+mod cached;
 mod follow;
-mod list;
 mod object;
 #[cfg(test)]
 mod tests;
@@ -23,13 +22,13 @@ use futures_util::stream;
 use tokio::sync::watch::Sender;
 use tokio::time::timeout_at;
 
-use super::link::PATIENCE;
 use crate::api::kubernetes::options::{StartAt, WatchParameters};
+use crate::apiserver::SLOW_RESPONSE;
 use crate::pod::{Namespace, NodeName, Revision, Selector};
 use crate::state::saved_file::SavedFile;
-pub(super) use copies::{CopyState, ObjectCopies};
-use copies::{ObjectsByName, SavedObjects};
-pub(super) use follow::apply_event;
+pub(super) use cached::ObjectsState;
+use cached::{CachedObjects, ObjectsByName, SavedObjects};
+pub(super) use follow::decode;
 pub(super) use object::ObjectKind;
 use object::{ClusterObject, ObjectFormat};
 use watch::ObjectWatch;
@@ -37,11 +36,11 @@ use watch::ObjectWatch;
 /// How long a request waits for the first list, if no objects are saved.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The copies of one kind.
+/// The cached objects of one kind.
 pub(super) struct ObjectCache {
     kind: ObjectKind,
     /// [`ObjectCache::follow`] writes it. Requests and the report read it.
-    copies: Sender<ObjectCopies>,
+    cached: Sender<CachedObjects>,
     file: SavedFile,
 }
 
@@ -69,57 +68,57 @@ pub(super) enum ObjectQuery {
 
 impl ObjectCache {
     pub(super) fn new(kind: ObjectKind, state_directory: &Path) -> Self {
-        Self { kind, copies: Sender::default(), file: SavedFile::new(state_directory, kind.resource()) }
+        Self { kind, cached: Sender::default(), file: SavedFile::new(state_directory, kind.resource()) }
     }
 
     pub(super) fn restore(&self) {
-        self.copies.send_replace(ObjectCopies::restore(self.file.load::<SavedObjects>()));
+        self.cached.send_replace(CachedObjects::restore(self.file.load::<SavedObjects>()));
     }
 
     /// Starts to follow the API server if this is the first request, and waits a while for the first list.
-    pub(super) async fn start(&self, node: &NodeName) -> CopyState {
-        self.copies.send_if_modified(|copies| copies.start(node));
-        let state = || self.copies.borrow().state.clone();
-        if let CopyState::Starting(since) = state() {
-            let end = since + if self.copies.borrow().exist() { PATIENCE } else { START_TIMEOUT };
-            let _ = timeout_at(end, self.until(|| !matches!(state(), CopyState::Starting(_)))).await;
+    pub(super) async fn start(&self, node: &NodeName) -> ObjectsState {
+        self.cached.send_if_modified(|cached| cached.start(node));
+        let state = || self.cached.borrow().state.clone();
+        if let ObjectsState::Starting(since) = state() {
+            let end = since + if self.cached.borrow().exist() { SLOW_RESPONSE } else { START_TIMEOUT };
+            let _ = timeout_at(end, self.until(|| !matches!(state(), ObjectsState::Starting(_)))).await;
         }
         state()
     }
 
-    /// Checks a condition now and after each change of the copies. Returns when it holds.
+    /// Checks a condition now and after each change of the cached objects. Returns when it holds.
     pub(super) async fn until(&self, holds: impl Fn() -> bool) {
-        let mut changes = self.copies.subscribe();
+        let mut changes = self.cached.subscribe();
         while !holds() && changes.changed().await.is_ok() {}
     }
 
-    /// The copies have all changes up to this version.
+    /// The cached objects have all changes up to this version.
     pub(super) fn version(&self) -> Revision {
-        self.copies.borrow().version
+        self.cached.borrow().version
     }
 
     pub(super) fn contains(&self, name: &str) -> bool {
-        self.copies.borrow().objects.contains_key(name)
+        self.cached.borrow().objects.contains_key(name)
     }
 
-    /// Whether the request is a watch that needs changes which the copies do not have. It would expire here.
+    /// Whether the request is a watch that needs changes which the cached objects do not have. It would expire here.
     pub(super) fn lacks_history_for(&self, request: &ObjectRequest) -> bool {
         let ObjectQuery::Watch(WatchParameters { start: StartAt::After(version), .. }) = request.query else {
             return false;
         };
-        let copies = self.copies.borrow();
-        copies.changes_after(request.start_in(&copies, version)).is_err()
+        let cached = self.cached.borrow();
+        cached.changes_after(request.start_in(&cached, version)).is_err()
     }
 
-    /// Returns the body of the answer, however old the copies are. `None` if only the API server can answer.
+    /// Returns the body of the answer, however old the cached objects are. `None` if only the API server can answer.
     pub(super) fn answer(&self, request: ObjectRequest) -> Option<Body> {
-        let copies = Some(self.copies.borrow()).filter(|copies| copies.exist())?;
-        let (version, objects) = (copies.version, request.objects_in(&copies));
+        let cached = Some(self.cached.borrow()).filter(|cached| cached.exist())?;
+        let (version, objects) = (cached.version, request.objects_in(&cached));
         let is_new_enough = version >= request.not_older_than;
         let format = request.format();
         match request.query {
             ObjectQuery::Watch(parameters) => {
-                let watch = ObjectWatch::new(request, parameters, &copies, self.copies.subscribe())?;
+                let watch = ObjectWatch::new(request, parameters, &cached, self.cached.subscribe())?;
                 let events = stream::unfold(watch, async |mut watch| {
                     let event = watch.next().await?;
                     Some((Ok::<_, Infallible>(event), watch))
@@ -145,12 +144,12 @@ impl ObjectCache {
         }
     }
 
-    /// Why the copies are not current.
+    /// Why the cached objects are not current.
     pub(super) fn problem(&self) -> Option<String> {
         let resource = self.kind.resource();
-        match &self.copies.borrow().state {
-            CopyState::Behind(reason) => Some(format!("the copies of {resource} may be outdated: {reason}")),
-            CopyState::Failed(reason) => Some(format!("requests for {resource} are forwarded: {reason}")),
+        match &self.cached.borrow().state {
+            ObjectsState::Behind(reason) => Some(format!("the cached {resource} may be outdated: {reason}")),
+            ObjectsState::Stale(reason) => Some(format!("requests for {resource} are forwarded: {reason}")),
             _ => None,
         }
     }
@@ -159,11 +158,11 @@ impl ObjectCache {
         let stopped = async {
             stopped.await;
             // Bookmarks start no save, but clients resume from them.
-            if self.copies.borrow().state == CopyState::Current {
+            if self.cached.borrow().state == ObjectsState::Current {
                 self.file.mark_changed();
             }
         };
-        self.file.keep_saved(|| self.copies.borrow().to_saved(), stopped).await;
+        self.file.keep_saved(|| self.cached.borrow().to_saved(), stopped).await;
     }
 }
 
@@ -173,18 +172,18 @@ impl ObjectRequest {
     }
 
     /// Where in the history a watch from this version begins.
-    fn start_in(&self, copies: &ObjectCopies, version: Revision) -> Revision {
+    fn start_in(&self, cached: &CachedObjects, version: Revision) -> Revision {
         // After a get, a client watches from the version of its object, which can be older than the history.
-        let object = self.name.as_deref().and_then(|name| copies.objects.get(name));
+        let object = self.name.as_deref().and_then(|name| cached.objects.get(name));
         let is_unchanged = object.is_some_and(|object| object.version <= version.0);
-        if is_unchanged { version.max(copies.version) } else { version }
+        if is_unchanged { version.max(cached.version) } else { version }
     }
 
-    /// The objects of the copies, and the required namespaces that these lack.
-    fn objects_in(&self, copies: &ObjectCopies) -> ObjectsByName {
-        let missing = self.required.iter().filter(|name| !copies.objects.contains_key(name.as_str()));
-        let bare = missing.filter_map(|name| ClusterObject::bare_namespace(name.as_str(), copies.version));
-        let mut objects = copies.objects.clone();
+    /// The objects of the cached objects, and the required namespaces that these lack.
+    fn objects_in(&self, cached: &CachedObjects) -> ObjectsByName {
+        let missing = self.required.iter().filter(|name| !cached.objects.contains_key(name.as_str()));
+        let bare = missing.filter_map(|name| ClusterObject::bare_namespace(name.as_str(), cached.version));
+        let mut objects = cached.objects.clone();
         objects.extend(bare.map(|object| (object.name.clone(), object)));
         objects
     }

@@ -11,7 +11,7 @@ use crate::pod::{Revision, Selector};
 use crate::wire::annotations::INITIAL_EVENTS_END;
 use crate::wire::json_text;
 
-/// A kind of object that this server copies.
+/// A kind of object that this server caches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::proxy) enum ObjectKind {
     Node,
@@ -20,7 +20,7 @@ pub(in crate::proxy) enum ObjectKind {
 
 /// One state of an object. It has only texts, because a cluster can have many thousands of namespaces.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct ClusterObject {
+pub(in crate::proxy) struct ClusterObject {
     pub(super) name: Box<str>,
     pub(super) version: u64,
     labels: Box<RawValue>,

@@ -2,31 +2,31 @@ use axum::body::BodyDataStream;
 use futures_util::{FutureExt as _, StreamExt as _};
 use serde_json::{Value, json};
 
-use super::list::read_page;
 use super::*;
 use crate::api::kubernetes::options::StartAt;
+use crate::apiserver::{Event, ResourceVersion};
 
 fn namespace(name: &str, version: u64, team: &str) -> Value {
     let metadata = json!({"name": name, "resourceVersion": version.to_string(), "labels": {"team": team}});
     json!({"metadata": metadata, "status": {"phase": "Active"}})
 }
 
+fn read(object: &Value) -> std::sync::Arc<ClusterObject> {
+    decode(object.to_string().as_bytes(), &ObjectsByName::new()).unwrap()
+}
+
 fn list(cache: &ObjectCache, version: u64, items: &[Value]) {
-    let text = json!({"metadata": {"resourceVersion": version.to_string()}, "items": items}).to_string();
-    let mut objects = ObjectsByName::new();
-    let (version, _) = read_page(text.as_bytes(), &ObjectsByName::new(), &mut objects).unwrap();
-    cache.copies.send_modify(|copies| copies.replace(objects, version));
+    cache.apply(Event::Listed(items.iter().map(read).collect(), ResourceVersion(version)));
 }
 
 fn change(cache: &ObjectCache, kind: &str, object: &Value) {
-    let line = json!({"type": kind, "object": object}).to_string();
-    cache.copies.send_modify(|copies| assert_eq!(apply_event(copies, line.as_bytes()), Ok(true)));
+    cache.apply(if kind == "DELETED" { Event::Deleted(read(object)) } else { Event::Changed(read(object)) });
 }
 
 /// The namespaces `a` of the team `red` and `b` of the team `blue`, at version 10.
 fn cache() -> ObjectCache {
     let cache = ObjectCache::new(ObjectKind::Namespace, tempfile::tempdir().unwrap().path());
-    cache.copies.send_modify(|copies| copies.state = CopyState::Current);
+    cache.cached.send_modify(|cached| cached.state = ObjectsState::Current);
     list(&cache, 10, &[namespace("a", 3, "red"), namespace("b", 4, "blue")]);
     cache
 }
@@ -151,7 +151,7 @@ async fn object_is_watched_from_its_own_version_and_leaves_with_its_last_selecte
 fn objects_in_the_first_format_are_read_and_written() {
     let object = json!({"name": "a", "version": 3, "labels": {"team": "red"}, "metadata": "{}", "rest": "}"});
     let saved = json!({"node": "n1", "version": 10, "objects": [object]}).to_string();
-    let copies = ObjectCopies::restore(serde_json::from_str(&saved).unwrap());
-    assert!(copies.objects.values().all(|object| object.has_labels(&Selector::parse("team=red").unwrap())));
-    assert_eq!(serde_json::to_string(&copies.to_saved()).unwrap(), saved);
+    let cached = CachedObjects::restore(serde_json::from_str(&saved).unwrap());
+    assert!(cached.objects.values().all(|object| object.has_labels(&Selector::parse("team=red").unwrap())));
+    assert_eq!(serde_json::to_string(&cached.to_saved()).unwrap(), saved);
 }

@@ -1,4 +1,4 @@
-//! A watch of the copies. It is a position in their history, so it keeps no events in memory.
+//! A watch of the cached objects. It is a position in their history, so it keeps no events in memory.
 
 use std::ops::Bound;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::sync::watch::Receiver;
 
 use super::ObjectRequest;
-use super::copies::{ObjectCopies, ObjectsByName, VersionExpired};
+use super::cached::{CachedObjects, ObjectsByName, VersionExpired};
 use crate::api::kubernetes::options::{StartAt, WatchParameters};
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::watch_timer::WatchTimer;
@@ -15,8 +15,8 @@ use crate::pod::Revision;
 /// An open watch.
 pub(super) struct ObjectWatch {
     request: ObjectRequest,
-    copies: Receiver<ObjectCopies>,
-    /// [`ObjectCopies::replacements`] and [`ObjectCopies::failures`] at the start.
+    cached: Receiver<CachedObjects>,
+    /// [`CachedObjects::replacements`] and [`CachedObjects::failures`] at the start.
     replacements: u64,
     failures: u64,
     initial: Option<InitialObjects>,
@@ -34,12 +34,12 @@ struct InitialObjects {
 }
 
 impl ObjectWatch {
-    /// Returns `None` if the client needs newer objects than `now`, which is the current value of `copies`.
+    /// Returns `None` if the client needs newer objects than `now`, which is the current value of `cached`.
     pub(super) fn new(
         request: ObjectRequest,
         parameters: WatchParameters,
-        now: &ObjectCopies,
-        copies: Receiver<ObjectCopies>,
+        now: &CachedObjects,
+        cached: Receiver<CachedObjects>,
     ) -> Option<Self> {
         let (initial, version) = match parameters.start {
             StartAt::AllPods { .. } if now.version < request.not_older_than => return None,
@@ -52,7 +52,7 @@ impl ObjectWatch {
         };
         Some(Self {
             request,
-            copies,
+            cached,
             replacements: now.replacements,
             failures: now.failures,
             initial,
@@ -67,8 +67,8 @@ impl ObjectWatch {
         if let Some(event) = self.next_initial() {
             return Some(event);
         }
-        // If the copies fail, the client's next watch goes to the API server.
-        while !self.has_ended && self.copies.borrow().failures == self.failures {
+        // If the cached objects fail, the client's next watch goes to the API server.
+        while !self.has_ended && self.cached.borrow().failures == self.failures {
             match self.next_change() {
                 Ok(Some(event)) => return Some(event),
                 Ok(None) => {}
@@ -80,7 +80,7 @@ impl ObjectWatch {
                 }
             }
             tokio::select! {
-                changed = self.copies.changed() => self.has_ended = changed.is_err(),
+                changed = self.cached.changed() => self.has_ended = changed.is_err(),
                 alarm = self.timer.elapsed() => {
                     self.has_ended = alarm.ends;
                     if alarm.sends_bookmark {
@@ -105,11 +105,11 @@ impl ObjectWatch {
     }
 
     fn next_change(&mut self) -> Result<Option<Bytes>, VersionExpired> {
-        let copies = self.copies.borrow_and_update();
-        if copies.replacements != self.replacements {
+        let cached = self.cached.borrow_and_update();
+        if cached.replacements != self.replacements {
             return Err(VersionExpired);
         }
-        for change in copies.changes_after(self.version)? {
+        for change in cached.changes_after(self.version)? {
             let was_selected = change.before.as_ref().is_some_and(|before| self.request.selects(before));
             let kind = match (was_selected, !change.is_deleted && self.request.selects(&change.after)) {
                 (false, false) => continue,
@@ -126,7 +126,7 @@ impl ObjectWatch {
                 &self.request.format().object(left.as_ref().unwrap_or(&change.after)),
             )));
         }
-        self.version = self.version.max(copies.version);
+        self.version = self.version.max(cached.version);
         Ok(None)
     }
 

@@ -1,5 +1,6 @@
 use super::*;
 use crate::pod::Revision;
+use crate::proxy::plan::Version;
 
 const OWN_VERSION: Revision = Revision(1_800_000_000_000_000);
 
@@ -18,13 +19,13 @@ fn route(view: AgentView, has_rule: bool, request: &str) -> String {
         Err(status) => return status.code.to_string(),
     };
     match Route::of(&request, &target, context) {
-        Route::Pods(question, _) | Route::Objects(question, _) => {
-            let Question { verb, resource, subresource, namespace, name, label_selector, field_selector } =
-                question;
+        Route::Pods(attributes, _) | Route::Objects(attributes, _) => {
+            let Attributes { verb, resource, subresource, namespace, name, label_selector, field_selector } =
+                attributes;
             let parts = [verb, resource, subresource, &namespace, &name, &label_selector, &field_selector];
             parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
         }
-        Route::Forward if target.needs_own_history() => "Expired".to_owned(),
+        Route::Forward if target.version == Version::CacheHistory => "Expired".to_owned(),
         route @ (Route::Forward | Route::ForwardForNode(_)) => {
             match target
                 .forwarded_url(
@@ -58,8 +59,13 @@ fn views_differ_only_in_lists_that_do_not_select_this_node() {
             "Forward(Request)",
         ),
         (
-            "GET /api/v1/watch/namespaces/shop/pods/web?fieldSelector=a",
-            "watch pods shop web",
+            "GET /api/v1/namespaces/shop/pods?fieldSelector=metadata.name=web",
+            "list pods shop web metadata.name=web",
+            "Forward(Request)",
+        ),
+        (
+            "GET /api/v1/pods?watch=1&fieldSelector=metadata.name=web",
+            "watch pods web metadata.name=web",
             "Forward(Watch)",
         ),
         (
@@ -72,7 +78,6 @@ fn views_differ_only_in_lists_that_do_not_select_this_node() {
             "Forward(?fieldSelector=spec%2EnodeName%3Dn1)",
             "Forward(Request)",
         ),
-        ("GET /api/v1/watch/namespaces/shop/pods/web?resourceVersion=OURS", "watch pods shop web", "Expired"),
         ("GET /api/v1/namespaces//pods", "list pods", "Forward(Request)"),
         ("GET /api/v1/watch/namespaces//pods", "watch pods", "Forward(WatchOfAllPods)"),
         ("GET /api/v1/pods//", "Forward(?fieldSelector=spec%2EnodeName%3Dn1)", "Forward(Request)"),
@@ -90,6 +95,8 @@ fn other_requests_go_the_same_way_in_both_views() {
         ("GET /api/v1/pods?fieldSelector=spec.nodeName%3Dn1", "list pods spec.nodeName=n1"),
         ("GET /api/v1/namespaces/shop/pods/web", "get pods shop web"),
         ("GET /api/v1/namespaces/shop/pods/web/status", "get pods status shop web"),
+        ("GET /api/v1/watch/namespaces/shop/pods/web?fieldSelector=a", "watch pods shop web"),
+        ("GET /api/v1/watch/namespaces/shop/pods/web?resourceVersion=OURS", "watch pods shop web"),
         ("GET /api/v1/nodes/n1", "get nodes n1"),
         ("GET /api/v1/nodes/n1?watch=1", "get nodes n1"),
         ("GET /api/v1/nodes?watch=1&fieldSelector=metadata.name%3Dn1", "watch nodes n1 metadata.name=n1"),

@@ -32,13 +32,16 @@ async fn go_away_fails_neither_a_write_nor_a_watch() {
 async fn connection_of_a_client_has_one_to_the_api_server_that_ends_with_it() {
     let node = Node::start(&[]);
     let mut reply = node.get(SERVICES).await;
-    for (method, target) in [("PATCH", SERVICES), ("GET", SERVICES), ("GET", "/log?follow=true")] {
+    for (method, target) in [("PATCH", SERVICES), ("GET", "/api/v1/nodes/node-1/proxy/metrics")].repeat(5) {
+        assert!(reply.stays_open);
         reply.json().await;
         reply = node.send_on(reply.connection.unwrap(), method, target).await;
     }
-    assert_eq!(node.server.cluster().connections, 1);
+    assert_eq!(node.server.cluster().connections, 2, "the other one is for pings");
     drop(reply);
     sleep(SECOND).await;
+    assert_eq!(node.server.open_connections(), 1);
+    sleep(60 * SECOND).await;
     assert_eq!(node.server.open_connections(), 0);
 }
 
@@ -70,7 +73,7 @@ async fn agent_leaves_an_api_server_without_etcd_for_a_healthy_one() {
     assert_eq!(watch.within(300).await, "stays", "no other server is better");
     let open = node.server.cluster().connections;
     node.server.cluster().lacks_etcd = 0..open;
-    node.set_behind(true);
+    node.set_feed(PodFeed::Stalled);
     assert_eq!(watch.within(7).await, "ends", "a failure of the source causes a check at once");
 }
 
@@ -86,6 +89,15 @@ async fn failed_ping_also_closes_the_silent_connections_of_clients() {
     assert_eq!((watch.within(10).await, log.within(1).await), ("breaks", "breaks"));
     assert_eq!(new_log.within(100).await, "stays");
     assert_eq!(node.get(WATCH_OF_SERVICES).await.within(100).await, "stays");
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_notices_a_dead_path_without_any_watch() {
+    let node = Node::start(&[]);
+    let mut log = node.get("/log?follow=true").await;
+    assert_eq!(log.within(1000).await, "stays");
+    node.server.silence_connections();
+    assert_eq!(log.within(46).await, "breaks");
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,9 +2,10 @@
 
 mod connections;
 mod modes;
-mod rights;
+mod permissions;
+mod simulation;
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use axum::body::{Body, BodyDataStream};
 use futures_util::StreamExt as _;
@@ -23,10 +24,11 @@ use crate::api::kubernetes::timeline::{PodTimeline, Recorder};
 use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::api::kubernetes::tokens::testing::TokenIssuer;
 use crate::pod::{
-    ArcCell, ByteMeter, Now, PodStore, Revision, SourceId, SourcePod, StoreConfig, StoreWriter, Update,
+    ArcCell, ByteMeter, Now, PodFeed, PodStore, Revision, SourceId, SourcePod, StoreConfig, StoreWriter,
+    Update,
 };
 use crate::service::{RefusalLog, Service};
-use crate::testing::api_server::{SECOND, client, connector, encoded, fake_api_server};
+use crate::testing::api_server::{SECOND, client, connect_with, connector, encoded, fake_api_server};
 use crate::util::connector::AnonymousConnector;
 use crate::watch::Hub;
 
@@ -62,15 +64,16 @@ struct Reply {
     /// What the API server was asked, if it has answered.
     forwarded: Option<String>,
     retry_after: Option<Duration>,
+    stays_open: bool,
     body: BodyDataStream,
     connection: Option<Box<dyn AgentSession>>,
 }
 
 impl Node {
-    /// The account has these rights, besides those of a [`READER`].
-    fn start(rights: &[&'static str]) -> Self {
+    /// The account has these permissions, besides those of a [`READER`].
+    fn start(permissions: &[&'static str]) -> Self {
         let (server, facts, state) = (fake_api_server(), watch::Sender::default(), TempDir::new().unwrap());
-        server.cluster().permissions = [&READER, rights].concat();
+        server.cluster().permissions = [&READER, permissions].concat();
         let (access, (api, mut writer)) = (MemoryAccess::new(&server), cache(FIRST_REVISION));
         let pods = ["web", "old", "pinned", "ruled"].map(pod).into();
         writer.apply([Update::Set { source: SourceId::ApiServer, pods }], Now::read());
@@ -116,8 +119,17 @@ impl Node {
         self.get(&format!("{watch}&resourceVersion={version}")).await
     }
 
-    fn set_behind(&self, is_behind: bool) {
-        self.facts.send_modify(|facts| facts.is_behind = is_behind);
+    /// Reports an attempt of the source.
+    fn set_feed(&self, feed: PodFeed) {
+        self.facts.send_modify(|facts| (facts.feed, facts.attempts) = (feed, facts.attempts + 1));
+    }
+
+    /// The cache becomes stale 15 s after the start of this.
+    async fn reject_source(&self) {
+        for _ in 0..2 {
+            self.set_feed(PodFeed::Rejected);
+            sleep(SECOND).await;
+        }
     }
 
     #[track_caller]
@@ -132,6 +144,7 @@ impl Reply {
         let header = |name| response.headers().get(name).map(|value| value.to_str().unwrap().to_owned());
         Self {
             code: response.status().as_u16(),
+            stays_open: header("connection").is_none(),
             forwarded: header(TARGET_HEADER),
             retry_after: header("retry-after").map(|seconds| seconds.parse::<u32>().unwrap() * SECOND),
             body: response.into_body().into_data_stream(),
@@ -163,16 +176,6 @@ impl MemoryAccess {
     }
 }
 
-impl ReachApiServer for MemoryAccess {
-    fn client(&self) -> Result<kube_client::Client, String> {
-        Ok(client(&self.server, "own"))
-    }
-
-    fn connector(&self) -> Result<AnonymousConnector, String> {
-        Ok(lock(&self.connector).clone())
-    }
-}
-
 /// Sends a request as the TLS listener does. `None` if the pod of the token is not known as an agent.
 async fn send(
     connection: Box<dyn AgentSession>,
@@ -190,7 +193,12 @@ async fn send(
 }
 
 fn proxy(access: &Arc<MemoryAccess>, facts: &watch::Sender<ClusterFacts>, state: &TempDir) -> AgentProxy {
-    AgentProxy::new(access.clone(), (NODE.into(), facts.subscribe()), state.path(), "")
+    let (server, access) = (access.server.clone(), access.clone());
+    let monitor = HealthMonitor::new(
+        connect_with(move || client(&server, "own")),
+        connect_with(move || lock(&access.connector).clone()),
+    );
+    AgentProxy::new(monitor.into(), (NODE.into(), facts.subscribe()), state.path(), "")
 }
 
 /// The rate limits use the real clock, so these are too high to matter.

@@ -4,8 +4,8 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn agent_that_may_act_on_pods_reads_them_at_the_api_server() {
-    for right in ["update pods", "patch pods/status", "get pods/log"] {
-        let mut node = Node::start(&[right]);
+    for permission in ["update pods", "patch pods/status", "get pods/log"] {
+        let mut node = Node::start(&[permission]);
         assert_eq!(
             node.get(LIST).await.forwarded.unwrap(),
             "/api/v1/pods?fieldSelector=spec%2EnodeName%3Dnode%2D1"
@@ -14,7 +14,9 @@ async fn agent_that_may_act_on_pods_reads_them_at_the_api_server() {
         node.restart().await;
         assert_eq!(node.source(POD).await, "API server");
         assert_eq!(node.server.count("rulesreviews"), 1);
-        node.assert_reports(&format!("shop/web has the mode pass-through, because RBAC lets it {right}"));
+        node.assert_reports(&format!(
+            "shop/web has the mode pass-through, because RBAC lets it {permission}"
+        ));
     }
 }
 
@@ -50,7 +52,7 @@ async fn annotation_and_access_rule_keep_the_cache() {
         assert_eq!(node.source(LIST).await, "cache");
         node.assert_reports(&format!("shop/{pod} has the mode cache, because {reason}"));
     }
-    node.set_behind(true);
+    node.reject_source().await;
     sleep(60 * SECOND).await;
     for target in [LIST, "/api/v1/namespaces//pods", "/api/v1/pods?unknown=1&resourceVersion=7", "/pods"] {
         let list = node.get(target).await.json().await.to_string();
@@ -80,47 +82,79 @@ async fn agent_in_pass_through_gets_the_cache_only_while_an_outage_lasts() {
     node.restart().await;
     assert_eq!(node.source(LIST).await, "cache");
     assert_eq!(node.get(&resumed).await.code, 429, "a short failure causes no list");
-    sleep(6 * SECOND).await;
+    sleep(10 * SECOND).await;
     assert_eq!(node.get(&resumed).await.within(1).await, "expires");
 
     let mut watch = node.list_and_watch("/api/v1/pods?resourceVersion=7", WATCH).await;
-    for is_away in [true, false].repeat(10) {
-        node.server.set_unreachable(is_away);
+    for is_unreachable in [true, false].repeat(10) {
+        node.server.set_unreachable(is_unreachable);
         assert_eq!(watch.within(5).await, "stays", "an API server that comes and goes causes no list");
     }
-    assert_eq!(watch.within(15).await, "expires");
+    assert_eq!(watch.within(20).await, "expires");
     assert_eq!(node.source(LIST).await, "API server");
 }
 
 #[tokio::test(start_paused = true)]
-async fn loss_of_etcd_brings_open_watches_to_the_cache() {
+async fn loss_of_etcd_brings_new_reads_to_the_cache_and_ends_no_watch() {
     let node = Node::start(&["patch pods"]);
     let mut watch = node.list_and_watch(LIST, WATCH).await;
     node.server.cluster().lacks_etcd = 0..usize::MAX;
-    node.set_behind(true);
-    assert_eq!(watch.within(6).await, "expires");
+    node.set_feed(PodFeed::Stalled);
+    assert_eq!(watch.within(300).await, "stays");
     assert_eq!(node.source(LIST).await, "cache");
 }
 
 #[tokio::test(start_paused = true)]
-async fn stale_cache_answers_only_if_the_api_server_cannot() {
-    let node = Node::start(&[]);
+async fn agent_leaves_a_stale_cache_until_that_has_caught_up() {
+    let mut node = Node::start(&[]);
     let mut watch = node.list_and_watch(LIST, WATCH).await;
-    node.set_behind(true);
-    assert_eq!((watch.within(14).await, watch.within(3).await), ("stays", "expires"));
+    node.reject_source().await;
+    assert_eq!((watch.within(12).await, watch.within(3).await), ("stays", "expires"));
+    node.assert_reports("pass-through, because the cache is stale");
+    node.server.cluster().failure = Some(StatusCode::TOO_MANY_REQUESTS);
+    assert_eq!(
+        [node.source(LIST).await, node.source("/pods").await],
+        ["429", "cache"],
+        "only a list has a watch"
+    );
+    node.server.cluster().failure = None;
     for target in [LIST, POD, "/pods"] {
         assert_eq!(node.source(target).await, "API server", "{target}");
     }
-    node.assert_reports("pass-through, because the cache is stale");
-    let mut watch = node.list_and_watch(LIST, WATCH).await;
-    node.server.cluster().failure = Some(StatusCode::TOO_MANY_REQUESTS);
-    assert_eq!(node.source(LIST).await, "cache");
-    node.server.cluster().failure = None;
 
-    node.set_behind(false);
-    assert_eq!((watch.within(9).await, watch.within(2).await), ("stays", "expires"));
-    // client-go lists again with its last version.
+    node.server.set_unreachable(true);
+    node.restart().await;
+    assert_eq!([node.source(LIST).await, node.source("/pods").await], ["503"; 2], "it has seen newer pods");
+    node.server.set_unreachable(false);
+    let mut watch = node.list_and_watch(LIST, WATCH).await;
+    node.set_feed(PodFeed::Current);
+    assert_eq!(watch.within(600).await, "stays");
+    // client-go resumes the watch after its end, and then lists with its last version.
+    assert_eq!(node.get(&format!("{WATCH}&resourceVersion=7")).await.within(1).await, "expires");
     assert_eq!(node.source("/api/v1/pods?resourceVersion=7").await, "cache");
+}
+
+#[tokio::test(start_paused = true)]
+async fn pod_that_the_cache_lacks_shows_that_the_api_server_is_better() {
+    let node = Node::start(&[]);
+    node.server.cluster().create("new");
+    node.set_feed(PodFeed::Failed);
+    sleep(600 * SECOND).await;
+    for (name, expected) in [("missing", "cache"), ("pod-new", "API server")] {
+        node.get(&format!("/api/v1/namespaces/shop/pods/{name}")).await;
+        assert_eq!(node.source(LIST).await, expected, "{name}");
+    }
+    node.assert_reports("pass-through, because it has read pods that the cache may lack");
+}
+
+#[tokio::test(start_paused = true)]
+async fn agent_that_writes_a_lease_is_pointed_out() {
+    let node = Node::start(&[]);
+    let lease = "/apis/coordination.k8s.io/v1/namespaces/shop/leases/leader";
+    node.get(lease).await;
+    assert!(!node.proxy.check(&node.api.service.store.load()).detail.contains("Lease"));
+    node.send("PUT", lease).await;
+    node.assert_reports("it writes a Lease, but gets only the pods of this node");
 }
 
 #[tokio::test(start_paused = true)]
@@ -128,11 +162,11 @@ async fn outage_causes_no_list_for_an_agent_that_only_reads() {
     let node = Node::start(&[]);
     let mut watch = node.list_and_watch(LIST, WATCH).await;
     node.server.set_unreachable(true);
-    node.set_behind(true);
+    node.set_feed(PodFeed::Failed);
     assert_eq!(watch.within(1800).await, "stays");
     node.server.set_unreachable(false);
     assert_eq!(watch.within(12).await, "stays");
-    node.set_behind(false);
+    node.set_feed(PodFeed::Current);
     assert_eq!(watch.within(600).await, "stays");
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn withdrawn_right_ends_requests_after_ten_seconds_and_watches_within_five_minutes() {
+async fn withdrawn_permission_ends_requests_after_ten_seconds_and_watches_within_five_minutes() {
     let node = Node::start(&[]);
     node.get(LIST).await;
     node.server.cluster().permissions = vec!["watch pods"];
@@ -18,7 +18,7 @@ async fn withdrawn_right_ends_requests_after_ten_seconds_and_watches_within_five
 }
 
 #[tokio::test(start_paused = true)]
-async fn right_holds_in_an_outage_until_the_api_server_is_back() {
+async fn permission_holds_in_an_outage_until_the_api_server_is_back() {
     let node = Node::start(&[]);
     let mut watch = node.get(WATCH).await;
     node.server.set_unreachable(true);
@@ -30,7 +30,7 @@ async fn right_holds_in_an_outage_until_the_api_server_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failing_reviews_keep_a_right_for_ten_minutes() {
+async fn failing_reviews_keep_a_permission_for_ten_minutes() {
     let mut node = Node::start(&[]);
     node.get(WATCH).await;
     node.restart().await;
@@ -62,7 +62,7 @@ async fn saved_answers_serve_in_an_overload_and_without_etcd() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn api_server_that_has_not_read_its_roles_withdraws_no_right() {
+async fn api_server_that_has_not_read_its_roles_withdraws_no_permission() {
     let node = Node::start(&[]);
     node.get(LIST).await;
     sleep(10 * SECOND).await;
@@ -110,8 +110,8 @@ async fn denial_of_a_forwarded_read_holds_in_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn list_of_the_kubelet_needs_one_of_three_rights_and_works_in_an_outage() {
-    for (right, expected) in [
+async fn list_of_the_kubelet_needs_one_of_three_permissions_and_works_in_an_outage() {
+    for (permission, expected) in [
         ("get nodes/pods", "cache"),
         ("get nodes/proxy", "cache"),
         ("list pods", "cache"),
@@ -119,12 +119,52 @@ async fn list_of_the_kubelet_needs_one_of_three_rights_and_works_in_an_outage() 
         ("list nodes", "403"),
     ] {
         let mut node = Node::start(&[]);
-        node.server.cluster().permissions = vec![right, "patch pods"];
-        assert_eq!(node.source("/pods").await, expected, "{right}");
+        node.server.cluster().permissions = vec![permission, "patch pods"];
+        assert_eq!(node.source("/pods").await, expected, "{permission}");
         let reviews = node.server.count("reviews");
-        assert!(node.get("/pods").await.code == 403 || node.server.count("reviews") == reviews, "{right}");
+        assert!(
+            node.get("/pods").await.code == 403 || node.server.count("reviews") == reviews,
+            "{permission}"
+        );
         node.server.set_unreachable(true);
         node.restart().await;
-        assert_eq!(node.source("/pods").await, expected, "{right}");
+        assert_eq!(node.source("/pods").await, expected, "{permission}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn gets_cost_at_most_one_review_each_and_notice_the_loss_of_their_verb() {
+    let node = Node::start(&[]);
+    node.get(LIST).await;
+    sleep(10 * SECOND).await;
+    for (name, expected) in [("web", 1), ("old", 1), ("pinned", 1), ("ruled", 0), ("old", 0)] {
+        let before = node.server.count("reviews");
+        assert_eq!(node.source(&format!("/api/v1/namespaces/shop/pods/{name}")).await, "cache");
+        assert_eq!(node.server.count("reviews") - before, expected, "{name}");
+    }
+    node.server.cluster().permissions = vec!["list pods"];
+    sleep(10 * SECOND).await;
+    assert_eq!(node.source("/api/v1/namespaces/shop/pods/old").await, "403");
+    node.server.set_unreachable(true);
+    assert_eq!(node.source(POD).await, "429", "the broad decision is gone, too");
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_finds_all_verbs_of_a_role_that_was_bound_late() {
+    for role in
+        [["get pods", "list pods", "watch pods"], ["get pods shop", "list pods shop", "watch pods shop"]]
+    {
+        let (node, pods) = (Node::start(&[]), "/api/v1/namespaces/shop/pods");
+        node.server.cluster().permissions.clear();
+        assert_eq!(node.source(pods).await, "403");
+        node.server.cluster().permissions = role.into();
+        assert_eq!(node.source(pods).await, "cache");
+        node.server.set_unreachable(true);
+        sleep(10 * SECOND).await;
+        assert_eq!(
+            [node.source(POD).await, node.source(&format!("{pods}?watch=1")).await],
+            ["cache"; 2],
+            "{role:?}"
+        );
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use axum::body::Body;
-use http::{HeaderValue, Method, Request, Response, header};
+use http::{Method, Request, Response};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http1::{Builder, SendRequest};
@@ -44,13 +44,13 @@ impl DedicatedConnection {
     ///
     /// If the connection closes before any answer, a read is sent once more, as client-go does. So is a write of which
     /// nothing was sent.
-    pub(in crate::proxy) async fn send(
+    pub(super) async fn send(
         &self,
         connector: &AnonymousConnector,
         pool: &AgentPool,
         request: Request<Body>,
     ) -> Result<Response<Body>, SendError> {
-        let (head, body) = address(request, connector).ok_or_else(SendError::invalid_path)?.into_parts();
+        let (head, body) = connector.address_http1(request).ok_or_else(SendError::invalid_path)?.into_parts();
         let has_small_window = head.extensions.get::<SmallWindow>().is_some();
         let mut copy = (head.method == Method::GET && body.is_end_stream()).then(|| head.clone());
         let (mut request, mut is_repeated) = (Request::from_parts(head, body), false);
@@ -77,7 +77,7 @@ impl DedicatedConnection {
     }
 
     /// Sends a request on a new connection, which closes when the response is dropped.
-    pub(in crate::proxy) async fn send_once(
+    pub(super) async fn send_once(
         connector: &AnonymousConnector,
         pool: &AgentPool,
         request: Request<Body>,
@@ -127,13 +127,4 @@ impl Drop for Http1Connection {
     fn drop(&mut self) {
         self.stream.close();
     }
-}
-
-/// Gives a request the host and the base path of the API server.
-fn address(mut request: Request<Body>, connector: &AnonymousConnector) -> Option<Request<Body>> {
-    let url = connector.url(request.uri())?.into_parts();
-    let host = HeaderValue::from_str(url.authority?.as_str().rsplit('@').next()?).ok()?;
-    request.headers_mut().insert(header::HOST, host);
-    *request.uri_mut() = url.path_and_query?.into();
-    Some(request)
 }

@@ -17,8 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::http2::{self, Http2Driver, Http2Sender};
 use super::shared_stream::StreamHandle;
 use super::{DedicatedConnection, SendError};
-use crate::proxy::health::{self, ApiServerHealth, CHECK_TIMEOUT, StartClock};
-use crate::proxy::link::ApiServerLink;
+use crate::apiserver::{Health, HealthMonitor, SLOW_RESPONSE, Verdict};
 use crate::util::connector::{AnonymousConnector, HttpVersion, PING_INTERVAL};
 use crate::util::lock;
 
@@ -31,7 +30,7 @@ const UNUSED_AFTER: Duration = Duration::from_secs(20);
 /// How often a connection asks for the health of its API server while nothing fails. That costs more than a ping.
 const CHECK_INTERVAL: Duration = Duration::from_secs(90);
 
-/// The shortest time between two checks of a connection.
+/// The shortest time before a check of a connection. After a check for a failure, the next one waits almost for the next ping.
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
 
 /// The connections.
@@ -52,22 +51,86 @@ struct PoolState {
     without_http2: Option<AnonymousConnector>,
     /// The HTTP/1.1 connections of the agent, which have no pings of their own.
     supervised: Vec<StreamHandle>,
+    /// Whether a task keeps an HTTP/2 connection open for their sake.
+    has_keeper: bool,
     /// The agent's last token, for health checks. The API server closes an HTTP/2 connection after an anonymous request.
     authorization: Option<HeaderValue>,
 }
 
 impl AgentPool {
-    /// Sends a request that changes nothing. Repeats it once if its connection fails before any answer.
-    pub(in crate::proxy) async fn send(
+    /// Sends a watch or a review, with no other credentials than those in its headers.
+    pub(in crate::proxy) async fn send_shared(
         self: &Arc<Self>,
-        link: &Arc<ApiServerLink>,
+        api_server: &Arc<HealthMonitor>,
+        request: Request<Bytes>,
+    ) -> Result<Response<Body>, SendError> {
+        let connector = api_server.connector().await.map_err(SendError::unsent)?;
+        self.observe(api_server, self.send(api_server, &connector, request)).await
+    }
+
+    /// Sends any request on the connection that belongs to the client's. `is_long` says that its response may not end.
+    pub(in crate::proxy) async fn send_dedicated(
+        self: &Arc<Self>,
+        api_server: &Arc<HealthMonitor>,
+        connection: &DedicatedConnection,
+        request: Request<Body>,
+        is_long: bool,
+    ) -> Result<Response<Body>, SendError> {
+        let connector = api_server.connector().await.map_err(SendError::unsent)?;
+        lock(&self.state).authorization = request.headers().get(header::AUTHORIZATION).cloned();
+        if is_long && !std::mem::replace(&mut lock(&self.state).has_keeper, true) {
+            tokio::spawn(self.clone().keep_connected(api_server.clone()));
+        }
+        self.observe(api_server, connection.send(&connector, self, request)).await
+    }
+
+    /// Waits for a request. Starts checks if it is slow, or if its result contradicts the last check.
+    async fn observe(
+        &self,
+        api_server: &HealthMonitor,
+        request: impl Future<Output = Result<Response<Body>, SendError>>,
+    ) -> Result<Response<Body>, SendError> {
+        let mut request = Box::pin(request);
+        let suspect = || (api_server.suspect(), self.check_soon());
+        let result = match timeout(SLOW_RESPONSE, &mut request).await.inspect_err(|_| _ = suspect()) {
+            Ok(result) => result,
+            Err(_) => request.await,
+        };
+        let has_failed =
+            !result.as_ref().is_ok_and(|response| Verdict::of(response.status()) != Verdict::Failed);
+        has_failed.then(suspect);
+        let is_news = if api_server.is_unreachable() { !has_failed } else { result.is_err() };
+        if is_news {
+            api_server.check_now();
+        }
+        result
+    }
+
+    /// Keeps an HTTP/2 connection open while the agent has others, because only its pings find a dead path.
+    async fn keep_connected(self: Arc<Self>, api_server: Arc<HealthMonitor>) {
+        loop {
+            if let Ok(connector) = api_server.connector().await {
+                let _ = self.with_room(&api_server, &connector).await;
+            }
+            sleep(UNUSED_AFTER / 2).await;
+            let mut state = lock(&self.state);
+            if !state.supervised.iter().any(StreamHandle::is_open) {
+                return state.has_keeper = false;
+            }
+        }
+    }
+
+    /// Sends a request that changes nothing. Repeats it once if its connection fails before any answer.
+    async fn send(
+        self: &Arc<Self>,
+        api_server: &Arc<HealthMonitor>,
         connector: &AnonymousConnector,
         request: Request<Bytes>,
     ) -> Result<Response<Body>, SendError> {
         let (head, body) = request.into_parts();
         lock(&self.state).authorization = head.headers.get(header::AUTHORIZATION).cloned();
         let mut attempts = 1;
-        while let Some(sender) = self.with_room(link, connector).await? {
+        while let Some(sender) = self.with_room(api_server, connector).await? {
             match sender.send(head.clone(), body.clone()).await {
                 Err(error) if attempts == 1 || (error.is_unprocessed && attempts < MAX_ATTEMPTS) => {
                     attempts += 1;
@@ -93,7 +156,7 @@ impl AgentPool {
     /// Returns a connection that has room for another stream. `None` if the server does not speak HTTP/2.
     async fn with_room(
         self: &Arc<Self>,
-        link: &Arc<ApiServerLink>,
+        api_server: &Arc<HealthMonitor>,
         connector: &AnonymousConnector,
     ) -> Result<Option<Arc<Http2Sender>>, SendError> {
         let fits = |sender: &Http2Sender| {
@@ -111,7 +174,7 @@ impl AgentPool {
                 }
                 state
                     .connecting
-                    .get_or_insert_with(|| self.start_to_connect(link, connector).shared())
+                    .get_or_insert_with(|| self.start_to_connect(api_server, connector).shared())
                     .clone()
             };
             connecting.await?;
@@ -121,17 +184,17 @@ impl AgentPool {
     /// Connects in a task, which goes on if the client of the first request leaves.
     fn start_to_connect(
         self: &Arc<Self>,
-        link: &Arc<ApiServerLink>,
+        api_server: &Arc<HealthMonitor>,
         connector: &AnonymousConnector,
     ) -> BoxFuture<'static, Result<(), SendError>> {
-        let (pool, connecting) = (self.clone(), self.clone().connect(link.clone(), connector.clone()));
+        let (pool, connecting) = (self.clone(), self.clone().connect(api_server.clone(), connector.clone()));
         let task = tokio::spawn(connecting.inspect(move |_| lock(&pool.state).connecting = None));
         task.map(|ended| ended.map_err(|error| SendError::of_connect(&error))?).boxed()
     }
 
     async fn connect(
         self: Arc<Self>,
-        link: Arc<ApiServerLink>,
+        api_server: Arc<HealthMonitor>,
         connector: AnonymousConnector,
     ) -> Result<(), SendError> {
         let stream =
@@ -147,26 +210,32 @@ impl AgentPool {
         let sender = Arc::new(sender);
         lock(&self.state).open.push((sender.clone(), Instant::now()));
         tokio::spawn(async move {
-            self.keep_open(&sender, driver, &link).await;
+            self.keep_open(&sender, driver, &api_server).await;
             lock(&self.state).open.retain(|(other, _)| !Arc::ptr_eq(other, &sender));
         });
         Ok(())
     }
 
     /// Returns when the connection has closed, or should close.
-    async fn keep_open(&self, sender: &Arc<Http2Sender>, mut driver: Http2Driver, link: &ApiServerLink) {
-        let (mut failures, mut checked_at) = (self.failures.subscribe(), Instant::now());
+    async fn keep_open(
+        &self,
+        sender: &Arc<Http2Sender>,
+        mut driver: Http2Driver,
+        api_server: &HealthMonitor,
+    ) {
+        let (mut failures, mut checked_at, mut has_failed) =
+            (self.failures.subscribe(), Instant::now(), false);
         loop {
             let failure = async {
-                sleep(CHECK_PAUSE).await;
+                sleep(if has_failed { PING_INTERVAL - CHECK_PAUSE } else { CHECK_PAUSE }).await;
                 failures.changed().await
             };
-            let has_failed = tokio::select! {
+            has_failed = tokio::select! {
                 _ = driver.task.join_next() => return,
                 failed = timeout(PING_INTERVAL, failure) => failed.is_ok(),
             };
-            let (is_used, pinged_at) = (self.is_used(sender), Instant::now());
-            if !is_used && !self.needs_pings_of(sender) {
+            let pinged_at = Instant::now();
+            if !self.is_used(sender) {
                 return;
             }
             if driver.ping().await == Some(false) {
@@ -174,12 +243,12 @@ impl AgentPool {
                 let silent = state.supervised.iter().filter(|stream| !stream.has_received_since(pinged_at));
                 return silent.for_each(StreamHandle::close);
             }
-            if !is_used || !(has_failed || checked_at.elapsed() >= CHECK_INTERVAL) {
+            if !has_failed && checked_at.elapsed() < CHECK_INTERVAL {
                 continue;
             }
             checked_at = pinged_at;
             // If all API servers are unhealthy, the watches are as well off here as on a new connection.
-            if self.is_peer_unhealthy(sender).await && link.check().await == ApiServerHealth::Ready {
+            if self.is_peer_unhealthy(sender).await && api_server.check().await == Health::Ready {
                 return sender.mark_replaced();
             }
         }
@@ -191,25 +260,18 @@ impl AgentPool {
         sender.open_streams() > 0 || lock(&self.state).open.iter().any(is_recent)
     }
 
-    /// Whether only this connection can find out that the path of the agent's HTTP/1.1 connections is dead.
-    fn needs_pings_of(&self, sender: &Arc<Http2Sender>) -> bool {
-        let state = lock(&self.state);
-        state.open.iter().all(|(other, _)| Arc::ptr_eq(other, sender))
-            && state.supervised.iter().any(StreamHandle::is_open)
-    }
-
     /// Asks the API server of this connection whether it is ready. One without etcd keeps its watches open and silent.
     async fn is_peer_unhealthy(&self, sender: &Http2Sender) -> bool {
         // After a GOAWAY, the watches go on, but nothing can be asked.
         if !sender.accepts_requests() {
             return false;
         }
-        let (mut head, ()) = health::request().into_parts();
-        head.headers
-            .extend(lock(&self.state).authorization.clone().map(|token| (header::AUTHORIZATION, token)));
-        let answer =
-            timeout(CHECK_TIMEOUT, async { health::read(sender.send(head, Bytes::new()).await.ok()?).await });
-        let health = StartClock::default().judge(answer.await.ok().flatten(), Instant::now());
-        matches!(health, ApiServerHealth::WithoutDatabase | ApiServerHealth::Away)
+        let check = Health::check(async |request| {
+            let (mut head, ()) = request.into_parts();
+            head.headers
+                .extend(lock(&self.state).authorization.clone().map(|token| (header::AUTHORIZATION, token)));
+            sender.send(head, Bytes::new()).await.ok()
+        });
+        !matches!(check.await, Some((_, Health::Ready | Health::Starting)))
     }
 }

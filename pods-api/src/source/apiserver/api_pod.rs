@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::config::ApiServerConfig;
-use super::response::{MalformedResponse, ResourceVersion};
+use super::response::as_protobuf;
+use crate::apiserver::{Collection, MalformedResponse, Object, ResourceVersion};
 use crate::pod::{Namespace, PodName, PodUid, Snapshot, SourcePod, has_kubelet_status};
 use crate::source::kubelet_annotations;
 use crate::wire::annotations::{CONFIG_MIRROR, CONFIG_SOURCE};
@@ -40,13 +41,25 @@ pub(super) struct ApiPod {
     pod: Bytes,
 }
 
-/// Reads a pod. Logs an error and returns `None` if the pod is invalid, so that it does not affect the others.
-pub(super) fn read_or_skip(pod: &Bytes, config: &ApiServerConfig) -> Option<ApiPod> {
-    config
-        .undecodable
-        .check(pod, ApiPod::read_after(pod, &config.served.load()))
-        .inspect_err(|error| tracing::warn!(%error, "skipped a pod of the API server"))
-        .ok()
+/// The pods of this node. An invalid pod is logged and skipped, so that it does not affect the others.
+pub(super) fn pods_of_node(config: &ApiServerConfig) -> Collection<ApiPod> {
+    let (undecodable, served) = (config.undecodable.clone(), config.served.clone());
+    let decode = move |media_type, pod: &Bytes| {
+        let pod = as_protobuf(media_type, pod)?;
+        let read = undecodable.check(&pod, ApiPod::read_after(&pod, &served.load()));
+        Ok(read.inspect_err(|error| tracing::warn!(%error, "skipped a pod of the API server")).ok())
+    };
+    Collection { resource: "pods", selected: Some(config.node_name.to_string()), decode: Box::new(decode) }
+}
+
+impl Object for ApiPod {
+    fn id(&self) -> &str {
+        self.object.uid.as_str()
+    }
+
+    fn version(&self) -> ResourceVersion {
+        self.version
+    }
 }
 
 impl ApiPod {

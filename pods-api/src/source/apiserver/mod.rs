@@ -8,61 +8,40 @@
 
 mod api_pod;
 mod config;
-pub(crate) mod credentials;
-mod error;
-mod event_splitter;
+mod follow;
 mod node;
-mod pods;
-mod protobuf;
-mod reflector;
-mod request;
 mod response;
-mod retry;
 mod sent;
 mod status;
 
 pub(crate) use config::ApiServerConfig;
-pub(crate) use error::ConnectError;
-pub use event_splitter::EventSplitter;
-pub use response::{MediaType, PodEvent, read_event, read_page, read_status};
-pub(crate) use status::{ApiServerReport, RestartReason};
+pub(crate) use follow::follow;
+pub use response::{read_event, read_page};
+pub(crate) use status::ApiServerReport;
+
+pub use crate::apiserver::{EventSplitter, MediaType, WatchEvent as PodEvent, read_status};
 
 use std::io;
-use std::sync::Arc;
-use std::time::Instant;
 
 use kube_client::Client;
 
 use super::SourceHandle;
-use crate::pod::{ArcCell, Update};
+use crate::apiserver::Connect;
+use crate::pod::Update;
 use crate::util::lifecycle::AsyncThread;
 
-/// Starts the source.
-///
-/// Before each connection, the source calls `connect` to get a client with the current credentials. `connect` may
-/// block. The client must not retry requests (`default_retry`), because that would hide errors. The source passes each
-/// update to `sink`, which may block, too.
+/// Starts the source. It calls `connect` before each attempt, and passes each update to `sink`, which may block.
 ///
 /// # Errors
 /// The thread or its runtime cannot be created. An unreachable API server is not an error: the source retries, and
 /// reports the problem in its status.
 pub(crate) fn spawn(
     config: ApiServerConfig,
-    connect: impl FnMut() -> Result<Client, ConnectError> + Send + 'static,
+    connect: Connect<Client>,
     sink: impl FnMut(Update) + Send + 'static,
 ) -> io::Result<SourceHandle<ApiServerReport>> {
     let (status, source) = follow(config, connect, sink);
     Ok(SourceHandle { status, thread: AsyncThread::spawn("apiserver", || source)? })
-}
-
-/// Returns the report of a source, and the future that runs it.
-pub(crate) fn follow(
-    config: ApiServerConfig,
-    connect: impl FnMut() -> Result<Client, ConnectError> + Send + 'static,
-    sink: impl FnMut(Update) + Send + 'static,
-) -> (Arc<ArcCell<ApiServerReport>>, impl Future<Output = ()> + Send) {
-    let status = Arc::new(ArcCell::new(ApiServerReport::new(Instant::now())));
-    (status.clone(), reflector::Reflector::new(config, connect, sink, status).run())
 }
 
 #[cfg(test)]

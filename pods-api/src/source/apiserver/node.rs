@@ -5,10 +5,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Node;
 use kube_client::core::{ObjectList, PartialObjectMeta};
 
-use super::error::ApiServerError;
-use super::pods::encode;
-use super::request::{ACCEPT_JSON, ApiRequests};
-use super::response::MalformedResponse;
+use crate::apiserver::{ApiServerError, MalformedResponse, Requests, encode};
 use crate::pod::{NodeName, NodeUid};
 
 /// A Node lists the images on its machine and its managed fields, some 100 kB on a busy node.
@@ -23,13 +20,12 @@ const ACCEPT_METADATA: &str =
 
 /// Returns the node's UID and addresses. The kubelet writes the same addresses to `status.hostIPs` of each pod.
 pub(super) async fn get(
-    api: &ApiRequests,
+    api: &Requests,
     name: &NodeName,
 ) -> Result<(Option<NodeUid>, Vec<IpAddr>), ApiServerError> {
     let target = format!("/api/v1/nodes/{}?resourceVersion=0", encode(name.as_str()));
-    match api.get(&target, ACCEPT_JSON, "get nodes").await {
-        Ok(response) => {
-            let text = response.read_to_end(MAX_NODE_BYTES).await?;
+    match api.read(&target, "get nodes", MAX_NODE_BYTES).await {
+        Ok(text) => {
             let node: Node = serde_json::from_slice(&text).map_err(MalformedResponse::from)?;
             Ok((node.metadata.uid.as_deref().map(NodeUid::from), host_ips(node)))
         }
@@ -55,7 +51,7 @@ fn host_ips(node: Node) -> Vec<IpAddr> {
 
 /// Returns the names of nodes that the user may have meant. Empty if the credentials do not allow listing nodes,
 /// for example those of a kubelet.
-async fn similar_names(api: &ApiRequests, name: &NodeName) -> Vec<String> {
+async fn similar_names(api: &Requests, name: &NodeName) -> Vec<String> {
     let target = format!("/api/v1/nodes?resourceVersion=0&limit={MAX_CANDIDATES}");
     let Ok(response) = api.get(&target, ACCEPT_METADATA, "list nodes").await else { return Vec::new() };
     let Ok(body) = response.read_to_end(MAX_NODE_BYTES).await else { return Vec::new() };

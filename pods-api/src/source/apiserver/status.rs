@@ -2,6 +2,7 @@
 
 use std::time::{Instant, SystemTime};
 
+use crate::apiserver::RestartReason;
 use crate::util::durations::{describe_next_attempt, format_age};
 
 /// The state of the source at one moment.
@@ -31,51 +32,6 @@ pub(crate) struct ApiServerReport {
     pub watches: u64,
     /// The number of ended connections by reason, in the order of [`RestartReason::ALL`].
     pub restarts: [u64; RestartReason::ALL.len()],
-}
-
-/// Why a connection ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RestartReason {
-    /// The server closed the watch, as it does after some minutes.
-    Closed,
-    /// The watch was silent for too long.
-    Silent,
-    /// The server did not have the version to continue from.
-    Expired,
-    /// The connection failed or was lost.
-    Unreachable,
-    /// The credentials are invalid, a permission is missing, or the node is unknown.
-    Denied,
-    /// The server refused the request, for example because of its load.
-    Refused,
-    /// The response was invalid.
-    Malformed,
-}
-
-impl RestartReason {
-    /// All reasons.
-    pub(crate) const ALL: [Self; 7] = [
-        Self::Closed,
-        Self::Silent,
-        Self::Expired,
-        Self::Unreachable,
-        Self::Denied,
-        Self::Refused,
-        Self::Malformed,
-    ];
-
-    /// The name in metrics.
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Closed => "closed",
-            Self::Silent => "silent",
-            Self::Expired => "expired",
-            Self::Unreachable => "unreachable",
-            Self::Denied => "denied",
-            Self::Refused => "refused",
-            Self::Malformed => "malformed",
-        }
-    }
 }
 
 impl ApiServerReport {

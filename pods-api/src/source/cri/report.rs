@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use super::choice::RuntimeUse;
@@ -12,6 +12,7 @@ use super::session::TaskResult;
 use crate::pod::Undecodable;
 use crate::util::causes::with_causes;
 use crate::util::durations::{describe_next_attempt, format_age};
+use crate::util::lock;
 
 /// The state of the connection to the runtime.
 #[derive(Debug, Clone, Default)]
@@ -138,11 +139,11 @@ impl RuntimeStatus {
     }
 
     pub(super) fn update<T>(&self, update: impl FnOnce(&mut RuntimeReport) -> T) -> T {
-        update(&mut self.report.lock().unwrap_or_else(PoisonError::into_inner))
+        update(&mut lock(&self.report))
     }
 
     pub(super) fn usage(&self) -> MutexGuard<'_, RuntimeUse> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.usage)
     }
 
     /// Records what the result of a call shows of the runtime's use, and whether it could be decoded.

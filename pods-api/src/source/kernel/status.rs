@@ -2,7 +2,7 @@
 //! reads it.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use aya::maps::{MapData, PerCpuArray};
@@ -10,6 +10,7 @@ use pods_api_common::{Counters, EventKind};
 
 use super::pins::Pins;
 use super::unavailable::EbpfUnavailable;
+use crate::util::lock;
 
 /// How long a loss is reported as a problem.
 const LOSS_TIME: Duration = Duration::from_secs(60);
@@ -50,7 +51,7 @@ impl EbpfStatus {
     /// After a handover, moves the pins into place once the previous server has removed its own. Call this every second.
     pub(crate) fn check_pins(&self) {
         if let Some(pins) = self.pins.upgrade()
-            && let Err(error) = pins.lock().unwrap_or_else(PoisonError::into_inner).move_into_place()
+            && let Err(error) = lock(&pins).move_into_place()
         {
             tracing::debug!(%error, "cannot move the pins yet");
         }
@@ -71,7 +72,7 @@ impl EbpfStatus {
             sum(|it| it.tracked_full) + self.map_failures(),
             sum(|it| it.processes_full),
         ];
-        let mut losses = self.losses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut losses = lock(&self.losses);
         for (loss, count) in losses.iter_mut().zip(counts).filter(|(loss, count)| *count > loss.0) {
             *loss = (count, Some(Instant::now()));
         }
@@ -89,7 +90,7 @@ impl EbpfStatus {
         if self.overflow.swap(entries, Ordering::Relaxed) == 0
             && entries > 0
             && let Some(pins) = self.pins.upgrade()
-            && let Err(error) = pins.lock().unwrap_or_else(PoisonError::into_inner).enlarge_shared_map()
+            && let Err(error) = lock(&pins).enlarge_shared_map()
         {
             tracing::warn!(%error, "pods_cgroups is full and cannot be replaced; read pods_cgroups16k");
         }

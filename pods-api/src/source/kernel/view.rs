@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Instant;
 
@@ -14,6 +14,7 @@ use super::cgroups::PodCgroups;
 use super::processes::ProcessMaps;
 use crate::pod::{ArcCell, ArcCellGuard, ContainerId, Pid, WatchExits};
 use crate::util::durations::format_age;
+use crate::util::lock;
 
 /// The most first processes that can wait for the `kernel` thread. The exits of further ones come from the runtime.
 const MAX_NEW_FIRST_PROCESSES: usize = 8192;
@@ -109,7 +110,7 @@ impl KernelView {
 
     /// Returns the newest report.
     pub(crate) fn report(&self) -> KernelReport {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.report).clone()
     }
 
     /// Describes the state in one line, for `/readyz?verbose` and `doctor`.
@@ -162,7 +163,7 @@ impl KernelView {
 
     /// Returns the first processes that were added since the last call.
     pub(super) fn take_first_processes(&self) -> Vec<(ContainerId, Pid)> {
-        std::mem::take(&mut self.new_first_processes.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut lock(&self.new_first_processes))
     }
 
     /// The known cgroups.
@@ -171,7 +172,7 @@ impl KernelView {
     }
 
     pub(super) fn add_waker(&self, waker: &Waker) {
-        self.wakers.lock().unwrap_or_else(PoisonError::into_inner).push(waker.clone());
+        lock(&self.wakers).push(waker.clone());
     }
 
     /// Requests a scan of the hierarchy.
@@ -201,12 +202,12 @@ impl KernelView {
     }
 
     pub(super) fn edit_report(&self, edit: impl FnOnce(&mut KernelReport)) {
-        edit(&mut self.report.lock().unwrap_or_else(PoisonError::into_inner));
+        edit(&mut lock(&self.report));
     }
 
     pub(super) fn publish(&self, tables: KernelTables) {
         self.tables.store(Arc::new(tables));
-        for waker in self.wakers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for waker in lock(&self.wakers).iter() {
             waker.wake_by_ref();
         }
     }
@@ -214,7 +215,7 @@ impl KernelView {
 
 impl WatchExits for KernelView {
     fn watch(&self, container: ContainerId, first_process: Pid) {
-        let mut new = self.new_first_processes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut new = lock(&self.new_first_processes);
         if new.len() < MAX_NEW_FIRST_PROCESSES {
             new.push((container, first_process));
         }

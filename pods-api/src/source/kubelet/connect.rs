@@ -12,8 +12,8 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::error::UpstreamError;
-use crate::source::file_version::FileVersion;
 use crate::util::dial;
+use crate::util::file_version::FileVersion;
 
 /// The longest list that is accepted. 500 pods of 20 kB have 10 MB.
 pub(super) const MAX_LIST_BYTES: usize = 256 << 20;

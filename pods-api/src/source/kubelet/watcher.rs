@@ -24,8 +24,8 @@ use super::sent::SentKubeletPods;
 use super::status::{UpstreamLink, UpstreamReport};
 use super::watch::{self, KubeletWatch};
 use crate::pod::{ArcCell, PodUid, SourceId, Update};
-use crate::source::file_version::FileVersion;
 use crate::util::dial::retry_delays;
+use crate::util::file_version::FileVersion;
 use crate::wire::PodView;
 
 /// A connection that lasted for this long resets the delay between attempts to connect.

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use rustix::fs::OFlags;
 
 use super::identity::digest_of;
-use crate::source::file_version::FileVersion;
+use crate::util::file_version::FileVersion;
 
 /// The longest manifest that the kubelet accepts.
 pub(super) const MAX_MANIFEST_BYTES: u64 = 10 << 20;

@@ -20,7 +20,7 @@ use super::directory::{self, PathKind, ReadResult};
 use super::identity::Origin;
 use super::status::{MAX_DESCRIBED, ManifestReport};
 use crate::pod::{PodUid, SourcePod};
-use crate::source::file_version::FileVersion;
+use crate::util::file_version::FileVersion;
 
 /// How long a new file waits before it can replace another file that defines the same pod. Many editors create a backup
 /// copy while they write, and remove it afterwards.

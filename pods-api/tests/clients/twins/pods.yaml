@@ -83,6 +83,13 @@ kopf:
       - command: [env, PYTHONPATH=/opt/packages, POD_ID=kopf, /usr/bin/python3, -m, kopf, run]
         args: [--standalone, --namespace=acted, /opt/kopf/handlers.py]
 
+kr8s:
+  view: cluster
+  rules: [{apiGroups: [''], resources: [pods], verbs: [get, list, watch]}]
+  files: {/lib: /lib, /lib64: /lib64, /usr: /usr, /opt/packages: $INSTALLED/kopf, /opt/kopf: $CLIENTS/twins/kopf}
+  spec:
+    containers: [{command: [env, PYTHONPATH=/opt/packages, /usr/bin/python3, /opt/kopf/wait.py]}]
+
 stern:
   rules: [{apiGroups: [''], resources: [pods, pods/log], verbs: [get, list, watch]}]
   files: {/lib: /lib, /lib64: /lib64, /opt: $INSTALLED/stern}

@@ -52,6 +52,7 @@ fn policy_moves_agents_by_their_label() {
     outage::run(&mut cluster, |cluster| twins.restart_in_outage(cluster));
     twins.change_and_compare(&cluster, "outage");
     twins.expect_restarts(&cluster, 1);
+    twins.restart_in_overload(&cluster);
     tokens.insert(cluster.token(&WATCHER));
     rights::expect_no_trace(&cluster, &tokens);
 }

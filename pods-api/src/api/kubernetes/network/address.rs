@@ -142,7 +142,8 @@ impl NetworkAddress {
             }
         }
         // A server that never becomes ready must not take the agents from the standby.
-        while api.service.require_ready().is_err() && self.port.is_left_to_standby() {
+        let is_behind = || self.agents.as_ref().is_some_and(|agents| agents.prefers_standby());
+        while self.port.is_left_to_standby() && (api.service.require_ready().is_err() || is_behind()) {
             self.status.leave_to_standby();
             sleep(STANDBY_INTERVAL).await;
         }

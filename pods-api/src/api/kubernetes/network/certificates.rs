@@ -19,7 +19,7 @@ use rcgen::{
 };
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{self, ServerConfig};
 use x509_parser::prelude::{ASN1Time, FromDer as _, ParsedExtension, X509Certificate};
@@ -28,6 +28,7 @@ use super::authority_key::AuthorityKey;
 use super::server_names::server_names;
 use crate::pod::NodeName;
 use crate::state::{keep_file, replace_file};
+use crate::util::tls::provider;
 
 /// The files of a CA, named as in a Secret of the type `kubernetes.io/tls`.
 const CERTIFICATE: &str = "tls.crt";
@@ -185,11 +186,6 @@ impl std::fmt::Debug for CertificateAuthority {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("CertificateAuthority").field("certificate", &self.pem).finish_non_exhaustive()
     }
-}
-
-#[expect(deprecated, reason = "it lacks post-quantum algorithms; the client of the API server uses it, too")]
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
 }
 
 /// Checks that a certificate can sign others at this time. The error says what to do.

@@ -17,7 +17,6 @@ mod status;
 mod tls;
 
 pub use address::NetworkAddress;
-pub(crate) use certificates::provider;
 pub use certificates::{CertificateAuthority, CertificateError};
 pub use client_files::ClientFiles;
 pub(crate) use client_files::update_file;

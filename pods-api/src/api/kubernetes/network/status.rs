@@ -1,10 +1,11 @@
 //! Whether clients can connect to a TCP address. `/readyz` and the log show it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use crate::api::kubernetes::tokens::MissingRights;
 
 use super::client_files::FilesProblem;
+use crate::util::lock;
 
 const NOT_STARTED: &str = "not started yet";
 
@@ -31,7 +32,7 @@ impl AddressStatus {
 
     /// Whether the server has tried to listen.
     pub(crate) fn has_started(&self) -> bool {
-        self.problem.lock().unwrap_or_else(PoisonError::into_inner).as_deref() != Some(NOT_STARTED)
+        lock(&self.problem).as_deref() != Some(NOT_STARTED)
     }
 
     /// Describes the state in one line. The error says why clients cannot connect.
@@ -39,7 +40,7 @@ impl AddressStatus {
     /// # Errors
     /// The server does not listen at the address.
     pub fn summary(&self) -> Result<String, String> {
-        match &*self.problem.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*lock(&self.problem) {
             None => Ok(format!("also at {}", self.url)),
             Some(problem) => Err(format!("not at {}: {problem}; retrying", self.url)),
         }
@@ -52,13 +53,12 @@ impl AddressStatus {
 
     /// Says that the server does not listen yet. That is part of a normal start, so it is not logged.
     pub(super) fn leave_to_standby(&self) {
-        *crate::util::lock(&self.problem) =
-            Some("the standby serves until the sources have been read".to_owned());
+        *lock(&self.problem) = Some("the standby serves until the sources have been read".to_owned());
     }
 
     /// Changes the state, and logs each change.
     pub(super) fn set_problem(&self, problem: Option<String>) {
-        let mut current = self.problem.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = lock(&self.problem);
         if *current == problem {
             return;
         }

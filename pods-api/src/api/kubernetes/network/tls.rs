@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
@@ -21,6 +21,7 @@ use crate::api::kubernetes::tokens::{Authenticator, ServiceAccountToken, TokenEr
 use crate::pod::PodUid;
 use crate::pod::injection::VIEW_LABEL;
 use crate::service::{Caller, ConnectionShare, Refusal, Service};
+use crate::util::lock;
 
 /// How long a request waits for its pod. The kubelet can start a pod before this server has received it.
 const NEW_POD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -167,7 +168,7 @@ impl<'a> TlsSession<'a> {
     /// Otherwise the connection remains a new one, which the server closes when it needs room.
     fn caller(&self, peer: Peer) -> Result<Arc<Caller>, Refusal> {
         let service = &self.api.service;
-        let mut current = self.caller.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = lock(&self.caller);
         let (caller, share) = match &mut *current {
             Some(known) if known.0.peer == peer => known,
             current => {
@@ -246,7 +247,7 @@ impl<'a> TlsSession<'a> {
         token: &ServiceAccountToken<'_>,
         is_pod_on_node: bool,
     ) -> Result<(), TokenError> {
-        let verified = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let verified = || lock(&self.verified);
         let (digest, last) = (token.digest(), *verified());
         if !last.is_some_and(|(known, at)| known == digest && at.elapsed() < VERIFIED_FOR) {
             self.authenticator.verify(token, self.address.ip(), is_pod_on_node).await?;

@@ -25,7 +25,7 @@ pub(crate) struct Steps {
 /// The revision is not in the timeline: too old, or not of this server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("resource version {0} is not in this server's history any more; list the pods again")]
-pub(crate) struct NotInHistory(pub(super) Revision);
+pub(crate) struct NotInHistory(pub(crate) Revision);
 
 impl Steps {
     /// A first step without pods.

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::io::Write as _;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -16,6 +16,7 @@ use tokio::task::spawn_blocking;
 use super::token::digest_of;
 use crate::pod::{ArcCell, PodUid};
 use crate::state::{load_file, replace_file};
+use crate::util::lock;
 
 /// The file in the state directory.
 const FILE: &str = "accepted-tokens";
@@ -51,7 +52,7 @@ impl AcceptedTokens {
 
     /// Reads the file again.
     pub(super) fn restore(&self) {
-        let directory = self.state_directory.lock().unwrap_or_else(PoisonError::into_inner);
+        let directory = lock(&self.state_directory);
         let tokens = load_file(&directory, FILE, |text| serde_json::from_slice::<VecDeque<_>>(&text));
         self.tokens.store(Arc::new(tokens.unwrap_or_default()));
     }
@@ -65,7 +66,7 @@ impl AcceptedTokens {
     pub(super) async fn insert(self: Arc<Self>, token: &str, pod: &PodUid) {
         let token = AcceptedToken::new(token, pod);
         let save = move || {
-            let directory = self.state_directory.lock().unwrap_or_else(PoisonError::into_inner);
+            let directory = lock(&self.state_directory);
             // Several requests can send a new token at the same time.
             if self.tokens.load().contains(&token) {
                 return Ok(());

@@ -6,7 +6,7 @@
 use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -30,6 +30,7 @@ use super::token::{ServiceAccountToken, TokenError, TokenOrigin, digest_of};
 use crate::pod::ArcCell;
 use crate::state::{load_file, replace_file};
 use crate::util::causes::with_causes;
+use crate::util::lock;
 
 /// The files in the state directory.
 const KEYS: &str = "token-keys";
@@ -271,7 +272,7 @@ impl Authenticator {
     async fn connect(&self) -> Result<ApiServerConnection, String> {
         let connect = self.connect.clone();
         let connected = spawn_blocking(move || {
-            let mut connect = connect.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut connect = lock(&connect);
             connect()
         });
         connected.await.unwrap_or_else(|error| Err(error.to_string()))

@@ -9,13 +9,14 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use tokio::sync::OnceCell;
 
 use super::token::{TokenError, digest_of};
 use crate::pod::PodUid;
+use crate::util::lock;
 
 /// How often the API server is asked about the tokens of one sender: once a second, after a burst of 20.
 const REVIEWS: Quota = Quota::per_second(NonZeroU32::MIN).allow_burst(NonZeroU32::new(20).expect("not zero"));
@@ -105,8 +106,4 @@ impl Reviews {
             rejected.push_back((digest, error.clone()));
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

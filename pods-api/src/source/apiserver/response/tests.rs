@@ -2,6 +2,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
+use crate::apiserver::{ApiStatus, read_status};
 
 fn pod() -> Bytes {
     encode_pod(&parse_json(br#"{"metadata": {"uid": "u", "resourceVersion": "7"}}"#).unwrap()).unwrap()

@@ -3,7 +3,8 @@
 use pods_api_fake_apiserver::Refusal;
 
 use super::*;
-use crate::source::apiserver::RestartReason;
+use crate::apiserver::RestartReason;
+use crate::pod::PodFeed;
 
 /// Starts a source and waits until it is connected and has two pods.
 async fn connected() -> Fixture {
@@ -170,6 +171,7 @@ async fn next_connection_uses_new_credentials() {
     let fixture = Fixture::start(|cluster| cluster.required_token = Some("new"));
     fixture.eventually_problem("rejects the credentials").await;
     assert!(!fixture.store().has_set);
+    assert_eq!(fixture.facts.borrow().feed, PodFeed::Rejected);
     *fixture.token.lock().unwrap() = "new";
     fixture.eventually_equal().await;
 }
@@ -222,18 +224,16 @@ async fn requests_are_repeated_after_server_errors() {
 
 #[tokio::test(start_paused = true)]
 async fn failure_of_etcd_is_reported_and_the_watch_stays() {
-    let config = config();
-    let facts = config.facts.subscribe();
-    let fixture = Fixture::with_config(config, |cluster| {
+    let fixture = Fixture::start(|cluster| {
         cluster.create("a");
         cluster.lacks_etcd = 0..1;
     });
     let problem = |fixture: &Fixture| fixture.report().problem.clone();
     fixture.eventually("a report", |fixture| problem(fixture).is_some_and(|it| it.contains("etcd"))).await;
-    assert!(facts.borrow().is_behind);
+    assert_eq!(fixture.facts.borrow().feed, PodFeed::Stalled);
     fixture.server.change(|cluster| cluster.lacks_etcd = 0..0);
     fixture.eventually("its end", |fixture| problem(fixture).is_none()).await;
-    assert!(!facts.borrow().is_behind);
+    assert_eq!(fixture.facts.borrow().feed, PodFeed::Current);
     assert_eq!((fixture.report().watches, fixture.report().is_connected), (1, true));
 }
 

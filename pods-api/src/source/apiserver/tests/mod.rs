@@ -11,13 +11,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use pods_api_fake_apiserver::{Cluster, Disruption, FakeApiServer, NODE, Object};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::{ApiServerConfig, ApiServerReport, follow};
-use crate::pod::{ArcCell, NodeName};
+use crate::pod::{ArcCell, ClusterFacts, NodeName};
 use crate::source::testing::StoredPods;
-use crate::testing::api_server::{SECOND, client, fake_api_server};
+use crate::testing::api_server::{SECOND, client, connect_with, fake_api_server};
 
 /// A source, its API server, and the pods in the store.
 struct Fixture {
@@ -26,6 +27,7 @@ struct Fixture {
     token: Arc<Mutex<&'static str>>,
     store: Arc<Mutex<StoredPods>>,
     status: Arc<ArcCell<ApiServerReport>>,
+    facts: watch::Receiver<ClusterFacts>,
     _source: JoinSet<()>,
 }
 
@@ -44,9 +46,10 @@ impl Fixture {
         server.change(prepare);
         let (fake, current_token, sink): (_, _, Arc<Mutex<StoredPods>>) =
             (server.clone(), token.clone(), Arc::clone(&store));
-        let connect = move || Ok(client(&fake, &current_token.lock().unwrap()));
+        let (connect, facts) =
+            (connect_with(move || client(&fake, &current_token.lock().unwrap())), config.facts.subscribe());
         let (status, source) = follow(config, connect, move |update| sink.lock().unwrap().apply(update));
-        Self { server, token, store, status, _source: JoinSet::from_iter([source]) }
+        Self { server, token, store, status, facts, _source: JoinSet::from_iter([source]) }
     }
 
     fn store(&self) -> MutexGuard<'_, StoredPods> {

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::source::apiserver::RestartReason;
+use crate::apiserver::RestartReason;
 use crate::wire::varint::put_length_field;
 
 pub(super) fn mirror(uid: &str, static_uid: &str) -> Object {

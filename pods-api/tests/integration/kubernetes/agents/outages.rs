@@ -28,8 +28,8 @@ fn agent_starts_after_a_restart_in_an_outage() {
         ("/api/v1/services", 503),
         ("/apis/apps/v1", 503),
         ("/api/v1/services?watch=1", 429),
-        // The cluster was never asked about this verb.
-        ("/api/v1/pods?watch=1", 429),
+        // The agent has not used this verb yet.
+        ("/api/v1/pods?watch=1", 200),
     ] {
         let response = node.get(target);
         let has_delay = response.headers.iter().any(|header| header.starts_with("retry-after: "));

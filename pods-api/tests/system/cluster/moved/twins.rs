@@ -3,6 +3,7 @@
 //! `tests/clients/twins` has the programs. The pods that they report about are the subjects.
 
 mod actors;
+mod overload;
 mod pods;
 mod reports;
 
@@ -100,7 +101,7 @@ impl Twins {
         }
     }
 
-    /// Restarts the moved programs while the API server is stopped. They must report the same as before.
+    /// Restarts the moved programs while the API server does not answer them. They must report the same as before.
     pub(super) fn restart_in_outage(&self, cluster: &Cluster) {
         for [moved, _] in &self.pairs {
             succeed(&mut cluster.crictl(&["stop", &cluster.container(&moved.name)]));

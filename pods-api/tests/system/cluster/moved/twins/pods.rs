@@ -31,7 +31,8 @@ pub(super) fn start<const N: usize>(cluster: &Cluster, programs: [&'static str; 
     let names = |program: &str| ["moved", "unmoved"].map(|side| format!("{program}-{side}"));
     let mut items = Vec::new();
     for program in programs {
-        for (name, labels) in names(program).iter().zip([json!({"pods-api/view": "node"}), json!({})]) {
+        let view = descriptions[program]["view"].as_str().unwrap_or("node");
+        for (name, labels) in names(program).iter().zip([json!({"pods-api/view": view}), json!({})]) {
             items.extend(objects(name, &labels, &descriptions[program]));
         }
     }

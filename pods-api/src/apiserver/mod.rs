@@ -1,0 +1,29 @@
+//! Talks to the API server with the credentials of pods-api.
+//!
+//! [`credentials`] creates the one client of the process, and [`Requests`] sends its requests. [`Reflector`] lists and
+//! watches a collection. [`Verdict`] and [`Health`] classify the answers, and [`HealthMonitor`] knows the current health.
+
+mod collection;
+pub(crate) mod credentials;
+mod error;
+mod event_splitter;
+mod health;
+mod monitor;
+mod protobuf;
+mod reflector;
+mod request;
+mod response;
+mod retry;
+
+pub(crate) use collection::{Collection, Object};
+pub(crate) use error::{ApiServerError, ConnectError, RestartReason};
+pub use event_splitter::EventSplitter;
+pub(crate) use health::{Availability, Health, Verdict, retry_after};
+pub(crate) use monitor::{HealthMonitor, SLOW_RESPONSE};
+pub(crate) use reflector::{Event, Reflector};
+pub(crate) use request::{ACCEPT_JSON, Connect, Requests, USER_AGENT, encode};
+#[cfg(test)]
+pub(crate) use response::ApiStatus;
+pub(crate) use response::{MalformedResponse, ResourceVersion, read_event, read_page};
+pub use response::{MediaType, WatchEvent, read_status};
+pub(crate) use retry::Backoff;

@@ -1,0 +1,171 @@
+//! Lists a collection, and then watches it. After an error, it waits, and resumes the watch or lists again.
+
+use std::time::Duration;
+
+use kube_client::Client;
+use tokio::time::{Instant, sleep_until};
+
+use super::collection::{Freshness, OpenWatch};
+use super::retry::RetryDelay;
+use super::{ApiServerError, Collection, Connect, Object, Requests, ResourceVersion, WatchEvent};
+
+/// The loop. Its owner calls [`Reflector::next`] again and again, and [`Reflector::retry`] after each error.
+pub(crate) struct Reflector<T> {
+    connect: Connect<Client>,
+    collection: Collection<T>,
+    state: State,
+    next_request: NextRequest,
+    /// The version of the last list.
+    list_version: ResourceVersion,
+    retry_delay: RetryDelay,
+}
+
+/// What has happened.
+pub(crate) enum Event<T> {
+    /// An attempt begins, with the current credentials.
+    Connected {
+        requests: Requests,
+        will_list: bool,
+    },
+    /// These objects replace all others.
+    Listed(Vec<T>, ResourceVersion),
+    /// The watch is open.
+    Watching,
+    Changed(T),
+    Deleted(T),
+    /// All changes up to this version have been returned.
+    Bookmark(ResourceVersion),
+}
+
+enum State {
+    /// Until the next attempt.
+    Waiting(Instant),
+    /// After a streaming list, the watch is open already.
+    Connected(Requests, Option<OpenWatch>),
+    /// Since this time.
+    Watching(OpenWatch, Instant),
+}
+
+/// The first request of the next attempt.
+#[derive(Debug, Clone, Copy)]
+enum NextRequest {
+    List(Freshness),
+    /// A watch that continues after this version.
+    Watch(ResourceVersion),
+    /// The same, after a check that the cluster has reached this version.
+    CheckedWatch(ResourceVersion),
+}
+
+impl<T: Object> Reflector<T> {
+    pub(crate) fn new(connect: Connect<Client>, collection: Collection<T>) -> Self {
+        let freshness = if collection.is_listed_from_cache() { Freshness::Cached } else { Freshness::Latest };
+        Self {
+            connect,
+            collection,
+            state: State::Waiting(Instant::now()),
+            next_request: NextRequest::List(freshness),
+            list_version: ResourceVersion::default(),
+            retry_delay: RetryDelay::default(),
+        }
+    }
+
+    /// Waits for the next event. After [`Event::Watching`], dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// The attempt has ended. That can be normal: the API server closes each watch after some minutes.
+    pub(crate) async fn next(&mut self) -> Result<Event<T>, ApiServerError> {
+        match (&mut self.state, self.next_request) {
+            (State::Waiting(until), next) => {
+                sleep_until(*until).await;
+                let requests = Requests::connect(&self.connect).await?;
+                self.state = State::Connected(requests.clone(), None);
+                Ok(Event::Connected { requests, will_list: matches!(next, NextRequest::List(_)) })
+            }
+            (State::Connected(requests, watch), NextRequest::List(freshness)) => {
+                let (objects, version, streamed) = self.collection.list(requests, freshness).await?;
+                // An older state would restore deleted objects. It is accepted only after a request for the latest one.
+                if let Freshness::NotOlderThan(known) = freshness {
+                    require_newer(known, version)?;
+                }
+                (*watch, self.next_request, self.list_version) =
+                    (streamed, NextRequest::Watch(version), version);
+                Ok(Event::Listed(objects, version))
+            }
+            (
+                State::Connected(requests, watch),
+                NextRequest::Watch(version) | NextRequest::CheckedWatch(version),
+            ) => {
+                if let NextRequest::CheckedWatch(_) = self.next_request {
+                    require_newer(version, self.collection.latest_version(requests).await?)?;
+                }
+                let watch = match watch.take() {
+                    Some(watch) => watch,
+                    None => self.collection.watch(requests, &format!("resourceVersion={version}")).await?,
+                };
+                (self.state, self.next_request) =
+                    (State::Watching(watch, Instant::now()), NextRequest::Watch(version));
+                Ok(Event::Watching)
+            }
+            (State::Watching(watch, _), next) => {
+                let (version, event) = next_change(&self.collection, watch).await?;
+                if let NextRequest::Watch(known) = next {
+                    require_newer(known, version)?;
+                }
+                self.next_request = NextRequest::Watch(version);
+                Ok(event)
+            }
+        }
+    }
+
+    /// Ends the attempt because of `error`. Returns when the next one begins.
+    pub(crate) fn retry(&mut self, error: &ApiServerError) -> Instant {
+        use ApiServerError::{Gone, OlderVersion, Silent};
+        use NextRequest::{CheckedWatch, List, Watch};
+        let is_from_cache = self.collection.is_listed_from_cache();
+        self.next_request = match (error, self.next_request) {
+            (Gone(_), Watch(version)) if is_from_cache && version != self.list_version => {
+                List(Freshness::NotOlderThan(version))
+            }
+            // The cache of the API server returned a version from which no watch can continue, so bypass the cache.
+            (Gone(_) | OlderVersion { .. }, _) => List(Freshness::Latest),
+            // Either the connection is dead, or the cluster was restored from a backup. After a restore, the watch waits
+            // for a version that the cluster reaches only much later.
+            (Silent(_), Watch(version)) if is_from_cache => List(Freshness::NotOlderThan(version)),
+            (Silent(_), Watch(version)) => CheckedWatch(version),
+            (_, unchanged) => unchanged,
+        };
+        let open_for =
+            if let State::Watching(_, opened) = self.state { opened.elapsed() } else { Duration::ZERO };
+        let until = Instant::now() + self.retry_delay.next(error.reason(), error.retry_after(), open_for);
+        self.state = State::Waiting(until);
+        until
+    }
+
+    /// Begins the next attempt with a list, because the owner has dropped its objects.
+    pub(crate) fn list_again(&mut self) {
+        self.next_request = NextRequest::List(Freshness::Latest);
+    }
+}
+
+async fn next_change<T: Object>(
+    collection: &Collection<T>,
+    watch: &mut OpenWatch,
+) -> Result<(ResourceVersion, Event<T>), ApiServerError> {
+    loop {
+        let (object, event): (_, fn(T) -> Event<T>) = match watch.next_event().await? {
+            WatchEvent::Changed(object) => (object, Event::Changed),
+            WatchEvent::Deleted(object) => (object, Event::Deleted),
+            WatchEvent::Bookmark { version, .. } => return Ok((version, Event::Bookmark(version))),
+            WatchEvent::Failed(status) => return Err(ApiServerError::from_event(status)),
+            WatchEvent::Unknown => continue,
+        };
+        if let Some(object) = (collection.decode)(watch.body.media_type, &object)? {
+            return Ok((object.version(), event(object)));
+        }
+    }
+}
+
+/// Versions only increase, unless the cluster was restored from a backup.
+fn require_newer(known: ResourceVersion, received: ResourceVersion) -> Result<(), ApiServerError> {
+    if received < known { Err(ApiServerError::OlderVersion { known, received }) } else { Ok(()) }
+}

@@ -1,0 +1,114 @@
+//! The one set of credentials for the API server, which the source, the proxy and the check of tokens share.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+
+use kube_client::Client;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+use tracing::info;
+
+use super::AppError;
+use crate::api::kubernetes::tokens::{ApiServerConnection, Authenticator};
+use crate::apiserver::credentials::{Credentials, CredentialsError, Discovery};
+use crate::apiserver::{Connect, ConnectError, HealthMonitor};
+use crate::config::Config;
+use crate::pod::{ArcCell, NodeName, SourceId};
+use crate::state::SavedPods;
+use crate::util::causes::with_causes;
+use crate::util::lock;
+
+/// The address of the API server in the current credentials. `None` without credentials. It is written with each new
+/// client, and the admin listener reads it.
+pub(super) type ApiServerAddress = Arc<ArcCell<Option<String>>>;
+
+/// Connects to the API server. If there are no credentials yet, each attempt searches for them again: a node can join
+/// its cluster after this server has started.
+pub(super) struct ApiServerAccess {
+    discovery: Discovery,
+    /// Locked on threads for blocking calls, also while a credential plugin runs.
+    credentials: Mutex<Result<Credentials, CredentialsError>>,
+    /// Drives the connection, so that the pods do not wait for the thread `http`. Without it, the first caller does.
+    pub(super) runtime: OnceLock<Handle>,
+    pub(super) address: ApiServerAddress,
+}
+
+impl ApiServerAccess {
+    /// Searches for credentials. Call this before the process drops its capabilities. It is an error if the user
+    /// named them and they cannot be used, or if the user named the API server as a source and there are none. With
+    /// saved pods it is not: the server serves these, and searches again.
+    pub(super) fn find(config: &Config) -> Result<Arc<Self>, AppError> {
+        let discovery = Discovery::new(config.kubeconfig.clone());
+        let has_saved_pods = config.sources.contains(&SourceId::ApiServer)
+            && config.state_directory.as_deref().is_some_and(SavedPods::exist);
+        let credentials = match Credentials::find(&discovery) {
+            Err(error) if is_demanded(config, &error) && !has_saved_pods => {
+                return Err(AppError::Credentials(error));
+            }
+            found => found.into(),
+        };
+        Ok(Arc::new(Self { discovery, credentials, runtime: OnceLock::new(), address: Arc::default() }))
+    }
+
+    /// The result of the last search.
+    pub(super) fn credentials(&self) -> MutexGuard<'_, Result<Credentials, CredentialsError>> {
+        lock(&self.credentials)
+    }
+
+    /// Returns a client with the current credentials, and the node that they name.
+    pub(super) async fn client_and_node(self: Arc<Self>) -> Result<(Client, Option<NodeName>), ConnectError> {
+        spawn_blocking(move || self.with(|it| Ok((it.client()?, it.node_name().cloned())))).await?
+    }
+
+    pub(super) fn client(self: Arc<Self>) -> Connect<Client> {
+        self.connect(Credentials::client)
+    }
+
+    pub(super) fn monitor(self: Arc<Self>) -> Arc<HealthMonitor> {
+        Arc::new(HealthMonitor::new(self.clone().client(), self.connect(Credentials::connector)))
+    }
+
+    pub(super) fn authenticator(self: Arc<Self>, state: &Path) -> Result<Authenticator, AppError> {
+        let connect = move || {
+            let connection = self.with(|it| {
+                Ok(ApiServerConnection { client: it.client()?, token: it.token().map(str::to_owned) })
+            });
+            connection.map_err(|error| with_causes(&*error))
+        };
+        Authenticator::new(state.to_owned(), Box::new(connect))
+            .map_err(|source| AppError::HostToken { directory: state.to_owned(), source })
+    }
+
+    fn connect<T: Send + 'static>(
+        self: Arc<Self>,
+        create: fn(&mut Credentials) -> Result<T, CredentialsError>,
+    ) -> Connect<T> {
+        Arc::new(move || {
+            let access = self.clone();
+            Box::pin(async move { spawn_blocking(move || access.with(create)).await? })
+        })
+    }
+
+    /// Blocks, because it reads files and can run a credential plugin.
+    fn with<T>(
+        &self,
+        create: impl FnOnce(&mut Credentials) -> Result<T, CredentialsError>,
+    ) -> Result<T, ConnectError> {
+        let (mut found, _runtime) = (self.credentials(), self.runtime.get().map(Handle::enter));
+        if found.is_err() {
+            *found = Credentials::find(&self.discovery);
+            if let Ok(credentials) = &*found {
+                info!("found credentials for the API server {}", credentials.description());
+            }
+        }
+        let credentials = found.as_mut().map_err(|error| error.to_string())?;
+        let created = create(credentials);
+        self.address.store(Arc::new(Some(credentials.address())));
+        Ok(created?)
+    }
+}
+
+/// Whether the user has asked for the credentials that are missing.
+pub(super) fn is_demanded(config: &Config, error: &CredentialsError) -> bool {
+    config.names_api_server || !matches!(error, CredentialsError::NotFound { .. })
+}

@@ -1,0 +1,229 @@
+//! Decides who answers a request of an agent. No I/O.
+//!
+//! [`decide`] is the only place that chooses between the cache and the API server. These rules hold in every state:
+//!
+//! 1. **A struggling API server gets no more requests than without pods-api.** 429, 5xx and timeouts are reasons to stay
+//!    at the cache. An agent leaves it only on evidence that it does better at the API server.
+//! 2. **A version that was just given out can be watched.** The two have different resource versions for pods, so a read
+//!    and the watch after it have one source. If that watch would get 410, the read gets the API server's error.
+//! 3. **No client goes back in time.** The cache does not answer an agent that may have seen newer pods.
+//! 4. **No watch ends to offer the cache.** Only a watch of the cache is planned again while it is open.
+//! 5. **A read from the cache costs at most one request.** [`permissions`](super::permissions) sees to that.
+
+use crate::apiserver::Health;
+
+/// A request, as far as the decision depends on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Read {
+    pub(super) subject: Subject,
+    pub(super) coverage: Coverage,
+    pub(super) version: Version,
+    pub(super) is_watch: bool,
+    /// Whether it is about one pod.
+    pub(super) is_by_name: bool,
+    /// Whether its access review has failed, and no earlier decision holds.
+    pub(super) is_undecided: bool,
+}
+
+/// What a request is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Subject {
+    /// The health of this process.
+    Health,
+    /// Pods, for an agent under an access rule.
+    RuledPods,
+    /// Pods of this node.
+    Pods,
+    /// The kubelet's `/pods`, which no watch follows.
+    KubeletPods,
+    /// Anything else. Cached objects have the versions of the API server, so a client can continue at either source.
+    Other,
+}
+
+/// How well the cache can answer a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Coverage {
+    Exact,
+    /// It lacks something recent, such as the agent's own write.
+    Outdated,
+    /// It would ignore a parameter.
+    Approximate,
+    Nothing,
+}
+
+/// The resource version of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Version {
+    /// The newest state satisfies it at both sources.
+    Any,
+    /// It needs the history of the cache.
+    CacheHistory,
+    /// It is the API server's, and the newest state satisfies it.
+    ApiServer,
+    /// It needs the history of the API server. For pods, the cache answers it with 410.
+    ApiServerHistory,
+}
+
+/// The sender of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct AgentState {
+    pub(super) mode: Mode,
+    /// Whether it has read pods at the API server while the cache got no changes.
+    pub(super) is_ahead: bool,
+    /// Whether its watch continues a list of the API server: one of a moment ago, or one that the cache cannot answer.
+    pub(super) continues_list: bool,
+    /// Whether the cache has just answered its watch with 410, so that it lists again here.
+    pub(super) is_recalled: bool,
+}
+
+/// Where an agent reads pods while all is well.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Cache,
+    /// Its annotation asks for the cache, so its mode cannot change.
+    PinnedToCache,
+    PassThrough,
+}
+
+/// The state of both sources.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ClusterState {
+    pub(super) cache: CacheState,
+    /// The result of the last health check.
+    pub(super) health: Health,
+    /// Whether the API server has been unhealthy for a while, and has not been ready for long.
+    pub(super) is_outage: bool,
+}
+
+/// The state of the cache of pods.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum CacheState {
+    /// It is current, or agents would get no newer pods with their own credentials.
+    #[default]
+    Usable,
+    /// The API server works, but turns pods-api away.
+    Stale,
+    /// This process is the standby.
+    Missing,
+}
+
+/// The decision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Plan {
+    pub(super) source: Source,
+    pub(super) fallback: Fallback,
+    pub(super) reason: Reason,
+}
+
+/// Who is asked first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    Cache,
+    ApiServer,
+    /// The client must try again later.
+    Nobody,
+}
+
+/// When the cache answers in place of the API server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fallback {
+    Never,
+    /// The request fails or is slow, and a health check fails, too.
+    IfUnhealthy,
+    /// The request fails, is throttled, or is slow.
+    IfUnanswered,
+}
+
+/// Why that source is asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reason {
+    Mode,
+    AccessRule,
+    NoCache,
+    Undecided,
+    Coverage,
+    Version,
+    Ahead,
+    Stale,
+    Unhealthy,
+}
+
+impl Read {
+    /// A plain list of this node's pods.
+    pub(super) const LIST: Self = Self {
+        subject: Subject::Pods,
+        coverage: Coverage::Exact,
+        version: Version::Any,
+        is_watch: false,
+        is_by_name: false,
+        is_undecided: false,
+    };
+}
+
+pub(super) fn decide(read: Read, agent: AgentState, cluster: ClusterState) -> Plan {
+    let plan = |source, reason| Plan { source, fallback: Fallback::Never, reason };
+    let api_server = |fallback, reason| Plan { source: Source::ApiServer, fallback, reason };
+    let (has_cache, is_reachable) =
+        (cluster.cache != CacheState::Missing, cluster.health != Health::Unreachable);
+    let is_available = cluster.health == Health::Ready && !cluster.is_outage;
+
+    // Only one source can answer.
+    match read.subject {
+        Subject::Health => return plan(Source::Cache, Reason::Coverage),
+        Subject::RuledPods if has_cache => return plan(Source::Cache, Reason::AccessRule),
+        Subject::RuledPods => return plan(Source::Nobody, Reason::NoCache),
+        _ if read.is_undecided && (!is_reachable || read.version == Version::CacheHistory) => {
+            return plan(Source::Nobody, Reason::Undecided);
+        }
+        _ if read.is_undecided => return plan(Source::ApiServer, Reason::Undecided),
+        _ if !has_cache => return plan(Source::ApiServer, Reason::NoCache),
+        _ if read.coverage == Coverage::Nothing => return plan(Source::ApiServer, Reason::Coverage),
+        Subject::Pods | Subject::KubeletPods if agent.is_ahead => {
+            return plan(Source::ApiServer, Reason::Ahead);
+        }
+        _ => {}
+    }
+
+    match reason_for_api_server(read, agent, cluster) {
+        // After a short failure, the client resumes without a list. In an outage, 410 brings it to the cache.
+        Some(reason) if read.version == Version::ApiServerHistory => {
+            api_server(if cluster.is_outage { Fallback::IfUnhealthy } else { Fallback::Never }, reason)
+        }
+        // No watch follows, or the cache will answer it.
+        Some(reason)
+            if is_available && (read.subject == Subject::KubeletPods || reason == Reason::Version) =>
+        {
+            api_server(Fallback::IfUnanswered, reason)
+        }
+        Some(reason) if is_available => api_server(Fallback::IfUnhealthy, reason),
+        _ if read.coverage == Coverage::Outdated && is_reachable => {
+            api_server(Fallback::IfUnanswered, Reason::Coverage)
+        }
+        Some(_) => plan(Source::Cache, Reason::Unhealthy),
+        None => plan(Source::Cache, Reason::Mode),
+    }
+}
+
+/// Why a healthy API server should answer a read that the cache could answer, too.
+fn reason_for_api_server(read: Read, agent: AgentState, cluster: ClusterState) -> Option<Reason> {
+    // Such an agent lists from the cache again after each 410, so its watch would never begin.
+    let must_stay = agent.mode == Mode::PinnedToCache && read.version == Version::CacheHistory;
+    let continues_there = match (read.version, read.is_watch) {
+        (Version::Any | Version::CacheHistory, _) => false,
+        _ if read.is_by_name => true,
+        // Other watches get 410, which brings an informer back to the cache.
+        (version, true) => version == Version::ApiServerHistory && agent.continues_list,
+        // That informer then lists with its last version.
+        (version, false) => version == Version::ApiServerHistory || !agent.is_recalled,
+    };
+    match read.subject {
+        _ if read.coverage == Coverage::Approximate && !must_stay => Some(Reason::Coverage),
+        Subject::Pods | Subject::KubeletPods if cluster.cache == CacheState::Stale => Some(Reason::Stale),
+        Subject::Pods if agent.mode == Mode::PassThrough => Some(Reason::Mode),
+        Subject::Pods if continues_there => Some(Reason::Version),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

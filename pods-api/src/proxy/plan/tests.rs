@@ -1,0 +1,150 @@
+use super::*;
+
+const READER: AgentState =
+    AgentState { mode: Mode::Cache, is_ahead: false, continues_list: false, is_recalled: false };
+const WELL: ClusterState =
+    ClusterState { cache: CacheState::Usable, health: Health::Ready, is_outage: false };
+
+/// Each of `items`, with each of `values` set in it.
+fn vary<T: Copy, V: Copy>(items: &[T], values: &[V], set: fn(&mut T, V)) -> Vec<T> {
+    let with = |mut item, value| {
+        set(&mut item, value);
+        item
+    };
+    items.iter().flat_map(|item| values.iter().map(|value| with(*item, *value))).collect()
+}
+
+fn for_all_states(check: impl Fn(Read, AgentState, ClusterState, Plan) -> Result<(), &'static str>) {
+    use {Coverage as C, Health as H, Subject as S, Version as V};
+    let both = &[false, true];
+    let reads =
+        vary(&[Read::LIST], &[S::Health, S::RuledPods, S::Pods, S::KubeletPods, S::Other], |it, x| {
+            it.subject = x;
+        });
+    let reads = vary(&reads, &[C::Exact, C::Outdated, C::Approximate, C::Nothing], |it, x| it.coverage = x);
+    let reads =
+        vary(&reads, &[V::Any, V::CacheHistory, V::ApiServer, V::ApiServerHistory], |it, x| it.version = x);
+    let reads = vary(&vary(&reads, both, |it, x| it.is_watch = x), both, |it, x| it.is_by_name = x);
+    let reads = vary(&reads, both, |it, x| it.is_undecided = x);
+    let agents = vary(&[READER], &[Mode::Cache, Mode::PinnedToCache, Mode::PassThrough], |it, x| it.mode = x);
+    let agents = vary(&vary(&agents, both, |it, x| it.is_ahead = x), both, |it, x| it.continues_list = x);
+    let agents = vary(&agents, both, |it, x| it.is_recalled = x);
+    let clusters =
+        vary(&[WELL], &[CacheState::Usable, CacheState::Stale, CacheState::Missing], |it, x| it.cache = x);
+    let clusters =
+        vary(&clusters, &[H::Ready, H::WithoutDatabase, H::Starting, H::Unreachable], |it, x| it.health = x);
+    for cluster in vary(&clusters, both, |it, x| it.is_outage = x) {
+        for (read, agent) in reads.iter().flat_map(|read| agents.iter().map(move |agent| (*read, *agent))) {
+            let plan = decide(read, agent, cluster);
+            assert_eq!(
+                check(read, agent, cluster, plan),
+                Ok(()),
+                "{read:?}\n{agent:?}\n{cluster:?}\n{plan:?}"
+            );
+        }
+    }
+}
+
+fn require(holds: bool, rule: &'static str) -> Result<(), &'static str> {
+    holds.then_some(()).ok_or(rule)
+}
+
+fn may_use_cache(plan: Plan) -> bool {
+    plan.source == Source::Cache || plan.fallback != Fallback::Never
+}
+
+#[test]
+fn each_state_of_the_manual_has_its_plan() {
+    use {Fallback::*, Source::*};
+    let (actor, ahead) =
+        (AgentState { mode: Mode::PassThrough, ..READER }, AgentState { is_ahead: true, ..READER });
+    let (stale, standby) = (
+        ClusterState { cache: CacheState::Stale, ..WELL },
+        ClusterState { cache: CacheState::Missing, ..WELL },
+    );
+    let failing = ClusterState { health: Health::Unreachable, ..WELL };
+    let outage = ClusterState { is_outage: true, ..failing };
+    let [list, kubelet, ruled] = [Subject::Pods, Subject::KubeletPods, Subject::RuledPods]
+        .map(|subject| Read { subject, ..Read::LIST });
+    let resumed = Read { version: Version::ApiServerHistory, is_watch: true, ..list };
+    for (read, agent, cluster, expected) in [
+        (list, READER, WELL, (Cache, Never)),
+        (list, actor, WELL, (ApiServer, IfUnhealthy)),
+        (list, actor, failing, (Cache, Never)),
+        (list, READER, stale, (ApiServer, IfUnhealthy)),
+        (list, ahead, outage, (ApiServer, Never)),
+        (list, READER, standby, (ApiServer, Never)),
+        (kubelet, actor, WELL, (Cache, Never)),
+        (kubelet, READER, stale, (ApiServer, IfUnanswered)),
+        (ruled, ahead, stale, (Cache, Never)),
+        (ruled, READER, standby, (Nobody, Never)),
+        (resumed, READER, WELL, (Cache, Never)),
+        (resumed, actor, failing, (ApiServer, Never)),
+        (resumed, actor, outage, (ApiServer, IfUnhealthy)),
+        (Read { coverage: Coverage::Approximate, ..list }, READER, WELL, (ApiServer, IfUnhealthy)),
+        (Read { coverage: Coverage::Outdated, ..list }, READER, WELL, (ApiServer, IfUnanswered)),
+        (Read { is_undecided: true, ..list }, READER, WELL, (ApiServer, Never)),
+        (Read { is_undecided: true, ..list }, READER, failing, (Nobody, Never)),
+    ] {
+        let plan = decide(read, agent, cluster);
+        assert_eq!((plan.source, plan.fallback), expected, "{read:?}\n{agent:?}\n{cluster:?}");
+    }
+}
+
+#[test]
+fn cache_answers_only_what_it_has_and_may_show() {
+    for_all_states(|read, agent, cluster, plan| match read.subject {
+        Subject::Health => Ok(()),
+        Subject::RuledPods => require(plan.source != Source::ApiServer, "no pod gets past an access rule"),
+        _ if !may_use_cache(plan) => Ok(()),
+        subject => {
+            require(
+                cluster.cache != CacheState::Missing && read.coverage != Coverage::Nothing,
+                "it has the answer",
+            )?;
+            require(!read.is_undecided, "RBAC allows it")?;
+            require(subject == Subject::Other || !agent.is_ahead, "rule 3")
+        }
+    });
+}
+
+#[test]
+fn agent_that_only_reads_leaves_the_cache_only_on_evidence() {
+    for_all_states(|read, agent, cluster, plan| {
+        let is_plain = read.coverage == Coverage::Exact
+            && !read.is_undecided
+            && matches!(read.version, Version::Any | Version::CacheHistory);
+        let has_reason =
+            agent.mode == Mode::PassThrough || agent.is_ahead || cluster.cache != CacheState::Usable;
+        require(!is_plain || has_reason || plan.source == Source::Cache, "rule 1")
+    });
+}
+
+#[test]
+fn watch_goes_to_the_source_of_its_version() {
+    for_all_states(|read, agent, cluster, plan| {
+        // An unknown parameter in only one of the two requests changes the agent's mode.
+        if read.subject != Subject::Pods
+            || read.is_watch
+            || read.is_undecided
+            || read.coverage == Coverage::Approximate
+        {
+            return Ok(());
+        }
+        let watch = |version, agent| {
+            decide(Read { version, is_watch: true, coverage: Coverage::Exact, ..read }, agent, cluster).source
+        };
+        if plan.source == Source::Cache || plan.fallback == Fallback::IfUnanswered {
+            require(
+                watch(Version::CacheHistory, agent) == Source::Cache,
+                "rule 2 after an answer of the cache",
+            )?;
+        }
+        let after_list = AgentState { continues_list: true, ..agent };
+        require(
+            plan.source != Source::ApiServer
+                || watch(Version::ApiServerHistory, after_list) == Source::ApiServer,
+            "rule 2 after an answer of the API server",
+        )
+    });
+}
