@@ -3,7 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
-	"fmt"
+	"encoding/json"
 	"log"
 	"math"
 	"os"
@@ -15,35 +15,40 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 )
 
 // The value of INITIAL_SYNC_COMPLETE in WatchPodsEvent.type.
 const initialSyncComplete = 4
 
-// A caller reads all pods of the node, and returns their number.
+// A caller reads pods of the node, and returns their number.
 type caller func(context.Context) int
 
-// repeat makes one call for each line of the standard input, and prints the number of pods. The first call connects.
+// repeat makes one call for each line of the standard input, and prints its cost. The first call connects.
 func repeat(name string) {
 	var call caller
 	switch name {
 	case "ListPods":
 		call = listPods(dial())
 	case "WatchPods":
-		call = watchPods(dial())
+		call = watchPods
 	case "protobuf":
 		call = list("")
 	case "json":
 		call = list("application/json")
+	case "get":
+		call = get()
 	default:
 		log.Fatalf("unknown call %q", name)
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		start := cpuTime()
 		pods := call(ctx)
 		cancel()
-		fmt.Println(pods)
+		check(json.NewEncoder(os.Stdout).Encode(cost{Pods: pods, Micros: (cpuTime() - start).Microseconds()}))
 	}
 }
 
@@ -69,20 +74,36 @@ func listPods(connection *grpc.ClientConn) caller {
 	}
 }
 
-func watchPods(connection *grpc.ClientConn) caller {
-	return func(ctx context.Context) int {
-		stream, err := connection.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/v1alpha1.Pods/WatchPods")
-		check(err)
-		check(stream.SendMsg(&emptypb.Empty{}))
-		check(stream.CloseSend())
-		for pods := 0; ; pods++ {
-			// The first field of a WatchPodsEvent is its type.
-			var event wrapperspb.Int32Value
-			check(stream.RecvMsg(&event))
-			if event.Value == initialSyncComplete {
-				return pods
-			}
+// watchPods opens a new connection, as an agent does for its watch. So the flow-control windows start small.
+func watchPods(ctx context.Context) int {
+	connection := dial()
+	defer func() { check(connection.Close()) }()
+	stream, err := connection.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/v1alpha1.Pods/WatchPods")
+	check(err)
+	check(stream.SendMsg(&emptypb.Empty{}))
+	check(stream.CloseSend())
+	for pods := 0; ; pods++ {
+		// The first field of a WatchPodsEvent is its type.
+		var event wrapperspb.Int32Value
+		check(stream.RecvMsg(&event))
+		if event.Value == initialSyncComplete {
+			return pods
 		}
+	}
+}
+
+// get uses client-go, and closes the connection after each call.
+func get() caller {
+	config := restConfig()
+	httpClient, err := rest.HTTPClientFor(config)
+	check(err)
+	client, err := kubernetes.NewForConfigAndClient(config, httpClient)
+	check(err)
+	return func(ctx context.Context) int {
+		_, err := client.CoreV1().Pods("default").Get(ctx, *podName, metav1.GetOptions{})
+		check(err)
+		utilnet.CloseIdleConnectionsFor(httpClient.Transport)
+		return 1
 	}
 }
 

@@ -1,5 +1,5 @@
 // Fills one cache with the pods of a node, and prints as JSON what that has cost this process. With --call, it
-// makes single calls instead, whose cost the bench measures in the server.
+// makes single calls instead, whose cost the bench also measures in the server.
 package main
 
 import (
@@ -28,7 +28,9 @@ var (
 	kubeconfig = flag.String("kubeconfig", "", "the configuration of client-go")
 	socket     = flag.String("socket", "", "the UNIX socket of the server, without a kubeconfig")
 	node       = flag.String("node", "", "the node whose pods client-go reads; without it, the library runs")
-	callName   = flag.String("call", "", "ListPods or WatchPods with grpc-go, or a list with client-go: protobuf or json")
+	callName   = flag.String("call", "", "ListPods or WatchPods with grpc-go, or with client-go: protobuf or json for a list, or get")
+	podName    = flag.String("name", "", "the pod of a get")
+	token      = flag.String("token", "", "a token to show instead of the client certificate of the kubeconfig")
 	mask       = flag.String("mask", "", "the field mask of the library")
 )
 
@@ -79,6 +81,10 @@ func restConfig() *rest.Config {
 	}
 	config, err := clientcmd.BuildConfigFromFlags("", *kubeconfig)
 	check(err)
+	if *token != "" {
+		config = rest.AnonymousClientConfig(config)
+		config.BearerToken = *token
+	}
 	return config
 }
 

@@ -98,7 +98,7 @@ spec:
           # and its pods. Lower that flag before you lower the limit.
           resources:
             requests:
-              cpu: 150m
+              cpu: 50m
               memory: 128Mi
             limits:
               memory: 768Mi

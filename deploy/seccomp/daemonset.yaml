@@ -27,7 +27,7 @@ spec:
           # The pod reserves the larger of these and the server's values, not their sum.
           resources:
             requests:
-              cpu: 150m
+              cpu: 50m
               memory: 128Mi
             limits:
               memory: 768Mi

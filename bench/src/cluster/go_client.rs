@@ -28,10 +28,17 @@ pub(super) struct GoClient {
     pub(super) pods: usize,
 }
 
-/// A process that repeats one call on one connection. It ends on drop.
+/// A process that repeats one call. It ends on drop.
 pub(super) struct GoCaller {
     child: Child,
-    pods: usize,
+}
+
+/// The result of a call.
+#[derive(serde::Deserialize)]
+pub(super) struct CallCost {
+    pub(super) pods: usize,
+    /// The CPU time of the client.
+    pub(super) micros: f64,
 }
 
 impl GoClient {
@@ -56,10 +63,10 @@ impl GoClient {
         self.fill_cache(node, [flag, address, "--node", NODE_NAME])
     }
 
-    pub(super) fn caller(&self, node: &TestNode, call: &str, address: [&str; 2]) -> anyhow::Result<GoCaller> {
+    pub(super) fn caller(&self, node: &TestNode, call: &str, address: &[&str]) -> anyhow::Result<GoCaller> {
         let mut command = node.command(&self.program)?;
         command.args(["--call", call, "--node", NODE_NAME]).args(address);
-        Ok(GoCaller { child: command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?, pods: self.pods })
+        Ok(GoCaller { child: command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()? })
     }
 
     fn fill_cache(&self, node: &TestNode, arguments: [&str; 4]) -> anyhow::Result<CacheCost> {
@@ -75,14 +82,12 @@ impl GoClient {
 }
 
 impl GoCaller {
-    /// Makes the call, and waits until the client has all pods. The program has a time limit.
-    pub(super) fn call(&mut self) -> anyhow::Result<()> {
+    /// Makes the call, and waits until the client has the answer. The program has a time limit.
+    pub(super) fn call(&mut self) -> anyhow::Result<CallCost> {
         writeln!(self.child.stdin.as_mut().expect("it is a pipe")).context("the client in Go has ended")?;
         let mut line = String::new();
         BufReader::new(self.child.stdout.as_mut().expect("it is a pipe")).read_line(&mut line)?;
-        let pods: usize = line.trim().parse().context("the client in Go has failed")?;
-        ensure!(pods == self.pods, "the client in Go has got {pods} of {} pods", self.pods);
-        Ok(())
+        serde_json::from_str(&line).context("the client in Go has failed")
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod caches;
 mod dense;
+mod first_sight;
 mod go_client;
 mod informers;
 mod lead;
@@ -111,7 +112,7 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     let single_calls = SingleCalls::new(&node, &client, options.single_calls, setup)?.of_grpc(rounds)?;
 
     // If one of these fails, the results above are still valid.
-    let mut leads = None;
+    let (mut leads, mut sights) = (None, None);
     let mut note = |what: &str, result: anyhow::Result<()>| {
         notes.extend(result.err().map(|error| format!("{what}: not measured to the end: {error:#}")));
         setup.check_for_signal()
@@ -128,6 +129,9 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     setup.step(&format!("changes of {timed_pods} pods with containers"))?;
     let result = lead::lead(&node, &servers, timed_pods, setup).map(|figures| leads = Some(figures));
     note("changes", result)?;
+    setup.step(&format!("lookups of {timed_pods} new containers"))?;
+    let result = first_sight::first_sight(&node, &servers, timed_pods, setup);
+    note("new containers", result.map(|figures| sights = Some(figures)))?;
     setup.step("starts in an outage")?;
     let result = start_in_outage(&mut node, &mut starts, rounds, setup);
     note("starts in an outage", result)?;
@@ -135,7 +139,7 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     let title = format!("On a Kubernetes node with {pods} pods of {} in all", bytes(pods_bytes as f64));
     let mut experiment = Experiment::new("cluster", title);
     experiment.workloads = vec![gets, events];
-    experiment.tables = [starts, rest].into_iter().chain(leads).chain([single_calls]).collect();
+    experiment.tables = [starts, rest].into_iter().chain(leads).chain(sights).chain([single_calls]).collect();
     experiment.notes = notes;
     Ok(experiment)
 }

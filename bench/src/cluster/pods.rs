@@ -19,7 +19,7 @@ const POD_BYTES: usize = 5_400;
 /// The environment variables of a running pod. With them, it has about 5 kB.
 const VARIABLES: usize = 36;
 /// The most pods that a kubelet runs by default.
-const DEFAULT_MAX_PODS: usize = 110;
+pub(super) const DEFAULT_MAX_PODS: usize = 110;
 /// Pods that one kubectl creates. It makes about five requests a second, so several of them run at a time.
 const CHUNK: usize = 50;
 /// The time limit for the kubelet, which reports a few pods at a time.

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Component, TestNode};
 
-use super::go_client::{AT_API_SERVER, GoClient, output};
+use super::go_client::{AT_API_SERVER, CallCost, GoClient, output};
 use super::{KUBELET_SOCKET, server};
 use crate::launch::RunningServer;
 use crate::load::list_pods;
@@ -43,7 +43,7 @@ pub(super) struct SingleCalls<'a> {
 /// A server as the client in Go reaches it.
 struct CalledServer<'a> {
     name: &'static str,
-    address: [&'a str; 2],
+    address: &'a [&'a str],
     pid: u32,
 }
 
@@ -65,10 +65,10 @@ impl<'a> SingleCalls<'a> {
         for _ in 0..rounds {
             let server = self.start_server()?;
             let servers = [
-                CalledServer { name: PODS_API, address: ["--socket", &socket], pid: server.target.pid },
+                CalledServer { name: PODS_API, address: &["--socket", &socket], pid: server.target.pid },
                 CalledServer {
                     name: "kubelet",
-                    address: ["--socket", KUBELET_SOCKET],
+                    address: &["--socket", KUBELET_SOCKET],
                     pid: self.pid(Component::Kubelet)?,
                 },
             ];
@@ -82,22 +82,32 @@ impl<'a> SingleCalls<'a> {
     pub(super) fn of_kubernetes_api(mut self, rounds: u16, idle: Duration) -> anyhow::Result<[Figures; 2]> {
         let kubeconfig = format!("{}/kubeconfig", server::state_directory(SERVER));
         let (socket, mut memory) = (server::kubernetes_socket(SERVER), Figures::new("Memory after lists"));
+        self.node.kubectl(&["create", "role", "get", "--verb=get", "--resource=pods"])?;
+        self.node.kubectl(&[
+            "create",
+            "rolebinding",
+            "get",
+            "--role=get",
+            "--serviceaccount=default:default",
+        ])?;
+        let token = self.node.kubectl(&["create", "token", "default"])?;
         for round in 1..=rounds {
             let server = self.start_server()?;
             let servers = [
                 CalledServer {
                     name: PODS_API,
-                    address: ["--kubeconfig", &kubeconfig],
+                    address: &["--kubeconfig", &kubeconfig],
                     pid: server.target.pid,
                 },
                 CalledServer {
                     name: "API server",
-                    address: AT_API_SERVER,
+                    address: &AT_API_SERVER,
                     pid: self.pid(Component::ApiServer)?,
                 },
             ];
             self.compare("list in protobuf", "protobuf", &servers)?;
             self.compare("list in JSON", "json", &servers)?;
+            self.compare_gets(&servers, token.trim())?;
             for _ in 0..self.calls {
                 self.setup.step("informers of client-go")?;
                 let sync = |address| anyhow::Ok(self.client.informer(self.node, address)?.micros);
@@ -130,27 +140,59 @@ impl<'a> SingleCalls<'a> {
         Ok(server)
     }
 
-    /// Calls both servers in turn. Adds a row for the first call, which also connects, and one for the median of the others.
+    /// Calls both servers in turn. Adds a row for the first call, which finds empty caches, and one for the median of the others.
     fn compare(&mut self, row: &str, call: &str, servers: &[CalledServer<'_>; 2]) -> anyhow::Result<()> {
+        let calls = self.call(row, call, servers, self.client.pods)?.map(|calls| calls.0);
+        self.add(&format!("first {row}"), servers, [calls[0][0], calls[1][0]]);
+        self.add(row, servers, calls.map(|micros| later_median(&micros)));
+        Ok(())
+    }
+
+    /// Gets one pod on a new TLS connection each time. As an agent does, the client shows a token to both servers.
+    fn compare_gets(&mut self, [ours, theirs]: &[CalledServer<'_>; 2], token: &str) -> anyhow::Result<()> {
+        const ROW: &str = "get on a new connection";
+        let name = self.names[0].trim_start_matches("pod/").to_owned();
+        let addresses = [
+            [ours.address, &["--name", &name]].concat(),
+            [theirs.address, &["--name", &name, "--token", token]].concat(),
+        ];
+        let servers = [
+            CalledServer { address: &addresses[0], ..*ours },
+            CalledServer { address: &addresses[1], ..*theirs },
+        ];
+        let calls = self.call(ROW, "get", &servers, 1)?;
+        self.add(ROW, &servers, calls.each_ref().map(|calls| later_median(&calls.0)));
+        self.add(&format!("client's own {ROW}"), &servers, calls.map(|calls| later_median(&calls.1)));
+        Ok(())
+    }
+
+    /// Returns for each server its own CPU times, and those of the client.
+    fn call(
+        &mut self,
+        row: &str,
+        call: &str,
+        servers: &[CalledServer<'_>; 2],
+        expected_pods: usize,
+    ) -> anyhow::Result<[(Vec<f64>, Vec<f64>); 2]> {
         self.setup.step(&format!("single calls: {row}"))?;
         let start = |index: usize| self.client.caller(self.node, call, servers[index].address);
-        let (mut callers, mut micros) = ([start(0)?, start(1)?], [Vec::new(), Vec::new()]);
+        let (mut callers, mut costs) = ([start(0)?, start(1)?], <[(Vec<_>, Vec<_>); 2]>::default());
         for _ in 0..=self.calls {
             self.change_pods()?;
-            for ((server, caller), micros) in servers.iter().zip(&mut callers).zip(&mut micros) {
+            for ((server, caller), costs) in servers.iter().zip(&mut callers).zip(&mut costs) {
                 self.setup.wait(PAUSE)?;
                 let before = Usage::of(server.pid)?;
-                caller.call().with_context(|| format!("{row} at {}", server.name))?;
-                micros.push(Usage::of(server.pid)?.since(&before).micros_per(1));
+                let CallCost { pods, micros } =
+                    caller.call().with_context(|| format!("{row} at {}", server.name))?;
+                costs.extend([(Usage::of(server.pid)?.since(&before).micros_per(1), micros)]);
+                ensure!(
+                    pods == expected_pods,
+                    "{row} at {} has got {pods} of {expected_pods} pods",
+                    server.name
+                );
             }
         }
-        self.add(&format!("first {row}"), servers, [micros[0][0], micros[1][0]]);
-        self.add(
-            row,
-            servers,
-            micros.map(|micros| Spread::of(&micros[1..]).expect("there is a second call").median),
-        );
-        Ok(())
+        Ok(costs)
     }
 
     /// Changes a label of the next pods.
@@ -184,4 +226,9 @@ impl<'a> SingleCalls<'a> {
             .as_raw_pid()
             .cast_unsigned())
     }
+}
+
+/// The median of the calls after the first.
+fn later_median(micros: &[f64]) -> f64 {
+    Spread::of(&micros[1..]).expect("there is a second call").median
 }

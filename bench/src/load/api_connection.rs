@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use tokio_rustls::rustls::{ClientConfig, NamedGroup, RootCertStore, crypto};
 
 /// The API server in the network of a test node.
 pub(crate) const API_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)), 443);
@@ -67,9 +67,11 @@ impl TlsEndpoint {
         for certificate in CertificateDer::pem_file_iter(&authority).with_context(reading)? {
             roots.add(certificate.with_context(reading)?)?;
         }
-        #[expect(deprecated, reason = "it lacks post-quantum algorithms, as pods-api does")]
-        let provider = Arc::new(crypto::ring::default_provider());
-        let mut config = ClientConfig::builder_with_provider(provider)
+        #[expect(deprecated, reason = "the client stands for one without post-quantum algorithms")]
+        let mut provider = crypto::ring::default_provider();
+        // As OpenSSL does, it sends its key share for X25519.
+        provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
+        let mut config = ClientConfig::builder_with_provider(provider.into())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_no_client_auth();

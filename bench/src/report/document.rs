@@ -9,7 +9,8 @@ use anyhow::{Context as _, ensure};
 
 use super::published::{Published, experiment, fill};
 use super::ratio::ComparedFigure;
-use super::results::{Experiment, Figures, Run};
+use super::results::{Experiment, Run};
+use super::units::Unit;
 
 const BEGIN: &str = "<!-- bench ";
 const END: &str = "<!-- end -->";
@@ -57,7 +58,11 @@ fn whole_table(run: &Run, experiment: &Experiment, title: &str) -> anyhow::Resul
         "p99" => Some(experiment.table_of(ComparedFigure::P99)),
         _ => match experiment.workload(title) {
             Some(workload) => Some(workload.table()),
-            None => experiment.tables.iter().find(|figures| figures.title == title).map(Figures::table),
+            None => experiment
+                .tables
+                .iter()
+                .find(|figures| figures.title == title)
+                .map(|figures| figures.table_with(Unit::format_rounded)),
         },
     };
     let table = table.with_context(|| format!("{} has no table {title:?}", experiment.name))?;
@@ -78,9 +83,9 @@ mod tests {
         let document = "a\n<!-- bench cluster: At rest -->\nold\n<!-- end -->\nb\n\
                         <!-- bench rest -->\nold\n<!-- end -->\nc\n";
         let updated = update_document(document, &example(), &published).unwrap();
-        let table = "|  | CPU | watches |\n|---|---|---|\n| no clients | 0.100% | 1 |\n";
+        let table = "|  | CPU | watches |\n|---|---|---|\n| no clients | 0.10% | 1 |\n";
         assert!(updated.starts_with(&format!("a\n<!-- bench cluster: At rest -->\n{table}")), "{updated}");
-        assert!(updated.ends_with("b\n<!-- bench rest -->\n0.100%\n<!-- end -->\nc\n"), "{updated}");
+        assert!(updated.ends_with("b\n<!-- bench rest -->\n0.10%\n<!-- end -->\nc\n"), "{updated}");
         assert_eq!(update_document(&updated, &example(), &published).unwrap(), updated);
     }
 

@@ -9,7 +9,6 @@ use minijinja::value::Serde;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::budgets::with_range;
 use super::ratio::ComparedFigure;
 use super::results::{Experiment, PODS_API, Run, WorkloadResult};
 use super::units::Unit;
@@ -53,7 +52,7 @@ impl RatioPlot {
         }
         let longest = ratios.iter().map(|ratio| ratio.max).fold(1.0, f64::max);
         let length = |ratio: f64| format!("{:.1}%", ratio.max(0.0) / longest * 1e2);
-        let percent = |ratio: f64| Unit::Percent.format(ratio * 1e2);
+        let percent = |ratio: f64| Unit::Percent.format_two_digits(ratio * 1e2);
         let bars = self.bars.iter().zip(ratios).map(|([work, alternative, _], ratio)| {
             let value = upper_bound(&ratio, percent).unwrap_or_else(|| percent(ratio.median));
             json!({
@@ -76,8 +75,8 @@ pub(super) fn fill(text: &str, run: &Run) -> anyhow::Result<String> {
             describe(run)?
         } else if name.contains(';') {
             let (unit, spread) = figure(run, name)?;
-            let format = |value| unit.format(value);
-            upper_bound(&spread, format).unwrap_or_else(|| with_range(&spread, format))
+            upper_bound(&spread, |value| unit.format_two_digits(value))
+                .unwrap_or_else(|| unit.format_rounded(&spread))
         } else {
             let Experiment { title, notes, .. } = experiment(run, name)?;
             notes.iter().fold(title.clone(), |text, note| format!("{text}; {note}"))
@@ -142,10 +141,10 @@ mod tests {
     #[test]
     fn names_are_replaced_by_their_figures() {
         for (text, filled) in [
-            ("{cluster}: {cluster; 100 clients; CPU}.", "On a Kubernetes node: 0.200%."),
-            ("{compare; get; CPU of pods-api}", "20.0 µs (16.0 µs to 24.0 µs)"),
-            ("{compare; get; p99 of tonic}", "30.0 µs"),
-            ("{compare; get; CPU over tonic}", "0.500 (0.400 to 0.600)"),
+            ("{cluster}: {cluster; 100 clients; CPU}.", "On a Kubernetes node: 0.20%."),
+            ("{compare; get; CPU of pods-api}", "20 µs (16 µs to 24 µs)"),
+            ("{compare; get; p99 of tonic}", "30 µs"),
+            ("{compare; get; CPU over tonic}", "0.50 (0.40 to 0.60)"),
         ] {
             assert_eq!(fill(text, &example()).unwrap(), filled);
         }
@@ -159,7 +158,7 @@ mod tests {
     #[test]
     fn negative_cost_is_not_printed() {
         let mut run = example();
-        for (values, filled) in [([-0.1, 0.3], "at most 0.300%"), ([-0.2, -0.1], "too small to measure")] {
+        for (values, filled) in [([-0.1, 0.3], "at most 0.30%"), ([-0.2, -0.1], "too small to measure")] {
             run.experiments[1].tables[0].cells[0].values = values.into();
             assert_eq!(fill("{cluster; no clients; CPU}", &run).unwrap(), filled);
         }
@@ -185,7 +184,7 @@ mod tests {
             RatioPlot { file: PathBuf::new(), title: String::new(), bars }.draw(&example())
         };
         let svg = draw("compare; get; CPU over tonic").unwrap();
-        for part in ["a &lt; b", r#"width="50.0%""#, r#"x1="40.0%" x2="60.0%""#, ">50.0%<"] {
+        for part in ["a &lt; b", r#"width="50.0%""#, r#"x1="40.0%" x2="60.0%""#, ">50%<"] {
             assert!(svg.contains(part), "{part} is missing in\n{svg}");
         }
         assert!(draw("compare; get; CPU of tonic").is_err());

@@ -4,7 +4,7 @@ use super::budgets::with_range;
 use super::ratio::ComparedFigure;
 use super::results::{Experiment, Figures, Run, Sample, ServerResult, WorkloadResult};
 use super::text::TextTable;
-use super::units::{count, micros, significant};
+use super::units::{Unit, count, micros, significant};
 use crate::measure::Spread;
 
 /// Returns all tables of a run as text.
@@ -110,6 +110,10 @@ fn median(result: &ServerResult, figure: impl Fn(&Sample) -> f64, format: impl F
 
 impl Figures {
     pub(super) fn table(&self) -> TextTable {
+        self.table_with(|unit, spread| with_range(spread, |value| unit.format(value)))
+    }
+
+    pub(super) fn table_with(&self, format: fn(Unit, &Spread) -> String) -> TextTable {
         let (mut rows, mut columns): (Vec<&str>, Vec<&str>) = (Vec::new(), Vec::new());
         for cell in &self.cells {
             for (names, name) in [(&mut rows, &cell.row), (&mut columns, &cell.column)] {
@@ -123,9 +127,7 @@ impl Figures {
             let value = |column: &&str| {
                 let cell = self.cells.iter().find(|cell| cell.row == row && cell.column == **column);
                 let spread = cell.and_then(|cell| Some((cell.unit, Spread::of(&cell.values)?)));
-                spread.map_or_else(String::new, |(unit, spread)| {
-                    with_range(&spread, |value| unit.format(value))
-                })
+                spread.map_or_else(String::new, |(unit, spread)| format(unit, &spread))
             };
             table.row([row.to_owned()].into_iter().chain(columns.iter().map(value)).collect());
         }

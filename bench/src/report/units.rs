@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::budgets::with_range;
+use crate::measure::Spread;
+
 /// The unit of a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -26,6 +29,23 @@ impl Unit {
             Self::Count => count(value),
             Self::Factor | Self::Exponent => significant(value),
         }
+    }
+
+    /// Formats a median and its range for a document. They get a third digit only if the rounds agree in the second.
+    pub(crate) fn format_rounded(self, spread: &Spread) -> String {
+        let (width, second_place) =
+            (spread.max - spread.min, 10_f64.powf(spread.median.abs().log10().floor() - 1.0));
+        let is_exact = self == Self::Count || (width > 0.0 && width < second_place);
+        with_range(spread, |value| if is_exact { self.format(value) } else { self.format_two_digits(value) })
+    }
+
+    pub(crate) fn format_two_digits(self, value: f64) -> String {
+        let text = self.format(format!("{value:.1e}").parse().unwrap_or(value));
+        let (number, unit) = text.split_at(text.find([' ', '%']).unwrap_or(text.len()));
+        let has_third_digit =
+            number.contains('.') && number.trim_start_matches(['-', '0', '.']).replace('.', "").len() > 2;
+        let number = if has_third_digit { number[..number.len() - 1].trim_end_matches('.') } else { number };
+        format!("{number}{unit}")
     }
 
     /// Whether a single value is enough to decide about a budget, because other load on the machine hardly changes it.
@@ -79,6 +99,20 @@ pub(crate) fn significant(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn document_has_a_third_digit_only_within_a_narrow_range() {
+        for (unit, values, text) in [
+            (Unit::Micros, &[180.0, 384.0, 1_010.0][..], "380 µs (180 µs to 1.0 ms)"),
+            (Unit::Micros, &[21_310.0, 21_720.0, 22_040.0], "21.7 ms (21.3 ms to 22.0 ms)"),
+            (Unit::Bytes, &[56.1e6], "56 MB"),
+            (Unit::Percent, &[0.056, 0.061, 0.107], "0.061% (0.056% to 0.11%)"),
+            (Unit::Factor, &[-0.879, 0.964, 1.0], "0.96 (-0.88 to 1.0)"),
+            (Unit::Count, &[1_234.0], "1,234"),
+        ] {
+            assert_eq!(unit.format_rounded(&Spread::of(values).unwrap()), text);
+        }
+    }
 
     #[test]
     fn figures_have_three_digits_and_a_unit() {

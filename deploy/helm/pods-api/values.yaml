@@ -17,7 +17,7 @@ imagePullSecrets: []
 # and its cache. Lower that flag before you lower the limit.
 resources:
   requests:
-    cpu: 150m
+    cpu: 50m
     memory: 128Mi
   limits:
     memory: 768Mi

@@ -6,15 +6,19 @@
 //! The provider aws-lc-rs has the group, too. But if a program enables both providers of rustls, each `builder()` in it
 //! panics, and aws-lc-rs adds minutes to a build. The crate `ml-kem` is portable Rust, so it runs on every CPU.
 
+use std::io;
 use std::sync::Arc;
 
 use ml_kem::{Decapsulate as _, DecapsulationKey768, EncapsulationKey768, KeyExport as _};
 use ring::rand::{SystemRandom, generate};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::crypto::ring::kx_group::X25519;
 use tokio_rustls::rustls::crypto::{
     ActiveKeyExchange, CompletedKeyExchange, CryptoProvider, SharedSecret, SupportedKxGroup,
 };
-use tokio_rustls::rustls::{Error, NamedGroup, PeerMisbehaved, ProtocolVersion};
+use tokio_rustls::rustls::{Error, NamedGroup, PeerMisbehaved, ProtocolVersion, ServerConfig, server};
+use tokio_rustls::server::TlsStream;
 
 const X25519_BYTES: usize = 32;
 const INVALID_SHARE: Error = Error::PeerMisbehaved(PeerMisbehaved::InvalidKeyShare);
@@ -34,6 +38,36 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     let mut provider = tokio_rustls::rustls::crypto::ring::default_provider();
     provider.kx_groups.insert(0, &X25519MlKem768);
     Arc::new(provider)
+}
+
+/// Accepts TLS connections with the cheapest key exchange that is safe.
+///
+/// For a client without the hybrid group, rustls prefers P-384, although such a client sends its key share for X25519.
+/// So only a client that offers nothing else gets the configuration with P-384.
+pub(crate) struct Acceptor {
+    usual: Arc<ServerConfig>,
+    with_p384: Arc<ServerConfig>,
+}
+
+impl Acceptor {
+    pub(crate) fn new<E>(
+        configure: impl Fn(Arc<CryptoProvider>) -> Result<ServerConfig, E>,
+    ) -> Result<Self, E> {
+        let mut usual = Arc::unwrap_or_clone(provider());
+        usual.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
+        Ok(Self { usual: configure(usual.into())?.into(), with_p384: configure(provider())?.into() })
+    }
+
+    pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        socket: S,
+    ) -> io::Result<TlsStream<S>> {
+        let start = LazyConfigAcceptor::new(server::Acceptor::default(), socket).await?;
+        let mut groups = self.usual.crypto_provider().kx_groups.iter().map(|group| group.name());
+        let offered = start.client_hello().named_groups();
+        let is_usual = offered.is_some_and(|offered| groups.any(|group| offered.contains(&group)));
+        start.into_stream(if is_usual { &self.usual } else { &self.with_p384 }.clone()).await
+    }
 }
 
 impl SupportedKxGroup for X25519MlKem768 {
@@ -100,44 +134,57 @@ fn random<const N: usize>() -> Result<[u8; N], Error> {
 
 #[cfg(test)]
 mod tests {
+    use tokio_rustls::TlsConnector;
     use tokio_rustls::rustls::crypto::ring::kx_group::SECP384R1;
+    use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
     use tokio_rustls::rustls::version::{TLS12, TLS13};
-    use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
-    use tokio_rustls::{TlsAcceptor, TlsConnector};
+    use tokio_rustls::rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 
     use super::*;
 
-    /// `None` stands for the groups of pods-api.
+    /// No groups stand for those of pods-api.
     async fn negotiate(
-        groups: [Option<&'static dyn SupportedKxGroup>; 2],
+        [client, server]: [&[&'static dyn SupportedKxGroup]; 2],
         version: &'static SupportedProtocolVersion,
     ) -> NamedGroup {
-        let only =
-            |group| Arc::new(CryptoProvider { kx_groups: vec![group], ..CryptoProvider::clone(&provider()) });
-        let [client, server] = groups.map(|group| group.map_or_else(provider, only));
+        let with = |provider: Arc<CryptoProvider>, groups: &[_]| match groups {
+            [] => provider,
+            _ => Arc::new(CryptoProvider { kx_groups: groups.into(), ..Arc::unwrap_or_clone(provider) }),
+        };
+        let client = with(provider(), client);
         let (identity, mut roots) =
             (rcgen::generate_simple_self_signed(["node".to_owned()]).unwrap(), RootCertStore::empty());
         roots.add(identity.cert.der().clone()).unwrap();
         let client = ClientConfig::builder_with_provider(client).with_protocol_versions(&[version]).unwrap();
         let client = TlsConnector::from(Arc::new(client.with_root_certificates(roots).with_no_client_auth()));
-        let server =
-            ServerConfig::builder_with_provider(server).with_safe_default_protocol_versions().unwrap();
-        let server = server
-            .with_no_client_auth()
-            .with_single_cert(vec![identity.cert.der().clone()], identity.signing_key.into());
+        let server = Acceptor::new(|provider| {
+            let key = PrivatePkcs8KeyDer::from(identity.signing_key.serialize_der());
+            ServerConfig::builder_with_provider(with(provider, server))
+                .with_safe_default_protocol_versions()?
+                .with_no_client_auth()
+                .with_single_cert(vec![identity.cert.der().clone()], key.into())
+        })
+        .unwrap();
         let (one, other) = tokio::io::duplex(64 << 10);
-        let accept = TlsAcceptor::from(Arc::new(server.unwrap())).accept(other);
+        let accept = server.accept(other);
         let (stream, _) = tokio::try_join!(client.connect("node".try_into().unwrap(), one), accept).unwrap();
         stream.get_ref().1.negotiated_key_exchange_group().unwrap().name()
     }
 
     #[tokio::test]
     async fn peers_use_the_hybrid_group_if_both_have_it() {
-        assert_eq!(negotiate([None, None], &TLS13).await, NamedGroup::X25519MLKEM768);
-        assert_ne!(negotiate([None, None], &TLS12).await, NamedGroup::X25519MLKEM768);
+        assert_eq!(negotiate([&[], &[]], &TLS13).await, NamedGroup::X25519MLKEM768);
+        assert_ne!(negotiate([&[], &[]], &TLS12).await, NamedGroup::X25519MLKEM768);
         for old in [X25519, SECP384R1] {
-            assert_eq!(negotiate([Some(old), None], &TLS13).await, old.name());
-            assert_eq!(negotiate([None, Some(old)], &TLS13).await, old.name());
+            assert_eq!(negotiate([&[old], &[]], &TLS13).await, old.name());
+            assert_eq!(negotiate([&[], &[old]], &TLS13).await, old.name());
+        }
+    }
+
+    #[tokio::test]
+    async fn old_client_is_not_asked_for_p384() {
+        for version in [&TLS12, &TLS13] {
+            assert_eq!(negotiate([&[X25519, SECP384R1], &[]], version).await, NamedGroup::X25519);
         }
     }
 

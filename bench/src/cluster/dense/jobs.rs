@@ -9,7 +9,7 @@ use pods_api_testnode::Component;
 use super::DenseNode;
 use super::saved_age::{CreatedPod, longest_unsaved};
 use crate::cluster::server::state_directory;
-use crate::cluster::{metrics, pods};
+use crate::cluster::{KUBELET_SOCKET, metrics, pods, target};
 use crate::measure::{Usage, stored_bytes};
 use crate::report::Unit;
 use crate::setup::STEP;
@@ -32,6 +32,7 @@ pub(super) struct JobCosts {
     pub(super) runtime_at_rest: f64,
     /// The CPU time of the server in microseconds. 0 without a server.
     pub(super) server: f64,
+    pub(super) kubelet: f64,
 }
 
 /// Runs the jobs beside the server with this name, and adds a row to the table of the jobs.
@@ -62,19 +63,23 @@ pub(super) fn measure(
         pid.map(|pid| anyhow::Ok((Usage::of(pid)?, stored_bytes(pid)?))).transpose()
     };
     let lists = metrics::kubelet_lists(&node.node)?;
+    let kubelet = target(&node.node, KUBELET_SOCKET)?.pid;
+    let kubelet_before = Usage::of(kubelet)?;
     let (runtime_before, before) = (Usage::of(runtime)?, read_server()?);
     let state = server.as_ref().map(|server| node.node.path(state_directory(server.name)));
     let (created, pods) = mpsc::channel();
     let age = std::thread::spawn(move || state.map(|state| longest_unsaved(&state, &pods)));
     run_jobs(node, row, move |pod| drop(created.send(pod)))?;
     let (runtime, after) = (Usage::of(runtime)?.since(&runtime_before), read_server()?);
+    let kubelet = Usage::of(kubelet)?.since(&kubelet_before).micros_per(1);
     let age = age.join().expect("the thread does not panic");
     let lists = metrics::kubelet_lists(&node.node)? - lists;
 
-    let mut costs = JobCosts { runtime: runtime.micros_per(1), runtime_at_rest, server: 0.0 };
+    let mut costs = JobCosts { runtime: runtime.micros_per(1), runtime_at_rest, server: 0.0, kubelet };
     let mut figures = vec![
         ("duration", Unit::Micros, runtime.elapsed().as_secs_f64() * 1e6),
         ("CPU of containerd", Unit::Micros, costs.runtime),
+        ("CPU of the kubelet", Unit::Micros, kubelet),
         ("lists at the kubelet", Unit::Count, lists),
     ];
     if let (Some((cpu_before, stored_before)), Some((cpu, stored)), Some(age)) = (before, after, age) {

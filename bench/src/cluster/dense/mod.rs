@@ -1,8 +1,8 @@
 //! Measures what pods-api costs a Kubernetes node with many running pods, on which no client asks for anything. The work
 //! that it causes in containerd, the kubelet and the disk counts, too.
 //!
-//! The same [`jobs`] run with a tenth of the pods, and then with all of them: in turn without a server and with pods-api.
-//! The [`footprint`] comes last, because its changes keep the kubelet busy for a while.
+//! The same [`jobs`] run with a tenth of the pods, with the 110 of a default node, and then with all of them: in turn
+//! without a server and with pods-api. The [`footprint`] comes last, because its changes keep the kubelet busy for a while.
 
 mod footprint;
 mod jobs;
@@ -88,8 +88,17 @@ pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::
 
 impl DenseNode<'_> {
     fn compare_jobs(&mut self, running: usize, rounds: u16) -> anyhow::Result<()> {
-        self.run_pods(running.div_ceil(10))?;
+        self.run_pods(running.div_ceil(10).min(pods::DEFAULT_MAX_PODS))?;
         let few = self.measure_jobs("pods-api, a tenth of the pods", Some("few"))?;
+        self.run_pods(running.min(pods::DEFAULT_MAX_PODS))?;
+        for _ in 0..rounds {
+            if let Some(costs) = self.measure_jobs("pods-api, a default node", Some("default"))? {
+                self.add_ratio(
+                    "CPU during the jobs on a default node, over the kubelet",
+                    costs.server / costs.kubelet,
+                );
+            }
+        }
         self.run_pods(running)?;
         for round in 1..=rounds {
             self.setup.step(&format!("jobs, round {round} of {rounds}"))?;
@@ -120,6 +129,9 @@ impl DenseNode<'_> {
 
     /// Starts pods until so many run, and waits until the node is at rest.
     fn run_pods(&mut self, count: usize) -> anyhow::Result<()> {
+        if count == self.pods {
+            return Ok(());
+        }
         pods::create_running(&self.node, std::mem::replace(&mut self.pods, count)..count, self.setup)?;
         self.setup.step("waiting until the kubelet is at rest")?;
         // The kubelet reports a running pod once more at its first periodic sync, after 60 to 90 s.

@@ -10,7 +10,6 @@ use std::collections::HashSet;
 use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use rcgen::{
@@ -28,7 +27,7 @@ use super::authority_key::AuthorityKey;
 use super::server_names::server_names;
 use crate::pod::NodeName;
 use crate::state::{keep_file, replace_file};
-use crate::util::tls::provider;
+use crate::util::tls::Acceptor;
 
 /// The files of a CA, named as in a Secret of the type `kubernetes.io/tls`.
 const CERTIFICATE: &str = "tls.crt";
@@ -154,14 +153,16 @@ impl CertificateAuthority {
     }
 
     /// Creates a certificate for a server at this address, and its TLS configuration.
-    pub(super) fn server_config(&self, address: IpAddr) -> Result<Arc<ServerConfig>, CertificateError> {
+    pub(super) fn acceptor(&self, address: IpAddr) -> Result<Acceptor, CertificateError> {
         let (chain, key) = self.certify(address)?;
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?
-            .with_no_client_auth()
-            .with_single_cert(chain, key)?;
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Arc::new(config))
+        Acceptor::new(|provider| {
+            let mut config = ServerConfig::builder_with_provider(provider)
+                .with_safe_default_protocol_versions()?
+                .with_no_client_auth()
+                .with_single_cert(chain.clone(), key.clone_key())?;
+            config.alpn_protocols = vec![b"http/1.1".to_vec()];
+            Ok(config)
+        })
     }
 
     /// Creates a key and a certificate for a server at this address. The certificates of the CA follow it.

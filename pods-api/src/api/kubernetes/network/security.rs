@@ -11,7 +11,6 @@ use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use tokio_rustls::TlsAcceptor;
 
 use super::certificates::{CertificateAuthority, CertificateError};
 use super::client_socket::ClientSocket;
@@ -24,13 +23,14 @@ use crate::api::kubernetes::connection;
 use crate::api::kubernetes::server::Sockets;
 use crate::api::kubernetes::tokens::Authenticator;
 use crate::util::lock;
+use crate::util::tls::Acceptor;
 
 /// How long a client can take to identify itself. Includes the TLS handshake, and questions to the API server.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Encrypts the traffic, and identifies callers by their tokens.
 pub(super) struct TlsSecurity {
-    acceptor: TlsAcceptor,
+    acceptor: Acceptor,
     pub(super) authenticator: Authenticator,
     /// The certificate that clients must trust, as PEM.
     pub(super) authority: String,
@@ -45,7 +45,7 @@ impl TlsSecurity {
         authenticator: Authenticator,
     ) -> Result<Arc<Self>, CertificateError> {
         Ok(Arc::new(Self {
-            acceptor: TlsAcceptor::from(authority.server_config(address)?),
+            acceptor: authority.acceptor(address)?,
             authenticator,
             authority: authority.certificate().to_owned(),
             new: Mutex::default(),

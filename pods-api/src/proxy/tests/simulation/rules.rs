@@ -130,8 +130,7 @@ impl Observer {
         }
         // The first can be the result of a switch between the read and the watch.
         let is_immediate = std::mem::take(&mut self.has_just_read) && has_expired && open_for.is_zero();
-        self.immediate_expiries =
-            if is_immediate { self.immediate_expiries + 1 } else { 0 };
+        self.immediate_expiries = if is_immediate { self.immediate_expiries + 1 } else { 0 };
         let is_undisturbed = self.world.steps.borrow().is_empty();
         if self.immediate_expiries > usize::from(!is_undisturbed) {
             self.world.violate("rule 2: the version of a read cannot be watched");

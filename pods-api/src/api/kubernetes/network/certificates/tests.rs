@@ -8,6 +8,7 @@ use rustls_pki_types::UnixTime;
 use tempfile::TempDir;
 
 use super::*;
+use crate::util::tls::provider;
 
 /// Writes the files of a CA.
 fn directory(certificate: &str, key: &str) -> TempDir {
@@ -21,7 +22,7 @@ fn directory(certificate: &str, key: &str) -> TempDir {
 #[track_caller]
 fn assert_trusted(authority: &CertificateAuthority, root: &CertificateDer<'static>) {
     let address: IpAddr = "10.0.0.7".parse().unwrap();
-    authority.server_config(address).unwrap();
+    authority.acceptor(address).unwrap();
     let (chain, _) = authority.certify(address).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(root.clone()).unwrap();
