@@ -73,6 +73,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         // Not `advisories`, which needs a git repository (see .cargo/deny.toml).
         let rules = ["check", "--hide-inclusion-graph", "bans", "licenses", "sources"];
         stages.push(status(deny().args(rules))?);
+        crate::schema::check()?;
     }
     check_shared_build()?;
     let failed = stages.iter().find(|status| !status.success());

@@ -16,6 +16,7 @@ mod fuzz;
 mod package;
 mod release;
 mod run;
+mod schema;
 mod setup;
 mod shell;
 mod soak;
@@ -55,6 +56,8 @@ enum Command {
     Soak(soak::Arguments),
     /// Checks formatting, lints and dependencies.
     Check(check::Arguments),
+    /// Updates the schema of a pod from a version of k8s.io/api.
+    Schema(schema::Arguments),
     /// Runs the tests of the eBPF programs on other kernels, in virtual machines.
     Vm(vm::Arguments),
     /// Runs the fuzz targets: parsers of untrusted bytes with random input.
@@ -80,6 +83,7 @@ fn main() -> ExitCode {
         Command::Upgrade => upgrade::run().map(|()| ExitCode::SUCCESS),
         Command::Soak(arguments) => soak::execute(&arguments),
         Command::Check(arguments) => check::execute(&arguments),
+        Command::Schema(arguments) => schema::execute(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Vm(arguments) => vm::execute(&arguments),
         Command::Fuzz(arguments) => fuzz::execute(&arguments),
         Command::Bench(arguments) => bench::execute(&arguments),

@@ -1,4 +1,4 @@
-//! The check that shows what the server could not decode.
+//! The checks that show what the server could not decode, and what its schema lacks.
 
 use crate::pod::{StoreStats, Undecodable};
 use crate::service::{CheckState, ReadinessCheck};
@@ -17,6 +17,12 @@ pub(super) fn check(store: &StoreStats, runtime: Option<&RuntimeStatus>) -> Opti
     };
     let detail = format!("messages that could not be decoded: {total}; {outcome}{problems}");
     Some(ReadinessCheck { name: "decoding".to_owned(), state, detail })
+}
+
+/// Returns the check of the schema. `None` if it has every field of the pods.
+pub(super) fn check_schema(store: &StoreStats) -> Option<ReadinessCheck> {
+    let detail = store.newer_fields.problem()?;
+    Some(ReadinessCheck { name: "schema".to_owned(), state: CheckState::Degraded, detail })
 }
 
 /// The number of failures in all parts.

@@ -95,6 +95,7 @@ impl StatusView {
         let has_losses = self.ebpf.as_ref().is_ok_and(|status| !status.problems(Instant::now()).is_empty());
         let mut checks = self.sources();
         checks.extend(decoding::check(self.service.store.stats(), self.sources.container_runtime.as_deref()));
+        checks.extend(decoding::check_schema(self.service.store.stats()));
         checks.extend(self.sources.save.as_ref().map(|report| {
             let report = report.load();
             let state = if report.problem.is_none() { CheckState::Ok } else { CheckState::Degraded };

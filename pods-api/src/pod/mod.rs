@@ -21,6 +21,7 @@ mod live_status;
 mod locate;
 mod mask_cache;
 mod merge;
+mod newer_fields;
 mod readiness;
 mod record;
 mod reported;

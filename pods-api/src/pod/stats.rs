@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::change::ChangeKind;
+use super::newer_fields::NewerFields;
 use super::undecodable::Undecodable;
 use crate::util::histogram::DurationHistogram;
 
@@ -20,6 +21,7 @@ pub struct StoreStats {
     /// The pods that these two sources have skipped. Their threads record them.
     pub(crate) undecodable_api_pods: Arc<Undecodable>,
     pub(crate) undecodable_kubelet_pods: Arc<Undecodable>,
+    pub(crate) newer_fields: NewerFields,
     /// The time from the exit of a container to the first event that shows it.
     pub(crate) exit_delays: DurationHistogram,
     is_runtime_confirmed: AtomicBool,

@@ -1,8 +1,8 @@
 //! Adds the members that the API server always writes to a tree of JSON values. Tests compare `json_write` with this.
 
+use pods_api_proto::markers::{ALWAYS_WRITTEN, NULLABLE};
 use serde_json::{Map, Value};
 
-use super::schema::always_written::ALWAYS_WRITTEN;
 use super::schema::{self, Cardinality, FieldSchema, FieldType, Leaf, MessageSchema};
 
 /// Adds the missing members to a pod, at every depth.
@@ -11,9 +11,8 @@ pub(super) fn complete_pod_json(pod: &mut Map<String, Value>) {
 }
 
 fn complete(object: &mut Map<String, Value>, message: &MessageSchema) {
-    let row = ALWAYS_WRITTEN.binary_search_by_key(&&*message.name, |(name, _)| name);
-    for name in row.map_or("", |row| ALWAYS_WRITTEN[row].1).split_ascii_whitespace() {
-        let (name, is_nullable) = name.strip_suffix('?').map_or((name, false), |name| (name, true));
+    for names @ (_, name) in ALWAYS_WRITTEN.iter().copied().filter(|(of, _)| *of == &*message.name) {
+        let is_nullable = NULLABLE.contains(&names);
         if !object.contains_key(name)
             && let Some(field) = message.by_proto_name(name)
         {
@@ -67,23 +66,9 @@ mod tests {
     }
 
     #[test]
-    fn table_is_sorted_and_names_fields_of_a_pod() {
-        assert!(ALWAYS_WRITTEN.is_sorted_by(|one, next| one.0 < next.0));
-        let (mut messages, mut next) = (vec![schema::pod()], 0);
-        while let Some(message) = messages.get(next).copied() {
-            for inner in message.fields.iter().filter_map(FieldSchema::message) {
-                if !messages.iter().any(|known| known.name == inner.name) {
-                    messages.push(inner);
-                }
-            }
-            next += 1;
-        }
-        for (name, fields) in ALWAYS_WRITTEN {
-            let message = messages.iter().find(|message| &*message.name == *name).expect(name);
-            for field in fields.split_ascii_whitespace() {
-                assert!(message.by_proto_name(field.trim_end_matches('?')).is_some(), "{name}.{field}");
-            }
-        }
+    fn required_members_of_the_newest_messages_are_added() {
+        let pod = completed(json!({"spec": {"securityContext": {"seccompProfile": {"oci": {}}}}}));
+        assert_eq!(pod["spec"]["securityContext"]["seccompProfile"], json!({"type": "", "oci": {"ref": ""}}));
     }
 
     #[test]

@@ -1,10 +1,30 @@
-//! Keeps the fields of a later Kubernetes in a status that was decoded, changed and encoded again.
+//! Finds the fields of a later Kubernetes, and keeps them in a status that was decoded, changed and encoded again.
 
 use super::number;
 use super::schema::{self, Cardinality, FieldSchema, MessageSchema};
 use super::varint::{put_length_field, text_of, valid_fields, values_of};
 
-/// Returns an encoded PodStatus with those fields of `original` that the schema lacks, at every depth.
+/// Calls `found` with the message and the number of each field of an encoded Pod that the schema lacks.
+pub(crate) fn for_each_future_field(pod: &[u8], found: &mut dyn FnMut(&'static str, u32)) {
+    search(schema::pod(), pod, found);
+}
+
+fn search(schema: &'static MessageSchema, message: &[u8], found: &mut dyn FnMut(&'static str, u32)) {
+    for field in valid_fields(message) {
+        let Some(known) = schema.by_number(field.number) else {
+            found(&schema.name, field.number);
+            continue;
+        };
+        // No map of a Pod has messages with fields as its values.
+        if let Some((inner, value)) =
+            known.message().filter(|_| known.cardinality != Cardinality::Map).zip(field.bytes())
+        {
+            search(inner, value, found);
+        }
+    }
+}
+
+/// Returns an encoded PodStatus with those fields of `original` that its Rust type lacks, at every depth.
 pub(crate) fn with_future_fields(status: &[u8], original: &[u8]) -> Vec<u8> {
     let schema = schema::pod().by_number(number::POD_STATUS).and_then(FieldSchema::message);
     merge(schema.expect("a pod has a status"), status, original)
@@ -12,8 +32,9 @@ pub(crate) fn with_future_fields(status: &[u8], original: &[u8]) -> Vec<u8> {
 
 fn merge(schema: &MessageSchema, message: &[u8], original: &[u8]) -> Vec<u8> {
     let mut merged = Vec::with_capacity(original.len());
-    let mut future =
-        valid_fields(original).filter(|field| schema.by_number(field.number).is_none()).peekable();
+    let mut future = valid_fields(original)
+        .filter(|field| schema.by_number(field.number).is_none_or(|known| !known.is_in_struct))
+        .peekable();
     for field in valid_fields(message) {
         while let Some(earlier) = future.next_if(|future| future.number < field.number) {
             merged.extend(earlier.raw);

@@ -9,8 +9,7 @@ use serde_json::Value;
 
 use super::canonical::canonical_pod;
 use super::json::read_fields_v1;
-use super::schema::always_written::RequiredField;
-use super::schema::{self, Cardinality, FieldSchema, FieldType, Leaf, MessageSchema};
+use super::schema::{self, Cardinality, FieldSchema, FieldType, Leaf, MessageSchema, RequiredField};
 use super::text::repair_text;
 use super::time::format_rfc3339;
 use super::varint::{FieldValue, Fields, last_field, values_of};

@@ -5,13 +5,10 @@
 //!
 //! Descriptors do not contain everything that conversion needs. The rest is in the schema's markers and in `go_types`.
 
-pub(super) mod always_written;
 mod descriptors;
 mod go_types;
 
 use std::sync::LazyLock;
-
-use always_written::RequiredField;
 
 /// The schemas of Pod and of every message in it, by [`MessageId`]. Pod is the first.
 static MESSAGES: LazyLock<Vec<MessageSchema>> = LazyLock::new(descriptors::read);
@@ -66,10 +63,21 @@ pub(crate) struct MessageSchema {
     pub(crate) leaf: Option<Leaf>,
     /// The fields in the order of their numbers.
     pub(crate) fields: Box<[FieldSchema]>,
-    /// The fields that the Kubernetes API always writes, in the same order.
+    /// The fields that the Kubernetes API always writes, and the inlined messages, in the same order.
     pub(crate) required: Box<[RequiredField]>,
     /// For each field number the index into `fields` plus one, or 0 if there is no such field.
     by_number: Box<[u8]>,
+}
+
+/// A field that JSON has even if the encoded message lacks it, because it is empty or an access rule hides it.
+///
+/// Clients that are generated from OpenAPI, as those for Python and Java, reject a pod without a required member. And
+/// programs read `resources.limits` without a check for `resources`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RequiredField {
+    pub(crate) number: u32,
+    /// Whether its value is null then, and not the empty value of its type.
+    pub(crate) is_nullable: bool,
 }
 
 /// The schema of one field.
@@ -86,6 +94,8 @@ pub(crate) struct FieldSchema {
     pub(crate) is_inlined: bool,
     /// Whether a zero value is written; see [`pods_api_proto::markers::ZERO_IS_KEPT`].
     pub(crate) keeps_zero: bool,
+    /// Whether the Rust type of the message has this field. If not, decoding drops it.
+    pub(crate) is_in_struct: bool,
 }
 
 impl MessageSchema {
@@ -128,6 +138,12 @@ pub(crate) fn pod() -> &'static MessageSchema {
     &MESSAGES[0]
 }
 
+/// The names of the sources that a volume can have.
+pub(crate) fn volume_sources() -> impl Iterator<Item = &'static str> {
+    let sources = MESSAGES.iter().filter(|message| &*message.name == "VolumeSource");
+    sources.flat_map(|message| &message.fields).map(|field| &*field.name)
+}
+
 #[cfg(test)]
 mod tests {
     use pods_api_proto::markers::ZERO_IS_KEPT;
@@ -140,9 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn schema_has_every_message_and_field_of_a_pod() {
-        assert_eq!(MESSAGES.len(), 148);
-        assert_eq!(MESSAGES.iter().map(|message| message.fields.len()).sum::<usize>(), 660);
+    fn first_message_is_the_pod() {
         assert_eq!(&*pod().name, "Pod");
         assert_eq!(&*pod().by_number(3).unwrap().name, "status");
         assert!(pod().by_number(0).is_none() && pod().by_number(4).is_none());
@@ -226,29 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn inlined_messages_are_those_of_the_go_types() {
-        let mut inlined: Vec<String> = MESSAGES
-            .iter()
-            .flat_map(|message| &message.fields)
-            .filter(|field| field.is_inlined)
-            .map(|field| format!("{}={}", field.qualified_name, field.number))
-            .collect();
-        inlined.sort_unstable();
-        assert_eq!(
-            inlined,
-            [
-                "ConfigMapEnvSource.localObjectReference=1",
-                "ConfigMapKeySelector.localObjectReference=1",
-                "ConfigMapProjection.localObjectReference=1",
-                "ConfigMapVolumeSource.localObjectReference=1",
-                "EphemeralContainer.ephemeralContainerCommon=1",
-                "Probe.handler=1",
-                "SecretEnvSource.localObjectReference=1",
-                "SecretKeySelector.localObjectReference=1",
-                "SecretProjection.localObjectReference=1",
-                "Volume.volumeSource=2",
-            ]
-        );
+    fn fields_of_an_inlined_message_are_members_of_its_parent() {
         let members = message("Volume").json_members();
         let names = members.map(|(inlined, field)| (inlined.map(|field| &*field.name), &*field.name));
         assert!(names.take(2).eq([(None, "name"), (Some("volumeSource"), "hostPath")]));

@@ -168,6 +168,24 @@ pub fn with_unknown_fields(pod: &[u8], choices: &mut Choices<'_>) -> Bytes {
     out.into()
 }
 
+/// Gives each field the number that `new` returns for the name of its message and its number.
+#[cfg(test)]
+pub(crate) fn renumbered(pod: &[u8], new: &dyn Fn(&str, u32) -> u32) -> Bytes {
+    fn copy(message: &MessageSchema, bytes: &[u8], new: &dyn Fn(&str, u32) -> u32) -> Vec<u8> {
+        let mut out = Vec::new();
+        for wire in Fields::new(bytes).map(Result::unwrap) {
+            let (number, field) = (new(&message.name, wire.number), message.by_number(wire.number).unwrap());
+            match (wire.bytes(), field.message().filter(|_| field.cardinality != Cardinality::Map)) {
+                (Some(value), Some(inner)) => put_length_field(&mut out, number, &copy(inner, value, new)),
+                (Some(value), None) => put_length_field(&mut out, number, value),
+                (None, _) => put_varint_field(&mut out, number, wire.varint().unwrap()),
+            }
+        }
+        out
+    }
+    copy(schema::pod(), pod, new).into()
+}
+
 /// Returns a different encoding of the same pod: fields in another order, and messages in two parts.
 #[must_use]
 pub fn scrambled(pod: &[u8], choices: &mut Choices<'_>) -> Bytes {

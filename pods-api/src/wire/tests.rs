@@ -94,25 +94,24 @@ fn is_zero(value: &Value) -> bool {
     }
 }
 
-/// Asserts that `whole` contains everything in `part`. Other fields in `whole` must be zero, or `is_allowed` accepts
-/// their name.
-fn assert_contains(whole: &Value, part: &Value, path: &str, is_allowed: &dyn Fn(&str) -> bool) {
+/// Asserts that `whole` contains everything in `part`. Other fields in `whole` must be zero.
+fn assert_contains(whole: &Value, part: &Value, path: &str) {
     match (whole, part) {
         (Value::Object(whole), Value::Object(part)) => {
             for (key, part) in part {
                 let path = format!("{path}.{key}");
                 match whole.get(key) {
-                    Some(whole) => assert_contains(whole, part, &path, is_allowed),
+                    Some(whole) => assert_contains(whole, part, &path),
                     None => panic!("{path} is missing; expected {part}"),
                 }
             }
             for (key, extra) in whole.iter().filter(|(key, _)| !part.contains_key(*key)) {
-                assert!(is_zero(extra) || is_allowed(key), "{path}.{key} is unexpected: {extra}");
+                assert!(is_zero(extra), "{path}.{key} is unexpected: {extra}");
             }
         }
         (Value::Array(whole), Value::Array(part)) => {
             assert_eq!(whole.len(), part.len(), "{path}");
-            whole.iter().zip(part).for_each(|(whole, part)| assert_contains(whole, part, path, is_allowed));
+            whole.iter().zip(part).for_each(|(whole, part)| assert_contains(whole, part, path));
         }
         _ => assert_eq!(whole, part, "{path}"),
     }
@@ -149,16 +148,14 @@ proptest! {
     fn k8s_openapi_parses_the_json_as_the_same_pod(entropy in entropy()) {
         let json = pod_to_json(&testing::pod_bytes(&mut Choices::new(&entropy))).unwrap();
         let theirs: k8s_openapi::api::core::v1::Pod = serde_json::from_value(json.clone()).unwrap();
-        assert_contains(&serde_json::to_value(&theirs).unwrap(), &without_newest(json), "", &|_| false);
+        assert_same_in_older_schema(json, &serde_json::to_value(&theirs).unwrap());
     }
 
     #[test]
     fn k8s_pb_decodes_the_bytes_as_the_same_pod(entropy in entropy()) {
         let bytes = testing::pod_bytes(&mut Choices::new(&entropy));
         let theirs = k8s_pb::api::core::v1::Pod::decode(&*bytes).unwrap();
-        let theirs = pod_to_json(&theirs.encode_to_vec()).unwrap();
-        let is_newer = |field: &str| NEWER_THAN_K8S_PB.contains(&field) || NEWEST.contains(&field);
-        assert_contains(&pod_to_json(&bytes).unwrap(), &theirs, "", &is_newer);
+        assert_same_in_older_schema(pod_to_json(&bytes).unwrap(), &pod_to_json(&theirs.encode_to_vec()).unwrap());
     }
 
     #[test]
@@ -234,38 +231,21 @@ proptest! {
     }
 }
 
-/// Fields of Kubernetes 1.37 that the newest schema in k8s-pb does not have.
-const NEWER_THAN_K8S_PB: &[&str] = &[
-    "bindMountOptions",
-    "defaultUser",
-    "evictionResponders",
-    "message",
-    "mode",
-    "nodeAllocatableResourceClaimStatuses",
-    "protocol",
-    "schedulingGroup",
-    "user",
-    "volumeHealth",
-    "volumeStatus",
-];
-
-/// Fields of Kubernetes 1.38, which neither k8s-pb nor k8s-openapi has. `schema::tests` checks them.
-const NEWEST: &[&str] = &[
-    "cgroupOptions",
-    "extraNodeAllocatableResources",
-    "hostCgroupNamespace",
-    "oci",
-    "podNetwork",
-    "volumeStatuses",
-];
-
-fn without_newest(value: Value) -> Value {
-    match value {
-        Value::Object(object) => {
-            let older = object.into_iter().filter(|(key, _)| !NEWEST.contains(&key.as_str()));
-            older.map(|(key, value)| (key, without_newest(value))).collect()
+/// Asserts that each member that another crate has kept has our value. Those crates lack the newest fields.
+fn assert_same_in_older_schema(mut ours: Value, theirs: &Value) {
+    fn drop_newer(ours: &mut Value, theirs: &Value) {
+        match ours {
+            Value::Object(object) => {
+                object.retain(|key, _| theirs.get(key).is_some());
+                object.iter_mut().for_each(|(key, value)| drop_newer(value, &theirs[key]));
+            }
+            Value::Array(items) => {
+                (0..).zip(items).for_each(|(index, item)| drop_newer(item, &theirs[index]));
+            }
+            _ => {}
         }
-        Value::Array(items) => items.into_iter().map(without_newest).collect(),
-        scalar => scalar,
     }
+    assert!(ours.as_object().unwrap().keys().all(|part| theirs.get(part).is_some()), "{theirs}");
+    drop_newer(&mut ours, theirs);
+    assert_contains(theirs, &ours, "");
 }

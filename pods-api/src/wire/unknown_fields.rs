@@ -1,4 +1,7 @@
-//! Finds misspelled fields of a pod. [`encode_pod`](super::encode_pod) and the kubelet ignore them.
+//! Finds the fields of a manifest that are misspelled, or newer than the schema. [`encode_pod`](super::encode_pod) ignores
+//! them.
+
+use pods_api_proto::markers::KUBERNETES_VERSION;
 
 use super::encode::{FieldError, PathSegment, SHOWN_CHARS, clip};
 use super::schema::{self, Cardinality, FieldSchema, MessageSchema};
@@ -18,7 +21,8 @@ fn unknown_members(message: &'static MessageSchema, node: &TreeNode) -> Vec<Fiel
         let errors = match field {
             Some(field) => unknown_in_value(field, &member.value),
             None => {
-                vec![FieldError::new(&member.value, "is not a field, so the kubelet ignores it".to_owned())]
+                let reason = format!("is not a field in Kubernetes {KUBERNETES_VERSION}, so it is left out");
+                vec![FieldError::new(&member.value, reason)]
             }
         };
         let name = clip(&member.key, SHOWN_CHARS);

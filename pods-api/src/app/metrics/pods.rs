@@ -66,6 +66,11 @@ pub(crate) fn store(scrape: &mut Scrape<'_>, store: &PodStore, undecodable: u64)
         ChangeKind::ALL.map(|kind| ([("type", kind.as_str())], stats.events(kind))),
     )?;
     scrape.counter("pods_api_pods_rejected", "Pods from sources that did not decode", undecodable)?;
+    scrape.gauge(
+        "pods_api_unknown_fields",
+        "Fields of pods that this version does not know; above 0, upgrade pods-api",
+        stats.newer_fields.count(),
+    )?;
     let exits = stats.exit_delays.read();
     scrape.histogram(
         "pods_api_exit_delay_seconds",

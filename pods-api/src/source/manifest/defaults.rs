@@ -76,40 +76,6 @@ const VOLUME: [DefaultRow; 19] = [
     ("scaleIO", "fsType", TextIfZero("xfs")),
 ];
 
-/// Every source that a volume can have. A volume without a source is an `emptyDir`.
-pub(super) const VOLUME_SOURCES: [&str; 30] = [
-    "awsElasticBlockStore",
-    "azureDisk",
-    "azureFile",
-    "cephfs",
-    "cinder",
-    "configMap",
-    "csi",
-    "downwardAPI",
-    "emptyDir",
-    "ephemeral",
-    "fc",
-    "flexVolume",
-    "flocker",
-    "gcePersistentDisk",
-    "gitRepo",
-    "glusterfs",
-    "hostPath",
-    "image",
-    "iscsi",
-    "nfs",
-    "persistentVolumeClaim",
-    "photonPersistentDisk",
-    "portworxVolume",
-    "projected",
-    "quobyte",
-    "rbd",
-    "scaleIO",
-    "secret",
-    "storageos",
-    "vsphereVolume",
-];
-
 /// Sets all default values of a pod.
 pub(super) fn set_defaults(pod: &mut TreeNode) {
     let Some(spec) = pod.get_mut("spec") else { return };
@@ -237,7 +203,9 @@ fn set_host_port(port: &mut TreeNode) {
 }
 
 fn set_volume_defaults(volume: &mut TreeNode) {
-    if !VOLUME_SOURCES.iter().any(|source| volume.get(source).is_some()) {
+    // A volume without a source is an `emptyDir`. An unknown member can be a source of a newer Kubernetes.
+    let may_be_source = |member: &ObjectMember| &*member.key != "name" && volume.get(&member.key).is_some();
+    if !matches!(&volume.value, Value::Object(members) if members.iter().any(may_be_source)) {
         volume.set("emptyDir", TreeNode::new(Value::Object(Vec::new())));
     }
     set_each(volume, &VOLUME);

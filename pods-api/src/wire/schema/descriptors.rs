@@ -4,14 +4,13 @@
 
 use std::collections::HashMap;
 
-use pods_api_proto::markers::{INLINED, ZERO_IS_KEPT};
+use pods_api_proto::markers::{ALWAYS_WRITTEN, INLINED, NOT_IN_STRUCT, NULLABLE, ZERO_IS_KEPT};
 use prost::Message as _;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FieldDescriptorProto};
 
-use super::always_written::required_fields;
 use super::go_types::LEAVES;
-use super::{Cardinality, FieldSchema, FieldType, MessageId, MessageSchema};
+use super::{Cardinality, FieldSchema, FieldType, MessageId, MessageSchema, RequiredField};
 use crate::wire::varint::{text_of, values_of};
 
 const POD: &str = "k8s.io.api.core.v1.Pod";
@@ -66,7 +65,17 @@ fn read_field(
         },
         is_inlined: INLINED.contains(&names),
         keeps_zero: ZERO_IS_KEPT.contains(&names),
+        is_in_struct: !NOT_IN_STRUCT.contains(&names),
     }
+}
+
+fn required_fields(message: &str, fields: &[FieldSchema]) -> Box<[RequiredField]> {
+    let required = fields.iter().filter_map(|field| {
+        let names = (message, &*field.name);
+        let required = RequiredField { number: field.number, is_nullable: NULLABLE.contains(&names) };
+        (field.is_inlined || ALWAYS_WRITTEN.contains(&names)).then_some(required)
+    });
+    required.collect()
 }
 
 /// Returns the field with the value of an entry if `field` is a map. Entries are the only nested types of a Pod.

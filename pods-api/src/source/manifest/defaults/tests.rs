@@ -162,7 +162,8 @@ fn probes_and_hooks_get_defaults() {
 fn volumes_get_defaults() {
     let source = |text: &str| volume(text).volume_source.unwrap();
     assert!(source("{name: a}").empty_dir.is_some());
-    assert!(source("{name: a, unheardOf: {}}").empty_dir.is_some());
+    assert_eq!(volume("{name: a, unheardOf: {}}").volume_source, None);
+    assert!(source("{name: a, hostPath: null}").empty_dir.is_some());
     assert!(source("{name: a, hostPath: {path: /x}}").empty_dir.is_none());
     assert_eq!(source("{name: a, hostPath: {path: /x}}").host_path.unwrap().r#type, Some(String::new()));
     assert_eq!(source("{name: a, secret: {}}").secret.unwrap().default_mode, Some(0o644));
@@ -183,15 +184,6 @@ fn volumes_get_defaults() {
     assert_eq!(source("{name: a, image: {reference: a}}").image.unwrap().pull_policy(), "Always");
     let claim = source("{name: a, ephemeral: {volumeClaimTemplate: {spec: {}}}}").ephemeral.unwrap();
     assert_eq!(claim.volume_claim_template.unwrap().spec.unwrap().volume_mode, Some("Filesystem".to_owned()));
-}
-
-#[test]
-fn list_of_volume_sources_matches_the_schema() {
-    let pool = prost_reflect::DescriptorPool::decode(pods_api_proto::DESCRIPTOR_SET).unwrap();
-    let message = pool.get_message_by_name("k8s.io.api.core.v1.VolumeSource").unwrap();
-    let mut names: Vec<_> = message.fields().map(|field| field.json_name().to_owned()).collect();
-    names.sort_unstable();
-    assert_eq!(names, VOLUME_SOURCES);
 }
 
 #[test]

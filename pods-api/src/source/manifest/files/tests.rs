@@ -137,10 +137,7 @@ fn report_names_what_the_kubelet_ignores_in_a_valid_file() {
     fixture.write("a", &manifest("a", "1").replace("metadata:", "comand: [sh], metadata:"));
     assert_eq!(fixture.rescan(0.0), set(&["a-n 1"]));
     let report = fixture.report();
-    assert!(
-        report.problems[0].ends_with(": comand: is not a field, so the kubelet ignores it"),
-        "{report:?}"
-    );
+    assert!(report.problems[0].contains(": comand: is not a field in Kubernetes 1."), "{report:?}");
     fixture.write("a", &manifest("a", "1"));
     fixture.rescan(1.0);
     assert_eq!((fixture.report().problems, report.failing), (vec![], 0));

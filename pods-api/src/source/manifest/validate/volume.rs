@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
-use super::super::defaults::VOLUME_SOURCES;
 use super::super::problem::FieldPath;
 use super::{Validator, items, syntax, text};
+use crate::wire::volume_sources;
 use crate::wire::{Quantity, TreeNode, Value};
 
 /// Volume sources that refer to an API object. Some kubelets reject them in a static pod.
@@ -18,8 +18,9 @@ impl Validator {
         for (volume, at) in items(spec, "volumes", &at) {
             self.check_required(volume, "name", &at, syntax::DNS_LABEL);
             self.check_unique(&mut names, text(volume, "name"), volume, &at.field("name"));
-            let sources: Vec<_> =
-                VOLUME_SOURCES.iter().filter(|source| volume.get(source).is_some()).collect();
+            let mut sources: Vec<_> =
+                volume_sources().filter(|source| volume.get(source).is_some()).collect();
+            sources.sort_unstable();
             if let [first, second, ..] = sources[..] {
                 self.add_problem(volume, &at, format!("has two sources, {first} and {second}"));
             }

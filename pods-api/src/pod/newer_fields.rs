@@ -1,0 +1,55 @@
+//! Remembers the fields of served pods that the schema lacks. They show that the cluster is newer than this server.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use pods_api_proto::markers::KUBERNETES_VERSION;
+
+use crate::util::lock;
+use crate::wire::for_each_future_field;
+
+/// How many fields are remembered. A source can send any number.
+const MAX_FIELDS: usize = 64;
+/// How many of them a message names.
+const NAMED_FIELDS: usize = 5;
+
+/// The message and the number of each such field since the start. The store's thread adds them, and any thread reads.
+#[derive(Debug, Default)]
+pub(crate) struct NewerFields(Mutex<BTreeSet<(&'static str, u32)>>);
+
+impl NewerFields {
+    /// Looks at a pod that has changed. Logs the first pod with such fields.
+    pub(crate) fn record(&self, pod: &[u8]) {
+        let mut is_first = false;
+        for_each_future_field(pod, &mut |message, number| {
+            let mut fields = lock(&self.0);
+            is_first |= fields.is_empty();
+            if fields.len() < MAX_FIELDS {
+                fields.insert((message, number));
+            }
+        });
+        if let Some(problem) = is_first.then(|| self.problem()).flatten() {
+            tracing::warn!("{problem}");
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        lock(&self.0).len()
+    }
+
+    /// Says what is missing, and what to do. `None` if the schema has every field.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let name = |(message, number): &(_, _)| format!("field {number} of {message}");
+        let names: Vec<_> = lock(&self.0).iter().take(NAMED_FIELDS).map(name).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "pods have unknown fields, such as {}, so the cluster seems to be newer than Kubernetes \
+                 {KUBERNETES_VERSION}; protobuf has them, but JSON and field masks do not; upgrade pods-api",
+                names.join(", ")
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;
