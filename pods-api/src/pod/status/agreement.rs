@@ -1,13 +1,13 @@
 //! Finds the status on which kubelet and runtime agree, if what was shown before contradicts it.
 //!
 //! Such a report is usually just late. But a kubelet also forgets: after a reboot, it can run a failed pod again, wait
-//! for a container that had ended, or count restarts from zero. The two cases can look the same, so the store waits for
-//! a newer report, and follows the kubelet if none comes.
+//! for a container that had ended, or count restarts from zero. And a newer kubelet can have other rules. The cases can
+//! look the same, so the store waits for a newer report, and follows the kubelet if none comes.
 
 use super::choice::{Witness, choose, is_ahead};
+use super::conditions::is_sandbox_ready;
 use super::facts::PodFacts;
-use super::forgotten::is_later;
-use super::{Context, StatusInputs, containers, convert, derive, entry, phase, v1};
+use super::{Context, StatusInputs, containers, derive, entry, phase, v1};
 use crate::pod::BaseOrigin;
 
 /// Returns the status of a server that has shown nothing yet, if kubelet and runtime agree and `status` differs from it.
@@ -36,28 +36,29 @@ pub(super) fn other_status(inputs: &StatusInputs<'_>, status: &v1::PodStatus) ->
 /// Whether the kubelet may have ended the pod and removed its containers, while its reports wait for the API server. That
 /// wait has no limit, and the empty runtime would agree with a report from before the first container.
 fn may_be_removed(inputs: &StatusInputs<'_>, base: &v1::PodStatus) -> bool {
-    let booted_at = inputs.booted_at.map(convert::time_from_seconds);
     let mut starts = inputs.previous.into_iter().flat_map(entry::all).filter_map(entry::started_at);
     inputs.origin == BaseOrigin::ApiServer
         && !phase::is_terminal(base.phase())
         && inputs.has_runtime
         && inputs.runtime.active_sandbox().is_none()
-        && starts.any(|start| !is_later(booted_at, Some(start)))
+        && starts.any(|start| start.seconds() > inputs.booted_at.unwrap_or_default())
 }
 
 /// Whether the kubelet is about to end the pod. It reports the final phase to the API server only after it has stopped
-/// the sandbox, which can take long.
+/// the sandbox, which can take long. Its own socket shows that phase at once.
 fn is_ending(inputs: &StatusInputs<'_>, base: &v1::PodStatus) -> bool {
     if phase::is_terminal(base.phase()) {
         return entry::all(base).any(entry::is_running);
     }
     let context = Context { inputs: *inputs, facts: &PodFacts::new(inputs.pod) };
-    phase::have_all_ended(&context, &containers::derive(&context, |name| choose(inputs, name)))
+    inputs.origin == BaseOrigin::ApiServer
+        && phase::have_all_ended(&context, &containers::derive(&context, |name| choose(inputs, name)))
 }
 
 fn has_same_states(one: &v1::PodStatus, other: &v1::PodStatus) -> bool {
     fn state(entry: &v1::ContainerStatus) -> impl PartialEq {
         (entry.container_id(), entry.restart_count(), &entry.state)
     }
-    one.phase() == other.phase() && entry::all(one).map(state).eq(entry::all(other).map(state))
+    (one.phase(), is_sandbox_ready(one)) == (other.phase(), is_sandbox_ready(other))
+        && entry::all(one).map(state).eq(entry::all(other).map(state))
 }

@@ -3,7 +3,7 @@
 use super::containers::DerivedContainer;
 use super::facts::{PodFacts, Role};
 use super::view::{RuntimePod, SandboxNetwork};
-use super::{Context, Time, convert, entry, phase, runs_unknown_container, v1};
+use super::{Context, StatusInputs, Time, convert, entry, phase, runs_unknown_container, v1};
 use crate::pod::KUBELET_CONDITIONS;
 
 const READY_TO_START: &str = "PodReadyToStartContainers";
@@ -89,17 +89,31 @@ fn ready_to_start(facts: &PodFacts<'_>, runtime: &RuntimePod) -> ConditionValue 
     ConditionValue::no("PodSandboxNotReady", problem.to_owned())
 }
 
-/// Whether the kubelet's condition for the sandbox agrees with the runtime's view, or is ahead of it. A sandbox can end
-/// without a change of its containers.
+/// What a status says about its sandbox. `None` if it lacks that condition.
+pub(super) fn is_sandbox_ready(status: &v1::PodStatus) -> Option<bool> {
+    find(&status.conditions, READY_TO_START).map(|condition| condition.status() == "True")
+}
+
+/// Whether the runtime has no newer fact about the sandbox than the kubelet's status. A sandbox can become ready, or end,
+/// without a change of its containers. What else the kubelet demands of a sandbox is its own matter.
 pub(super) fn shows_sandbox(context: &Context<'_>, base: &v1::PodStatus) -> bool {
-    let Some(reported) = find(&base.conditions, READY_TO_START) else { return true };
-    let (runtime, is_final) = (context.inputs.runtime, phase::is_terminal(base.phase()));
-    let is_ready = ready_to_start(context.facts, runtime).is_true;
-    if reported.status() != "True" {
-        return !is_ready || is_final;
+    let StatusInputs { runtime, previous, is_base_newer, .. } = context.inputs;
+    let is_final = phase::is_terminal(base.phase());
+    match (is_sandbox_ready(base), runtime.active_sandbox()) {
+        (None, _) | (Some(true), Some(_)) | (Some(false), None) => true,
+        (Some(false), Some(active)) => {
+            let mut its_containers = runtime.containers().iter().filter(|it| it.sandbox == active.id);
+            is_final
+                || its_containers.any(|it| entry::all(base).any(|entry| entry::is_about(entry, it)))
+                || !ready_to_start(context.facts, runtime).is_true
+        }
+        // A late report must not take back the end of the sandbox.
+        (Some(true), None) if is_final => previous.and_then(is_sandbox_ready) != Some(false),
+        (Some(true), None) => {
+            let is_new = runtime.is_absent() && !context.facts.is_deleted;
+            is_base_newer && (is_new || runs_unknown_container(base, runtime))
+        }
     }
-    let is_new = runtime.is_absent() && !is_final && !context.facts.is_deleted;
-    is_ready || (context.inputs.is_base_newer && (is_new || runs_unknown_container(base, runtime)))
 }
 
 /// The condition `ContainersReady`. Its message names sidecars first, as in the spec.

@@ -182,6 +182,15 @@ fn kubelet_wins_a_dispute_unless_it_still_has_an_end_to_report() {
 }
 
 #[test]
+fn settled_report_wins_whatever_the_kubelet_demands_of_a_sandbox() {
+    for (ips, value) in [(&[][..], "True"), (&["10.0.0.1"], "False")] {
+        let base = ready().pod_ips(ips).condition("PodReadyToStartContainers", value, 7);
+        let served = decision(&one(running().ips(ips)).base(base.clone())).status.unwrap();
+        assert_eq!(v1::PodStatus::decode(served).unwrap(), base.build());
+    }
+}
+
+#[test]
 fn late_report_of_the_api_server_takes_back_no_removed_container_of_this_boot() {
     let creating = begun("Pending").waiting("a", "", "ContainerCreating");
     let failed = begun("Failed").terminated("a", "a0", 7, "Error").with(|entry| {

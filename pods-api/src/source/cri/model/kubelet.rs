@@ -25,6 +25,8 @@ pub(super) struct ModelKubelet {
     pub(super) has_started_over: bool,
     /// Whether it cannot create containers, for example because a Secret is gone.
     pub(super) is_blocked: bool,
+    /// Whether a newer kubelet leaves a pod running after its last container.
+    pub(super) outlasts_containers: bool,
     /// The last byte of the node's address.
     pub(super) address: u8,
     pub(super) plan: VecDeque<KubeletAction>,
@@ -152,7 +154,7 @@ fn is_initialized(spec: &ModelSpec, runtime: &ModelRuntime) -> bool {
 }
 
 /// Whether all regular containers have ended for good.
-fn is_done(spec: &ModelSpec, runtime: &ModelRuntime) -> bool {
+pub(super) fn is_done(spec: &ModelSpec, runtime: &ModelRuntime) -> bool {
     spec.containers.iter().filter(|it| it.kind == ContainerKind::Regular).all(|container| {
         let newest = runtime.named(container.name).next();
         newest.is_some_and(|it| it.state == RunState::Exited && !spec.restarts(container, it.exit_code))

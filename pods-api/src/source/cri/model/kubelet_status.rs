@@ -2,12 +2,13 @@
 
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::kubelet::{ModelKubelet, PodEnding};
+use super::kubelet::{ModelKubelet, PodEnding, is_done};
 use super::runtime::ModelRuntime;
 use super::spec::{ContainerKind, ModelContainer, ModelSpec};
 use super::v1;
 use crate::pod::status::{Container, RunState};
 
+pub(super) const NEWER_REASON: &str = "Newer";
 const RESTARTING_ALL: &str = "RestartingAllContainers";
 
 impl ModelKubelet {
@@ -20,6 +21,10 @@ impl ModelKubelet {
             _ if matches!(self.ending, Some(PodEnding::Evicted | PodEnding::ShutDown)) => "Failed",
             "Succeeded" | "Failed" if self.is_restarting_all => self.status.phase(),
             "Pending" if has_stopped => "Failed",
+            "Succeeded" | "Failed" if self.outlasts_containers && !has_stopped && is_done(spec, runtime) => {
+                "Running"
+            }
+            "Succeeded" if spec.has_newer_kubelet => "Failed",
             phase => phase,
         };
         let is_initialized = self.status.conditions.get(1).is_some_and(|it| it.status() == "True")
@@ -57,6 +62,18 @@ impl ModelKubelet {
             volume_statuses: vec![Default::default()],
             ..Default::default()
         };
+        if spec.has_newer_kubelet {
+            self.apply_newer_rules(runtime);
+        }
+    }
+
+    fn apply_newer_rules(&mut self, runtime: &ModelRuntime) {
+        let has_begun = self.status.container_statuses.iter().any(v1::ContainerStatus::started);
+        let for_sandbox = self.is_final() || (runtime.has_sandbox() && !has_begun);
+        self.status.conditions[0].status = Some(if for_sandbox { "True" } else { "False" }.into());
+        self.status.conditions[2].status = Some("False".into());
+        let reasons = self.status.conditions.iter_mut().map(|condition| &mut condition.reason);
+        reasons.chain([&mut self.status.reason]).for_each(|reason| *reason = Some(NEWER_REASON.into()));
     }
 
     fn entry(&self, container: &ModelContainer, runtime: &ModelRuntime) -> v1::ContainerStatus {

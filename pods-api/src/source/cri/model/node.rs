@@ -183,6 +183,7 @@ impl ModelNode {
             self.trace.push(format!("kubelet: {action:?}"));
             return true;
         }
+        self.kubelet.outlasts_containers = self.spec.has_newer_kubelet && self.has_socket;
         self.kubelet.sync(&self.spec, &self.runtime, &mut self.random);
         self.trace.push(format!("kubelet: {}", describe(&self.kubelet.status)));
         self.socket.report(Some(encode(&self.pod, &self.kubelet.status)));
@@ -288,7 +289,10 @@ impl ModelNode {
         let status = status_of(self.served.insert(pod)).unwrap_or_default();
         self.shown = v1::PodStatus::decode(status).unwrap();
         self.trace.push(format!("  SHOWN {from:?}: {}", describe(&self.shown)));
-        if self.boot.may_run_again || self.boot.has_shut_down && self.shown.phase() == "Failed" {
+        if self.spec.has_newer_kubelet
+            || self.boot.may_run_again
+            || self.boot.has_shut_down && self.shown.phase() == "Failed"
+        {
             self.history.forget_phase();
         }
         if self.boot.may_count_again {

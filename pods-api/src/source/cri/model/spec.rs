@@ -15,6 +15,8 @@ pub(super) struct ModelSpec {
     pub(super) is_static: bool,
     pub(super) has_deadline: bool,
     pub(super) is_on_host_network: bool,
+    /// Whether the kubelet is a later one, whose conditions, reasons and final phase differ from our rules.
+    pub(super) has_newer_kubelet: bool,
     pub(super) containers: Vec<ModelContainer>,
 }
 
@@ -63,6 +65,7 @@ impl ModelSpec {
             is_static,
             has_deadline,
             is_on_host_network: random.clone().u64(..).is_multiple_of(3),
+            has_newer_kubelet: random.clone().u64(..) % 15 >= 12,
             containers,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::super::kubelet_status::NEWER_REASON;
 use super::ModelStep::{Call, Connect, FromApiServer, FromKubelet, FromRuntime, List, ReceiveAnswer, Wait};
 use super::{Checked, ModelNode, StatusHistory, describe, v1};
 
@@ -93,9 +94,11 @@ fn compare(shown: &v1::PodStatus, expected: &v1::PodStatus, whose: &str) -> Chec
     // A finished pod keeps the address and the start time that a new kubelet has forgotten.
     let is_final = matches!(expected.phase(), "Succeeded" | "Failed");
     let start = |status: &v1::PodStatus| status.start_time.map(|time| time.seconds());
+    let is_newer = |status: &v1::PodStatus| status.reason() == NEWER_REASON;
     let parts = [
         ("phase", shown.phase() == expected.phase()),
         ("status", describe(shown) == describe(expected)),
+        ("reason", !is_newer(expected) || reasons(shown).eq(reasons(expected))),
         ("host IP", shown.host_i_ps == expected.host_i_ps),
         ("pod IP", shown.pod_i_ps == expected.pod_i_ps || (is_final && expected.pod_i_ps.is_empty())),
         ("start time", start(shown) == start(expected) || is_final),
@@ -104,4 +107,8 @@ fn compare(shown: &v1::PodStatus, expected: &v1::PodStatus, whose: &str) -> Chec
         Some((part, _)) => Err(format!("the {part} is not {whose}")),
         None => Ok(()),
     }
+}
+
+fn reasons(status: &v1::PodStatus) -> impl Iterator<Item = &str> {
+    status.conditions.iter().map(v1::PodCondition::reason).chain([status.reason()])
 }
