@@ -30,7 +30,7 @@ use crate::setup::ExperimentSetup;
 
 const EXEC: &str = "from exec to the pod";
 const PACKET: &str = "from the first packet to the pod";
-const FIFO: &str = "/run/first-sight";
+const FIFO: &str = "/run/pods-api/first-sight";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A row, the name of a pod, and when the kubelet's watch has shown what that row needs.

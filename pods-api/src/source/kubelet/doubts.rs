@@ -25,6 +25,11 @@ impl Doubts {
         has_room
     }
 
+    /// Records that a pod has left the list.
+    pub(super) fn remove(&mut self, uid: &PodUid) {
+        self.0.remove(uid);
+    }
+
     /// The pod that is due first, and when.
     pub(super) fn first(&self) -> Option<(Instant, PodUid)> {
         self.0.iter().map(|(uid, (due, _))| (*due, uid.clone())).min()

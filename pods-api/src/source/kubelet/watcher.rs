@@ -122,7 +122,7 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
                 Some(result) = call.task.join_next() => {
                     match (result.expect("the task neither panics nor is aborted"), &call.uid) {
                         (Ok(_), Some(uid)) if call.newer.contains(uid) => {}
-                        (Ok(pods), Some(uid)) => self.apply_get(uid, pods.first()),
+                        (Ok(pods), Some(uid)) => self.apply_get(uid, pods.first(), &mut doubts),
                         (Ok(pods), None) => {
                             self.apply_list(&pods, &call.newer);
                             schedule.listed(Instant::now(), call.started.elapsed());
@@ -182,10 +182,10 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         None
     }
 
-    fn apply_get(&mut self, uid: &PodUid, pod: Option<&Bytes>) {
+    fn apply_get(&mut self, uid: &PodUid, pod: Option<&Bytes>, doubts: &mut Doubts) {
         let update = match pod {
             Some(pod) => read_or_skip(pod, &self.config).map(|pod| self.sent.change(&pod)),
-            None => self.sent.remove(uid),
+            None => self.sent.remove(uid).inspect(|_| doubts.remove(uid)),
         };
         update.into_iter().for_each(|update| self.send(update));
     }

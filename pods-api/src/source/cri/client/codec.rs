@@ -12,9 +12,9 @@ use prost::Message;
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::Channel;
 use crate::wire::repair_message;
 
 const SERVICE: &str = "runtime.v1.RuntimeService";
@@ -61,7 +61,7 @@ pub(super) fn is_undecodable(status: &Status) -> bool {
 
 async fn ready(channel: &Channel) -> Result<Grpc<Channel>, Status> {
     let mut client = Grpc::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    client.ready().await.map_err(|error| Status::from_error(error.into()))?;
+    client.ready().await.map_err(Status::from_error)?;
     Ok(client)
 }
 

@@ -4,10 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::net::UnixStream;
-use tonic::transport::Channel;
 
+use super::Channel;
 use super::CriError;
-use crate::util::dial;
 
 /// The sockets of Kubernetes distributions come first, because a containerd at the usual path may belong to Docker.
 const DEFAULT_SOCKETS: [&str; 7] = [
@@ -33,7 +32,7 @@ pub(super) async fn open_channel(socket: &Path, timeout: Duration) -> Result<Cha
     let stream = UnixStream::connect(socket)
         .await
         .map_err(|error| CriError::from_connect(socket.to_owned(), error))?;
-    match tokio::time::timeout(timeout, dial::connect(dial::endpoint(), stream)).await {
+    match tokio::time::timeout(timeout, Channel::open(stream)).await {
         Ok(channel) => {
             channel.map_err(|error| CriError::NoCri { socket: socket.to_owned(), reason: error.to_string() })
         }

@@ -3,6 +3,7 @@
 //! A [`CriClient`] is one connection and does not reconnect. After a reconnect everything has to be read again, so the
 //! caller must notice that the connection ended. Runs on the `runtime` thread.
 
+mod channel;
 mod codec;
 mod connect;
 mod convert;
@@ -18,10 +19,10 @@ use std::time::{Duration, Instant};
 
 use pods_api_proto::runtime::v1 as cri;
 use prost::Message;
-use tonic::transport::Channel;
 
 use crate::pod::status::{Container, RunState, RuntimePod, Sandbox};
 use crate::pod::{ContainerId, PodUid, SandboxId};
+use channel::Channel;
 pub(super) use codec::subscribe;
 pub use connect::default_sockets;
 pub(super) use error::CriError;

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use super::expected::{CREATION_LAG, EXIT_LAG, ExpectedChange, MAX_EXPECTED, MIN_READ_INTERVAL};
+use super::expected::{
+    CONFIRMATION_LAG, CREATION_LAG, EXIT_LAG, ExpectedChange, MAX_EXPECTED, MIN_READ_INTERVAL,
+};
 use super::{ChangedPart, ChangedPod, PodTracker, late_reason_reads};
 use crate::pod::{ContainerId, RuntimeHint};
 use crate::source::cri::client::LookupScope;
@@ -18,6 +20,9 @@ impl PodTracker {
         match event {
             RuntimeEvent::Created(id) => self.expect(id, ExpectedChange::Created, CREATION_LAG, now),
             RuntimeEvent::Started(id) => self.read_until(id, ExpectedChange::Started, now),
+            RuntimeEvent::Stopped(id) if self.has_shown_exit(&id) => {
+                self.expect(id, ExpectedChange::Ended, CONFIRMATION_LAG, now);
+            }
             RuntimeEvent::Stopped(id) => self.read_until(id, ExpectedChange::Ended, now),
             RuntimeEvent::Updated(id) => {
                 self.request_read(&self.owners.get(&id)?.clone(), ChangedPart::Id(id));
@@ -97,6 +102,10 @@ impl PodTracker {
             Some(EventSource::Cri | EventSource::None) => self.read_until(id, ExpectedChange::Ended, now),
         }
         self.show_facts(&uid)
+    }
+
+    fn has_shown_exit(&self, id: &ContainerId) -> bool {
+        self.owners.contains_key(id) && self.facts.get(id).is_some_and(|facts| facts.exit.is_some())
     }
 
     /// Reads the pod of a container or sandbox now, and from then on until it shows the change.

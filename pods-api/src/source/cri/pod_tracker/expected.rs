@@ -14,9 +14,12 @@ use crate::pod::status::{RunState, RuntimePod};
 pub(super) const MAX_STATUS_LAG: Duration = Duration::from_secs(5);
 /// The delay before a pod is read after the exit of a container.
 ///
-/// containerd reports the exit, cleans up for about 20 ms, and then reports the deletion of the task, which causes a
-/// read at once. An earlier read would not show the exit. This delay is for a runtime that stalls.
-pub(super) const EXIT_LAG: Duration = Duration::from_millis(50);
+/// containerd reports the exit, cleans up for 20 ms or on a busy node for longer, and then reports the deletion of the
+/// task, which causes a read. An earlier read would not show the exit. This delay is for a runtime that stalls.
+pub(super) const EXIT_LAG: Duration = Duration::from_millis(250);
+/// The delay from the deletion of a task to the read that confirms an exit which is already shown. containerd updates
+/// its status after that event.
+pub(super) const CONFIRMATION_LAG: Duration = Duration::from_millis(10);
 /// The delay before a new container is looked up. containerd reports it shortly before it lists it.
 pub(super) const CREATION_LAG: Duration = Duration::from_millis(20);
 pub(super) const MIN_READ_INTERVAL: Duration = Duration::from_millis(5);

@@ -41,7 +41,9 @@ fn pod_is_read_when_the_runtime_may_show_the_exit() {
     assert_eq!(fixture.start_reads(), [] as [&str; 0]);
     let now = fixture.now;
     fixture.tracker.apply_event(RuntimeEvent::Stopped("a0".into()), now);
-    assert_eq!(fixture.start_reads(), ["p"]);
+    assert_eq!(fixture.start_reads(), [] as [&str; 0]);
+    assert_eq!(fixture.wait(expected::CONFIRMATION_LAG).start_reads(), ["p"]);
+    let now = fixture.now;
     fixture.read("p", &ended("Error"), now);
     assert_eq!(fixture.tracker.expected.len(), 0);
 
