@@ -36,7 +36,9 @@ pub(super) fn other_status(inputs: &StatusInputs<'_>, status: &v1::PodStatus) ->
 /// Whether the kubelet may have ended the pod and removed its containers, while its reports wait for the API server. That
 /// wait has no limit, and the empty runtime would agree with a report from before the first container.
 fn may_be_removed(inputs: &StatusInputs<'_>, base: &v1::PodStatus) -> bool {
-    let mut starts = inputs.previous.into_iter().flat_map(entry::all).filter_map(entry::started_at);
+    let shown = inputs.previous.into_iter().flat_map(entry::all);
+    let removed = shown.filter(|entry| entry::names_unknown_container(entry, inputs.runtime));
+    let mut starts = removed.filter_map(entry::started_at);
     inputs.origin == BaseOrigin::ApiServer
         && !phase::is_terminal(base.phase())
         && inputs.has_runtime
