@@ -14,7 +14,7 @@ use crate::shell::{cargo, exit_code};
 pub(crate) const PACKAGES: [&str; 5] =
     ["pods-api", "pods-api-client", "pods-api-common", "pods-api-proto", "xtask"];
 /// The test programs of these packages that are quick.
-const TESTS: [&str; 4] = ["cache", "integration", "run", "upstream"];
+const TESTS: [&str; 3] = ["cache", "integration", "run"];
 /// The unit tests that need the eBPF programs, or busybox.
 const WITH_TOOLS: &str = "(test(kernel::ebpf_maps::) | test(/^files::tests::archive_/))";
 
