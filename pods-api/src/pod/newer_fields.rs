@@ -5,6 +5,7 @@ use std::sync::Mutex;
 
 use pods_api_proto::markers::KUBERNETES_VERSION;
 
+use super::change::PodChange;
 use crate::util::lock;
 use crate::wire::for_each_future_field;
 
@@ -19,9 +20,11 @@ pub(crate) struct NewerFields(Mutex<BTreeSet<(&'static str, u32)>>);
 
 impl NewerFields {
     /// Looks at a pod that has changed. Logs the first pod with such fields.
-    pub(crate) fn record(&self, pod: &[u8]) {
+    pub(crate) fn record(&self, change: &PodChange) {
+        let Some(pod) = change.new_state() else { return };
+        let old = change.old_state().map_or(&[][..], |old| old.pod_bytes());
         let mut is_first = false;
-        for_each_future_field(pod, &mut |message, number| {
+        for_each_future_field(pod.pod_bytes(), old, &mut |message, number| {
             let mut fields = lock(&self.0);
             is_first |= fields.is_empty();
             if fields.len() < MAX_FIELDS {

@@ -328,7 +328,7 @@ impl<S: EventSink> StoreWriter<S> {
         let snapshot = Arc::new(Snapshot::new(self.revision, self.table.clone(), self.tombstones.clone()));
         self.published.store(snapshot.clone());
         self.sink.publish(&snapshot, &self.changes);
-        self.changes.iter().for_each(|change| self.stats.newer_fields.record(change.record().pod_bytes()));
+        self.changes.iter().for_each(|change| self.stats.newer_fields.record(change));
         self.exits.record_delays(&self.stats.exit_delays);
         self.changes.clear();
         self.stats.count_publication(start.elapsed());

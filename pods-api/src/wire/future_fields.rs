@@ -2,11 +2,20 @@
 
 use super::number;
 use super::schema::{self, Cardinality, FieldSchema, MessageSchema};
-use super::varint::{put_length_field, text_of, valid_fields, values_of};
+use super::varint::{Field, put_length_field, text_of, valid_fields, values_of};
 
 /// Calls `found` with the message and the number of each field of an encoded Pod that the schema lacks.
-pub(crate) fn for_each_future_field(pod: &[u8], found: &mut dyn FnMut(&'static str, u32)) {
-    search(schema::pod(), pod, found);
+///
+/// `old` is the state before, or empty. A change of labels must stay cheap, so this skips a spec or a status that `old`
+/// has, too, and searches the metadata only of a new pod.
+pub(crate) fn for_each_future_field(pod: &[u8], old: &[u8], found: &mut dyn FnMut(&'static str, u32)) {
+    let mut old = valid_fields(old);
+    let is_new = |part: &Field<'_>| {
+        old.next().is_none_or(|old| part.number != number::POD_METADATA && old.raw != part.raw)
+    };
+    for part in valid_fields(pod).filter(is_new) {
+        search(schema::pod(), part.raw, found);
+    }
 }
 
 fn search(schema: &'static MessageSchema, message: &[u8], found: &mut dyn FnMut(&'static str, u32)) {

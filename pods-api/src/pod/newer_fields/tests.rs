@@ -87,6 +87,6 @@ fn pods_of_a_newer_kubernetes_are_served_whole_and_reported() {
 
 fn unknown_fields(pod: &[u8]) -> Vec<(&'static str, u32)> {
     let mut fields = Vec::new();
-    crate::wire::for_each_future_field(pod, &mut |message, number| fields.push((message, number)));
+    crate::wire::for_each_future_field(pod, &[], &mut |message, number| fields.push((message, number)));
     fields
 }
