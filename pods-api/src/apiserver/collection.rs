@@ -25,7 +25,7 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(150);
 
 /// An object of a [`Collection`].
 pub(crate) trait Object {
-    /// What tells it from the other objects.
+    /// The key that identifies it in its collection.
     fn id(&self) -> &str;
     fn version(&self) -> ResourceVersion;
 }
