@@ -74,7 +74,10 @@ impl AgentProxy {
             let deciding = lock(&agent.account.permissions).deciding(wanted);
             let _ = self.review(agent, &deciding, SLOW_RESPONSE).await;
         } else if status.as_u16() < 300 && (!is_allowed || agent.is_token_rejected()) {
-            let _ = tokio::time::timeout(SLOW_RESPONSE, self.check_permission(agent, wanted)).await;
+            // In a task, because slow reviews must go on. The agent may send no other request before the outage.
+            let (proxy, agent, wanted) = (self.clone(), agent.clone(), wanted.clone());
+            let check = tokio::spawn(async move { proxy.check_permission(&agent, &wanted).await });
+            let _ = tokio::time::timeout(SLOW_RESPONSE, check).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Ends a watch between two events.
+//! Follows the events of a watch, and ends it between two of them.
 //!
 //! After a regular end inside an event, the client would report a syntax error. So a watch that must end first passes
 //! the rest of its current event. If that rest does not arrive, the response breaks off, like a lost connection.
@@ -9,6 +9,8 @@ use axum::body::{Body, BodyDataStream};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, Response, header};
+use http_body::Frame;
+use http_body_util::BodyExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -22,6 +24,10 @@ pub(super) const OVERTIME: Duration = Duration::from_secs(5);
 
 /// In protobuf, a big-endian length of four bytes precedes each event.
 const LENGTH_BYTES: usize = 4;
+
+/// How the events without an object begin: in JSON, and after the length in protobuf.
+const WITHOUT_OBJECT: [&[u8]; 4] =
+    [br#"{"type":"BOOKMARK""#, br#"{"type":"ERROR""#, b"\n\x08BOOKMARK", b"\n\x05ERROR"];
 
 /// How pods-api ends a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,6 +88,27 @@ pub(super) fn ending_with(
         }
     });
     Response::from_parts(head, Body::from_stream(pieces))
+}
+
+/// Calls `on_object` at the end of each event that is no bookmark and no error. If the encoding is unknown, calls it for
+/// each piece. `watch` must be from [`ending_with`].
+pub(super) fn inspect_objects(
+    watch: Response<Body>,
+    on_object: impl Fn() + Send + 'static,
+) -> Response<Body> {
+    let (mut framing, mut start) = (EventFraming::of(watch.headers()), Vec::new());
+    let skipped = if framing.form == Some(Form::Protobuf) { LENGTH_BYTES } else { 0 };
+    let inspect = move |frame: &Frame<Bytes>| {
+        let Some(piece) = frame.data_ref() else { return };
+        start.extend(piece.iter().take(skipped + WITHOUT_OBJECT[0].len() - start.len()));
+        framing.advance(piece);
+        if framing.passed == 0 || framing.form.is_none() {
+            let event = start.get(skipped..).unwrap_or_default();
+            (!WITHOUT_OBJECT.iter().any(|kind| event.starts_with(kind))).then(&on_object);
+            start.clear();
+        }
+    };
+    watch.map(|body| Body::new(body.inspect_frame(inspect)))
 }
 
 impl EventRelay {
@@ -208,6 +235,21 @@ mod tests {
                     [&begun[..], &error].concat(),
                     "{size}"
                 );
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_whole_events_with_an_object_are_noticed() {
+        for format in [Form::Pod, Form::Protobuf].map(PodFormat::new) {
+            let kinds = ["BOOKMARK", "ADDED", "BOOKMARK", "DELETED", "ERROR", "MODIFIED"];
+            let events = kinds.map(|kind| format.event(kind, b"{}")).concat();
+            for size in 1..events.len() {
+                let (objects, noticed) = std::sync::mpsc::channel();
+                let cut = watch(format.media_type(true), &events[..events.len() - 1], size);
+                read(inspect_objects(ending_with(cut, SECOND, pending()), move || objects.send(()).unwrap()))
+                    .await;
+                assert_eq!(noticed.try_iter().count(), 2, "{size}");
             }
         }
     }

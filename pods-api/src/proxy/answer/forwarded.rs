@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode, header};
 use tokio::time::timeout;
 
 use super::{Answer, Exchange};
@@ -40,6 +40,10 @@ impl Exchange<'_> {
     /// Forwards a request in the form that its route needs.
     pub(super) async fn forward_on(&mut self, route: &Route, body: Body, plan: Plan) -> Answer {
         let (proxy, is_standby) = (self.proxy, plan.reason == Reason::NoCache);
+        if self.target.is_watch && matches!(route, Route::Pods(..) | Route::ForwardForNode(_)) {
+            // Later plans depend on the types of its events.
+            self.request.headers_mut().remove(header::ACCEPT_ENCODING);
+        }
         match route {
             Route::Pods(_, PodScope::View) | Route::ForwardForNode(PodScope::View) => {
                 self.forward(body, Some(&self.agent.node)).await

@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering;
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
-use http_body_util::BodyExt as _;
 use tokio::time::Instant;
 
 use super::Exchange;
 use crate::proxy::accounts::AgentView;
+use crate::proxy::events::inspect_objects;
 use crate::proxy::plan::{Coverage, Read, Subject, Version};
 use crate::proxy::route::{PodScope, Route};
 
@@ -85,8 +85,8 @@ impl Exchange<'_> {
     async fn observe_pods(&self, response: Response<Body>, may_be_elsewhere: bool) -> Response<Body> {
         let (proxy, pod) = (self.proxy.clone(), self.agent.pod.clone());
         if self.target.is_watch {
-            return response
-                .map(|body| Body::new(body.inspect_frame(move |_| proxy.note_pods_from_api_server(&pod))));
+            // An API server that shuts down refuses the source, but still sends bookmarks on open watches.
+            return inspect_objects(response, move || proxy.note_pods_from_api_server(&pod));
         } else if !may_be_elsewhere {
             proxy.note_pods_from_api_server(&pod);
         } else if !proxy.facts.borrow().feed.is_watching() {

@@ -95,6 +95,20 @@ async fn agent_in_pass_through_gets_the_cache_only_while_an_outage_lasts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_pod_on_a_forwarded_watch_keeps_the_agent_from_the_cache() {
+    for (has_change, expected) in [(false, "cache"), (true, "503")] {
+        let node = Node::start(&["patch pods"]);
+        let mut watch = node.list_and_watch(LIST, "/api/v1/pods?watch=1&allowWatchBookmarks=true").await;
+        node.set_feed(PodFeed::Failed);
+        node.server.change(|cluster| if has_change { cluster.create("new") } else { cluster.bookmark() });
+        assert_eq!(watch.within(1).await, "sends");
+        node.server.set_unreachable(true);
+        sleep(10 * SECOND).await;
+        assert_eq!(node.source(LIST).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn loss_of_etcd_brings_new_reads_to_the_cache_and_ends_no_watch() {
     let node = Node::start(&["patch pods"]);
     let mut watch = node.list_and_watch(LIST, WATCH).await;

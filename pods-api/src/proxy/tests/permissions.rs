@@ -30,6 +30,17 @@ async fn permission_holds_in_an_outage_until_the_api_server_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_reviews_prepare_an_agent_in_pass_through_for_an_outage() {
+    let node = Node::start(&["patch pods"]);
+    node.server.cluster().hanging = Some("accessreviews");
+    assert_eq!(node.source(WATCH).await, "API server");
+    node.server.change(|cluster| cluster.hanging = None);
+    sleep(SECOND).await;
+    node.server.set_unreachable(true);
+    assert_eq!([node.source(LIST).await, node.source(WATCH).await], ["cache"; 2]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn failing_reviews_keep_a_permission_for_ten_minutes() {
     let mut node = Node::start(&[]);
     node.get(WATCH).await;

@@ -170,8 +170,7 @@ fn expect_leader(cluster: &Cluster) {
 
 /// Checks that the metrics and `doctor` show where the requests of each agent went.
 fn expect_reports(cluster: &Cluster) {
-    let doctor = cluster.node.command("pods-api").unwrap().arg("doctor").output().unwrap();
-    let doctor = String::from_utf8(doctor.stdout).unwrap();
+    let doctor = cluster.doctor();
     assert!(doctor.contains("has the mode pass-through, because RBAC lets it update pods"), "{doctor}");
     for agent in cluster.agents() {
         let name = agent.name;

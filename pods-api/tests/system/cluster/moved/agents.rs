@@ -159,6 +159,12 @@ impl Cluster {
         succeed(&mut self.exec(agent.name, &["cat", &format!("{ACCOUNT}/token")]))
     }
 
+    /// Returns the report of `pods-api doctor`, also if it has problems.
+    pub(super) fn doctor(&self) -> String {
+        String::from_utf8(self.node.command("pods-api").unwrap().arg("doctor").output().unwrap().stdout)
+            .unwrap()
+    }
+
     /// Requests a URL from the network of the node.
     pub(super) fn fetch(&self, url: &str) -> Result<String, String> {
         output(self.node.command("curl").unwrap().args(["-sS", "--fail-with-body", "--noproxy", "*", url]))

@@ -63,10 +63,15 @@ pub(super) fn run(cluster: &mut Cluster, in_outage: impl FnOnce(&Cluster)) {
 /// Waits until the last pod that the manager has got is from this source. Only the API server sends `managedFields`.
 fn expect_source_of_manager(cluster: &Cluster, expected: &str) {
     retry(&format!("the manager to get its pods from {expected}"), || {
-        let (log, _) = cluster.log(&MANAGER);
+        let (log, errors) = cluster.log(&MANAGER);
         let pod = log.lines().rfind(|line| line.starts_with("apply pods ")).unwrap_or_default();
         let source = if pod.contains("managedFields") { "the API server" } else { "the cache" };
-        if source == expected { Ok(()) } else { Err(pod.to_owned()) }
+        if source == expected {
+            return Ok(());
+        }
+        let reads: Vec<_> =
+            errors.lines().filter(|line| line.contains("/pods") || line.contains(".Pod")).collect();
+        Err(format!("{}\n{}", reads[reads.len().saturating_sub(8)..].join("\n"), cluster.doctor()))
     });
 }
 
