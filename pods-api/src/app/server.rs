@@ -149,6 +149,10 @@ impl Server<'_> {
         } else {
             self.clients.health.set_not_serving().await;
         }
+        // A server that finds the socket free expects no handover, and would run without pins.
+        if let Ok(ebpf) = &self.view.ebpf {
+            ebpf.release_pins();
+        }
         self.clients.stop_accepting(&[]);
         self.finish(admin).await;
     }

@@ -306,9 +306,14 @@ impl Server {
         self.child = ChildGuard(self.command.spawn().unwrap());
     }
 
+    /// Sends SIGTERM, and does not wait.
+    pub(crate) fn terminate(&self) {
+        kill_process(Pid::from_child(&self.child.0), Signal::TERM).unwrap();
+    }
+
     /// Stops the server with SIGTERM.
     pub(crate) fn stop(&mut self) -> ExitStatus {
-        kill_process(Pid::from_child(&self.child.0), Signal::TERM).unwrap();
+        self.terminate();
         self.wait()
     }
 }

@@ -132,7 +132,7 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     if let Some(error) = &pins_problem {
         warn!(error, "cannot pin the maps of the eBPF programs");
     }
-    let pins = pins.ok().flatten().map(|pins| Arc::new(Mutex::new(pins)));
+    let pins = Arc::new(Mutex::new(pins.ok().flatten()));
     // Take the maps only after pinning, which needs all of them in `ebpf`.
     let (events, counters) = (take_map(&mut ebpf, map::EVENTS)?, take_map(&mut ebpf, map::COUNTERS)?);
     let running = share_map(&ebpf, map::PROCESSES)?;
@@ -147,7 +147,7 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
         counters,
         ring_bytes,
         pins_problem,
-        pins: pins.as_ref().map(Arc::downgrade).unwrap_or_default(),
+        pins: Arc::downgrade(&pins),
         received: Default::default(),
         map_failures: AtomicU64::new(0),
         overflow: AtomicUsize::new(0),

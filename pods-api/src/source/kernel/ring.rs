@@ -31,7 +31,7 @@ pub struct EventRing {
     /// The number of lost events that were reported.
     pub(super) reported_lost: u64,
     pub(super) _programs: Arc<Ebpf>,
-    pub(super) _pins: Option<Arc<Mutex<Pins>>>,
+    pub(super) _pins: Arc<Mutex<Option<Pins>>>,
 }
 
 impl EventRing {

@@ -33,7 +33,7 @@ pub struct EbpfStatus {
     pub(super) ring_bytes: u32,
     pub(super) pins_problem: Option<String>,
     /// The control thread moves them, and the `kernel` thread changes `pods_cgroups`. They are removed with the latter.
-    pub(super) pins: Weak<Mutex<Pins>>,
+    pub(super) pins: Weak<Mutex<Option<Pins>>>,
     pub(super) received: [AtomicU64; EventKind::ALL.len()],
     pub(super) map_failures: AtomicU64,
     /// The entries that the small map of cgroups lacks.
@@ -51,9 +51,16 @@ impl EbpfStatus {
     /// After a handover, moves the pins into place once the previous server has removed its own. Call this every second.
     pub(crate) fn check_pins(&self) {
         if let Some(pins) = self.pins.upgrade()
-            && let Err(error) = lock(&pins).move_into_place()
+            && let Some(Err(error)) = lock(&pins).as_mut().map(Pins::move_into_place)
         {
             tracing::debug!(%error, "cannot move the pins yet");
+        }
+    }
+
+    /// Leaves the directory of the pins to the next server. The programs stay attached.
+    pub(crate) fn release_pins(&self) {
+        if let Some(pins) = self.pins.upgrade() {
+            lock(&pins).take();
         }
     }
 
@@ -90,7 +97,7 @@ impl EbpfStatus {
         if self.overflow.swap(entries, Ordering::Relaxed) == 0
             && entries > 0
             && let Some(pins) = self.pins.upgrade()
-            && let Err(error) = lock(&pins).enlarge_shared_map()
+            && let Some(Err(error)) = lock(&pins).as_ref().map(Pins::enlarge_shared_map)
         {
             tracing::warn!(%error, "pods_cgroups is full and cannot be replaced; read pods_cgroups16k");
         }

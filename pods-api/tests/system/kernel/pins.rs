@@ -1,6 +1,7 @@
 //! Tests of the pinned programs and maps, while a server runs and after its end.
 
 use std::fs;
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -124,8 +125,14 @@ fn only_the_shared_maps_stay_pinned_when_the_server_stops() {
     let mounts = MountNamespace::new();
     let mut server = mounts.server();
     assert_eq!(mounts.pinned(), all_names(), "programs and maps are pinned, attachments are not");
-    assert!(server.stop().success());
-    assert_eq!(mounts.pinned(), ["pods_cgroups", "pods_cgroups16k", "pods_cgroups4k"]);
+    // The server waits for this client after it has removed its socket. The next server can start by then.
+    let _client = UnixStream::connect(server.socket()).unwrap();
+    server.terminate();
+    eventually("the socket to be free", TIMEOUT, || (!server.socket().exists()).then_some(()));
+    let shared = ["pods_cgroups", "pods_cgroups16k", "pods_cgroups4k"];
+    assert_eq!(mounts.pinned(), shared);
+    assert!(server.wait().success());
+    assert_eq!(mounts.pinned(), shared);
 }
 
 #[test]
