@@ -208,6 +208,14 @@ impl FaultPlan {
     }
 }
 
+/// Whether the standby serves during these faults. A server with only saved pods leaves it the port while the API server
+/// answers at all.
+pub(super) fn leave_port_to_standby(faults: &[Fault]) -> bool {
+    let cannot_list = [Fault::Overload, Fault::NotReady, Fault::Frozen(Component::Etcd)];
+    faults.contains(&Fault::Gone)
+        || faults.contains(&Fault::Killed) && faults.iter().any(|it| cannot_list.contains(it))
+}
+
 fn signal(node: &TestNode, component: Component, signal: Signal) -> anyhow::Result<()> {
     Ok(kill_process(node.pid(component).with_context(|| format!("{component} does not run"))?, signal)?)
 }

@@ -41,7 +41,7 @@ use crate::setup::ExperimentSetup;
 use api_faults::ApiFaults;
 use churn::Churn;
 use clients::Clients;
-use faults::{Fault, FaultPlan};
+use faults::{Fault, FaultPlan, leave_port_to_standby};
 use gauges::Gauges;
 use relay::Relay;
 use server::SoakServer;
@@ -165,7 +165,7 @@ impl Soak<'_> {
         }
         std::thread::sleep(duration);
         // The cache needs no API server, and the standby needs no cache.
-        if faults.iter().any(|fault| fault.is_of_api_server()) != faults.contains(&Fault::Gone) {
+        if faults.iter().any(|fault| fault.is_of_api_server()) != leave_port_to_standby(faults) {
             self.api.check_agent()?;
         }
         for fault in faults.iter().rev() {
