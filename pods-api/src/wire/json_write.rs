@@ -12,7 +12,7 @@ use super::json::read_fields_v1;
 use super::schema::{self, Cardinality, FieldSchema, FieldType, Leaf, MessageSchema, RequiredField};
 use super::text::repair_text;
 use super::time::format_rfc3339;
-use super::varint::{FieldValue, Fields, last_field, values_of};
+use super::varint::{FieldValue, Fields, last_field, valid_fields, values_of};
 use super::view::read_time;
 
 /// Appends the field `number` of an encoded Pod as a member, such as `"spec":{…}`. The Pod need not be canonical.
@@ -31,6 +31,17 @@ pub(crate) fn put_pod_member(out: &mut Vec<u8>, pod: &[u8], number: u32) -> Opti
     put(pod).or_else(|| put(&canonical_pod(&pod.to_vec().into()).ok()?))
 }
 
+/// Appends the members of a canonical Pod whose fields follow the field `number`, each after a comma.
+pub(crate) fn put_pod_members_after(out: &mut Vec<u8>, pod: &[u8], number: u32) -> Option<()> {
+    let message = schema::pod();
+    let later = valid_fields(pod).filter(|it| it.number > number && message.by_number(it.number).is_some());
+    let later: Vec<u8> = later.flat_map(|field| field.raw).copied().collect();
+    let required = &message.required[message.required.partition_point(|it| it.number <= number)..];
+    out.push(b',');
+    put_fields(out, message, required, &later)?;
+    out.pop().map(drop)
+}
+
 /// Writes a value. Escapes the line separators of Unicode as the API server does, because some clients split the events
 /// of a watch at them.
 pub(crate) fn json_text(value: &Value) -> String {
@@ -40,7 +51,16 @@ pub(crate) fn json_text(value: &Value) -> String {
 
 /// Appends the members of a message. Also returns `None` if its fields are not in canonical order.
 fn put_members(out: &mut Vec<u8>, message: &MessageSchema, bytes: &[u8]) -> Option<()> {
-    let mut required = &*message.required;
+    put_fields(out, message, &message.required, bytes)
+}
+
+/// Like [`put_members`], but adds only these required members.
+fn put_fields(
+    out: &mut Vec<u8>,
+    message: &MessageSchema,
+    mut required: &[RequiredField],
+    bytes: &[u8],
+) -> Option<()> {
     let (mut last_number, mut last_key) = (0, None);
     // The bracket that ends the list or the map of the last field.
     let mut bracket = None;
@@ -229,6 +249,19 @@ mod tests {
             }
         }
         out
+    }
+
+    #[test]
+    fn members_after_a_field_are_those_of_the_schema() {
+        let mut pod = zeros(schema::pod(), 1);
+        put_length_field(&mut pod, 900, b"unknown");
+        for (number, expected) in
+            [(1, r#","spec":{"containers":[]},"status":{}"#), (2, r#","status":{}"#), (900, "")]
+        {
+            let mut text = Vec::new();
+            put_pod_members_after(&mut text, &pod, number).unwrap();
+            assert_eq!(str::from_utf8(&text), Ok(expected));
+        }
     }
 
     #[test]

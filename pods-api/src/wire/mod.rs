@@ -39,7 +39,7 @@ pub(crate) use encode::{FieldError, PathSegment};
 pub(crate) use future_fields::{for_each_future_field, with_future_fields};
 pub use json::pod_to_json;
 pub use json_parse::parse_json;
-pub(crate) use json_write::{json_text, put_pod_member};
+pub(crate) use json_write::{json_text, put_pod_member, put_pod_members_after};
 pub use mask::Mask;
 pub use mask_parse::MAX_MASK_BYTES;
 pub(crate) use mask_parse::split_unquoted;

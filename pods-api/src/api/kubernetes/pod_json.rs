@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::metadata::served_metadata;
 use crate::pod::{NodeUid, Record, Revision};
-use crate::wire::{Mask, number, put_pod_member};
+use crate::wire::{Mask, number, put_pod_member, put_pod_members_after};
 
 /// Where the text after the type begins.
 const TYPE: &str = r#"{"kind":"Pod","apiVersion":"v1","#;
@@ -56,7 +56,7 @@ impl PodJson {
             .expect("an empty pod has a form in JSON")
     }
 
-    /// Writes the metadata of one encoded Pod, and the spec and the status of another.
+    /// Writes the metadata of one encoded Pod, and the other fields of another.
     fn write(metadata: &[u8], pod: &[u8]) -> Option<Self> {
         let mut text = Vec::with_capacity(2 * pod.len());
         text.extend_from_slice(TYPE.as_bytes());
@@ -66,6 +66,8 @@ impl PodJson {
             text.push(b',');
             put_pod_member(&mut text, pod, number)?;
         }
+        // A later schema can have more.
+        put_pod_members_after(&mut text, pod, number::POD_STATUS)?;
         text.push(b'}');
         Some(Self { text: text.into_boxed_slice().into(), metadata_end })
     }
