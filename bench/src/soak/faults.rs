@@ -208,12 +208,13 @@ impl FaultPlan {
     }
 }
 
-/// Whether the standby serves during these faults. A server with only saved pods leaves it the port while the API server
-/// answers at all.
+/// Whether the standby can serve during these faults. A server with only saved pods leaves it the port while the API
+/// server answers at all.
 pub(super) fn leave_port_to_standby(faults: &[Fault]) -> bool {
-    let cannot_list = [Fault::Overload, Fault::NotReady, Fault::Frozen(Component::Etcd)];
-    faults.contains(&Fault::Gone)
-        || faults.contains(&Fault::Killed) && faults.iter().any(|it| cannot_list.contains(it))
+    let has = |kinds: &[Fault]| faults.iter().any(|fault| kinds.contains(fault));
+    let is_restarted = has(&[Fault::Killed, Fault::KilledInSave]);
+    has(&[Fault::Gone])
+        || is_restarted && has(&[Fault::Overload, Fault::NotReady, Fault::Frozen(Component::Etcd)])
 }
 
 fn signal(node: &TestNode, component: Component, signal: Signal) -> anyhow::Result<()> {
