@@ -41,7 +41,7 @@ impl Exchange<'_> {
     pub(super) async fn forward_on(&mut self, route: &Route, body: Body, plan: Plan) -> Answer {
         let (proxy, is_standby) = (self.proxy, plan.reason == Reason::NoCache);
         if self.target.is_watch && matches!(route, Route::Pods(..) | Route::ForwardForNode(_)) {
-            // Later plans depend on the types of its events.
+            // Compression would hide whether an event is a bookmark or a pod, which `observe_pods` must know.
             self.request.headers_mut().remove(header::ACCEPT_ENCODING);
         }
         match route {
