@@ -187,7 +187,8 @@ async fn send(
     let token = ServiceAccountToken::read(token, SystemTime::now()).unwrap();
     let peer = Peer { address: Some(([10, 0, 0, 2], 1).into()), ..Peer::of_pod(token.pod.clone()) };
     let body = if method == "GET" { Body::empty() } else { "{}".into() };
-    let request = Request::builder().method(method).uri(target).body(body).unwrap();
+    let request = Request::builder().method(method).uri(target).header("accept-encoding", "gzip");
+    let request = request.body(body).unwrap();
     let response = connection.identify(api, &token, &peer).unwrap()?(request, Instant::now()).await;
     Some(Reply::new(response, Some(connection)))
 }

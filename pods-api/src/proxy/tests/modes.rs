@@ -109,6 +109,17 @@ async fn only_a_pod_on_a_forwarded_watch_keeps_the_agent_from_the_cache() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_watches_of_pods_are_forwarded_without_compression() {
+    let node = Node::start(&["patch pods"]);
+    for (target, expected) in [(WATCH, false), (LIST, true), ("/api/v1/configmaps?watch=1", true)] {
+        let forwarded = node.get(target).await.forwarded.expect(target);
+        let cluster = node.server.cluster();
+        let request = cluster.requests.iter().rfind(|request| request.target == forwarded).unwrap();
+        assert_eq!(request.head.headers.contains_key("accept-encoding"), expected, "{target}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn loss_of_etcd_brings_new_reads_to_the_cache_and_ends_no_watch() {
     let node = Node::start(&["patch pods"]);
     let mut watch = node.list_and_watch(LIST, WATCH).await;
