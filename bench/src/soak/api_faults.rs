@@ -112,6 +112,19 @@ impl ApiFaults {
         retry(TIMEOUT, start).context("an agent cannot start")
     }
 
+    /// Fails if the port is closed, or if an agent that starts now gets less there than from the API server.
+    pub(super) fn check_agent_is_no_worse_off(&self) -> anyhow::Result<()> {
+        let start = || {
+            let connect = self.pods_api.connect(ClientKind::Json, &self.token);
+            self.runtime.block_on(async { timeout(TIMEOUT / 2, connect).await.context("connecting")? })?;
+            ["/version", "/api/v1/pods?resourceVersion=0"]
+                .into_iter()
+                .take_while(|path| self.get(&self.api_server, path).is_ok())
+                .try_for_each(|path| self.get(&self.pods_api, path))
+        };
+        retry(TIMEOUT, start).context("an agent is worse off than without pods-api")
+    }
+
     fn get(&self, server: &TlsEndpoint, path: &str) -> anyhow::Result<()> {
         let get = async { server.connect(ClientKind::Json, &self.token).await?.get(path).await.map(drop) };
         self.runtime

@@ -165,8 +165,10 @@ impl Soak<'_> {
         }
         std::thread::sleep(duration);
         // The cache needs no API server, and the standby needs no cache.
-        if faults.iter().any(|fault| fault.is_of_api_server()) != leave_port_to_standby(faults) {
-            self.api.check_agent()?;
+        match (faults.iter().any(|fault| fault.is_of_api_server()), leave_port_to_standby(faults)) {
+            (true, false) | (false, true) => self.api.check_agent()?,
+            (true, true) => self.api.check_agent_is_no_worse_off()?,
+            (false, false) => {}
         }
         for fault in faults.iter().rev() {
             fault.end(&mut self.node, &mut self.server, &mut self.api)?;
