@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::harness::{BINARY, TIMEOUT, eventually};
 use crate::support::release::agent::answers;
-use crate::support::release::{address, offered, recorded, start};
+use crate::support::release::{address, offered, recorded, start, start_with_state_of_boot};
 use crate::support::runtime::node::executor;
 
 /// The directory of each release.
@@ -67,6 +67,21 @@ fn expect_pods_and_tokens(release: &Path) {
         assert_eq!(without_versions(pods), expected);
     }
     assert!(!server.log().contains("unusable"));
+}
+
+#[test]
+fn containers_that_a_release_saved_in_an_earlier_boot_have_ended() {
+    let mut releases = releases();
+    releases.retain(|release| release.join("state/pods.boot").exists());
+    assert!(!releases.is_empty());
+    for release in releases {
+        let (_server, files) = start_with_state_of_boot(BINARY.as_ref(), &release, "earlier");
+        let (_, pods) = list_over_tls(&release, &address(&files), None);
+        assert_eq!(pods.len(), 3);
+        for status in pods.into_iter().flat_map(|pod| pod.status.unwrap().container_statuses.unwrap()) {
+            assert_eq!(status.state.unwrap().running, None, "{release:?}");
+        }
+    }
 }
 
 #[test]

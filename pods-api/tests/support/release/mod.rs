@@ -24,10 +24,21 @@ pub(crate) fn address(files: &TempDir) -> String {
 }
 
 /// Starts a program with every source and socket, and a copy of the release's state directory. No source answers.
+/// The copy says that it is from this boot, so its containers still run.
 pub(crate) fn start(program: &Path, release: &Path) -> (Server, TempDir) {
+    let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    start_with_state_of_boot(program, release, boot_id.trim())
+}
+
+/// Like [`start`], but the copy has this boot ID, if the release records one.
+pub(crate) fn start_with_state_of_boot(program: &Path, release: &Path, boot_id: &str) -> (Server, TempDir) {
     let files = tempfile::tempdir().unwrap();
     let path = |name: &str| files.path().join(name).display().to_string();
     succeed(Command::new("cp").arg("-r").arg(release.join("state")).arg(path("state")));
+    if let Ok(record) = fs::read_to_string(path("state/pods.boot")) {
+        let recorded_id = record.lines().nth(2).unwrap();
+        fs::write(path("state/pods.boot"), record.replace(recorded_id, boot_id)).unwrap();
+    }
     // Nothing listens on port 1.
     let kubeconfig = "{apiVersion: v1, kind: Config, current-context: c,
         contexts: [{name: c, context: {cluster: c, user: u}}],
