@@ -53,7 +53,7 @@ pub struct Cluster {
     pub hanging: Option<&'static str>,
     /// How many requests for `/fragile` still close their connection.
     pub closures: usize,
-    /// The version and the pods of an outdated watch cache, from which lists are served.
+    /// The version and the pods of an outdated watch cache, which answers reads with a `resourceVersion`.
     pub stale: Option<(u64, Vec<Object>)>,
     /// While this is set, watches get no events.
     pub holds_events: bool,

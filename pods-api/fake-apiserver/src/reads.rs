@@ -84,10 +84,22 @@ impl Read {
             && self.parameter("labelSelector").is_none_or(|key| metadata["labels"][key].is_string())
     }
 
+    /// The outdated watch cache, if that answers this request.
+    fn stale<'a>(&self, cluster: &'a Cluster) -> Option<&'a (u64, Vec<Object>)> {
+        cluster.stale.as_ref().filter(|_| self.version().is_some() && self.resource == "pods")
+    }
+
+    /// The object of a get.
+    fn object(&self, cluster: &Cluster) -> Option<Object> {
+        match self.stale(cluster) {
+            Some((_, pods)) => pods.iter().find(|pod| pod.json["metadata"]["name"] == *self.name).cloned(),
+            None => cluster.get(&self.resource, &self.name),
+        }
+    }
+
     /// The version and the objects of a list.
     fn state(&self, cluster: &Cluster) -> Result<(u64, Vec<Object>), Box<Response>> {
-        let stale = cluster.stale.as_ref().filter(|_| self.version().is_some() && self.resource == "pods");
-        let (version, objects): (_, Vec<_>) = match stale {
+        let (version, objects): (_, Vec<_>) = match self.stale(cluster) {
             Some((version, pods)) => (*version, pods.iter().collect()),
             None => (cluster.version, cluster.all(&self.resource).collect()),
         };
@@ -175,7 +187,7 @@ impl FakeApiServer {
         } else if read.name.is_empty() {
             return read.list(&mut cluster).unwrap_or_else(|refusal| *refusal);
         }
-        match cluster.get(&read.resource, &read.name) {
+        match read.object(&cluster) {
             Some(object) => read.encoding.response(200, read.encoding.object(&object)),
             None => read.encoding.refusal(404, "NotFound", "not found", None),
         }

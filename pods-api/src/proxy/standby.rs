@@ -96,7 +96,7 @@ impl AgentProxy {
         callers.failures.retain(|_, (until, _)| Instant::now() < *until);
         if !callers.known.contains(&token.pod) && !callers.failures.contains_key(&token.pod) {
             let silent = |_| Err(ApiServerError::Timeout(LOOKUP_TIMEOUT).into());
-            match timeout(LOOKUP_TIMEOUT, self.get_pod(token)).await.unwrap_or_else(silent) {
+            match timeout(LOOKUP_TIMEOUT, self.look_up(token)).await.unwrap_or_else(silent) {
                 Ok(pod) => callers.insert(pod),
                 Err(error) => {
                     let asked = if let LookupError::NoAnswer(_, Some(delay)) = error {
@@ -125,10 +125,18 @@ impl AgentProxy {
         }
     }
 
+    /// Asks the API server's watch cache first, which also answers while etcd is down. But it can lack a new pod.
+    async fn look_up(&self, token: &ServiceAccountToken<'_>) -> Result<SourcePod, LookupError> {
+        match self.get_pod(token, "?resourceVersion=0").await {
+            Err(LookupError::NotOnNode) => self.get_pod(token, "").await,
+            result => result,
+        }
+    }
+
     /// Returns the pod with only the fields that views and access rules depend on.
-    async fn get_pod(&self, token: &ServiceAccountToken<'_>) -> Result<SourcePod, LookupError> {
+    async fn get_pod(&self, token: &ServiceAccountToken<'_>, query: &str) -> Result<SourcePod, LookupError> {
         let [namespace, name] = token.pod_name.each_ref().map(String::as_str);
-        let target = format!("/api/v1/namespaces/{}/pods/{}", encode(namespace), encode(name));
+        let target = format!("/api/v1/namespaces/{}/pods/{}{query}", encode(namespace), encode(name));
         let text = match Requests::connect(&self.api_server.client)
             .await?
             .read(&target, "get pods", MAX_POD_BYTES)

@@ -4,6 +4,7 @@ mod connections;
 mod modes;
 mod permissions;
 mod simulation;
+mod standby;
 
 use std::time::{Duration, SystemTime};
 
