@@ -108,11 +108,13 @@ pub(super) fn helm_and_wait(node: &TestNode, arguments: &[&str]) {
 pub(super) fn helm(node: &TestNode, arguments: &[&str]) {
     let output =
         node.command("helm").unwrap().arg("--namespace=kube-system").args(arguments).output().unwrap();
-    // The warnings of the API server are there, too.
+    // The warnings of the API server are there, too. So is a note if Helm ends a watch of its own within an event.
     let errors = String::from_utf8_lossy(&output.stderr);
+    let is_harmless =
+        |line: &str| line.contains("watch ended with error") && line.contains("context canceled");
     let pods = || node.kubectl(&["describe", "pods", "--namespace=kube-system"]).unwrap_or_default();
     assert!(
-        output.status.success() && errors.is_empty(),
+        output.status.success() && errors.lines().all(is_harmless),
         "helm {arguments:?}: {errors}\n{}\n{}",
         pods(),
         deployed::log(node)
