@@ -10,7 +10,8 @@
 //! - No quiet moment comes within four minutes.
 //! - A client sees a revision or a status go back, loses a pod that is never deleted, or gets a pod again after its
 //!   end.
-//! - During a fault of the API server, a moved agent does not get `/livez` and its pods within 45 s.
+//! - During a fault of the API server, a moved agent does not get `/livez` and its pods within 45 s. In an
+//!   overload, and from the standby, it only needs to get what the API server would give it.
 //! - The server waits on a silent connection for more than 65 s, or a forwarded get fails because its connection
 //!   closed.
 //! - The server exits, a saved file is damaged, or an unfinished one stays.
@@ -164,8 +165,10 @@ impl Soak<'_> {
             fault.begin(&mut self.node, &mut self.server, &mut self.api)?;
         }
         std::thread::sleep(duration);
-        // The cache needs no API server, and the standby needs no cache.
-        match (faults.iter().any(|fault| fault.is_of_api_server()), leave_port_to_standby(faults)) {
+        // The cache needs no API server, and the standby needs no cache. The agent may write pods, so it is in
+        // pass-through, and gets the 429 of an overload.
+        let lacks_cache = leave_port_to_standby(faults) || faults.contains(&Fault::Overload);
+        match (faults.iter().any(|fault| fault.is_of_api_server()), lacks_cache) {
             (true, false) | (false, true) => self.api.check_agent()?,
             (true, true) => self.api.check_agent_is_no_worse_off()?,
             (false, false) => {}
