@@ -110,6 +110,10 @@ impl TestNode {
             }
             thread::sleep(POLL);
         }
+        // A process that exits loses its command line before it closes its sockets, and leaves its cgroup after that.
+        while signalled.is_some_and(|(pid, _)| cgroups::processes(self.slot).contains(&pid)) {
+            thread::sleep(POLL);
+        }
         self.children.retain_mut(|(_, child)| matches!(child.try_wait(), Ok(None)));
     }
 
