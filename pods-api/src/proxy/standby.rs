@@ -125,7 +125,8 @@ impl AgentProxy {
         }
     }
 
-    /// Asks the API server's watch cache first, which also answers while etcd is down. But it can lack a new pod.
+    /// Asks the API server's watch cache first, because it also answers while etcd is down. That cache can lack a new pod,
+    /// so only a consistent read shows that a pod is not on this node.
     async fn look_up(&self, token: &ServiceAccountToken<'_>) -> Result<SourcePod, LookupError> {
         match self.get_pod(token, "?resourceVersion=0").await {
             Err(LookupError::NotOnNode) => self.get_pod(token, "").await,

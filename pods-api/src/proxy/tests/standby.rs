@@ -1,4 +1,4 @@
-//! The standby finds the pod of a caller whenever the API server would answer that caller.
+//! How the standby looks up the pod of a caller.
 
 use pods_api_fake_apiserver::Object;
 
@@ -29,7 +29,7 @@ async fn caller_is_found_with_one_request_while_etcd_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn outdated_watch_cache_refuses_no_caller() {
+async fn only_a_consistent_read_rejects_a_token() {
     for cached in [vec![], vec![web("predecessor")]] {
         let server = fake_api_server();
         server.cluster().stale = Some((1, cached));

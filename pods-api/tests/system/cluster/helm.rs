@@ -108,7 +108,7 @@ pub(super) fn helm_and_wait(node: &TestNode, arguments: &[&str]) {
 pub(super) fn helm(node: &TestNode, arguments: &[&str]) {
     let output =
         node.command("helm").unwrap().arg("--namespace=kube-system").args(arguments).output().unwrap();
-    // The warnings of the API server are there, too. So is a note if Helm ends a watch of its own within an event.
+    // A warning of the API server fails the test. But Helm can also log a warning when it cancels its own watch.
     let errors = String::from_utf8_lossy(&output.stderr);
     let is_harmless =
         |line: &str| line.contains("watch ended with error") && line.contains("context canceled");
