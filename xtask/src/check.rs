@@ -9,15 +9,15 @@ use pods_api_testnode::twins;
 
 use crate::package::ARM64_TARGET;
 use crate::setup::{self, Purpose};
-use crate::shell::{cargo, exit_code, in_root, read_output, root, status, target};
+use crate::shell::{cargo, exit_code, go, in_root, read_output, root, status, target};
 use crate::test::QUICK_PACKAGES;
 
 /// Files that are older than their check, and do not pass it.
 const UNCHECKED_SCRIPTS: [&str; 2] = ["xtask/src/vm/node/main.sh", "xtask/testnode/src/janitor.sh"];
 const UNCHECKED_PYTHON: &str = "pods-api/tests/clients/python/client.py";
 /// They use the same versions of their dependencies, so that Go reads these once.
-const GO_MODULES: [&str; 4] =
-    ["bench/caches", "examples/clients/go", "pods-api/tests/clients/go", "pods-api/tests/clients/kubernetes"];
+const GO_MODULES: [&str; 5] =
+    [twins::MODULE, "bench/caches", "examples/clients/go", "pods-api/tests/clients/go", "pods-api/tests/clients/kubernetes"];
 
 /// Separate workspaces, because they are built for another target, or with other flags.
 const EBPF: &str = "--manifest-path=pods-api-ebpf/Cargo.toml";
@@ -54,21 +54,14 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         status(in_root("shellcheck").arg(".ci/run"))?,
         status(in_root("shellcheck").arg("--shell=sh").args(scripts()?))?,
         status(in_root("ruff").args(["check", "--no-cache", "--extend-exclude", UNCHECKED_PYTHON]))?,
-        // Without cgo, as in their build, so that Go compiles the packages once.
-        status(
-            in_root("go")
-                .args(["vet", "./..."])
-                .env("CGO_ENABLED", "0")
-                .current_dir(root().join(twins::MODULE)),
-        )?,
     ];
     for module in GO_MODULES {
-        stages.push(status(in_root("go").args(["vet", "./..."]).current_dir(root().join(module)))?);
+        stages.push(status(go().args(["vet", "./..."]).current_dir(root().join(module)))?);
     }
     // Not in the library's own module, which has older dependencies. Its version of Go still applies, so vet reports
     // each use of a newer standard library.
     let library = ["vet", "pods-api/clients/go/..."];
-    stages.push(status(in_root("go").args(library).current_dir(root().join("examples/clients/go")))?);
+    stages.push(status(go().args(library).current_dir(root().join("examples/clients/go")))?);
     if !arguments.lints {
         // Not `advisories`, which needs a git repository (see .cargo/deny.toml).
         let rules = ["check", "--hide-inclusion-graph", "bans", "licenses", "sources"];

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 
 use anyhow::{Context as _, Result, bail};
+use pods_api_testnode::programs::FAST_GO_COMPILER;
 
 use crate::tools;
 
@@ -30,6 +31,13 @@ pub(crate) fn cargo() -> Command {
         }
     }
     cargo
+}
+
+/// The command `go`, in the root of the work tree. `.cargo/config.toml` has its other settings.
+pub(crate) fn go() -> Command {
+    let mut go = in_root("go");
+    go.envs([FAST_GO_COMPILER]);
+    go
 }
 
 /// A command in the root of the work tree. Its PATH includes the tools that `cargo xtask setup` installs.

@@ -24,7 +24,7 @@ pub(crate) use crate::support::runtime::node::{TIMEOUT, eventually, root, succee
 
 /// Cargo's target directory.
 pub(crate) fn target() -> &'static Path {
-    Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap()
+    Path::new(BINARY).ancestors().nth(2).unwrap()
 }
 
 /// Whether the test runs as root. If not, reports that it cannot run.

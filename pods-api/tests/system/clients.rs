@@ -6,10 +6,11 @@ use std::process::Command;
 
 use pods_api_proto::v1alpha1::ListPodsRequest;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
+pub(crate) use pods_api_testnode::programs::clients_directory as installed;
 use serde_json::json;
 use tonic::transport::Endpoint;
 
-use crate::harness::{Server, Setup, TRANSPORTS, cannot_run, pod_manifest, root, succeed, target};
+use crate::harness::{Server, Setup, TRANSPORTS, cannot_run, pod_manifest, root, succeed};
 use crate::support::runtime::node::{connect, executor};
 
 /// The large list has 64 pods of 200 KB, so 12.8 MB. The default limit of all clients is 4 MiB.
@@ -59,11 +60,6 @@ fn large_manifest(number: usize) -> String {
     let filler = "x".repeat(LARGE_POD_BYTES);
     let annotations = json!({"example.com/filler": filler});
     pod_manifest(&json!({"name": format!("large-{number}"), "annotations": annotations}))
-}
-
-/// The directory into which `cargo xtask setup` installs the packages of the client programs.
-pub(crate) fn installed() -> PathBuf {
-    target().join("clients")
 }
 
 fn program(language: &str) -> PathBuf {

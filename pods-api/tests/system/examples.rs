@@ -165,7 +165,7 @@ fn go_library_and_examples_pass_their_tests_under_the_race_detector() {
     if has_go() {
         // `cargo xtask check` runs go vet. Here it would read all dependencies once more.
         let test = ["test", "-race", "-vet=off", "-count=1", "pods-api/clients/go/podsapi", "./..."];
-        let output = succeed(Command::new("go").args(test).current_dir(root().join(GO_MODULE)));
+        let output = succeed(Command::new("go").args(test).env("CGO_ENABLED", "1").current_dir(root().join(GO_MODULE)));
         assert!(!output.contains("no test"), "{output}");
     }
 }

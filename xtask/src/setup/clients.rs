@@ -1,18 +1,20 @@
-//! Installs the packages that the client programs of the tests import.
+//! Installs the packages that the client programs of the tests import, in the user's cache.
 //!
 //! After an installation, the list of packages is copied. When the list and its copy differ, the packages are installed
 //! again.
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::{Context as _, Result};
+use pods_api_testnode::programs::clients_directory;
 use pods_api_testnode::{architecture, twins};
 
 use crate::cache;
 use crate::debian::Release;
 use crate::setup::conda;
-use crate::shell::{cargo, has_program, in_root, root, run, target};
+use crate::shell::{cargo, go, has_program, in_root, root, run};
 
 /// The packages of one client program.
 pub(super) struct Packages {
@@ -27,13 +29,13 @@ pub(super) struct Packages {
 pub(super) const PYTHON: Packages = Packages {
     client: "pods-api/tests/clients/python",
     list: "requirements.txt",
-    installed: || target().join("clients/python/wheels/installed-requirements.txt"),
+    installed: || clients_directory().join("python/wheels/installed-requirements.txt"),
 };
 
 pub(super) const KOPF: Packages = Packages {
     client: "pods-api/tests/clients/twins/kopf",
     list: "requirements.txt",
-    installed: || target().join("clients/kopf/installed-requirements.txt"),
+    installed: || clients_directory().join("kopf/installed-requirements.txt"),
 };
 
 pub(super) const NODE: Packages = Packages {
@@ -50,45 +52,45 @@ pub(super) const GO: [Packages; 6] = [
     Packages {
         client: "bench/caches",
         list: "go.sum",
-        installed: || target().join("clients/go/installed-caches-go.sum"),
+        installed: || clients_directory().join("go/installed-caches-go.sum"),
     },
     Packages {
         client: "pods-api/tests/clients/go",
         list: "go.sum",
-        installed: || target().join("clients/go/installed-go.sum"),
+        installed: || clients_directory().join("go/installed-go.sum"),
     },
     Packages {
         client: GO_EXAMPLES,
         list: "go.sum",
-        installed: || target().join("clients/go/installed-example-go.sum"),
+        installed: || clients_directory().join("go/installed-example-go.sum"),
     },
     Packages {
         client: "pods-api/tests/clients/kubernetes/manager",
         list: "../go.sum",
-        installed: || target().join("clients/go/installed-manager-go.sum"),
+        installed: || clients_directory().join("go/installed-manager-go.sum"),
     },
     Packages {
         client: "pods-api/tests/clients/kubernetes",
         list: "go.sum",
-        installed: || target().join("clients/go/installed-kubernetes-go.sum"),
+        installed: || clients_directory().join("go/installed-kubernetes-go.sum"),
     },
     Packages {
         client: "pods-api/tests/clients/kubernetes",
         list: "go-0.34.sum",
-        installed: || target().join("clients/go/installed-kubernetes-go-0.34.sum"),
+        installed: || clients_directory().join("go/installed-kubernetes-go-0.34.sum"),
     },
 ];
 
 pub(super) const KUBE_RS: Packages = Packages {
     client: "pods-api/tests/clients/kube-rs",
     list: "Cargo.lock",
-    installed: || target().join("clients/kube-rs/installed-Cargo.lock"),
+    installed: || clients_directory().join("kube-rs/installed-Cargo.lock"),
 };
 
 pub(super) const JAVA: Packages = Packages {
     client: "pods-api/tests/clients/java",
     list: "pom.xml",
-    installed: || target().join("clients/java/installed-pom.xml"),
+    installed: || clients_directory().join("java/installed-pom.xml"),
 };
 
 impl Packages {
@@ -119,7 +121,7 @@ impl Packages {
 
 /// Installs into a virtual environment. Its Python runs the client.
 pub(super) fn install_python_packages() -> Result<()> {
-    let environment = target().join("clients/python");
+    let environment = clients_directory().join("python");
     run(in_root("python3").args(["-m", "venv", "--clear"]).arg(&environment))?;
     // Keep the wheels, because the test of the Python example installs from them.
     let wheels = environment.join("wheels");
@@ -136,10 +138,10 @@ pub(super) fn install_python_packages() -> Result<()> {
 
 /// Installs for the Python of the system, which the pod of kopf mounts. Uses the pip of [`install_python_packages`].
 pub(super) fn install_kopf() -> Result<()> {
-    run(in_root(target().join("clients/python/bin/python"))
+    run(in_root(clients_directory().join("python/bin/python"))
         .args(["-m", "pip", "--python=/usr/bin/python3", "install", "--quiet", "--disable-pip-version-check"])
         .args(["--upgrade", "--target"])
-        .arg(target().join("clients/kopf"))
+        .arg(clients_directory().join("kopf"))
         .arg("--requirement")
         .arg(KOPF.list()))?;
     KOPF.record()
@@ -147,7 +149,7 @@ pub(super) fn install_kopf() -> Result<()> {
 
 /// The directory in which its test expects stern.
 pub(super) fn stern() -> PathBuf {
-    target().join("clients/stern")
+    clients_directory().join("stern")
 }
 
 pub(super) fn install_stern() -> Result<()> {
@@ -166,24 +168,24 @@ pub(super) fn install_node_packages() -> Result<()> {
 pub(super) fn install_go_packages() -> Result<()> {
     GO.iter().filter(|packages| !packages.are_installed()).try_for_each(|packages| {
         let modules = packages.list.replace(".sum", ".mod");
-        let compile = |command: &[&str]| {
+        let compile = |go: &mut Command| {
             let arguments = [&format!("-modfile={modules}"), "-o", "/dev/null", "."];
-            run(in_root("go").args(command).args(arguments).current_dir(packages.client()))
+            run(go.args(arguments).current_dir(packages.client()))
         };
-        compile(&["build"])?;
+        compile(go().arg("build"))?;
         if packages.client == GO_EXAMPLES {
-            compile(&["test", "-c", "-race", "-vet=off"])?;
+            compile(go().args(["test", "-c", "-race", "-vet=off"]).env("CGO_ENABLED", "1"))?;
         }
         packages.record()
     })
 }
 
-/// Compiles the real agents and kube-proxy. Without cgo, they share most packages with the build of Kubernetes.
+/// Compiles the real agents and kube-proxy. They share most packages with the build of Kubernetes.
 pub(super) fn install_twins() -> Result<()> {
     cache::keep(&twins::directory(root()), |_, programs| {
-        let mut go = in_root("go");
+        let mut go = go();
         go.args(["build", "-buildvcs=false", "-ldflags=-s -w", "-o"]).arg(programs).args(["./...", "tool"]);
-        run(go.env("CGO_ENABLED", "0").current_dir(root().join(twins::MODULE)))
+        run(go.current_dir(root().join(twins::MODULE)))
     })
 }
 
@@ -191,14 +193,14 @@ pub(super) fn install_twins() -> Result<()> {
 pub(super) fn install_kube_rs() -> Result<()> {
     run(cargo()
         .args(["build", "--quiet", "--locked", "--target-dir"])
-        .arg(target().join("clients/kube-rs"))
+        .arg(clients_directory().join("kube-rs"))
         .current_dir(KUBE_RS.client()))?;
     KUBE_RS.record()
 }
 
 /// Copies the packages into a directory, which the test adds to the class path.
 pub(super) fn install_java_packages() -> Result<()> {
-    let packages = target().join("clients/java/packages");
+    let packages = clients_directory().join("java/packages");
     if packages.exists() {
         fs::remove_dir_all(&packages).with_context(|| format!("removing {}", packages.display()))?;
     }
@@ -211,7 +213,7 @@ pub(super) fn install_java_packages() -> Result<()> {
 
 /// The path at which `cargo xtask cluster` and the tests expect grpcurl.
 pub(crate) fn grpcurl() -> PathBuf {
-    target().join("clients/bin/grpcurl")
+    clients_directory().join("bin/grpcurl")
 }
 
 /// Installs grpcurl from conda-forge if it can, because the build takes a minute and needs Go.
@@ -219,24 +221,24 @@ pub(super) fn install_grpcurl() -> Result<()> {
     if has_program("micromamba") {
         return conda::install_program("grpcurl=1.9", &grpcurl());
     }
-    run(in_root("go")
+    run(go()
         .args(["install", "github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4"])
         .env("GOBIN", grpcurl().parent().expect("the program is in a directory")))
 }
 
 /// The path at which its test expects Prometheus.
 pub(super) fn prometheus() -> PathBuf {
-    target().join("clients/prometheus/bin/prometheus")
+    clients_directory().join("prometheus/bin/prometheus")
 }
 
 /// Installs Prometheus from conda-forge, because Debian's cannot discover pods.
 pub(super) fn install_prometheus() -> Result<()> {
-    conda::create_environment(&["prometheus=2.34.0".to_owned()], &target().join("clients/prometheus"))
+    conda::create_environment(&["prometheus=2.34.0".to_owned()], &clients_directory().join("prometheus"))
 }
 
 /// The directory in which its test expects promtool.
 pub(super) fn promtool() -> PathBuf {
-    target().join("clients/promtool")
+    clients_directory().join("promtool")
 }
 
 /// Only unpacks Debian's package, because its installation would start a service. That of conda-forge lacks promtool.

@@ -5,7 +5,7 @@ use pods_api_testnode::crio::{VERSION, directory};
 use serde_json::Value;
 
 use crate::cache;
-use crate::shell::{in_root, read_output, run};
+use crate::shell::{go, in_root, read_output, run};
 
 /// With these, the only C library that it needs is libseccomp.
 const TAGS: &str = "-tags=containers_image_openpgp,exclude_graphdriver_btrfs,seccomp";
@@ -14,15 +14,15 @@ const TAGS: &str = "-tags=containers_image_openpgp,exclude_graphdriver_btrfs,sec
 pub(super) fn build() -> Result<()> {
     cache::keep(&directory(), |_, programs| {
         let module = format!("github.com/cri-o/cri-o@v{VERSION}");
-        let download = read_output(in_root("go").args(["mod", "download", "-json", &module]))?;
+        let download = read_output(go().args(["mod", "download", "-json", &module]))?;
         let download: Value = serde_json::from_str(&download).context("decoding the output of go")?;
         let source = download["Dir"].as_str().context("go printed no directory")?;
         let mut cc = in_root("cc");
         cc.args(["pinns/src/pinns.c", "pinns/src/sysctl.c", "-o"]).arg(programs.join("pinns"));
         run(cc.current_dir(source))?;
         // Optimisation would only make the build longer.
-        let mut go = in_root("go");
+        let mut go = go();
         go.args(["build", "-mod=readonly", TAGS, "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w", "-o"]);
-        run(go.arg(programs).arg("./cmd/crio").env("CGO_CFLAGS", "-O0").current_dir(source))
+        run(go.arg(programs).arg("./cmd/crio").envs([("CGO_ENABLED", "1"), ("CGO_CFLAGS", "-O0")]).current_dir(source))
     })
 }

@@ -1,14 +1,15 @@
-//! Downloads Linux kernels of several Debian releases, and keeps them below the target directory.
+//! Downloads Linux kernels of several Debian releases, and keeps them in the user's cache.
 
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use pods_api_testnode::architecture;
+use pods_api_testnode::programs::cache_directory;
 
 use crate::cache;
 use crate::debian::Release;
-use crate::shell::{in_root, read_output, target};
+use crate::shell::{in_root, read_output};
 
 /// A kernel from a Debian release.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -62,7 +63,7 @@ impl Kernel {
 
     /// Returns the directory with the unpacked packages of the kernel. Downloads them if they are missing.
     fn unpack(self, architecture: &str) -> Result<PathBuf> {
-        let kept = target().join("vm").join(format!("{}-{architecture}", self.suite()));
+        let kept = cache_directory().join("vm").join(format!("{}-{architecture}", self.suite()));
         if !kept.is_dir() {
             cache::keep(&kept, |scratch, files| {
                 let release = Release::fetch(self.suite(), architecture, scratch)?;

@@ -3,12 +3,13 @@
 use std::fs;
 
 use anyhow::{Context as _, Result};
+use pods_api_testnode::programs::cache_directory;
 
 use super::kernel::Kernel;
 use crate::cache;
 use crate::debian::configured_mirror;
 use crate::files::{FileTree, archive};
-use crate::shell::{in_root, run, target};
+use crate::shell::{in_root, run};
 
 /// The kernel of the Debian release that this machine has. Our programs need the libraries of this release.
 pub(super) const KERNEL: Kernel = Kernel::V6_1;
@@ -38,7 +39,7 @@ pub(super) fn with(packages: &[&str], files: &FileTree, script: &str) -> Result<
 /// Returns an archive with Debian's essential packages, apt, systemd and others. Creates it if it is missing.
 pub(super) fn debian(packages: &[&str]) -> Result<Vec<u8>> {
     let packages = &[&["systemd"], packages].concat().join(",");
-    let kept = target().join(format!("vm/debian-{}", packages.replace(',', "-")));
+    let kept = cache_directory().join(format!("vm/debian-{}", packages.replace(',', "-")));
     if !kept.is_dir() {
         cache::keep(&kept, |scratch, files| {
             let root = scratch.join("root");

@@ -32,6 +32,10 @@ const CRICTL: &str = "crictl";
 /// Has a module of its own, because it needs newer dependencies than Kubernetes.
 const CRICTL_PACKAGE: &str = "sigs.k8s.io/cri-tools/cmd/crictl@v1.37.0";
 
+/// The variable with which Go's compiler spends less time on garbage collection. Set it only for builds, because it
+/// would also change the programs that the bench measures.
+pub const FAST_GO_COMPILER: (&str, &str) = ("GOGC", "400");
+
 /// At most this many packages are compiled. A machine that has some of them in Go's cache compiles fewer.
 const MOST_PACKAGES: usize = 3500;
 
@@ -49,6 +53,11 @@ pub fn cache_directory() -> PathBuf {
     let configured = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = configured.or_else(|| Some(std::env::home_dir()?.join(".cache")));
     cache.unwrap_or_else(std::env::temp_dir).join("pods-api")
+}
+
+/// The directory with the client programs of the tests, and their packages.
+pub fn clients_directory() -> PathBuf {
+    cache_directory().join("clients")
 }
 
 /// The directory with the programs. [`build`] creates it.
@@ -178,8 +187,8 @@ fn compile(work: &Path, report: &mut impl FnMut(&str)) -> Result<(), NodeError> 
     fs::create_dir_all(&programs).map_err(NodeError::at("creating", &programs))?;
     let mut compiled = 0;
     let mut kubernetes = Command::new("go");
-    kubernetes.args(["build", "-v", "-ldflags", &flags, "-o"]).arg(&programs).args(&packages).arg("./etcd");
-    kubernetes.current_dir(work.join("module")).env("GOFLAGS", "-mod=readonly");
+    kubernetes.args(["build", "-mod=readonly", "-v", "-ldflags", &flags, "-o"]).arg(&programs).args(&packages).arg("./etcd");
+    kubernetes.current_dir(work.join("module"));
     run(&mut kubernetes, &mut compiled, report)?;
     let mut crictl = Command::new("go");
     crictl.args(["install", "-v", "-ldflags", "-s -w", CRICTL_PACKAGE]).env("GOBIN", &programs);
@@ -191,6 +200,7 @@ fn run(go: &mut Command, compiled: &mut usize, report: &mut impl FnMut(&str)) ->
     // `-v` prints each package as it is compiled.
     let mut build = go
         .env("CGO_ENABLED", "0")
+        .envs([FAST_GO_COMPILER])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
