@@ -4,7 +4,7 @@ pub(crate) mod api_server;
 
 use std::time::{Duration, Instant};
 
-pub(crate) use pods_api_testnode::cannot_run;
+pub(crate) use pods_api_testnode::{Need, can_run, cannot_run};
 use rustix::time::{ClockId, clock_gettime};
 
 /// The time limit for each step of a test. Long enough for a busy machine.

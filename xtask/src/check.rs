@@ -16,8 +16,13 @@ use crate::test::QUICK_PACKAGES;
 const UNCHECKED_SCRIPTS: [&str; 2] = ["xtask/src/vm/node/main.sh", "xtask/testnode/src/janitor.sh"];
 const UNCHECKED_PYTHON: &str = "pods-api/tests/clients/python/client.py";
 /// They use the same versions of their dependencies, so that Go reads these once.
-const GO_MODULES: [&str; 5] =
-    [twins::MODULE, "bench/caches", "examples/clients/go", "pods-api/tests/clients/go", "pods-api/tests/clients/kubernetes"];
+const GO_MODULES: [&str; 5] = [
+    twins::MODULE,
+    "bench/caches",
+    "examples/clients/go",
+    "pods-api/tests/clients/go",
+    "pods-api/tests/clients/kubernetes",
+];
 
 /// Separate workspaces, because they are built for another target, or with other flags.
 const EBPF: &str = "--manifest-path=pods-api-ebpf/Cargo.toml";
@@ -39,13 +44,13 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         status(cargo().args(["fmt", "--all", "--check"]))?,
         status(cargo().args(["fmt", EBPF, "--check"]))?,
         status(cargo().args(["fmt", FUZZ, "--check"]))?,
-        status(&mut clippy(&["--workspace", "--all-targets"]))?,
+        status(&mut clippy(&["--workspace", "--lib", "--bins", "--tests", "--test=*", "--bench=*"]))?,
         // For this machine, because rustup's stable compiler has no `core` for BPF.
         status(&mut clippy(&[EBPF, "--config=profile.dev.panic='abort'"]))?,
         status(&mut clippy_for_arm64("--package=pods-api"))?,
         // The fuzz targets have the dependencies of the server alone, which the stage before has checked.
         status(&mut clippy_for_arm64(FUZZ))?,
-        // `--examples` selects the features of `--all-targets`, so that cargo checks no dependency again.
+        // `--examples` selects the features of the tests, so that cargo checks no dependency again.
         status(
             cargo()
                 .args(["doc", "--workspace", "--lib", "--examples", "--no-deps"])

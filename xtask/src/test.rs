@@ -19,6 +19,9 @@ use crate::vm::{self, Kernel, MachineTest};
 /// How many more tests run at a time than there are cores. `.config/nextest.toml` gives the reason.
 const WAITING_TESTS: usize = 2;
 
+/// Selects all test programs. Cargo leaves out `system` unless a command names it.
+const ALL_TESTS: [&str; 2] = ["--tests", "--test=*"];
+
 /// The arguments of `cargo xtask test`.
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -68,6 +71,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         say("a stage above failed; the exit status will be a failure even if all tests below pass");
     }
     let mut nextest = nextest();
+    nextest.args(ALL_TESTS);
     if arguments.remaining {
         nextest.args(["--filterset", &format!("not ({})", quick::filter())]);
     }
@@ -103,13 +107,17 @@ pub(crate) fn system_tests(filter: &str) -> Command {
 /// Runs the tests that match a filterset of nextest, and are too slow for CI. A test that cannot run fails.
 pub(crate) fn run_ignored(filterset: &str) -> Result<()> {
     setup::ensure(Purpose::Test)?;
-    crate::shell::run(nextest().env("CI", "true").args(["--run-ignored", "only", "--filterset", filterset]))
+    crate::shell::run(nextest().env("CI", "true").args(ALL_TESTS).args([
+        "--run-ignored",
+        "only",
+        "--filterset",
+        filterset,
+    ]))
 }
 
 /// Runs the tests that nextest cannot run. Returns whether all passed.
 fn run_other_tests() -> Result<bool> {
-    // Both kernels without SO_PEERPIDFD, and the newest. `cargo xtask vm` also tests the one in between.
-    let kernels = [Kernel::V5_10, Kernel::V6_1, Kernel::Newest].map(MachineTest::Programs);
+    let kernels = Kernel::ALL.map(MachineTest::Programs);
     let tests = [&kernels[..], &[MachineTest::Node, MachineTest::CrunNode, MachineTest::Package]].concat();
     let machines = vm::Machines::prepare(Platform::Native, &tests);
     // A virtual machine leaves a core idle most of the time.
@@ -136,7 +144,7 @@ fn run_doc_tests_and_models() -> Result<bool> {
         &["--doc"][..],
         // The loom models need a separate build, because a feature replaces the atomics.
         &["--features", "pods-api/loom", "--lib", "loom"],
-        &["--no-run"],
+        &[&ALL_TESTS[..], &["--no-run"]].concat(),
     ] {
         // `--workspace` selects the same features of the dependencies each time, so that cargo builds these once.
         all_passed &= status(cargo().args(["test", "--workspace"]).args(arguments))?.success();

@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use pods_api_testnode::{NodeLock, cannot_run, programs};
+use pods_api_testnode::{Need, NodeLock, can_run, cannot_run, programs};
 use rustix::process::{Pid, Signal, kill_process};
 
 fn xtask(arguments: &[&str]) -> Command {
@@ -21,8 +21,11 @@ fn run(command: &[&str]) -> Output {
 
 #[test]
 fn node_can_be_used_from_another_terminal_and_is_always_removed() {
-    if !rustix::process::geteuid().is_root() || !programs::are_built() || !programs::is_oldest_installed() {
-        return cannot_run("it needs root and both versions of Kubernetes");
+    if !can_run(&[Need::Nextest, Need::Root]) {
+        return;
+    }
+    if !programs::are_built() || !programs::is_oldest_installed() {
+        return cannot_run("it needs both versions of Kubernetes");
     }
     let server = Path::new(env!("CARGO_BIN_EXE_xtask")).with_file_name("pods-api");
     assert!(server.exists(), "no {}: build the whole workspace first", server.display());

@@ -23,8 +23,8 @@ fn summarize(lines: &str) -> Vec<String> {
     let tests: BTreeMap<&str, &str> = lines.lines().filter_map(|line| line.split_once(' ')).collect();
     let mut reasons = BTreeMap::<&str, usize>::new();
     tests.values().for_each(|reason| *reasons.entry(reason).or_default() += 1);
-    let total =
-        (!tests.is_empty()).then(|| format!("{} of the passed tests could not run here:", tests.len()));
+    let total = (!tests.is_empty())
+        .then(|| format!("{} of the passed tests could not run here, or only in part:", tests.len()));
     total.into_iter().chain(reasons.iter().map(|(reason, count)| format!("{count:>4}: {reason}"))).collect()
 }
 
@@ -38,7 +38,11 @@ mod tests {
         let summary = summarize("7 it needs root\n8 no IPv6\n7 it needs root\n9 it needs root\n");
         assert_eq!(
             summary,
-            ["3 of the passed tests could not run here:", "   2: it needs root", "   1: no IPv6"]
+            [
+                "3 of the passed tests could not run here, or only in part:",
+                "   2: it needs root",
+                "   1: no IPv6"
+            ]
         );
     }
 }

@@ -28,7 +28,7 @@ pub(crate) enum Kernel {
 }
 
 impl Kernel {
-    pub(super) const ALL: [Self; 4] = [Self::V5_10, Self::V6_1, Self::V6_12, Self::Newest];
+    pub(crate) const ALL: [Self; 4] = [Self::V5_10, Self::V6_1, Self::V6_12, Self::Newest];
 
     /// The name of the Debian release.
     pub(super) fn suite(self) -> &'static str {

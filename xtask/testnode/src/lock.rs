@@ -109,7 +109,7 @@ mod tests {
     #[test]
     #[allow(clippy::unwrap_used, reason = "a test")]
     fn lock_is_exclusive_within_a_process_and_names_its_holder() {
-        if !rustix::process::geteuid().is_root() {
+        if !crate::can_run(&[crate::Need::Root]) {
             return;
         }
         let lock = NodeLock::acquire().unwrap();

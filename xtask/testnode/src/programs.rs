@@ -187,7 +187,11 @@ fn compile(work: &Path, report: &mut impl FnMut(&str)) -> Result<(), NodeError> 
     fs::create_dir_all(&programs).map_err(NodeError::at("creating", &programs))?;
     let mut compiled = 0;
     let mut kubernetes = Command::new("go");
-    kubernetes.args(["build", "-mod=readonly", "-v", "-ldflags", &flags, "-o"]).arg(&programs).args(&packages).arg("./etcd");
+    kubernetes
+        .args(["build", "-mod=readonly", "-v", "-ldflags", &flags, "-o"])
+        .arg(&programs)
+        .args(&packages)
+        .arg("./etcd");
     kubernetes.current_dir(work.join("module"));
     run(&mut kubernetes, &mut compiled, report)?;
     let mut crictl = Command::new("go");
