@@ -21,6 +21,7 @@ mod ring;
 mod send_buffers;
 mod serve;
 mod short_queue;
+mod sleep;
 mod start;
 mod state;
 mod table;

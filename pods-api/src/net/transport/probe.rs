@@ -5,8 +5,10 @@
 use std::{fs, io};
 
 use io_uring::register::Probe;
-use io_uring::{Builder, IoUring, opcode};
+use io_uring::{IoUring, opcode};
 use rustix::io::Errno;
+
+use super::sleep::RingSleep;
 
 /// The oldest kernel with everything that the io_uring driver needs: single-issuer rings were the last to come.
 const MINIMUM_KERNEL: &str = "6.0";
@@ -86,19 +88,23 @@ impl RingError {
     }
 }
 
-/// Creates a ring. Also returns whether the kernel defers its work for the ring until the worker enters it.
-pub(super) fn set_up(completions: u32) -> Result<(IoUring, bool), RingError> {
+/// Creates a ring. Also returns how its worker must sleep.
+pub(super) fn set_up(completions: u32, preferred: RingSleep) -> Result<(IoUring, RingSleep), RingError> {
     let mut builder = IoUring::builder();
     // The kernel requires at least as many completions as submissions.
     let completions = completions.max(SUBMISSIONS);
     builder.setup_submit_all().setup_cqsize(completions).setup_single_issuer().setup_taskrun_flag();
-    let build = |builder: &Builder| builder.build(SUBMISSIONS).map_err(|error| errno(&error));
-    let ring = match build(builder.clone().setup_defer_taskrun()) {
-        // Linux 6.0 has everything but deferred work.
-        Err(Errno::INVAL) => build(builder.setup_coop_taskrun()).map(|ring| (ring, false)),
-        result => result.map(|ring| (ring, true)),
-    };
-    ring.map_err(|cause| RingError::explain("io_uring_setup", cause))
+    // Only a ring can report the features of the kernel.
+    if preferred == RingSleep::Enter
+        && let Ok(ring) = builder.clone().setup_defer_taskrun().build(SUBMISSIONS)
+        && ring.params().is_feature_no_iowait()
+    {
+        return Ok((ring, RingSleep::Enter));
+    }
+    match builder.setup_coop_taskrun().build(SUBMISSIONS) {
+        Ok(ring) => Ok((ring, RingSleep::Poll)),
+        Err(error) => Err(RingError::explain("io_uring_setup", errno(&error))),
+    }
 }
 
 /// Checks that the kernel supports every operation that the driver uses.

@@ -1,8 +1,7 @@
 //! The io_uring driver: one ring, which the worker enters once in each round of its loop.
 //!
-//! Only the worker's thread submits operations (IORING_SETUP_SINGLE_ISSUER), and the kernel does its deferred work in
-//! the calls of this thread (IORING_SETUP_DEFER_TASKRUN). So the kernel transfers nothing while the worker is busy with
-//! its connections, and does not interrupt it.
+//! Only the worker's thread submits operations (IORING_SETUP_SINGLE_ISSUER), and the kernel does their work in this
+//! thread, without interrupting it. [`RingSleep`] says when.
 //!
 //! If a ring fails, its worker continues with epoll. With deferred work, the completion queue then has all earlier
 //! transfers, so the connections stay. Without it, only those without an operation in progress do.
@@ -22,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use io_uring::types::{CancelBuilder, SubmitArgs, Timespec};
-use io_uring::{IoUring, opcode, squeue};
+use io_uring::{EnterFlags, IoUring, opcode, squeue};
 use rustix::io::Errno;
 use slab::Slab;
 
@@ -34,6 +33,7 @@ use super::notifier::WorkerNotifier;
 use super::operation::{Completion, RingOperation, RingSocket, poll_entry};
 use super::page_send::{PageSender, UnsentBytes};
 use super::probe::{RingError, check_operations, errno, set_up};
+use super::sleep::{RingSleep, poll_ring};
 
 /// The completions that one connection can have at a time: one each of its receive, its send, the poll for its end, and
 /// the cancellation of these.
@@ -56,8 +56,7 @@ pub(super) struct UringDriver {
     notifier: Arc<WorkerNotifier>,
     /// Operations for which the submission queue had no space.
     backlog: VecDeque<squeue::Entry>,
-    /// Whether the kernel works for this ring only in `wait` and `submit`.
-    is_deferred: bool,
+    sleep: RingSleep,
     /// Empty except in `dispatch`. Kept, so that its memory is allocated only once.
     completions: Vec<Completion>,
     /// The number of completions that the kernel has dropped.
@@ -71,11 +70,12 @@ impl UringDriver {
     pub(super) fn new(
         notifier: Arc<WorkerNotifier>,
         connections: usize,
+        preferred: RingSleep,
         counters: SharedCounters,
     ) -> Result<Self, RingError> {
         let completions =
             (COMPLETIONS_PER_CONNECTION * connections + 64).next_power_of_two().min(MAX_COMPLETIONS) as u32;
-        let (ring, is_deferred) = set_up(completions)?;
+        let (ring, sleep) = set_up(completions, preferred)?;
         check_operations(&ring)?;
         let mut driver = Self {
             ring,
@@ -84,7 +84,7 @@ impl UringDriver {
             next_listening: 0,
             notifier,
             backlog: VecDeque::new(),
-            is_deferred,
+            sleep,
             completions: Vec::new(),
             overflows: 0,
             pages: PageSender::new(),
@@ -108,7 +108,7 @@ impl UringDriver {
         for (index, socket) in std::mem::take(&mut self.sockets) {
             // A deferred operation transfers bytes only in `enter`, which has failed. The completions of all earlier
             // transfers have just been processed. Without deferred work, the kernel may transfer bytes right now.
-            let has_lost_nothing = socket.in_flight == 0 || self.is_deferred;
+            let has_lost_nothing = socket.in_flight == 0 || self.sleep == RingSleep::Enter;
             if has_lost_nothing && !socket.is_removed {
                 orphans.push(socket.into_orphan(Slot(index as u32)));
             } else {
@@ -158,16 +158,20 @@ impl UringDriver {
         }
     }
 
-    /// Submits the queued operations, and waits for `wanted` completions.
+    /// Submits the queued operations, and waits for `wanted` completions. Only [`RingSleep::Enter`] may wait here.
     fn enter(&mut self, wanted: usize, timeout: Option<Timespec>) -> Result<(), Errno> {
         loop {
             self.counters.system_calls.add(1);
             let submitter = self.ring.submitter();
             // Do not wait before the whole backlog has been submitted.
             let wanted = if self.backlog.is_empty() { wanted } else { 0 };
+            let wait = |arguments: &SubmitArgs<'_, '_>| {
+                submitter.submit_with_args_and_flags(wanted, arguments, EnterFlags::NO_IOWAIT)
+            };
             let entered = match &timeout {
-                Some(timeout) => submitter.submit_with_args(wanted, &SubmitArgs::new().timespec(timeout)),
-                None => submitter.submit_and_wait(wanted),
+                _ if wanted == 0 => submitter.submit(),
+                Some(timeout) => wait(&SubmitArgs::new().timespec(timeout)),
+                None => wait(&SubmitArgs::new()),
             };
             match entered.map_err(|error| errno(&error)) {
                 Ok(_) if self.backlog.is_empty() => return Ok(()),
@@ -177,6 +181,23 @@ impl UringDriver {
                 Err(cause) => return Err(cause),
             }
         }
+    }
+
+    /// Submits the queued operations, and sleeps unless there are completions. So a busy worker makes no second call.
+    fn submit_and_poll(&mut self, timeout: Option<Duration>) -> Result<(), Errno> {
+        self.submit()?;
+        if self.must_enter() || !self.ring.completion().is_empty() {
+            return Ok(());
+        }
+        self.counters.system_calls.add(1);
+        poll_ring(self.ring.as_fd(), timeout)
+    }
+
+    /// Whether there are operations to submit, or completions that did not fit into their queue. The kernel moves those
+    /// only when the worker enters the ring.
+    fn must_enter(&mut self) -> bool {
+        let submission = self.ring.submission();
+        !self.backlog.is_empty() || !submission.is_empty() || submission.cq_overflow()
     }
 
     /// Lets the kernel do all deferred work, so that the worker sees all events before it decides which connections to
@@ -192,7 +213,7 @@ impl UringDriver {
             if completions == before {
                 break;
             }
-            self.enter(1, Some(Timespec::new()))?;
+            self.enter(usize::from(self.sleep == RingSleep::Enter), Some(Timespec::new()))?;
         }
         Ok(())
     }
@@ -400,9 +421,10 @@ impl Driver for UringDriver {
     }
 
     /// A plain system call costs less than one that submits a single operation, and its completion needs no round of the
-    /// worker's loop.
+    /// worker's loop. But before a `poll`, the next receive needs a submission anyway, and the send can share that.
     fn send_alone(&mut self, slot: Slot) -> Result<Sending, Errno> {
-        self.send_outgoing(slot, true)
+        let shares_submission = self.sleep == RingSleep::Poll && self.must_enter();
+        self.send_outgoing(slot, !shares_submission)
     }
 
     fn remove(&mut self, slot: Slot) {
@@ -416,15 +438,13 @@ impl Driver for UringDriver {
     }
 
     fn submit(&mut self) -> Result<(), Errno> {
-        let has_operations = !self.backlog.is_empty() || !self.ring.submission().is_empty();
-        if has_operations { self.enter(0, None) } else { Ok(()) }
+        if self.must_enter() { self.enter(0, None) } else { Ok(()) }
     }
 
     fn wait(&mut self, timeout: Option<Duration>) -> Result<(), Errno> {
         match timeout {
-            // The kernel moves completions that did not fit into their queue only when the worker enters the ring.
-            Some(Duration::ZERO) if self.ring.submission().cq_overflow() => self.enter(0, None)?,
             Some(Duration::ZERO) => self.submit()?,
+            _ if self.sleep == RingSleep::Poll => self.submit_and_poll(timeout)?,
             _ => self.enter(1, timeout.map(Timespec::from))?,
         }
         self.finish_deferred_work()

@@ -59,7 +59,12 @@ impl<A: Accept> WorkerThread<A> {
         }
         let WorkerState { notifier, counters, .. } = &self.state.workers[self.index];
         let max_connections = self.state.config.max_connections;
-        match UringDriver::new(Arc::clone(notifier), max_connections, Arc::clone(counters)) {
+        match UringDriver::new(
+            Arc::clone(notifier),
+            max_connections,
+            self.state.preferred_sleep,
+            Arc::clone(counters),
+        ) {
             Ok(ring) => self.run_ring(ring),
             Err(refusal) if transport == TransportMode::Auto => self.run_epoll(Some(Arc::new(refusal))),
             Err(refusal) => self.report_start(Err(StartError::IoUring(Arc::new(refusal)))),

@@ -13,6 +13,7 @@ use super::counters::{DriverKind, ReactorStatus, SharedCounters, WorkerStatus};
 use super::notifier::WorkerNotifier;
 use super::probe::RingError;
 use super::reactor::ReactorConfig;
+use super::sleep::RingSleep;
 use crate::util::lock;
 
 /// The phase of the reactor.
@@ -32,6 +33,7 @@ pub(super) enum ReactorPhase {
 #[derive(Debug)]
 pub(super) struct ReactorState {
     pub(super) config: ReactorConfig,
+    pub(super) preferred_sleep: RingSleep,
     pub(super) workers: Box<[WorkerState]>,
     /// The owner changes it with [`ReactorState::set_phase`].
     pub(super) phase: AtomicCell<ReactorPhase>,
@@ -76,6 +78,7 @@ impl ReactorState {
         Ok(Self {
             workers: (0..config.workers.max(1)).map(worker).collect::<Result<_, Errno>>()?,
             config,
+            preferred_sleep: RingSleep::preferred(),
             phase: AtomicCell::new(ReactorPhase::Running),
             is_accepting: AtomicBool::new(false),
             has_stopped_accepting: AtomicBool::new(false),

@@ -5,6 +5,8 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use super::sleep::{POLL_VARIABLE, TEST_POLLS};
+
 const DIRECTORY: &str = "PODS_API_TEST_DIRECTORY";
 
 /// A process that runs one test function, which is marked `#[ignore]`. Dropping this kills the process.
@@ -16,6 +18,7 @@ impl Helper {
         let child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", name, "--ignored", "--nocapture", "--test-threads=1"])
             .env(DIRECTORY, directory)
+            .envs(TEST_POLLS.get().then_some((POLL_VARIABLE, "1")))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

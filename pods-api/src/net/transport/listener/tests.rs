@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::net::transport::testing::{Helper, helper_directory, wait_for_the_test};
-use crate::testing::cannot_run;
+use crate::testing::{Need, can_run};
 
 const THIS: &str = "net::transport::listener::tests";
 

@@ -131,8 +131,10 @@ fn epoll_is_used_if_seccomp_blocks_io_uring() {
 
 #[test]
 fn connections_continue_with_epoll_if_io_uring_fails() {
-    let root = TempDir::new().unwrap();
-    Helper::start(&format!("{THIS}::helper_loses_its_ring"), root.path()).passes();
+    with_each_sleep(|| {
+        let root = TempDir::new().unwrap();
+        Helper::start(&format!("{THIS}::helper_loses_its_ring"), root.path()).passes();
+    });
 }
 
 fn leaves_nothing_open(transport: TransportMode) {

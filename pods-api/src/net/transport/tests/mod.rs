@@ -26,14 +26,14 @@ use super::{
     ReactorConfig, ReactorStatus, TransportMode, WorkBudget,
 };
 use crate::net::pages::concat_in_pages;
-use crate::testing::{TIMEOUT, eventually};
+use crate::testing::{Need, TIMEOUT, can_run, eventually};
 
 /// Runs each test with both drivers.
 macro_rules! over_both_drivers {
     ($($(#[$attribute:meta])* fn $name:ident($transport:ident) $body:block)+) => {
         mod io_uring {
             use super::*;
-            $(#[test] $(#[$attribute])* fn $name() { let $transport = TransportMode::IoUring; $body })+
+            $(#[test] $(#[$attribute])* fn $name() { with_each_sleep(|| { let $transport = TransportMode::IoUring; $body }) })+
         }
         mod epoll {
             use super::*;
@@ -42,6 +42,17 @@ macro_rules! over_both_drivers {
     };
 }
 use over_both_drivers;
+
+/// Runs a test of io_uring with each way in which a worker can sleep.
+fn with_each_sleep(test: impl Fn()) {
+    if can_run(&[Need::IoUring]) {
+        for polls in [false, true] {
+            eprintln!("the workers prefer poll: {polls}");
+            super::sleep::TEST_POLLS.set(polls);
+            test();
+        }
+    }
+}
 
 /// A reactor with the test protocol, on a socket in its own directory.
 struct Server {

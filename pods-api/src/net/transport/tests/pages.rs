@@ -76,7 +76,7 @@ fn helper_is_refused_each_call() {
     // The last call of a send comes first, because a refusal stays.
     for call in [libc::SYS_splice, libc::SYS_vmsplice, libc::SYS_pipe2] {
         refuse(call);
-        for transport in [TransportMode::IoUring, TransportMode::Epoll] {
+        for transport in [TransportMode::Auto, TransportMode::Epoll] {
             let server =
                 Server::at(&helper_directory(), ReactorConfig { transport, ..ReactorConfig::default() });
             assert_pattern_and_end(start_answer(&server), LENGTH);

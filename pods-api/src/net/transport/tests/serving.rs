@@ -234,18 +234,20 @@ over_both_drivers! {
 
 #[test]
 fn response_costs_two_system_calls_with_io_uring() {
-    let server = Server::with(ReactorConfig {
-        transport: TransportMode::IoUring,
-        workers: 1,
-        ..ReactorConfig::default()
-    });
-    let mut client = server.connect();
-    assert_answers(&mut client);
-    let before = server.total(|counters| counters.system_calls);
-    for _ in 0..1000 {
+    with_each_sleep(|| {
+        let server = Server::with(ReactorConfig {
+            transport: TransportMode::IoUring,
+            workers: 1,
+            ..ReactorConfig::default()
+        });
+        let mut client = server.connect();
         assert_answers(&mut client);
-    }
-    let calls = server.total(|counters| counters.system_calls) - before;
-    // One call sends the response. The other one waits for the next request.
-    assert!(calls <= 2010, "{calls} system calls for 1000 answers");
+        let before = server.total(|counters| counters.system_calls);
+        for _ in 0..1000 {
+            assert_answers(&mut client);
+        }
+        let calls = server.total(|counters| counters.system_calls) - before;
+        // One call sends the response. The other one waits for the next request.
+        assert!(calls <= 2010, "{calls} system calls for 1000 answers");
+    });
 }

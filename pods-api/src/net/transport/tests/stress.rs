@@ -108,24 +108,26 @@ over_both_drivers! {
 
 #[test]
 fn event_for_many_connections_costs_few_system_calls_with_io_uring() {
-    let server = Server::with(ReactorConfig {
-        transport: TransportMode::IoUring,
-        workers: 1,
-        ..ReactorConfig::default()
-    });
-    let mut clients: Vec<_> = (0..96).map(|_| server.connect()).collect();
-    for client in &mut clients {
-        command(client, WATCH, 0);
-        read_value(client);
-    }
-    let before = server.total(|counters| counters.system_calls);
-    for value in 1..=100 {
-        server.world.publish(value);
+    with_each_sleep(|| {
+        let server = Server::with(ReactorConfig {
+            transport: TransportMode::IoUring,
+            workers: 1,
+            ..ReactorConfig::default()
+        });
+        let mut clients: Vec<_> = (0..96).map(|_| server.connect()).collect();
         for client in &mut clients {
-            assert_eq!(read_value(client), value);
+            command(client, WATCH, 0);
+            read_value(client);
         }
-    }
-    let calls = server.total(|counters| counters.system_calls) - before;
-    // Each event takes six submissions with sixteen sends each, and one or two waits.
-    assert!(calls <= 100 * 10, "{calls} system calls for 100 events to 96 connections");
+        let before = server.total(|counters| counters.system_calls);
+        for value in 1..=100 {
+            server.world.publish(value);
+            for client in &mut clients {
+                assert_eq!(read_value(client), value);
+            }
+        }
+        let calls = server.total(|counters| counters.system_calls) - before;
+        // Each event takes six submissions with sixteen sends each, and one or two waits.
+        assert!(calls <= 100 * 10, "{calls} system calls for 100 events to 96 connections");
+    });
 }

@@ -50,8 +50,8 @@ fn socket_and_new_directory_have_the_group() {
 
 #[test]
 fn other_users_need_write_permission_to_connect() {
-    if !rustix::process::geteuid().is_root() {
-        return cannot_run("only root can become another user");
+    if !can_run(&[Need::OtherUsers]) {
+        return;
     }
     let root = TempDir::new().unwrap();
     Helper::start(&format!("{THIS}::helper_connects_as_another_user"), root.path()).passes();
