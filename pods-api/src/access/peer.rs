@@ -69,7 +69,7 @@ pub struct Peer {
 pub enum PeerKey {
     /// All processes of a pod.
     Pod(PodUid),
-    /// All processes of root on the host with this executable.
+    /// All processes of root on the host with this executable, or with this name if the server may not read that.
     RootProgram(Arc<str>),
     /// All other processes of a user on the host.
     User(u32),
@@ -103,15 +103,17 @@ impl Peer {
 
     /// Adds what the server has read about the process that connected.
     fn with_process(self, info: ProcessInfo) -> Self {
-        let ProcessInfo { executable, identity, is_certain, has_mapped_users } = info;
-        let peer = Self { executable, identity, ..self.clone() };
+        let ProcessInfo { executable, name, identity, is_certain, has_mapped_users } = info;
+        // Only root on the host may choose its share by a name. It could also copy its executable.
+        let charged = name.filter(|_| self.uid == 0 && identity == Identity::Host).map(PeerKey::RootProgram);
+        let peer = Self { executable, identity, charged, ..self.clone() };
         if !is_certain {
             // This may be another process. The caller uses its share, but gets none of its rights.
             return Self { charged: Some(peer.key()), ..self };
         }
         // In a user namespace, a user can have thousands of IDs. They must not get a share each.
         let has_many_ids = has_mapped_users && peer.identity == Identity::Host;
-        Self { charged: has_many_ids.then_some(PeerKey::Unidentified), ..peer }
+        if has_many_ids { Self { charged: Some(PeerKey::Unidentified), ..peer } } else { peer }
     }
 
     /// Creates a peer of which only the user and the group are known.
@@ -266,7 +268,7 @@ fn read_option(socket: BorrowedFd<'_>, name: libc::c_int, values: &mut [u32]) ->
 mod tests {
     use super::super::testing::NoProcesses;
     use super::*;
-    use crate::testing::cannot_run;
+    use crate::testing::{Need, can_run};
 
     fn no_rules() -> Policy {
         Policy::new(Vec::new())
@@ -296,8 +298,8 @@ mod tests {
 
     #[test]
     fn only_groups_that_rules_are_about_are_kept() {
-        if !rustix::process::geteuid().is_root() {
-            return cannot_run("only root can join groups");
+        if !can_run(&[Need::OtherUsers]) {
+            return;
         }
         let groups: Vec<_> = (1..=65_536).map(rustix::process::Gid::from_raw).collect();
         // Changes only the thread of this test.
@@ -332,7 +334,13 @@ mod tests {
     #[test]
     fn process_that_is_not_certain_uses_its_share_but_gets_no_rights() {
         let identity = Identity::Pod { uid: "pod-1".into(), container: None };
-        let info = ProcessInfo { executable: None, identity, is_certain: false, has_mapped_users: false };
+        let info = ProcessInfo {
+            executable: None,
+            name: None,
+            identity,
+            is_certain: false,
+            has_mapped_users: false,
+        };
         let peer = Peer::unknown(0, 0).with_process(info);
         assert_eq!((peer.key(), peer.identity), (PeerKey::Pod("pod-1".into()), Identity::Unknown));
     }
@@ -340,6 +348,7 @@ mod tests {
     #[test]
     fn mapped_users_get_no_share_of_their_own() {
         let peer = Peer::unknown(100_001, 0).with_process(ProcessInfo {
+            name: None,
             executable: None,
             identity: Identity::Host,
             is_certain: true,

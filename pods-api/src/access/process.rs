@@ -26,6 +26,8 @@ pub(super) struct Process {
 pub(super) struct ProcessInfo {
     /// The path of the executable. `None` if the server may not read it.
     pub(super) executable: Option<Arc<str>>,
+    /// The name of the process, if there is no `executable`.
+    pub(super) name: Option<Arc<str>>,
     pub(super) identity: Identity,
     /// Whether this is certainly the process that was meant. If not, another one may have got its ID.
     pub(super) is_certain: bool,
@@ -58,8 +60,10 @@ impl Process {
         if !has_proc_of_this_namespace() {
             return None;
         }
+        let executable = executable(self.pid);
         let info = ProcessInfo {
-            executable: executable(self.pid),
+            name: executable.is_none().then(|| name(self.pid)).flatten(),
+            executable,
             identity: identify.identify(self.pid, self.pidfd.as_fd()),
             is_certain: self.is_certain,
             has_mapped_users: has_mapped_users(self.pid),
@@ -86,14 +90,18 @@ pub(super) fn executable(pid: Pid) -> Option<Arc<str>> {
     Some(OsStr::from_bytes(link.as_bytes()).to_string_lossy().into())
 }
 
-/// Whether the process is in another user namespace than this server. Assumes that it is not if the server may not read
-/// this.
+/// The name of the process. Unlike the executable, it is readable without CAP_SYS_PTRACE.
+fn name(pid: Pid) -> Option<Arc<str>> {
+    Some(String::from_utf8_lossy(&std::fs::read(format!("/proc/{pid}/comm")).ok()?).trim_end().into())
+}
+
+/// Whether the process is in another user namespace than this server. If the server may not read the namespace, it
+/// compares the maps of user IDs.
 fn has_mapped_users(pid: Pid) -> bool {
-    let namespace = |process: &str| rustix::fs::readlink(format!("/proc/{process}/ns/user"), Vec::new());
-    match (namespace(&pid.to_string()), namespace("self")) {
-        (Ok(process), Ok(own)) => process != own,
-        _ => false,
-    }
+    let differs = |read: fn(&str) -> Option<Vec<u8>>| Some(read(&pid.to_string())? != read("self")?);
+    differs(|process| Some(rustix::fs::readlink(format!("/proc/{process}/ns/user"), Vec::new()).ok()?.into()))
+        .or_else(|| differs(|process| std::fs::read(format!("/proc/{process}/uid_map")).ok()))
+        .unwrap_or(false)
 }
 
 /// The start time of a process, in clock ticks since the boot. `pid` can be `self`.
