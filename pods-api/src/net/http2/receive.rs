@@ -8,6 +8,7 @@ use super::connection::{Connection, ConnectionPhase, SHUTDOWN_PING, ShutdownStag
 use super::error::{ConnectionError, ErrorCode};
 use super::events::{ConnectionEvent, StreamId};
 use super::frame::{self, FrameHeader, FrameKind, HEADER_LEN, PREFACE, flag};
+use super::sender::BANDWIDTH_PING;
 use super::settings;
 use super::streams::{SendState, StreamEnd};
 use super::writer::copy_into;
@@ -285,7 +286,11 @@ impl Connection {
             };
         }
         self.meters.pings.take(self.now, "too many pings")?;
-        frame::append(&mut self.send.control, FrameKind::PING, flag::ACK, 0, payload);
+        if payload == BANDWIDTH_PING && self.queued == 0 && !self.send.owes_ping {
+            self.send.owes_ping = true;
+        } else {
+            frame::append(&mut self.send.control, FrameKind::PING, flag::ACK, 0, payload);
+        }
         Ok(())
     }
 

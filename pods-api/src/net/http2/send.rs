@@ -8,7 +8,8 @@ use super::block::FieldBlock;
 use super::connection::Connection;
 use super::error::{ErrorCode, StreamClosed};
 use super::events::{ConnectionEvent, StreamId};
-use super::frame;
+use super::frame::{self, FrameKind, flag};
+use super::sender::BANDWIDTH_PING;
 use super::shared_frame::SharedFrame;
 use super::streams::{SendItem, SendState, StreamEnd};
 use super::writer::FrameWriter;
@@ -122,6 +123,9 @@ impl Connection {
             } else if stream.is_ending {
                 self.end_stream(id);
             }
+        }
+        if writer.len() > 0 && std::mem::take(&mut self.send.owes_ping) {
+            frame::append(&mut self.send.control, FrameKind::PING, flag::ACK, 0, &BANDWIDTH_PING);
         }
         // Ending a stream can add a reset.
         writer.copy(&self.send.control);

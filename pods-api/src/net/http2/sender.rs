@@ -24,11 +24,18 @@ const MAX_TURN: usize = 64 << 10;
 /// The most closed streams in the two lists. When there are more, the sender removes them.
 const MAX_STALE: usize = 256;
 
+/// The payload of the PING with which grpc-go estimates the bandwidth. It sends one after each response, unless the last
+/// one is unanswered, and sets no time limit for it. If nothing else is queued, the answer follows the next response. That
+/// saves a send, and every second PING with its wake-up. Keepalives have another payload.
+pub(super) const BANDWIDTH_PING: [u8; 8] = [2, 4, 16, 16, 9, 14, 7, 7];
+
 /// The sending half of a connection.
 #[derive(Debug)]
 pub(super) struct Sender {
     /// Encoded frames of the connection itself. They are sent first.
     pub(super) control: Vec<u8>,
+    /// Whether the answer to a [`BANDWIDTH_PING`] waits for the next frames.
+    pub(super) owes_ping: bool,
     peer: PeerSettings,
     window: SendWindow,
     /// Streams that can send, the next one first. Can contain closed streams.
@@ -45,6 +52,7 @@ impl Sender {
     pub(super) fn new() -> Self {
         Self {
             control: Vec::new(),
+            owes_ping: false,
             peer: PeerSettings::DEFAULT,
             window: SendWindow::new(DEFAULT_WINDOW),
             ready: ShortQueue::default(),

@@ -314,3 +314,22 @@ fn smaller_receive_window_applies_after_its_acknowledgement() {
     client.send(&data(3, 0, &[0; 101]));
     assert_eq!(client.reset_with(3), ErrorCode::FLOW_CONTROL_ERROR);
 }
+
+#[test]
+fn answer_to_a_bandwidth_ping_follows_the_next_response_unless_data_waits() {
+    let ping = frame(FrameKind::PING, 0, 0, &super::super::sender::BANDWIDTH_PING);
+    let kinds = |client: &mut Client| client.output().iter().map(|frame| frame.kind).collect::<Vec<_>>();
+    let mut client = Client::new();
+    client.send(&ping);
+    assert!(!client.connection.wants_write());
+    let stream = client.request(1);
+    respond(&mut client, stream, 100);
+    assert_eq!(kinds(&mut client), [FrameKind::HEADERS, FrameKind::DATA, FrameKind::PING]);
+
+    // The client widens its windows only when it has the answer.
+    let stream = client.request(3);
+    respond(&mut client, stream, 100_000);
+    assert!(!kinds(&mut client).contains(&FrameKind::PING));
+    client.send(&ping);
+    assert_eq!(kinds(&mut client), [FrameKind::PING]);
+}
