@@ -14,6 +14,7 @@ mod yaml;
 
 use client::{Client, Exchange};
 use node::{Node, Step};
+use pods_api_testnode::{Need, can_run};
 
 /// The maximum number of allocations of each operation.
 const ALLOCATIONS: [(MeasuredOperation, u64); 9] = [
@@ -106,6 +107,9 @@ fn operations_need_as_many_instructions_as_expected() {
                 fixture.run(operation);
             }
         }
+        return;
+    }
+    if !can_run(&[Need::Program("valgrind")]) {
         return;
     }
     let profile = callgrind::profile("operations_need_as_many_instructions_as_expected", COUNTED);

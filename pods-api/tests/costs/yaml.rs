@@ -1,6 +1,7 @@
 //! The work of the YAML parser grows no faster than its text.
 
 use pods_api::wire::parse_yaml;
+use pods_api_testnode::{Need, can_run};
 
 use crate::{COUNTED, TOLERANCE, callgrind};
 
@@ -37,7 +38,7 @@ fn repetitive_text_needs_linear_work() {
             assert_eq!(parse_counted(&text), is_valid(prefix, piece), "{prefix:?}, {piece:?}");
         }
     }
-    if std::env::var_os(COUNTED).is_some() {
+    if std::env::var_os(COUNTED).is_some() || !can_run(&[Need::Program("valgrind")]) {
         return;
     }
     let test = "yaml::repetitive_text_needs_linear_work";

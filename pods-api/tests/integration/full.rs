@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::harness::{
-    ChildGuard, Server, Setup, TIMEOUT, binary, eventually, is_root, pod_manifest, succeed,
+    ChildGuard, Need, Server, Setup, TIMEOUT, binary, can_run, eventually, pod_manifest, succeed,
 };
 
 /// Starts a server whose state directory is a small file system with a copy of `before`, and otherwise full.
@@ -43,7 +43,7 @@ fn status_over_tls(server: &Server, token: &str) -> String {
 
 #[test]
 fn agents_are_served_over_tls_while_the_disk_is_full() {
-    if !is_root() {
+    if !can_run(&[Need::Namespaces]) {
         return;
     }
     let files = tempfile::tempdir().unwrap();
@@ -65,7 +65,7 @@ fn agents_are_served_over_tls_while_the_disk_is_full() {
 
 #[test]
 fn agents_are_served_over_tls_although_the_keys_cannot_be_saved_or_read() {
-    if !is_root() {
+    if !can_run(&[Need::Namespaces]) {
         return;
     }
     let files = tempfile::tempdir().unwrap();

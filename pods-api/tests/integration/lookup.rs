@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
 use crate::cgroups::{CgroupDriver, Cgroups, remove};
-use crate::harness::{Server, Setup, TIMEOUT, eventually, is_root, stderr};
+use crate::harness::{Need, Server, Setup, TIMEOUT, can_run, eventually, stderr};
 use crate::support::lookup::{C1, UID, enter, file, pid, pod, serve, start_process, start_process_in};
 
 const OTHER: &str = "7c0f6a52-0000-4000-8000-00000000c0d2";
@@ -71,7 +71,7 @@ fn found(pod: &str, container: &str) -> Found {
 
 #[test]
 fn container_is_found_by_every_key_with_both_cgroup_drivers() {
-    if !is_root() {
+    if !can_run(&[Need::Cgroups]) {
         return;
     }
     for driver in [CgroupDriver::Cgroupfs, CgroupDriver::Systemd] {
@@ -103,7 +103,7 @@ fn container_is_found_by_every_key_with_both_cgroup_drivers() {
 
 #[test]
 fn failed_lookup_reports_the_reason() {
-    if !is_root() {
+    if !can_run(&[Need::Cgroups]) {
         return;
     }
     let cgroups = Cgroups::new();
@@ -141,7 +141,7 @@ fn failed_lookup_reports_the_reason() {
 
 #[test]
 fn lookup_waits_for_cgroups_processes_and_pods_that_do_not_exist_yet() {
-    if !is_root() {
+    if !can_run(&[Need::Cgroups]) {
         return;
     }
     let cgroups = Cgroups::new();
@@ -195,7 +195,7 @@ fn lookup_by_name_waits_for_the_next_pod_after_a_deletion() {
 
 #[test]
 fn missing_cgroup_root_is_reported_until_it_is_created() {
-    if !is_root() {
+    if !can_run(&[Need::Cgroups]) {
         return;
     }
     let cgroups = Cgroups::new();
@@ -217,7 +217,7 @@ fn name_without_a_namespace_waits_for_a_pod_in_any_namespace() {
 
 #[test]
 fn container_is_found_after_it_and_its_pod_were_removed() {
-    if !is_root() {
+    if !can_run(&[Need::Cgroups]) {
         return;
     }
     let cgroups = Cgroups::new();
@@ -240,7 +240,7 @@ fn container_is_found_after_it_and_its_pod_were_removed() {
 /// A container can create cgroups with any names below its own.
 #[test]
 fn container_cannot_pretend_to_be_another_pod() {
-    if !is_root() {
+    if !can_run(&[Need::Cgroups]) {
         return;
     }
     let cgroups = Cgroups::new();

@@ -6,7 +6,9 @@ use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::harness::{BINARY, Setup, TIMEOUT, binary, eventually, is_root, stderr, succeed};
+use rustix::thread::CapabilitySet;
+
+use crate::harness::{BINARY, Need, Setup, TIMEOUT, binary, can_run, eventually, stderr, succeed};
 use crate::support::kubernetes::client::get;
 
 /// Runs a server that must fail to start.
@@ -88,7 +90,7 @@ fn log_says_that_admitted_pods_may_be_unable_to_connect() {
 
 #[test]
 fn check_reports_that_a_group_needs_a_capability() {
-    if !is_root() {
+    if !can_run(&[Need::Capabilities(CapabilitySet::CHOWN | CapabilitySet::SETPCAP)]) {
         return;
     }
     let check = |capabilities| {
@@ -132,7 +134,7 @@ fn path_of_a_server_in_another_root_directory_is_shown_as_such() {
             fi
         done
         exec chroot /mnt \"$@\"";
-    if !is_root() {
+    if !can_run(&[Need::Namespaces]) {
         return;
     }
     let unshare = ["unshare", "--mount", "--propagation", "private"];

@@ -6,7 +6,7 @@ use pods_api_proto::v1alpha1::{EventType, GetPodRequest, ListPodsResponse, Watch
 use prost::Message as _;
 use tonic::Code;
 
-use crate::harness::{Server, Setup, TIMEOUT, TRANSPORTS, eventually};
+use crate::harness::{Server, Setup, TIMEOUT, eventually, transports};
 use crate::raw::{DATA, GET, GOAWAY, INITIAL_WINDOW_SIZE, LIST, PING, RST_STREAM, RawClient, WATCH};
 
 /// The error code CANCEL of RST_STREAM.
@@ -18,7 +18,7 @@ const PODS: usize = 6;
 const INITIAL_MESSAGES: usize = PODS + 1;
 
 fn on_both_drivers(test: impl Fn(&Server)) {
-    for transport in TRANSPORTS {
+    for transport in transports() {
         test(&Setup::new().examples().without_rate_limit().argument(transport).start());
     }
 }
@@ -159,7 +159,8 @@ fn resets_and_lost_connections_are_counted_as_canceled() {
     on_both_drivers(|server| {
         let mut client = RawClient::connect(&server.socket());
         let stream = client.call(WATCH, &[], &[]);
-        client.read().unwrap();
+        // The first frame is SETTINGS. A call that is reset before the server has started it does not count.
+        while client.read().unwrap().stream != stream {}
         client.frame(RST_STREAM, 0, stream, &CANCEL);
         wait_for_no_watcher(server);
         // Answers on the first stream may still arrive.
@@ -233,13 +234,10 @@ fn keepalive_pings_without_streams_are_allowed() {
 fn calls_and_events_need_few_system_calls() {
     const CALLS: u32 = 200;
     const WATCHERS: usize = 100;
-    for (driver, per_call, per_event) in [("io_uring", 2.2, 0.2), ("epoll", 3.2, 1.3)] {
-        let server = Setup::new()
-            .examples()
-            .without_rate_limit()
-            .argument("--workers=1")
-            .argument(&format!("--transport={driver}"))
-            .start();
+    for driver in transports() {
+        let (per_call, per_event) = if driver.ends_with("io_uring") { (2.2, 0.2) } else { (3.2, 1.3) };
+        let server =
+            Setup::new().examples().without_rate_limit().argument("--workers=1").argument(driver).start();
         let calls = || server.metric("pods_api_worker_system_calls_total").unwrap();
         // The windows are large enough for all answers. The server would need further system calls to receive
         // WINDOW_UPDATE frames.
@@ -322,7 +320,7 @@ fn calls_fail_until_all_sources_are_ready() {
 
 #[test]
 fn stopping_server_closes_watches_with_unavailable() {
-    for transport in TRANSPORTS {
+    for transport in transports() {
         let mut server = Setup::new().examples().argument(transport).start();
         let mut client = RawClient::connect(&server.socket());
         let stream = client.call(WATCH, &[], &[]);

@@ -10,7 +10,7 @@ use pods_api_proto::podsapi::v1::lookup_request::Key;
 use prost::Message as _;
 use tonic::Code;
 
-use crate::harness::{Server, Setup, TIMEOUT, TRANSPORTS, eventually, is_root, succeed};
+use crate::harness::{Need, Server, Setup, TIMEOUT, can_run, eventually, succeed, transports};
 use crate::raw::{GOAWAY, INITIAL_WINDOW_SIZE, LIST, RawClient, WATCH};
 
 const LOOKUP: &str = "/podsapi.v1.Node/Lookup";
@@ -59,10 +59,10 @@ impl GreedyCaller<'_> {
 
 #[test]
 fn caller_at_all_its_limits_does_not_affect_another() {
-    if !is_root() {
+    if !can_run(&[Need::Root]) {
         return;
     }
-    for transport in TRANSPORTS {
+    for transport in transports() {
         let server = Setup::new()
             .examples()
             .argument(transport)

@@ -13,11 +13,11 @@ use std::process::{Command, ExitStatus, Output, Stdio};
 use std::sync::Arc;
 use std::thread;
 
-use rustix::process::{Pid, Signal, geteuid, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-pub(crate) use pods_api_testnode::cannot_run;
+pub(crate) use pods_api_testnode::{Need, can_run, cannot_run};
 pub(crate) use process::{BINARY, ChildGuard, binary, command_without_flags, stderr};
 
 pub(crate) use crate::support::runtime::node::{TIMEOUT, eventually, root, succeed};
@@ -27,17 +27,11 @@ pub(crate) fn target() -> &'static Path {
     Path::new(BINARY).ancestors().nth(2).unwrap()
 }
 
-/// Whether the test runs as root. If not, reports that it cannot run.
-pub(crate) fn is_root() -> bool {
-    let is_root = geteuid().is_root();
-    if !is_root {
-        cannot_run("it needs root");
-    }
-    is_root
+/// The arguments that select each driver of the transport that works here. Reports if io_uring does not.
+pub(crate) fn transports() -> &'static [&'static str] {
+    let all = &["--transport=io_uring", "--transport=epoll"];
+    if can_run(&[Need::IoUring]) { all } else { &all[1..] }
 }
-
-/// The arguments that select each driver of the transport.
-pub(crate) const TRANSPORTS: [&str; 2] = ["--transport=io_uring", "--transport=epoll"];
 
 /// The manifest of a pod with one container.
 pub(crate) fn pod_manifest(metadata: &Value) -> String {

@@ -3,6 +3,7 @@
 #![allow(dead_code, unused_imports, reason = "each program uses only a part")]
 
 pub(crate) mod access;
+pub(crate) mod capabilities;
 pub(crate) mod cgroups;
 pub(crate) mod documents;
 pub(crate) mod handover;

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use pods_api_testnode::architecture;
 
-use crate::harness::{is_root, root, succeed, target};
+use crate::harness::{Need, can_run, root, succeed, target};
 
 /// Returns the real path of a file that a command writes to `target/`.
 fn in_target(path: &str) -> PathBuf {
@@ -70,7 +70,7 @@ pub(crate) fn create(command: &str, file: &str) -> PathBuf {
 #[ignore = "cargo xtask release runs it"]
 fn release_is_created_as_printed() {
     // The commands install the tools that they need.
-    if !is_root() {
+    if !can_run(&[Need::Root]) {
         return;
     }
     let setup = "cargo xtask setup --for package";

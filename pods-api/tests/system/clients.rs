@@ -10,7 +10,7 @@ pub(crate) use pods_api_testnode::programs::clients_directory as installed;
 use serde_json::json;
 use tonic::transport::Endpoint;
 
-use crate::harness::{Server, Setup, TRANSPORTS, cannot_run, pod_manifest, root, succeed};
+use crate::harness::{Server, Setup, cannot_run, pod_manifest, root, succeed, transports};
 use crate::support::runtime::node::{connect, executor};
 
 /// The large list has 64 pods of 200 KB, so 12.8 MB. The default limit of all clients is 4 MiB.
@@ -72,7 +72,7 @@ fn python_grpcio_is_served_with_its_default_options() {
     if !python.exists() {
         return cannot_run("the Python packages are missing");
     }
-    for transport in TRANSPORTS {
+    for transport in transports() {
         Servers::start(transport).drive(
             Command::new(&python).arg(program("python/client.py")).arg("--proto").arg(root().join("proto")),
         );
@@ -84,7 +84,7 @@ fn node_grpc_js_is_served_with_its_default_options() {
     if !program("node/node_modules/@grpc/grpc-js").exists() {
         return cannot_run("the Node.js gRPC packages are missing");
     }
-    for transport in TRANSPORTS {
+    for transport in transports() {
         Servers::start(transport).drive(
             Command::new("node").arg(program("node/client.js")).arg("--proto").arg(root().join("proto")),
         );
@@ -109,7 +109,7 @@ fn grpc_go_is_served_with_its_default_options() {
     );
     // In parallel, because the client waits for three keepalives of ten seconds.
     std::thread::scope(|scope| {
-        for transport in TRANSPORTS {
+        for transport in transports() {
             scope.spawn(|| Servers::start(transport).drive(&mut Command::new(&client)));
         }
     });

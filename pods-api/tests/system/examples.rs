@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::cgroups::{CgroupDriver, Cgroups};
 use crate::clients::installed;
 use crate::harness::{
-    Server, Setup, TIMEOUT, cannot_run, eventually, is_root, pod_manifest, root, succeed, target,
+    Need, Server, Setup, TIMEOUT, can_run, cannot_run, eventually, pod_manifest, root, succeed, target,
 };
 use crate::support::documents::commands;
 use crate::support::lookup::{C1, UID, pid, serve, start_process_in};
@@ -130,7 +130,7 @@ fn check(heading: &str, repository: &Path) {
 
 /// Runs the commands that find the pod of a process.
 fn check_lookup(heading: &str, repository: &Path) {
-    if !is_root() {
+    if !can_run(&[Need::Root]) {
         return;
     }
     let cgroups = Cgroups::new();
@@ -165,7 +165,9 @@ fn go_library_and_examples_pass_their_tests_under_the_race_detector() {
     if has_go() {
         // `cargo xtask check` runs go vet. Here it would read all dependencies once more.
         let test = ["test", "-race", "-vet=off", "-count=1", "pods-api/clients/go/podsapi", "./..."];
-        let output = succeed(Command::new("go").args(test).env("CGO_ENABLED", "1").current_dir(root().join(GO_MODULE)));
+        let output = succeed(
+            Command::new("go").args(test).env("CGO_ENABLED", "1").current_dir(root().join(GO_MODULE)),
+        );
         assert!(!output.contains("no test"), "{output}");
     }
 }

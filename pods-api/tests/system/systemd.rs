@@ -9,7 +9,7 @@ use tonic::Code;
 
 use crate::cgroups::Cgroups;
 use crate::harness::{
-    Server, Setup, TIMEOUT, binary, cannot_run, eventually, is_root, root, stderr, succeed,
+    Need, Server, Setup, TIMEOUT, binary, can_run, cannot_run, eventually, root, stderr, succeed,
 };
 use crate::raw::{LIST, RawClient};
 use crate::support::handover::load::Versions;
@@ -29,7 +29,7 @@ impl Service {
             cannot_run("it needs systemd");
             return None;
         }
-        let (cgroups, directory) = (is_root().then(Cgroups::new)?, shared.path("systemd"));
+        let (cgroups, directory) = (can_run(&[Need::Root]).then(Cgroups::new)?, shared.path("systemd"));
         let script = root().join("pods-api/tests/system/systemd.sh");
         let wrapper =
             [Path::new("sh"), &script, &directory, cgroups.root(), &root().join("deploy/pods-api.service")]

@@ -6,10 +6,11 @@ use anyhow::Result;
 
 use super::{Binaries, machine};
 
-/// Tests whose result can depend on the kernel: events, exits, losses, callers, sends, and the memory limit of old kernels.
+/// Tests whose result can depend on the kernel: events, exits, losses, callers, sends, iowait, capabilities, and
+/// the memory limit of old kernels.
 const TESTS: &str = "kernel::events:: kernel::storm:: kernel::users:: kernel::maps:: kernel::exits:: \
     kernel::shares::processes kernel::unavailable::small_memory kernel::callers:: kernel::lookups::process \
-    kernel::rules:: kernel::pages::";
+    kernel::rules:: kernel::pages:: kernel::idle:: kernel::capabilities::";
 
 /// Returns the files of a machine that runs the tests.
 pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {

@@ -99,14 +99,19 @@ impl CgroupMap for EbpfMaps {
 mod tests {
     use super::super::cgroup_path::CgroupRoot;
     use super::super::load::{DEFAULT_RING_BYTES, EbpfConfig, EbpfMode, load};
+    use rustix::thread::CapabilitySet;
+
     use super::super::object::embedded;
     use super::*;
-    use crate::testing::cannot_run;
+    use crate::testing::{Need, can_run, cannot_run};
 
     #[test]
     fn entries_of_exited_processes_are_removed() {
-        if embedded().is_none() || !rustix::process::geteuid().is_root() {
-            return cannot_run("not root, or built without eBPF");
+        if embedded().is_none() {
+            return cannot_run("built without eBPF");
+        }
+        if !can_run(&[Need::Capabilities(CapabilitySet::BPF | CapabilitySet::PERFMON)]) {
+            return;
         }
         let config = EbpfConfig {
             mode: EbpfMode::Require,

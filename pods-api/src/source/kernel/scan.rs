@@ -179,7 +179,7 @@ mod tests {
     use rustix::fs::{Mode, OFlags};
 
     use super::*;
-    use crate::testing::cannot_run;
+    use crate::testing::{Need, can_run};
 
     /// Creates a directory tree, which the tests use like a mounted hierarchy.
     fn tree(directories: &[&str]) -> (tempfile::TempDir, Hierarchy) {
@@ -268,8 +268,8 @@ mod tests {
 
     #[test]
     fn cgroups_of_other_users_are_not_read() {
-        if !rustix::process::geteuid().is_root() {
-            return cannot_run("not root, so that no directory can be another user's");
+        if !can_run(&[Need::OtherUsers]) {
+            return;
         }
         let (directory, hierarchy) =
             tree(&["kubepods/podx/c1", "kubepods/podx/c2", "system.slice/a.service"]);

@@ -5,12 +5,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use rustix::thread::CapabilitySet;
 use tonic::Code;
 
 use super::manifest;
 use crate::cgroups::{CgroupDriver, Cgroups, within};
 use crate::harness::{
-    BINARY, Server, Setup, TIMEOUT, TRANSPORTS, cannot_run, eventually, is_root, stderr, succeed,
+    BINARY, Need, Server, Setup, TIMEOUT, can_run, cannot_run, eventually, stderr, succeed, transports,
 };
 use crate::leaderless;
 use crate::support::access::calls::CallClient;
@@ -35,7 +36,7 @@ pub(super) fn setup(cgroups: &Cgroups) -> Setup {
 
 #[test]
 fn other_user_needs_a_rule_for_its_user_or_group() {
-    if !is_root() {
+    if !can_run(&[Need::OtherUsers, Need::Capabilities(CapabilitySet::SYS_PTRACE)]) {
         return;
     }
     let start = |rule: &str| {
@@ -81,7 +82,7 @@ fn other_user_needs_a_rule_for_its_user_or_group() {
 
 #[test]
 fn caller_belongs_to_the_pod_of_its_cgroup() {
-    if !is_root() {
+    if !can_run(&[Need::Cgroups, Need::OtherUsers]) {
         return;
     }
     for driver in [CgroupDriver::Cgroupfs, CgroupDriver::Systemd] {
@@ -139,7 +140,7 @@ fn caller_belongs_to_the_pod_of_its_cgroup() {
 fn server_in_its_own_cgroup_namespace_identifies_callers() {
     // This is the case in a DaemonSet: the node's hierarchy is mounted, but the kernel shows paths relative to the
     // cgroup of the server.
-    if !is_root() {
+    if !can_run(&[Need::Cgroups, Need::Namespaces]) {
         return;
     }
     for driver in [CgroupDriver::Cgroupfs, CgroupDriver::Systemd] {
@@ -172,7 +173,7 @@ fn server_in_its_own_cgroup_namespace_identifies_callers() {
 
 #[test]
 fn calls_of_an_unknown_pod_fail_until_a_source_reports_it() {
-    if connect_if_asked() || !is_root() {
+    if connect_if_asked() || !can_run(&[Need::Cgroups]) {
         return;
     }
     const NEW: &str = "7c0f6a52-0000-4000-8000-0000000000e5";
@@ -207,7 +208,7 @@ fn calls_of_an_unknown_pod_fail_until_a_source_reports_it() {
 
 #[test]
 fn callers_in_pods_are_rejected_as_not_ready_before_the_first_read() {
-    if !is_root() {
+    if !can_run(&[Need::Cgroups]) {
         return;
     }
     let cgroups = Cgroups::new();
@@ -227,10 +228,10 @@ fn callers_in_pods_are_rejected_as_not_ready_before_the_first_read() {
 
 #[test]
 fn caller_is_the_process_that_connected() {
-    if connect_if_asked() || !is_root() {
+    if connect_if_asked() || !can_run(&[Need::Cgroups]) {
         return;
     }
-    for transport in TRANSPORTS {
+    for transport in transports() {
         let cgroups = Cgroups::new();
         let server = setup(&cgroups).argument(transport).start();
         let cgroup = cgroups.container(CgroupDriver::Cgroupfs, POD, CONTAINER);
@@ -247,11 +248,11 @@ fn caller_is_the_process_that_connected() {
 
 #[test]
 fn process_that_ended_before_its_identification_is_unknown() {
-    if connect_if_asked() || !is_root() {
+    if connect_if_asked() || !can_run(&[Need::Cgroups, Need::Capabilities(CapabilitySet::SYS_PTRACE)]) {
         return;
     }
     let name = "access::peers::process_that_ended_before_its_identification_is_unknown";
-    for transport in TRANSPORTS {
+    for transport in transports() {
         let cgroups = Cgroups::new();
         let server =
             setup(&cgroups).argument(transport).argument("--allow=unknown,methods=get;uid=0").start();
@@ -271,11 +272,11 @@ fn process_that_ended_before_its_identification_is_unknown() {
 
 #[test]
 fn pod_cannot_avoid_its_rule_by_ending_the_process_that_connected() {
-    if connect_if_asked() || !is_root() {
+    if connect_if_asked() || !can_run(&[Need::Cgroups]) {
         return;
     }
     let name = "access::peers::pod_cannot_avoid_its_rule_by_ending_the_process_that_connected";
-    for transport in TRANSPORTS {
+    for transport in transports() {
         let cgroups = Cgroups::new();
         let server =
             setup(&cgroups).argument(transport).argument("--allow=namespace=shop,methods=get;uid=0").start();
@@ -303,7 +304,7 @@ fn pod_cannot_avoid_its_rule_by_ending_the_process_that_connected() {
 #[test]
 fn pod_cannot_avoid_its_rule_by_ending_its_first_thread() {
     // The kernel shows `/` for such a thread in v1 hierarchies.
-    if !is_root() {
+    if !can_run(&[Need::Cgroups]) {
         return;
     }
     let hierarchies = [Some(Cgroups::new()), Cgroups::in_v1()];

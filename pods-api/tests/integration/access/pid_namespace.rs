@@ -10,7 +10,7 @@ use tonic::Code;
 use super::manifest;
 use super::peers::{CONTAINER, DECOY, OTHER, POD, setup};
 use crate::cgroups::{CgroupDriver, Cgroups, within};
-use crate::harness::{ChildGuard, Setup, TIMEOUT, TRANSPORTS, eventually, is_root};
+use crate::harness::{ChildGuard, Need, Setup, TIMEOUT, can_run, eventually, transports};
 use crate::support::access::calls::CallClient;
 use crate::support::access::connect::{connect_if_asked, connected_by, this_test};
 use crate::support::access::{SuspendedServer, ask};
@@ -32,13 +32,13 @@ fn in_pid_namespace(name: &str) {
 #[test]
 fn reused_process_id_never_leads_to_another_pod() {
     let name = "access::pid_namespace::reused_process_id_never_leads_to_another_pod";
-    if connect_if_asked() || !is_root() {
+    if connect_if_asked() || !can_run(&[Need::Cgroups, Need::Namespaces]) {
         return;
     }
     if std::env::var_os(INSIDE).is_none() {
         return in_pid_namespace(name);
     }
-    for transport in TRANSPORTS {
+    for transport in transports() {
         let cgroups = Cgroups::new();
         let server = setup(&cgroups).argument(transport).argument("--allow=unknown;namespace=bank").start();
         let (pod, other) = (
@@ -74,7 +74,7 @@ fn reused_process_id_never_leads_to_another_pod() {
 #[test]
 fn caller_in_another_pid_namespace_is_unknown() {
     // The caller is outside of the server's PID namespace. Processes in the namespace have low process IDs, too.
-    if !is_root() {
+    if !can_run(&[Need::Namespaces]) {
         return;
     }
     let server = Setup::new()

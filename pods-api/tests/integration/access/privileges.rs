@@ -1,58 +1,34 @@
-//! Tests of the capabilities that the server keeps. They need root, because other users have none.
+//! Tests of the capabilities that the server keeps.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
 
 use rustix::fs::{Gid, Mode, Uid, chmod, chown};
+use rustix::thread::CapabilitySet;
 
 use super::manifest;
-use crate::harness::{BINARY, Server, Setup, TIMEOUT, TRANSPORTS, eventually, is_root, stderr, succeed};
+use crate::harness::{BINARY, Need, Setup, TIMEOUT, can_run, eventually, stderr, succeed, transports};
+use crate::support::capabilities::assert_keeps_only;
 
-const CHOWN: u64 = 1 << 0;
-const SYS_PTRACE: u64 = 1 << 19;
-const BPF: u64 = 1 << 39;
 const OTHER_USER: u32 = 65534;
-
-/// The value of a field in the status of each thread.
-fn of_each_thread(server: &Server, field: &str) -> BTreeSet<String> {
-    let tasks = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
-    let read = |task: fs::DirEntry| {
-        let status = fs::read_to_string(task.path().join("status")).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
-        line.trim_start_matches(':').trim().to_owned()
-    };
-    let values: Vec<_> = tasks.map(|task| read(task.unwrap())).collect();
-    assert!(values.len() > 3, "workers, store, manifest and control");
-    values.into_iter().collect()
-}
 
 #[test]
 fn every_thread_keeps_only_the_necessary_capabilities() {
-    if !is_root() {
+    if !can_run(&[Need::Capabilities(
+        CapabilitySet::SYS_PTRACE | CapabilitySet::CHOWN | CapabilitySet::SETPCAP,
+    )]) {
         return;
     }
-    for (arguments, kept) in
-        [(&[][..], SYS_PTRACE), (&["--socket-group=65534", "--socket-mode=0660"], SYS_PTRACE | CHOWN)]
-    {
-        for transport in TRANSPORTS {
+    for (arguments, kept) in [
+        (&[][..], CapabilitySet::SYS_PTRACE),
+        (&["--socket-group=65534", "--socket-mode=0660"], CapabilitySet::SYS_PTRACE | CapabilitySet::CHOWN),
+    ] {
+        for transport in transports() {
             let server = Setup::new().examples().argument(transport).arguments(arguments).start();
             succeed(&mut server.client_command(&["get", "pods", "-A"]));
-            let only = |value: String| BTreeSet::from([value]);
-            // If the eBPF programs are loaded, some kernels require CAP_BPF for access to their maps.
-            let (_, report) = server.http("/readyz?verbose");
-            let needs_bpf = report.contains("[+]ebpf ok: attached")
-                && pods_api::source::kernel::does_map_access_need_capability();
-            let kept = if needs_bpf { kept | BPF } else { kept };
-            for set in ["CapPrm", "CapEff", "CapBnd"] {
-                assert_eq!(of_each_thread(&server, set), only(format!("{kept:016x}")), "{set}");
-            }
-            for set in ["CapInh", "CapAmb"] {
-                assert_eq!(of_each_thread(&server, set), only(format!("{:016x}", 0)), "{set}");
-            }
-            assert_eq!(of_each_thread(&server, "NoNewPrivs"), only("1".to_owned()));
+            assert_keeps_only(&server, kept);
             assert!(server.log().contains("dropped capabilities"), "{}", server.log());
         }
     }
@@ -60,7 +36,7 @@ fn every_thread_keeps_only_the_necessary_capabilities() {
 
 #[test]
 fn new_socket_has_the_same_group() {
-    if !is_root() {
+    if !can_run(&[Need::OtherUsers]) {
         return;
     }
     let server = Setup::new().examples().arguments(&["--socket-group=65534", "--socket-mode=0660"]).start();
@@ -74,7 +50,7 @@ fn new_socket_has_the_same_group() {
 
 #[test]
 fn error_names_the_capability_that_a_group_needs() {
-    if !is_root() {
+    if !can_run(&[Need::Capabilities(CapabilitySet::SETPCAP)]) {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -89,7 +65,7 @@ fn error_names_the_capability_that_a_group_needs() {
 
 #[test]
 fn manifests_of_other_users_must_be_readable_by_everyone() {
-    if !is_root() {
+    if !can_run(&[Need::OtherUsers]) {
         return;
     }
     let server = Setup::new().start();

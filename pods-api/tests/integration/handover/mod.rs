@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
-use crate::harness::{BINARY, Server, Setup, TIMEOUT, TRANSPORTS, eventually, is_root, stderr};
+use crate::harness::{BINARY, Need, Server, Setup, TIMEOUT, can_run, eventually, stderr, transports};
 use crate::support::handover::load::Versions;
 use crate::support::handover::{Shared, change_pods, free_address};
 
@@ -22,7 +22,7 @@ fn ten_handovers_under_load_fail_no_call() {
     let load = shared.load(&server);
     load.expect(&versions);
     for round in 1..=10 {
-        let transport = TRANSPORTS[round as usize / 2 % 2];
+        let transport = transports().iter().cycle().nth(round as usize / 2).unwrap();
         let new = server.beside(&[transport]);
         let mut old = std::mem::replace(&mut server, new);
         old.wait_for_log("a new server is starting");
@@ -108,7 +108,7 @@ fn probe(server: &Server, kind: &str) -> Output {
 
 #[test]
 fn each_probe_asks_the_server_of_its_own_container() {
-    if !is_root() {
+    if !can_run(&[Need::Namespaces]) {
         return;
     }
     let shared = Shared::new();
@@ -130,7 +130,7 @@ fn each_probe_asks_the_server_of_its_own_container() {
 
 #[test]
 fn server_beside_one_that_cannot_hand_over_is_ready_and_serves_after_it() {
-    if !is_root() {
+    if !can_run(&[Need::Namespaces]) {
         return;
     }
     // Like release 0.1.0, this server has no socket in the state directory.

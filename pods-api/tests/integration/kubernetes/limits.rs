@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use super::client::{get, send};
 use super::{OTHER, WEB, manifest, setup};
-use crate::harness::{ChildGuard, TIMEOUT, eventually, is_root, succeed};
+use crate::harness::{ChildGuard, Need, TIMEOUT, can_run, eventually, succeed};
 
 /// Another caller than this program.
 fn curl(socket: &Path, target: &str) -> Command {
@@ -20,10 +20,12 @@ fn curl(socket: &Path, target: &str) -> Command {
 #[test]
 fn hostile_clients_get_an_error_and_do_not_disturb_others() {
     // Only the programs of root are separate callers.
-    if !is_root() {
+    if !can_run(&[Need::Root, Need::Capabilities(rustix::thread::CapabilitySet::SETPCAP)]) {
         return;
     }
-    let server = setup().manifest("web.json", &manifest(WEB, "web", "a")).start();
+    // That also holds for a server that may not read their executables.
+    let setup = setup().within(&["setpriv", "--bounding-set=-sys_ptrace"]);
+    let server = setup.manifest("web.json", &manifest(WEB, "web", "a")).start();
     let socket = server.kubernetes_socket();
     let watch = curl(&socket, "/api/v1/pods?watch=1").stdout(Stdio::piped()).spawn().unwrap();
     let mut watch = ChildGuard(watch);

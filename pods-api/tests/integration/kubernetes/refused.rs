@@ -14,7 +14,9 @@ use tonic::Code;
 use super::client::get;
 use super::tls::TlsServer;
 use super::{OTHER, WEB, manifest, setup};
-use crate::harness::{BINARY, Server, TIMEOUT, command_without_flags, eventually, is_root, stderr, succeed};
+use crate::harness::{
+    BINARY, Need, Server, TIMEOUT, can_run, command_without_flags, eventually, stderr, succeed,
+};
 use crate::raw::{LIST, RawClient};
 
 /// Waits for a line of the log that has all these parts.
@@ -77,7 +79,7 @@ fn callers_without_a_rule_hold_no_connections_of_the_sockets() {
     let _http = [(); 2].map(|()| UnixStream::connect(server.kubernetes_socket()).unwrap());
     assert_eq!(get(&server.kubernetes_socket(), "/api/v1/pods").code, 403);
     assert_eq!(server.metric(r#"pods_api_held{resource="connections"}"#), Some(0.0));
-    if geteuid().is_root() {
+    if can_run(&[Need::OtherUsers]) {
         let mut member = command_without_flags("setpriv");
         succeed(member.args(["--groups=4242", BINARY, "get", "pods", "-A", "--socket"]).arg(server.socket()));
     }
@@ -86,7 +88,7 @@ fn callers_without_a_rule_hold_no_connections_of_the_sockets() {
 #[test]
 fn connection_beyond_the_limit_of_the_server_gets_the_reason_and_is_counted() {
     // Only the programs of root are separate callers.
-    if !is_root() {
+    if !can_run(&[Need::Root]) {
         return;
     }
     let server = setup().arguments(&["--max-connections=2", "--caller-share=100"]).start();

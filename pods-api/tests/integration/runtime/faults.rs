@@ -62,26 +62,24 @@ fn newest_sandbox_counts_in_any_order() {
 }
 
 #[test]
-fn three_thousand_sandboxes_fit_into_one_message() {
+fn nine_megabytes_of_sandboxes_fit_into_one_message() {
     // This is much more than 4 MiB, the default limit of gRPC.
-    const PODS: usize = 3_000;
+    const PODS: usize = 100;
     let fixture = Fixture::new(|state| {
         for number in 0..PODS {
             let sandbox = state.add_sandbox(&format!("p{number}"), &format!("s{number}"));
-            sandbox.annotations.insert("padding".to_owned(), "x".repeat(3_000));
+            sandbox.annotations.insert("padding".to_owned(), "x".repeat(90_000));
             state.add_container(&format!("a{number}"));
         }
     });
-    let start = Instant::now();
     let fixture = fixture.start(Duration::from_secs(3));
     fixture.set_pods(&(0..PODS).map(|number| pod(&format!("p{number}"))).collect::<Vec<_>>());
     eventually("the store to have all pods", 3 * TIMEOUT, || {
         fixture.store.readiness().is_ready().then_some(())
     });
-    for number in [0, 1_499, 2_999] {
+    for number in [0, PODS / 2, PODS - 1] {
         fixture.wait_for(&format!("p{number}"), &format!("Running a:running(a{number}) r0 ready"));
     }
-    eprintln!("{PODS} sandboxes read in {:?}", start.elapsed());
     // The list shows which pods have changed, so there are few reads.
     let earlier_reads = fixture.report().counts.reads;
     fixture.with_state(|state| state.end_container("a7", 1, "Error"));

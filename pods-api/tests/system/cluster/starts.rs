@@ -8,7 +8,7 @@ use pods_api_testnode::{Component, Options};
 
 use super::events::list_pods;
 use super::served::{KUBELET_SOCKET, SOCKET, ServedNode, TIMEOUT};
-use crate::harness::{BINARY, ChildGuard, command_without_flags, eventually, is_root};
+use crate::harness::{BINARY, ChildGuard, Need, can_run, command_without_flags, eventually};
 
 #[test]
 fn kubelet_with_the_pods_api_keeps_its_socket() {
@@ -88,7 +88,7 @@ impl PlainMachine {
 
 #[test]
 fn server_without_kubernetes_reports_what_to_do() {
-    if !is_root() {
+    if !can_run(&[Need::Root]) {
         return;
     }
     let directory = tempfile::tempdir().unwrap();

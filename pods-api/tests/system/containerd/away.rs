@@ -10,10 +10,12 @@ use super::{ContainerdFixture, FOREVER, Watch};
 use crate::harness::{TIMEOUT, cannot_run, eventually};
 use crate::support::runtime::node::{ContainerOptions, IMAGE, Kubelet, SandboxOptions, missing};
 
-/// How often pods-api lists all pods while it gets no events from containerd.
-const LIST_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum number of pods that [`Churn`] creates and removes.
 const MIN_CHURN: usize = 11;
+
+fn count_lists(fixture: &ContainerdFixture) -> f64 {
+    fixture.server.metric("pods_api_runtime_lists_total").unwrap()
+}
 
 #[test]
 fn containerd_killed_under_load_loses_nothing() {
@@ -63,14 +65,19 @@ fn containerd_killed_under_load_loses_nothing() {
             std::thread::sleep(Duration::from_millis(100));
         }
         fixture.node.start_containerd();
-        let restarted = Instant::now();
+        for container in [&away_container, &ended_container] {
+            eventually("containerd to report the exit", TIMEOUT, || {
+                fixture.node.kubelet().exit_of(container).unwrap()
+            });
+        }
+        // One list can be in progress now, and two more are enough.
+        let earlier_lists = count_lists(&fixture);
         // containerd sometimes loses the exit code of a container that ends while containerd is away. pods-api shows what
         // containerd reports.
         for (uid, container, expected_code) in
             [(&ends_while_away, &away_container, 9), (&ends_before, &ended_container, 5)]
         {
-            let mut read_exit = || fixture.node.kubelet().exit_of(container).unwrap();
-            let (code, reason) = eventually("containerd to report the exit", TIMEOUT, &mut read_exit);
+            let (code, reason) = fixture.node.kubelet().exit_of(container).unwrap().unwrap();
             assert!(
                 (code, &*reason) == (expected_code, "Error") || (code, &*reason) == (255, "Unknown"),
                 "{code}/{reason}"
@@ -78,9 +85,8 @@ fn containerd_killed_under_load_loses_nothing() {
             fixture.wait_for(uid, &format!("Failed a:{code}/{reason}($a) r0"), &[("a", container)]);
         }
         fixture.wait_for(&starts_before, "Running a:running($a) r0 ready", &[("a", &started_container)]);
-        // pods-api connects again within 2 s. Then two lists are enough. One more second is for a busy machine.
-        let limit = Duration::from_secs(2) + 2 * LIST_INTERVAL + Duration::from_secs(1);
-        assert!(restarted.elapsed() < limit, "correct after {:?}", restarted.elapsed());
+        let lists = count_lists(&fixture) - earlier_lists;
+        assert!(lists <= 3.0, "correct only after {lists} lists");
         for ((uid, container), count) in steady.iter().zip(event_counts) {
             assert_eq!(fixture.served_status(uid), format!("Running a:running({container}) r0 ready"));
             assert_eq!(fixture.watch.history(uid).len(), count, "{uid}: {:?}", fixture.watch.history(uid));

@@ -2,8 +2,10 @@
 //! kernels.
 
 mod callers;
+mod capabilities;
 mod events;
 mod exits;
+mod idle;
 mod lookups;
 mod maps;
 mod nested_node;

@@ -30,14 +30,15 @@ fn pod_has_the_same_form_as_from_the_api_server() {
 fn events_without_a_change_do_not_change_the_store() {
     let fixture = Fixture::start(FakeKubelet::start);
     fixture.eventually_has(&[]);
-    fixture.kubelet.state().report(EventType::Added, &pod("a", "Pending"));
-    fixture.eventually_has(&["a"]);
-    for phase in ["Running", "Running", "Succeeded"] {
-        fixture.kubelet.state().report(EventType::Modified, &pod("a", phase));
+    // A list can overtake the events, so each pod has only one state.
+    for event in [EventType::Added, EventType::Modified, EventType::Modified] {
+        fixture.kubelet.state().report(event, &pod("a", "Running"));
     }
-    fixture.eventually("the last phase", |fixture| fixture.pod("a")["status"]["phase"] == "Succeeded");
+    fixture.eventually_has(&["a"]);
+    fixture.kubelet.state().report(EventType::Added, &pod("b", "Pending"));
+    fixture.eventually_has(&["a", "b"]);
     fixture.wait_for_list();
-    assert_eq!(fixture.store().changes, 4, "the empty set and three changes");
+    assert_eq!(fixture.store().changes, 3, "the empty set and two pods");
 }
 
 #[test]
