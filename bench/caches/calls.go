@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"log"
 	"math"
+	"math/rand/v2"
 	"os"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/kubernetes"
@@ -32,6 +34,8 @@ func repeat(name string) {
 	switch name {
 	case "ListPods":
 		call = listPods(dial())
+	case "GetPod":
+		call = getPods()
 	case "WatchPods":
 		call = watchPods
 	case "protobuf":
@@ -61,16 +65,42 @@ func dial() *grpc.ClientConn {
 }
 
 func listPods(connection *grpc.ClientConn) caller {
-	return func(ctx context.Context) (pods int) {
-		// Each field of a ListPodsResponse is a pod.
-		var response emptypb.Empty
-		check(connection.Invoke(ctx, "/v1alpha1.Pods/ListPods", &emptypb.Empty{}, &response))
-		for fields := response.ProtoReflect().GetUnknown(); len(fields) > 0; pods++ {
-			_, _, length := protowire.ConsumeField(fields)
-			check(protowire.ParseError(length))
-			fields = fields[length:]
+	return func(ctx context.Context) int { return len(encodedPods(ctx, connection)) }
+}
+
+func encodedPods(ctx context.Context, connection *grpc.ClientConn) (pods [][]byte) {
+	// Each field of a ListPodsResponse is a pod, after a tag of one byte.
+	var response emptypb.Empty
+	check(connection.Invoke(ctx, "/v1alpha1.Pods/ListPods", &emptypb.Empty{}, &response))
+	for fields := response.ProtoReflect().GetUnknown(); len(fields) > 0; {
+		pod, length := protowire.ConsumeBytes(fields[1:])
+		check(protowire.ParseError(length))
+		pods, fields = append(pods, pod), fields[1+length:]
+	}
+	return pods
+}
+
+// getPods calls GetPod for about a second. It pauses, because both servers accept at most 100 calls a second.
+func getPods() caller {
+	const calls = 80
+	// A list would widen the flow-control windows of the connection.
+	connection, lister := dial(), dial()
+	var uids []string
+	return func(ctx context.Context) int {
+		if uids == nil {
+			for _, encoded := range encodedPods(ctx, lister) {
+				var pod corev1.Pod
+				check(pod.Unmarshal(encoded))
+				uids = append(uids, string(pod.UID))
+			}
 		}
-		return pods
+		for range calls {
+			time.Sleep(11 * time.Millisecond)
+			// The first field of a GetPodRequest is the UID.
+			request := wrapperspb.String(uids[rand.IntN(len(uids))])
+			check(connection.Invoke(ctx, "/v1alpha1.Pods/GetPod", request, &emptypb.Empty{}))
+		}
+		return calls
 	}
 }
 

@@ -28,7 +28,7 @@ var (
 	kubeconfig = flag.String("kubeconfig", "", "the configuration of client-go")
 	socket     = flag.String("socket", "", "the UNIX socket of the server, without a kubeconfig")
 	node       = flag.String("node", "", "the node whose pods client-go reads; without it, the library runs")
-	callName   = flag.String("call", "", "ListPods or WatchPods with grpc-go, or with client-go: protobuf or json for a list, or get")
+	callName   = flag.String("call", "", "ListPods, GetPod or WatchPods with grpc-go, or with client-go: protobuf or json for a list, or get")
 	podName    = flag.String("name", "", "the pod of a get")
 	token      = flag.String("token", "", "a token to show instead of the client certificate of the kubeconfig")
 	mask       = flag.String("mask", "", "the field mask of the library")

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use pods_api_testnode::cannot_run;
+use pods_api_testnode::{Need, can_run, cannot_run};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -237,6 +237,7 @@ fn results_with_a_quota_are_stored_separately() {
 
 /// Runs a command that needs a Kubernetes node, and returns its output. `None` if this machine cannot run a node.
 fn bench_on_kubernetes_node(arguments: &[&str]) -> Option<String> {
+    can_run(&[Need::Nextest]).then_some(())?;
     let output = bench(&[arguments, &["--ours", &pods_api()]].concat());
     let error = String::from_utf8_lossy(&output.stderr);
     let obstacles = ["needs root", "setup --for cluster", "pods run on this machine already"];
@@ -361,7 +362,7 @@ fn clients_on_a_kubernetes_node_share_one_watch() {
     let watches = cells(1).filter(|cell| cell["column"] == "watches at the API server");
     assert!(watches.map(|cell| &cell["values"][0]).eq([&Value::from(1.0); 2]), "{cluster}");
     let workloads = cluster["workloads"].as_array().unwrap();
-    assert_eq!(workloads.len(), 2, "{cluster}");
+    assert_eq!(workloads.len(), 1, "{cluster}");
     for server in workloads.iter().flat_map(|workload| workload["servers"].as_array().unwrap()) {
         assert!(server["samples"][0]["operations"].as_u64().unwrap() > 0, "{server}");
     }

@@ -49,8 +49,7 @@ pub(crate) struct ClusterOptions {
     /// Starts of the server, each followed by every measurement [default: 3, with --quick 1].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: Option<u16>,
-    /// Seconds for which the server is observed at rest; the calls of GetPod take half of that [default: 10, with
-    /// --quick 3].
+    /// Seconds for which the server is observed at rest [default: 10, with --quick 3].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: Option<u64>,
     /// Pods with containers whose changes are timed [default: 40, with --quick 10].
@@ -73,7 +72,7 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     // The watches of the kubelet, the scheduler and the controllers.
     let other_watches = metrics::pod_watches(&node)?;
     let (mut starts, mut rest) = (Figures::new("Start"), Figures::new("At rest"));
-    let (mut gets, mut events) = (workload::gets_result(), workload::events_result());
+    let mut events = workload::events_result();
     let (mut pods_bytes, mut notes) = (0, Vec::new());
     for round in 1..=rounds {
         let step = |what: &str| setup.step(&format!("round {round} of {rounds}: {what}"));
@@ -89,23 +88,16 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
             }
         }
 
-        let mut idle = [0.0; 2];
         for clients in [0, clients] {
             let row = format!("{clients} clients");
             step(&format!("at rest, {row}"))?;
-            let (resident, shares) = at_rest(&servers, clients, period, setup)?;
-            rest.add(&row, "CPU", Unit::Percent, shares[0] * 1e2);
+            let (resident, share) = at_rest(&servers[0], clients, period, setup)?;
+            rest.add(&row, "CPU", Unit::Percent, share * 1e2);
             rest.add(&row, "resident", Unit::Bytes, resident);
             rest.add(&row, "resident over size of the pods", Unit::Factor, resident / pods_bytes as f64);
             let watches = metrics::pod_watches(&node)? - other_watches;
             rest.add(&row, "watches at the API server", Unit::Count, watches as f64);
-            if clients == 0 {
-                idle = shares;
-            }
         }
-        step("GetPod")?;
-        let mut sample = |index: usize| workload::gets(&servers[index], period / 2, idle[index], &mut notes);
-        gets.add([sample(0)?, sample(1)?]);
         node.stop_component(Component::PodsApi);
     }
     let client = GoClient::build(pods, setup)?;
@@ -138,7 +130,7 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
 
     let title = format!("On a Kubernetes node with {pods} pods of {} in all", bytes(pods_bytes as f64));
     let mut experiment = Experiment::new("cluster", title);
-    experiment.workloads = vec![gets, events];
+    experiment.workloads = vec![events];
     experiment.tables = [starts, rest].into_iter().chain(leads).chain(sights).chain([single_calls]).collect();
     experiment.notes = notes;
     Ok(experiment)
@@ -184,24 +176,21 @@ fn target(node: &TestNode, socket: &str) -> anyhow::Result<Target> {
     Ok(Target::new(socket, pid))
 }
 
-/// Measures the first of two servers while `clients` watch it. Returns its memory, and how much of a core each of the
-/// two used.
+/// Measures a server while `clients` watch it. Returns its memory, and how much of a core it used.
 fn at_rest(
-    servers: &[Target; 2],
+    server: &Target,
     clients: usize,
     period: Duration,
     setup: &ExperimentSetup,
-) -> anyhow::Result<(f64, [f64; 2])> {
-    let pids = servers.each_ref().map(|server| server.pid);
-    let mut watchers = Watchers::open(&servers[0], clients, 1)?;
+) -> anyhow::Result<(f64, f64)> {
+    let mut watchers = Watchers::open(server, clients, 1)?;
     watchers.sync(SYNC_TIMEOUT)?;
     receive(&mut watchers, SETTLE, setup)?;
-    let before = [Usage::of(pids[0])?, Usage::of(pids[1])?];
+    let before = Usage::of(server.pid)?;
     receive(&mut watchers, period, setup)?;
-    let after = [Usage::of(pids[0])?, Usage::of(pids[1])?];
+    let share = Usage::of(server.pid)?.since(&before).utilisation();
     ensure!(watchers.ended() == 0, "{} of {clients} watches have ended", watchers.ended());
-    let shares = [0, 1].map(|server| after[server].since(&before[server]).utilisation());
-    Ok((Memory::of(pids[0])?.resident as f64, shares))
+    Ok((Memory::of(server.pid)?.resident as f64, share))
 }
 
 /// Answers the server's pings for a while.

@@ -74,6 +74,7 @@ impl<'a> SingleCalls<'a> {
             ];
             self.compare("ListPods", "ListPods", &servers)?;
             self.compare("initial sync", "WatchPods", &servers)?;
+            self.compare_get_pod(&servers)?;
         }
         Ok(self.figures)
     }
@@ -145,6 +146,35 @@ impl<'a> SingleCalls<'a> {
         let calls = self.call(row, call, servers, self.client.pods)?.map(|calls| calls.0);
         self.add(&format!("first {row}"), servers, [calls[0][0], calls[1][0]]);
         self.add(row, servers, calls.map(|micros| later_median(&micros)));
+        Ok(())
+    }
+
+    /// Calls `GetPod` in series, because one call costs less than the other work of the kubelet varies. Subtracts what a
+    /// server uses during the series at the other one.
+    fn compare_get_pod(&mut self, servers: &[CalledServer<'_>; 2]) -> anyhow::Result<()> {
+        const ROW: &str = "GetPod";
+        self.setup.step("single calls: GetPod")?;
+        let start = |index: usize| self.client.caller(self.node, ROW, servers[index].address);
+        let mut callers = [start(0)?, start(1)?];
+        let usage = || anyhow::Ok([Usage::of(servers[0].pid)?, Usage::of(servers[1].pid)?]);
+        let ([mut busy, mut idle], mut switches) = (<[[Vec<f64>; 2]; 2]>::default(), Vec::new());
+        for _ in 0..=self.calls {
+            for (index, caller) in callers.iter_mut().enumerate() {
+                let before = usage()?;
+                let calls = caller.call().with_context(|| format!("{ROW} at {}", servers[index].name))?.pods;
+                let after = usage()?;
+                let [called, other] = [index, 1 - index].map(|server| after[server].since(&before[server]));
+                busy[index].push(called.micros_per(calls as u64));
+                idle[1 - index].push(other.micros_per(calls as u64));
+                switches.extend((index == 0).then(|| called.context_switches as f64 / calls as f64));
+            }
+        }
+        self.add(
+            ROW,
+            servers,
+            [0, 1].map(|server| later_median(&busy[server]) - later_median(&idle[server])),
+        );
+        self.figures.add(ROW, "wake-ups of pods-api", Unit::Factor, later_median(&switches));
         Ok(())
     }
 

@@ -1,21 +1,16 @@
-//! Loads pods-api and the kubelet in turn, with the same requests and the same pods.
+//! Measures what events for many watches cost pods-api and the kubelet.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use pods_api_testnode::TestNode;
-use tonic::Code;
 
-use crate::load::{self, RequestPace, RequestPlan, Target, Watchers};
+use crate::load::{Target, Watchers};
 use crate::measure::{Cost, Costs, Latency, Usage};
 use crate::report::{PODS_API, Sample, WorkloadResult};
 use crate::setup::{ExperimentSetup, STEP};
 
-/// Both servers accept at most 100 calls a second, in bursts of 10.
-const GETS_PER_SECOND: f64 = 80.0;
-/// If the machine pauses, the calls that have become due exceed a burst. That measurement is repeated.
-const MAX_ATTEMPTS: usize = 20;
 /// The most pods that are deleted at a time. The kubelet sends several events for each pod, and ends a watch for which
 /// more than 100 are queued.
 pub(super) const MAX_DELETIONS: usize = 20;
@@ -24,51 +19,16 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the measurement continues after the last deletion, because the kubelet then removes the pods' directories.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// The results of [`gets`].
-pub(super) fn gets_result() -> WorkloadResult {
-    result("get-on-node", &format!("GetPod on a Kubernetes node, {GETS_PER_SECOND} a second"), "request")
-}
-
 /// The results of [`events`].
 pub(super) fn events_result() -> WorkloadResult {
-    result("events-on-node", "deletions of pods, sent to many watches on a Kubernetes node", "delivery")
-}
-
-fn result(id: &str, title: &str, operation: &str) -> WorkloadResult {
-    WorkloadResult::new(id, title, operation, [PODS_API, "kubelet"])
+    let title = "deletions of pods, sent to many watches on a Kubernetes node";
+    WorkloadResult::new("events-on-node", title, "delivery", [PODS_API, "kubelet"])
 }
 
 /// The names of the workloads, to check those in the budget file.
 #[cfg(test)]
 pub(crate) fn workload_names() -> Vec<String> {
-    vec![gets_result().id, events_result().id]
-}
-
-/// Loads a server with GetPod. `idle_share` is the share of a CPU that it uses without requests. This is subtracted,
-/// because the kubelet also has other work. A note reports each repetition.
-pub(super) fn gets(
-    server: &Target,
-    period: Duration,
-    idle_share: f64,
-    notes: &mut Vec<String>,
-) -> anyhow::Result<Sample> {
-    let pace = RequestPace::Open { rate: GETS_PER_SECOND, is_poisson: false };
-    let plan = RequestPlan { streams: 4, ..RequestPlan::new(load::get_calls(server)?, pace, period) };
-    for attempt in 1..=MAX_ATTEMPTS {
-        let outcome = load::request(server, &plan)?;
-        if outcome.failed.keys().eq([&Code::ResourceExhausted]) {
-            continue;
-        }
-        if attempt > 1 {
-            notes
-                .push(format!("a round of GetPod took {attempt} attempts, because it exceeded a rate limit"));
-        }
-        let mut sample =
-            outcome.sample().with_context(|| format!("GetPod at {}", server.socket.display()))?;
-        sample.cpu_micros -= idle_share * 1e6 / sample.per_second;
-        return Ok(sample);
-    }
-    bail!("{MAX_ATTEMPTS} attempts exceeded the server's rate limit: is the machine busy?")
+    vec![events_result().id]
 }
 
 /// Deletes pods while clients watch the first server, and as many again while they watch the second one.

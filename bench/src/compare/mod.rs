@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 
 use crate::generate::PodPlan;
-use crate::launch::{COMPARISON_SERVERS, RunningServer, ServerProgram, SimulatedNode};
+use crate::launch::{COMPARISON_SERVERS, ON_POLLED_RING, RunningServer, ServerProgram, SimulatedNode};
 use crate::load;
 use crate::report::{ComparedFigure, Experiment, Figures, PODS_API, Unit, WorkloadResult, bytes};
 use crate::setup::ExperimentSetup;
@@ -19,7 +19,7 @@ pub(crate) use workload::ALL;
 use workload::{Scale, UNDER_QUOTA, Workload};
 
 /// The servers that `--quick` compares: those in bench/budgets.toml.
-const BUDGETED: [&str; 4] = [PODS_API, ON_EPOLL, "floor", "tonic"];
+const BUDGETED: [&str; 5] = [PODS_API, ON_EPOLL, ON_POLLED_RING, "floor", "tonic"];
 const ON_EPOLL: &str = "pods-api-epoll";
 /// The number of pods while events are measured. The cost of an event does not depend on it, and with few pods the
 /// initial sync of a thousand watches is short.
@@ -84,7 +84,8 @@ pub(crate) fn compare(options: &CompareOptions, setup: &ExperimentSetup) -> anyh
     let name = if options.cpu_quota.is_some() { "quota" } else { "compare" };
     let mut experiment = Experiment::new(name, title);
     experiment.tables.push(memory);
-    experiment.tables.extend(compare_transports(&workloads));
+    experiment.tables.extend(compare_with_epoll(&workloads, PODS_API, "io_uring"));
+    experiment.tables.extend(compare_with_epoll(&workloads, ON_POLLED_RING, "io_uring with poll"));
     experiment.workloads = workloads;
     Ok(experiment)
 }
@@ -105,8 +106,9 @@ fn start_servers(setup: &ExperimentSetup, node: &SimulatedNode) -> anyhow::Resul
     // Without --ours, only the comparison servers are measured.
     let on_io_uring = setup.program(PODS_API, &[]).ok();
     let on_epoll = setup.program(ON_EPOLL, &["--transport=epoll"]).ok();
+    let on_polled_ring = setup.program(ON_POLLED_RING, &[]).ok();
     let others = COMPARISON_SERVERS.map(|name| ServerProgram { name, pods_api: None });
-    let programs = on_io_uring.into_iter().chain(on_epoll).chain(others);
+    let programs = on_io_uring.into_iter().chain(on_epoll).chain(on_polled_ring).chain(others);
     let is_wanted = |program: &ServerProgram| !setup.is_quick || BUDGETED.contains(&program.name);
     let mut servers = Vec::new();
     for program in programs.filter(is_wanted) {
@@ -145,22 +147,22 @@ fn measure(
 }
 
 /// Compares the CPU time with io_uring and with epoll. `None` if pods-api was not measured.
-fn compare_transports(workloads: &[WorkloadResult]) -> Option<Figures> {
-    const COLUMN: &str = "io_uring over epoll";
-    let mut figures = Figures::new("Transports");
+fn compare_with_epoll(workloads: &[WorkloadResult], server: &str, transport: &str) -> Option<Figures> {
+    let column = format!("{transport} over epoll");
+    let mut figures = Figures::new(&format!("Transports: {transport}"));
     // For each round, the logarithms of its ratios.
     let mut logarithms = BTreeMap::<usize, Vec<f64>>::new();
     for workload in workloads {
-        let Some(ratio) = workload.ratio(PODS_API, ON_EPOLL, ComparedFigure::Cpu) else { continue };
+        let Some(ratio) = workload.ratio(server, ON_EPOLL, ComparedFigure::Cpu) else { continue };
         for (round, ratio) in ratio.rounds.into_iter().enumerate() {
-            figures.add(&workload.title, COLUMN, Unit::Factor, ratio);
+            figures.add(&workload.title, &column, Unit::Factor, ratio);
             // A cost from which another one was subtracted can be negative.
             logarithms.entry(round).or_default().extend((ratio > 0.0).then(|| ratio.ln()));
         }
     }
     for round in logarithms.values().filter(|round| !round.is_empty()) {
         let mean = round.iter().sum::<f64>() / round.len() as f64;
-        figures.add("geometric mean", COLUMN, Unit::Factor, mean.exp());
+        figures.add("geometric mean", &column, Unit::Factor, mean.exp());
     }
     (!logarithms.is_empty()).then_some(figures)
 }

@@ -11,7 +11,7 @@ use rustix::process::{Resource, Rlimit};
 use rustix::thread::CpuSet;
 
 pub(crate) use server::RunningServer;
-pub(crate) use simulated_node::{COMPARISON_SERVERS, ServerProgram, SimulatedNode};
+pub(crate) use simulated_node::{COMPARISON_SERVERS, ON_POLLED_RING, ServerProgram, SimulatedNode};
 
 /// The node's name in pods-api.
 pub(crate) const NODE_NAME: &str = "bench";

@@ -13,6 +13,9 @@ use crate::measure::ServerCgroups;
 /// The servers that [`crate::servers`] describes. `pods-bench serve NAME` runs them.
 pub(crate) const COMPARISON_SERVERS: [&str; 3] = ["floor", "tonic", "tokio-uring"];
 
+/// The name of a pods-api whose workers sleep as they do before Linux 6.15.
+pub(crate) const ON_POLLED_RING: &str = "pods-api-poll";
+
 /// A program that [`SimulatedNode`] can start.
 #[derive(Clone, Debug)]
 pub(crate) struct ServerProgram {
@@ -74,6 +77,7 @@ impl SimulatedNode {
         if let Some((path, arguments)) = &program.pods_api {
             command = launch::pods_api_command(path, self.server_cpu, &socket, &manifests);
             command.args(["--sources", "manifest"]).args(*arguments);
+            command.envs((program.name == ON_POLLED_RING).then_some(("PODS_API_TEST_RING_POLL", "1")));
         } else {
             command = launch::command(&std::env::current_exe()?, self.server_cpu);
             command.args(["serve", program.name]).args([&socket, &manifests]);

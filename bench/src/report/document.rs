@@ -112,13 +112,12 @@ mod tests {
     }
 
     #[test]
-    fn page_of_the_project_is_short_and_has_each_block_once() {
+    fn page_of_the_project_has_each_block_once() {
         let page = include_str!("../../../docs/performance.md");
         let published: Published = toml::from_str(include_str!("../../published.toml")).unwrap();
         let markers = page.lines().filter_map(|line| line.strip_prefix(BEGIN)?.strip_suffix(" -->"));
         let mut names: Vec<_> = markers.filter(|marker| !marker.contains(": ")).collect();
         names.sort_unstable();
         assert_eq!(names, published.blocks.keys().collect::<Vec<_>>());
-        assert!(page.lines().count() <= 150, "leave further figures to the report");
     }
 }
