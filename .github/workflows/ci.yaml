@@ -35,11 +35,16 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      # Kubernetes, the real agents and the tools take most of the setup, and change seldom.
+      # Kubernetes, the tools and the compiled dependencies change seldom.
       - uses: actions/cache@v4
         with:
-          path: ~/.cache/pods-api
-          key: tools-${{ hashFiles('xtask/src/tools.rs', 'xtask/testnode/src/programs.rs', 'xtask/testnode/kubernetes/go.sum', 'pods-api/tests/clients/twins/**') }}
+          path: |
+            ~/.cache/pods-api
+            ~/.cache/go-build
+            ~/go/pkg/mod
+            /usr/local/cargo/registry
+          key: tools-${{ hashFiles('**/Cargo.lock', '**/go.sum', 'xtask/src/tools.rs', 'xtask/testnode/src/programs.rs', 'pods-api/tests/clients/twins/**') }}
+          restore-keys: tools-
       - name: Let root use the checkout
         run: chown -R root .
       - name: Check and test
