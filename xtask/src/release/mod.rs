@@ -39,7 +39,7 @@ enum Step {
     Upgrade,
     /// Tests with containerd 1.7 and 2.x, and with CRI-O.
     Runtimes,
-    /// Runs the two commands of the README in a fresh clone, in a bare Debian system, as an ordinary user.
+    /// Runs the two commands of the README in a fresh clone, in an ordinary container, as root and as another user.
     Newcomer,
     /// Runs the commands of the manual that build with the release profile.
     Builds,

@@ -23,6 +23,10 @@ pub(super) fn build() -> Result<()> {
         // Optimisation would only make the build longer.
         let mut go = go();
         go.args(["build", "-mod=readonly", TAGS, "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w", "-o"]);
-        run(go.arg(programs).arg("./cmd/crio").envs([("CGO_ENABLED", "1"), ("CGO_CFLAGS", "-O0")]).current_dir(source))
+        run(go
+            .arg(programs)
+            .arg("./cmd/crio")
+            .envs([("CGO_ENABLED", "1"), ("CGO_CFLAGS", "-O0")])
+            .current_dir(source))
     })
 }

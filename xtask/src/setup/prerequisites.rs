@@ -132,6 +132,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         description: "containerd with runc, to run containers",
         purposes: &[
+            Purpose::Newcomer,
             Purpose::Test,
             Purpose::Containers,
             Purpose::PrebuiltCluster,
