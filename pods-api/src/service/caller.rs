@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use super::denial::Denial;
-use crate::access::{Decision, Grant, Peer, Policy, Share};
+use crate::access::{Decision, Grant, Peer, PeerKey, Policy, Share};
 use crate::pod::PodStore;
 
 /// The caller of a connection. It stores the policy's decision as soon as this is final, which for most callers is at
@@ -50,12 +50,14 @@ impl Caller {
     }
 }
 
-/// Whether two processes are in the same pod or, outside of pods, run the same executable as the same user. Returns
-/// false if an executable is unknown.
+/// Whether two processes are in the same pod or, outside of pods, run the same executable as the same user. If an
+/// executable is unknown, only the programs of root are compared, by their names.
 pub(super) fn is_same_program(one: &Peer, other: &Peer) -> bool {
     match (one.pod(), other.pod()) {
         (None, None) => {
-            one.uid == other.uid && one.executable.is_some() && one.executable == other.executable
+            let is_same_of_root = matches!(one.key(), PeerKey::RootProgram(_)) && one.key() == other.key();
+            (is_same_of_root && one.is_known() && other.is_known())
+                || (one.uid == other.uid && one.executable.is_some() && one.executable == other.executable)
         }
         (pod, other_pod) => pod == other_pod,
     }

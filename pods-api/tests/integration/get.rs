@@ -4,7 +4,8 @@ use std::process::Stdio;
 
 use crate::cli::{UID, json, serve_web};
 use crate::harness::{
-    BINARY, ChildGuard, Server, Setup, TIMEOUT, binary, eventually, pod_manifest, stderr, succeed,
+    BINARY, ChildGuard, Need, Server, Setup, TIMEOUT, binary, can_run, eventually, pod_manifest, stderr,
+    succeed,
 };
 
 /// Runs `get` and returns what it prints.
@@ -263,6 +264,9 @@ fn hidden_fields_are_printed_as_hyphens() {
 
 #[test]
 fn watches_are_listed_with_their_progress() {
+    if !can_run(&[Need::Executables]) {
+        return;
+    }
     let server = serve_web();
     let watching = server.client_command(&["get", "pods", "-A", "-w"]).stdout(Stdio::null()).spawn().unwrap();
     let watching = ChildGuard(watching);

@@ -18,6 +18,9 @@ pub enum Need {
     Root,
     /// All of these capabilities.
     Capabilities(CapabilitySet),
+    /// That the server may read the executables of the test and its children. It needs CAP_SYS_PTRACE if they have any
+    /// capability.
+    Executables,
     /// To act as another user or group, and to give files to them.
     OtherUsers,
     /// To create cgroups at the top of the cgroup v2 hierarchy.
@@ -41,6 +44,10 @@ impl Need {
             Self::Capabilities(needed) => {
                 let lacking = capabilities(None).map_or(needed, |sets| needed - sets.effective);
                 return lacking.iter_names().next().map(|(name, _)| format!("CAP_{name}"));
+            }
+            Self::Executables => {
+                capabilities(None).ok().filter(|sets| !sets.permitted.is_empty())?;
+                return Self::Capabilities(CapabilitySet::SYS_PTRACE).missing();
             }
             Self::OtherUsers => {
                 let files = CapabilitySet::CHOWN | CapabilitySet::FOWNER | CapabilitySet::DAC_OVERRIDE;

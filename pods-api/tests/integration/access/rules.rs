@@ -11,7 +11,7 @@ use prost::Message as _;
 use tonic::Code;
 
 use super::manifest;
-use crate::harness::{ChildGuard, Server, Setup, TIMEOUT, eventually};
+use crate::harness::{ChildGuard, Need, Server, Setup, TIMEOUT, can_run, eventually};
 use crate::support::access::calls::{CONTRACTS, CallClient};
 
 const UID: &str = "7c0f6a52-0000-4000-8000-0000000000a1";
@@ -246,6 +246,9 @@ fn other_methods_than_those_of_the_rule_are_rejected() {
 
 #[test]
 fn caller_without_a_matching_rule_is_rejected() {
+    if !can_run(&[Need::Executables]) {
+        return;
+    }
     let server =
         Setup::new().manifest("web.json", &manifest(UID, "shop", SECRET, "1")).argument("--allow=uid=4242");
     let mut server = server.start();

@@ -139,6 +139,9 @@ fn refused_token_is_logged_once_for_each_pod_and_stays_text() {
 
 #[test]
 fn name_of_a_refused_program_stays_text_in_the_log() {
+    if !can_run(&[Need::Executables]) {
+        return;
+    }
     let server = setup().argument("--allow=uid=4242").start();
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let program = directory.path().join("x\r\n\u{1b}[31m\u{2028}SECOND-LINE");
