@@ -4,6 +4,7 @@
 //! kubelet. `token`, `namespace` and the other [`file_names`] are links, which each pod resolves to its own files.
 
 mod file_names;
+mod selinux;
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
@@ -75,7 +76,10 @@ impl AccountDirectory {
             let links = linked.clone();
             let update = move || {
                 write(&path, &own, of_cluster.as_deref(), &links)?;
-                if has_all_pods { remove_other_links(&path, &links) } else { Ok(()) }
+                if has_all_pods {
+                    remove_other_links(&path, &links)?;
+                }
+                selinux::share_with_containers(&path)
             };
             let written = spawn_blocking(update).await;
             let problem = match written {
@@ -129,6 +133,8 @@ fn write(path: &Path, own: &str, of_cluster: Option<&str>, links: &BTreeSet<Stri
     let new = path.with_extension("incomplete");
     unless_replaced(|| DirBuilder::new().recursive(true).mode(0o700).create(&new))?;
     fill(&new, own, of_cluster, links)?;
+    // The caller repeats this and reports a failure. If SELinux is permissive, agents work without the label.
+    let _ = selinux::share_with_containers(&new);
     unless_replaced(|| {
         fs::set_permissions(&new, Permissions::from_mode(0o755))?;
         fs::rename(&new, path)
