@@ -52,7 +52,7 @@ pub struct EventHeader {
     pub path_bytes: u32,
     /// The cgroup's ID in the cgroup2 hierarchy.
     pub cgroup_id: u64,
-    /// Thread group ID in the initial PID namespace. 0 in events of cgroups.
+    /// Thread group ID in the server's PID namespace. 0 in events of cgroups.
     pub pid: u32,
     /// The meaning depends on the kind.
     pub value: u32,
@@ -86,8 +86,16 @@ impl EventHeader {
 pub struct PathEvent {
     /// The header.
     pub header: EventHeader,
-    /// Path relative to the root of the cgroup2 hierarchy.
+    /// Path below the server's mount of the cgroup2 hierarchy.
     pub path: [u8; PATH_BYTES],
+}
+
+/// The hash (FNV-1a) by which the programs compare the start of a path with the node's cgroup root.
+#[doc(hidden)]
+#[inline(always)]
+#[must_use]
+pub fn path_hash(path: &[u8]) -> u32 {
+    path.iter().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
 }
 
 // Without padding, the size is the sum of the fields.

@@ -15,7 +15,7 @@ mod tracked;
 
 pub use cgroup::{CgroupEntry, ENTRY_VERSION, EntryTooLong, FLAG_CONTAINER, FLAG_NAMED};
 pub use counter::Counters;
-pub use event::{EventHeader, EventKind, PATH_BYTES, PathEvent};
+pub use event::{EventHeader, EventKind, PATH_BYTES, PathEvent, path_hash};
 pub use process::{ENDED_KEEP_NANOS, ENDED_SLOTS, EndedProcess, PeerState, ProcessEntry};
 pub use tracked::{MAP_ENTRIES, POD_CONTAINERS, POD_PROCESSES, RecentCount, Role, TrackedCgroup};
 

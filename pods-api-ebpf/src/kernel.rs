@@ -5,7 +5,7 @@ use core::ffi::c_void;
 
 use aya_ebpf::Global;
 use aya_ebpf::helpers::generated::{bpf_get_current_task, bpf_ktime_get_ns};
-use aya_ebpf::helpers::{bpf_get_current_uid_gid, bpf_probe_read_kernel};
+use aya_ebpf::helpers::{bpf_get_current_pid_tgid, bpf_get_current_uid_gid, bpf_probe_read_kernel};
 use aya_ebpf::programs::RawTracePointContext;
 
 use crate::events::count;
@@ -16,6 +16,8 @@ const SIGNAL_GROUP_EXIT: u32 = 4;
 const KILLED: u32 = 9;
 /// The size of a `struct upid`: a number and a pointer.
 const UPID_BYTES: usize = 16;
+/// How deeply the server's PID namespace can be nested.
+const MAX_NODE_LEVEL: u32 = 8;
 
 macro_rules! globals {
     ($($name:ident),* $(,)?) => {
@@ -34,6 +36,7 @@ globals!(
     CSS_PARENT,
     ROOT_HIERARCHY,
     KN_ID,
+    KN_NAME,
     TASK_PID,
     TASK_TGID,
     TASK_LEADER,
@@ -59,6 +62,9 @@ globals!(
     UPID_NUMBER,
     UPID_NAMESPACE,
     NAMESPACE_REBOOT,
+    NAMESPACE_INODE,
+    // The inode of the server's PID namespace, or 0 if that is the initial one.
+    NODE_PID_NAMESPACE,
     // The ID of the user who creates the cgroups of pods. Root can create some, too.
     NODE_USER,
     // 1 if the tracepoint `sched_process_exit` has the argument `group_dead`.
@@ -88,6 +94,12 @@ impl Cgroup {
         read(node, &KN_ID)
     }
 
+    /// The name of its directory.
+    #[inline(always)]
+    pub fn name(self) -> Option<*const u8> {
+        read(read(self.0, &CGROUP_KN)?, &KN_NAME)
+    }
+
     /// The cgroup above this one. A `struct cgroup` begins with its `cgroup_subsys_state`, which points to that of the
     /// parent.
     #[inline(always)]
@@ -113,16 +125,27 @@ impl Task {
         Self(unsafe { bpf_get_current_task() } as *const c_void)
     }
 
-    /// The thread ID in the initial PID namespace.
+    /// The thread ID on the node. `None` if the task is outside of the server's PID namespace.
     #[inline(always)]
     pub fn tid(self) -> Option<u32> {
-        read(self.0, &TASK_PID)
+        if has_initial_pids() {
+            return read(self.0, &TASK_PID);
+        }
+        let pid = non_null(read(self.0, &TASK_THREAD_PID)?)?;
+        let innermost: u32 = read(pid, &PID_LEVEL)?;
+        for level in (1..MAX_NODE_LEVEL + 1).take_while(|level| *level <= innermost) {
+            let namespace = read(upid(pid, level), &UPID_NAMESPACE)?;
+            if read::<u32>(namespace, &NAMESPACE_INODE)? == NODE_PID_NAMESPACE.load() {
+                return read(upid(pid, level), &UPID_NUMBER);
+            }
+        }
+        None
     }
 
-    /// The thread group ID in the initial PID namespace.
+    /// The [`Task::tid`] of the first thread of its process.
     #[inline(always)]
     pub fn tgid(self) -> Option<u32> {
-        read(self.0, &TASK_TGID)
+        if has_initial_pids() { read(self.0, &TASK_TGID) } else { Self(read(self.0, &TASK_LEADER)?).tid() }
     }
 
     /// The cgroup of the task in the cgroup2 hierarchy.
@@ -150,7 +173,7 @@ impl Task {
     fn reboot_signal(self) -> Option<u32> {
         let pid = non_null(read(read(self.0, &TASK_LEADER)?, &TASK_THREAD_PID)?)?;
         let level: u32 = read(pid, &PID_LEVEL)?;
-        let innermost = pid.wrapping_byte_add(PID_NUMBERS.load() as usize + level as usize * UPID_BYTES);
+        let innermost = upid(pid, level);
         if read::<u32>(innermost, &UPID_NUMBER)? != 1 {
             return None;
         }
@@ -184,6 +207,24 @@ impl Task {
     }
 }
 
+/// The [`Task::tgid`] of the current task.
+#[inline(always)]
+pub fn current_tgid() -> Option<u32> {
+    if has_initial_pids() { Some((bpf_get_current_pid_tgid() >> 32) as u32) } else { Task::current().tgid() }
+}
+
+/// Whether the node has the kernel's own PIDs. This is constant, so the verifier removes the other branch.
+#[inline(always)]
+fn has_initial_pids() -> bool {
+    NODE_PID_NAMESPACE.load() == 0
+}
+
+/// The `struct upid` of a `struct pid` for the PID namespace of this level.
+#[inline(always)]
+fn upid(pid: *const c_void, level: u32) -> *const c_void {
+    pid.wrapping_byte_add(PID_NUMBERS.load() as usize + level as usize * UPID_BYTES)
+}
+
 /// The time of `CLOCK_MONOTONIC` in nanoseconds.
 #[inline(always)]
 pub fn now() -> u64 {
@@ -204,14 +245,19 @@ pub fn is_group_dead(ctx: &RawTracePointContext) -> Option<bool> {
 }
 
 /// The task that the OOM killer has chosen. Older kernels give only its ID, which is the error, unless it is of the
-/// current process.
+/// current process. That ID is the kernel's, so a node in a container gets `None`.
 #[inline(always)]
-pub fn oom_victim(ctx: &RawTracePointContext) -> Result<Task, u32> {
+pub fn oom_victim(ctx: &RawTracePointContext) -> Result<Task, Option<u32>> {
     if VICTIM_IS_TASK.load() == 1 {
         return Ok(Task(ctx.arg(0)));
     }
     let (current, id) = (Task::current(), ctx.arg::<u32>(0));
-    if current.tid() == Some(id) || current.tgid() == Some(id) { Ok(current) } else { Err(id) }
+    let own = bpf_get_current_pid_tgid();
+    if id == own as u32 || id == (own >> 32) as u32 {
+        Ok(current)
+    } else {
+        Err(has_initial_pids().then_some(id))
+    }
 }
 
 /// Whether the current process can create cgroups of pods: it runs as root or as the node's user.

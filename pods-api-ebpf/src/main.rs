@@ -16,20 +16,19 @@ mod maps;
 mod path;
 mod processes;
 
-use aya_ebpf::helpers::bpf_get_current_pid_tgid;
 use aya_ebpf::macros::raw_tracepoint;
 use aya_ebpf::programs::RawTracePointContext;
 use aya_log_ebpf::debug;
 use pods_api_common::{EventKind, PATH_BYTES, PeerState};
 
 use crate::events::{count, omit_cgroup, report, report_path};
-use crate::kernel::{Cgroup, Task};
+use crate::kernel::{Cgroup, Task, current_tgid};
 use crate::maps::{CGROUPS, FIRSTS, LARGE_CGROUPS};
 
 /// `cgroup_mkdir(struct cgroup *cgrp, const char *path)`
 ///
-/// A new cgroup belongs to a pod if its path contains `kubepods`, as in every layout. Only this program reads the path:
-/// it adds the cgroup's ID to `pods_tracked`, in which the other programs look up their cgroups.
+/// A new cgroup belongs to a pod if it is on this node, and its path contains `kubepods`, as in every layout. Only this
+/// program reads the path: it adds the cgroup's ID to `pods_tracked`, in which the other programs look up their cgroups.
 ///
 /// Outside of pods, cgroups that other users create are ignored, even if they have such a path. Otherwise these users
 /// could fill the maps and the ring buffer.
@@ -41,8 +40,12 @@ fn pods_mkdir(ctx: RawTracePointContext) -> Option<()> {
         return omit_cgroup();
     }
     let (id, parent) = (cgroup.id()?, cgroup.parent()?);
-    let role = path::role(ctx.arg(1))?;
-    let (event, length) = path::read(ctx.arg(1))?;
+    let path = path::below_mount(cgroup, ctx.arg(1))?;
+    if !path::is_in_root(path)? {
+        return None;
+    }
+    let role = path::role(path)?;
+    let (event, length) = path::read(path)?;
     match cgroups::owner(parent) {
         None if kernel::is_of_node_user() => cgroups::track(id, role, id),
         // Its pod may not have fit into `pods_tracked`.
@@ -139,7 +142,7 @@ fn pods_fork(ctx: RawTracePointContext) -> Option<()> {
 #[raw_tracepoint(tracepoint = "sched_process_exec")]
 fn pods_exec(ctx: RawTracePointContext) -> Option<()> {
     let id = cgroups::current_owner()?;
-    let pid = current_tgid();
+    let pid = current_tgid()?;
     // The map may have been full at the fork.
     if processes::cgroup_of(pid).is_none() {
         processes::remember(pid, id);
@@ -157,7 +160,7 @@ fn pods_exit(ctx: RawTracePointContext) -> Option<()> {
     if !kernel::is_group_dead(&ctx)? {
         return None;
     }
-    let pid = current_tgid();
+    let pid = current_tgid()?;
     let is_known = processes::cgroup_of(pid).is_some();
     let id = match cgroups::current_owner() {
         Some(id) => id,
@@ -186,7 +189,7 @@ fn pods_exit(ctx: RawTracePointContext) -> Option<()> {
 fn pods_oom(ctx: RawTracePointContext) -> Option<()> {
     let (id, pid) = match kernel::oom_victim(&ctx) {
         Ok(task) => (cgroups::owner(task.cgroup()?)?, task.tgid()?),
-        Err(pid) => (processes::cgroup_of(pid)?, pid),
+        Err(pid) => (processes::cgroup_of(pid?)?, pid?),
     };
     cgroups::admit_victim(id)?;
     report(EventKind::OomKilled, id, pid, 0);
@@ -209,11 +212,6 @@ fn pods_peer(ctx: *mut core::ffi::c_void) -> u32 {
         None => PeerState::Unknown,
     };
     state as u32
-}
-
-#[inline(always)]
-fn current_tgid() -> u32 {
-    (bpf_get_current_pid_tgid() >> 32) as u32
 }
 
 #[panic_handler]

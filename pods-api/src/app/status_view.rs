@@ -92,7 +92,7 @@ impl StatusView {
             (Ok(status), None) => status.summary(),
             (Err(reason), _) => format!("not used: {reason}"),
         };
-        let has_losses = self.ebpf.as_ref().is_ok_and(|status| !status.problems(Instant::now()).is_empty());
+        let is_degraded = self.ebpf.as_ref().is_ok_and(|status| status.is_degraded(Instant::now()));
         let mut checks = self.sources();
         checks.extend(decoding::check(self.service.store.stats(), self.sources.container_runtime.as_deref()));
         checks.extend(decoding::check_schema(self.service.store.stats()));
@@ -104,7 +104,7 @@ impl StatusView {
         checks.extend([
             check("kernel", kernel, self.kernel.summary(Instant::now())),
             // Without eBPF, the server works, but notices changes later.
-            check("ebpf", if has_losses { CheckState::Degraded } else { CheckState::Ok }, ebpf),
+            check("ebpf", if is_degraded { CheckState::Degraded } else { CheckState::Ok }, ebpf),
             self.listener(status.accepting),
             transport(&status, self.stage.get()),
         ]);

@@ -21,15 +21,15 @@ use tracing::{debug, info, warn};
 use super::cgroup_path::CgroupRoot;
 use super::ebpf_maps::EbpfMaps;
 use super::exits::ExitWatcher;
-use super::node_user::NodeUser;
 use super::object::{EbpfProgram, PEER_PROGRAM, PROGRAMS};
 use super::offsets::{self, Globals};
 use super::pins::{Pins, PinsError, SharedPaths};
 use super::processes::ProcessMaps;
 use super::ring::EventRing;
+use super::scan::scan;
+use super::scope::{NodeScope, has_initial_pids, sees_pods};
 use super::shared_maps::SharedMaps;
 use super::status::{EbpfState, EbpfStatus};
-use super::thread::is_in_initial_pid_namespace;
 use super::unavailable::{self, EbpfUnavailable};
 use super::{logger, object, seed};
 
@@ -109,15 +109,15 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     let object = object::embedded().ok_or(EbpfUnavailable::NotBuilt)?;
     let hierarchy = unavailable::check_system()?;
     let mut globals = offsets::of_running_kernel()?;
-    let node_user = NodeUser::of(&hierarchy, &config.cgroup_root);
-    globals.push(("NODE_USER", node_user.as_raw()));
+    let scope = NodeScope::read(&hierarchy, &config.cgroup_root).map_err(other)?;
+    globals.extend(scope.globals());
     // The server works without pins.
     let mut pins = config.is_pinned.then(|| take_pins(is_successor)).transpose();
     let shared_maps = pins.as_ref().ok().and_then(Option::as_ref).map(|(_, shared_maps)| &**shared_maps);
-    let mut created = create_maps(object, &globals, config.ring_bytes, shared_maps);
+    let mut created = create_maps(object, &globals, scope.mount_id, config.ring_bytes, shared_maps);
     if let (Err(error), Some(_)) = (&created, shared_maps) {
         pins = Err(io::Error::other(error.to_string()).into());
-        created = create_maps(object, &globals, config.ring_bytes, None);
+        created = create_maps(object, &globals, scope.mount_id, config.ring_bytes, None);
     }
     let (mut ebpf, ring_bytes) = created?;
     let logger = logger::take(&mut ebpf);
@@ -129,6 +129,7 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     }
     let pins = pins.and_then(|pins| pins.map(|(pins, _)| pin(&mut ebpf, pins)).transpose());
     let pins_problem = pins.as_ref().err().map(ToString::to_string);
+    let lacks_pins = !matches!(pins, Ok(_) | Err(PinsError::Taken));
     if let Some(error) = &pins_problem {
         warn!(error, "cannot pin the maps of the eBPF programs");
     }
@@ -141,12 +142,13 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     let (ended, firsts) = (take_map(&mut ebpf, map::ENDED)?, take_map(&mut ebpf, map::FIRSTS)?);
     let unreported = take_map(&mut ebpf, map::UNREPORTED)?;
     let (small, large) = (take_map(&mut ebpf, map::CGROUPS)?, take_map(&mut ebpf, map::LARGE_CGROUPS)?);
-    let (found, seeded_processes) = seed::fill(&hierarchy, node_user, &mut tracked, &mut processes);
+    let (found, seeded_processes) = seed::fill(&scope, &mut tracked, &mut processes);
     let cgroups = SharedMaps::new(small, large, |id| found.contains(&id) || tracked.get(&id, 0).is_ok());
     let status = Arc::new(EbpfStatus {
         counters,
         ring_bytes,
         pins_problem,
+        lacks_pins,
         pins: Arc::downgrade(&pins),
         received: Default::default(),
         map_failures: AtomicU64::new(0),
@@ -161,9 +163,10 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
         milliseconds = started.elapsed().as_millis() as u64,
         "attached the eBPF programs"
     );
-    let (programs, has_initial_pids) = (Arc::new(ebpf), is_in_initial_pid_namespace());
-    let readers =
-        Arc::new(ProcessMaps { running, ended, unreported, programs: programs.clone(), has_initial_pids });
+    let (programs, root) = (Arc::new(ebpf), &config.cgroup_root);
+    let sees_pods =
+        has_initial_pids() || scan(&hierarchy, root).is_ok_and(|scan| sees_pods(&hierarchy, root, &scan));
+    let readers = Arc::new(ProcessMaps { running, ended, unreported, programs: programs.clone(), sees_pods });
     Ok(KernelPrograms {
         exits: ExitWatcher::new(firsts, readers.clone(), status.clone()),
         processes: readers,
@@ -171,6 +174,7 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
             events,
             logger,
             status: status.clone(),
+            mounted_path: hierarchy.mounted_path,
             reported_lost: 0,
             _programs: programs,
             _pins: pins,
@@ -185,6 +189,7 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
 fn create_maps(
     object: &[u8],
     globals: &Globals,
+    mount_id: u64,
     ring_bytes: u32,
     shared_maps: Option<&[(&'static str, PathBuf)]>,
 ) -> Result<(Ebpf, u32), EbpfUnavailable> {
@@ -194,7 +199,7 @@ fn create_maps(
     loop {
         let mut loader = EbpfLoader::new();
         // The object needs no BTF relocations, because it gets the offsets as globals.
-        loader.btf(None).map_max_entries(map::EVENTS, bytes);
+        loader.btf(None).map_max_entries(map::EVENTS, bytes).override_global("MOUNT_ID", &mount_id, true);
         for (name, value) in globals {
             loader.override_global(name, value, true);
         }

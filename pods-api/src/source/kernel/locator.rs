@@ -140,7 +140,8 @@ impl Locator {
             Err(Errno::SRCH) => {
                 return Located::Never(format!(
                     "there is no process {pid} in this server's PID namespace; ended processes are found for ten \
-                     seconds, if they ran in a pod and eBPF is in use; ended threads are not found"
+                     seconds, if they ran in a pod and eBPF is in use; ended threads are not found; if the node runs \
+                     in a container, eBPF programs see other PIDs than the node, so look up the cgroup ID"
                 ));
             }
             // For a thread that is not the first of its process, the error is EINVAL, and from Linux 6.9 on ENOENT.

@@ -25,6 +25,7 @@ mod processes;
 mod resolve;
 mod ring;
 mod scan;
+mod scope;
 mod seed;
 mod shared_maps;
 mod status;

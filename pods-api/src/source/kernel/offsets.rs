@@ -14,13 +14,14 @@ pub(super) const BTF_PATH: &str = "/sys/kernel/btf/vmlinux";
 pub(super) type Globals = Vec<(&'static str, u32)>;
 
 /// The globals for offsets. Each has the offset of a field in a structure.
-const FIELDS: [(&str, &str, &str); 31] = [
+const FIELDS: [(&str, &str, &str); 32] = [
     ("CGROUP_KN", "cgroup", "kn"),
     ("CGROUP_ROOT", "cgroup", "root"),
     ("CGROUP_LEVEL", "cgroup", "level"),
     ("CSS_PARENT", "cgroup_subsys_state", "parent"),
     ("ROOT_HIERARCHY", "cgroup_root", "hierarchy_id"),
     ("KN_ID", "kernfs_node", "id"),
+    ("KN_NAME", "kernfs_node", "name"),
     ("TASK_PID", "task_struct", "pid"),
     ("TASK_TGID", "task_struct", "tgid"),
     ("TASK_LEADER", "task_struct", "group_leader"),
@@ -78,6 +79,7 @@ fn from_btf(bytes: &[u8]) -> Result<Globals, EbpfUnavailable> {
     for (name, structure, field) in FIELDS {
         globals.push((name, btf.offset(structure, field)?));
     }
+    globals.push(("NAMESPACE_INODE", btf.offset("pid_namespace", "ns")? + btf.offset("ns_common", "inum")?));
     if btf.offset("cgroup", "self")? != 0 {
         return Err(EbpfUnavailable::Other("this kernel's cgroups have an unknown layout".to_owned()));
     }
@@ -108,7 +110,7 @@ mod tests {
             return crate::testing::cannot_run("the kernel has no BTF to read");
         }
         let globals = of_running_kernel().unwrap();
-        assert_eq!(globals.len(), FIELDS.len() + 2);
+        assert_eq!(globals.len(), FIELDS.len() + 3);
         let tgid = globals.iter().find(|(name, _)| *name == "TASK_TGID").unwrap();
         assert!((1..65_536).contains(&tgid.1), "{tgid:?}");
     }

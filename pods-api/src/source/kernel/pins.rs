@@ -43,7 +43,9 @@ pub(super) type SharedPaths = Vec<(&'static str, PathBuf)>;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PinsError {
     #[error(
-        "/sys/fs/bpf is not a bpf file system, and mounting one failed ({0}); mount it on the host and into the container"
+        "/sys/fs/bpf is not a bpf file system, and mounting one failed ({0}), so other programs cannot read the map of \
+         cgroups; run `mount -t bpf bpf /sys/fs/bpf` on the node (in kind, with `docker exec NODE`), and then delete \
+         this pod or restart the service"
     )]
     NoFilesystem(io::Error),
     #[error("another pods-api uses {DIRECTORY}")]

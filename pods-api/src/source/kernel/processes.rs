@@ -22,15 +22,14 @@ pub(crate) struct ProcessMaps {
     pub(super) unreported: Array<MapData, u64>,
     /// Keeps the programs attached, so that the maps are current for as long as they can be read.
     pub(super) programs: Arc<Ebpf>,
-    /// Whether the server is in the initial PID namespace. The maps have the IDs of that one, so they give no answer in
-    /// another.
-    pub(super) has_initial_pids: bool,
+    /// Whether the server is in the node's PID namespace, so that the maps have the PIDs that the runtime reports.
+    pub(super) sees_pods: bool,
 }
 
 impl ProcessMaps {
     /// The cgroup of a process that runs in a pod. `None` does not mean that it runs in no pod: the map can be full.
     pub(super) fn cgroup_of_running(&self, pid: Pid) -> Option<CgroupId> {
-        self.running.get(&self.key(pid)?, 0).ok().map(|entry| CgroupId(entry.cgroup_id))
+        self.running.get(&pid.as_raw().cast_unsigned(), 0).ok().map(|entry| CgroupId(entry.cgroup_id))
     }
 
     /// The last cgroup of a process that has just ended in a pod.
@@ -43,7 +42,7 @@ impl ProcessMaps {
 
     /// How the last process with this ID has ended, if it ran in a pod.
     pub(super) fn end_of(&self, pid: Pid) -> Option<EndedProcess> {
-        let key = self.key(pid)?;
+        let key = pid.as_raw().cast_unsigned();
         self.ended.get(&(key % ENDED_SLOTS), 0).ok().filter(|end| end.is_of(key))
     }
 
@@ -78,10 +77,6 @@ impl ProcessMaps {
         let mut options = RawTracePointRunOptions::new();
         options.args[..2].copy_from_slice(&[socket.as_raw_fd().try_into().ok()?, cgroup.0]);
         program.test_run(options).ok().map(|result| result.return_value)
-    }
-
-    fn key(&self, pid: Pid) -> Option<u32> {
-        self.has_initial_pids.then(|| pid.as_raw().cast_unsigned())
     }
 }
 

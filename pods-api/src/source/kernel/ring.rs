@@ -28,6 +28,8 @@ pub struct EventRing {
     pub(super) events: RingBuf<MapData>,
     pub(super) logger: Option<EbpfLogger<ToTracing>>,
     pub(super) status: Arc<EbpfStatus>,
+    /// What the paths of the events lack of a path in the hierarchy.
+    pub(super) mounted_path: String,
     /// The number of lost events that were reported.
     pub(super) reported_lost: u64,
     pub(super) _programs: Arc<Ebpf>,
@@ -59,7 +61,7 @@ impl Feed for EventRing {
                 is_empty = true;
                 break;
             };
-            match parse(&bytes) {
+            match parse(&bytes, &self.mounted_path) {
                 Some((kind, event)) => {
                     self.status.count_received(kind);
                     apply(event);
@@ -77,14 +79,15 @@ impl Feed for EventRing {
     }
 }
 
-fn parse(bytes: &[u8]) -> Option<(EventKind, KernelEvent)> {
+fn parse(bytes: &[u8], mounted_path: &str) -> Option<(EventKind, KernelEvent)> {
     let (kind, header, path) = EventHeader::parse(bytes)?;
     let id = CgroupId(header.cgroup_id);
     let pid = || Pid::new(i32::try_from(header.pid).ok()?);
     let event = match kind {
-        EventKind::CgroupCreated => {
-            KernelEvent::CgroupCreated { id, path: String::from_utf8_lossy(path).into_owned() }
-        }
+        EventKind::CgroupCreated => KernelEvent::CgroupCreated {
+            id,
+            path: format!("{mounted_path}{}", String::from_utf8_lossy(path)),
+        },
         EventKind::CgroupPopulated => KernelEvent::CgroupPopulated { id, is_populated: header.value != 0 },
         EventKind::CgroupReleased => KernelEvent::CgroupReleased(id),
         EventKind::ProcessAttached => KernelEvent::ProcessAttached(id, pid()?),

@@ -11,10 +11,8 @@ use std::path::Path;
 use aya::maps::{HashMap, MapData};
 use pods_api_common::{POD_CONTAINERS, POD_PROCESSES, ProcessEntry, Role, TrackedCgroup};
 
-use super::hierarchy::Hierarchy;
-use super::node_user::NodeUser;
 use super::scan::{Directory, children, descendants, first_children};
-use super::thread::is_in_initial_pid_namespace;
+use super::scope::NodeScope;
 
 /// The maximum depth of the search for pods.
 const MAX_DEPTH: usize = 16;
@@ -27,15 +25,14 @@ const ONLY_NEW: u64 = 1;
 /// Ignores errors. They mean that a cgroup was removed, that the programs have already added an entry, or that the map
 /// is full.
 pub(super) fn fill(
-    hierarchy: &Hierarchy,
-    node_user: NodeUser,
+    scope: &NodeScope,
     tracked: &mut HashMap<MapData, u64, TrackedCgroup>,
     processes: &mut HashMap<MapData, u32, ProcessEntry>,
 ) -> (HashSet<u64>, usize) {
     let (mut found, mut new_processes) = (HashSet::new(), 0);
-    // In another PID namespace, the PIDs in `cgroup.procs` differ from those in the map.
-    let share = if is_in_initial_pid_namespace() { POD_PROCESSES as usize } else { 0 };
-    walk(&hierarchy.mount, node_user, 0, &mut |cgroup, role| {
+    let Ok(root) = Directory::at(scope.root.clone()) else { return (found, 0) };
+    let share = POD_PROCESSES as usize;
+    walk(&root, scope, 0, &mut |cgroup, role| {
         let pod = cgroup.id.0;
         let _ = tracked.insert(pod, TrackedCgroup::new(role, pod), ONLY_NEW);
         found.insert(pod);
@@ -65,7 +62,8 @@ fn add_processes(
 ) -> usize {
     let members = fs::read_to_string(cgroup.path.join("cgroup.procs")).unwrap_or_default();
     let mut added = 0;
-    for pid in members.lines().filter_map(|line| line.parse::<u32>().ok()).take(limit) {
+    for pid in members.lines().filter_map(|line| line.parse::<u32>().ok()).filter(|pid| *pid != 0).take(limit)
+    {
         if processes.insert(pid, ProcessEntry { cgroup_id: owner }, ONLY_NEW).is_err() {
             continue;
         }
@@ -79,16 +77,17 @@ fn add_processes(
     added
 }
 
-/// Calls `found` for each cgroup below `directory` from `kubepods` down to the pods.
-fn walk(directory: &Path, node_user: NodeUser, depth: usize, found: &mut dyn FnMut(&Directory, Role)) {
-    for child in children(directory).unwrap_or_default() {
-        let role = Role::of_path(child.path.as_os_str().as_bytes());
-        if let Some(role) = role {
-            found(&child, role);
-        }
-        // The owner of a cgroup can create others in it.
-        if role != Some(Role::Pod) && depth < MAX_DEPTH && node_user.controls(child.owner) {
-            walk(&child.path, node_user, depth + 1, found);
+/// Calls `found` for each cgroup in or below `directory` from `kubepods` down to the pods.
+fn walk(directory: &Directory, scope: &NodeScope, depth: usize, found: &mut dyn FnMut(&Directory, Role)) {
+    let above_root = scope.root.parent().map_or(0, |parent| parent.as_os_str().len());
+    let role = Role::of_path(&directory.path.as_os_str().as_bytes()[above_root..]);
+    if let Some(role) = role {
+        found(directory, role);
+    }
+    // The owner of a cgroup can create others in it.
+    if role != Some(Role::Pod) && depth <= MAX_DEPTH && scope.user.controls(directory.owner) {
+        for child in children(&directory.path).unwrap_or_default() {
+            walk(&child, scope, depth + 1, found);
         }
     }
 }
@@ -96,6 +95,7 @@ fn walk(directory: &Path, node_user: NodeUser, depth: usize, found: &mut dyn FnM
 #[cfg(test)]
 mod tests {
     use super::super::cgroup_path::CgroupRoot;
+    use super::super::hierarchy::Hierarchy;
     use super::*;
 
     #[test]
@@ -105,9 +105,9 @@ mod tests {
             fs::create_dir_all(root.path().join(path)).unwrap();
         }
         let hierarchy = Hierarchy { mount: root.path().to_owned(), mounted_path: String::new(), is_v2: true };
-        let node_user = NodeUser::of(&hierarchy, &CgroupRoot::default());
+        let scope = NodeScope::read(&hierarchy, &CgroupRoot::default()).unwrap();
         let mut names = Vec::new();
-        walk(root.path(), node_user, 0, &mut |found, _| {
+        walk(&Directory::at(scope.root.clone()).unwrap(), &scope, 0, &mut |found, _| {
             names.push(found.path.file_name().unwrap().to_string_lossy().into_owned());
         });
         names.sort();

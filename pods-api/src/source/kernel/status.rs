@@ -32,6 +32,8 @@ pub struct EbpfStatus {
     pub(super) counters: PerCpuArray<MapData, Counters>,
     pub(super) ring_bytes: u32,
     pub(super) pins_problem: Option<String>,
+    /// Whether no server has pinned the map of cgroups, although this one should.
+    pub(super) lacks_pins: bool,
     /// The control thread moves them, and the `kernel` thread changes `pods_cgroups`. They are removed with the latter.
     pub(super) pins: Weak<Mutex<Option<Pins>>>,
     pub(super) received: [AtomicU64; EventKind::ALL.len()],
@@ -90,6 +92,11 @@ impl EbpfStatus {
     pub fn problems(&self, now: Instant) -> Vec<&'static str> {
         let losses = LOSSES.into_iter().zip(self.note_losses(&self.counters()));
         losses.filter(|(_, at)| at.is_some_and(|at| now < at + LOSS_TIME)).map(|(text, _)| text).collect()
+    }
+
+    /// Whether pods have lost help, or other programs cannot read the map of cgroups.
+    pub(crate) fn is_degraded(&self, now: Instant) -> bool {
+        self.lacks_pins || !self.problems(now).is_empty()
     }
 
     /// Records how many entries the small map of cgroups lacks. With the first one, pins the large map in its place.

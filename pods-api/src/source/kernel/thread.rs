@@ -19,6 +19,7 @@ use super::exits::ExitWatcher;
 use super::hierarchy::Hierarchy;
 use super::inotify::InotifyFeed;
 use super::scan::{Scan, scan};
+use super::scope::sees_pods;
 use super::tracker::Tracker;
 use super::view::KernelView;
 use crate::pod::{Pid, PodStore, RuntimeHint};
@@ -35,11 +36,8 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(300);
 const SCAN_INTERVAL_WITH_SHORTAGE: Duration = Duration::from_secs(30);
 /// The time between scans if there are no events.
 const SCAN_INTERVAL_WITHOUT_EVENTS: Duration = Duration::from_secs(5);
-/// The initial PID namespace. The events of the eBPF programs have PIDs of this namespace.
-const INITIAL_PID_NAMESPACE: &str = "pid:[4026531836]";
-/// The server cannot see which of the two cases applies.
-const OTHER_PID_NAMESPACE: &str = "this server is not in the machine's first PID namespace, so exits come only from \
-    the runtime; this is normal if the node itself runs in a container, as in kind; on other nodes, set hostPID: true";
+const OTHER_PID_NAMESPACE: &str = "this server is not in the node's PID namespace, so it finds no process, and exits \
+    come only from the runtime; set hostPID: true";
 
 /// The configuration of the `kernel` thread.
 pub(crate) struct KernelConfig {
@@ -94,7 +92,6 @@ impl KernelThread {
             store: config.store,
             view: view.clone(),
             mounted: Box::new(mounted),
-            has_initial_pids: view.processes.as_ref().is_none_or(|maps| maps.has_initial_pids),
             scan_duration: Duration::ZERO,
             next_scan: Instant::now(),
         };
@@ -130,9 +127,6 @@ struct KernelLoop {
     store: PodStore,
     view: Arc<KernelView>,
     mounted: Box<dyn Fn() -> io::Result<Vec<Hierarchy>> + Send>,
-    /// Whether the server is in the initial PID namespace. If not, the node may run in a container. The events of the
-    /// eBPF programs then have other PIDs and paths than the server sees, and include those of other nodes.
-    has_initial_pids: bool,
     scan_duration: Duration,
     next_scan: Instant,
 }
@@ -167,10 +161,9 @@ impl KernelLoop {
     fn drain(&mut self) -> bool {
         let (pods, now) = (self.store.load(), Instant::now());
         let (mut count, mut is_all) = (0, true);
-        let Self { root, tracker, feed, exits, inotify, view, has_initial_pids, .. } = self;
+        let Self { root, tracker, feed, exits, inotify, view, .. } = self;
         if let Some(feed) = feed {
             is_all = feed.drain(&mut |event| match event {
-                _ if !*has_initial_pids => {}
                 KernelEvent::FirstProcessExited(cgroup, pid, wait_status) => {
                     count += 1;
                     let exit = exits.as_mut().and_then(|exits| exits.take(pid, cgroup, wait_status));
@@ -233,7 +226,7 @@ impl KernelLoop {
         let now = Instant::now();
         let mut problems = Vec::new();
         // Read this first, because the scan can miss a cgroup that is created while it runs.
-        let unreported = self.view.unreported_cgroups().filter(|_| self.has_initial_pids);
+        let unreported = self.view.unreported_cgroups();
         let found = self.scan_mounted(&mut problems);
         let is_complete =
             found.as_ref().is_some_and(|(hierarchy, scan)| hierarchy.is_v2 && scan.missing.is_none());
@@ -248,20 +241,19 @@ impl KernelLoop {
             lacks_watches = shortage.is_some();
             problems.extend(shortage);
         }
-        if self.has_initial_pids {
-            self.tracker.sweep(is_alive);
-            for exit in self.exits.iter_mut().flat_map(|exits| exits.sweep(is_alive)) {
-                self.tracker.exit(exit);
-            }
-        } else {
-            problems.push(OTHER_PID_NAMESPACE.to_owned());
+        self.tracker.sweep(is_alive);
+        for exit in self.exits.iter_mut().flat_map(|exits| exits.sweep(is_alive)) {
+            self.tracker.exit(exit);
         }
+        let lacks_processes =
+            found.as_ref().is_some_and(|(hierarchy, scan)| !sees_pods(hierarchy, &self.root, scan));
+        problems.extend(lacks_processes.then(|| OTHER_PID_NAMESPACE.to_owned()));
         let (events, interval) = match (&self.inotify, &self.feed) {
             (Some(inotify), _) if inotify.shortage.is_some() => {
                 (Some("inotify"), SCAN_INTERVAL_WITH_SHORTAGE)
             }
             (Some(_), _) => (Some("inotify"), SCAN_INTERVAL),
-            (None, Some(_)) if self.has_initial_pids => (Some("eBPF"), SCAN_INTERVAL),
+            (None, Some(_)) => (Some("eBPF"), SCAN_INTERVAL),
             (None, _) => (None, SCAN_INTERVAL_WITHOUT_EVENTS),
         };
         self.next_scan = now + interval;
@@ -279,6 +271,7 @@ impl KernelLoop {
             report.root = root;
             report.problem = problem;
             report.lacks_watches = lacks_watches;
+            report.lacks_processes = lacks_processes;
             report.events = events;
             report.last_scan = Some(now);
             report.scans_total += 1;
@@ -315,7 +308,7 @@ impl KernelLoop {
     /// Watches a hierarchy with inotify, unless the eBPF programs report its events.
     fn watch_with_inotify(&mut self, hierarchy: &Hierarchy, scan: &Scan) -> Result<(), String> {
         let known = self.inotify.take().filter(|inotify| inotify.hierarchy == *hierarchy);
-        if hierarchy.is_v2 && self.feed.is_some() && self.has_initial_pids {
+        if hierarchy.is_v2 && self.feed.is_some() {
             return Ok(());
         }
         let inotify = known.map_or_else(|| InotifyFeed::new(hierarchy.clone(), self.root.clone()), Ok);
@@ -346,11 +339,6 @@ impl KernelLoop {
 
 fn is_alive(process: Pid) -> bool {
     Path::new(&format!("/proc/{process}")).exists()
-}
-
-/// Whether this process is in the initial PID namespace.
-pub(super) fn is_in_initial_pid_namespace() -> bool {
-    std::fs::read_link("/proc/self/ns/pid").is_ok_and(|link| link.as_os_str() == INITIAL_PID_NAMESPACE)
 }
 
 #[cfg(test)]

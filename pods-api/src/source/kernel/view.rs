@@ -43,6 +43,8 @@ pub(crate) struct KernelReport {
     pub problem: Option<String>,
     /// Whether inotify is needed, but cannot watch all cgroups.
     pub lacks_watches: bool,
+    /// Whether the processes of pods are outside of the server's PID namespace.
+    pub lacks_processes: bool,
     /// Whether the table of cgroups is full.
     pub is_table_full: bool,
     /// When the whole hierarchy was last scanned.
@@ -64,7 +66,7 @@ pub(crate) struct KernelReport {
 impl KernelReport {
     /// Whether pods get less help from the kernel than this node can give.
     pub(crate) fn is_degraded(&self) -> bool {
-        self.lacks_watches || self.is_table_full || self.missing_root().is_some()
+        self.lacks_watches || self.lacks_processes || self.is_table_full || self.missing_root().is_some()
     }
 
     /// The directory of `--cgroup-root`, if it does not exist now. The kubelet may create it after the server's start.
@@ -153,7 +155,7 @@ impl KernelView {
 
     /// Whether the `kernel` thread can report the exits of first processes.
     pub(crate) fn can_watch_exits(&self) -> bool {
-        self.processes.as_ref().is_some_and(|processes| processes.has_initial_pids)
+        self.processes.as_ref().is_some_and(|processes| processes.sees_pods)
     }
 
     /// The number of new cgroups that may belong to a pod, but got no event. `None` without eBPF.
