@@ -50,8 +50,8 @@ spec:
           securityContext:
             seccompProfile:
               type: Localhost
-              # The name has the first 16 digits of `sha256sum pods-api.json`. Change it when you change that file.
-              localhostProfile: pods-api-0174cd424c9f33d4.json
+              # The name has the first 16 digits of `sha256sum pods-api.json`. `cargo xtask seccomp` writes both.
+              localhostProfile: pods-api-3f6bdde0c77d7776.json
       volumes:
         - name: kubelet-seccomp
           hostPath: {path: /var/lib/kubelet/seccomp, type: DirectoryOrCreate}

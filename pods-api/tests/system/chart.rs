@@ -124,7 +124,7 @@ fn seccomp_overlay_is_the_chart_with_io_uring() {
         let volumes = daemonset["spec"]["template"]["spec"]["volumes"].as_array_mut().unwrap();
         volumes.sort_by_key(|volume| volume["name"].to_string());
     }
-    assert_eq!(overlay["spec"], chart["spec"]);
+    assert_eq!(overlay["spec"], chart["spec"], "after a change of the profile, run `cargo xtask seccomp`");
 
     let own = object("DaemonSet", "{ioUring: {enabled: true}, seccomp: {localhostProfile: own.json}}");
     assert_eq!(own["spec"]["template"]["spec"]["initContainers"], Value::Null);
@@ -337,7 +337,7 @@ fn surge_lets_two_pods_run_on_a_node() {
         object("PodMonitor", "{surge: {enabled: true}, podMonitor: {enabled: true}, metrics: {port: 9000}}");
     let endpoint = &monitor["spec"]["podMetricsEndpoints"][0];
     assert_eq!(
-        (&endpoint["port"], &endpoint["relabelings"][1]["replacement"]),
+        (&endpoint["port"], &endpoint["relabelings"][2]["replacement"]),
         (&Value::Null, &json!("${1}:9000"))
     );
 }
@@ -387,4 +387,20 @@ fn documented_values_are_valid() {
     }
     assert!(count >= 8, "{count} values");
     render(VERSION, &code_blocks("docs/install.md", "### With Helm", "yaml")[0]).unwrap();
+}
+
+#[test]
+fn pod_monitors_keep_one_container_with_the_values_of_the_manual() {
+    if !has_helm() {
+        return;
+    }
+    let objects = render(VERSION, &code_blocks("docs/install.md", "### With Helm", "yaml")[0]).unwrap();
+    for name in ["pods-api", "pods-api-standby"] {
+        let find = |kind: &str| {
+            objects.iter().find(|it| it["kind"] == kind && it["metadata"]["name"] == name).unwrap()
+        };
+        let container = &find("DaemonSet").pointer(CONTAINER).unwrap()["name"];
+        let keep = json!({"action": "keep", "sourceLabels": ["__meta_kubernetes_pod_container_name"], "regex": container});
+        assert_eq!(find("PodMonitor")["spec"]["podMetricsEndpoints"][0]["relabelings"][0], keep);
+    }
 }

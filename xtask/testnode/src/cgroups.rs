@@ -114,7 +114,9 @@ fn all_processes_in(cgroup: &Path) -> Vec<Pid> {
 
 /// Finds the process of the node that runs `program` with matching arguments. Ignores the processes of pods.
 pub(crate) fn find_process(slot: Slot, program: &str, matches: impl Fn(&[&[u8]]) -> bool) -> Option<Pid> {
-    all_processes_in(&node(slot).ok()?).into_iter().find(|pid| {
+    // The second cgroup exists if the node is in a container.
+    let cgroups = [node(slot).ok()?, mount().ok()?.join(slot.pods()).join("init.scope")];
+    cgroups.iter().flat_map(|cgroup| all_processes_in(cgroup)).find(|pid| {
         let line = fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).unwrap_or_default();
         let words: Vec<_> = line.split(|byte| *byte == 0).collect();
         Path::new(OsStr::from_bytes(words[0])).file_name() == Some(OsStr::new(program))

@@ -64,7 +64,8 @@ fn network() -> String {
 /// The settings of kubeadm that are not the default, and settings for development machines: the kubelet must also run
 /// with cgroup v1, swap and a full disk.
 fn kubelet(slot: Slot, options: Options) -> String {
-    let (cgroup_root, endpoint) = (slot.cgroup_root(), options.runtime.endpoint());
+    let cgroup_root = if options.is_in_container { "/kubelet".to_owned() } else { slot.cgroup_root() };
+    let endpoint = options.runtime.endpoint();
     // A kubelet does not start with a feature gate that it does not know.
     let of_version = match options.version {
         Version::Newest => {

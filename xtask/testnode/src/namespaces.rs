@@ -60,7 +60,7 @@ pub(crate) fn outside(state: &Path, path: &Path) -> PathBuf {
 }
 
 /// Creates the namespaces. Returns the process that keeps them alive.
-pub(crate) fn create(slot: Slot) -> Result<Child, NodeError> {
+pub(crate) fn create(slot: Slot, is_in_container: bool) -> Result<Child, NodeError> {
     let state = slot.state();
     make_directories(&state)?;
     let cgroup = cgroups::node(slot)?;
@@ -68,8 +68,14 @@ pub(crate) fn create(slot: Slot) -> Result<Child, NodeError> {
     let log_path = state.join("namespaces.log");
     let log = File::create(&log_path).map_err(NodeError::at("creating", &log_path))?;
     let mut command = cgroups::command_in(&cgroup);
+    command.args(["unshare", "--mount", "--net"]);
+    if is_in_container {
+        let script = container_script(slot);
+        fs::write(&script, include_str!("container.sh")).map_err(NodeError::at("writing", &script))?;
+        command.arg("sh").arg(script).args(["start", &slot.cgroup_root()]);
+    }
     command
-        .args(["unshare", "--mount", "--net", "sh", "-c", SCRIPT, "namespaces.sh"])
+        .args(["sh", "-c", SCRIPT, "namespaces.sh"])
         .arg(state.join("root"))
         .args([NODE_ADDRESS, SERVICE_ADDRESS])
         .args(DIRECTORIES)
@@ -88,9 +94,18 @@ pub(crate) fn create(slot: Slot) -> Result<Child, NodeError> {
     Ok(keeper)
 }
 
+/// Whether the running node imitates one in a container.
+pub(crate) fn is_in_container(slot: Slot) -> bool {
+    container_script(slot).exists()
+}
+
+fn container_script(slot: Slot) -> PathBuf {
+    slot.state().join("container.sh")
+}
+
 /// Finds the process that keeps the namespaces of the running node alive.
 pub(crate) fn find(slot: Slot) -> Option<Pid> {
-    // The last line of the script.
+    // The end of the script.
     cgroups::find_process(slot, "sleep", |arguments| arguments.first() == Some(&&b"infinity"[..]))
 }
 
@@ -99,8 +114,17 @@ pub(crate) fn enter(slot: Slot, program: impl AsRef<OsStr>) -> Result<Command, N
     let state = slot.state();
     let keeper = find(slot).ok_or(NodeError::NotRunning)?.as_raw_nonzero();
     let mut command = cgroups::command_in(&cgroups::node(slot)?);
+    let mut namespaces = "--mount --net";
+    if is_in_container(slot) {
+        command.arg("sh").arg(container_script(slot)).args(["join", &slot.cgroup_root()]);
+        namespaces = "--mount --net --pid --cgroup";
+    }
     // nsenter changes the directory, so the shell passes the one in which it was started.
-    command.args(["sh", "-c", "exec nsenter --target \"$0\" --mount --net --wdns=\"$PWD\" -- \"$@\""]);
+    command.args([
+        "sh",
+        "-c",
+        &format!("exec nsenter --target \"$0\" {namespaces} --wdns=\"$PWD\" -- \"$@\""),
+    ]);
     command.arg(keeper.to_string()).arg(program.as_ref());
     let path = std::env::var_os("PATH").unwrap_or_default();
     let paths = [state.join("bin"), programs::directory()].into_iter().chain(std::env::split_paths(&path));

@@ -11,8 +11,8 @@ mount --make-rshared /
 for directory; do
     mount --bind "$root$directory" "$directory"
 done
-# The kernel removes the eBPF programs that are pinned there together with this mount.
-mount -t bpf bpf /sys/fs/bpf
+# The kernel removes the eBPF programs that are pinned there together with this mount. A container has none.
+[ $$ = 1 ] || mount -t bpf bpf /sys/fs/bpf
 
 # The addresses are on a bridge, because not every kernel has dummy devices.
 ip link set lo up
@@ -20,4 +20,6 @@ ip link add node0 type bridge
 ip address add "$node_address/32" dev node0
 ip address add "$service_address/32" dev node0
 ip link set node0 up
-exec sleep infinity
+# The first process of a container must wait for orphans.
+sleep infinity &
+wait

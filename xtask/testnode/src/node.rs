@@ -70,6 +70,8 @@ pub struct Options {
     pub kubelet_pods_api: bool,
     /// Whether the kubelet evicts pods whose volumes are too large, as it does by default. It then measures them.
     pub local_storage_limits: bool,
+    /// Whether the node imitates one of kind: it has its own PID and cgroup namespaces, and nothing at `/sys/fs/bpf`.
+    pub is_in_container: bool,
 }
 
 impl Default for Options {
@@ -79,6 +81,7 @@ impl Default for Options {
             runtime: Runtime::Containerd,
             kubelet_pods_api: true,
             local_storage_limits: false,
+            is_in_container: false,
         }
     }
 }
@@ -180,9 +183,16 @@ impl TestNode {
     ///
     /// See [`TestNode::start`].
     pub fn start_containerd(programs: Option<&Path>) -> Result<Self, NodeError> {
+        Self::start_containerd_with(programs, Options::default())
+    }
+
+    pub(crate) fn start_containerd_with(
+        programs: Option<&Path>,
+        options: Options,
+    ) -> Result<Self, NodeError> {
         requirements::check_machine()?;
-        let mut node = Self::create(&Slot::numbered(), Options::default())?;
-        configuration::write(node.slot, Options::default())?;
+        let mut node = Self::create(&Slot::numbered(), options)?;
+        configuration::write(node.slot, options)?;
         if let Some(programs) = programs {
             node.link_all(programs)?;
         }
@@ -213,7 +223,7 @@ impl TestNode {
         if slot != Slot::Main {
             cgroups::create_root(slot)?;
         }
-        let keeper = namespaces::create(slot)?;
+        let keeper = namespaces::create(slot, options.is_in_container)?;
         Ok(Self {
             slot,
             runtime: options.runtime,

@@ -180,9 +180,11 @@ directories:
   {{- end }}
 {{- end }}
 
-{{- /* The endpoint of a PodMonitor. Takes a list with whether the pod has a surge, and so declares no port, and its port. */}}
+{{- /* The endpoint of a PodMonitor. Takes a list: whether the pod has a surge, and so declares no port; its container; its port. */}}
 {{- define "pods-api.scrapeTarget" -}}
 relabelings:
+  {{- /* Prometheus has a target for each container, also for init containers and injected sidecars. */}}
+  - {action: keep, sourceLabels: [__meta_kubernetes_pod_container_name], regex: {{ index . 1 }}}
   - {action: replace, sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: instance}
 {{- if first . }}
   {{- /* The second rule is for IPv6. */}}

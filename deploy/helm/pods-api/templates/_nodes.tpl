@@ -55,6 +55,9 @@ it is empty. A toleration for all keys cannot exclude some, so this replaces it 
 {{- end }}
 {{- end }}
 {{- end }}
-{{- /* The Job uses the host network, as the server does. */}}
-{{- append $tolerations (dict "key" "node.kubernetes.io/network-unavailable" "operator" "Exists") | toJson }}
+{{- /* As the server does, the Job uses the host network, and runs on a cordoned node. */}}
+{{- range list "network-unavailable" "unschedulable" }}
+{{- $tolerations = append $tolerations (dict "key" (print "node.kubernetes.io/" .) "operator" "Exists") }}
+{{- end }}
+{{- toJson $tolerations }}
 {{- end }}

@@ -12,7 +12,7 @@ spec:
     matchLabels:
       {{- include "pods-api.selector" . | nindent 6 }}
   podMetricsEndpoints:
-    - {{ include "pods-api.scrapeTarget" (list (include "pods-api.hasSurge" .) .Values.metrics.port) | nindent 6 | trim }}
+    - {{ include "pods-api.scrapeTarget" (list (include "pods-api.hasSurge" .) "pods-api" .Values.metrics.port) | nindent 6 | trim }}
       {{- with .Values.podMonitor.interval }}
       interval: {{ . }}
       {{- end }}
@@ -30,7 +30,7 @@ spec:
   selector:
     matchLabels: {app.kubernetes.io/name: pods-api-standby}
   podMetricsEndpoints:
-    - {{ include "pods-api.scrapeTarget" (list (include "pods-api.hasStandbySurge" .) (include "pods-api.standbyPort" .)) | nindent 6 | trim }}
+    - {{ include "pods-api.scrapeTarget" (list (include "pods-api.hasStandbySurge" .) "standby" (include "pods-api.standbyPort" .)) | nindent 6 | trim }}
       {{- with .Values.podMonitor.interval }}
       interval: {{ . }}
       {{- end }}

@@ -1,4 +1,5 @@
 //! Runs the commands in the README, `docs/cli.md` and the help texts as printed, on a node without a running server.
+//! The node imitates one of kind, where most users try them first.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -15,7 +16,7 @@ use crate::chart;
 use crate::checkout;
 use crate::clients::installed;
 use crate::harness::{BINARY, cannot_run, eventually, root, succeed};
-use crate::support::documents::code_blocks;
+use crate::support::documents::{code_blocks, commands};
 
 /// The pod that the examples name.
 const POD: &str = "etcd-node-1";
@@ -54,7 +55,7 @@ impl Terminal {
             cannot_run("grpcurl is missing");
             return None;
         }
-        let node = super::start(Options::default())?;
+        let node = super::start(Options { is_in_container: true, ..Options::default() })?;
         node.link("grpcurl".as_ref(), &grpcurl).unwrap();
         node.install(BINARY.as_ref()).unwrap();
         let manifest = format!(
@@ -69,17 +70,17 @@ spec: {{containers: [{{name: etcd, image: '{TEST_IMAGE}', command: [httpd, -f]}}
         for name in ["deploy", "examples"] {
             symlink(root().join(name), directory.path().join(name)).unwrap();
         }
-        Some(Self { node, directory })
+        let terminal = Self { node, directory };
+        let imitations = r#"kind() { echo node; }; docker() { [ "$1" != exec ] || "${@:3}"; }"#;
+        succeed(
+            &mut terminal.shell(&format!("{imitations}\n{}", commands("docs/install.md", "### On kind"))),
+        );
+        Some(terminal)
     }
 
     fn shell(&self, command: &str) -> Command {
         let mut shell = self.node.command("bash").unwrap();
-        // The real `pidof` would also find the web servers of other nodes.
-        let pidof = format!(
-            "pidof() {{ for pid in $(command pidof \"$2\"); do grep -qs :{}/ /proc/$pid/cgroup && echo $pid && break; done; }}",
-            self.node.cgroup_root().display()
-        );
-        shell.args(["-c", &format!("{pidof}\n{command}")]).current_dir(&self.directory).stdin(Stdio::null());
+        shell.args(["-c", command]).current_dir(&self.directory).stdin(Stdio::null());
         shell
     }
 
@@ -204,10 +205,11 @@ fn release_image_is_installed_as_printed() {
 }
 
 /// Runs the commands of the README for a node, from the installation of the chart on.
-fn install_as_printed(load_image: impl FnOnce(&TestNode)) {
+fn install_as_printed(load_image: impl Fn(&TestNode)) {
     let Some(terminal) = chart::has_helm().then(Terminal::open).flatten() else { return };
     terminal.create_agent();
-    load_image(&terminal.node);
+    let neighbour = terminal.node.start_worker().unwrap();
+    [&terminal.node, &neighbour].into_iter().for_each(load_image);
     let block = |heading: &str, index: usize| code_blocks("README.md", heading, "console").remove(index);
 
     // As if pasted: no command is repeated, and none waits for the reader.
@@ -231,6 +233,9 @@ fn install_as_printed(load_image: impl FnOnce(&TestNode)) {
             assert!(output.contains(name), "`{command}` prints no {name}:\n{output}");
         }
     }
+
+    super::seccomp::expect_no_more_than_the_default(&terminal.node);
+    super::neighbours::expect_separate_kernel_events(&terminal.node, &neighbour);
 
     succeed(&mut terminal.shell(&script(block("## Existing agents", 0))));
     terminal.run(

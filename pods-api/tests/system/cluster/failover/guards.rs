@@ -77,12 +77,15 @@ pub(super) fn expect_refusals(fleet: &Fleet) {
     let file = tempfile::NamedTempFile::new().unwrap();
     serde_json::to_writer(&file, &dead).unwrap();
     fleet.kubectl(&format!("create --filename={}", file.path().display()));
+    // The Job must also run during maintenance.
+    fleet.kubectl("cordon node-1 node-2");
     expect(
         run_helm(fleet, "uninstall pods-api"),
         "--no-hooks. To keep pods-api, end the state uninstalling with: helm rollback pods-api 2",
     );
     expect(run_helm(fleet, "rollback pods-api 1"), "--no-hooks");
     run_helm(fleet, "rollback pods-api 2").unwrap();
+    fleet.kubectl("uncordon node-1 node-2");
     fleet.kubectl("delete node dead");
     fleet.kubectl("delete pods --namespace=kube-system --field-selector=spec.nodeName=dead --force");
 }
