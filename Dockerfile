@@ -14,6 +14,9 @@ RUN apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-
 ENV PATH=/root/.cargo/bin:/usr/sbin:/usr/bin:/sbin:/bin
 WORKDIR /pods-api
 COPY . .
+# The eBPF object of this release, in the build context. With it, the build needs no compiler for BPF.
+ARG EBPF_OBJECT=
+ENV PODS_API_BUILD_EBPF=${EBPF_OBJECT:+/pods-api/$EBPF_OBJECT}
 # The archive has one layer, which is its largest file.
 RUN cargo xtask image --output /archive \
     && tar --extract --file /archive/*.tar --directory /archive \

@@ -186,8 +186,12 @@ fn shared_directory(out: &Path) -> PathBuf {
 /// Copies the object file without its debug information, which is nine tenths of it. BTF is kept. Copies the whole file
 /// if LLVM's tools are not installed.
 fn strip(from: &Path, to: &Path) -> Result<(), Box<dyn Error>> {
-    let debian = ["22", "21", "20", "19"].map(|version| format!("/usr/lib/llvm-{version}/bin/llvm-objcopy"));
-    let tool = debian.into_iter().find(|path| Path::new(path).is_file()).unwrap_or("llvm-objcopy".into());
+    let debian = fs::read_dir("/usr/lib")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path().join("bin/llvm-objcopy"));
+    let tool = debian.filter(|path| path.is_file()).max().unwrap_or("llvm-objcopy".into());
     if !succeeds(Command::new(tool).arg("--strip-debug").args([from.as_os_str(), to.as_os_str()])) {
         fs::copy(from, to)?;
     }

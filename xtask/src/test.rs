@@ -13,7 +13,7 @@ pub(crate) use self::quick::PACKAGES as QUICK_PACKAGES;
 use crate::containerd;
 use crate::package::Platform;
 use crate::setup::{self, Purpose};
-use crate::shell::{cargo, exit_code, lower_priority, say, status};
+use crate::shell::{cargo, exit_code, lower_priority, say, status, target};
 use crate::vm::{self, Kernel, MachineTest};
 
 /// How many more tests run at a time than there are cores. `.config/nextest.toml` gives the reason.
@@ -113,6 +113,26 @@ pub(crate) fn run_ignored(filterset: &str) -> Result<()> {
         "--filterset",
         filterset,
     ]))
+}
+
+/// Runs the unit tests of the modules with unsafe code under AddressSanitizer.
+pub(crate) fn run_with_sanitizer() -> Result<()> {
+    let mut tests = cargo();
+    // The flag is not stable. With a target, it does not apply to build scripts and macros.
+    tests.env("RUSTC_BOOTSTRAP", "1").env("RUSTFLAGS", "-Zsanitizer=address");
+    tests.env("CARGO_TARGET_DIR", target().join("sanitizer")).env("CARGO_INCREMENTAL", "0");
+    // A ring that has failed leaks its buffers on purpose.
+    tests.env("ASAN_OPTIONS", "detect_leaks=0");
+    tests.args([
+        "test",
+        "--package=pods-api",
+        "--lib",
+        "--target=host-tuple",
+        "--",
+        "net::",
+        "access::peer::",
+    ]);
+    crate::shell::run(&mut tests)
 }
 
 /// Runs the tests that nextest cannot run. Returns whether all passed.

@@ -91,6 +91,11 @@ pub(crate) fn create_all(arguments: &Arguments) -> Result<()> {
     for Program { platform, file } in &programs {
         files.push(deb::create(platform, file, &output, "xz")?);
         files.push(output.join(file_name(platform.name(), "debug")));
+        if arguments.binary.is_empty() {
+            let object = output.join(file_name(platform.name(), "bpf.o"));
+            fs::copy(platform.ebpf_object()?, &object).context("copying the eBPF object")?;
+            files.push(object);
+        }
     }
     run(in_root(helm()).args(["package", "deploy/helm/pods-api", "--destination"]).arg(&output))?;
     files.push(output.join(format!("pods-api-{VERSION}.tgz")));

@@ -57,6 +57,23 @@ impl Platform {
 
     /// Builds the server with optimisation. Returns its path.
     pub(super) fn build(&self) -> Result<PathBuf> {
+        let (mut cargo, directory) = self.build_command();
+        run(&mut cargo)?;
+        Ok(directory.join("release/pods-api"))
+    }
+
+    /// Returns the path of the eBPF object that [`Platform::build`] has embedded.
+    pub(super) fn ebpf_object(&self) -> Result<PathBuf> {
+        let messages = read_output(self.build_command().0.arg("--message-format=json"))?;
+        let messages =
+            messages.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+        let mut objects = messages
+            .filter_map(|message| Some(Path::new(message["out_dir"].as_str()?).join("pods-api-ebpf.o")));
+        objects.find(|path| path.is_file()).context("the build has no eBPF object")
+    }
+
+    /// Also returns the directory of the profiles.
+    fn build_command(&self) -> (Command, PathBuf) {
         let mut cargo = cargo();
         // A package must contain the eBPF programs. Other builds leave the variable alone, because each change of it
         // compiles the server again.
@@ -65,8 +82,7 @@ impl Platform {
         }
         cargo.args(["build", "--release", "--package", "pods-api", "--bin", "pods-api"]);
         let directory = self.select_target(&mut cargo);
-        run(&mut cargo)?;
-        Ok(directory.join("release/pods-api"))
+        (cargo, directory)
     }
 
     /// Makes a command of cargo build for this platform. Returns the directory of its profiles.

@@ -16,6 +16,7 @@ pub(crate) use self::earlier::{RELEASES, files};
 pub(crate) use self::interfaces::install_semver_checks;
 use crate::setup::{self, Purpose};
 use crate::shell::{bold, say, status};
+use crate::vm::{Kernel, MachineTest};
 use crate::{check, fuzz, package, test, upgrade, vm};
 
 /// The arguments of `cargo xtask release`.
@@ -39,6 +40,12 @@ enum Step {
     Upgrade,
     /// Tests with containerd 1.7 and 2.x, and with CRI-O.
     Runtimes,
+    /// Installs and upgrades the chart in a virtual machine with systemd and AppArmor, and reboots it.
+    Node,
+    /// Runs the tests of the transport on older kernels.
+    Kernels,
+    /// Runs the tests of the unsafe code with AddressSanitizer.
+    Sanitizer,
     /// Runs the two commands of the README in a fresh clone, in an ordinary container, as root and as another user.
     Newcomer,
     /// Runs the commands of the manual that build with the release profile.
@@ -103,6 +110,7 @@ impl Step {
             Self::Advisories => return check_advisories(),
             Self::Upgrade
             | Self::Runtimes
+            | Self::Node
             | Self::Newcomer
             | Self::Builds
             | Self::Dockerfile
@@ -114,6 +122,9 @@ impl Step {
             Self::Interfaces => interfaces::run()?,
             Self::Upgrade => upgrade::run()?,
             Self::Runtimes => test::run_with_other_runtimes()?,
+            Self::Node => vm::run(&[MachineTest::ChartNode])?,
+            Self::Kernels => vm::run(&[Kernel::V6_1, Kernel::V6_12].map(MachineTest::Transport))?,
+            Self::Sanitizer => test::run_with_sanitizer()?,
             Self::Newcomer => newcomer::run()?,
             Self::Builds => test::run_ignored("test(/^(checkout|cluster::printed)::/)")?,
             Self::Dockerfile => dockerfile::run()?,

@@ -33,7 +33,7 @@ pub(super) enum Installation {
     Tool(&'static Tool),
     /// A component of the Rust toolchain.
     Component(&'static str),
-    /// A function that needs no root.
+    /// A function.
     Other(fn() -> Result<()>),
 }
 
@@ -165,7 +165,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         ]),
     },
     Prerequisite {
-        description: "a compiler for BPF and LLVM's headers, for the eBPF programs",
+        description: "a compiler for BPF, for the eBPF programs",
         purposes: &[
             Purpose::Test,
             Purpose::Bench,
@@ -176,17 +176,12 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
             Purpose::Package,
         ],
         is_present: || {
-            Path::new("/usr/bin/cargo").is_file()
-                && Path::new("/usr/lib/rustlib/bpfel-unknown-none").is_dir()
-                && Path::new("/usr/lib/llvm-22/include").is_dir()
+            bpf_linker::has_ebpf_object()
+                || (Path::new("/usr/bin/cargo").is_file()
+                    && Path::new("/usr/lib/rustlib/bpfel-unknown-none").is_dir())
         },
         seconds: 60,
-        installation: Installation::Debian(&[
-            "rustc-web",
-            "cargo-web",
-            "libstd-rust-web-dev-bpf",
-            "llvm-22-dev",
-        ]),
+        installation: Installation::Debian(&["rustc-web", "cargo-web", "libstd-rust-web-dev-bpf"]),
     },
     Prerequisite {
         description: "binutils and dpkg-dev, to create packages",
@@ -358,7 +353,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
             Purpose::Cluster,
             Purpose::Package,
         ],
-        is_present: || has_program("bpf-linker"),
+        is_present: || bpf_linker::has_ebpf_object() || bpf_linker::is_current(),
         seconds: 45,
         installation: Installation::Other(bpf_linker::compile),
     },

@@ -1,4 +1,4 @@
-//! Runs a virtual machine without disk and network. Its files are in one archive in memory, and its output goes to the
+//! Runs a virtual machine. Its files are in one archive in memory, and its output goes to the
 //! serial console. QEMU emulates the processor, which is slow, so tests in the machine must not assert durations.
 
 use std::fs;
@@ -50,6 +50,19 @@ pub(super) fn files(platform: &Platform, main: &str) -> Result<FileTree> {
 
 /// Boots `kernel` with the files of an archive, and waits until the machine powers itself off.
 pub(super) fn run(platform: &Platform, kernel: Kernel, files: &[u8]) -> Result<MachineRun> {
+    run_with(Command::new("timeout"), TIMEOUT, &["-nic", "none"], platform, kernel, files)
+}
+
+/// Like [`run`], with a command for the program `timeout`, its seconds, and further arguments of QEMU. A reboot ends the
+/// run, too.
+pub(super) fn run_with(
+    mut timeout: Command,
+    seconds: &str,
+    devices: &[&str],
+    platform: &Platform,
+    kernel: Kernel,
+    files: &[u8],
+) -> Result<MachineRun> {
     let image = kernel.image(platform.name())?;
     let (qemu, board, cpu, console) = match platform.name() {
         // `max` has pointer authentication, which is slow to emulate.
@@ -60,24 +73,26 @@ pub(super) fn run(platform: &Platform, kernel: Kernel, files: &[u8]) -> Result<M
     let (archive, log) = (directory.path().join("initramfs"), directory.path().join("serial.log"));
     fs::write(&archive, files).context("writing the machine's files")?;
     let started = Instant::now();
-    let status = Command::new("timeout")
+    let status = timeout
         // Without `--foreground`, Ctrl-C would not reach QEMU.
-        .args(["--foreground", TIMEOUT, qemu])
+        .args(["--foreground", seconds, qemu])
         .args(["-accel", "tcg,thread=multi", "-cpu", cpu, "-machine", board, "-smp", "2"])
         .args(["-m", MEMORY_MIB])
-        .args(["-display", "none", "-monitor", "none", "-no-reboot", "-nic", "none"])
+        .args(["-display", "none", "-monitor", "none", "-no-reboot"])
+        .args(devices)
         .arg("-serial")
         .arg(format!("file:{}", log.display()))
         .arg("-kernel")
         .arg(image)
         .arg("-initrd")
         .arg(archive)
-        .args(["-append", &format!("console={console} quiet panic=-1 mitigations=off")])
+        // With fixed addresses, QEMU translates each program only once.
+        .args(["-append", &format!("console={console} quiet panic=-1 mitigations=off norandmaps")])
         .stdin(Stdio::null())
         .status()
         .with_context(|| format!("starting {qemu}"))?;
     let output = String::from_utf8_lossy(&fs::read(&log).unwrap_or_default()).into_owned();
-    ensure!(status.code() != Some(124), "the machine did not power itself off within {TIMEOUT} s:\n{output}");
+    ensure!(status.code() != Some(124), "the machine did not power itself off within {seconds} s:\n{output}");
     ensure!(status.success(), "QEMU ended with {status}:\n{output}");
     let has_passed = output.lines().any(|line| line.trim_end() == format!("{EXIT_CODE}0"));
     Ok(MachineRun { output, has_passed, elapsed: started.elapsed() })

@@ -1,6 +1,7 @@
 //! `cargo xtask vm`: runs tests in virtual machines, with kernels and cgroup hierarchies that this machine does not
 //! have.
 
+mod chart;
 mod crun;
 mod kernel;
 mod machine;
@@ -29,7 +30,8 @@ pub(crate) struct Arguments {
     /// Run the tests of the eBPF programs on these kernels [default: all].
     #[arg(long = "kernel", value_enum)]
     kernels: Vec<Kernel>,
-    /// Run the server on two Kubernetes nodes with cgroup v2 instead: one with runc, and one with systemd and crun.
+    /// Run the server on three Kubernetes nodes with cgroup v2 instead: with runc, with systemd and crun, and from the
+    /// chart with systemd and AppArmor.
     #[arg(long, conflicts_with = "kernels")]
     node: bool,
     /// Install the Debian package in a Debian system instead.
@@ -50,6 +52,10 @@ pub(crate) enum MachineTest {
     Node,
     /// Runs the server on such a node with systemd and crun.
     CrunNode,
+    /// Installs the chart on such a node with systemd and AppArmor, and reboots it.
+    ChartNode,
+    /// Runs the unit tests of the transport with this kernel.
+    Transport(Kernel),
     /// Installs the Debian package in a Debian system.
     Package,
     /// Runs the program of the Debian package with this kernel.
@@ -59,7 +65,7 @@ pub(crate) enum MachineTest {
 /// Runs `cargo xtask vm`.
 pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let tests = match (arguments.node, arguments.package, &arguments.kernels[..]) {
-        (true, ..) => vec![MachineTest::Node, MachineTest::CrunNode],
+        (true, ..) => vec![MachineTest::Node, MachineTest::CrunNode, MachineTest::ChartNode],
         (_, true, _) => vec![MachineTest::Package],
         (_, _, kernels) if arguments.arch.is_some() => {
             let kernels = if kernels.is_empty() { &[system::KERNEL] } else { kernels };
@@ -86,6 +92,15 @@ pub(crate) fn run_on_arm64() -> Result<()> {
     Ok(())
 }
 
+/// Runs tests for this machine's architecture.
+pub(crate) fn run(tests: &[MachineTest]) -> Result<()> {
+    ensure!(
+        Machines::prepare(Platform::Native, tests)?.run(),
+        "a virtual machine failed; its output is above"
+    );
+    Ok(())
+}
+
 /// Tests in virtual machines, with the programs that they need.
 pub(crate) struct Machines<'a> {
     tests: &'a [MachineTest],
@@ -107,7 +122,7 @@ impl<'a> Machines<'a> {
         // The tests of the programs have time limits of seconds, so no other machine runs beside them.
         let programs = thread::scope(|scope| {
             scope.spawn(|| self.create_systems());
-            self.run_each(|test| matches!(test, MachineTest::Programs(_)))
+            self.run_each(|test| matches!(test, MachineTest::Programs(_) | MachineTest::Transport(_)))
         });
         // The others have minutes. The installation of the package uses only one core.
         thread::scope(|scope| {
@@ -127,7 +142,7 @@ impl<'a> Machines<'a> {
             let _ = match test {
                 MachineTest::CrunNode => system::debian(crun::PACKAGES),
                 MachineTest::Package => system::debian(&[]),
-                MachineTest::Programs(_) | MachineTest::Node | MachineTest::Unpacked(_) => continue,
+                _ => continue,
             };
         }
     }
@@ -148,24 +163,31 @@ impl<'a> Machines<'a> {
 
 impl MachineTest {
     fn is_node(&self) -> bool {
-        matches!(self, Self::Node | Self::CrunNode)
+        matches!(self, Self::Node | Self::CrunNode | Self::ChartNode)
     }
 
     /// Runs the test and prints the result. If the test failed, also prints the output of the machine. Returns whether
     /// the test passed.
     fn run(self, binaries: &Binaries) -> Result<bool> {
-        let (kernel, files, purpose) = match self {
-            Self::Programs(kernel) => (kernel, programs::files(binaries)?, "run the eBPF programs"),
-            Self::Node => (node::KERNEL, node::files(binaries)?, "serve a Kubernetes node with cgroup v2"),
-            Self::CrunNode => (system::KERNEL, crun::files(binaries)?, "serve a node with systemd and crun"),
-            Self::Unpacked(kernel) => (kernel, unpacked::files(binaries)?, "run the packaged program"),
+        let boot = |kernel, files: Vec<u8>| machine::run(&binaries.platform, kernel, &files);
+        let (run, purpose) = match self {
+            Self::Programs(kernel) => (boot(kernel, programs::files(binaries)?)?, "run the eBPF programs"),
+            Self::Transport(kernel) => {
+                (boot(kernel, programs::transport_files(binaries)?)?, "run the transport")
+            }
+            Self::Node => {
+                (boot(node::KERNEL, node::files(binaries)?)?, "serve a Kubernetes node with cgroup v2")
+            }
+            Self::CrunNode => {
+                (boot(system::KERNEL, crun::files(binaries)?)?, "serve a node with systemd and crun")
+            }
+            Self::ChartNode => (chart::run(binaries)?, "install and upgrade the chart, and reboot"),
+            Self::Unpacked(kernel) => (boot(kernel, unpacked::files(binaries)?)?, "run the packaged program"),
             Self::Package => (
-                system::KERNEL,
-                package::files(binaries)?,
+                boot(system::KERNEL, package::files(binaries)?)?,
                 "install, use, upgrade and remove the Debian package",
             ),
         };
-        let run = machine::run(&binaries.platform, kernel, &files)?;
         if !run.has_passed {
             println!("{}", run.output);
         }
@@ -182,6 +204,8 @@ struct Binaries {
     platform: Platform,
     /// The tests in `pods-api/tests/system`.
     tests: PathBuf,
+    /// The unit tests of the server.
+    unit_tests: PathBuf,
     server: PathBuf,
 }
 
@@ -189,7 +213,16 @@ impl Binaries {
     fn build(platform: Platform) -> Result<Self> {
         let mut build = cargo();
         // The same build as in `cargo xtask test`, so that cargo does not build twice. It includes the server.
-        build.args(["test", "--workspace", "--test", "system", "--no-run", "--message-format", "json"]);
+        build.args([
+            "test",
+            "--workspace",
+            "--lib",
+            "--test",
+            "system",
+            "--no-run",
+            "--message-format",
+            "json",
+        ]);
         let directory = platform.select_target(&mut build);
         if !matches!(platform, Platform::Native) {
             // Only the machines use this build, and they get no symbols.
@@ -197,10 +230,14 @@ impl Binaries {
         }
         say("building the tests");
         let messages = read_output(&mut build)?;
-        let mut messages = messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        let tests = messages.find(|message| message["target"]["name"] == "system");
-        let tests = tests.as_ref().and_then(|message| message["executable"].as_str());
-        let tests = tests.context("cargo printed no path of the system tests")?.into();
-        Ok(Self { platform, tests, server: directory.join("debug/pods-api") })
+        let messages: Vec<Value> =
+            messages.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+        let program = |name: &str| {
+            let mut of_target = messages.iter().filter(|message| message["target"]["name"] == name);
+            let path = of_target.find_map(|message| message["executable"].as_str());
+            path.map(PathBuf::from).with_context(|| format!("cargo printed no path of the tests {name}"))
+        };
+        let server = directory.join("debug/pods-api");
+        Ok(Self { platform, tests: program("system")?, unit_tests: program("pods_api")?, server })
     }
 }

@@ -12,7 +12,7 @@ use super::{Binaries, machine};
 /// The kernel of the Debian release that the installed containerd comes from.
 pub(super) const KERNEL: Kernel = Kernel::V6_1;
 /// Modules for containers and their network. Each comes after its dependencies.
-const MODULES: [&str; 5] = ["overlay", "llc", "stp", "bridge", "veth"];
+pub(super) const MODULES: [&str; 5] = ["overlay", "llc", "stp", "bridge", "veth"];
 /// Debian's containerd and the programs that it starts.
 const PROGRAMS: [&str; 7] = [
     "/usr/bin/containerd",
@@ -63,7 +63,9 @@ pub(super) fn image() -> Result<Vec<u8>> {
     let archive = tempfile::NamedTempFile::new().context("creating a file")?;
     let mut image = Image::new("localhost/busybox:1", &["/bin/busybox", "sleep", "1000000"]);
     image.program("/bin/busybox".as_ref(), "/bin/busybox".as_ref())?;
-    image.link("/bin/tail".as_ref(), "busybox")?;
+    for program in ["/bin/httpd", "/bin/sh", "/bin/tail"] {
+        image.link(program.as_ref(), "busybox")?;
+    }
     image.write(archive.path())?;
     fs::read(archive.path()).context("reading the image")
 }

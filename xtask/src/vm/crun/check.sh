@@ -1,23 +1,6 @@
 # shellcheck shell=sh
 # Runs a static pod with the kubelet, containerd and crun, and pods-api beside them. Follows system/start.sh.
 
-start() {
-    unit=$1
-    shift
-    systemd-run --unit "$unit" --property StandardError=file:"/var/log/$unit.log" --property Delegate=yes "$@"
-}
-# Prints the line of a command's output that matches. After a failure, shows the logs.
-shows() {
-    pattern=$1
-    shift
-    "$@" >/tmp/output 2>&1 || true
-    grep -E -- "$pattern" /tmp/output && return
-    [ "$(cut -d. -f1 /proc/uptime)" -lt 470 ] || tail -n 30 /tmp/output /var/log/*.log
-    return 1
-}
-admin() { busybox wget -q -O - "http://127.0.0.1:9477/$1"; }
-readiness() { admin 'readyz?verbose'; }
-
 busybox insmod /overlay.ko
 systemctl start dbus
 start containerd containerd

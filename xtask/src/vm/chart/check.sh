@@ -1,0 +1,85 @@
+# shellcheck shell=sh
+# Joins a cluster, runs the README's commands, upgrades the chart, and reboots. Follows system/start.sh.
+
+export DEADLINE=1300 KUBECONFIG=/etc/kubernetes/admin.conf HOME=/root
+
+# Runs the command of the README that starts with this text.
+as_printed() { sh -ec "$(sed -z 's/\\\n//g' README.md | sed -n "s/^[\$#] \($1\)/\1/p")"; }
+cli() { crictl exec "$(crictl ps --quiet --latest --name pods-api)" pods-api "$@"; }
+# Prints the time, the node's iowait and its I/O pressure, in hundredths of a second.
+waits() { awk -F '[ =]+' 'NR == 1 {print int($1 * 100)} /^cpu / {print $6} /^some/ {print int($NF / 1e4)}' /proc/uptime /proc/stat /proc/pressure/io; }
+is_idle() {
+    { waits; sleep 10; waits; } | xargs | awk '{print; exit !(100 * ($5 - $2) < $4 - $1 && 100 * ($6 - $3) < $4 - $1)}'
+}
+# Fails if a line of the input matches.
+lacks() { ! grep -E -- "$1"; }
+
+expect_service() {
+    eventually shows 'readyz check passed' readiness
+    shows 'ebpf ok: attached' readiness
+    shows 'transport ok: io_uring' readiness
+    eventually shows '^pods_api_agent_requests_total.*default/fluentd.*here.* [1-9]' admin metrics
+    for command in grpcurl 'crictl exec' bpftool; do eventually shows '\bweb\b' as_printed "$command"; done
+}
+
+# Reads the node as its operator would.
+expect_no_trace() {
+    shows cri-containerd.apparmor.d cat "/proc/$(pidof -s httpd)/attr/current"
+    eventually cli doctor
+    sync
+    # The kubelet and containerd write to the disk now and then.
+    is_idle || is_idle || is_idle
+    dmesg | lacks 'apparmor="DENIED"|type=1326|WARNING:|BUG:'
+    cat /var/log/pods/kube-system_pods-api*/*/*.log >/tmp/logs
+    lacks ' (WARN|ERROR) ' </tmp/logs
+}
+
+for module in /modules/*; do busybox insmod "$module"; done
+mount /dev/vda /var/lib
+busybox ip link set eth0 up
+busybox ip address add 192.0.2.2/24 dev eth0
+busybox ip route add default via 192.0.2.1
+mkdir -p /etc/kubernetes/manifests
+echo 'nameserver 127.0.0.1' >/var/lib/kubelet/resolv.conf
+systemctl start dbus
+start containerd containerd
+eventually shows Server: ctr version
+start kubelet kubelet --config /etc/kubernetes/kubelet.yaml --kubeconfig /etc/kubernetes/kubelet.conf \
+    --cgroup-driver systemd --cgroup-root / --hostname-override node-2 --node-ip 192.0.2.2 --housekeeping-interval 60s
+
+if [ -e /var/lib/has-rebooted ]; then
+    expect_service
+    shows 'web .*Running +1' cli get pods
+    expect_no_trace
+    exit
+fi
+
+for image in /images/*.tar; do ctr --namespace k8s.io images import --local "$image"; done
+eventually kubectl wait --for condition=Ready node/node-2
+kubectl run web --image localhost/busybox:1 --command -- /bin/httpd -f
+kubectl create clusterrole fluentd --verb list,watch --resource pods
+kubectl create clusterrolebinding fluentd --clusterrole fluentd --serviceaccount default:fluentd
+sed 's/watcher/fluentd/; s/namespace: agents/namespace: default/; s/test:1/busybox:1/' watcher.yaml | kubectl create --filename -
+as_printed 'helm install'
+as_printed 'kubectl rollout'
+as_printed 'kubectl patch'
+expect_service
+
+kubectl run hungry --image localhost/busybox:1 --restart Never --override-type strategic \
+    --overrides '{"spec": {"containers": [{"name": "hungry", "resources": {"limits": {"memory": "32Mi"}}}]}}' \
+    --command -- /bin/sh -c 'sleep 10; dd if=/dev/zero of=/dev/null bs=100M count=1'
+eventually shows 'events_read_total.kind="oom_killed". [1-9]' admin metrics
+eventually shows 'hungry .*OOMKilled' cli get pods
+expect_no_trace
+
+ctr --namespace k8s.io images tag "$(ctr --namespace k8s.io images list --quiet | grep /pods-api:)" localhost/pods-api:next
+helm upgrade pods-api deploy/helm/pods-api --namespace kube-system --reuse-values --set image.tag=next,minReadySeconds=0
+as_printed 'kubectl rollout'
+expect_service
+expect_no_trace
+
+touch /var/lib/has-rebooted
+sync
+trap - EXIT
+echo "xtask-vm: ended with 0"
+systemctl reboot
