@@ -102,8 +102,9 @@ pub(super) struct RingSocket {
     pub(super) outgoing: Outgoing,
     /// Whether a send is in flight.
     pub(super) is_sending: bool,
-    /// The number of operations that have not completed.
-    pub(super) in_flight: u32,
+    /// Whether a receive is in flight.
+    pub(super) is_receiving: bool,
+    pub(super) in_flight: InFlight,
     /// The result of the last receive: the number of bytes in `buffer`, or 0 if the peer has closed its side. `None`
     /// while a receive is in flight, and after the worker has taken the end.
     pub(super) received: Option<usize>,
@@ -112,6 +113,19 @@ pub(super) struct RingSocket {
     /// Whether the connection has been removed. The entry remains until its operations have completed.
     pub(super) is_removed: bool,
     message: Option<Box<VectoredMessage>>,
+}
+
+/// The number of a socket's operations that have not completed. No sanitizer sees the kernel use freed memory, so a debug
+/// build checks that a socket is dropped only without them.
+pub(super) struct InFlight(pub(super) u32);
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        debug_assert!(
+            self.0 == 0 || std::thread::panicking(),
+            "the kernel still uses the memory of a socket"
+        );
+    }
 }
 
 /// What a vectored send needs besides the bytes. Boxed, because the slab moves its entries.
@@ -126,7 +140,8 @@ impl RingSocket {
             socket,
             outgoing: Outgoing::default(),
             is_sending: false,
-            in_flight: 0,
+            is_receiving: false,
+            in_flight: InFlight(0),
             received: None,
             buffer: vec![0; RECEIVE_BYTES],
             is_removed: false,
@@ -137,6 +152,7 @@ impl RingSocket {
     /// Takes the connection out of a ring that has failed. Its operations have been cancelled, or closing the ring will
     /// cancel them.
     pub(super) fn into_orphan(mut self, slot: Slot) -> OrphanedConnection {
+        std::mem::forget(self.in_flight);
         let received = match self.received {
             Some(length) => {
                 self.buffer.truncate(length);
@@ -153,7 +169,7 @@ impl RingSocket {
 
     /// Closes the socket, and never frees the memory that the kernel may still use.
     pub(super) fn leak(self) {
-        std::mem::forget((self.outgoing, self.buffer, self.message));
+        std::mem::forget((self.outgoing, self.buffer, self.message, self.in_flight));
     }
 
     fn fd(&self) -> Fd {
@@ -163,11 +179,14 @@ impl RingSocket {
     /// Exchanges the buffer with received bytes for another one of the same size.
     pub(super) fn exchange_buffer(&mut self, buffer: &mut Vec<u8>) {
         assert_eq!(buffer.len(), RECEIVE_BYTES, "the kernel can write this many bytes");
+        debug_assert!(!self.is_receiving, "the kernel still writes to the buffer");
         std::mem::swap(&mut self.buffer, buffer);
     }
 
     /// Receives into the buffer. No other receive may be in flight.
     pub(super) fn receive_entry(&mut self) -> squeue::Entry {
+        debug_assert!(!self.is_receiving, "the kernel still writes to the buffer");
+        self.is_receiving = true;
         opcode::Recv::new(self.fd(), self.buffer.as_mut_ptr(), RECEIVE_BYTES as u32)
             .ioprio(POLL_FIRST)
             .build()
@@ -193,6 +212,8 @@ impl RingSocket {
     /// Sends the first chunks of `outgoing`. The entry refers to the memory of this socket, so neither may be freed or
     /// changed before the completion.
     pub(super) fn send_entry(&mut self) -> squeue::Entry {
+        debug_assert!(!self.is_sending, "the kernel still reads the message");
+        self.is_sending = true;
         let fd = self.fd();
         let mut chunks = self.outgoing.chunks();
         let first = chunks.next().expect("there is something to send");

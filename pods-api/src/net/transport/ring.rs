@@ -4,7 +4,7 @@
 //! thread, without interrupting it. [`RingSleep`] says when.
 //!
 //! If a ring fails, its worker continues with epoll. With deferred work, the completion queue then has all earlier
-//! transfers, so the connections stay. Without it, only those without an operation in progress do.
+//! transfers, so the connections stay. Without it, they stay if the kernel still cancels their operations.
 //!
 //! The driver does not use these features:
 //!
@@ -56,6 +56,8 @@ pub(super) struct UringDriver {
     notifier: Arc<WorkerNotifier>,
     /// Operations for which the submission queue had no space.
     backlog: VecDeque<squeue::Entry>,
+    /// The operations since the last successful submission, in order.
+    queued: Vec<RingOperation>,
     sleep: RingSleep,
     /// Empty except in `dispatch`. Kept, so that its memory is allocated only once.
     completions: Vec<Completion>,
@@ -84,6 +86,7 @@ impl UringDriver {
             next_listening: 0,
             notifier,
             backlog: VecDeque::new(),
+            queued: Vec::new(),
             sleep,
             completions: Vec::new(),
             overflows: 0,
@@ -104,11 +107,16 @@ impl UringDriver {
             self.ring.submitter().register_sync_cancel(Some(CANCEL_TIMEOUT), CancelBuilder::any());
         tracing::debug!(?cancelled, "cancelled the operations of a failed ring");
         self.dispatch(handler);
+        // The kernel cannot cancel what it has never got.
+        let unsubmitted = self.ring.submission().len() + self.backlog.len();
+        for operation in self.queued.split_off(self.queued.len().saturating_sub(unsubmitted)) {
+            self.complete(Completion { operation, result: Err(Errno::CANCELED), has_more: false }, handler);
+        }
         let mut orphans = Vec::new();
         for (index, socket) in std::mem::take(&mut self.sockets) {
             // A deferred operation transfers bytes only in `enter`, which has failed. The completions of all earlier
             // transfers have just been processed. Without deferred work, the kernel may transfer bytes right now.
-            let has_lost_nothing = socket.in_flight == 0 || self.sleep == RingSleep::Enter;
+            let has_lost_nothing = socket.in_flight.0 == 0 || self.sleep == RingSleep::Enter;
             if has_lost_nothing && !socket.is_removed {
                 orphans.push(socket.into_orphan(Slot(index as u32)));
             } else {
@@ -133,6 +141,7 @@ impl UringDriver {
     /// Queues an operation. The next `submit` or `wait` starts it.
     fn push(&mut self, entry: squeue::Entry, operation: RingOperation) {
         let entry = entry.user_data(operation.encode());
+        self.queued.push(operation);
         if self.backlog.is_empty() && self.try_push(&entry) {
             return;
         }
@@ -174,7 +183,10 @@ impl UringDriver {
                 None => wait(&SubmitArgs::new()),
             };
             match entered.map_err(|error| errno(&error)) {
-                Ok(_) if self.backlog.is_empty() => return Ok(()),
+                Ok(_) if self.backlog.is_empty() => {
+                    self.queued.clear();
+                    return Ok(());
+                }
                 Ok(_) => self.refill(),
                 // The time is up, a signal has arrived, or the worker must take completions first, which it does next.
                 Err(Errno::TIME | Errno::INTR | Errno::BUSY | Errno::AGAIN) => return Ok(()),
@@ -221,7 +233,7 @@ impl UringDriver {
     /// Starts an operation of a connection.
     fn start(&mut self, slot: Slot, operation: RingOperation, entry: fn(&mut RingSocket) -> squeue::Entry) {
         let socket = &mut self.sockets[slot.index()];
-        socket.in_flight += 1;
+        socket.in_flight.0 += 1;
         let entry = entry(socket);
         self.push(entry, operation);
     }
@@ -231,13 +243,13 @@ impl UringDriver {
     }
 
     fn start_send(&mut self, slot: Slot) {
-        self.sockets[slot.index()].is_sending = true;
         self.start(slot, RingOperation::Send(slot), RingSocket::send_entry);
     }
 
     /// Sends pages at once, because the ring would need another thread for that. Starts an operation for the rest.
     fn send_outgoing(&mut self, slot: Slot, copies_at_once: bool) -> Result<Sending, Errno> {
         let socket = &mut self.sockets[slot.index()];
+        debug_assert!(!socket.is_sending, "the kernel still reads the outgoing bytes");
         if self.pages.send(socket.socket.as_fd(), &mut socket.outgoing, &self.counters) == UnsentBytes::Wait {
             socket.is_sending = true;
             self.start(slot, RingOperation::Writable(slot), |socket| socket.writable_entry());
@@ -260,8 +272,8 @@ impl UringDriver {
     /// Counts a completed operation. Frees a removed connection after its last operation.
     fn finish_operation(&mut self, slot: Slot) {
         let socket = &mut self.sockets[slot.index()];
-        socket.in_flight -= 1;
-        if socket.is_removed && socket.in_flight == 0 {
+        socket.in_flight.0 -= 1;
+        if socket.is_removed && socket.in_flight.0 == 0 {
             self.sockets.remove(slot.index());
         }
     }
@@ -294,6 +306,7 @@ impl UringDriver {
 
     fn complete_receive(&mut self, slot: Slot, result: Result<u32, Errno>, handler: &mut impl Handler) {
         let socket = &mut self.sockets[slot.index()];
+        socket.is_receiving = false;
         match result {
             _ if socket.is_removed => {}
             Ok(length) => {
@@ -430,7 +443,7 @@ impl Driver for UringDriver {
     fn remove(&mut self, slot: Slot) {
         let socket = &mut self.sockets[slot.index()];
         socket.is_removed = true;
-        if socket.in_flight == 0 {
+        if socket.in_flight.0 == 0 {
             self.sockets.remove(slot.index());
         } else {
             self.start(slot, RingOperation::Cancel(slot), |socket| socket.cancel_entry());
