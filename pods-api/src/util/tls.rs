@@ -9,7 +9,7 @@
 use std::io;
 use std::sync::Arc;
 
-use ml_kem::{Decapsulate as _, DecapsulationKey768, EncapsulationKey768, KeyExport as _};
+use ml_kem::{Decapsulate as _, DecapsulationKey768, Encapsulate as _, EncapsulationKey768, KeyExport as _};
 use ring::rand::{SystemRandom, generate};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::LazyConfigAcceptor;
@@ -81,7 +81,7 @@ impl SupportedKxGroup for X25519MlKem768 {
         let (key, x25519) = split(client_share)?;
         let key = EncapsulationKey768::new(key.try_into().map_err(|_| INVALID_SHARE)?)
             .map_err(|_| INVALID_SHARE)?;
-        let (ciphertext, secret) = key.encapsulate_deterministic(&random::<32>()?.into());
+        let (ciphertext, secret) = key.encapsulate();
         let x25519 = X25519.start_and_complete(x25519)?;
         Ok(CompletedKeyExchange {
             group: self.name(),
