@@ -10,7 +10,12 @@ use prost::Message as _;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet, field_descriptor_proto};
 
 /// The services of this server. The embedded descriptor set contains only these and their messages.
-const SCHEMAS: &[&str] = &["pods/v1alpha1/api.proto", "pods/documented/api.proto", "podsapi/v1/node.proto"];
+const SCHEMAS: &[&str] = &[
+    "pods/v1alpha1/api.proto",
+    "pods/documented/api.proto",
+    "podsapi/v1/node.proto",
+    "podsapi/v1/containers.proto",
+];
 /// The services of container runtimes.
 const RUNTIME_SCHEMAS: &[&str] =
     &["runtime/v1/api.proto", "containerd/services/events/v1/events.proto", "containerd/events/task.proto"];
@@ -91,7 +96,9 @@ fn generate(schemas: &[&str], file: &str) -> anyhow::Result<(FileDescriptorSet, 
         released.freeze(&package, &mut schema.message_type, &mut schema.enum_type);
     }
     let mut builder = tonic_prost_build::configure();
-    for name in &released.new {
+    // An attribute also applies to the nested types.
+    let is_nested = |name: &str| released.new.iter().any(|outer| name.starts_with(&format!("{outer}.")));
+    for name in released.new.iter().filter(|name| !is_nested(name)) {
         builder = builder.type_attribute(format!(".{name}"), "#[non_exhaustive]");
     }
     builder

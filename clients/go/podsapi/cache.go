@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"strings"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
@@ -42,7 +43,7 @@ func StartCache(ctx context.Context, options Options) *Cache {
 // StartFilteredCache is like [StartCache], but the cache has only the selected pods.
 func StartFilteredCache(ctx context.Context, options Options, selector Selector) *Cache {
 	c, w := newCache(), newWatch(options, selector, indexedFields()...)
-	w.readsRule = true
+	w.mask, w.readsRule = withConditions(w.mask), true
 	go c.follow(ctx, w)
 	return c
 }
@@ -56,9 +57,11 @@ func newCache() *Cache {
 
 // WaitForSync waits until the cache is not stale. It fails at once after a refusal, or if the cache has ended. If ctx
 // ends first, the error also says why the cache is stale.
-func (c *Cache) WaitForSync(ctx context.Context) error {
+func (c *Cache) WaitForSync(ctx context.Context) error { return waitUntilHealthy(ctx, c.currentHealth) }
+
+func waitUntilHealthy(ctx context.Context, current func() health) error {
 	for {
-		health := c.currentHealth()
+		health := current()
 		if health.problem == nil || health.lasts {
 			return health.problem
 		}
@@ -105,7 +108,7 @@ func (c *Cache) ByName(namespace, name string) (Match, bool) {
 }
 
 // ByContainerID finds a pod and its container by the whole ID, with or without a scheme such as "containerd://". It also
-// finds the last 32 former containers that the cache has seen in each pod. Only [Client.Lookup] finds sandboxes.
+// finds the last 32 former containers that the cache has seen in each pod. A [ContainerCache] also finds sandboxes.
 func (c *Cache) ByContainerID(id string) (Match, bool) {
 	c.mutex.RLock()
 	defer c.mutex.RUnlock()
@@ -131,9 +134,7 @@ func (c *Cache) follow(ctx context.Context, w *watch) {
 			if errors.Is(err, ErrOnlyStaticPods) {
 				c.update(func(s *store) { s.replaceStatic(synced) })
 			}
-			if last := c.Stale(); last == nil || last.Error() != err.Error() {
-				w.logger.Warn("the cache of pods is stale", "error", err)
-			}
+			logStale(w.logger, "the cache of pods is stale", c.Stale(), err)
 			c.setHealth(err, IsRefusal(err))
 			synced = nil
 		case event.Type == SyncStarted:
@@ -152,6 +153,13 @@ func (c *Cache) follow(ctx context.Context, w *watch) {
 		}
 	}
 	c.setHealth(errors.Join(fmt.Errorf("the cache has ended: %w", ctx.Err()), c.Stale()), true)
+}
+
+// logStale warns of a new problem. An orderly end of the server is none, unless the next attempt fails.
+func logStale(logger *slog.Logger, message string, last, err error) {
+	if (last == nil || last.Error() != err.Error()) && !strings.HasSuffix(err.Error(), "the server is shutting down") {
+		logger.Warn(message, "error", err)
+	}
 }
 
 // sync replaces all pods, and makes the cache current in the same step.

@@ -24,7 +24,7 @@ var (
 )
 
 // A Client calls pods-api. It is safe for concurrent use. It connects when needed, and repeats only a lookup that was
-// waiting.
+// waiting, or that the rate limit has rejected.
 type Client struct {
 	mask        string
 	sockets     *sockets
@@ -73,7 +73,8 @@ func Name(namespace, name string) Key {
 // ContainerID is the key for the ID of a container or a sandbox, or for a unique prefix of it.
 func ContainerID(id string) Key { return Key{textField(3, id)} }
 
-// PID is the key for a process ID of the host. A pod sees these IDs only with hostPID.
+// PID is the key for a process ID of the node. A pod sees these IDs only with hostPID. If the node is a container, eBPF
+// programs see other ones.
 func PID(pid int32) Key { return Key{integerField(4, uint64(pid))} }
 
 // CgroupPath is the key for a path below the cgroup mount, or for a line of /proc/PID/cgroup.
@@ -89,7 +90,8 @@ func IP(ip netip.Addr) Key { return Key{textField(7, canonical(ip).String())} }
 // pod, the error wraps [ErrNotFound]. If the server is replaced or restarts during the wait, the lookup continues at the
 // next server.
 //
-// The server limits the rate of lookups. Use a [Cache] for each packet or line of a log.
+// At the server's rate limit, the lookup pauses for as long as the server asks, if the deadline of ctx allows that.
+// Use a [Cache] for each packet or line of a log.
 func (c *Client) Lookup(ctx context.Context, key Key, wait time.Duration) (Match, error) {
 	ctx, err := withMetadata(ctx, c.mask, Selector{})
 	if err != nil {
@@ -99,6 +101,9 @@ func (c *Client) Lookup(ctx context.Context, key Key, wait time.Duration) (Match
 	end := time.Now().Add(wait)
 	for interrupted := false; ; interrupted = true {
 		m, err := c.lookupOnce(ctx, key, wait)
+		for waitForRateLimit(ctx, err) {
+			m, err = c.lookupOnce(ctx, key, time.Until(end))
+		}
 		repeat := status.Code(err) == codes.Unavailable
 		if isStarting(err) {
 			repeat = interrupted
@@ -109,6 +114,25 @@ func (c *Client) Lookup(ctx context.Context, key Key, wait time.Duration) (Match
 		sleep(ctx, min(2*firstRetry, time.Until(end)))
 		wait = time.Until(end)
 	}
+}
+
+// waitForRateLimit reports whether the error has a google.rpc.RetryInfo whose delay ends before the deadline. If so, it
+// waits for that delay.
+func waitForRateLimit(ctx context.Context, err error) bool {
+	for _, detail := range status.Convert(err).Proto().GetDetails() {
+		var encoded []byte
+		var seconds, nanos int
+		if !strings.HasSuffix(detail.TypeUrl, "/google.rpc.RetryInfo") || (fields{1: &encoded}).decode(detail.Value) != nil ||
+			(fields{1: &seconds, 2: &nanos}).decode(encoded) != nil {
+			continue
+		}
+		delay := time.Duration(seconds)*time.Second + time.Duration(nanos)
+		if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > delay {
+			sleep(ctx, delay)
+			return true
+		}
+	}
+	return false
 }
 
 // isStarting reports whether no server listens yet, or it is not ready. The code FailedPrecondition alone can also mean

@@ -22,7 +22,8 @@ type Match struct {
 	ContainerID, ContainerName string
 	// Deleted means that the pod has left the node, and Pod is its last state.
 	Deleted bool
-	// AddressReleased means that the key is an address that the pod no longer has, because it has finished or left.
+	// AddressReleased means that the key is an address that the pod no longer has, because it has finished, lost its
+	// sandbox, or left.
 	AddressReleased bool
 }
 
@@ -47,6 +48,22 @@ func indexedFields() []string {
 		}
 	}
 	return paths
+}
+
+// withConditions adds the paths that show a lost sandbox, if the mask has room for them.
+func withConditions(mask string) string {
+	const maxPaths = 64
+	if longer := mask + ",status.conditions.type,status.conditions.status"; mask != "" && strings.Count(longer, ",") < maxPaths {
+		return longer
+	}
+	return mask
+}
+
+// lostSandbox reports whether the pod has had a container, and has no sandbox now.
+func (e *entry) lostSandbox() bool {
+	return len(e.containers) > 0 && slices.ContainsFunc(e.pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionFalse
+	})
 }
 
 func (e *entry) statuses() iter.Seq[*corev1.ContainerStatus] {
@@ -100,6 +117,10 @@ func (e *entry) addresses() iter.Seq[netip.Addr] {
 // released reports when and whether the pod has given up its addresses. The time is zero if it is unknown.
 func (e *entry) released() (at time.Time, ok bool) {
 	if phase := e.pod.Status.Phase; phase != corev1.PodSucceeded && phase != corev1.PodFailed {
+		if !e.deleted() && e.lostSandbox() {
+			// The time is unknown, so every other pod that had the address comes first.
+			return time.Now().Add(time.Second - retention), true
+		}
 		return e.deletedAt, e.deleted()
 	}
 	for status := range e.statuses() {

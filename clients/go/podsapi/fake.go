@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"hash/maphash"
 	"log/slog"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -42,3 +43,35 @@ func (w *FakeWriter) Delete(uid types.UID) { w.cache.update(func(s *store) { s.r
 
 // SetStale makes the cache stale for this reason, or current again with nil.
 func (w *FakeWriter) SetStale(reason error) { w.cache.setHealth(reason, IsRefusal(reason)) }
+
+// A FakeContainerWriter changes the containers of a unit test, as a [FakeWriter] does for the pods.
+type FakeContainerWriter struct{ cache *ContainerCache }
+
+// NewFakeContainerCache returns a cache that has synced these containers, and the writer that changes it. It finds their
+// pods in a cache from [NewFakeCache].
+func NewFakeContainerCache(pods *Cache, containers ...Container) (*ContainerCache, *FakeContainerWriter) {
+	w := &FakeContainerWriter{newContainerCache(pods)}
+	w.cache.sync(nil)
+	for _, container := range containers {
+		w.Put(container)
+	}
+	return w.cache, w
+}
+
+// Put adds a container, or replaces the one that has the same ID.
+func (w *FakeContainerWriter) Put(container Container) {
+	container.CgroupIDs = slices.Clone(container.CgroupIDs)
+	w.cache.update(func() { w.cache.store.put(&container) })
+}
+
+// Remove removes a container. As in every cache, its ID and its cgroup IDs are still found for a minute.
+func (w *FakeContainerWriter) Remove(id string) {
+	w.cache.update(func() {
+		if own := w.cache.store.find(id); own != nil {
+			w.cache.store.put(own.removed())
+		}
+	})
+}
+
+// SetStale makes the cache stale for this reason, or current again with nil.
+func (w *FakeContainerWriter) SetStale(reason error) { w.cache.setHealth(reason, IsRefusal(reason)) }

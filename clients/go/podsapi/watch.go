@@ -90,7 +90,7 @@ func (w *watch) events(ctx context.Context) iter.Seq2[Event, error] {
 }
 
 func (w *watch) run(ctx context.Context, emit func(Event, error)) {
-	var pause time.Duration
+	var retries retryPause
 	for ctx.Err() == nil {
 		socket, start := w.sockets.choose(), time.Now()
 		err := w.call(ctx, socket, func(event Event) { emit(event, nil) })
@@ -102,16 +102,30 @@ func (w *watch) run(ctx context.Context, emit func(Event, error)) {
 			w.revision = 0
 			continue
 		}
-		if time.Since(start) > longestRetry {
-			pause = 0
-		}
-		pause = min(max(2*pause, firstRetry), longestRetry)
-		if IsRefusal(err) {
-			pause = retryAfterRefusal
-		}
 		emit(Event{}, fmt.Errorf("watching the pods at %s: %w", socket, err))
-		sleep(ctx, pause+rand.N(pause))
+		sleep(ctx, retries.after(start, err))
 	}
+}
+
+// A retryPause is the last pause between two calls, without its jitter.
+type retryPause time.Duration
+
+// after returns the pause after a call that began at start, and has failed.
+func (r *retryPause) after(start time.Time, err error) time.Duration {
+	pause := min(max(2*time.Duration(*r), firstRetry), longestRetry)
+	if IsRefusal(err) {
+		pause = retryAfterRefusal
+	} else if time.Since(start) > longestRetry {
+		pause = firstRetry
+	}
+	*r = retryPause(pause)
+	return pause + rand.N(pause)
+}
+
+func newWatchConnection(socket string) (*connection, error) {
+	return newConnection(socket,
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingTimeout}),
+		grpc.WithInitialWindowSize(windowBytes), grpc.WithInitialConnWindowSize(windowBytes))
 }
 
 func sleep(ctx context.Context, duration time.Duration) {
@@ -123,9 +137,7 @@ func sleep(ctx context.Context, duration time.Duration) {
 
 // call follows one call on a new connection to its end.
 func (w *watch) call(ctx context.Context, socket string, emit func(Event)) error {
-	connection, err := newConnection(socket,
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingTimeout}),
-		grpc.WithInitialWindowSize(windowBytes), grpc.WithInitialConnWindowSize(windowBytes))
+	connection, err := newWatchConnection(socket)
 	if err != nil {
 		return err
 	}
@@ -166,7 +178,12 @@ func (w *watch) open(ctx context.Context, connection *connection) (grpc.ClientSt
 		return nil, err
 	}
 	ctx = metadata.AppendToOutgoingContext(ctx, "x-pods-api-resume", strconv.FormatUint(w.revision, 10))
-	stream, err := connection.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/v1alpha1.Pods/WatchPods")
+	return connection.openStream(ctx, "/v1alpha1.Pods/WatchPods")
+}
+
+// openStream calls a method whose request is empty.
+func (c *connection) openStream(ctx context.Context, method string) (grpc.ClientStream, error) {
+	stream, err := c.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method)
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,10 @@ func TestCacheResumesOrReplacesItsPodsAtOnce(t *testing.T) {
 	changes := handle(t.Context(), c)
 	(<-s.calls).end <- status.Error(codes.FailedPrecondition, "not ready")
 	call := s.accept(t, "0")
-	equal(t, strings.Count(call.metadata("x-kubernetes-fieldmask"), ","), 64-45)
+	// The two paths of the conditions do not take the caller's room.
+	equal(t, strings.Count(call.metadata("x-kubernetes-fieldmask"), ","), 64-45+2)
+	full := strings.Repeat("a,", 62) + "a"
+	equal(t, withConditions(full), full)
 	call.SendMsg([]byte(integerField(1, eventAdded) + textField(2, "no pod")))
 	call.sync(5, pod("a"), pod("b"))
 	equal(t, c.WaitForSync(t.Context()), nil)

@@ -11,7 +11,7 @@ use futures_core::Stream;
 use tokio::sync::watch;
 
 use crate::changes::ChangeQueue;
-use crate::entry::indexed_fields;
+use crate::entry::{CONDITIONS, indexed_fields};
 use crate::writer::{CacheWriter, SharedState};
 use crate::{Change, Error, Index, Match, Options, Pod, Status, Watch};
 
@@ -51,7 +51,8 @@ impl Cache {
     #[must_use]
     pub fn start(options: Options) -> Self {
         let (cache, writer) = Self::without_task();
-        let events = Watch::new(options.and_fields(&indexed_fields())).with_hidden_fields();
+        let events = Watch::new(options.and_fields(&indexed_fields()).and_optional_fields(CONDITIONS))
+            .with_hidden_fields();
         tokio::spawn(async move {
             tokio::select! {
                 () = writer.problem.closed() => {}
@@ -73,20 +74,13 @@ impl Cache {
     ///
     /// Returns why the cache is stale: after `timeout`, or at once after a [refusal](Error::is_refusal).
     pub async fn wait_for_sync(&self, timeout: Duration) -> Result<(), Error> {
-        let mut problem = self.problem.clone();
-        let decided = problem.wait_for(|problem| problem.as_ref().is_none_or(Error::is_refusal));
-        let decided =
-            tokio::time::timeout(timeout, decided).await.ok().and_then(|problem| Some(problem.ok()?.clone()));
-        decided.unwrap_or_else(|| self.stale()).map_or(Ok(()), Err)
+        wait_for_sync(self.problem.clone(), timeout).await
     }
 
     /// Returns `None` while the cache follows the server, and otherwise the reason why it does not. A server that hangs
     /// is noticed within 30 seconds.
     pub fn stale(&self) -> Option<Error> {
-        match self.problem.has_changed() {
-            Ok(_) => self.problem.borrow().clone(),
-            Err(_) => Some(Error::Call(Status::cancelled("the tokio runtime of the cache has ended"))),
-        }
+        stale(&self.problem)
     }
 
     /// Checks that the agent's access rule shows the fields that an index needs. Call it after
@@ -116,8 +110,8 @@ impl Cache {
 
     /// Finds a pod and its container by the whole ID, with or without a scheme such as `containerd://`.
     ///
-    /// Also finds the last 32 former containers that the cache has seen in each pod. Only
-    /// [`Client::lookup`](crate::Client::lookup) finds sandboxes.
+    /// Also finds the last 32 former containers that the cache has seen in each pod. A
+    /// [`ContainerCache`](crate::ContainerCache) also finds sandboxes.
     pub fn by_container_id(&self, id: &str) -> Option<Match> {
         self.state.read().store.by_container_id(id, Instant::now())
     }
@@ -192,5 +186,24 @@ impl Stream for Changes {
 impl Drop for Changes {
     fn drop(&mut self) {
         self.cache.state.write().queues.remove(&self.number);
+    }
+}
+
+/// Waits until the task of a cache reports no problem, or a refusal.
+pub(crate) async fn wait_for_sync(
+    mut problem: watch::Receiver<Option<Error>>,
+    timeout: Duration,
+) -> Result<(), Error> {
+    let decided = problem.wait_for(|problem| problem.as_ref().is_none_or(Error::is_refusal));
+    let decided =
+        tokio::time::timeout(timeout, decided).await.ok().and_then(|problem| Some(problem.ok()?.clone()));
+    decided.unwrap_or_else(|| stale(&problem)).map_or(Ok(()), Err)
+}
+
+/// Returns the problem that the task of a cache has reported.
+pub(crate) fn stale(problem: &watch::Receiver<Option<Error>>) -> Option<Error> {
+    match problem.has_changed() {
+        Ok(_) => problem.borrow().clone(),
+        Err(_) => Some(Error::Call(Status::cancelled("the tokio runtime of the cache has ended"))),
     }
 }

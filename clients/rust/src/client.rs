@@ -10,9 +10,10 @@ use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::podsapi::v1::{LookupRequest, NamespacedName, WhoAmIRequest, lookup_request};
 use prost::Message as _;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
 
 use crate::connector::{Connector, Purpose};
 use crate::{Error, Match, Options, Pod};
@@ -34,7 +35,8 @@ pub enum Key<'a> {
     Name(&'a str, &'a str),
     /// The ID of a container or a sandbox, or a unique prefix of it.
     ContainerId(&'a str),
-    /// A process ID of the host. A pod sees these IDs only with `hostPID`.
+    /// A process ID of the node. A pod sees these IDs only with `hostPID`. If the node is a container, eBPF programs see
+    /// other ones.
     Pid(u32),
     /// A path below the cgroup mount, or a line of `/proc/PID/cgroup`.
     CgroupPath(&'a str),
@@ -44,7 +46,8 @@ pub enum Key<'a> {
     Ip(IpAddr),
 }
 
-/// Calls pods-api. It connects when needed, and repeats only a lookup that was waiting. Clones share the connection.
+/// Calls pods-api. It connects when needed, and repeats only a lookup that was waiting, or that the rate limit has
+/// rejected. Clones share the connection.
 ///
 /// Calls have no time limit. Use [`tokio::time::timeout`] for one.
 #[derive(Debug, Clone)]
@@ -69,7 +72,8 @@ impl Client {
     ///
     /// If the server is replaced or restarts during the wait, the lookup continues at the next server.
     ///
-    /// The server limits the rate of lookups. Use a [`Cache`](crate::Cache) for each packet or line of a log.
+    /// At the server's rate limit, the lookup pauses for as long as the server asks.
+    /// Use a [`Cache`](crate::Cache) for each packet or line of a log.
     ///
     /// # Errors
     ///
@@ -79,6 +83,12 @@ impl Client {
         let mut was_interrupted = false;
         loop {
             let found = self.lookup_once(key, end - Instant::now()).await;
+            if let Err(Error::Call(status)) = &found
+                && let Some(delay) = status.get_details_retry_info().and_then(|info| info.retry_delay)
+            {
+                sleep(delay).await;
+                continue;
+            }
             match &found {
                 _ if Instant::now() >= end => return found,
                 Err(error) if is_interruption(error) => was_interrupted = true,

@@ -9,6 +9,8 @@ use crate::{Match, Pod};
 
 /// How long a deleted pod and a released address are still found.
 pub(crate) const RETENTION: Duration = Duration::from_secs(60);
+/// The paths that show a lost sandbox.
+pub(crate) const CONDITIONS: &str = "status.conditions.type,status.conditions.status";
 /// How many containers an entry remembers after they have left the pod's status.
 const MAX_FORMER_CONTAINERS: usize = 32;
 
@@ -60,13 +62,25 @@ impl Entry {
     /// How long ago the pod has given up its addresses. `None` if it still has them.
     pub(crate) fn released_for(&self, now: Instant) -> Option<Duration> {
         if !self.pod.status.as_ref().is_some_and(|status| matches!(status.phase(), "Succeeded" | "Failed")) {
-            return self.deleted_at.get().map(|deleted| now - *deleted);
+            // When a sandbox was lost is unknown, so every other pod that had the address comes first.
+            return self
+                .deleted_at
+                .get()
+                .map(|deleted| now - *deleted)
+                .or(self.has_lost_sandbox().then_some(RETENTION));
         }
         let ends = statuses(&self.pod).filter_map(|status| {
             status.state.as_ref()?.terminated.as_ref()?.finished_at?.seconds?.try_into().ok()
         });
         let end = Duration::from_secs(ends.max().unwrap_or(0));
         Some(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(end))
+    }
+
+    /// Whether the pod has had a container, and has no sandbox now.
+    fn has_lost_sandbox(&self) -> bool {
+        let mut conditions = self.pod.status.iter().flat_map(|status| &status.conditions);
+        !self.containers.is_empty()
+            && conditions.any(|it| it.r#type() == "PodReadyToStartContainers" && it.status() == "False")
     }
 
     pub(crate) fn is_deleted(&self) -> bool {

@@ -43,6 +43,11 @@ pub enum Error {
         /// The paths of the hidden fields.
         fields: Vec<&'static str>,
     },
+    /// The server is the kubelet, or an earlier release of pods-api.
+    #[error(
+        "the server is the kubelet or an older pods-api, and has no stream of containers; install pods-api 0.5.0 or later"
+    )]
+    NoContainers,
 }
 
 impl Error {
@@ -57,7 +62,7 @@ impl Error {
                 status.code(),
                 Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented
             ),
-            Self::Unsupported | Self::HiddenFields { .. } => true,
+            Self::Unsupported | Self::NoContainers | Self::HiddenFields { .. } => true,
             Self::NotSynced | Self::OnlyStaticPods => false,
         }
     }

@@ -13,10 +13,11 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use crate::containers::StoreWriter;
 use crate::k8s::io::api::core::v1::{ContainerStatus, PodIp};
 use crate::rule::HiddenFields;
 use crate::writer::CacheWriter;
-use crate::{Cache, Error, Pod};
+use crate::{Cache, Container, ContainerCache, Error, Pod};
 
 /// Changes a fake cache. When a method returns, the cache and its streams of changes have the change.
 #[derive(Debug, Clone)]
@@ -99,4 +100,37 @@ pub fn cache(pods: impl IntoIterator<Item = Pod>) -> (Cache, Writer) {
     let (cache, writer) = Cache::without_task();
     writer.sync(pods.into_iter().map(Arc::new).collect(), &HiddenFields::default());
     (cache, Writer(writer))
+}
+
+/// Changes the containers of a unit test, as a [`Writer`] does for the pods.
+#[derive(Debug, Clone)]
+pub struct ContainerWriter(StoreWriter);
+
+impl ContainerWriter {
+    /// Adds a container, or replaces the one that has the same ID. Start with [`Container::default`].
+    pub fn put(&self, container: Container) {
+        self.0.put(container, false);
+    }
+
+    /// Removes a container. As in every cache, its ID and its cgroup IDs are still found for a minute.
+    pub fn remove(&self, id: &str) {
+        self.0.remove(id);
+    }
+
+    /// Makes the cache stale for this reason, or current again with `None`.
+    pub fn set_stale(&self, reason: Option<Error>) {
+        self.0.problem.send_replace(reason);
+    }
+}
+
+/// Creates a cache that has synced these containers, and the writer that changes it. It finds their pods in a [`cache`].
+pub fn container_cache(
+    pods: Cache,
+    containers: impl IntoIterator<Item = Container>,
+) -> (ContainerCache, ContainerWriter) {
+    let (cache, writer) = ContainerCache::without_task(pods);
+    let writer = ContainerWriter(writer);
+    containers.into_iter().for_each(|container| writer.put(container));
+    writer.set_stale(None);
+    (cache, writer)
 }

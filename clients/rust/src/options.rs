@@ -8,6 +8,7 @@ use crate::Error;
 use crate::selector::Selector;
 
 const MAX_METADATA_BYTES: usize = 8 << 10;
+const MAX_PATHS: usize = 64;
 
 /// Configures a [`Cache`](crate::Cache), a [`Client`](crate::Client) or a [`Watch`](crate::Watch). The default works on
 /// a node.
@@ -53,6 +54,16 @@ impl Options {
 
     pub(crate) fn and_fields(self, paths: &str) -> Self {
         Self { mask: self.mask.map(|mask| format!("{mask},{paths}")), ..self }
+    }
+
+    /// Adds paths only if the mask has room for them.
+    pub(crate) fn and_optional_fields(self, paths: &str) -> Self {
+        let longer = self.clone().and_fields(paths);
+        if longer.mask.as_ref().is_some_and(|mask| mask.split(',').count() > MAX_PATHS) {
+            self
+        } else {
+            longer
+        }
     }
 
     pub(crate) fn named_socket(&self) -> Option<PathBuf> {

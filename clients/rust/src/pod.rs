@@ -19,7 +19,7 @@ pub struct Match {
     pub container_name: Option<Arc<str>>,
     /// Whether the pod has left the node. `pod` is then its last state.
     pub is_deleted: bool,
-    /// Whether the key is an address that the pod no longer has, because it has finished or left.
+    /// Whether the key is an address that the pod no longer has, because it has finished, lost its sandbox, or left.
     pub is_address_released: bool,
 }
 
@@ -48,6 +48,13 @@ pub trait PodExt: sealed::Sealed {
     fn labels(&self) -> &BTreeMap<String, String>;
     /// `metadata.annotations`.
     fn annotations(&self) -> &BTreeMap<String, String>;
+
+    /// The kind and the name of what runs the pod, such as `Deployment` and `web`. A pod without a controller, and a static
+    /// pod, is its own workload. Needs the fields `metadata.ownerReferences` and `metadata.labels`.
+    ///
+    /// It asks no server, but follows the names that controllers give. So it takes every Job whose name ends with eight
+    /// digits that could be a recent time for one of a CronJob.
+    fn workload(&self) -> (&str, &str);
 
     /// Converts the pod to the JSON of the Kubernetes API. Needs the feature `json`.
     ///
@@ -87,6 +94,22 @@ impl PodExt for Pod {
 
     fn annotations(&self) -> &BTreeMap<String, String> {
         self.metadata.as_ref().map_or(&NONE, |metadata| &metadata.annotations)
+    }
+
+    fn workload(&self) -> (&str, &str) {
+        let mut owners = self.metadata.iter().flat_map(|metadata| &metadata.owner_references);
+        let Some(owner) = owners.find(|owner| owner.controller() && owner.kind() != "Node") else {
+            return ("Pod", self.name());
+        };
+        let hash = self.labels().get("pod-template-hash").map(String::as_str);
+        match (owner.kind(), owner.name().rsplit_once('-')) {
+            ("ReplicaSet", Some((name, suffix))) if Some(suffix) == hash => ("Deployment", name),
+            // The time is in minutes since 1970. A date such as 20261231 is lower.
+            ("Job", Some((name, time))) if matches!(time.parse(), Ok(26_000_000..100_000_000)) => {
+                ("CronJob", name)
+            }
+            (kind, _) => (kind, owner.name()),
+        }
     }
 
     #[cfg(feature = "json")]

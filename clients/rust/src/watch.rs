@@ -20,14 +20,14 @@ use crate::rule::HiddenFields;
 use crate::{Error, Options, Pod, PodExt as _};
 
 /// Jitter adds up to as much again.
-const LONGEST_RETRY: Duration = Duration::from_secs(2);
-const RETRIES: ExponentialBuilder = ExponentialBuilder::new()
+pub(crate) const LONGEST_RETRY: Duration = Duration::from_secs(2);
+pub(crate) const RETRIES: ExponentialBuilder = ExponentialBuilder::new()
     .with_min_delay(Duration::from_millis(50))
     .with_max_delay(LONGEST_RETRY)
     .without_max_times()
     .with_jitter();
 /// An administrator can end a refusal. An agent that only reads its cache must not stay stale after that.
-const RETRY_AFTER_REFUSAL: Duration = Duration::from_secs(30);
+pub(crate) const RETRY_AFTER_REFUSAL: Duration = Duration::from_secs(30);
 
 /// An event of a [`Watch`].
 #[derive(Debug, Clone, PartialEq)]
@@ -255,7 +255,7 @@ async fn read_hidden_fields(channel: Channel) -> Result<HiddenFields, Error> {
     }
 }
 
-fn configure(endpoint: Endpoint) -> Endpoint {
+pub(crate) fn configure(endpoint: Endpoint) -> Endpoint {
     endpoint
         // With a small window, the server notices a slow watch before many old events wait here.
         .initial_stream_window_size(65_535)

@@ -128,3 +128,23 @@ fn hidden_fields_never_lead_to_a_wrong_pod() {
     store.set_hidden(&HiddenFields::default());
     assert_eq!(reads(&store), ["none"; 3], "the deleted pods can have used the host's network");
 }
+
+#[test]
+fn pod_without_its_sandbox_does_not_compete_for_its_address() {
+    use crate::fake::{self, PodBuilder};
+    use crate::k8s::io::api::core::v1::PodCondition;
+
+    let ip = "10.0.0.7".parse().unwrap();
+    let [mut lost, next] =
+        ["lost", "next"].map(|name| PodBuilder::new("shop", name).ip(ip).container("c", name).build());
+    let (kind, status) = (Some("PodReadyToStartContainers".into()), Some("False".into()));
+    lost.status.as_mut().unwrap().conditions.push(PodCondition {
+        r#type: kind,
+        status,
+        ..Default::default()
+    });
+    let (pods, writer) = fake::cache([lost]);
+    assert!(pods.by_ip(ip).unwrap().is_address_released);
+    writer.put(next.clone());
+    assert_eq!(pods.by_ip(ip), Some(Match::new(next)));
+}

@@ -1,0 +1,207 @@
+package podsapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+)
+
+// ErrNoContainers means that the server is the kubelet, or an earlier release of pods-api.
+var ErrNoContainers = status.Error(codes.Unimplemented,
+	"the server is the kubelet or an older pods-api, and has no stream of containers; install pods-api 0.5.0 or later")
+
+// A ContainerCache finds containers and their pods by the keys that the kernel has. It is safe for concurrent use, and
+// the methods that begin with By allocate nothing.
+//
+// A cgroup ID and a container ID are found for at least a minute after the container's removal. The kernel reuses the inodes of
+// namespaces, so these are found only while the container's first process runs, and not while the cache is stale.
+type ContainerCache struct {
+	pods     *Cache
+	resolver resolver
+	// Guards the other fields. The watch writes them, and handlers take changes from their queues.
+	mutex  sync.RWMutex
+	store  containerStore
+	health health
+}
+
+// StartContainerCache starts a cache, which follows the server until ctx ends. The fields of the options are those of
+// the pods. It is empty at first: see [ContainerCache.WaitForSync].
+func StartContainerCache(ctx context.Context, options Options) *ContainerCache {
+	c := newContainerCache(StartCache(ctx, options))
+	client, err := NewClient(options)
+	if err != nil {
+		c.setHealth(err, true)
+		return c
+	}
+	c.resolver.client = client
+	go func() {
+		defer client.Close()
+		c.follow(ctx, client.sockets, cmp.Or(options.Logger, slog.Default()))
+	}()
+	return c
+}
+
+func newContainerCache(pods *Cache) *ContainerCache {
+	return &ContainerCache{
+		pods: pods, store: newContainerStore(), resolver: resolver{answers: map[uint64]*answer{}},
+		health: health{problem: errors.New("the server has not sent all containers yet"), replaced: make(chan struct{})},
+	}
+}
+
+// Pods returns the cache of pods that this one uses.
+func (c *ContainerCache) Pods() *Cache { return c.pods }
+
+// WaitForSync is like [Cache.WaitForSync], for the containers and the pods. The error can wrap [ErrNoContainers].
+func (c *ContainerCache) WaitForSync(ctx context.Context) error {
+	if err := waitUntilHealthy(ctx, c.currentHealth); err != nil {
+		return err
+	}
+	return c.pods.WaitForSync(ctx)
+}
+
+// Stale is like [Cache.Stale], for the containers and the pods.
+func (c *ContainerCache) Stale() error { return errors.Join(c.currentHealth().problem, c.pods.Stale()) }
+
+// List returns the containers and sandboxes in the order of their IDs, without removed ones. Do not change them.
+func (c *ContainerCache) List() []*Container {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.store.list()
+}
+
+// ByCgroupID finds a container by a result of bpf_get_current_cgroup_id. An event can arrive before its container, so a
+// tracer calls [ContainerCache.Resolve] instead.
+func (c *ContainerCache) ByCgroupID(id uint64) (ContainerMatch, bool) {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.match(c.store.cgroups[id], false)
+}
+
+// ByID finds a container by its ID, or by at least the first 12 digits. It accepts a scheme such as "containerd://".
+func (c *ContainerCache) ByID(id string) (ContainerMatch, bool) {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.match(c.store.find(withoutScheme(id)), false)
+}
+
+// ByMountNamespace finds a container by the inode number of its mount namespace.
+func (c *ContainerCache) ByMountNamespace(inode uint64) (ContainerMatch, bool) {
+	return c.byNamespace(namespaceKey{mountNamespace, inode})
+}
+
+// ByNetworkNamespace finds a pod by the inode number of its network namespace. That of the node finds nothing.
+func (c *ContainerCache) ByNetworkNamespace(inode uint64) (ContainerMatch, bool) {
+	return c.byNamespace(namespaceKey{networkNamespace, inode})
+}
+
+// ByPIDNamespace finds a container by the inode number of its PID namespace, or only the pod if containers can share it.
+// That of the node finds nothing.
+func (c *ContainerCache) ByPIDNamespace(inode uint64) (ContainerMatch, bool) {
+	return c.byNamespace(namespaceKey{pidNamespace, inode})
+}
+
+func (c *ContainerCache) byNamespace(key namespaceKey) (ContainerMatch, bool) {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	if c.health.problem != nil {
+		return ContainerMatch{}, false
+	}
+	return c.match(c.store.byNamespace(key))
+}
+
+func (c *ContainerCache) match(own *slot, onlyPod bool) (ContainerMatch, bool) {
+	if own == nil {
+		return ContainerMatch{}, false
+	}
+	pod, ok := c.pods.ByUID(own.PodUID)
+	if !ok || onlyPod {
+		return ContainerMatch{Pod: pod.Pod}, ok
+	}
+	return ContainerMatch{Pod: pod.Pod, Container: own.Container}, true
+}
+
+// follow makes one call after the other until ctx ends.
+func (c *ContainerCache) follow(ctx context.Context, sockets *sockets, logger *slog.Logger) {
+	var retries retryPause
+	for {
+		socket, start := sockets.choose(), time.Now()
+		err := c.call(ctx, socket)
+		if ctx.Err() != nil {
+			c.setHealth(fmt.Errorf("the cache has ended: %w", ctx.Err()), true)
+			return
+		}
+		if status.Code(err) == codes.Unimplemented {
+			err = ErrNoContainers
+		}
+		err = fmt.Errorf("watching the containers at %s: %w", socket, err)
+		logStale(logger, "the cache of containers is stale", c.currentHealth().problem, err)
+		c.setHealth(err, IsRefusal(err))
+		sleep(ctx, retries.after(start, err))
+	}
+}
+
+// call follows one call on a new connection to its end.
+func (c *ContainerCache) call(ctx context.Context, socket string) error {
+	connection, err := newWatchConnection(socket)
+	if err != nil {
+		return err
+	}
+	defer connection.Close()
+	ctx = metadata.AppendToOutgoingContext(ctx, "x-pods-api-slow", "coalesce")
+	stream, err := connection.openStream(ctx, "/podsapi.v1.Containers/Watch")
+	if err != nil {
+		return connection.explain(err)
+	}
+	// It is nil after the sync.
+	initial := map[string]*Container{}
+	for {
+		var message []byte
+		if err := stream.RecvMsg(&message); err != nil {
+			return err
+		}
+		switch kind, container, err := decodeContainerEvent(message); {
+		case err != nil:
+			return err
+		case kind == containersSynced:
+			c.sync(initial)
+			initial = nil
+		case kind != containerUpdated && kind != containerRemoved:
+		case initial != nil:
+			initial[container.ID] = container
+		default:
+			c.update(func() { c.store.put(container) })
+		}
+	}
+}
+
+// sync replaces all containers, and makes the cache current in the same step.
+func (c *ContainerCache) sync(containers map[string]*Container) {
+	c.update(func() {
+		c.store.replace(containers)
+		c.health.set(nil, false)
+	})
+}
+
+func (c *ContainerCache) update(change func()) {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	change()
+}
+
+func (c *ContainerCache) currentHealth() health {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.health
+}
+
+func (c *ContainerCache) setHealth(problem error, lasts bool) {
+	c.update(func() { c.health.set(problem, lasts) })
+}

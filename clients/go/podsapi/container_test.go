@@ -1,0 +1,154 @@
+//go:build go1.26
+
+package podsapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/anypb"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+func podWithUID(uid types.UID) *corev1.Pod {
+	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: string(uid), UID: uid}}
+}
+
+func named(m ContainerMatch, ok bool) string {
+	switch {
+	case !ok:
+		return ""
+	case m.Container == nil:
+		return m.Pod.Name
+	}
+	return m.Pod.Name + "/" + m.Container.Name
+}
+
+func TestKeyNamesOnlyWhatItIdentifies(t *testing.T) {
+	pods, _ := NewFakeCache(podWithUID("web"), podWithUID("debug"))
+	c, writer := NewFakeContainerCache(pods,
+		Container{ID: "0123456789ab00", PodUID: "web", Sandbox: true, NetworkNamespace: 1, PIDNamespace: 2},
+		Container{ID: "0123456789ab11", PodUID: "web", Name: "a", CgroupIDs: []uint64{7}, MountNamespace: 3, PIDNamespace: 4})
+	equal(t, named(c.ByNetworkNamespace(1)), "web")
+	equal(t, named(c.ByNetworkNamespace(0)), "")
+	equal(t, named(c.ByPIDNamespace(2)), "web")
+	equal(t, named(c.ByPIDNamespace(4)), "web/a")
+	equal(t, named(c.ByID("0123456789ab")), "")
+	equal(t, named(c.ByID("containerd://0123456789ab1")), "web/a")
+	equal(t, testing.AllocsPerRun(10, func() { c.Resolve(t.Context(), 7); c.ByMountNamespace(3) }), 0)
+	writer.Put(Container{ID: "b", PodUID: "web", Name: "b", PIDNamespace: 4})
+	writer.Put(Container{ID: "c", PodUID: "debug", Name: "c", MountNamespace: 3})
+	equal(t, named(c.ByPIDNamespace(4)), "web")
+	equal(t, named(c.ByMountNamespace(3)), "")
+}
+
+// The model reuses five inodes at once, and loses the events while it is disconnected.
+func TestModelOfContainersHasNoWrongAnswer(t *testing.T) {
+	for seed := range uint64(20) {
+		synctest.Test(t, func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 0))
+			pods, _ := NewFakeCache(podWithUID("p"))
+			c, writer := NewFakeContainerCache(pods)
+			running, handled, lastSeen := map[string]*Container{}, map[string]*Container{}, map[uint64]time.Time{}
+			go c.Handle(t.Context(), ContainerHandler{
+				OnUpdate: func(c *Container) { handled[c.ID] = c }, OnRemove: func(c *Container) { delete(handled, c.ID) },
+			})
+			var owners [6]string
+			for cgroup := uint64(1); cgroup < 300; cgroup++ {
+				time.Sleep(time.Second)
+				inode, id := 1+random.Uint64N(5), fmt.Sprint(cgroup)
+				delete(running, owners[inode])
+				running[id] = &Container{ID: id, Name: id, PodUID: "p", CgroupIDs: []uint64{cgroup}, MountNamespace: inode}
+				switch turns := random.IntN(8) == 0; {
+				case c.Stale() == nil && turns:
+					writer.SetStale(errors.New("disconnected"))
+				case c.Stale() == nil:
+					writer.Remove(owners[inode])
+					writer.Put(*running[id])
+				case turns:
+					c.sync(running)
+				}
+				owners[inode] = id
+				synctest.Wait()
+				for _, container := range running {
+					expected := ""
+					if c.Stale() == nil {
+						expected, lastSeen[container.CgroupIDs[0]] = "p/"+container.ID, time.Now()
+						equal(t, handled[container.ID] != nil && len(handled) == len(running), true)
+					}
+					equal(t, named(c.ByMountNamespace(container.MountNamespace)), expected)
+				}
+				maps.DeleteFunc(lastSeen, func(_ uint64, at time.Time) bool { return time.Since(at) > retention })
+				for cgroup := range lastSeen {
+					equal(t, named(c.ByCgroupID(cgroup)), fmt.Sprint("p/", cgroup))
+				}
+				equal(t, len(c.store.cgroups) < 80 && len(c.store.ids) < 80, true)
+			}
+		})
+	}
+}
+
+func TestResolveWaitsForTheRateLimitAndAsksOnce(t *testing.T) {
+	var lookups atomic.Int32
+	server := serveCalls(t, func(request []byte) ([]byte, error) {
+		if len(request) == 0 {
+			return nil, status.Error(codes.Unimplemented, "unknown service")
+		} else if lookups.Add(1) > 1 {
+			return nil, status.Error(codes.NotFound, "in no pod")
+		}
+		limited := status.New(codes.ResourceExhausted, "rejected by rate limit").Proto()
+		limited.Details = []*anypb.Any{{TypeUrl: "type.googleapis.com/google.rpc.RetryInfo", Value: []byte(textField(1, integerField(2, 1e6)))}}
+		return nil, status.ErrorProto(limited)
+	})
+	c := StartContainerCache(t.Context(), Options{Socket: server.socket})
+	equal(t, errors.Is(c.WaitForSync(t.Context()), ErrNoContainers), true)
+	var callers sync.WaitGroup
+	for range 10 {
+		callers.Go(func() {
+			if _, ok, err := c.Resolve(context.Background(), 7); ok || err != nil {
+				t.Error(ok, err)
+			}
+		})
+	}
+	callers.Wait()
+	equal(t, lookups.Load(), 2)
+}
+
+func TestWorkloadFollowsTheNamesOfControllers(t *testing.T) {
+	for _, c := range [][3]string{
+		{"ReplicaSet", "web-5d", "Deployment web"}, {"ReplicaSet", "web-2", "ReplicaSet web-2"}, {"Node", "n", "Pod p"},
+		{"Job", "a-b-29977200", "CronJob a-b"}, {"Job", "a-20261231", "Job a-20261231"}, {"StatefulSet", "db", "StatefulSet db"},
+	} {
+		pod, isController := podWithUID("p"), true
+		pod.Labels = map[string]string{"pod-template-hash": "5d"}
+		pod.OwnerReferences = []metav1.OwnerReference{{Kind: c[0], Name: c[1], Controller: &isController}}
+		kind, name := Workload(pod)
+		equal(t, kind+" "+name, c[2])
+	}
+}
+
+func TestPodWithoutItsSandboxDoesNotCompeteForItsAddress(t *testing.T) {
+	lost, next, ip := podWithUID("lost"), podWithUID("next"), netip.MustParseAddr("10.0.0.7")
+	lost.Status.PodIP, next.Status.PodIP = ip.String(), ip.String()
+	lost.Status.ContainerStatuses = []corev1.ContainerStatus{{ContainerID: "c"}}
+	lost.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReadyToStartContainers, Status: corev1.ConditionFalse}}
+	pods, writer := NewFakeCache(lost)
+	found, _ := pods.ByIP(ip)
+	equal(t, found.AddressReleased, true)
+	writer.Put(next)
+	found, ok := pods.ByIP(ip)
+	equal(t, ok && found.Pod.Name == "next" && !found.AddressReleased, true)
+}

@@ -1,0 +1,136 @@
+//! The containers of a cache and their indexes. No I/O and no locks.
+
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::changes::ContainerQueue;
+use crate::Container;
+use crate::entry::RETENTION;
+
+/// Tools print at least this many digits of a container's ID.
+const SHORT_ID: usize = 12;
+/// If more containers and cgroups end within [`RETENTION`], the oldest are evicted early.
+const MAX_ENDED: usize = 32_768;
+
+#[derive(Debug, Default)]
+pub(super) struct ContainerStore {
+    ids: BTreeMap<String, StoredContainer>,
+    /// A cgroup that its container no longer has keeps the last state that had it.
+    cgroups: HashMap<u64, StoredContainer>,
+    namespaces: HashMap<(NamespaceKind, u64), Vec<StoredContainer>>,
+    /// The states that are removed, or that had cgroups which the next one lacks. The oldest come first.
+    ended: VecDeque<(Instant, StoredContainer)>,
+    /// The queue of each reader of changes, by its number.
+    pub(super) queues: BTreeMap<u64, ContainerQueue>,
+}
+
+/// One state of a container.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct StoredContainer {
+    pub(super) container: Arc<Container>,
+    pub(super) is_removed: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum NamespaceKind {
+    Mount,
+    Network,
+    Pid,
+}
+
+impl ContainerStore {
+    /// Makes these the containers of the node. The others count as removed.
+    pub(super) fn replace(&mut self, containers: Vec<StoredContainer>, now: Instant) {
+        let listed: HashSet<_> = containers.iter().map(|stored| &stored.container.id).collect();
+        let gone: Vec<_> = self.list().filter(|container| !listed.contains(&container.id)).collect();
+        gone.iter().for_each(|container| self.remove(&container.id, now));
+        containers.into_iter().for_each(|stored| self.put(&stored, now));
+    }
+
+    pub(super) fn remove(&mut self, id: &str, now: Instant) {
+        let Some(mut last) = self.ids.get(id).map(|stored| Container::clone(&stored.container)) else {
+            return;
+        };
+        (last.pid, last.mount_namespace, last.network_namespace, last.pid_namespace) = (0, 0, 0, 0);
+        self.put(&StoredContainer { container: last.into(), is_removed: true }, now);
+    }
+
+    pub(super) fn put(&mut self, new: &StoredContainer, now: Instant) {
+        self.evict(now);
+        let Container { id, cgroup_ids, .. } = &*new.container;
+        if self.ids.get(id) == Some(new) {
+            return;
+        }
+        if let Some(old) = self.ids.insert(id.clone(), new.clone()) {
+            for key in namespaces(&old.container) {
+                let mut members = self.namespaces.remove(&key).unwrap_or_default();
+                members.retain(|member| member.container.id != *id);
+                self.namespaces.extend((!members.is_empty()).then_some((key, members)));
+            }
+            self.ended.extend((!cgroup_ids.starts_with(&old.container.cgroup_ids)).then_some((now, old)));
+        }
+        namespaces(&new.container).for_each(|key| self.namespaces.entry(key).or_default().push(new.clone()));
+        self.cgroups.extend(cgroup_ids.iter().map(|id| (*id, new.clone())));
+        self.ended.extend(new.is_removed.then(|| (now, new.clone())));
+        self.queues.values_mut().for_each(|queue| queue.push(new.clone()));
+    }
+
+    /// Drops the keys that still lead to a state which has ended long ago.
+    fn evict(&mut self, now: Instant) {
+        loop {
+            let is_full = self.ended.len() > MAX_ENDED;
+            let Some((_, ended)) = self.ended.pop_front_if(|(at, _)| is_full || now - *at > RETENTION) else {
+                return;
+            };
+            let is_ended = |stored: &StoredContainer| Arc::ptr_eq(&stored.container, &ended.container);
+            for id in &ended.container.cgroup_ids {
+                if self.cgroups.get(id).is_some_and(is_ended) {
+                    self.cgroups.remove(id);
+                }
+            }
+            if self.ids.get(&ended.container.id).is_some_and(is_ended) {
+                self.ids.remove(&ended.container.id);
+            }
+        }
+    }
+
+    pub(super) fn list(&self) -> impl Iterator<Item = Arc<Container>> {
+        self.ids.values().filter(|stored| !stored.is_removed).map(|stored| stored.container.clone())
+    }
+
+    pub(super) fn by_cgroup(&self, id: u64) -> Option<&StoredContainer> {
+        self.cgroups.get(&id)
+    }
+
+    /// Returns the container with this ID, or else the only one whose ID begins with it.
+    pub(super) fn by_prefix(&self, prefix: &str) -> Option<&StoredContainer> {
+        let from = self.ids.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        let mut found = from.take_while(|(id, _)| id.starts_with(prefix));
+        let (id, first) = found.next()?;
+        (id == prefix || (prefix.len() >= SHORT_ID && found.next().is_none())).then_some(first)
+    }
+
+    /// Returns a container in a namespace, and whether others of its pod can be in it. `None` if several pods are.
+    pub(super) fn by_namespace(&self, kind: NamespaceKind, inode: u64) -> Option<(&StoredContainer, bool)> {
+        let (first, others) = self.namespaces.get(&(kind, inode))?.split_first()?;
+        // A new container joins the namespaces of its sandbox before the server has read them.
+        let may_be_sandbox = first.container.name.is_empty();
+        let is_shared = !others.is_empty()
+            || kind == NamespaceKind::Network
+            || (kind == NamespaceKind::Pid && may_be_sandbox);
+        others
+            .iter()
+            .all(|other| other.container.pod_uid == first.container.pod_uid)
+            .then_some((first, is_shared))
+    }
+}
+
+fn namespaces(container: &Container) -> impl Iterator<Item = (NamespaceKind, u64)> {
+    let inodes = [container.mount_namespace, container.network_namespace, container.pid_namespace];
+    [NamespaceKind::Mount, NamespaceKind::Network, NamespaceKind::Pid]
+        .into_iter()
+        .zip(inodes)
+        .filter(|(_, inode)| *inode != 0)
+}

@@ -1,0 +1,90 @@
+//! The writing side of a cache of containers: follows the server with one call after the other.
+
+use std::convert::Infallible;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Instant;
+
+use backon::BackoffBuilder as _;
+use pods_api_proto::podsapi::v1::WatchContainersRequest;
+use pods_api_proto::podsapi::v1::container_event::Type;
+use pods_api_proto::podsapi::v1::containers_client::ContainersClient;
+use tokio::sync::watch;
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Request, Status};
+
+use super::store::{ContainerStore, StoredContainer};
+use crate::connector::{Connector, Purpose};
+use crate::watch::{LONGEST_RETRY, RETRIES, RETRY_AFTER_REFUSAL, configure};
+use crate::{Container, Error, Options};
+
+#[derive(Debug, Clone)]
+pub(crate) struct StoreWriter {
+    pub(super) store: Arc<RwLock<ContainerStore>>,
+    pub(crate) problem: watch::Sender<Option<Error>>,
+}
+
+impl StoreWriter {
+    pub(crate) fn put(&self, container: Container, is_removed: bool) {
+        self.change(|store| {
+            store.put(&StoredContainer { container: container.into(), is_removed }, Instant::now())
+        });
+    }
+
+    pub(crate) fn remove(&self, id: &str) {
+        self.change(|store| store.remove(id, Instant::now()));
+    }
+
+    /// Changes the store, and wakes the readers of changes.
+    pub(super) fn change(&self, change: impl FnOnce(&mut ContainerStore)) {
+        change(&mut self.store.write().unwrap_or_else(PoisonError::into_inner));
+        self.problem.send_if_modified(|problem| !problem.as_ref().is_some_and(Error::is_refusal));
+    }
+
+    pub(super) async fn follow(&self, options: &Options) {
+        let (connector, mut retries) = (Connector::new(options, Purpose::Calls), RETRIES.build());
+        loop {
+            let start = Instant::now();
+            let error = match self.call(&connector).await {
+                Err(Error::Call(status)) if status.code() == Code::Unimplemented => Error::NoContainers,
+                Err(error) => error,
+            };
+            if start.elapsed() > LONGEST_RETRY {
+                retries = RETRIES.build();
+            }
+            // The first failure can be an orderly upgrade of the server.
+            if self
+                .problem
+                .send_replace(Some(error.clone()))
+                .is_some_and(|last| last.to_string() != error.to_string())
+            {
+                tracing::warn!(%error, "the cache of containers is stale");
+            }
+            tokio::time::sleep(retries.next().filter(|_| !error.is_refusal()).unwrap_or(RETRY_AFTER_REFUSAL))
+                .await;
+        }
+    }
+
+    /// Follows one call on a new connection to its end.
+    async fn call(&self, connector: &Connector) -> Result<Infallible, Error> {
+        let mut client = ContainersClient::new(connector.connect(configure).await?.0);
+        let mut request = Request::new(WatchContainersRequest::default());
+        request.metadata_mut().insert("x-pods-api-slow", MetadataValue::from_static("coalesce"));
+        let mut events = client.watch(request).await.map_err(Error::Call)?.into_inner();
+        let mut initial = Some(Vec::new());
+        while let Some(event) = events.message().await.map_err(Error::Call)? {
+            let is_removed = event.r#type() == Type::Removed;
+            match (event.r#type(), event.container, &mut initial) {
+                (Type::Synced, _, Some(_)) => {
+                    self.change(|store| store.replace(initial.take().unwrap_or_default(), Instant::now()));
+                    self.problem.send_replace(None);
+                }
+                (Type::Updated | Type::Removed, Some(container), Some(initial)) => {
+                    initial.push(StoredContainer { container: container.into(), is_removed });
+                }
+                (Type::Updated | Type::Removed, Some(container), None) => self.put(container, is_removed),
+                _ => {}
+            }
+        }
+        Err(Error::Call(Status::unavailable("the server has ended the watch")))
+    }
+}
