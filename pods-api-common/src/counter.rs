@@ -25,6 +25,19 @@ pub struct Counters {
     pub over_share: u64,
 }
 
+/// An index of the array `pods_unreported`. Its numbers show whether the server knows all cgroups of pods.
+#[repr(u32)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CgroupCount {
+    /// The new cgroups that may belong to a pod, but got no event.
+    Unreported = 0,
+    /// The new cgroups that got an event.
+    Reported = 1,
+    /// The ID of the machine's newest cgroup. IDs only increase.
+    Newest = 2,
+}
+
 impl Counters {
     /// Returns each reason for missing events with its count. The names are those of the metric's label.
     #[must_use]

@@ -14,7 +14,7 @@ mod process;
 mod tracked;
 
 pub use cgroup::{CgroupEntry, ENTRY_VERSION, EntryTooLong, FLAG_CONTAINER, FLAG_NAMED};
-pub use counter::Counters;
+pub use counter::{CgroupCount, Counters};
 pub use event::{EventHeader, EventKind, PATH_BYTES, PathEvent, path_hash};
 pub use process::{ENDED_KEEP_NANOS, ENDED_SLOTS, EndedProcess, PeerState, ProcessEntry};
 pub use tracked::{MAP_ENTRIES, POD_CONTAINERS, POD_PROCESSES, RecentCount, Role, TrackedCgroup};
@@ -37,7 +37,9 @@ pub mod map {
     pub const CGROUPS: &str = "pods_cgroups";
     /// The same entries as in [`CGROUPS`], with room for [`MAP_ENTRIES`](crate::MAP_ENTRIES).
     pub const LARGE_CGROUPS: &str = "pods_cgroups16k";
-    /// The number of new cgroups that may belong to a pod, but got no event. A `u64` at index 0.
+    /// Per-CPU numbers of the events that are only counted, in the order of [`EventKind::ALL`](crate::EventKind::ALL).
+    pub const UNSENT: &str = "pods_unsent";
+    /// A `u64` for each [`CgroupCount`](crate::CgroupCount).
     pub const UNREPORTED: &str = "pods_unreported";
 }
 

@@ -1,51 +1,41 @@
 //! Sends events to the ring buffer, and counts sent and lost events.
 //!
-//! Waking the reader costs far more than an event, because it takes an interrupt. So events of ordinary processes, of
-//! which a pod can cause any number, wait in the buffer. They get only half of it, so that they displace no other
-//! event. All other events wake the reader at once.
+//! Each event wakes the reader, which takes an interrupt. A pod can start any number of ordinary processes, and the server
+//! reads their maps when it needs them. So their events are only counted.
 
 use core::mem::size_of;
 use core::ptr::from_ref;
 
-use aya_ebpf::bindings::{BPF_RB_AVAIL_DATA, BPF_RB_FORCE_WAKEUP, BPF_RB_NO_WAKEUP, BPF_RB_RING_SIZE};
-use aya_ebpf::helpers::generated::{bpf_ringbuf_output, bpf_ringbuf_query};
-use pods_api_common::{Counters, EventHeader, EventKind, PATH_BYTES, PathEvent};
+use aya_ebpf::bindings::BPF_RB_FORCE_WAKEUP;
+use aya_ebpf::helpers::generated::bpf_ringbuf_output;
+use pods_api_common::{CgroupCount, Counters, EventHeader, EventKind, PATH_BYTES, PathEvent};
 
-use crate::maps::{COUNTERS, EVENTS, UNREPORTED};
-
-/// Waiting events wake the reader when they fill this part of the buffer. An exit waits until they are read.
-const WAITING_SHARE: u64 = 16;
+use crate::maps::{COUNTERS, EVENTS, UNREPORTED, UNSENT};
 
 /// Sends an event without a path.
 #[inline(always)]
 pub fn report(kind: EventKind, cgroup_id: u64, pid: u32, value: u32) {
     let header = EventHeader { kind: kind as u32, path_bytes: 0, cgroup_id, pid, value };
-    let mut flags = BPF_RB_FORCE_WAKEUP;
-    if matches!(kind, EventKind::ProcessAttached | EventKind::ProcessExecuted | EventKind::ProcessExited) {
-        let (used, size) = (query(BPF_RB_AVAIL_DATA), query(BPF_RB_RING_SIZE));
-        if used >= size / 2 {
-            return count(|counters| &mut counters.over_share);
-        }
-        if used < size / WAITING_SHARE {
-            flags = BPF_RB_NO_WAKEUP;
-        }
-    }
-    count_outcome(EVENTS.output(header, flags.into()).is_ok());
+    count_outcome(EVENTS.output(header, BPF_RB_FORCE_WAKEUP.into()).is_ok());
 }
 
-/// Returns a property of the ring buffer.
+/// Counts an event of an ordinary process.
 #[inline(always)]
-fn query(property: u32) -> u64 {
-    // SAFETY: the map is a ring buffer. The helper returns 0 for an unknown property.
-    unsafe { bpf_ringbuf_query(from_ref(&EVENTS).cast_mut().cast(), property.into()) }
+pub fn count_unsent(kind: EventKind) {
+    if let Some(counts) = UNSENT.get_ptr_mut(0) {
+        // SAFETY: as in `count`.
+        let counts = unsafe { &mut *counts };
+        counts[kind as usize - 1] += 1;
+    }
 }
 
 /// Sends the event of a new cgroup. [`path::read`](crate::path::read) has written the path into the event, and has
 /// returned its length.
 #[inline(always)]
-pub fn report_path(event: &mut PathEvent, length: usize, cgroup_id: u64) {
+pub fn report_path(event: &mut PathEvent, length: usize, cgroup_id: u64) -> Option<()> {
     if length >= PATH_BYTES {
-        return count(|counters| &mut counters.path_too_long);
+        count(|counters| &mut counters.path_too_long);
+        return omit_cgroup();
     }
     event.header = EventHeader {
         kind: EventKind::CgroupCreated as u32,
@@ -60,16 +50,22 @@ pub fn report_path(event: &mut PathEvent, length: usize, cgroup_id: u64) {
     // less than `PATH_BYTES`.
     let outcome = unsafe { bpf_ringbuf_output(ring, from_ref(event).cast_mut().cast(), bytes, flags) };
     count_outcome(outcome == 0);
+    *cgroup_count(if outcome == 0 { CgroupCount::Reported } else { CgroupCount::Unreported })? += 1;
+    Some(())
 }
 
 /// Counts a new cgroup that gets no event, although it may belong to a pod. Returns `None`, which ends the program.
 #[inline(always)]
 pub fn omit_cgroup() -> Option<()> {
-    let count = UNREPORTED.get_ptr_mut(0)?;
-    // SAFETY: the map exists as long as the program, and no other program writes it at the same time.
-    let count = unsafe { &mut *count };
-    *count = count.wrapping_add(1);
+    *cgroup_count(CgroupCount::Unreported)? += 1;
     None
+}
+
+/// A number about new cgroups. Only `pods_mkdir` may call this.
+#[inline(always)]
+pub fn cgroup_count(which: CgroupCount) -> Option<&'static mut u64> {
+    // SAFETY: the map exists as long as the program, and no other program writes it at the same time.
+    UNREPORTED.get_ptr_mut(which as u32).map(|count| unsafe { &mut *count })
 }
 
 #[inline(always)]

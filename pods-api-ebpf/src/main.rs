@@ -19,9 +19,9 @@ mod processes;
 use aya_ebpf::macros::raw_tracepoint;
 use aya_ebpf::programs::RawTracePointContext;
 use aya_log_ebpf::debug;
-use pods_api_common::{EventKind, PATH_BYTES, PeerState};
+use pods_api_common::{CgroupCount, EventKind, PATH_BYTES, PeerState};
 
-use crate::events::{count, omit_cgroup, report, report_path};
+use crate::events::{cgroup_count, count, count_unsent, omit_cgroup, report, report_path};
 use crate::kernel::{Cgroup, Task, current_tgid};
 use crate::maps::{CGROUPS, FIRSTS, LARGE_CGROUPS};
 
@@ -35,11 +35,20 @@ use crate::maps::{CGROUPS, FIRSTS, LARGE_CGROUPS};
 #[raw_tracepoint(tracepoint = "cgroup_mkdir")]
 fn pods_mkdir(ctx: RawTracePointContext) -> Option<()> {
     let cgroup = Cgroup::of_cgroup2(ctx.arg(0))?;
+    let id = cgroup.id()?;
+    report_cgroup(&ctx, cgroup, id);
+    // This comes last, so that the other counts include each cgroup up to the newest.
+    *cgroup_count(CgroupCount::Newest)? = id;
+    Some(())
+}
+
+#[inline(always)]
+fn report_cgroup(ctx: &RawTracePointContext, cgroup: Cgroup, id: u64) -> Option<()> {
     // A deeper cgroup could be in a container although no owner is found.
     if cgroup.level()? > cgroups::MAX_DEPTH {
         return omit_cgroup();
     }
-    let (id, parent) = (cgroup.id()?, cgroup.parent()?);
+    let parent = cgroup.parent()?;
     let path = path::below_mount(cgroup, ctx.arg(1))?;
     if !path::is_in_root(path)? {
         return None;
@@ -58,8 +67,8 @@ fn pods_mkdir(ctx: RawTracePointContext) -> Option<()> {
         }
         Some(owner) => cgroups::admit_nested_event(owner).or_else(omit_cgroup)?,
     }
-    report_path(event, length, id);
-    debug!(&ctx, "cgroup {} created", id);
+    report_path(event, length, id)?;
+    debug!(ctx, "cgroup {} created", id);
     Some(())
 }
 
@@ -116,7 +125,7 @@ fn pods_attach(ctx: RawTracePointContext) -> Option<()> {
         // The process was not in a pod.
         None => return None,
     };
-    report(EventKind::ProcessAttached, id, pid, 0);
+    count_unsent(EventKind::ProcessAttached);
     debug!(&ctx, "process {} attached to cgroup {}", pid, id);
     Some(())
 }
@@ -141,14 +150,13 @@ fn pods_fork(ctx: RawTracePointContext) -> Option<()> {
 /// `p` is the current task.
 #[raw_tracepoint(tracepoint = "sched_process_exec")]
 fn pods_exec(ctx: RawTracePointContext) -> Option<()> {
-    let id = cgroups::current_owner()?;
     let pid = current_tgid()?;
     // The map may have been full at the fork.
     if processes::cgroup_of(pid).is_none() {
-        processes::remember(pid, id);
+        processes::remember(pid, cgroups::current_owner()?);
     }
-    report(EventKind::ProcessExecuted, id, pid, 0);
-    debug!(&ctx, "process {} executed in cgroup {}", pid, id);
+    count_unsent(EventKind::ProcessExecuted);
+    debug!(&ctx, "process {} executed", pid);
     Some(())
 }
 
@@ -161,11 +169,11 @@ fn pods_exit(ctx: RawTracePointContext) -> Option<()> {
         return None;
     }
     let pid = current_tgid()?;
-    let is_known = processes::cgroup_of(pid).is_some();
-    let id = match cgroups::current_owner() {
+    let known = processes::cgroup_of(pid);
+    let id = match known.or_else(cgroups::current_owner) {
         Some(id) => id,
         // The first process of a privileged container can leave its pod.
-        None if is_known || processes::is_first(pid) => Task::current().cgroup()?.id()?,
+        None if processes::is_first(pid) => Task::current().cgroup()?.id()?,
         None => return None,
     };
     let wait_status = Task(ctx.arg(0)).wait_status()?;
@@ -176,10 +184,10 @@ fn pods_exit(ctx: RawTracePointContext) -> Option<()> {
     if FIRSTS.remove(pid).is_ok() {
         report(EventKind::FirstProcessExited, id, pid, wait_status);
     }
-    if is_known && !processes::remove(pid) {
+    if known.is_some() && !processes::remove_from(pid, id) {
         return None;
     }
-    report(EventKind::ProcessExited, id, pid, 0);
+    count_unsent(EventKind::ProcessExited);
     debug!(&ctx, "process {} of cgroup {} exited", pid, id);
     Some(())
 }

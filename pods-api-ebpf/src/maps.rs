@@ -7,8 +7,8 @@
 use aya_ebpf::btf_maps::{Array, HashMap, PerCpuArray, RingBuf};
 use aya_ebpf::macros::btf_map;
 use pods_api_common::{
-    CgroupEntry, Counters, ENDED_SLOTS, EndedProcess, EventHeader, MAP_ENTRIES, PathEvent, ProcessEntry,
-    TrackedCgroup,
+    CgroupEntry, Counters, ENDED_SLOTS, EndedProcess, EventHeader, EventKind, MAP_ENTRIES, PathEvent,
+    ProcessEntry, TrackedCgroup,
 };
 
 /// The ring buffer with the events. The loader can change its size.
@@ -19,10 +19,13 @@ pub static EVENTS: RingBuf<EventHeader, { 512 * 1024 }> = RingBuf::new();
 #[btf_map(name = "pods_counters")]
 pub static COUNTERS: PerCpuArray<Counters, 1> = PerCpuArray::new();
 
-/// The number of new cgroups that may belong to a pod, but got no event. Only `pods_mkdir` writes it, and the kernel runs
-/// that program under a lock. While the number stays the same, the server knows all cgroups of pods without a scan.
+/// The numbers of the events that are only counted, by their kind, for each CPU.
+#[btf_map(name = "pods_unsent")]
+pub static UNSENT: PerCpuArray<[u64; EventKind::ALL.len()], 1> = PerCpuArray::new();
+
+/// Each `CgroupCount`. Only `pods_mkdir` writes them, and the kernel runs that program under a lock.
 #[btf_map(name = "pods_unreported")]
-pub static UNREPORTED: Array<u64, 1> = Array::new();
+pub static UNREPORTED: Array<u64, 3> = Array::new();
 
 /// The cgroups whose events are reported: those that root or the node's user has created from `kubepods` down to the
 /// containers.

@@ -35,7 +35,15 @@ pub fn remember(pid: u32, cgroup_id: u64) {
 #[inline(always)]
 pub fn remove(pid: u32) -> bool {
     // A lookup is cheaper than a removal, because it takes no lock.
-    let Some(cgroup_id) = cgroup_of(pid).filter(|_| PROCESSES.remove(pid).is_ok()) else { return false };
+    cgroup_of(pid).is_some_and(|cgroup_id| remove_from(pid, cgroup_id))
+}
+
+/// Like [`remove`], if the cgroup of the entry is known.
+#[inline(always)]
+pub fn remove_from(pid: u32, cgroup_id: u64) -> bool {
+    if PROCESSES.remove(pid).is_err() {
+        return false;
+    }
     if let Some(pod) = pod_of(cgroup_id) {
         pod.processes = pod.processes.saturating_sub(1);
     }

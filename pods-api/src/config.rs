@@ -83,6 +83,8 @@ pub(crate) struct Config {
     /// The address of the admin listener. `None` for no listener.
     pub admin: Option<SocketAddr>,
     pub rates: RateConfig,
+    /// Whether the operator has not set a rate.
+    pub is_default_rate: bool,
     pub policy: Policy,
     /// The number of events that can wait for a slow watch.
     pub watch_buffer: usize,

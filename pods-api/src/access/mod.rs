@@ -19,7 +19,7 @@ pub use identity::{Identify, Identity};
 pub(crate) use peer::lacks_peer_pidfd;
 pub use peer::{Peer, PeerKey};
 pub use policy::{Decision, Policy};
-pub(crate) use process::{has_proc_of_this_namespace, is_alive, start_ticks};
+pub(crate) use process::{has_proc_of_this_namespace, is_alive};
 pub use rate::{RateClass, RateConfig, RateLimited};
 pub use resource::{Exhausted, Resource, ResourceLimits, Scope};
 pub use rule::{Rule, RuleError, Subject};

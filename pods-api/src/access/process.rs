@@ -105,7 +105,7 @@ fn has_mapped_users(pid: Pid) -> bool {
 }
 
 /// The start time of a process, in clock ticks since the boot. `pid` can be `self`.
-pub(crate) fn start_ticks(pid: &str) -> Option<u64> {
+pub(super) fn start_ticks(pid: &str) -> Option<u64> {
     Stat::from_file(format!("/proc/{pid}/stat")).ok().map(|stat| stat.starttime)
 }
 

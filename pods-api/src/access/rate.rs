@@ -32,8 +32,10 @@ pub enum RateClass {
     Unadmitted,
 }
 
-/// How many lookups a caller may make at once. A security agent looks up every process of the node when it starts. Each
-/// of these lookups reads `/proc`, and takes up to 0.4 ms.
+/// Lookups a second and in a burst, unless the operator sets a rate. A tracer on a dense node looks up 10,000 processes
+/// when it starts, and then 2,000 keys a second.
+const DEFAULT_LOOKUPS: [NonZeroU32; 2] = [NonZeroU32::new(2500).unwrap(), NonZeroU32::new(12_000).unwrap()];
+/// How many lookups a caller may make at once if the operator has set a rate.
 const LOOKUPS_AT_ONCE: NonZeroU32 = NonZeroU32::new(1000).unwrap();
 
 /// The least limits of the Kubernetes API: requests a second, and in a burst. The API server has no limit for a client,
@@ -68,6 +70,8 @@ pub struct RateLimited {
 #[derive(Debug)]
 pub(super) struct RateLimits {
     config: RateConfig,
+    /// Whether [`DEFAULT_LOOKUPS`] applies.
+    pub(super) is_default_rate: bool,
     /// How many watches a caller may open at once: as many as it may have open.
     watches: NonZeroU32,
     /// The bucket for [`RateClass::Pods`] that all callers share with [`Scope::Server`].
@@ -116,7 +120,7 @@ impl Default for RateConfig {
 impl RateLimits {
     pub(super) fn new(config: RateConfig, watches: usize) -> Self {
         let watches = u32::try_from(watches).ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MAX);
-        Self { config, watches, shared: bucket(config.per_second, config.burst) }
+        Self { config, is_default_rate: false, watches, shared: bucket(config.per_second, config.burst) }
     }
 
     /// Creates full buckets for a caller.
@@ -130,7 +134,7 @@ impl RateLimits {
                 Scope::Peer => bucket(per_second, burst),
                 Scope::Server => self.shared.clone(),
             },
-            bucket(per_second, LOOKUPS_AT_ONCE.max(burst)),
+            at_least(if self.is_default_rate { DEFAULT_LOOKUPS } else { [per_second, LOOKUPS_AT_ONCE] }),
             bucket(per_second, self.watches.max(burst)),
             others(),
             at_least(HTTP_LISTS),

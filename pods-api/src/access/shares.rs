@@ -79,6 +79,12 @@ impl Shares {
         Self { totals: Arc::new(totals), rates, known: Mutex::default() }
     }
 
+    /// Sets whether the rate is the default, and not the operator's choice. Then lookups have a higher one.
+    pub(crate) fn with_default_rate(mut self, is_default: bool) -> Self {
+        self.rates.is_default_rate = is_default;
+        self
+    }
+
     /// Returns the share of a caller. Creates it if the caller is new.
     pub fn of(&self, caller: &PeerKey) -> Arc<Share> {
         let mut known = lock(&self.known);

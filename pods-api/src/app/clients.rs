@@ -20,7 +20,7 @@ use crate::api::grpc::GrpcServer;
 use crate::config::Config;
 use crate::net::transport::{Listener, Reactor, ReactorConfig, ShutdownOutcome};
 use crate::service::{RefusalLog, Service};
-use crate::source::kernel::Locator;
+use crate::source::kernel::{ContainerThread, Locator};
 use crate::watch::Hub;
 
 /// How long calls may take to end after a stop signal.
@@ -43,6 +43,7 @@ pub(super) struct ClientServer {
     pub(super) kubernetes: Option<Arc<KubernetesEndpoint>>,
     pub(super) health: Health,
     pub(super) reactor: Reactor,
+    containers: ContainerThread,
 }
 
 impl ClientServer {
@@ -59,6 +60,13 @@ impl ClientServer {
             pipeline.kernel.view.clone(),
             pipeline.store.clone(),
         ));
+        let containers = ContainerThread::spawn(
+            pipeline.hub.containers().clone(),
+            locator.clone(),
+            pipeline.kernel.view.clone(),
+            pipeline.store.clone(),
+        )
+        .map_err(AppError::start("the containers thread"))?;
         let service = Arc::new(Service {
             store: pipeline.store.clone(),
             hub: pipeline.hub.clone(),
@@ -95,6 +103,7 @@ impl ClientServer {
             kubernetes: kubernetes.transpose()?,
             health,
             reactor,
+            containers,
         })
     }
 
@@ -205,7 +214,10 @@ impl ClientServer {
             self.kubernetes.as_ref().is_none_or(|kubernetes| kubernetes.server.is_running());
         let has_worker_panicked =
             self.reactor.monitor().status().workers.iter().any(|worker| !worker.is_running);
-        has_worker_panicked.then_some("worker").or((!is_http_running).then_some("http"))
+        has_worker_panicked
+            .then_some("worker")
+            .or((!is_http_running).then_some("http"))
+            .or(self.containers.has_panicked().then_some("containers"))
     }
 
     /// Ends the watches, and waits for other calls to end. Call this after [`ClientServer::stop_accepting`], so that

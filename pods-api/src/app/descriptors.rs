@@ -32,6 +32,7 @@ pub(crate) fn make_room(config: &Config) -> Shares {
         );
     }
     Shares::with_forwarded_streams(ResourceLimits { connections, ..config.limits }, config.rates, streams)
+        .with_default_rate(config.is_default_rate)
 }
 
 /// Divides descriptors between connections and forwarded streams. Each can need a second one, to the API server.

@@ -5,8 +5,9 @@ use std::error::Error as _;
 
 use bytes::Bytes;
 use pods_api_proto::v1alpha1::EventType;
+use tonic::transport::Channel;
 
-use super::containers::{ListedContainer, containers};
+use super::containers::{ListedContainer, add_processes, containers};
 use super::error::ClientError;
 use super::output::{Printer, print_note};
 use super::pods::{PodClient, ShownPod};
@@ -49,7 +50,7 @@ pub(super) async fn print_pod_changes(
     follow(
         client,
         hides_replaced,
-        |events, is_first| {
+        async |events, is_first| {
             if is_first && only_changes { Ok(()) } else { printer.events(&events) }
         },
     )
@@ -59,13 +60,14 @@ pub(super) async fn print_pod_changes(
 /// Prints containers and their changes until the watch ends, as [`print_pod_changes`] does for pods.
 pub(super) async fn print_container_changes(
     client: PodClient,
+    channel: &Channel,
     mut printer: Printer,
     only_changes: bool,
 ) -> Result<(), ClientError> {
     // By namespace, pod and name.
     let mut printed: HashMap<[String; 3], ListedContainer> = HashMap::new();
     let hides_replaced = !printer.prints_event_types();
-    follow(client, hides_replaced, |events, is_first| {
+    follow(client, hides_replaced, async |events, is_first| {
         let (deleted, current): (Vec<_>, Vec<_>) =
             events.into_iter().partition(|(kind, _)| *kind == EventType::Deleted);
         let list =
@@ -75,7 +77,9 @@ pub(super) async fn print_container_changes(
             printed.remove(&container.key());
             changes.push((EventType::Deleted, container));
         }
-        for container in list(current)? {
+        let mut current = list(current)?;
+        add_processes(&mut current, channel).await;
+        for container in current {
             let last = printed.insert(container.key(), container.clone());
             if last.as_ref().is_none_or(|last| *last != container && printer.shows_change(last, &container)) {
                 let kind = if last.is_none() { EventType::Added } else { EventType::Modified };
@@ -92,7 +96,7 @@ pub(super) async fn print_container_changes(
 async fn follow(
     mut client: PodClient,
     hides_replaced: bool,
-    mut print: impl FnMut(Vec<PodEvent>, bool) -> Result<(), ClientError>,
+    mut print: impl AsyncFnMut(Vec<PodEvent>, bool) -> Result<(), ClientError>,
 ) -> Result<(), ClientError> {
     let mut events = client.watch().await?;
     // The newest state of each selected pod, by UID. A DELETED event contains only the pod's identity.
@@ -113,7 +117,7 @@ async fn follow(
             // The server sends the pods in UID order. Print them by namespace and name.
             initial.sort_by_cached_key(|(_, pod): &PodEvent| pod.row.cells()[..2].to_vec());
             let missing = client.missing(initial.iter().map(|(_, pod)| pod));
-            print(initial, true)?;
+            print(initial, true).await?;
             for name in missing {
                 print_note(&format!("no pod {name} yet; waiting for it"))?;
             }
@@ -141,7 +145,7 @@ async fn follow(
         match &mut initial {
             Some(initial) => initial.push(change),
             None if is_replaced && hides_replaced => {}
-            None => print(vec![change], false)?,
+            None => print(vec![change], false).await?,
         }
     }
 }

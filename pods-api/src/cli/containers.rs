@@ -5,11 +5,12 @@ use pods_api_proto::k8s::io::api::core::v1::{
 };
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
+use tonic::transport::Channel;
 
+use super::container_stream::first_processes;
 use super::error::ClientError;
 use super::output::Printable;
 use super::pods::ShownPod;
-use super::processes::main_processes;
 use crate::columns::{HIDDEN, Shown, is_sidecar};
 use crate::pod::Now;
 use crate::util::durations::format_duration;
@@ -107,12 +108,16 @@ pub(super) fn containers(pods: &[ShownPod]) -> Result<Vec<ListedContainer>, Clie
     if all.is_empty() {
         return if pods.is_empty() { Ok(all) } else { Err(ClientError::HiddenContainers) };
     }
-    let processes = main_processes();
-    // Before a container runs, the runtime has a process of its own in the cgroup.
-    for container in all.iter_mut().filter(|container| container.state == RUNNING) {
-        container.pid = processes.get(&container.id).copied();
-    }
     Ok(all)
+}
+
+/// Adds the PIDs of the containers that run.
+pub(super) async fn add_processes(containers: &mut [ListedContainer], channel: &Channel) {
+    let mut running = containers.iter_mut().filter(|container| container.state == RUNNING).peekable();
+    if running.peek().is_some() {
+        let processes = first_processes(channel).await;
+        running.for_each(|container| container.pid = processes.get(&container.id).copied());
+    }
 }
 
 /// Lists the containers of one pod. `shows_states` is whether the caller's access rule shows the states of containers.

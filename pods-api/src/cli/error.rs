@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 use super::json_path::IndexError;
-use super::network_namespace::NetworkNamespaceError;
+use super::linux_namespace::LinuxNamespaceError;
 use super::selection::NamedPod;
 use crate::config::KUBELET_SOCKET;
 
@@ -149,7 +149,7 @@ pub(super) enum ClientError {
     )]
     NoSuchProcess(String),
     #[error(transparent)]
-    NetworkNamespace(#[from] NetworkNamespaceError),
+    LinuxNamespace(#[from] LinuxNamespaceError),
     /// `elsewhere` are the pods with these names in other namespaces. `is_of_pods` is false if the user asked for
     /// containers.
     #[error("{}", no_such_pods(.names, .elsewhere, *.is_of_pods))]

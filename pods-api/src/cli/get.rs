@@ -10,7 +10,7 @@ use super::arguments::parse_duration;
 use super::changes::{print_container_changes, print_pod_changes};
 use super::completion::{output_format, resource_or_pod};
 use super::connect::{connect, connect_to_pods_api, wait_for_default_server};
-use super::containers::{STATES, container_fields, containers};
+use super::containers::{STATES, add_processes, container_fields, containers};
 use super::error::ClientError;
 use super::go_template::GoTemplate;
 use super::json_path::JsonPath;
@@ -161,14 +161,14 @@ impl Get {
         }
         let client = PodClient::new(channel.clone(), selection, fields, grant.visible_fields.clone());
         if self.watch {
-            note_failing_sources(channel).await?;
+            note_failing_sources(channel.clone()).await?;
             let options = self.table_options(&client.selection);
             let printer = Printer::new(self.output, options).with_event_types(self.output_watch_events);
             *is_watching = true;
             return if is_of_pods {
                 print_pod_changes(client, printer, self.watch_only).await
             } else {
-                print_container_changes(client, printer, self.watch_only).await
+                print_container_changes(client, &channel, printer, self.watch_only).await
             };
         }
         let pods = client.list().await?;
@@ -185,6 +185,7 @@ impl Get {
                 let owner = if selection.names.is_empty() { "" } else { " of the named pods" };
                 subject = format!("containers{owner} in the state {}", self.state.join(" or "));
             }
+            add_processes(&mut containers, &channel).await;
             self.print(resource, containers, selection, &selection.describe_empty(&subject, &grant))?;
         }
         note_failing_sources(channel.clone()).await?;

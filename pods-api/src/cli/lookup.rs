@@ -1,4 +1,4 @@
-//! `lookup`: finds one pod by its UID, name, address, container, process, cgroup or network namespace. Can wait
+//! `lookup`: finds one pod by its UID, name, address, container, process, cgroup or Linux namespace. Can wait
 //! until the pod exists.
 
 use std::path::Path;
@@ -24,8 +24,8 @@ use super::connect::{
 };
 use super::containers::short_id;
 use super::error::ClientError;
+use super::linux_namespace::LinuxNamespace;
 use super::lookup_key::{KeyArguments, container_of_path, other_meaning};
-use super::network_namespace::NetworkNamespace;
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
 use super::pods::{ShownPod, full_name, note_hidden_namespaces, own_grant, pods_named};
 use super::status::note_failing_sources;
@@ -85,8 +85,8 @@ impl Lookup {
         let grant = own_grant(channel.clone()).await?;
         let word = self.key.word().map(str::to_owned);
         let (start, wait) = (Instant::now(), self.wait.unwrap_or_default());
-        let key = match word.as_deref().and_then(NetworkNamespace::parse) {
-            Some(namespace) => Some(Key::PodUid(namespace.pod_uid(wait).await?)),
+        let key = match word.as_deref().and_then(LinuxNamespace::parse) {
+            Some(namespace) => Some(namespace.key(&channel, wait).await?),
             None => self.key.key(self.namespace.as_deref().unwrap_or_default()),
         };
         let max = if has_any_namespace(key.as_ref()) { NAMESPACE_WAIT } else { MAX_CALL_WAIT };
@@ -109,7 +109,7 @@ impl Lookup {
         if found.is_deleted {
             print_note("the pod has left this node; this is its last known state")?;
         } else if found.is_address_released {
-            print_note("the pod has finished and released this address")?;
+            print_note("the pod has finished or lost its sandbox, and has released this address")?;
         }
         let options =
             TableOptions { with_namespace: true, without_header: self.no_headers, ..Default::default() };

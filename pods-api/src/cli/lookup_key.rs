@@ -8,7 +8,7 @@ use pods_api_proto::podsapi::v1::NamespacedName;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 
 use super::completion::{pod, pod_or_path};
-use super::network_namespace::NetworkNamespace;
+use super::linux_namespace::LinuxNamespace;
 use super::selection::NamedPod;
 use crate::source::kernel::is_uid;
 
@@ -34,7 +34,8 @@ const STATISTICS: &str = "Memory cgroup stats for ";
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(super) struct KeyArguments {
-    /// A name, UID or IP of the pod, the ID of a process or container in it, the path of its network namespace or
+    /// A name, UID or IP of the pod, the ID of a process or container in it, a namespace as `mnt:[INODE]`, `net:[INODE]` or
+    /// `pid:[INODE]`, the path of its network namespace or
     /// of one of its logs or volumes, or what --cgroup takes. NAMESPACE/NAME works, too
     #[arg(value_name = "POD", add = pod_or_path(), value_parser = parse_word)]
     pod: Option<String>,
@@ -195,7 +196,7 @@ fn parse_word(text: &str) -> Result<String, String> {
     if text.trim().contains('\n') {
         return Err("it has several lines; look up one at a time".to_owned());
     }
-    if text.starts_with('/') && key_of(text).is_none() && NetworkNamespace::parse(text).is_none() {
+    if text.starts_with('/') && key_of(text).is_none() && LinuxNamespace::parse(text).is_none() {
         return Err(
             "the path names no pod; give the path of a log, volume, cgroup, network namespace or process"
                 .to_owned(),

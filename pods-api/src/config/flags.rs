@@ -133,9 +133,9 @@ pub struct ServeArgs {
     pub(super) cgroup_root: CgroupRoot,
 
     /// ListPods and GetPod calls per second of each caller. Also the limit for Lookup, and for each other kind of call.
-    /// The Kubernetes API allows at least 250 lists and 1000 gets
-    #[arg(long, env = "PODS_API_RATE_LIMIT_QPS", default_value = "100", value_name = "N", help_heading = LIMITS)]
-    pub(super) rate_limit_qps: NonZeroU32,
+    /// The Kubernetes API allows at least 250 lists and 1000 gets [default: 100, and 2500 for Lookup]
+    #[arg(long, env = "PODS_API_RATE_LIMIT_QPS", value_name = "N", help_heading = LIMITS)]
+    pub(super) rate_limit_qps: Option<NonZeroU32>,
     /// ListPods and GetPod calls that a caller can make in a burst before the rate limit applies
     #[arg(long, env = "PODS_API_RATE_LIMIT_BURST", default_value = "10", value_name = "N", help_heading = LIMITS)]
     pub(super) rate_limit_burst: NonZeroU32,

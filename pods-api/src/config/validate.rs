@@ -95,9 +95,10 @@ impl ServeArgs {
             tombstone_ttl: Duration::from_secs(self.tombstone_seconds.into()),
             cgroup_root: self.cgroup_root.clone(),
             admin,
+            is_default_rate: self.rate_limit_qps.is_none(),
             rates: RateConfig {
                 scope: self.rate_limit_scope,
-                per_second: self.rate_limit_qps,
+                per_second: self.rate_limit_qps.unwrap_or(RateConfig::default().per_second),
                 burst: self.rate_limit_burst,
             },
             policy: match self.allow {

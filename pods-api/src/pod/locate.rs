@@ -47,6 +47,11 @@ pub trait Locate: Debug + Send + Sync {
     /// Returns up to `limit` containers and sandboxes whose IDs begin with `prefix`, in order.
     fn containers(&self, prefix: &str, limit: usize, pods: &Snapshot) -> Vec<PodLocation>;
 
+    /// Whether the kernel has reported a cgroup that searches do not find yet. The waker is woken when they do.
+    fn is_behind(&self) -> bool {
+        false
+    }
+
     /// Wakes `waker` whenever a search may have another result.
     fn add_waker(&self, waker: &Waker);
 }

@@ -55,6 +55,11 @@ impl Snapshot {
         self.table.get(uid)
     }
 
+    /// Like [`Snapshot::get`], but also returns the last state of a deleted pod.
+    pub(crate) fn get_or_deleted(&self, uid: &str) -> Option<&Arc<Record>> {
+        self.get(uid).or_else(|| self.tombstones().get(uid).map(|tombstone| &tombstone.record))
+    }
+
     /// The pods with this name, in UID order. There can be several while an old one terminates.
     pub fn by_name<'a>(
         &'a self,

@@ -25,6 +25,7 @@ pub struct PodSketch {
     container_ids: Vec<String>,
     service_account: String,
     is_on_host_network: bool,
+    pub(crate) has_sandbox: bool,
     /// When the pod has succeeded, in seconds since 1970.
     finished_at: Option<i64>,
     padding: usize,
@@ -43,6 +44,7 @@ impl PodSketch {
             container_ids: Vec::new(),
             service_account: String::new(),
             is_on_host_network: false,
+            has_sandbox: true,
             finished_at: None,
             padding: 0,
             generation: 0,
@@ -134,6 +136,12 @@ impl PodSketch {
         put_varint_field(&mut spec, 11, u64::from(self.is_on_host_network));
         let mut status = Vec::new();
         put_length_field(&mut status, 1, if self.finished_at.is_some() { b"Succeeded" } else { b"Running" });
+        if !self.has_sandbox {
+            let mut condition = Vec::new();
+            put_length_field(&mut condition, 1, b"PodReadyToStartContainers");
+            put_length_field(&mut condition, 2, b"False");
+            put_length_field(&mut status, 2, &condition);
+        }
         for ip in &self.ips {
             let mut entry = Vec::new();
             put_length_field(&mut entry, 1, ip.as_bytes());

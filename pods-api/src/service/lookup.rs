@@ -82,6 +82,14 @@ impl Search<'_> {
             LookupKey::CgroupPath(path) => self.locate.cgroup_path(path, self.pods),
             LookupKey::Cgroup(id) => self.locate.cgroup(*id, self.pods),
         };
+        // A cgroup never changes its pod. One of a hidden pod and one of the host must get the same answer.
+        let is_out_of_sight = || match &located {
+            Located::Found(location) => self.record(&location.pod).is_some_and(|pod| !self.may_see(pod)),
+            other => matches!(other, Located::Never(_)),
+        };
+        if matches!(key, LookupKey::Cgroup(_)) && self.grant.namespaces.is_some() && is_out_of_sight() {
+            return Err(LookupError::Final(Refusal::NotFound(format!("{} not found", key.subject()))));
+        }
         match located {
             Located::Found(location) => self.find_location(key, &location),
             // The reason can describe processes and cgroups outside of the namespaces that this caller may see.
@@ -94,12 +102,12 @@ impl Search<'_> {
     }
 
     /// Like [`Search::find`], but never reads `/proc`: before Linux 6.8, that waits while a container starts.
-    pub(super) fn find_at_once(&self, key: &LookupKey) -> Option<FoundPod> {
+    pub(super) fn find_at_once(&self, key: &LookupKey) -> Option<Result<FoundPod, LookupError>> {
         match key {
             LookupKey::Process(pid) => {
-                self.find_location(key, &self.locate.recorded_process(*pid, self.pods)?).ok()
+                Some(self.find_location(key, &self.locate.recorded_process(*pid, self.pods)?))
             }
-            _ => self.find(key).ok(),
+            _ => Some(self.find(key)),
         }
     }
 
@@ -126,7 +134,7 @@ impl Search<'_> {
 
     /// Finds the pod that has an address, or else the last one that had it recently.
     ///
-    /// The status of a finished pod still shows its address, but the next pod can have it already.
+    /// The status of a pod that has finished or lost its sandbox still shows its address, but the next pod can have it.
     fn find_by_address(&self, key: &LookupKey, ip: IpAddr) -> Result<FoundPod, LookupError> {
         let pods = || self.pods.by_ip(ip).filter(|record| self.may_see(record));
         let (mut active, mut terminating, mut finished) = (Vec::new(), Vec::new(), Vec::new());
@@ -136,7 +144,7 @@ impl Search<'_> {
                 view if view.host_network => {
                     return Err(LookupError::Final(self.shared_address(ip, &pods().collect::<Vec<_>>())));
                 }
-                view if view.is_finished() => finished.push(pod),
+                view if view.is_finished() || view.has_lost_sandbox() => finished.push(pod),
                 view if view.deletion_timestamp.is_some() => terminating.push(pod),
                 _ => active.push(pod),
             }
@@ -156,6 +164,8 @@ impl Search<'_> {
         let oldest = now.saturating_sub_unsigned(self.released_for.as_secs());
         let released = |pod: &Record| match pod.view() {
             view if view.is_finished() => view.last_exit_time(),
+            // The time is unknown, so every other pod that had the address comes first.
+            view if view.has_lost_sandbox() && view.deletion_timestamp.is_none() => Some(oldest),
             _ => Some(now),
         };
         let recent = ended.filter(|(pod, _)| released(pod) >= Some(oldest));
@@ -223,8 +233,7 @@ impl Search<'_> {
     }
 
     fn record(&self, pod: &PodUid) -> Option<&Arc<Record>> {
-        let tombstone = || self.pods.tombstones().get(pod.as_str()).map(|tombstone| &tombstone.record);
-        self.pods.get(pod.as_str()).or_else(tombstone)
+        self.pods.get_or_deleted(pod.as_str())
     }
 
     fn may_see_names(&self) -> bool {

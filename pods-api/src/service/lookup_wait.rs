@@ -22,11 +22,8 @@ const MAX_NAME_WAIT: Duration = Duration::from_secs(1);
 /// How often a waiting lookup searches for a process again. Without eBPF, the server gets no event when a process moves
 /// or ends. Each search opens files in `/proc`, so publications do not cause further searches.
 const PROCESS_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a waiting lookup searches for a process that does not exist: the event of its new cgroup may not have
-/// arrived.
-const PROCESS_GRACE: Duration = Duration::from_millis(200);
-/// The same for a lookup that does not wait.
-const SHORT_PROCESS_GRACE: Duration = Duration::from_millis(20);
+/// The longest wait until the server has read the events of new cgroups. A lookup without `wait` has it, too.
+const MAX_EVENT_WAIT: Duration = Duration::from_millis(200);
 
 /// Looks up pods for callers that can wait for them.
 ///
@@ -46,9 +43,22 @@ impl PodReader<'_> {
     /// shows the container, if only `/proc` shows the process, or if the lookup fails.
     #[must_use]
     pub fn find_at_once(&self, key: &LookupKey, fields: &VisibleFields) -> Option<FoundPod> {
+        self.answer_at_once(key, fields)?.ok()
+    }
+
+    /// Like [`PodReader::find_at_once`], but also returns a failure that can no longer change.
+    pub(crate) fn answer_at_once(
+        &self,
+        key: &LookupKey,
+        fields: &VisibleFields,
+    ) -> Option<Result<FoundPod, Refusal>> {
         self.grant.require_visible(key.fields()).ok()?;
         let found = self.with_search(fields, !key.is_reused(), |search| search.find_at_once(key));
-        found.filter(|found| found.unreported_id.is_none())
+        match found? {
+            Ok(found) => found.unreported_id.is_none().then_some(Ok(found)),
+            Err(LookupError::Final(refusal)) => Some(Err(refusal)),
+            Err(LookupError::NotYet(_)) => None,
+        }
     }
 
     fn search(
@@ -109,6 +119,9 @@ impl Lookups {
         grant.require_visible(key.fields()).map_err(|hidden| reader.forbid("finding", hidden))?;
         let search = |finds_ended| reader.search(key, fields, finds_ended);
         let (is_reused, start) = (key.is_reused(), Instant::now());
+        if matches!(key, LookupKey::Process(_) | LookupKey::Cgroup(_)) {
+            let _ = tokio::time::timeout(MAX_EVENT_WAIT, self.until_events_are_read(service)).await;
+        }
         let found = self
             .until_found(wait.min(MAX_WAIT), key.is_process(), &caller.share, || search(!is_reused))
             .await;
@@ -124,6 +137,17 @@ impl Lookups {
             found => found,
         };
         found.map_err(|refusal| service.log_if_exhausted(caller, refusal))
+    }
+
+    /// Waits until searches find each cgroup that the kernel has reported. Usually they do already.
+    async fn until_events_are_read(&self, service: &Service) {
+        loop {
+            let published = self.0.notified();
+            if !service.locate.is_behind() {
+                return;
+            }
+            published.await;
+        }
     }
 
     /// Repeats a search until a source has reported its container, but at most for [`MAX_NAME_WAIT`].
@@ -150,9 +174,7 @@ impl Lookups {
         share: &Arc<Share>,
         mut search: impl FnMut() -> Result<T, LookupError>,
     ) -> Result<T, Refusal> {
-        let start = Instant::now();
-        let end = start + wait;
-        let grace = start + if wait.is_zero() { SHORT_PROCESS_GRACE } else { wait.min(PROCESS_GRACE) };
+        let end = Instant::now() + wait;
         let mut taken = None;
         loop {
             // Subscribes before the search, so that it does not miss a publication in between.
@@ -161,17 +183,15 @@ impl Lookups {
             match search() {
                 Ok(found) => return Ok(found),
                 Err(LookupError::NotYet(refusal)) if Instant::now() >= end => return Err(refusal),
-                Err(LookupError::Final(refusal)) if !is_process || Instant::now() >= grace => {
-                    return Err(refusal);
-                }
+                Err(LookupError::Final(refusal)) => return Err(refusal),
                 Err(_) => {}
             }
             // This counts against the caller's limit of waiting lookups until the call ends or is cancelled.
-            if taken.is_none() && !wait.is_zero() {
+            if taken.is_none() {
                 taken = Some(share.take(Resource::Lookups)?);
             }
             if is_process {
-                tokio::time::sleep_until(end.max(grace).min(Instant::now() + PROCESS_INTERVAL)).await;
+                tokio::time::sleep_until(end.min(Instant::now() + PROCESS_INTERVAL)).await;
             } else {
                 let _ = tokio::time::timeout_at(end, published).await;
             }

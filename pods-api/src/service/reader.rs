@@ -5,6 +5,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::task::Waker;
 
 use bytes::Bytes;
 
@@ -13,7 +14,7 @@ use super::caller::Caller;
 use super::refusal::Refusal;
 use crate::access::Grant;
 use crate::pod::{ArcCellGuard, Record, Revision, Selector, Snapshot};
-use crate::watch::{Contract, View, WatchOptions, Watcher};
+use crate::watch::{ContainerFields, ContainerWatcher, Contract, View, WatchOptions, Watcher};
 use crate::wire::Mask;
 
 /// Reads pods on behalf of an admitted caller.
@@ -88,16 +89,44 @@ impl<'a> PodReader<'a> {
         // The view adds fields that every client needs. The rule hides even those.
         let view = View::new(request.contract, &request.fields).restricted_to(&self.grant.visible_fields);
         let view = if request.resume.is_some() { view.with_revisions() } else { view };
-        let options = WatchOptions {
-            queue_capacity: self.service.watch_buffer,
-            coalesce: request.coalesce,
-            selector: request.selection.0,
-            after: request.resume.filter(|revision| *revision != Revision::default()),
-            caller: self.caller.peer.clone(),
-            share: self.caller.share.clone(),
-        };
+        let after = request.resume.filter(|revision| *revision != Revision::default());
+        let options = WatchOptions { after, ..self.watch_options(request.selection, request.coalesce) };
         let watcher = self.service.hub.subscribe(view, options);
         watcher.map_err(|error| self.service.log_if_exhausted(self.caller, error.into()))
+    }
+
+    /// Opens a watch of the containers of the selected pods. Fails also if the caller's rule hides their IDs.
+    pub(crate) fn watch_containers(
+        &self,
+        selection: Selection,
+        coalesce: bool,
+        waker: &Waker,
+    ) -> Result<ContainerWatcher, Refusal> {
+        // A container appears before its kind is known.
+        let of_each_kind = |field: &str| {
+            ["container", "initContainer", "ephemeralContainer"]
+                .map(|kind| format!("status.{kind}Statuses.{field}"))
+        };
+        let needed = of_each_kind("containerID").into_iter().chain(["metadata.uid".to_owned()]);
+        self.grant.require_visible(needed).map_err(|hidden| self.forbid("watching containers", &hidden))?;
+        let fields = ContainerFields {
+            has_name: self.grant.require_visible(of_each_kind("name")).is_ok(),
+            has_cgroup_path: self.grant.require_visible(["status.qosClass"]).is_ok(),
+        };
+        let watcher =
+            self.service.hub.subscribe_to_containers(self.watch_options(selection, coalesce), fields, waker);
+        watcher.map_err(|error| self.service.log_if_exhausted(self.caller, error.into()))
+    }
+
+    fn watch_options(&self, selection: Selection, coalesce: bool) -> WatchOptions {
+        WatchOptions {
+            queue_capacity: self.service.watch_buffer,
+            coalesce,
+            selector: selection.0,
+            after: None,
+            caller: self.caller.peer.clone(),
+            share: self.caller.share.clone(),
+        }
     }
 
     /// Refuses a call whose result would reveal the value of a hidden field.

@@ -21,6 +21,7 @@ use std::task::Waker;
 
 use crossbeam::utils::CachePadded;
 
+use super::containers::{ContainerFields, ContainerHub, ContainerWatcher};
 use super::history::{History, HistoryLimits};
 use super::info::WatcherInfo;
 use super::listed::{ListEntry, ListedWatch};
@@ -58,7 +59,8 @@ pub struct Hub {
 
 #[derive(Debug)]
 pub(super) struct HubState {
-    snapshot: Arc<ArcCell<Snapshot>>,
+    pub(super) snapshot: Arc<ArcCell<Snapshot>>,
+    pub(super) containers: Arc<ContainerHub>,
     pub(super) meter: ByteMeter,
     pub(super) max_pinned_bytes: usize,
     registry: Mutex<Registry>,
@@ -92,6 +94,7 @@ impl Hub {
         let history = History::new(limits);
         let state = Arc::new(HubState {
             snapshot,
+            containers: Arc::new(ContainerHub::new()),
             meter,
             max_pinned_bytes,
             registry: Mutex::new(Registry::new(history.start.clone())),
@@ -147,6 +150,21 @@ impl Hub {
         Ok(Watcher::new(state.clone(), registration, view_log, reader, start, revision, queue_capacity))
     }
 
+    /// Opens a watch of containers. It wakes `waker` whenever it may have new events.
+    pub(crate) fn subscribe_to_containers(
+        &self,
+        options: WatchOptions,
+        fields: ContainerFields,
+        waker: &Waker,
+    ) -> Result<ContainerWatcher, SubscribeError> {
+        ContainerWatcher::open(self.state.clone(), options, fields, waker)
+    }
+
+    /// What the watches of containers share.
+    pub(crate) fn containers(&self) -> &Arc<ContainerHub> {
+        &self.state.containers
+    }
+
     /// Wakes `waker` after each publication until [`Hub::remove_waker`]. Each watch registers the waker of its worker,
     /// but the hub wakes each worker only once.
     pub fn add_waker(&self, waker: &Waker) -> WakerId {
@@ -161,6 +179,7 @@ impl Hub {
     /// Ends all watches because the server shuts down, and rejects new ones.
     pub fn close(&self) {
         self.state.registry().close();
+        self.state.containers.close();
         self.state.wakers.wake();
     }
 

@@ -16,7 +16,7 @@ pub trait ListedWatch: fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub struct ListEntry {
     hub: Arc<HubState>,
-    id: WatcherId,
+    pub(super) id: WatcherId,
 }
 
 impl ListEntry {

@@ -11,6 +11,7 @@
 //! The engine does no I/O.
 
 mod coalesced;
+mod containers;
 mod entry;
 mod history;
 mod hub;
@@ -38,6 +39,7 @@ mod loom_tests;
 #[cfg(not(feature = "loom"))]
 mod tests;
 
+pub(crate) use containers::{ContainerChange, ContainerFields, ContainerHub, ContainerWatcher};
 pub use hub::{Hub, SubscribeError};
 pub use info::{WatcherId, WatcherInfo};
 pub use listed::{ListEntry, ListedWatch};

@@ -31,6 +31,7 @@ pub(crate) const STATUS_POD_IPS: u32 = 12;
 /// `containerStatuses`, `initContainerStatuses` and `ephemeralContainerStatuses`.
 pub(crate) const STATUS_CONTAINERS: [u32; 3] = [8, 10, 13];
 pub(crate) const CONDITION_TYPE: u32 = 1;
+pub(crate) const CONDITION_STATUS: u32 = 2;
 pub(crate) const CONDITION_REASON: u32 = 5;
 pub(crate) const CONDITION_MESSAGE: u32 = 6;
 pub(crate) const CONTAINER_NAME: u32 = 1;

@@ -123,6 +123,23 @@ impl<'a> PodView<'a> {
         container_statuses(self.status).flat_map(ended_ids).any(|ended| without_scheme(ended) == id)
     }
 
+    /// Whether the status shows the container with this ID as running.
+    pub(crate) fn shows_running(&self, id: &str) -> bool {
+        container_statuses(self.status)
+            .filter(|container| without_scheme(text_of(container, number::CONTAINER_ID)) == id)
+            .flat_map(|container| values_of(container, number::CONTAINER_STATE))
+            .any(|state| values_of(state, number::STATE_RUNNING).next().is_some())
+    }
+
+    /// Whether the pod has had a container, and has no sandbox now.
+    pub(crate) fn has_lost_sandbox(&self) -> bool {
+        let is_lost = |condition| {
+            text_of(condition, number::CONDITION_TYPE) == "PodReadyToStartContainers"
+                && text_of(condition, number::CONDITION_STATUS) == "False"
+        };
+        values_of(self.status, number::STATUS_CONDITIONS).any(is_lost) && self.containers().next().is_some()
+    }
+
     fn read_metadata(&mut self, metadata: &'a [u8]) -> Result<(), DecodeError> {
         self.metadata = metadata;
         for field in Fields::new(metadata) {

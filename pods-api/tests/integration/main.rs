@@ -7,6 +7,7 @@ mod access;
 mod cleanup;
 mod cli;
 mod commit;
+mod containers;
 mod credentials;
 mod documents;
 mod former_paths;

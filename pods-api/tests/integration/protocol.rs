@@ -339,3 +339,15 @@ fn stopping_server_closes_watches_with_unavailable() {
         assert!(!server.socket().exists(), "the server removes its socket");
     }
 }
+
+#[test]
+fn lookups_have_a_higher_limit_unless_the_operator_sets_one() {
+    for (flags, is_limited) in [(&[][..], false), (&["--rate-limit-qps=100"], true)] {
+        let server = Setup::new().arguments(flags).start();
+        let mut client = RawClient::connect(&server.socket());
+        // The field `cgroup_path`, with a path of the host.
+        let is_refused =
+            |_| client.run("/podsapi.v1.Node/Lookup", b"\x2a\x01/", &[]).code() != Code::NotFound;
+        assert_eq!((0..10_000).any(is_refused), is_limited, "{flags:?}");
+    }
+}

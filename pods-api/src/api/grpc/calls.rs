@@ -15,6 +15,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use tonic::Code;
 
+use super::containers;
 use super::counters::{Api, Method};
 use super::deadlines::Deadlines;
 use super::head::{Metadata, Route};
@@ -184,7 +185,7 @@ impl Calls {
                 }
             }
             // The server does not need the rest of this request.
-            Some(CallState::Watch(_)) | None => {}
+            Some(CallState::Watch(_) | CallState::Containers(_)) | None => {}
         }
     }
 
@@ -221,12 +222,13 @@ impl Calls {
     /// Sends the messages of a watch or a tower call, until enough data waits for the client to read.
     pub(super) fn pump(&mut self, http2: &mut Connection, stream: StreamId, budget: &mut WorkBudget) {
         let Some(call) = self.open.get_mut(stream) else { return };
-        let watch = match &mut call.state {
+        let end = match &mut call.state {
             CallState::Request(_) => return,
-            CallState::Watch(watch) => watch,
+            CallState::Watch(watch) => watch.pump(http2, budget),
+            CallState::Containers(watcher) => containers::pump(watcher, http2, stream, budget),
             CallState::Tower(_) => return self.pump_tower(http2, stream, budget),
         };
-        match watch.pump(http2, budget) {
+        match end {
             PumpEnd::Idle => {}
             PumpEnd::BudgetSpent => call.enqueue(stream, &mut self.ready),
             PumpEnd::Closed(status) => {
@@ -278,10 +280,12 @@ impl Calls {
 
     /// Removes a call whose client does not read the answer.
     pub(super) fn remove_stalled(&mut self, stream: StreamId) {
-        if let Some(CallState::Watch(watch)) = self.remove(stream, Code::ResourceExhausted) {
-            watch.watcher.count_stalled();
-            self.log_slow_watch();
+        match self.remove(stream, Code::ResourceExhausted) {
+            Some(CallState::Watch(watch)) => watch.watcher.count_stalled(),
+            Some(CallState::Containers(watcher)) => watcher.count_stalled(),
+            _ => return,
         }
+        self.log_slow_watch();
     }
 
     /// Removes all calls, because the client does not read from the connection.
@@ -302,6 +306,7 @@ impl Calls {
         match &call {
             CallState::Request(request) => counters.count(request.api, request.method, code),
             CallState::Watch(watch) => counters.count(watch.api, Method::Watch, code),
+            CallState::Containers(_) => counters.count(Api::Node, Method::Watch, code),
             // Calls of health and reflection have no method, and are not counted.
             CallState::Tower(call) => {
                 if let Some(method) = call.method {

@@ -18,7 +18,7 @@ pub enum Api {
     V1alpha1,
     /// `/Pods/`, which kubernetes.io documents.
     Documented,
-    /// `/podsapi.v1.Node/`, which only this server has.
+    /// `/podsapi.v1.Node/` and `/podsapi.v1.Containers/`, which only this server has.
     Node,
 }
 
@@ -29,7 +29,7 @@ pub enum Method {
     List,
     /// GetPod.
     Get,
-    /// WatchPods.
+    /// WatchPods, or with [`Api::Node`] a watch of containers.
     Watch,
     /// podsapi.v1 Lookup.
     Lookup,

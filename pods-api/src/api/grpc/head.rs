@@ -170,15 +170,18 @@ fn route(path: &[u8]) -> Result<Route, Status> {
                 method => Route::Tower(method),
             });
         }
+        b"podsapi.v1.Containers" => Api::Node,
         b"grpc.health.v1.Health"
         | b"grpc.reflection.v1.ServerReflection"
         | b"grpc.reflection.v1alpha.ServerReflection" => return Ok(Route::Tower(None)),
         _ => return unknown(format!("unknown service {}", String::from_utf8_lossy(service))),
     };
-    match method {
-        b"ListPods" => Ok(Route::Worker(api, Method::List)),
-        b"GetPod" => Ok(Route::Worker(api, Method::Get)),
-        b"WatchPods" => Ok(Route::Worker(api, Method::Watch)),
+    match (api, method) {
+        (Api::V1alpha1 | Api::Documented, b"ListPods") => Ok(Route::Worker(api, Method::List)),
+        (Api::V1alpha1 | Api::Documented, b"GetPod") => Ok(Route::Worker(api, Method::Get)),
+        (Api::V1alpha1 | Api::Documented, b"WatchPods") | (Api::Node, b"Watch") => {
+            Ok(Route::Worker(api, Method::Watch))
+        }
         _ => unknown(format!(
             "unknown method {} for service {}",
             String::from_utf8_lossy(method),

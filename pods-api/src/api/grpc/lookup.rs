@@ -1,7 +1,7 @@
 //! `Lookup`: translates its request and its response, and answers most calls.
 //!
-//! The worker answers a lookup if the pod is known. The service [`NodeService`](super::node::NodeService) on the control
-//! thread continues the others: those that wait, those that fail, and those for a process that only `/proc` shows.
+//! The worker answers a lookup if the result is final. The service [`NodeService`](super::node::NodeService) on the control
+//! thread continues the others: those that can wait, invalid ones, and those for a process that only `/proc` shows.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -71,14 +71,14 @@ pub(super) fn wait_of(wait: Option<prost_types::Duration>) -> Result<Duration, S
     Ok(wait.map_err(|_| Status::invalid_argument("wait is negative or malformed"))?.unwrap_or_default())
 }
 
-/// Answers a lookup whose pod is known. `None` if its service must continue it.
+/// Answers a lookup whose result can no longer change. `None` if its service must continue it.
 pub(super) fn answer_at_once(
     reader: PodReader<'_>,
     metadata: &Metadata,
     last_mask: &mut LastMask,
     message: &[u8],
     budget: &mut WorkBudget,
-) -> Option<PodsResponse> {
+) -> Option<Result<PodsResponse, Status>> {
     let LookupRequest { key, wait } = LookupRequest::decode(message).ok()?;
     let key = key_of(key).ok()?;
     wait_of(wait).ok()?;
@@ -86,8 +86,11 @@ pub(super) fn answer_at_once(
     budget.spend(WorkBudget::ROUND);
     let fields = metadata.fields(reader, last_mask).ok()?;
     metadata.refuse_selectors().ok()?;
-    let found = reader.find_at_once(&key, &fields)?;
-    Some(PodsResponse { revision: None, parts: std::iter::once(message::encode(&response(found))).collect() })
+    let found = reader.answer_at_once(&key, &fields)?.map_err(Status::from);
+    Some(found.map(|found| PodsResponse {
+        revision: None,
+        parts: std::iter::once(message::encode(&response(found))).collect(),
+    }))
 }
 
 pub(super) fn response(found: FoundPod) -> LookupResponse {

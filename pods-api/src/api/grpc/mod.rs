@@ -4,6 +4,7 @@
 
 mod calls;
 mod connection;
+mod containers;
 mod counters;
 mod deadlines;
 mod head;

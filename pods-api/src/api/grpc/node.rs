@@ -92,7 +92,14 @@ impl NodeService {
     fn list_watches(&self, caller: &Caller) -> Result<WatchersResponse, Status> {
         let watches = self.service.watchers(caller)?;
         let pods = self.service.store.load_full();
-        Ok(WatchersResponse { watchers: watches.iter().map(|watch| describe(watch, &pods)).collect() })
+        let watchers = watches.iter().map(|watch| {
+            let mut watcher = describe(watch, &pods);
+            if self.service.hub.containers().has_watch(watch.id) {
+                Api::Node.as_str().clone_into(&mut watcher.server_api_version);
+            }
+            watcher
+        });
+        Ok(WatchersResponse { watchers: watchers.collect() })
     }
 }
 

@@ -78,7 +78,7 @@ impl Drop for WatchCall {
     }
 }
 
-fn end_status(reason: EndReason) -> Status {
+pub(super) fn end_status(reason: EndReason) -> Status {
     match reason {
         // The code and the start of the message are the kubelet's.
         EndReason::Lagged => {

@@ -7,8 +7,6 @@ use crate::source::kernel::{EbpfState, EbpfStatus, EbpfUnavailable, KernelView};
 
 /// The known cgroups and processes of pods.
 pub(crate) fn kernel(scrape: &mut Scrape<'_>, view: &KernelView) -> fmt::Result {
-    // Events of ordinary processes do not wake the thread. This way, the next scrape counts them.
-    view.wake_thread();
     let (report, tables) = (view.report(), view.tables());
     let known = [("all", tables.cgroups.len()), ("containers", tables.cgroups.container_count())];
     scrape.gauges(
@@ -53,7 +51,7 @@ pub(crate) fn ebpf(scrape: &mut Scrape<'_>, state: &EbpfState) -> fmt::Result {
     let cpus = || counters.iter().enumerate();
     scrape.counters(
         "pods_api_kernel_events_read",
-        "Events read from the ring buffer, by kind",
+        "Events of the eBPF programs, by kind; those of ordinary processes are counted in the kernel",
         status.into_iter().flat_map(EbpfStatus::received).map(|(kind, count)| ([("kind", kind)], count)),
     )?;
     scrape.counters(

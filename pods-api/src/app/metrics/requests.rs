@@ -15,7 +15,7 @@ pub(crate) fn requests(scrape: &mut Scrape<'_>, requests: &RequestCounters) -> f
     // Sums the documented methods, or only `wanted`.
     let count = |wanted: Option<Method>| {
         let mut sums = BTreeMap::<(&str, &str), u64>::new();
-        for (api, method, code, count) in requests.iter() {
+        for (api, method, code, count) in requests.iter().filter(|(api, ..)| *api != Api::Node) {
             let is_documented = matches!(method, Method::List | Method::Get | Method::Watch);
             if wanted.map_or(is_documented, |wanted| wanted == method) {
                 *sums.entry((api.as_str(), code)).or_default() += count;
@@ -50,10 +50,11 @@ pub(crate) fn requests(scrape: &mut Scrape<'_>, requests: &RequestCounters) -> f
         "method",
         requests.durations(),
     )?;
+    let name = |method: Method| if method == Method::Watch { "WatchContainers" } else { method.as_str() };
     let node = requests
         .iter()
         .filter(|(api, ..)| *api == Api::Node)
-        .map(|(_, method, code, count)| ([("method", method.as_str()), ("status_code", code)], count));
+        .map(|(_, method, code, count)| ([("method", name(method)), ("status_code", code)], count));
     scrape.counters("pods_api_node_requests", "Calls of podsapi.v1.Node that ended", node)
 }
 

@@ -123,10 +123,15 @@ fn finished(uid: &str, seconds_ago: i64) -> PodSketch {
 }
 
 #[test]
-fn address_of_a_finished_pod_belongs_to_the_next_pod() {
+fn address_of_a_pod_without_a_sandbox_belongs_to_the_next_pod() {
     let find = |pods: &[PodSketch]| find(pods, &Known::default(), &LookupKey::Ip([10, 0, 0, 5].into()));
     assert_eq!(find(&[finished("u1", 0), with_address("u2"), finished("u3", 0)]), found("u2", "", ""));
     assert_eq!(find(&[finished("u1", 9), finished("u2", 0), finished("u3", 9)]), found("u2", "", ""));
+    let mut stranded = with_address("u1").container_id("c");
+    stranded.has_sandbox = false;
+    assert_eq!(find(&[stranded.clone(), with_address("u2")]), found("u2", "", ""));
+    assert_eq!(find(&[stranded.clone(), finished("u2", 9)]), found("u2", "", ""));
+    assert_eq!(find(&[stranded]), found("u1", "", ""));
     assert_eq!(find(&[finished("u1", 601)]), Err("? pod with IP 10.0.0.5 not found".into()));
     let error = find(&[with_address("u1"), with_address("u2"), finished("u3", 0)]).unwrap_err();
     assert!(
@@ -245,9 +250,14 @@ fn hidden_pods_are_not_found() {
     let pods = [web()];
     let known = Known { containers: vec![("abc0", "u3"), ("abx", "u9")] };
     let path = LookupKey::CgroupPath("/kubepods/podu3".into());
-    for key in [container("ab"), process(3), LookupKey::Cgroup(CgroupId(3)), path] {
+    for key in [container("ab"), process(3), path] {
         let error = find_as("namespaces=other", &pods, &known, &key).unwrap_err();
         assert!(error.starts_with("? ") && !error.contains("UID"), "{error}");
+    }
+    // A cgroup of the host and one of a hidden pod get the same final answer.
+    for number in [2, 3] {
+        let found = find_as("namespaces=other", &pods, &known, &LookupKey::Cgroup(CgroupId(number)));
+        assert_eq!(found, Err(format!("pod of cgroup {number} not found")));
     }
     // The caller also learns nothing about processes outside of pods.
     for number in [1, 2] {

@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 
 use super::cgroup_path::{CgroupRoot, PodPath, UidText};
@@ -107,6 +108,18 @@ impl PodCgroups {
     /// The number of cgroups that the runtime created for containers and sandboxes.
     pub(crate) fn container_count(&self) -> usize {
         self.by_container.len()
+    }
+
+    /// Returns each cgroup that differs in `newer`, with its old and its new entry. Skips the memory that both share.
+    pub(super) fn changes<'a>(
+        &'a self,
+        newer: &'a Self,
+    ) -> impl Iterator<Item = (CgroupId, [Option<&'a Arc<PodCgroup>>; 2])> {
+        self.by_id.diff(&newer.by_id).map(|change| match change {
+            DiffItem::Add(id, new) => (*id, [None, Some(new)]),
+            DiffItem::Update { old, new } => (*new.0, [Some(old.1), Some(new.1)]),
+            DiffItem::Remove(id, old) => (*id, [Some(old), None]),
+        })
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (CgroupId, &Arc<PodCgroup>)> {

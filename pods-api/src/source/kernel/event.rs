@@ -3,7 +3,8 @@
 //!
 //! An event can be outdated when it arrives. Check the current state before relying on it.
 //!
-//! The event of a process names the cgroup of its container, also if the process runs in a cgroup below that.
+//! The event of a process names the cgroup of its container, also if the process runs in a cgroup below that. The
+//! eBPF programs only count the attachments, executions and exits of ordinary processes, and do not send them.
 
 use std::os::fd::BorrowedFd;
 
@@ -34,8 +35,7 @@ pub enum KernelEvent {
     ProcessExecuted(CgroupId, Pid),
     /// The last thread of a process exited. This was its last cgroup.
     ProcessExited(CgroupId, Pid),
-    /// The first process of a container exited, in this cgroup and with this wait status. Its
-    /// [`KernelEvent::ProcessExited`] follows.
+    /// The first process of a container exited, in this cgroup and with this wait status.
     FirstProcessExited(CgroupId, Pid, u32),
     /// The OOM killer chose a process in this cgroup.
     OomKilled(CgroupId, Pid),
@@ -45,7 +45,7 @@ pub enum KernelEvent {
 
 /// A source of events with a file descriptor to wait on.
 pub trait Feed: Send {
-    /// The descriptor, which becomes readable for each event that is urgent. Events of ordinary processes are not.
+    /// The descriptor, which becomes readable for each event.
     fn fd(&self) -> BorrowedFd<'_>;
 
     /// Calls `apply` with the pending events, in order. Never waits.

@@ -146,6 +146,7 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     let cgroups = SharedMaps::new(small, large, |id| found.contains(&id) || tracked.get(&id, 0).is_ok());
     let status = Arc::new(EbpfStatus {
         counters,
+        unsent: take_map(&mut ebpf, map::UNSENT)?,
         ring_bytes,
         pins_problem,
         lacks_pins,

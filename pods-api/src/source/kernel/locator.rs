@@ -6,21 +6,24 @@
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::Waker;
 
+use pods_api_common::CgroupCount;
 use rustix::io::Errno;
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use super::cgroup_path::{
     CgroupRoot, MAX_PATH_BYTES, PodPath, ProcLine, container_of, first_below_namespace,
 };
+use super::cgroups::PodCgroup;
 use super::hierarchy::{Hierarchy, V1_CONTROLLERS};
 use super::namespace::CgroupNamespace;
 use super::node_user::NodeUser;
 use super::process_cgroups;
 use super::resolve::locate;
-use super::view::KernelView;
+use super::view::{KernelTables, KernelView};
 use crate::access::{Identify, Identity, has_proc_of_this_namespace, is_alive};
 use crate::pod::{CgroupId, Locate, Located, Pid, PodLocation, PodStore, Snapshot};
 
@@ -121,10 +124,39 @@ impl Locator {
     /// Finds the pod of a cgroup that the eBPF programs have named. Applies the same rules as [`Membership::of`].
     fn locate_tracked(&self, id: CgroupId, pods: &Snapshot) -> Option<PodLocation> {
         let tables = self.view.tables();
-        let cgroup = tables.cgroups.get(id).filter(|_| tables.is_v2)?;
+        self.locate_cgroup(tables.cgroups.get(id).filter(|_| tables.is_v2)?, pods)
+    }
+
+    /// Finds the pod of a cgroup of the tables, unless another user can have created it.
+    pub(super) fn locate_cgroup(&self, cgroup: &PodCgroup, pods: &Snapshot) -> Option<PodLocation> {
         let pod = PodPath::parse(&cgroup.path, &self.root)?;
         let is_forgeable = *cgroup.is_forgeable.get_or_init(|| self.is_forgeable(pod.parent));
         locate(&pod, pods).filter(|_| !is_forgeable)
+    }
+
+    /// Returns the directories of cgroups of the tables. Empty if their PIDs would not be those of the node.
+    pub(super) fn directories_with_processes(&self, cgroups: &[&PodCgroup]) -> Vec<PathBuf> {
+        let report = self.view.report();
+        let mount = report.hierarchy.filter(|_| !report.lacks_processes).map(PathBuf::from);
+        let hierarchy = self.hierarchies.iter().find(|hierarchy| Some(&hierarchy.mount) == mount.as_ref());
+        cgroups.iter().filter_map(|cgroup| hierarchy?.directory_of(&cgroup.path)).collect()
+    }
+
+    /// Whether a cgroup that the tables lack has been created, and can never be in them. Requests a scan if the events may
+    /// have missed it.
+    fn is_outside_of_pods(&self, id: CgroupId, tables: &KernelTables) -> bool {
+        let Some(host_cgroups) = &tables.host_cgroups else { return false };
+        if host_cgroups.contains(&id) {
+            return true;
+        }
+        let count = |which| self.view.cgroup_count(which);
+        // Read this first, so that the other counts include the cgroup.
+        let was_created = host_cgroups.last() > Some(&id) || count(CgroupCount::Newest) >= Some(id.0);
+        if tables.unreported_before_scan.is_none_or(|before| count(CgroupCount::Unreported) != Some(before)) {
+            self.view.request_scan();
+            return false;
+        }
+        was_created && !self.view.is_ahead_of(tables)
     }
 
     /// Finds the pod of a process in `/proc`.
@@ -223,16 +255,17 @@ impl Locate for Locator {
         if let Some(cgroup) = tables.cgroups.get(id).filter(|_| tables.is_v2) {
             return self.cgroup_path(&cgroup.path, pods);
         }
-        if !tables.is_v2 && self.view.report().last_scan.is_some() {
+        if !tables.is_v2 && tables.host_cgroups.is_some() {
             return Located::Never(
                 "cgroups have IDs only in cgroup v2, but this node's pods use v1; look up the path".into(),
             );
         }
-        // The `kernel` thread scans by itself after it has lost events.
-        if tables.unreported_before_scan.is_none_or(|count| self.view.unreported_cgroups() != Some(count)) {
-            self.view.request_scan();
-        }
-        Located::NotYet(format!("no pod has a cgroup with the ID {id}"))
+        let reason = format!("no pod has a cgroup with the ID {id}");
+        if self.is_outside_of_pods(id, &tables) { Located::Never(reason) } else { Located::NotYet(reason) }
+    }
+
+    fn is_behind(&self) -> bool {
+        self.view.is_ahead_of(&self.view.tables())
     }
 
     fn cgroup_path(&self, path: &str, pods: &Snapshot) -> Located {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use aya::Ebpf;
 use aya::maps::{Array, HashMap, MapData};
 use aya::programs::{RawTracePoint, RawTracePointRunOptions, TestRun as _};
-use pods_api_common::{ENDED_KEEP_NANOS, ENDED_SLOTS, EndedProcess, PeerState, ProcessEntry};
+use pods_api_common::{CgroupCount, ENDED_KEEP_NANOS, ENDED_SLOTS, EndedProcess, PeerState, ProcessEntry};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::object::PEER_PROGRAM;
@@ -46,9 +46,9 @@ impl ProcessMaps {
         self.ended.get(&(key % ENDED_SLOTS), 0).ok().filter(|end| end.is_of(key))
     }
 
-    /// The number of new cgroups that may belong to a pod, but got no event.
-    pub(super) fn unreported_cgroups(&self) -> Option<u64> {
-        self.unreported.get(&0, 0).ok()
+    /// Reads a number about new cgroups.
+    pub(super) fn cgroup_count(&self, which: CgroupCount) -> Option<u64> {
+        self.unreported.get(&(which as u32), 0).ok()
     }
 
     /// The number of processes that run in pods. Takes a system call for each.

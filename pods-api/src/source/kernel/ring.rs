@@ -20,7 +20,7 @@ use super::status::EbpfStatus;
 use crate::pod::{CgroupId, Pid};
 
 /// The number of events that one [`Feed::drain`] reads, so that the thread can do other work in between.
-const BATCH: usize = 4096;
+const BATCH: usize = 2048;
 
 /// The ring buffer and the attached programs. Dropping this removes their pins. The programs are detached when the
 /// maps of processes are dropped, too.

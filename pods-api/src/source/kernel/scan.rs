@@ -35,6 +35,8 @@ pub(super) struct Scan {
     pub(super) cgroups: Vec<FoundCgroup>,
     /// The directories in which the cgroups of pods are created, and those above them.
     pub(super) above_pods: BTreeSet<PathBuf>,
+    /// The cgroups outside of pods, without those that other users have created.
+    pub(super) host_cgroups: BTreeSet<CgroupId>,
     /// The first part of the hierarchy that could not be read, and the reason. `None` if the scan is complete.
     pub(super) missing: Option<String>,
 }
@@ -78,6 +80,7 @@ pub(super) fn scan(hierarchy: &Hierarchy, root: &CgroupRoot) -> io::Result<Scan>
     std::fs::read_dir(&hierarchy.mount)?;
     let node_user = NodeUser::of(hierarchy, root);
     let mut scan = Scan::default();
+    scan.host_cgroups.insert(Directory::at(hierarchy.mount.clone())?.id);
     let mut directories = vec![(hierarchy.mount.clone(), 0)];
     let mut count = 0;
     while let Some((directory, depth)) = directories.pop() {
@@ -102,6 +105,7 @@ pub(super) fn scan(hierarchy: &Hierarchy, root: &CgroupRoot) -> io::Result<Scan>
             let path = hierarchy.path_of(&child.path);
             let pod = path.as_deref().and_then(|path| PodPath::parse(path, root));
             let (is_pod, is_container) = (pod.is_some(), pod.is_some_and(|pod| pod.container.is_some()));
+            scan.host_cgroups.extend((!is_pod).then_some(child.id));
             if !node_user.controls(child.owner) && !is_container {
                 continue;
             }

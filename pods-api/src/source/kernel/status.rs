@@ -30,6 +30,7 @@ pub(crate) type EbpfState = Result<Arc<EbpfStatus>, EbpfUnavailable>;
 /// is enough.
 pub struct EbpfStatus {
     pub(super) counters: PerCpuArray<MapData, Counters>,
+    pub(super) unsent: PerCpuArray<MapData, [u64; EventKind::ALL.len()]>,
     pub(super) ring_bytes: u32,
     pub(super) pins_problem: Option<String>,
     /// Whether no server has pinned the map of cgroups, although this one should.
@@ -119,12 +120,15 @@ impl EbpfStatus {
         self.map_failures.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The number of events that the server has read, by kind.
+    /// The number of events of each kind that the server has read, or that the programs have only counted.
     pub fn received(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        EventKind::ALL
-            .iter()
-            .zip(&self.received)
-            .map(|((_, label), count)| (*label, count.load(Ordering::Relaxed)))
+        let unsent = self.unsent.get(&0, 0).map(|cpus| cpus.to_vec()).unwrap_or_default();
+        EventKind::ALL.iter().enumerate().map(move |(kind, (_, label))| {
+            (
+                *label,
+                self.received[kind].load(Ordering::Relaxed) + unsent.iter().map(|cpu| cpu[kind]).sum::<u64>(),
+            )
+        })
     }
 
     /// How often an entry could not be written to the map `pods_cgroups`.

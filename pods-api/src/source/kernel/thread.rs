@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use pods_api_common::CgroupCount;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::cgroup_path::{CgroupRoot, PodPath};
@@ -163,7 +164,7 @@ impl KernelLoop {
         let (mut count, mut is_all) = (0, true);
         let Self { root, tracker, feed, exits, inotify, view, .. } = self;
         if let Some(feed) = feed {
-            is_all = feed.drain(&mut |event| match event {
+            let mut apply = |event| match event {
                 KernelEvent::FirstProcessExited(cgroup, pid, wait_status) => {
                     count += 1;
                     let exit = exits.as_mut().and_then(|exits| exits.take(pid, cgroup, wait_status));
@@ -193,7 +194,13 @@ impl KernelLoop {
                     view.request_scan();
                 }
                 _ => {}
+            };
+            let mut created = 0;
+            is_all = feed.drain(&mut |event| {
+                created += u64::from(matches!(event, KernelEvent::CgroupCreated { .. }));
+                apply(event);
             });
+            tracker.count_read_cgroups(created);
         }
         if let Some(inotify) = inotify {
             let had_shortage = inotify.shortage.is_some();
@@ -226,7 +233,7 @@ impl KernelLoop {
         let now = Instant::now();
         let mut problems = Vec::new();
         // Read this first, because the scan can miss a cgroup that is created while it runs.
-        let unreported = self.view.unreported_cgroups();
+        let unreported = self.view.cgroup_count(CgroupCount::Unreported);
         let found = self.scan_mounted(&mut problems);
         let is_complete =
             found.as_ref().is_some_and(|(hierarchy, scan)| hierarchy.is_v2 && scan.missing.is_none());
@@ -259,7 +266,9 @@ impl KernelLoop {
         self.next_scan = now + interval;
         self.scan_duration = now.elapsed();
         let root = found.as_ref().and_then(|(hierarchy, _)| hierarchy.directory_of(&self.root.to_string()));
-        let mount = found.map(|(hierarchy, _)| hierarchy.mount.display().to_string());
+        let (mount, host_cgroups) =
+            found.map(|(hierarchy, scan)| (hierarchy.mount.display().to_string(), scan.host_cgroups)).unzip();
+        self.tracker.set_host_cgroups(host_cgroups.unwrap_or_default());
         let problem = (!problems.is_empty()).then(|| problems.join("; "));
         let before = self.view.report();
         if (&before.hierarchy, &before.problem, before.events) != (&mount, &problem, events) {

@@ -54,6 +54,10 @@ pub(super) struct Tracker<H> {
     pub(super) is_v2: bool,
     /// See [`KernelTables::unreported_before_scan`].
     unreported_before_scan: Option<u64>,
+    /// See [`KernelTables::read_cgroups`].
+    read_cgroups: u64,
+    /// See [`KernelTables::host_cgroups`].
+    host_cgroups: Option<Arc<BTreeSet<CgroupId>>>,
     /// Whether the tables have changed since they were published.
     is_changed: bool,
     is_scan_requested: bool,
@@ -83,6 +87,8 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
             view,
             is_v2: false,
             unreported_before_scan: None,
+            read_cgroups: 0,
+            host_cgroups: None,
             is_changed: false,
             is_scan_requested: false,
             is_everything_due: false,
@@ -141,6 +147,17 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         self.is_changed |= std::mem::replace(&mut self.unreported_before_scan, count) != count;
     }
 
+    /// Sets [`KernelTables::host_cgroups`].
+    pub(super) fn set_host_cgroups(&mut self, cgroups: BTreeSet<CgroupId>) {
+        (self.host_cgroups, self.is_changed) = (Some(Arc::new(cgroups)), true);
+    }
+
+    /// Adds to [`KernelTables::read_cgroups`].
+    pub(super) fn count_read_cgroups(&mut self, count: u64) {
+        self.read_cgroups += count;
+        self.is_changed |= count > 0;
+    }
+
     /// Reports the exit of a container's first process, if that process has run in the container's cgroup. Otherwise it
     /// was something else, such as a virtual machine, and its exit code is not that of the container.
     pub(super) fn exit(&mut self, FirstExit { container, first_cgroup, cgroup, code }: FirstExit) {
@@ -181,6 +198,8 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
                 cgroups: self.cgroups.cgroups().clone(),
                 is_v2: self.is_v2,
                 unreported_before_scan: self.unreported_before_scan,
+                read_cgroups: self.read_cgroups,
+                host_cgroups: self.host_cgroups.clone(),
             });
         }
     }

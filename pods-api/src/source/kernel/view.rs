@@ -1,5 +1,6 @@
 //! The data that the `kernel` thread shares with other threads: its tables and its report.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -8,11 +9,12 @@ use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Instant;
 
+use pods_api_common::CgroupCount;
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::cgroups::PodCgroups;
 use super::processes::ProcessMaps;
-use crate::pod::{ArcCell, ArcCellGuard, ContainerId, Pid, WatchExits};
+use crate::pod::{ArcCell, ArcCellGuard, CgroupId, ContainerId, Pid, WatchExits};
 use crate::util::durations::format_age;
 use crate::util::lock;
 
@@ -25,9 +27,13 @@ pub(crate) struct KernelTables {
     pub(crate) cgroups: PodCgroups,
     /// Whether the cgroups are in cgroup2.
     pub(crate) is_v2: bool,
-    /// The value of [`KernelView::unreported_cgroups`] before the last scan. While that value is current, every new
+    /// The value of [`CgroupCount::Unreported`] before the last scan. While that value is current, every new
     /// cgroup of a pod has had an event. `None` if the table can lack cgroups for another reason.
     pub(crate) unreported_before_scan: Option<u64>,
+    /// How many of the [`CgroupCount::Reported`] events the thread has read.
+    pub(super) read_cgroups: u64,
+    /// The cgroups outside of pods that the last scan has found. `None` before the first scan.
+    pub(super) host_cgroups: Option<Arc<BTreeSet<CgroupId>>>,
 }
 
 /// The state of the `kernel` thread.
@@ -158,9 +164,14 @@ impl KernelView {
         self.processes.as_ref().is_some_and(|processes| processes.sees_pods)
     }
 
-    /// The number of new cgroups that may belong to a pod, but got no event. `None` without eBPF.
-    pub(super) fn unreported_cgroups(&self) -> Option<u64> {
-        self.processes.as_ref()?.unreported_cgroups()
+    /// Reads a number about new cgroups. `None` without eBPF.
+    pub(super) fn cgroup_count(&self, which: CgroupCount) -> Option<u64> {
+        self.processes.as_ref()?.cgroup_count(which)
+    }
+
+    /// Whether the eBPF programs have reported a new cgroup that these tables do not have yet.
+    pub(super) fn is_ahead_of(&self, tables: &KernelTables) -> bool {
+        self.cgroup_count(CgroupCount::Reported).is_some_and(|reported| reported > tables.read_cgroups)
     }
 
     /// Returns the first processes that were added since the last call.
@@ -198,7 +209,7 @@ impl KernelView {
     }
 
     /// Wakes the `kernel` thread.
-    pub(crate) fn wake_thread(&self) {
+    pub(super) fn wake_thread(&self) {
         // This fails only if the counter is full. Then the thread has been woken already.
         let _ = rustix::io::write(&self.wakeup, &1_u64.to_ne_bytes());
     }

@@ -5,12 +5,11 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use pods_api::pod::Pid;
 use pods_api::source::kernel::{DEFAULT_RING_BYTES, KernelEvent};
 use pods_api_testnode::cgroups::mount;
 
-use super::Programs;
-use super::pod::{PodCgroups, cgroup_of, id, pid, start_in};
+use super::pod::{PodCgroups, cgroup_of, id, pid, start_and_move_to, start_in};
+use super::{Programs, can_load};
 use crate::harness::{TIMEOUT, eventually};
 use crate::leaderless;
 
@@ -21,7 +20,6 @@ fn events_of_a_container_are_reported_once_and_in_order() {
     let (container, pod, above) = (id(cgroups.container()), id(cgroups.pod()), id(cgroups.above()));
     let paths = [cgroups.above(), cgroups.pod(), cgroups.container()].map(|path| cgroups.path_of(path));
     let mut child = cgroups.shell("exit 3");
-    let process = pid(&child);
     assert_eq!(child.wait().unwrap().code(), Some(3));
     cgroups.remove();
 
@@ -42,139 +40,54 @@ fn events_of_a_container_are_reported_once_and_in_order() {
         KernelEvent::CgroupCreated { id: above, path: above_path },
         KernelEvent::CgroupCreated { id: pod, path: pod_path },
         KernelEvent::CgroupCreated { id: container, path: container_path },
-        KernelEvent::ProcessAttached(container, process),
-        KernelEvent::ProcessExecuted(container, process),
-        KernelEvent::ProcessExited(container, process),
         KernelEvent::CgroupReleased(container),
         KernelEvent::CgroupReleased(pod),
         KernelEvent::CgroupReleased(above),
     ];
     assert_eq!(others, expected);
-    let at = |wanted: &KernelEvent| events.iter().position(|event| event == wanted).unwrap();
-    assert!(
-        at(&expected[5]) < at(&populated(container, false)),
-        "the last process ends before the cgroup is empty"
-    );
 }
 
 #[test]
 fn process_exits_with_its_last_thread() {
-    let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else { return };
-    let cgroups = PodCgroups::new();
+    let Some((programs, cgroups)) = Programs::with_pod() else { return };
     let mut child = start_in(cgroups.container(), &leaderless::command());
-    let process = pid(&child);
     leaderless::wait_for(child.id());
-    assert_eq!(fs::read_dir(format!("/proc/{process}/task")).unwrap().count(), 2);
-    let exited = KernelEvent::ProcessExited(id(cgroups.container()), process);
-    let executed = KernelEvent::ProcessExecuted(id(cgroups.container()), process);
-    let events =
-        programs.events_until("the process to execute its program", |events| events.contains(&executed));
-    assert!(!events.contains(&exited), "{events:?}");
-
-    drop(child.stdin.take());
+    assert_eq!(fs::read_dir(format!("/proc/{}/task", child.id())).unwrap().count(), 2);
+    assert_eq!(programs.process_counts(), [1, 1, 0]);
     child.wait().unwrap();
-    let events = programs.events_until("the process to exit", |events| events.contains(&exited));
-    assert_eq!(events.iter().filter(|event| **event == exited).count(), 1);
+    assert_eq!(programs.process_counts(), [1, 1, 1]);
 }
 
 #[test]
-fn exit_of_a_process_that_executed_no_program_is_reported_once() {
-    let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else { return };
-    let cgroups = PodCgroups::new();
-    let directory = tempfile::tempdir().unwrap();
-    let number = directory.path().join("pid");
-    let script = format!("(:) & echo $! > {}; wait", number.display());
-    assert!(cgroups.shell(&script).wait().unwrap().success());
-    let forked = Pid::new(fs::read_to_string(&number).unwrap().trim().parse().unwrap()).unwrap();
-    let container = id(cgroups.container());
-    let events = programs.events_until("the cgroup to be empty", |events| {
-        events.contains(&KernelEvent::CgroupPopulated { id: container, is_populated: false })
-    });
-    let exited = KernelEvent::ProcessExited(container, forked);
-    assert_eq!(events.iter().filter(|event| **event == exited).count(), 1, "{events:?}");
-    assert!(!events.contains(&KernelEvent::ProcessExecuted(container, forked)), "{events:?}");
+fn ordinary_processes_are_counted_once_and_send_no_event() {
+    let Some((programs, cgroups)) = Programs::with_pod() else { return };
+    let inner = cgroups.container().join("init.scope");
+    fs::create_dir(&inner).unwrap();
+    let mut first = start_and_move_to(cgroups.container());
+    let sent = || programs.0.status.counters().iter().map(|counters| counters.sent).sum::<u64>();
+    let before = sent();
+    Command::new("true").status().unwrap();
+    assert_eq!(programs.process_counts(), [1, 0, 0], "a process outside of pods");
+    cgroups.shell("(:) & wait").wait().unwrap();
+    assert_eq!(programs.process_counts(), [2, 1, 2], "a child that executes no program");
+    start_in(&inner, &Command::new("/bin/true")).wait().unwrap();
+    assert_eq!(programs.process_counts(), [3, 2, 3], "a process in a nested cgroup");
+    assert_eq!(sent(), before);
+
+    fs::write(mount().unwrap().join("cgroup.procs"), first.id().to_string()).unwrap();
+    first.wait().unwrap();
+    assert_eq!(programs.process_counts(), [4, 2, 3], "a process that has left its pod");
 }
 
 #[test]
 fn exit_of_a_process_older_than_the_programs_is_reported() {
-    let cgroups = PodCgroups::new();
-    let mut child = cgroups.shell("read line");
-    eventually("the process to be in its cgroup", TIMEOUT, || {
-        let members = fs::read_to_string(cgroups.container().join("cgroup.procs")).unwrap();
-        members.contains(&child.id().to_string()).then_some(())
-    });
-    let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else {
-        child.kill().unwrap();
-        child.wait().unwrap();
-        return;
-    };
-    drop(child.stdin.take());
+    let Some(cgroups) = can_load().then(PodCgroups::new) else { return };
+    let mut child = start_and_move_to(cgroups.container());
+    let mut programs = Programs::load_below(cgroups.root(), DEFAULT_RING_BYTES).unwrap();
     child.wait().unwrap();
-    let container = id(cgroups.container());
-    let events = programs.events_until("the cgroup to be empty", |events| {
-        events.contains(&KernelEvent::CgroupPopulated { id: container, is_populated: false })
-    });
-    assert!(events.contains(&KernelEvent::ProcessExited(container, pid(&child))), "{events:?}");
-}
-
-#[test]
-fn exit_of_a_process_that_left_its_pod_is_not_reported() {
-    let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else { return };
-    let cgroups = PodCgroups::new();
-    let (container, root) = (id(cgroups.container()), mount().unwrap());
-    let mut child = cgroups.shell("read line");
-    let process = pid(&child);
-    let executed = KernelEvent::ProcessExecuted(container, process);
-    programs.events_until("the process to execute its program", |events| events.contains(&executed));
-    fs::write(root.join("cgroup.procs"), process.to_string()).unwrap();
-    child.kill().unwrap();
-    child.wait().unwrap();
-    // If the programs reported its exit, the event would come before that of the next process.
-    let mut next = cgroups.shell("exit 0");
-    next.wait().unwrap();
-    let exited = |pid| KernelEvent::ProcessExited(container, pid);
-    let events =
-        programs.events_until("the next process to exit", |events| events.contains(&exited(pid(&next))));
-    assert!(events.contains(&KernelEvent::ProcessAttached(id(&root), process)), "{events:?}");
-    assert!(!events.contains(&exited(process)), "{events:?}");
-}
-
-#[test]
-fn processes_in_nested_cgroups_are_reported_with_their_container() {
-    let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else { return };
-    let cgroups = PodCgroups::new();
-    let inner = cgroups.container().join("init.scope");
-    fs::create_dir(&inner).unwrap();
-    let mut child = start_in(&inner, Command::new("sh").args(["-c", "exit 0"]));
-    child.wait().unwrap();
-    let container = id(cgroups.container());
-    programs.events_until("the nested process to end", |events| {
-        events.contains(&KernelEvent::ProcessExecuted(container, pid(&child)))
-            && events.contains(&KernelEvent::ProcessExited(container, pid(&child)))
-    });
-}
-
-#[test]
-fn processes_outside_of_pods_are_not_reported() {
-    let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else { return };
-    let cgroups = PodCgroups::new();
-    let mut others = Vec::new();
-    for _ in 0..20 {
-        let mut other = Command::new("sh").args(["-c", "exit 0"]).spawn().unwrap();
-        others.push(pid(&other));
-        other.wait().unwrap();
-    }
-    let mut child = cgroups.shell("exit 0");
-    child.wait().unwrap();
-    let exited = KernelEvent::ProcessExited(id(cgroups.container()), pid(&child));
-    let events = programs.events_until("the pod's process to end", |events| events.contains(&exited));
-    let reported = events.iter().filter(|event| match event {
-        KernelEvent::ProcessAttached(_, pid)
-        | KernelEvent::ProcessExecuted(_, pid)
-        | KernelEvent::ProcessExited(_, pid) => others.contains(pid),
-        _ => false,
-    });
-    assert_eq!(reported.count(), 0);
+    let empty = KernelEvent::CgroupPopulated { id: id(cgroups.container()), is_populated: false };
+    programs.events_until("the cgroup to be empty", |events| events.contains(&empty));
+    assert_eq!(programs.process_counts(), [0, 0, 1]);
 }
 
 #[test]

@@ -20,8 +20,12 @@ impl Programs {
     }
 
     fn watch_first(&mut self, cgroups: &PodCgroups, child: Child) -> Child {
-        let executed = KernelEvent::ProcessExecuted(id(cgroups.container()), pid(&child));
-        self.events_until("the shell to run", |events| events.contains(&executed));
+        // The command line is that of the wrapper until the process has joined its cgroup.
+        self.events_until("the program to run", |_| {
+            let read = |file| fs::read_to_string(format!("/proc/{}/{file}", child.id())).unwrap();
+            read("cgroup").contains(&cgroups.path_of(cgroups.container()))
+                && !read("cmdline").contains("cgroup.procs")
+        });
         assert_eq!(self.0.exits.watch(CONTAINER_ID.into(), pid(&child)), None);
         child
     }

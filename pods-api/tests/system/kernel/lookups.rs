@@ -4,13 +4,16 @@ use std::fs;
 use std::process::Command;
 
 use pods_api_proto::k8s::io::api::core::v1::Pod;
+use pods_api_proto::podsapi::v1::LookupRequest;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 use prost::Message as _;
+use tonic::Code;
 
 use super::callers::{AGENT, Fixture, Successor};
 use super::pod::id;
 use crate::cgroups::{CgroupDriver, within};
 use crate::harness::{TIMEOUT, eventually, succeed};
+use crate::raw::RawClient;
 use crate::support::access::CallClient;
 
 /// Looks up a key without a wait. Returns the UID of the pod, or the message of the error.
@@ -66,4 +69,25 @@ fn cgroup_of_the_host_causes_a_scan_only_if_events_have_missed_a_cgroup() {
     let found =
         eventually("the scan", 3 * TIMEOUT, || pod_of(&mut calls, Key::CgroupId(id(&unreported).0)).ok());
     assert_eq!(found, AGENT);
+}
+
+#[test]
+fn answers_that_cannot_change_do_not_wait() {
+    let Some(fixture) = Fixture::start() else { return };
+    // If the server waited, the client would exceed its time limit.
+    let mut client = RawClient::connect(&fixture.server.socket());
+    let mut code_of = |key| {
+        let wait = Some(prost_types::Duration { seconds: 60, nanos: 0 });
+        client
+            .run("/podsapi.v1.Node/Lookup", &LookupRequest { key: Some(key), wait }.encode_to_vec(), &[])
+            .code()
+    };
+    for number in 0..100 {
+        let host = id(&fixture.cgroups.create(&format!("system.slice/{number}.service")));
+        let container = id(&fixture.cgroups.container(CgroupDriver::Cgroupfs, AGENT, &format!("c{number}")));
+        assert_eq!([container, host].map(|id| code_of(Key::CgroupId(id.0))), [Code::Ok, Code::NotFound]);
+    }
+    let mut ended = Command::new("true").spawn().unwrap();
+    ended.wait().unwrap();
+    assert_eq!(code_of(Key::Pid(ended.id().cast_signed())), Code::NotFound);
 }

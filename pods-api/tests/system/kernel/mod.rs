@@ -18,9 +18,12 @@ mod storm;
 mod unavailable;
 mod users;
 
-use pods_api::source::kernel::{CgroupRoot, EbpfConfig, EbpfMode, Feed as _, KernelEvent, KernelPrograms};
+use pods_api::source::kernel::{
+    CgroupRoot, DEFAULT_RING_BYTES, EbpfConfig, EbpfMode, Feed as _, KernelEvent, KernelPrograms,
+};
 
 pub(crate) use self::pins::MountNamespace;
+use self::pod::PodCgroups;
 pub(crate) use self::storm::flood;
 use crate::harness::{cannot_run, eventually};
 
@@ -45,15 +48,32 @@ impl Programs {
     /// Loads the programs. `None` if this machine cannot.
     #[track_caller]
     fn load(ring_bytes: u32) -> Option<Self> {
+        Self::load_below(CgroupRoot::default(), ring_bytes)
+    }
+
+    /// Creates the cgroups of a pod, and loads programs that see no others.
+    #[track_caller]
+    fn with_pod() -> Option<(Self, PodCgroups)> {
+        let cgroups = can_load().then(PodCgroups::new)?;
+        Some((Self::load_below(cgroups.root(), DEFAULT_RING_BYTES)?, cgroups))
+    }
+
+    /// How many processes were attached, have executed a program, and have exited.
+    fn process_counts(&self) -> Vec<u64> {
+        self.0
+            .status
+            .received()
+            .filter(|(kind, _)| kind.starts_with("process_"))
+            .map(|(_, count)| count)
+            .collect()
+    }
+
+    #[track_caller]
+    fn load_below(cgroup_root: CgroupRoot, ring_bytes: u32) -> Option<Self> {
         if !can_load() {
             return None;
         }
-        let config = EbpfConfig {
-            mode: EbpfMode::Require,
-            ring_bytes,
-            is_pinned: false,
-            cgroup_root: CgroupRoot::default(),
-        };
+        let config = EbpfConfig { mode: EbpfMode::Require, ring_bytes, is_pinned: false, cgroup_root };
         Some(Self(pods_api::source::kernel::load(&config).unwrap_or_else(|refusal| panic!("{refusal}"))))
     }
 

@@ -12,7 +12,7 @@ use super::can_load;
 use super::pod::{CONTAINER_ID, POD_UID, PodCgroups};
 use crate::harness::{Server, Setup, TIMEOUT, cannot_run, eventually, succeed};
 
-const MAPS: [&str; 10] = [
+const MAPS: [&str; 11] = [
     "pods_cgroups",
     "pods_cgroups16k",
     "pods_counters",
@@ -23,6 +23,7 @@ const MAPS: [&str; 10] = [
     "pods_scratch",
     "pods_tracked",
     "pods_unreported",
+    "pods_unsent",
 ];
 const PROGRAMS: [&str; 9] = [
     "pods_attach",

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use pods_api::pod::{CgroupId, Pid};
-use pods_api::source::kernel::KernelEvent;
+use pods_api::source::kernel::{CgroupRoot, KernelEvent};
 
 use crate::cgroups::{Cgroups, within};
 
@@ -43,6 +43,10 @@ impl PodCgroups {
     /// The cgroup above `kubepods`.
     pub(super) fn top(&self) -> &Path {
         self.cgroups.root()
+    }
+
+    pub(super) fn root(&self) -> CgroupRoot {
+        CgroupRoot::new(&self.path_of(self.top()))
     }
 
     /// The path in the hierarchy, as in events.

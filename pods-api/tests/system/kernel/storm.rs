@@ -7,7 +7,7 @@ use pods_api::source::kernel::{Feed as _, KernelEvent};
 use pods_api_common::{CgroupEntry, Counters};
 
 use super::pins::MountNamespace;
-use super::pod::{PodCgroups, start_and_move_to};
+use super::pod::PodCgroups;
 use super::{Programs, can_load};
 use crate::harness::{TIMEOUT, eventually};
 use crate::support::access::SuspendedServer;
@@ -29,25 +29,6 @@ pub(crate) fn flood() -> u64 {
     // The events of the removals are of the smallest kind, so they leave no room.
     cgroups.remove();
     2 * CONTAINERS
-}
-
-/// Causes events of an ordinary process until the programs leave them out.
-fn flood_with_processes(programs: &Programs) {
-    let cgroups = PodCgroups::new();
-    let other = cgroups.pod().join("other");
-    fs::create_dir(&other).unwrap();
-    // Two of them keep both cgroups populated.
-    let places = [cgroups.container(), &other];
-    let children = [places[0], places[1], places[0]].map(start_and_move_to);
-    let is_limited = places.iter().cycle().take(20_000).any(|place| {
-        fs::write(place.join("cgroup.procs"), children[2].id().to_string()).unwrap();
-        // The pods of other tests can cause a few.
-        sum(programs, |counters| counters.over_share) > 100
-    });
-    for mut child in children {
-        child.wait().unwrap();
-    }
-    assert!(is_limited);
 }
 
 #[test]
@@ -74,15 +55,20 @@ fn every_event_is_sent_or_counted_as_lost() {
     assert!(read >= sent, "{read} read, {sent} sent");
     assert_eq!(losses.len(), 1, "one event reports all losses");
     assert!(losses[0] >= lost);
-    let read_again = programs.0.status.received().map(|(_, count)| count).sum::<u64>();
+    let read_again = programs
+        .0
+        .status
+        .received()
+        .filter(|(kind, _)| !kind.starts_with("process_"))
+        .map(|(_, count)| count)
+        .sum::<u64>();
     assert_eq!(read, read_again);
 }
 
 #[test]
-fn processes_displace_no_event_and_losses_are_reported_when_the_ring_buffer_is_empty() {
+fn losses_are_reported_when_the_ring_buffer_is_empty() {
     // The servers of other tests have twice as much, and lose nothing.
     let Some(mut programs) = Programs::load(256 << 10) else { return };
-    flood_with_processes(&programs);
     flood();
     assert_eq!(sum(&programs, Counters::lost), 0);
     // Fill the ring buffer. It holds more events than one call of `drain` reads.
@@ -106,7 +92,8 @@ fn server_scans_the_cgroups_after_lost_events() {
     let cgroups = PodCgroups::new();
     let metric = |name: &str| -> u64 {
         let (_, metrics) = server.http("/metrics");
-        let values = metrics.lines().filter(|line| line.starts_with(name));
+        let values =
+            metrics.lines().filter(|line| line.starts_with(name) && !line.contains("kind=\"process_"));
         values.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap() as u64).sum()
     };
     let scans = metric("pods_api_kernel_scans_total");

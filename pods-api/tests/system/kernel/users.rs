@@ -7,7 +7,7 @@ use std::process::Command;
 use pods_api::source::kernel::{DEFAULT_RING_BYTES, KernelEvent};
 
 use super::Programs;
-use super::pod::{PodCgroups, cgroup_of, id, pid, start_in};
+use super::pod::{PodCgroups, cgroup_of, id, start_in};
 
 const USER: u32 = 65534;
 
@@ -26,7 +26,7 @@ fn cgroups_of_other_users_are_not_reported() {
 
     let mut child = cgroups.shell("exit 0");
     child.wait().unwrap();
-    let exited = KernelEvent::ProcessExited(id(cgroups.container()), pid(&child));
+    let exited = KernelEvent::CgroupPopulated { id: id(cgroups.container()), is_populated: false };
     let events = programs.events_until("the end of a pod's process", |events| events.contains(&exited));
     let theirs: Vec<_> = theirs.ancestors().take(3).map(id).collect();
     assert!(!events.iter().filter_map(cgroup_of).any(|cgroup| theirs.contains(&cgroup)), "{events:?}");

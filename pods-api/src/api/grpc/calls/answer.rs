@@ -4,6 +4,7 @@ use tonic::Code;
 
 use super::Calls;
 use super::state::CallState;
+use crate::api::grpc::containers;
 use crate::api::grpc::counters::{Api, Method};
 use crate::api::grpc::limits::TOWER_CALL_COST;
 use crate::api::grpc::lookup;
@@ -37,6 +38,16 @@ impl Calls {
             (Err(refusal), _) => Err(refusal.into()),
             (_, None) => Err(Status::new(Code::Internal, "the request has no message")),
             (Ok(reader), Some(message)) => match method {
+                Method::Watch if api == Api::Node => {
+                    match containers::watch(reader, &metadata, &self.waker) {
+                        Ok(watcher) => {
+                            self.heads.send(http2, stream, None);
+                            self.insert(stream, CallState::Containers(Box::new(watcher)));
+                            return self.pump(http2, stream, budget);
+                        }
+                        Err(status) => Err(status),
+                    }
+                }
                 Method::Watch => match pods::watch(reader, api, &metadata, last_mask) {
                     Ok(watcher) => {
                         self.heads.send(http2, stream, Some(watcher.revision()));
@@ -49,7 +60,7 @@ impl Calls {
                 Method::Get => pods::get(reader, &metadata, last_mask, &message, budget),
                 Method::Lookup => {
                     match lookup::answer_at_once(reader, &metadata, last_mask, &message, budget) {
-                        Some(answer) => Ok(answer),
+                        Some(answer) => answer,
                         None => return self.continue_lookup(http2, stream, head, &message, budget),
                     }
                 }

@@ -5,6 +5,7 @@ use crate::api::grpc::request::WorkerRequest;
 use crate::api::grpc::tower::TowerCall;
 use crate::api::grpc::watches::WatchCall;
 use crate::net::http2::RequestHead;
+use crate::watch::ContainerWatcher;
 
 /// An open call, and what it waits for.
 pub(in crate::api::grpc) enum CallState {
@@ -12,6 +13,8 @@ pub(in crate::api::grpc) enum CallState {
     Request(WorkerRequest),
     /// The next change of its pods.
     Watch(WatchCall),
+    /// The next change of its containers.
+    Containers(Box<ContainerWatcher>),
     /// The answer of a tower service.
     Tower(TowerCall),
 }
@@ -25,7 +28,7 @@ impl CallState {
     pub(super) fn request_bytes(&self) -> usize {
         match self {
             Self::Request(request) => REQUEST_BYTES + request.head.as_ref().map_or(0, RequestHead::size),
-            Self::Watch(_) => 0,
+            Self::Watch(_) | Self::Containers(_) => 0,
             Self::Tower(call) => call.expected_bytes,
         }
     }
@@ -34,7 +37,7 @@ impl CallState {
     pub(super) fn has_head(&self) -> bool {
         match self {
             Self::Request(_) => false,
-            Self::Watch(_) => true,
+            Self::Watch(_) | Self::Containers(_) => true,
             Self::Tower(call) => call.has_head,
         }
     }

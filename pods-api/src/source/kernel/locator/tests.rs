@@ -138,8 +138,11 @@ fn without_ebpf_cgroups_are_found_and_exited_processes_are_not() {
     fixture.view.publish(KernelTables {
         cgroups: cgroups.cgroups().clone(),
         is_v2: true,
+        host_cgroups: Some(Arc::new([CgroupId(1)].into())),
         ..KernelTables::default()
     });
+    assert!(matches!(fixture.locator.cgroup(CgroupId(1), &Snapshot::default()), Located::Never(_)));
+    assert!(!fixture.view.take_scan_request(), "a cgroup of the host stays there");
     let location = PodLocation { pod: UID.into(), container: Some("c1".into()) };
     assert_eq!(fixture.locator.cgroup(CgroupId(3), &Snapshot::default()), Located::Found(location));
     assert!(matches!(fixture.locator.cgroup(CgroupId(4), &Snapshot::default()), Located::NotYet(_)));

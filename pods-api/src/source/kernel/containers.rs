@@ -1,0 +1,88 @@
+//! The thread `containers`: joins cgroups, pods and `/proc` into the events of `podsapi.v1.Containers`.
+//!
+//! It sleeps and keeps nothing while nobody watches. It is not a part of the `kernel` thread, because reading `/proc` would
+//! delay exits.
+
+mod first_process;
+mod tracker;
+
+use std::io;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Instant;
+
+use self::first_process::FirstProcess;
+use self::tracker::{ContainerFacts, ContainerTracker};
+use super::cgroups::PodCgroup;
+use super::locator::Locator;
+use super::view::KernelView;
+use crate::pod::{PodStore, PodUid, Snapshot};
+use crate::watch::ContainerHub;
+
+/// The running thread. Dropping this stops it.
+pub(crate) struct ContainerThread {
+    hub: Arc<ContainerHub>,
+    thread: JoinHandle<()>,
+}
+
+impl ContainerThread {
+    pub(crate) fn spawn(
+        hub: Arc<ContainerHub>,
+        locator: Arc<Locator>,
+        view: Arc<KernelView>,
+        store: PodStore,
+    ) -> io::Result<Self> {
+        view.add_waker(&hub.clone().into());
+        let shared = hub.clone();
+        let thread = thread::Builder::new().name("containers".to_owned());
+        let thread = thread.spawn(move || run(&shared, &locator, &view, &store))?;
+        hub.set_thread(thread.thread().clone());
+        Ok(Self { hub, thread })
+    }
+
+    pub(crate) fn has_panicked(&self) -> bool {
+        self.thread.is_finished() && !self.hub.is_closed()
+    }
+}
+
+impl Drop for ContainerThread {
+    fn drop(&mut self) {
+        self.hub.close();
+    }
+}
+
+fn run(hub: &ContainerHub, locator: &Locator, view: &KernelView, store: &PodStore) {
+    let mut tracker = ContainerTracker::default();
+    while !hub.is_closed() {
+        match (hub.take_work(), view.tables()) {
+            (Some(changed_pods), tables) if tables.host_cgroups.is_some() => {
+                hub.publish(tracker.update(
+                    &tables,
+                    &store.load_full(),
+                    &changed_pods,
+                    locator,
+                    Instant::now(),
+                ));
+            }
+            _ => tracker = ContainerTracker::default(),
+        }
+        match tracker.next_retry() {
+            Some(due) => thread::park_timeout(due.saturating_duration_since(Instant::now())),
+            None => thread::park(),
+        }
+    }
+}
+
+impl ContainerFacts for Locator {
+    fn pod_of(&self, cgroup: &PodCgroup, pods: &Snapshot) -> Option<PodUid> {
+        self.locate_cgroup(cgroup, pods).map(|location| location.pod)
+    }
+
+    fn find_process(&self, cgroups: &[&PodCgroup]) -> Option<FirstProcess> {
+        FirstProcess::find(&self.directories_with_processes(cgroups))
+    }
+
+    fn read_again(&self, process: &FirstProcess) -> Option<FirstProcess> {
+        process.read_again()
+    }
+}

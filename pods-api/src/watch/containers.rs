@@ -1,0 +1,140 @@
+//! Connects the thread `containers` with the watches of containers.
+//!
+//! The thread works only while there is a watch. It changes the table and appends to the log under one lock, with which a
+//! new watch copies the table. After that, the watch reads only the log, without a lock.
+
+mod watcher;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::task::Wake;
+use std::thread::Thread;
+
+use pods_api_proto::podsapi::v1::ContainerEvent;
+
+pub(crate) use self::watcher::{ContainerFields, ContainerWatcher};
+use super::info::WatcherId;
+use super::log::{Log, LogReader};
+use super::wakers::Wakers;
+use crate::pod::{ContainerId, PodChange, PodUid};
+use crate::util::lock;
+
+/// The newest event of a container. `None` if new watches no longer get it.
+pub(crate) type ContainerChange = (ContainerId, Option<Arc<ContainerEvent>>);
+
+/// The containers, their log, and what the thread has to look at.
+#[derive(Debug)]
+pub(crate) struct ContainerHub {
+    /// The thread writes it, and workers read it when a watch starts. `None` until the thread has read all containers.
+    table: Mutex<Option<BTreeMap<ContainerId, Arc<ContainerEvent>>>>,
+    log: Log<Arc<ContainerEvent>>,
+    /// The store adds pods, and the thread takes them.
+    changed_pods: Mutex<BTreeSet<PodUid>>,
+    /// The open watches. Workers change them, and the thread reads them.
+    watches: Mutex<BTreeSet<WatcherId>>,
+    /// Whether the thread follows changes. It sets this before it loads the pods, and the store reads it after it has
+    /// published them. Both use `SeqCst`, so that one of them sees the other.
+    is_followed: AtomicBool,
+    /// Whether the server shuts down. Waking the workers orders the accesses.
+    is_closed: AtomicBool,
+    /// The workers that have a watch of containers.
+    wakers: Wakers,
+    thread: OnceLock<Thread>,
+}
+
+impl ContainerHub {
+    pub(super) fn new() -> Self {
+        Self {
+            table: Mutex::default(),
+            log: Log::new(),
+            changed_pods: Mutex::default(),
+            watches: Mutex::default(),
+            is_followed: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
+            wakers: Wakers::new(),
+            thread: OnceLock::new(),
+        }
+    }
+
+    /// Returns the pods that have changed since the last call. If nobody watches, drops all containers and returns `None`.
+    pub(crate) fn take_work(&self) -> Option<BTreeSet<PodUid>> {
+        // A watch adds itself before it takes this lock. So the table of a watch that has started stays.
+        let mut table = lock(&self.table);
+        let is_watched = !lock(&self.watches).is_empty();
+        self.is_followed.store(is_watched, Ordering::SeqCst);
+        table.take_if(|_| !is_watched);
+        Some(std::mem::take(&mut *lock(&self.changed_pods))).filter(|_| is_watched)
+    }
+
+    /// Sets the thread that calls [`ContainerHub::take_work`]. The hub unparks it when there is more to do.
+    pub(crate) fn set_thread(&self, thread: Thread) {
+        let _ = self.thread.set(thread);
+    }
+
+    /// Publishes changes. The first ones after a time without watches must have all containers.
+    pub(crate) fn publish(&self, changes: Vec<ContainerChange>) {
+        let mut table = lock(&self.table);
+        let mut has_news = table.is_none();
+        let containers = table.get_or_insert_default();
+        for (id, event) in changes {
+            if let Some(event) = event {
+                self.log.append(event.clone());
+                containers.insert(id, event);
+                has_news = true;
+            } else {
+                containers.remove(&id);
+            }
+        }
+        drop(table);
+        if has_news {
+            self.wakers.wake();
+        }
+    }
+
+    /// Notifies the thread of changed pods.
+    pub(super) fn note_changes(&self, changes: &[Arc<PodChange>]) {
+        if self.is_followed.load(Ordering::SeqCst) {
+            lock(&self.changed_pods).extend(changes.iter().map(|change| change.record().uid().clone()));
+            self.unpark();
+        }
+    }
+
+    /// Whether this is an open watch of containers.
+    pub(crate) fn has_watch(&self, id: WatcherId) -> bool {
+        lock(&self.watches).contains(&id)
+    }
+
+    /// Ends all watches.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+        self.wakers.wake();
+        self.unpark();
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
+    }
+
+    /// Returns all containers, and a reader of exactly the later changes. `None` until the thread has published.
+    fn start(&self) -> Option<(Vec<Arc<ContainerEvent>>, LogReader<Arc<ContainerEvent>>)> {
+        let table = lock(&self.table);
+        let containers = table.as_ref()?.values().cloned().collect();
+        let mut reader = self.log.reader();
+        reader.seek(self.log.appended());
+        Some((containers, reader))
+    }
+
+    fn unpark(&self) {
+        self.thread.get().into_iter().for_each(Thread::unpark);
+    }
+}
+
+/// Notifies the thread of changed cgroups.
+impl Wake for ContainerHub {
+    fn wake(self: Arc<Self>) {
+        if self.is_followed.load(Ordering::SeqCst) {
+            self.unpark();
+        }
+    }
+}
