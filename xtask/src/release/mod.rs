@@ -42,6 +42,8 @@ enum Step {
     Runtimes,
     /// Installs and upgrades the chart in a virtual machine with systemd and AppArmor, and reboots it.
     Node,
+    /// Runs the example tracer on a busy node.
+    Tracer,
     /// Runs the tests of the transport on older kernels.
     Kernels,
     /// Runs the tests of the unsafe code with AddressSanitizer.
@@ -111,6 +113,7 @@ impl Step {
             Self::Upgrade
             | Self::Runtimes
             | Self::Node
+            | Self::Tracer
             | Self::Newcomer
             | Self::Builds
             | Self::Dockerfile
@@ -123,6 +126,7 @@ impl Step {
             Self::Upgrade => upgrade::run()?,
             Self::Runtimes => test::run_with_other_runtimes()?,
             Self::Node => vm::run(&[MachineTest::ChartNode])?,
+            Self::Tracer => test::run_ignored("test(cluster::tracer::)")?,
             Self::Kernels => vm::run(&[Kernel::V6_1, Kernel::V6_12].map(MachineTest::Transport))?,
             Self::Sanitizer => test::run_with_sanitizer()?,
             Self::Newcomer => newcomer::run()?,

@@ -48,7 +48,12 @@ pub(super) const NODE: Packages = Packages {
 const GO_EXAMPLES: &str = "examples/clients/go";
 
 /// The last two are the same program with two versions of the packages.
-pub(super) const GO: [Packages; 6] = [
+pub(super) const GO: [Packages; 7] = [
+    Packages {
+        client: "examples/tracer",
+        list: "go.sum",
+        installed: || clients_directory().join("go/installed-tracer-go.sum"),
+    },
     Packages {
         client: "bench/caches",
         list: "go.sum",

@@ -30,6 +30,7 @@ mod served;
 mod starts;
 mod streams;
 mod surge;
+mod tracer;
 mod updates;
 mod upgrade;
 

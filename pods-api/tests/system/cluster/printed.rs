@@ -243,4 +243,8 @@ fn install_as_printed(load_image: impl Fn(&TestNode)) {
          | grep '^pods_api_agent_requests_total.*default/fluentd.*here.* [1-9]'",
     );
     terminal.run("kubectl logs daemonset/fluentd | grep '^HTTP/1.1 200'");
+
+    drop(neighbour);
+    terminal.node.kubectl(&["delete", "node", pods_api_testnode::WORKER_NAME]).unwrap();
+    super::tracer::expect_each_exec(&terminal.node, 5, 500);
 }

@@ -1,0 +1,3 @@
+FROM scratch
+COPY tracer /tracer
+ENTRYPOINT ["/tracer"]
