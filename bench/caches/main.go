@@ -28,7 +28,7 @@ var (
 	kubeconfig = flag.String("kubeconfig", "", "the configuration of client-go")
 	socket     = flag.String("socket", "", "the UNIX socket of the server, without a kubeconfig")
 	node       = flag.String("node", "", "the node whose pods client-go reads; without it, the library runs")
-	callName   = flag.String("call", "", "ListPods, GetPod or WatchPods with grpc-go, or with client-go: protobuf or json for a list, or get")
+	callName   = flag.String("call", "", "ListPods, GetPod or WatchPods with grpc-go, or with client-go: protobuf or json for a list, or get; or trace")
 	podName    = flag.String("name", "", "the pod of a get")
 	token      = flag.String("token", "", "a token to show instead of the client certificate of the kubeconfig")
 	mask       = flag.String("mask", "", "the field mask of the library")
@@ -43,6 +43,10 @@ type cost struct {
 
 func main() {
 	flag.Parse()
+	if *callName == "trace" {
+		trace(context.Background())
+		return
+	}
 	if *callName != "" {
 		repeat(*callName)
 		return
@@ -89,11 +93,15 @@ func restConfig() *rest.Config {
 }
 
 // The informer has the defaults of client-go: it keeps whole pods, and has no index of containers or addresses.
-func informer(ctx context.Context) cost {
+func newInformer() cache.SharedIndexInformer {
 	config := restConfig()
 	onNode := informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.FieldSelector = "spec.nodeName=" + *node })
 	factory := informers.NewSharedInformerFactoryWithOptions(kubernetes.NewForConfigOrDie(config), 0, onNode)
-	pods := factory.Core().V1().Pods().Informer()
+	return factory.Core().V1().Pods().Informer()
+}
+
+func informer(ctx context.Context) cost {
+	pods := newInformer()
 	result := measure(func() {
 		go pods.RunWithContext(ctx)
 		cache.WaitForCacheSync(ctx.Done(), pods.HasSynced)

@@ -23,6 +23,8 @@ use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::json;
 
+use super::go_client::GoClient;
+use super::tracer::Tracer;
 use crate::client::EncodedCall;
 use crate::load::{Channels, EventWatch, Target};
 use crate::report::{Figures, PODS_API, Unit};
@@ -39,9 +41,11 @@ type Sighting = (&'static str, String, Instant);
 pub(super) fn first_sight(
     node: &TestNode,
     [ours, kubelet]: &[Target; 2],
+    client: &GoClient,
     count: usize,
     setup: &ExperimentSetup,
-) -> anyhow::Result<Figures> {
+) -> anyhow::Result<[Figures; 2]> {
+    let (tracer, mut starts) = (Tracer::start(node, client)?, HashMap::new());
     mknodat(CWD, node.path(FIFO), FileType::Fifo, Mode::RWXU, 0)?;
     // With a writer of its own, the FIFO has no end.
     let fifo = File::options().read(true).write(true).open(node.path(FIFO))?;
@@ -60,6 +64,7 @@ pub(super) fn first_sight(
             anyhow::Ok([exec, packet].map(|thread| thread.join().expect("no thread panics")))
         })?;
         for (row, (start, found)) in [(EXEC, exec?), (PACKET, packet?)] {
+            starts.entry(name.clone()).or_insert(start);
             let key = (row, name.clone());
             while !sightings.contains_key(&key) {
                 let (row, name, at) = watch.next(start + TIMEOUT)?.context("the kubelet lacks a new pod")?;
@@ -70,8 +75,12 @@ pub(super) fn first_sight(
             }
         }
     }
+    node.kubectl(&["wait", "--for=condition=Ready", "pods", "--selector=app=sight", "--timeout=120s"])?;
+    // The informer can get the last change after kubectl.
+    setup.wait(super::SETTLE)?;
+    let traced = tracer.finish(&starts)?;
     node.kubectl(&["delete", "pods", "--selector=app=sight", "--timeout=120s"])?;
-    Ok(figures)
+    Ok([figures, traced])
 }
 
 /// Waits until `event` is readable, and looks up its key. Returns when that began, and when the server had the pod.

@@ -84,6 +84,10 @@ impl GoClient {
 impl GoCaller {
     /// Makes the call, and waits until the client has the answer. The program has a time limit.
     pub(super) fn call(&mut self) -> anyhow::Result<CallCost> {
+        self.next_result()
+    }
+
+    pub(super) fn next_result<T: serde::de::DeserializeOwned>(&mut self) -> anyhow::Result<T> {
         writeln!(self.child.stdin.as_mut().expect("it is a pipe")).context("the client in Go has ended")?;
         let mut line = String::new();
         BufReader::new(self.child.stdout.as_mut().expect("it is a pipe")).read_line(&mut line)?;

@@ -13,6 +13,7 @@ mod metrics;
 mod pods;
 mod server;
 mod single_calls;
+mod tracer;
 mod workload;
 
 use std::time::{Duration, Instant};
@@ -122,7 +123,7 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     let result = lead::lead(&node, &servers, timed_pods, setup).map(|figures| leads = Some(figures));
     note("changes", result)?;
     setup.step(&format!("lookups of {timed_pods} new containers"))?;
-    let result = first_sight::first_sight(&node, &servers, timed_pods, setup);
+    let result = first_sight::first_sight(&node, &servers, &client, timed_pods, setup);
     note("new containers", result.map(|figures| sights = Some(figures)))?;
     setup.step("starts in an outage")?;
     let result = start_in_outage(&mut node, &mut starts, rounds, setup);
@@ -131,7 +132,12 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     let title = format!("On a Kubernetes node with {pods} pods of {} in all", bytes(pods_bytes as f64));
     let mut experiment = Experiment::new("cluster", title);
     experiment.workloads = vec![events];
-    experiment.tables = [starts, rest].into_iter().chain(leads).chain(sights).chain([single_calls]).collect();
+    experiment.tables = [starts, rest]
+        .into_iter()
+        .chain(leads)
+        .chain(sights.into_iter().flatten())
+        .chain([single_calls])
+        .collect();
     experiment.notes = notes;
     Ok(experiment)
 }

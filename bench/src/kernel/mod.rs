@@ -1,6 +1,7 @@
 //! Measures the CPU time that pods-api needs to identify callers, with eBPF and with procfs, the latency of lookups, and
 //! the CPU time of the eBPF programs while processes start as fast as possible.
 
+mod containers;
 mod lookups;
 mod programs;
 mod sandbox;
@@ -22,7 +23,7 @@ use programs::{ProgramStatistics, RunTime};
 use sandbox::SandboxCgroup;
 
 const ROUNDS: usize = 5;
-const PODS: PodPlan = PodPlan { pods: 50, pod_bytes: 6_000 };
+const PODS: PodPlan = PodPlan { pods: 500, pod_bytes: 6_000 };
 
 /// A place of processes, and its cgroup.
 type Place<'a> = (&'static str, Option<&'a SandboxCgroup>);
@@ -32,11 +33,12 @@ pub(crate) fn kernel(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     const EBPF: &[&str] = &["--ebpf=require"];
     let node = setup.simulated_node(PODS, None)?;
     setup.step("starting the servers")?;
-    let ours = node.start(&setup.program("eBPF", EBPF)?)?;
+    let mut ours = node.start(&setup.program("eBPF", EBPF)?)?;
     let procfs = node.start(&setup.program("procfs", &["--ebpf=off"])?)?;
     let pods = load::list_pods(&ours.target)?;
-    let uid = uid_of(pods.first().context("the server has no pods")?)?;
-    let cgroup = SandboxCgroup::create(&uid)?;
+    let uids = pods.iter().map(|pod| uid_of(pod)).collect::<anyhow::Result<Vec<_>>>()?;
+    let uid = uids.first().context("the server has no pods")?;
+    let cgroup = SandboxCgroup::create(uid)?;
     let places = [("on the host", None), ("in a pod", Some(&cgroup))];
     let seconds = if setup.is_quick { 0.3 } else { 1.0 };
 
@@ -56,15 +58,17 @@ pub(crate) fn kernel(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
             ratios.add(&format!("connection {place}, over procfs"), "ratio", Unit::Factor, ratio);
         }
         setup.step(&format!("lookups, round {round}"))?;
-        let ratio = look_up(&mut lookups, &ours, &uid, &cgroup, seconds)?;
-        ratios.add("lookup by process, over GetPod", "ratio", Unit::Factor, ratio);
+        look_up(&mut lookups, &mut ratios, &ours, uid, &cgroup, seconds)?;
         for place in places {
             setup.step(&format!("starting processes {}, round {round}", place.0))?;
             start_processes(&mut processes, place, &ours, seconds)?;
         }
     }
+    drop(procfs);
+    setup.step("watches of containers")?;
+    let containers = containers::sync_containers(&mut ratios, &mut ours, &cgroup, &uids)?;
     let mut experiment = Experiment::new("kernel", "Following processes in the kernel".to_owned());
-    experiment.tables = vec![callers, lookups, processes, ratios];
+    experiment.tables = vec![callers, lookups, processes, containers, ratios];
     Ok(experiment)
 }
 

@@ -1,4 +1,4 @@
-//! Measures what pods-api costs a Kubernetes node with many running pods, on which no client asks for anything. The work
+//! Measures what pods-api costs a Kubernetes node with many running pods, on which one client watches the containers. The work
 //! that it causes in containerd, the kubelet and the disk counts, too.
 //!
 //! The same [`jobs`] run with a tenth of the pods, with the 110 of a default node, and then with all of them: in turn
@@ -16,6 +16,7 @@ use pods_api_testnode::TestNode;
 use super::{pods, server};
 use crate::generate::PodPlan;
 use crate::launch::RunningServer;
+use crate::load::{WatchUntil, watch_containers};
 use crate::report::{Experiment, Figures, PODS_API, Unit};
 use crate::setup::ExperimentSetup;
 use jobs::JobCosts;
@@ -166,6 +167,7 @@ impl DenseNode<'_> {
         }
         let mut server = server::start(&self.node, name, &[], self.setup)?;
         server.wait_for_pods(self.pods)?;
+        watch_containers(&server.target, WatchUntil::ServerEnds)?;
         Ok(server)
     }
 
