@@ -49,6 +49,8 @@ pub struct Cluster {
     pub is_starting: bool,
     /// The numbers of the connections that lead to a server without etcd. It answers only from its watch cache.
     pub lacks_etcd: Range<usize>,
+    /// Whether those servers have dropped their watch caches, as they do when etcd has no quorum.
+    pub lacks_quorum: bool,
     /// Requests whose target contains this text wait.
     pub hanging: Option<&'static str>,
     /// How many requests for `/fragile` still close their connection.

@@ -175,10 +175,15 @@ impl FakeApiServer {
         if !is_allowed {
             return read.encoding.refusal(403, "Forbidden", "refused by the test", None);
         }
+        let lacks_cache =
+            |cluster: &Cluster| cluster.lacks_quorum && cluster.lacks_etcd.contains(&request.connection);
+        if lacks_cache(&self.lock()) && !read.resource.is_empty() && (is_watch || read.name.is_empty()) {
+            return read.encoding.refusal(429, "TooManyRequests", "storage is (re)initializing", Some(1));
+        }
         if is_watch {
             return self.watch(read).unwrap_or_else(|refusal| *refusal);
         }
-        if read.version().is_none() {
+        if read.version().is_none() || lacks_cache(&self.lock()) {
             self.until(|cluster| !cluster.lacks_etcd.contains(&request.connection)).await;
         }
         let mut cluster = self.lock();

@@ -92,7 +92,8 @@ impl Health {
             501.. => Self::Unreachable,
             401 | 403 => Self::Starting,
             _ if has_failed("informer-sync") || has_failed("poststarthook") => Self::Starting,
-            _ if has_failed("etcd") => Self::WithoutDatabase,
+            // `etcd-override-0` is another database, usually that of events.
+            _ if has_failed("etcd ") || has_failed("etcd-readiness ") => Self::WithoutDatabase,
             _ => Self::Ready,
         };
         Some((Verdict::of(status), health))
@@ -139,6 +140,8 @@ mod tests {
             (32, 500, "[-]etcd failed\n[-]informer-sync failed", (Starting, true)),
             (33, 500, "[-]etcd failed\n[+]informer-sync ok", (WithoutDatabase, true)),
             (34, 500, "[+]etcd ok\n[-]shutdown failed", (Ready, true)),
+            (34, 500, "[-]etcd-readiness failed", (WithoutDatabase, true)),
+            (34, 500, "[-]etcd-override-0 failed\n[-]etcd-override-readiness-0 failed", (Ready, true)),
             (35, 401, "", (Starting, true)),
             (36, 200, "ok", (Ready, true)),
             (45, 200, "ok", (Ready, true)),

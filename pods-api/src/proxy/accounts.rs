@@ -40,6 +40,7 @@ pub(super) enum AgentView {
 /// The sender of a request.
 #[derive(Clone)]
 pub(super) struct Agent {
+    pub(super) uid: PodUid,
     pub(super) view: AgentView,
     pub(super) node: NodeName,
     pub(super) account: Arc<Account>,
@@ -185,7 +186,12 @@ impl Accounts {
         shared
             .mode
             .send_if_modified(|mode| std::mem::replace(&mut mode.annotation, annotation) != annotation);
+        let have_ended = |ids: &[String]| !ids.is_empty() && ids.iter().all(|id| fields.shows_exit(id));
+        if have_ended(&shared.mode.borrow().containers_ahead) {
+            self.set_ahead(&shared, None);
+        }
         Ok(Some(Agent {
+            uid: token.pod.clone(),
             view,
             // The pod knows the name better than this server, which can start with the host name.
             node: text_of(fields.spec, number::SPEC_NODE_NAME).into(),
@@ -211,8 +217,15 @@ impl Accounts {
         lock(&self.known).pods.values().map(|known| known.shared.clone()).collect()
     }
 
-    pub(super) fn set_ahead(&self, pod: &AgentPod, is_ahead: bool) {
-        if pod.mode.send_if_modified(|mode| std::mem::replace(&mut mode.is_ahead, is_ahead) != is_ahead) {
+    /// Marks an agent with these running containers as ahead of the cache. `None` ends that.
+    pub(super) fn set_ahead(&self, pod: &AgentPod, containers: Option<Vec<String>>) {
+        let (is_ahead, containers) = (containers.is_some(), containers.unwrap_or_default());
+        let has_changed = pod.mode.send_if_modified(|mode| {
+            let differs = mode.is_ahead != is_ahead || mode.containers_ahead != containers;
+            (mode.is_ahead, mode.containers_ahead) = (is_ahead, containers);
+            differs
+        });
+        if has_changed {
             self.file.mark_changed();
         }
     }

@@ -159,6 +159,7 @@ impl Exchange<'_> {
             version: self.target.version,
             is_watch: self.target.is_watch,
             is_by_name: matches!(scope, Some(PodScope::Unlimited | PodScope::Name)),
+            is_get: scope == Some(PodScope::Unlimited) && !self.target.is_watch,
             is_undecided: lookup.and_then(CacheLookup::refusal).is_some(),
         }
     }

@@ -8,9 +8,9 @@ use tokio::sync::watch::Receiver;
 use tokio::time::{sleep, timeout};
 
 use super::AgentProxy;
-use super::accounts::AgentPod;
+use super::accounts::Agent;
 use super::plan::CacheState;
-use crate::pod::PodFeed;
+use crate::pod::{PodFeed, Snapshot};
 
 /// The cache is stale when a ready API server has turned the source away for this long.
 const STALE_DELAY: Duration = Duration::from_secs(15);
@@ -19,10 +19,12 @@ const STALE_DELAY: Duration = Duration::from_secs(15);
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
 impl AgentProxy {
-    /// Keeps an agent at the API server, if it has got pods there while the cache gets no changes.
-    pub(super) fn note_pods_from_api_server(&self, agent: &AgentPod) {
+    /// Keeps the lists and watches of an agent at the API server, if it has got pods there while the cache gets no changes.
+    pub(super) fn note_pods_from_api_server(&self, agent: &Agent, pods: &Snapshot) {
         if !self.facts.borrow().feed.is_watching() {
-            self.accounts.set_ahead(agent, true);
+            let pod = pods.get(agent.uid.as_str()).map(|pod| pod.view()).unwrap_or_default();
+            let running = pod.containers().filter(|(_, id)| pod.shows_running(id));
+            self.accounts.set_ahead(&agent.pod, Some(running.map(|(_, id)| id.to_owned()).collect()));
         }
     }
 
@@ -43,7 +45,7 @@ impl AgentProxy {
             if self.cache.send_replace(CacheState::Usable) == CacheState::Stale {
                 tracing::info!("the cache is current again, and serves agents");
             }
-            self.accounts.pods().iter().for_each(|agent| self.accounts.set_ahead(agent, false));
+            self.accounts.pods().iter().for_each(|agent| self.accounts.set_ahead(agent, None));
             until(&mut facts, |facts| facts.attempts != attempts).await;
         }
     }

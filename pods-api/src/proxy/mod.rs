@@ -63,7 +63,7 @@ use crate::api::kubernetes::mirrors::Mirrors;
 use crate::api::kubernetes::network::Identified;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
-use crate::apiserver::{Availability, HealthMonitor};
+use crate::apiserver::{Availability, Health, HealthMonitor};
 use crate::pod::injection::VIEW_LABEL;
 use crate::pod::{ClusterFacts, NodeName};
 use crate::util::lock;
@@ -178,11 +178,11 @@ impl ServeAgents for AgentProxy {
         *self.cache.borrow() == CacheState::Missing
     }
 
-    /// The standby has shown its agents newer pods than the saved ones. It can go on while the API server answers at all.
+    /// The standby has shown its agents newer pods than the saved ones. But it needs a ready API server.
     fn prefers_standby(&self) -> bool {
         let has_only_saved_pods = self.facts.borrow().has_only_saved_pods;
         has_only_saved_pods.then(|| self.api_server.suspect());
-        has_only_saved_pods && !self.api_server.is_unreachable()
+        has_only_saved_pods && self.api_server.health() == Health::Ready
     }
 
     fn find_pod<'a>(

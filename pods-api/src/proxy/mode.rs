@@ -43,6 +43,9 @@ pub(super) struct AgentMode {
     /// See [`AgentState::is_ahead`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_ahead: bool,
+    /// The IDs of the containers that ran when it last got newer pods. Their successors have not seen those.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) containers_ahead: Vec<String>,
     /// When a watch last got 410 to bring the agent back to the cache.
     #[serde(skip)]
     pub(super) recalled_at: Option<Instant>,

@@ -6,9 +6,12 @@
 //!    at the cache. An agent leaves it only on evidence that it does better at the API server.
 //! 2. **A version that was just given out can be watched.** The two have different resource versions for pods, so a read
 //!    and the watch after it have one source. If that watch would get 410, the read gets the API server's error.
-//! 3. **No client goes back in time.** The cache does not answer an agent that may have seen newer pods.
+//! 3. **No list or watch goes back in time.** An informer would delete running pods. So after a list or a watch that may have
+//!    had newer pods, the agent gets neither from the cache. For a single pod, an older answer is better than none.
 //! 4. **No watch ends to offer the cache.** Only a watch of the cache is planned again while it is open.
 //! 5. **A read from the cache costs at most one request.** [`permissions`](super::permissions) sees to that.
+//! 6. **In an outage, a known agent gets every cached pod that it asks for by name**, whatever came before. An agent that has
+//!    just started also gets its list and its watch.
 
 use crate::apiserver::Health;
 
@@ -21,6 +24,8 @@ pub(super) struct Read {
     pub(super) is_watch: bool,
     /// Whether it is about one pod.
     pub(super) is_by_name: bool,
+    /// Whether it is a get, and neither a list nor a watch.
+    pub(super) is_get: bool,
     /// Whether its access review has failed, and no earlier decision holds.
     pub(super) is_undecided: bool,
 }
@@ -68,7 +73,7 @@ pub(super) enum Version {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct AgentState {
     pub(super) mode: Mode,
-    /// Whether it has read pods at the API server while the cache got no changes.
+    /// Whether it has listed or watched pods at the API server while the cache got no changes.
     pub(super) is_ahead: bool,
     /// Whether its watch continues a list of the API server: one of a moment ago, or one that the cache cannot answer.
     pub(super) continues_list: bool,
@@ -156,8 +161,15 @@ impl Read {
         version: Version::Any,
         is_watch: false,
         is_by_name: false,
+        is_get: false,
         is_undecided: false,
     };
+
+    /// Whether rule 3 applies. By rule 2, it cannot apply to the watch that continues a get from the cache.
+    fn must_not_go_back(self) -> bool {
+        let continues_get = self.is_by_name && self.is_watch && self.version == Version::CacheHistory;
+        !self.is_get && !continues_get
+    }
 }
 
 pub(super) fn decide(read: Read, agent: AgentState, cluster: ClusterState) -> Plan {
@@ -178,7 +190,7 @@ pub(super) fn decide(read: Read, agent: AgentState, cluster: ClusterState) -> Pl
         _ if read.is_undecided => return plan(Source::ApiServer, Reason::Undecided),
         _ if !has_cache => return plan(Source::ApiServer, Reason::NoCache),
         _ if read.coverage == Coverage::Nothing => return plan(Source::ApiServer, Reason::Coverage),
-        Subject::Pods | Subject::KubeletPods if agent.is_ahead => {
+        Subject::Pods | Subject::KubeletPods if agent.is_ahead && read.must_not_go_back() => {
             return plan(Source::ApiServer, Reason::Ahead);
         }
         _ => {}

@@ -148,8 +148,8 @@ impl AgentProxy {
         agent: &Agent,
         request: Request<Bytes>,
     ) -> Result<(StatusCode, Value), ReviewError> {
-        let pause = &agent.account.reviews.pause;
-        if lock(pause).as_ref().is_some_and(|(until, _)| Instant::now() < *until) {
+        let (pause, sent) = (&agent.account.reviews.pause, Instant::now());
+        if lock(pause).as_ref().is_some_and(|(until, _)| sent < *until) {
             return Err(failed("the API server is overloaded, or fails"));
         }
         let send = async {
@@ -179,8 +179,10 @@ impl AgentProxy {
         };
         if asked.is_some() || !self.api_server.is_unreachable() {
             let mut pause = lock(pause);
-            let (until, backoff) = pause.get_or_insert_with(|| (Instant::now(), Backoff::default()));
-            *until = (*until).max(Instant::now() + backoff.next(asked));
+            let (until, backoff) = pause.get_or_insert_with(|| (sent, Backoff::default()));
+            // Reviews that were under way together advance the backoff once.
+            let delay = if *until <= sent { backoff.next(asked) } else { asked.unwrap_or_default() };
+            *until = (*until).max(Instant::now() + delay);
         }
         Err(error)
     }

@@ -66,36 +66,30 @@ impl Exchange<'_> {
             self.proxy.require_pass_through(self.agent, "its request for a pod has had a conflict");
         }
         if !matches!(read.subject, Subject::Pods | Subject::KubeletPods)
-            || !matches!(status.as_u16(), 200 | 404)
+            || read.is_get
+            || status != StatusCode::OK
         {
             return response;
         }
-        let is_get = matches!(route, Route::Pods(_, PodScope::Unlimited));
-        if read.subject == Subject::Pods && !is_get && !read.is_watch {
+        if read.subject == Subject::Pods && !read.is_watch {
             let is_first_page = self.target.parameters.text("continue").is_empty();
             self.agent.pod.mode.send_modify(|mode| {
                 mode.listed_at = Some(Instant::now());
                 mode.lists_at_api_server |= is_uncached && is_first_page;
             });
         }
-        self.observe_pods(response, is_get && !self.has_pod(&path.namespace, &path.name)).await
+        self.observe_pods(response)
     }
 
-    /// Notes when the agent gets pods of this node that can be newer than those of the cache.
-    async fn observe_pods(&self, response: Response<Body>, may_be_elsewhere: bool) -> Response<Body> {
-        let (proxy, pod) = (self.proxy.clone(), self.agent.pod.clone());
+    /// Notes when a list or a watch has pods of this node that can be newer than those of the cache.
+    fn observe_pods(&self, response: Response<Body>) -> Response<Body> {
+        let (proxy, agent, store) = (self.proxy.clone(), self.agent.clone(), self.api.service.store.clone());
+        let note = move || proxy.note_pods_from_api_server(&agent, &store.load());
         if self.target.is_watch {
             // An API server that shuts down refuses the source, but still sends bookmarks on open watches.
-            return inspect_objects(response, move || proxy.note_pods_from_api_server(&pod));
-        } else if !may_be_elsewhere {
-            proxy.note_pods_from_api_server(&pod);
-        } else if !proxy.facts.borrow().feed.is_watching() {
-            let (response, object) = super::writes::with_object(response).await;
-            if object["spec"]["nodeName"] == self.agent.node.as_str() {
-                proxy.note_pods_from_api_server(&pod);
-            }
-            return response;
+            return inspect_objects(response, note);
         }
+        note();
         response
     }
 }

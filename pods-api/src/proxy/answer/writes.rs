@@ -99,7 +99,7 @@ impl Exchange<'_> {
 }
 
 /// Reads the object in a response. It is null if the body is too long, or has none.
-pub(super) async fn with_object(response: Response<Body>) -> (Response<Body>, Value) {
+async fn with_object(response: Response<Body>) -> (Response<Body>, Value) {
     let (head, body) = response.into_parts();
     let body = read_up_to(body, MAX_OBJECT_BYTES).await;
     let object = body.as_deref().ok().and_then(read_object).unwrap_or_default();

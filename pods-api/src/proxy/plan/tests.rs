@@ -25,7 +25,8 @@ fn for_all_states(check: impl Fn(Read, AgentState, ClusterState, Plan) -> Result
     let reads =
         vary(&reads, &[V::Any, V::CacheHistory, V::ApiServer, V::ApiServerHistory], |it, x| it.version = x);
     let reads = vary(&vary(&reads, both, |it, x| it.is_watch = x), both, |it, x| it.is_by_name = x);
-    let reads = vary(&reads, both, |it, x| it.is_undecided = x);
+    let mut reads = vary(&vary(&reads, both, |it, x| it.is_undecided = x), both, |it, x| it.is_get = x);
+    reads.retain(|it| !it.is_get || (it.is_by_name && !it.is_watch));
     let agents = vary(&[READER], &[Mode::Cache, Mode::PinnedToCache, Mode::PassThrough], |it, x| it.mode = x);
     let agents = vary(&vary(&agents, both, |it, x| it.is_ahead = x), both, |it, x| it.continues_list = x);
     let agents = vary(&agents, both, |it, x| it.is_recalled = x);
@@ -73,6 +74,8 @@ fn each_state_of_the_manual_has_its_plan() {
         (list, actor, failing, (Cache, Never)),
         (list, READER, stale, (ApiServer, IfUnhealthy)),
         (list, ahead, outage, (ApiServer, Never)),
+        (Read { is_get: true, is_by_name: true, ..list }, ahead, outage, (Cache, Never)),
+        (Read { is_by_name: true, ..list }, ahead, outage, (ApiServer, Never)),
         (list, READER, standby, (ApiServer, Never)),
         (kubelet, actor, WELL, (Cache, Never)),
         (kubelet, READER, stale, (ApiServer, IfUnanswered)),
@@ -103,7 +106,8 @@ fn cache_answers_only_what_it_has_and_may_show() {
                 "it has the answer",
             )?;
             require(!read.is_undecided, "RBAC allows it")?;
-            require(subject == Subject::Other || !agent.is_ahead, "rule 3")
+            let is_of_one_pod = read.is_get || (read.is_by_name && read.version == Version::CacheHistory);
+            require(subject == Subject::Other || is_of_one_pod || !agent.is_ahead, "rule 3")
         }
     });
 }
@@ -132,7 +136,12 @@ fn watch_goes_to_the_source_of_its_version() {
             return Ok(());
         }
         let watch = |version, agent| {
-            decide(Read { version, is_watch: true, coverage: Coverage::Exact, ..read }, agent, cluster).source
+            decide(
+                Read { version, is_watch: true, is_get: false, coverage: Coverage::Exact, ..read },
+                agent,
+                cluster,
+            )
+            .source
         };
         if plan.source == Source::Cache || plan.fallback == Fallback::IfUnanswered {
             require(

@@ -47,6 +47,7 @@ struct Node {
     access: Arc<MemoryAccess>,
     facts: watch::Sender<ClusterFacts>,
     api: Arc<KubernetesApi>,
+    writer: StoreWriter<Recorder>,
     proxy: Arc<AgentProxy>,
     /// The token with which the test sends requests.
     token: String,
@@ -76,12 +77,12 @@ impl Node {
         let (server, facts, state) = (fake_api_server(), watch::Sender::default(), TempDir::new().unwrap());
         server.cluster().permissions = [&READER, permissions].concat();
         let (access, (api, mut writer)) = (MemoryAccess::new(&server), cache(FIRST_REVISION));
-        let pods = ["web", "old", "pinned", "ruled"].map(pod).into();
+        let pods = ["web", "old", "pinned", "ruled"].map(|name| pod(name, &[])).into();
         writer.apply([Update::Set { source: SourceId::ApiServer, pods }], Now::read());
         let proxy = Arc::new(proxy(&access, &facts, &state));
         let background =
             JoinSet::from_iter([proxy.clone().start(api.clone(), Box::pin(std::future::pending()))]);
-        Self { server, access, facts, api, proxy, token: token_of("web"), state, background }
+        Self { server, access, facts, api, writer, proxy, token: token_of("web"), state, background }
     }
 
     async fn restart(&mut self) {
@@ -118,6 +119,12 @@ impl Node {
         let list = self.get(list).await.json().await;
         let version = list["metadata"]["resourceVersion"].as_str().unwrap_or_else(|| panic!("{list}"));
         self.get(&format!("{watch}&resourceVersion={version}")).await
+    }
+
+    /// Leaves only the pod `web`, with these container statuses.
+    fn set_containers(&mut self, statuses: &[Value]) {
+        let pods = vec![pod("web", statuses)];
+        self.writer.apply([Update::Set { source: SourceId::ApiServer, pods }], Now::read());
     }
 
     /// Reports an attempt of the source.
@@ -240,11 +247,12 @@ fn cache(first_revision: Revision) -> (Arc<KubernetesApi>, StoreWriter<Recorder>
     (api.into(), writer)
 }
 
-fn pod(name: &str) -> SourcePod {
+fn pod(name: &str, containers: &[Value]) -> SourcePod {
     let annotations = if name == "pinned" { json!({mode::MODE_ANNOTATION: "cache"}) } else { json!({}) };
     let pod = json!({
         "metadata": {"uid": name, "name": name, "namespace": "shop", "labels": {VIEW_LABEL: "node"}, "annotations": annotations},
-        "spec": {"nodeName": NODE, "containers": [{"name": "c", "env": [{"name": "PASSWORD", "value": "secret"}]}]},
+        "spec": {"nodeName": NODE, "containers": [{"name": "a"}, {"name": "b", "env": [{"name": "PASSWORD", "value": "secret"}]}]},
+        "status": {"containerStatuses": containers},
     });
     SourcePod::new(name.into(), "shop".into(), name.into(), &encoded(&pod))
 }

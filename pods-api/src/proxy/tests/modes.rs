@@ -160,16 +160,38 @@ async fn agent_leaves_a_stale_cache_until_that_has_caught_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pod_that_the_cache_lacks_shows_that_the_api_server_is_better() {
-    let node = Node::start(&[]);
+async fn pod_that_the_cache_lacks_is_an_error_in_an_outage_and_takes_nothing_away() {
+    let (node, new) = (Node::start(&[]), "/api/v1/namespaces/shop/pods/pod-new");
     node.server.cluster().create("new");
     node.set_feed(PodFeed::Failed);
-    sleep(600 * SECOND).await;
-    for (name, expected) in [("missing", "cache"), ("pod-new", "API server")] {
-        node.get(&format!("/api/v1/namespaces/shop/pods/{name}")).await;
-        assert_eq!(node.source(LIST).await, expected, "{name}");
-    }
+    assert_eq!([node.source(new).await, node.source(LIST).await], ["API server", "cache"]);
+    node.server.set_unreachable(true);
+    assert_eq!(
+        [node.source(new).await, node.source(POD).await, node.source(LIST).await],
+        ["503", "cache", "cache"]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn agent_that_is_ahead_gets_single_pods_and_after_its_restart_also_lists() {
+    let mut node = Node::start(&["patch pods"]);
+    let running = |id: &str| json!({"name": id, "containerID": id, "state": {"running": {}}});
+    let restarted = |id: &str| {
+        json!({"name": id, "containerID": format!("{id}2"), "restartCount": 1, "state": {"running": {}},
+            "lastState": {"terminated": {"containerID": id}}})
+    };
+    node.set_containers(&[running("a"), running("b")]);
+    node.set_feed(PodFeed::Failed);
+    assert_eq!(node.source(LIST).await, "API server");
+    sleep(SECOND).await;
+    node.server.set_unreachable(true);
+    node.restart().await;
+    assert_eq!(node.proxy.accounts.pods()[0].mode.borrow().containers_ahead, ["a", "b"]);
     node.assert_reports("pass-through, because it has read pods that the cache may lack");
+    for (second, expected) in [(running("b"), "503"), (restarted("b"), "cache")] {
+        node.set_containers(&[restarted("a"), second]);
+        assert_eq!([node.source(POD).await, node.source(LIST).await], ["cache", expected]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -179,3 +179,18 @@ async fn outage_finds_all_verbs_of_a_role_that_was_bound_late() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn reviews_that_fail_together_advance_the_backoff_once() {
+    let node = Node::start(&[]);
+    node.get(POD).await;
+    sleep(60 * SECOND).await;
+    node.server.cluster().failure = Some(StatusCode::TOO_MANY_REQUESTS);
+    let targets =
+        ["web", "old", "pinned", "ruled"].map(|name| format!("/api/v1/namespaces/shop/pods/{name}"));
+    futures_util::future::join_all(targets.iter().map(|target| node.get(target))).await;
+    let before = node.server.count("accessreviews");
+    sleep(3 * SECOND).await;
+    node.get(POD).await;
+    assert_eq!(node.server.count("accessreviews"), before + 1);
+}

@@ -32,7 +32,7 @@ pub(super) enum ClientKind {
 
 pub(super) struct Client {
     world: Rc<World>,
-    token: String,
+    pub(super) token: String,
     observer: RefCell<Observer>,
     delay: Cell<Duration>,
 }
@@ -133,7 +133,7 @@ impl Client {
         else {
             return None;
         };
-        self.observer.borrow_mut().sees(index, (code == 200).then_some(&pod));
+        self.observer.borrow_mut().sees_by_name(index, (code == 200).then_some(&pod));
         version_of(&pod)
     }
 

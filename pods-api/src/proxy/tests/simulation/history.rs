@@ -15,6 +15,8 @@ pub(super) struct History {
     /// Whether its RBAC rules put the agent into pass-through.
     pub(super) acts_on_pods: bool,
     pub(super) has_standby: bool,
+    /// Whether a stalled etcd has lost its quorum.
+    pub(super) loses_quorum: bool,
     /// Each with the time since the one before.
     pub(super) steps: Vec<(Duration, Step)>,
 }
@@ -86,6 +88,7 @@ impl History {
             view: if (seed / 5).is_multiple_of(2) { "node" } else { "cluster" },
             acts_on_pods: seed / 10 % 2 == 1,
             has_standby: random.bool(),
+            loses_quorum: random.bool(),
             steps: steps.into_iter().map(delayed).collect(),
         }
     }

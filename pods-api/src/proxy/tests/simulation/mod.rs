@@ -32,6 +32,8 @@ struct World {
     steps: RefCell<Vec<(Instant, Step)>>,
     /// For each of [`NAMES`], the states that it has had.
     states: RefCell<[Vec<Option<PodState>>; NAMES.len()]>,
+    /// When the check of rule 6 has sent a get in the name of the moved client.
+    extra_gets: RefCell<Vec<Instant>>,
     /// A failure prints it.
     log: RefCell<Vec<String>>,
     violations: RefCell<Vec<String>>,
@@ -47,6 +49,7 @@ struct PodState {
 impl World {
     fn new(history: History) -> Rc<Self> {
         let server = fake_api_server();
+        server.cluster().lacks_quorum = history.loses_quorum;
         let world = Self {
             node: SimulatedNode::new(&server),
             server,
@@ -54,6 +57,7 @@ impl World {
             start: Instant::now(),
             steps: RefCell::default(),
             states: RefCell::default(),
+            extra_gets: RefCell::default(),
             log: RefCell::default(),
             violations: RefCell::default(),
         };
@@ -145,10 +149,14 @@ fn simulate(history: History) -> Result<(), String> {
         for client in clients.clone() {
             spawn_local(async move { client.run().await });
         }
+        // Rule 6 needs an RBAC decision, and lists of the whole cluster cause none.
+        sleep(SECOND).await;
+        world.node.get(&clients[0].token, POD).await;
         for (delay, step) in
             world.history.steps.iter().copied().chain(Step::RECOVERY.map(|step| (Duration::ZERO, step)))
         {
             sleep(delay).await;
+            rules::check_gains(&world, &clients).await;
             world.apply(step).await;
         }
         let end = Instant::now() + SETTLE_TIME;
@@ -190,7 +198,7 @@ fn overloaded(client: ClientKind, overload: Overload) -> History {
         (Duration::ZERO, Step::CloseConnections),
         (60 * SECOND, Step::ChangePod(1)),
     ];
-    History { client, view: "node", acts_on_pods: false, has_standby: false, steps }
+    History { client, view: "node", acts_on_pods: false, has_standby: false, loses_quorum: false, steps }
 }
 
 #[test]
@@ -203,4 +211,50 @@ fn cache_answers_while_the_api_server_queues_requests() {
     for client in [ClientKind::Getter, ClientKind::Poller] {
         simulate(overloaded(client, Overload::Queue)).unwrap_or_else(|log| panic!("{log}"));
     }
+}
+
+/// Each group of steps lasts long enough for the checks of an outage and of a stale cache.
+fn expect_rules(client: ClientKind, acts_on_pods: bool, groups: &[&[Step]]) {
+    let delays = || [120 * SECOND].into_iter().chain(std::iter::repeat(Duration::ZERO));
+    let steps = groups.iter().flat_map(|group| delays().zip(group.iter().copied()));
+    let steps = steps.chain(delays().zip([Step::ChangePod(0)])).collect();
+    simulate(History { client, view: "node", acts_on_pods, has_standby: true, loses_quorum: true, steps })
+        .unwrap_or_else(|log| panic!("{log}"));
+}
+
+#[test]
+fn outage_after_an_overload_leaves_gets_and_takes_no_list_back() {
+    let overload =
+        [Step::Overload(Some(Overload::Reject(1)), true), Step::CloseConnections, Step::ChangePod(1)];
+    for client in [ClientKind::Getter, ClientKind::GetThenWatch, ClientKind::Informer] {
+        expect_rules(client, true, &[&overload, &[Step::Unreachable(true)]]);
+    }
+}
+
+#[test]
+fn restarted_server_takes_the_port_while_etcd_has_no_quorum() {
+    expect_rules(
+        ClientKind::Informer,
+        false,
+        &[&[Step::EtcdStalls(true)], &[Step::StopServer, Step::StartServer]],
+    );
+}
+
+#[test]
+fn restart_in_an_overload_deletes_no_running_pod() {
+    let restart = [Step::Overload(Some(Overload::Reject(1)), false), Step::StartServer];
+    expect_rules(
+        ClientKind::Informer,
+        false,
+        &[&[Step::RemovePod(1)], &[Step::StopServer, Step::ChangePod(1)], &restart],
+    );
+}
+
+#[test]
+fn agent_gets_changes_while_the_server_lacks_its_role() {
+    expect_rules(
+        ClientKind::Informer,
+        false,
+        &[&[Step::ServerLosesRole(true), Step::CloseConnections, Step::ChangePod(1)]],
+    );
 }

@@ -63,6 +63,11 @@ impl SimulatedNode {
         self.server.replace(Some(Process::start(api, proxy, tasks)));
     }
 
+    /// When the server has started, if it runs.
+    pub(super) fn started(&self) -> Option<Instant> {
+        self.server.borrow().as_ref().map(|server| server.started)
+    }
+
     pub(super) async fn stop(&self, has_standby: bool) {
         let Some(Process { api, stop, background, _source, .. }) = self.server.take() else { return };
         if api.service.require_ready().is_ok() {

@@ -1,4 +1,4 @@
-//! Checks the five rules of `proxy/plan`, from what the clients and the API server see.
+//! Checks the rules of `proxy/plan`, from what the clients and the API server see.
 
 use pods_api_fake_apiserver::Received;
 
@@ -17,6 +17,15 @@ const BACKOFF_STEPS: usize = 5;
 /// watch. In the longest overload, its backoff allows seven attempts, of up to two requests.
 const RECONNECT_REQUESTS: usize = 14;
 
+/// Creates the step that begins or ends a fault.
+type Fault = fn(bool) -> Step;
+
+const OUTAGES: [Fault; 2] = [Step::Unreachable, Step::EtcdStalls];
+/// The time within which a running server has noticed an outage.
+const OUTAGE_TIME: Duration = Duration::from_secs(40);
+/// The time within which a client has left a stale cache, and has read all its pods again.
+const STALE_TIME: Duration = Duration::from_secs(120);
+
 /// What one client has seen.
 pub(super) struct Observer {
     world: Rc<World>,
@@ -24,7 +33,7 @@ pub(super) struct Observer {
     /// For each pod, the index of the earliest state that fits all that the client has seen.
     positions: [usize; NAMES.len()],
     last_responder: Option<Responder>,
-    /// Whether the API server has given the client a pod. From then on, the cache can be too old for it.
+    /// Whether the API server has answered a list or a watch. From then on, the cache can be too old for these.
     has_read_at_api_server: bool,
     /// Whether the next answer from the cache can have saved pods, which are older than those of the standby.
     may_go_back: bool,
@@ -71,8 +80,9 @@ impl Observer {
         let Responder::Server(started) = *responder else { return };
         let has_happened =
             |is_step: fn(&Step) -> bool| world.steps.borrow().iter().any(|(_, step)| is_step(step));
-        // The one exception to rule 3: if the API server does not answer, saved pods are better than none.
-        self.may_go_back |= previous == Some(Responder::Standby) && was_unreachable(&world, started);
+        // The one exception to rule 3: if the API server is not ready, saved pods are better than none.
+        self.may_go_back |= previous == Some(Responder::Standby)
+            && OUTAGES.iter().any(|fault| has_lasted_until(&world, *fault, started));
         if reply.code == 200 && std::mem::take(&mut self.may_go_back) && reply.forwarded.is_none() {
             self.positions = [0; NAMES.len()];
         }
@@ -84,22 +94,24 @@ impl Observer {
             ClientKind::Relister => *view == "node",
             ClientKind::GetThenWatch | ClientKind::Getter => target.ends_with(NAMES[0]),
         };
+        let is_get = target.contains("/pods/");
         let only_reads = !acts_on_pods || *client == ClientKind::Poller;
         if is_known
             && is_cached
             && only_reads
-            && !self.has_read_at_api_server
+            && (is_get || !self.has_read_at_api_server)
             && !has_happened(|step| *step == Step::ServerLosesRole(true))
             && !(is_from_cache && sent.elapsed() <= MAX_READ_TIME)
         {
             world.violate("rule 1: an agent that only reads does not get its pods from the cache at once");
         }
-        self.has_read_at_api_server |= matches!(reply.code, 200 | 404) && reply.forwarded.is_some();
+        self.has_read_at_api_server |= !is_get && reply.code == 200 && reply.forwarded.is_some();
+        let reads = 1 + world.extra_gets.borrow().iter().filter(|at| **at >= sent).count();
         let is_access_review =
             |request: &&Received| request.at >= sent && request.target.ends_with("accessreviews");
         if is_known
             && is_from_cache
-            && world.server.cluster().requests.iter().filter(is_access_review).count() > 1
+            && world.server.cluster().requests.iter().filter(is_access_review).count() > reads
         {
             world.violate("rule 5: a read from the cache costs more than one request");
         }
@@ -116,6 +128,14 @@ impl Observer {
                 NAMES[index]
             )),
         }
+    }
+
+    /// Records the answer to a get. It can be an earlier state of the pod, but a 404 must not go back.
+    pub(super) fn sees_by_name(&mut self, index: usize, pod: Option<&Value>) {
+        if pod.is_some() {
+            self.positions[index] = 0;
+        }
+        self.sees(index, pod);
     }
 
     pub(super) fn watch_ends(&mut self, watch: &Reply, open_for: Duration, has_expired: bool) {
@@ -216,10 +236,39 @@ pub(super) fn check_load(world: &World) {
     }
 }
 
-/// Whether the API server was unreachable at some time since this one.
-fn was_unreachable(world: &World, since: Instant) -> bool {
+/// Checks what an agent must get now: by rule 6 its pod in an outage, and each change while only the server is refused.
+pub(super) async fn check_gains(world: &World, [moved, twin]: &[Rc<Client>; 2]) {
+    let Some(started) = world.node.started() else { return };
+    if last_switch(world, Step::AgentLosesRole).is_some() {
+        return;
+    }
+    let lasts = |fault, time| {
+        last_switch(world, fault).is_some_and(|(at, is_on)| is_on && at.max(started).elapsed() >= time)
+    };
+    if OUTAGES.into_iter().any(|fault| lasts(fault, OUTAGE_TIME)) {
+        world.extra_gets.borrow_mut().push(Instant::now());
+        let reply = timeout(MAX_READ_TIME, world.node.get(&moved.token, POD)).await.ok().flatten();
+        let code = reply.map(|(reply, _)| reply.code);
+        if code != Some(200) {
+            world.violate(format_args!(
+                "rule 6: in an outage, the get of a cached pod has the status {code:?}"
+            ));
+        }
+    }
+    let is_quiet = world.steps.borrow().last().is_some_and(|(at, _)| at.elapsed() >= STALE_TIME);
+    if is_quiet && lasts(Step::ServerLosesRole, STALE_TIME) && twin.is_current() && !moved.is_current() {
+        world.violate("the agent stays at a stale cache");
+    }
+}
+
+/// When a fault has last begun or ended, and whether it lasts.
+fn last_switch(world: &World, fault: Fault) -> Option<(Instant, bool)> {
     let steps = world.steps.borrow();
-    let mut switches = steps.iter().rev().filter(|(_, step)| matches!(step, Step::Unreachable(_)));
-    let began = steps.iter().any(|(_, step)| *step == Step::Unreachable(true));
-    began && switches.next().is_some_and(|(at, step)| *step == Step::Unreachable(true) || *at >= since)
+    let began = steps.iter().rposition(|(_, step)| *step == fault(true))?;
+    let ended = steps[began..].iter().find(|(_, step)| *step == fault(false));
+    Some((ended.unwrap_or(&steps[began]).0, ended.is_none()))
+}
+
+fn has_lasted_until(world: &World, fault: Fault, time: Instant) -> bool {
+    last_switch(world, fault).is_some_and(|(at, is_on)| is_on || at >= time)
 }
