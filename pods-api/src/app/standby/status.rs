@@ -1,7 +1,7 @@
 //! The state of the standby, for its log, its probes, its metrics and `pods-api doctor`.
 
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use prometheus_client::registry::Registry;
 
@@ -9,6 +9,9 @@ use crate::app::metrics;
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus};
 use crate::util::commit::commit;
 use crate::util::lock;
+
+/// After an installation or a reboot, the server can start this much later than the standby. That needs no warning.
+const START_TIME: Duration = Duration::from_secs(60);
 
 /// What the standby does.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +27,11 @@ pub(super) enum StandbyState {
 
 /// The last state, and the problems despite which the standby is ready. The main thread writes them, and the thread
 /// `probe` reads them, too.
-pub(super) struct StandbyStatus(Mutex<(StandbyState, Vec<String>)>);
+pub(super) struct StandbyStatus {
+    last: Mutex<(StandbyState, Vec<String>)>,
+    /// The start of the process, until it has seen the server or [`START_TIME`] is over.
+    starting_since: Mutex<Option<Instant>>,
+}
 
 impl StandbyState {
     fn describe(&self) -> &str {
@@ -39,10 +46,16 @@ impl StandbyState {
 
 impl StandbyStatus {
     pub(super) fn set(&self, state: StandbyState, problems: Vec<String>) {
-        let mut last = lock(&self.0);
+        let mut last = lock(&self.last);
+        let mut starting = lock(&self.starting_since);
+        let has_started = starting
+            .take_if(|since| state == StandbyState::Waiting || since.elapsed() >= START_TIME)
+            .is_some();
         match state {
-            _ if state == last.0 => {}
-            StandbyState::Serving | StandbyState::Unable(_) => tracing::warn!("{}", state.describe()),
+            _ if state == last.0 && !has_started => {}
+            StandbyState::Serving | StandbyState::Unable(_) if starting.is_none() => {
+                tracing::warn!("{}", state.describe());
+            }
             _ => tracing::info!("{}", state.describe()),
         }
         for problem in problems.iter().filter(|problem| !last.1.contains(problem)) {
@@ -66,13 +79,16 @@ impl StandbyStatus {
 
 impl Default for StandbyStatus {
     fn default() -> Self {
-        Self(Mutex::new((StandbyState::Unable("not started yet".to_owned()), Vec::new())))
+        Self {
+            last: Mutex::new((StandbyState::Unable("not started yet".to_owned()), Vec::new())),
+            starting_since: Some(Instant::now()).into(),
+        }
     }
 }
 
 impl ReportStatus for StandbyStatus {
     fn status(&self) -> ServerStatus {
-        let (version, (state, problems)) = (env!("CARGO_PKG_VERSION").to_owned(), lock(&self.0).clone());
+        let (version, (state, problems)) = (env!("CARGO_PKG_VERSION").to_owned(), lock(&self.last).clone());
         let mut checks = vec![ReadinessCheck {
             name: "standby".to_owned(),
             state: match state {

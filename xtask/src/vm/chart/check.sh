@@ -11,8 +11,8 @@ waits() { awk -F '[ =]+' 'NR == 1 {print int($1 * 100)} /^cpu / {print $6} /^som
 is_idle() {
     { waits; sleep 10; waits; } | xargs | awk '{print; exit !(100 * ($5 - $2) < $4 - $1 && 100 * ($6 - $3) < $4 - $1)}'
 }
-# Fails if a line of the input matches.
-lacks() { ! grep -E -- "$1"; }
+# Findings fail the test at its end, so that one run shows all of them.
+note() { tee -a /var/lib/findings; }
 
 expect_service() {
     eventually shows 'readyz check passed' readiness
@@ -28,10 +28,10 @@ expect_no_trace() {
     eventually cli doctor
     sync
     # The kubelet and containerd write to the disk now and then.
-    is_idle || is_idle || is_idle
-    dmesg | lacks 'apparmor="DENIED"|type=1326|WARNING:|BUG:'
+    is_idle || is_idle || is_idle || echo "the node waits for I/O" | note
+    dmesg | grep -E 'apparmor="DENIED"|type=1326|WARNING:|BUG:' | note
     cat /var/log/pods/kube-system_pods-api*/*/*.log >/tmp/logs
-    lacks ' (WARN|ERROR) ' </tmp/logs
+    grep -E ' (WARN|ERROR) ' /tmp/logs | note
 }
 
 for module in /modules/*; do busybox insmod "$module"; done
@@ -51,6 +51,8 @@ if [ -e /var/lib/has-rebooted ]; then
     expect_service
     shows 'web .*Running +1' cli get pods
     expect_no_trace
+    cat /var/lib/findings
+    [ ! -s /var/lib/findings ]
     exit
 fi
 
@@ -59,7 +61,9 @@ eventually kubectl wait --for condition=Ready node/node-2
 kubectl run web --image localhost/busybox:1 --command -- /bin/httpd -f
 kubectl create clusterrole fluentd --verb list,watch --resource pods
 kubectl create clusterrolebinding fluentd --clusterrole fluentd --serviceaccount default:fluentd
-sed 's/watcher/fluentd/; s/namespace: agents/namespace: default/; s/test:1/busybox:1/' watcher.yaml | kubectl create --filename -
+# The node has no kube-proxy, so a host alias would lead nowhere.
+sed 's/watcher/fluentd/; s/namespace: agents/namespace: default/; s/test:1/busybox:1/
+    s|{labels:|{annotations: {pods-api/host-alias: "false"}, labels:|' watcher.yaml | kubectl create --filename -
 as_printed 'helm install'
 as_printed 'kubectl rollout'
 as_printed 'kubectl patch'
