@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use pods_api::wire::Mask;
 
-use crate::harness::root;
+use crate::harness::{BINARY, root, succeed};
 use crate::support::documents::read;
 
 #[test]
@@ -15,6 +15,18 @@ fn documented_field_masks_are_valid() {
     let rows = agents.lines().filter_map(|line| line.strip_prefix("| ")?.split('`').nth(1));
     let masks: Vec<_> = rows.map(|mask| Mask::parse(mask).unwrap()).collect();
     assert!(masks.len() >= 7 && masks.iter().all(|mask| !mask.is_all()), "{masks:?}");
+}
+
+#[test]
+fn page_of_flags_is_the_help_of_the_server() {
+    let help = succeed(
+        std::process::Command::new(BINARY).args(["serve", "--help"]).env_clear().env("COLUMNS", "100"),
+    );
+    let help: String = help.lines().flat_map(|line| [line.trim_end(), "\n"]).collect();
+    let page = format!("# Flags\n\nThis is the output of `pods-api serve --help`.\n\n```text\n{help}```\n");
+    let generated = Path::new(env!("CARGO_TARGET_TMPDIR")).join("flags.md");
+    std::fs::write(&generated, &page).unwrap();
+    assert!(read("docs/flags.md") == page, "copy {} to docs", generated.display());
 }
 
 /// Returns the source files below a directory, without files that contain only tests and their helpers.
