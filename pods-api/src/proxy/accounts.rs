@@ -18,7 +18,7 @@ use super::attributes::Attributes;
 use super::mode::{AgentMode, MODE_ANNOTATION, ModeAnnotation};
 use super::own_writes::OwnWrites;
 use super::token_verdicts::{TokenDigest, TokenVerdicts};
-use super::transport::AgentPool;
+use super::transport::{AgentPool, LogPool};
 use super::{VIEW_LABEL, lock};
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
@@ -56,6 +56,7 @@ pub(super) struct Agent {
 #[derive(Default)]
 pub(super) struct AgentPod {
     pub(super) pool: Arc<AgentPool>,
+    pub(super) logs: LogPool,
     /// Its open watches wait for changes.
     pub(super) mode: watch::Sender<AgentMode>,
     /// Whether an access rule has decided its last request, for the report.

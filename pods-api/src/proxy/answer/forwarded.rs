@@ -118,9 +118,15 @@ impl Exchange<'_> {
 
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, SendError> {
         let (api_server, pool) = (&self.proxy.api_server, &self.agent.pod.pool);
+        let path = &self.target.path;
+        let follows_log = self.target.is_long
+            && request.method() == Method::GET
+            && path.resource == "pods"
+            && path.subresource == "log";
         let response = async {
             // Only HTTP/1.1 can switch to another protocol.
-            if self.target.is_watch && upgrade::protocol(request.headers()).is_none() {
+            if (self.target.is_watch || follows_log) && upgrade::protocol(request.headers()).is_none() {
+                let pool = if follows_log { &self.agent.pod.logs.0 } else { pool };
                 Box::pin(pool.send_shared(api_server, request.map(|_| Bytes::new()))).await
             } else {
                 Box::pin(pool.send_dedicated(

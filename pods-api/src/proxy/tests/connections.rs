@@ -101,6 +101,19 @@ async fn log_notices_a_dead_path_without_any_watch() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn followed_logs_are_on_the_connection_that_is_pinged_and_cost_little_while_unread() {
+    let node = Node::start(&[]);
+    let mut log = node.get(&format!("{POD}/log?follow=true")).await;
+    let _unread = node.get(&format!("{POD}/log?follow=true&flood")).await;
+    assert_eq!(log.within(1000).await, "stays");
+    let unread = node.server.cluster().flood_bytes;
+    assert!(unread < 512 << 10, "{unread}");
+    assert_eq!(node.server.cluster().connections, 1, "another one could lead to another API server");
+    node.server.silence_connections();
+    assert_eq!(log.within(46).await, "breaks");
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_watch_has_a_window_for_a_distant_api_server() {
     let node = Node::start(&[]);
     let _others = join_all((0..40).map(|_| node.get(WATCH_OF_SERVICES))).await;

@@ -20,9 +20,6 @@ use super::{Backlog, SendError};
 use crate::util::causes::with_causes;
 use crate::util::connector::{AnonymousConnector, MAX_HEADER_BYTES, PING_TIMEOUT, ServerStream};
 
-/// The flow-control window of a stream. With a round trip of 20 ms, it lets a streaming list pass at 100 MB/s.
-const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-
 /// The most streams of a connection, whatever the API server allows.
 const MAX_STREAMS: u32 = 1000;
 
@@ -48,13 +45,14 @@ pub(super) struct Http2Driver {
 pub(super) async fn handshake(
     stream: Box<dyn ServerStream>,
     connector: AnonymousConnector,
+    stream_window_bytes: u32,
 ) -> Result<(Http2Sender, Http2Driver), SendError> {
     let mut settings = Builder::new();
     settings
         .enable_push(false)
-        .initial_window_size(STREAM_WINDOW_BYTES)
+        .initial_window_size(stream_window_bytes)
         // Unread streams hold back no other. The caller's share limits their memory.
-        .initial_connection_window_size(MAX_STREAMS * STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(MAX_STREAMS * stream_window_bytes)
         .max_frame_size(MAX_FRAME_BYTES)
         .max_header_list_size(MAX_HEADER_BYTES);
     let (requests, mut connection) = settings.handshake(stream).await?;

@@ -1,7 +1,7 @@
 //! The connections on which the requests of agents reach the API server.
 //!
 //! Watches are many, long and quiet, so they need pings. They and the access reviews share the HTTP/2 connections of
-//! their agent ([`AgentPool`]).
+//! their agent ([`AgentPool`]). Followed logs need pings, too, and have a second pool with smaller windows.
 //!
 //! Every other request uses an HTTP/1.1 connection that belongs to the client's connection ([`DedicatedConnection`]).
 //! So TCP is the flow control, no GOAWAY fails a write, and the load balancer chooses again when the client reconnects.
@@ -15,7 +15,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 pub(super) use http1::{DedicatedConnection, SmallWindow};
-pub(super) use pool::AgentPool;
+pub(super) use pool::{AgentPool, LogPool};
 
 use crate::util::causes::with_causes;
 

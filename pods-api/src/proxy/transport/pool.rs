@@ -33,9 +33,24 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(90);
 /// The shortest time before a check of a connection. After a check for a failure, the next one waits almost for the next ping.
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
 
+/// The flow-control window of a stream. With a round trip of 20 ms, it lets a streaming list pass at 100 MB/s.
+const WINDOW_BYTES: u32 = 2 << 20;
+/// A client can leave hundreds of logs unread, and each fills its window.
+const LOG_WINDOW_BYTES: u32 = 128 << 10;
+
+/// The connections for followed logs.
+pub(in crate::proxy) struct LogPool(pub(in crate::proxy) Arc<AgentPool>);
+
+impl Default for LogPool {
+    fn default() -> Self {
+        Self(AgentPool { is_for_logs: true, ..AgentPool::default() }.into())
+    }
+}
+
 /// The connections.
 #[derive(Default)]
 pub(in crate::proxy) struct AgentPool {
+    is_for_logs: bool,
     /// Only the thread `http` locks it.
     state: Mutex<PoolState>,
     /// A failed or slow request notifies the task of each connection, which then checks it early.
@@ -58,7 +73,7 @@ struct PoolState {
 }
 
 impl AgentPool {
-    /// Sends a watch or a review, with no other credentials than those in its headers.
+    /// Sends a watch, a review or the request for a log, with no other credentials than those in its headers.
     pub(in crate::proxy) async fn send_shared(
         self: &Arc<Self>,
         api_server: &Arc<HealthMonitor>,
@@ -203,7 +218,8 @@ impl AgentPool {
             lock(&self.state).without_http2 = Some(connector);
             return Ok(());
         }
-        let (sender, driver) = http2::handshake(stream, connector).await?;
+        let window = if self.is_for_logs { LOG_WINDOW_BYTES } else { WINDOW_BYTES };
+        let (sender, driver) = http2::handshake(stream, connector, window).await?;
         if !sender.accepts_requests() {
             return Err(SendError::unsent("it closes a new connection at once"));
         }
@@ -243,7 +259,8 @@ impl AgentPool {
                 let silent = state.supervised.iter().filter(|stream| !stream.has_received_since(pinged_at));
                 return silent.for_each(StreamHandle::close);
             }
-            if !has_failed && checked_at.elapsed() < CHECK_INTERVAL {
+            // A log flows without etcd, and cannot resume.
+            if self.is_for_logs || (!has_failed && checked_at.elapsed() < CHECK_INTERVAL) {
                 continue;
             }
             checked_at = pinged_at;
