@@ -75,7 +75,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError
     log.start().map_err(AppError::start("the log thread"))?;
     let (status, port) = (Arc::new(StandbyStatus::default()), config.admin.map(admin::Port::new));
     if let Some(port) = port.clone() {
-        port.bind()?;
+        port.bind_as_standby()?;
         let status = status.clone();
         // On this thread, so that the liveness probe fails if it hangs.
         tokio::spawn(async move { admin::serve(&port, status.clone().registry(), status).await });

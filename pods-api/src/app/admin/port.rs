@@ -27,8 +27,25 @@ impl Port {
     /// Listens on the address, unless another process has the port or the machine does not have the address yet.
     /// Fails if the server may not use the port.
     pub(in crate::app) fn bind(&self) -> Result<(), AppError> {
-        let address = self.0.address();
+        self.report(self.0.bind())
+    }
+
+    /// Like [`Port::bind`], but a port that is in use is no reason for a warning, because it is during each upgrade.
+    pub(in crate::app) fn bind_as_standby(&self) -> Result<(), AppError> {
         match self.0.bind() {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+                tracing::info!(
+                    "the previous standby or another process has the port of --standby-admin; retrying"
+                );
+                Ok(())
+            }
+            bound => self.report(bound),
+        }
+    }
+
+    fn report(&self, bound: io::Result<()>) -> Result<(), AppError> {
+        let address = self.0.address();
+        match bound {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => tracing::warn!(
                 %address,

@@ -58,8 +58,12 @@ impl StandbyStatus {
             }
             _ => tracing::info!("{}", state.describe()),
         }
-        for problem in problems.iter().filter(|problem| !last.1.contains(problem)) {
-            tracing::warn!("{problem}");
+        for problem in problems.iter().filter(|problem| has_started || !last.1.contains(problem)) {
+            if starting.is_some() {
+                tracing::info!("{problem}");
+            } else {
+                tracing::warn!("{problem}");
+            }
         }
         *last = (state, problems);
     }
