@@ -8,7 +8,7 @@ use super::connection::{Connection, ConnectionPhase, SHUTDOWN_PING, ShutdownStag
 use super::error::{ConnectionError, ErrorCode};
 use super::events::{ConnectionEvent, StreamId};
 use super::frame::{self, FrameHeader, FrameKind, HEADER_LEN, PREFACE, flag};
-use super::sender::BANDWIDTH_PING;
+use super::sender::{BANDWIDTH_PING, PING_DELAY_WRITES};
 use super::settings;
 use super::streams::{SendState, StreamEnd};
 use super::writer::copy_into;
@@ -286,8 +286,8 @@ impl Connection {
             };
         }
         self.meters.pings.take(self.now, "too many pings")?;
-        if payload == BANDWIDTH_PING && self.queued == 0 && !self.send.owes_ping {
-            self.send.owes_ping = true;
+        if payload == BANDWIDTH_PING && self.queued == 0 && self.send.owed_ping.is_none() {
+            self.send.owed_ping = Some(PING_DELAY_WRITES);
         } else {
             frame::append(&mut self.send.control, FrameKind::PING, flag::ACK, 0, payload);
         }

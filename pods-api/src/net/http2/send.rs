@@ -124,7 +124,9 @@ impl Connection {
                 self.end_stream(id);
             }
         }
-        if writer.len() > 0 && std::mem::take(&mut self.send.owes_ping) {
+        self.send.owed_ping =
+            self.send.owed_ping.map(|writes| writes.saturating_sub((writer.len() > 0).into()));
+        if self.send.owed_ping.take_if(|writes| *writes == 0 || self.queued > 0).is_some() {
             frame::append(&mut self.send.control, FrameKind::PING, flag::ACK, 0, &BANDWIDTH_PING);
         }
         // Ending a stream can add a reset.

@@ -25,17 +25,18 @@ const MAX_TURN: usize = 64 << 10;
 const MAX_STALE: usize = 256;
 
 /// The payload of the PING with which grpc-go estimates the bandwidth. It sends one after each response, unless the last
-/// one is unanswered, and sets no time limit for it. If nothing else is queued, the answer follows the next response. That
-/// saves a send, and every second PING with its wake-up. Keepalives have another payload.
+/// one is unanswered, and sets no time limit for it. So the answer waits for [`PING_DELAY_WRITES`], or until data has to
+/// wait. That saves most PINGs with their wake-ups. Keepalives have another payload.
 pub(super) const BANDWIDTH_PING: [u8; 8] = [2, 4, 16, 16, 9, 14, 7, 7];
+pub(super) const PING_DELAY_WRITES: u8 = 16;
 
 /// The sending half of a connection.
 #[derive(Debug)]
 pub(super) struct Sender {
     /// Encoded frames of the connection itself. They are sent first.
     pub(super) control: Vec<u8>,
-    /// Whether the answer to a [`BANDWIDTH_PING`] waits for the next frames.
-    pub(super) owes_ping: bool,
+    /// For how many more writes the answer to a [`BANDWIDTH_PING`] waits.
+    pub(super) owed_ping: Option<u8>,
     peer: PeerSettings,
     window: SendWindow,
     /// Streams that can send, the next one first. Can contain closed streams.
@@ -52,7 +53,7 @@ impl Sender {
     pub(super) fn new() -> Self {
         Self {
             control: Vec::new(),
-            owes_ping: false,
+            owed_ping: None,
             peer: PeerSettings::DEFAULT,
             window: SendWindow::new(DEFAULT_WINDOW),
             ready: ShortQueue::default(),

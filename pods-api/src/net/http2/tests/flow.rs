@@ -316,20 +316,23 @@ fn smaller_receive_window_applies_after_its_acknowledgement() {
 }
 
 #[test]
-fn answer_to_a_bandwidth_ping_follows_the_next_response_unless_data_waits() {
+fn answer_to_a_bandwidth_ping_follows_a_later_response_unless_data_waits() {
     let ping = frame(FrameKind::PING, 0, 0, &super::super::sender::BANDWIDTH_PING);
     let kinds = |client: &mut Client| client.output().iter().map(|frame| frame.kind).collect::<Vec<_>>();
     let mut client = Client::new();
     client.send(&ping);
     assert!(!client.connection.wants_write());
-    let stream = client.request(1);
-    respond(&mut client, stream, 100);
-    assert_eq!(kinds(&mut client), [FrameKind::HEADERS, FrameKind::DATA, FrameKind::PING]);
+    for number in 1..=16 {
+        let stream = client.request(2 * number - 1);
+        respond(&mut client, stream, 100);
+        assert_eq!(kinds(&mut client).contains(&FrameKind::PING), number == 16);
+    }
 
     // The client widens its windows only when it has the answer.
-    let stream = client.request(3);
+    client.send(&ping);
+    let stream = client.request(33);
     respond(&mut client, stream, 100_000);
-    assert!(!kinds(&mut client).contains(&FrameKind::PING));
+    assert!(kinds(&mut client).contains(&FrameKind::PING));
     client.send(&ping);
     assert_eq!(kinds(&mut client), [FrameKind::PING]);
 }
