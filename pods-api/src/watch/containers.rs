@@ -20,15 +20,18 @@ use super::wakers::Wakers;
 use crate::pod::{ContainerId, PodChange, PodUid};
 use crate::util::lock;
 
+/// An event that the table, the log and the watches share.
+type SharedEvent = Arc<ContainerEvent>;
+
 /// The newest event of a container. `None` if new watches no longer get it.
-pub(crate) type ContainerChange = (ContainerId, Option<Arc<ContainerEvent>>);
+pub(crate) type ContainerChange = (ContainerId, Option<SharedEvent>);
 
 /// The containers, their log, and what the thread has to look at.
 #[derive(Debug)]
 pub(crate) struct ContainerHub {
     /// The thread writes it, and workers read it when a watch starts. `None` until the thread has read all containers.
-    table: Mutex<Option<BTreeMap<ContainerId, Arc<ContainerEvent>>>>,
-    log: Log<Arc<ContainerEvent>>,
+    table: Mutex<Option<BTreeMap<ContainerId, SharedEvent>>>,
+    log: Log<SharedEvent>,
     /// The store adds pods, and the thread takes them.
     changed_pods: Mutex<BTreeSet<PodUid>>,
     /// The open watches. Workers change them, and the thread reads them.
@@ -117,7 +120,7 @@ impl ContainerHub {
     }
 
     /// Returns all containers, and a reader of exactly the later changes. `None` until the thread has published.
-    fn start(&self) -> Option<(Vec<Arc<ContainerEvent>>, LogReader<Arc<ContainerEvent>>)> {
+    fn start(&self) -> Option<(Vec<SharedEvent>, LogReader<SharedEvent>)> {
         let table = lock(&self.table);
         let containers = table.as_ref()?.values().cloned().collect();
         let mut reader = self.log.reader();

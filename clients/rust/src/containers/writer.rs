@@ -26,7 +26,7 @@ pub(crate) struct StoreWriter {
 impl StoreWriter {
     pub(crate) fn put(&self, container: Container, is_removed: bool) {
         self.change(|store| {
-            store.put(&StoredContainer { container: container.into(), is_removed }, Instant::now())
+            store.put(&StoredContainer { container: container.into(), is_removed }, Instant::now());
         });
     }
 

@@ -193,7 +193,7 @@ impl ContainerWatcher {
             } else if was_selected {
                 Arc::make_mut(&mut event).set_type(Type::Removed);
                 edit(&mut event, |it| {
-                    (it.pid, it.mount_namespace, it.network_namespace, it.pid_namespace) = (0, 0, 0, 0)
+                    (it.pid, it.mount_namespace, it.network_namespace, it.pid_namespace) = (0, 0, 0, 0);
                 });
             } else {
                 return;
