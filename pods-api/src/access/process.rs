@@ -117,7 +117,7 @@ mod tests {
 
     use super::super::testing::NoProcesses;
     use super::*;
-    use crate::testing::eventually;
+    use crate::testing::{Need, can_run, eventually};
 
     /// A child process that ends on drop.
     struct Sleeper(RefCell<Child>);
@@ -162,6 +162,9 @@ mod tests {
 
     #[test]
     fn process_in_another_user_namespace_has_mapped_users() {
+        if !can_run(&[Need::UserNamespace]) {
+            return;
+        }
         let sleeper = Sleeper::start("unshare", &["--user", "sleep", "60"]);
         eventually("the process has its namespace", || has_mapped_users(sleeper.pid()));
     }

@@ -38,13 +38,13 @@ pub(super) fn run() -> Result<()> {
         shell::run(
             in_root("chown").args(["--recursive", &format!("{user}:{user}")]).arg(system.join("home")),
         )?;
-        for command in COMMANDS.into_iter().chain(["cargo test --quiet"]) {
+        for command in COMMANDS {
             say(format_args!("as user {user}: {command}"));
             run_in_container(scratch.path(), user, command)
                 .with_context(|| format!("running `{command}` as user {user}"))?;
         }
     }
-    Ok(())
+    run_in_container(scratch.path(), 0, "cargo test --quiet --no-fail-fast").context("running `cargo test`")
 }
 
 /// Runs a command in the clone, and prints its time. The container has the network of this machine.

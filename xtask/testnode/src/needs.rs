@@ -27,6 +27,8 @@ pub enum Need {
     Cgroups,
     /// To create mount, PID and cgroup namespaces.
     Namespaces,
+    /// To create a user namespace.
+    UserNamespace,
     /// A ring like that of the server.
     IoUring,
     /// A program that accepts `--version`.
@@ -59,6 +61,9 @@ impl Need {
             Self::Namespaces => {
                 let arguments = ["--cgroup", "--pid", "--fork", "--mount-proc", "true"];
                 (succeeds(Command::new("unshare").args(arguments)), "to create namespaces")
+            }
+            Self::UserNamespace => {
+                (succeeds(Command::new("unshare").args(["--user", "true"])), "a user namespace")
             }
             Self::IoUring => {
                 let ring: std::io::Result<IoUring> = IoUring::builder().setup_single_issuer().build(1);
