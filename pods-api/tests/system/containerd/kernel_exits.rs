@@ -9,7 +9,7 @@ use rustix::fs::{CWD, Mode, mkfifoat};
 
 use super::{ContainerdFixture, Watch, on_node};
 use crate::harness::{Server, TIMEOUT, cannot_run, eventually};
-use crate::kernel::{MountNamespace, can_load, flood};
+use crate::kernel::{MountNamespace, can_load, flood_pod};
 use crate::support::access::SuspendedServer;
 use crate::support::runtime::node::{ContainerOptions, IMAGE, Kubelet, Node, SandboxOptions, missing};
 use crate::threads;
@@ -223,7 +223,9 @@ fn exits_have_their_code_while_the_runtime_is_away_even_if_events_are_lost() {
     plain.wait_for_end(&watch, 7);
 
     let stopped = SuspendedServer::new(&fixture.server);
-    flood();
+    let cgroups = std::fs::read_to_string(format!("/proc/{process}/cgroup")).unwrap();
+    let container = cgroups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap();
+    flood_pod(pods_api_testnode::cgroups::mount().unwrap().join(container).parent().unwrap());
     lost.end();
     eventually("the container to end", TIMEOUT, || {
         (!PathBuf::from(format!("/proc/{process}")).exists()).then_some(())

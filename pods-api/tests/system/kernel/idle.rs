@@ -19,15 +19,15 @@ fn sleeping_workers_add_no_iowait_and_no_io_pressure() {
     }
     let cgroups = Cgroups::new();
     // The second server sleeps as on an older kernel.
-    let servers = [&[][..], &["env", "PODS_API_TEST_RING_POLL=1"]]
-        .map(|wrapper| Setup::new().examples().within(wrapper).start());
+    let servers =
+        [&[][..], &["env", "PODS_API_TEST_RING_POLL=1"]].map(|wrapper| Setup::new().within(wrapper).start());
     let mut clients = servers.each_ref().map(|server| {
         server.wait_for_report(if has_ring { "transport ok: io_uring;" } else { "epoll" });
         fs::write(cgroups.root().join("cgroup.procs"), server.pid().to_string()).unwrap();
         [(); 2].map(|()| {
             let mut client = RawClient::connect(&server.socket());
             let stream = client.call(WATCH, &[], &[]);
-            client.read_until(&[stream], 7, &mut HashMap::new());
+            client.read_until(&[stream], 1, &mut HashMap::new());
             client
         })
     });

@@ -24,7 +24,7 @@ use pods_api::source::kernel::{
 
 pub(crate) use self::pins::MountNamespace;
 use self::pod::PodCgroups;
-pub(crate) use self::storm::flood;
+pub(crate) use self::storm::flood_pod;
 use crate::harness::{cannot_run, eventually};
 
 /// Whether this machine can load the programs. If not, reports the reason.

@@ -1,6 +1,7 @@
 //! Tests with more events than the ring buffer can hold.
 
 use std::fs;
+use std::path::Path;
 use std::time::Instant;
 
 use pods_api::source::kernel::{Feed as _, KernelEvent};
@@ -20,14 +21,17 @@ fn sum(programs: &Programs, field: fn(&Counters) -> u64) -> u64 {
 }
 
 /// Causes more events of containers than the smallest ring buffer can hold. Returns their number.
-pub(crate) fn flood() -> u64 {
+fn flood() -> u64 {
+    flood_pod(PodCgroups::new().pod())
+}
+
+/// Like [`flood`], in the cgroup of a pod. A server gets only the events of its own node.
+pub(crate) fn flood_pod(pod: &Path) -> u64 {
     const CONTAINERS: u64 = 64;
-    let cgroups = PodCgroups::new();
-    for number in 0..CONTAINERS {
-        fs::create_dir(cgroups.pod().join(number.to_string())).unwrap();
-    }
+    let containers = || (0..CONTAINERS).map(|number| pod.join(number.to_string()));
+    containers().for_each(|cgroup| fs::create_dir(cgroup).unwrap());
     // The events of the removals are of the smallest kind, so they leave no room.
-    cgroups.remove();
+    containers().for_each(|cgroup| fs::remove_dir(cgroup).unwrap());
     2 * CONTAINERS
 }
 

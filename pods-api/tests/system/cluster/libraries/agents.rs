@@ -45,7 +45,7 @@ impl LibraryAgent {
 
 pub(super) fn build_go_agent(directory: &Path) -> PathBuf {
     let (mut go, program) = (Command::new("go"), directory.join("testagent"));
-    go.args(["build", "-race", "-buildvcs=false", "-ldflags=-w", "-o"]).arg(&program);
+    go.args(["build", "-race", "-buildvcs=false", "-ldflags=-w", "-o"]).arg(&program).env("CGO_ENABLED", "1");
     succeed(go.arg("pods-api/clients/go/internal/testagent").current_dir(root().join(GO_MODULE)));
     program
 }
