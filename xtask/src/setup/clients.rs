@@ -199,6 +199,7 @@ pub(super) fn install_kube_rs() -> Result<()> {
     run(cargo()
         .args(["build", "--quiet", "--locked", "--target-dir"])
         .arg(clients_directory().join("kube-rs"))
+        .env_remove("CARGO_BUILD_BUILD_DIR")
         .current_dir(KUBE_RS.client()))?;
     KUBE_RS.record()
 }

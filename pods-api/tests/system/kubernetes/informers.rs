@@ -205,6 +205,7 @@ pub(crate) fn kube_rs_program() -> Option<PathBuf> {
         Command::new("cargo")
             .args(["build", "--quiet", "--locked", "--offline", "--target-dir"])
             .arg(&directory)
+            .env_remove("CARGO_BUILD_BUILD_DIR")
             .current_dir(root().join("pods-api/tests/clients/kube-rs")),
     );
     Some(directory.join("debug/kube-rs-informer"))
