@@ -7,16 +7,20 @@ use pods_api_proto::podsapi::v1::containers_client::ContainersClient;
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::podsapi::v1::{Container, WatchContainersRequest, WhoAmIRequest};
 use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use super::connect::quick_call;
 use super::error::ClientError;
+use super::processes::visible_containers;
 
-/// Returns the containers and sandboxes whose first process runs. `None` if the server lacks the stream.
-pub(super) async fn running_containers(channel: &Channel) -> Result<Option<Vec<Container>>, ClientError> {
+/// Returns the containers and sandboxes whose first process runs. They come from `/proc` if the server lacks the stream, or
+/// if the caller's access rule refuses it.
+pub(super) async fn running_containers(channel: &Channel) -> Result<Vec<Container>, ClientError> {
     quick_call(async || match read_until_synced(channel).await {
-        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(Response::new(None)),
-        containers => containers.map(|containers| Response::new(Some(containers))),
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
+            Ok(Response::new(visible_containers()))
+        }
+        containers => containers.map(Response::new),
     })
     .await
 }
@@ -31,13 +35,14 @@ async fn read_until_synced(channel: &Channel) -> Result<Vec<Container>, Status> 
     Ok(containers)
 }
 
-/// Maps container IDs to the PIDs of their first processes. Empty if the caller cannot get them, or if it is in another PID
-/// namespace than the server: `kill` and `nsenter` would then reach other processes.
+/// Maps container IDs to the PIDs of their first processes. These are of the caller's PID namespace, as `kill` and `nsenter`
+/// need them.
 pub(super) async fn first_processes(channel: &Channel) -> HashMap<String, i32> {
     let caller = quick_call(async || NodeClient::new(channel.clone()).who_am_i(WhoAmIRequest {}).await).await;
-    if !caller.is_ok_and(|caller| caller.pid.cast_unsigned() == std::process::id()) {
-        return HashMap::new();
-    }
-    let containers = running_containers(channel).await.ok().flatten().unwrap_or_default();
+    let containers = if caller.is_ok_and(|caller| caller.pid.cast_unsigned() == std::process::id()) {
+        running_containers(channel).await.unwrap_or_else(|_| visible_containers())
+    } else {
+        visible_containers()
+    };
     containers.into_iter().map(|container| (container.id, container.pid)).collect()
 }

@@ -38,13 +38,11 @@ pub(super) enum LinuxNamespaceError {
     Unreadable(PathBuf, io::Error),
     #[error(
         "no running container has this namespace, or it is one of the node\nthe sandbox starts only after the CNI \
-         plugins have run, so a plugin must use K8S_POD_UID"
+         plugins have run, so a plugin must use K8S_POD_UID. If your access rule lacks the method watch, run this as root"
     )]
     NoPod,
     #[error("several pods have processes in this namespace; give one of their UIDs: {}", .0.join(" "))]
     SeveralPods(Vec<String>),
-    #[error("this server does not know the namespaces of containers; upgrade it to pods-api 0.5.0 or later")]
-    OldServer,
 }
 
 impl LinuxNamespace {
@@ -70,7 +68,7 @@ impl LinuxNamespace {
     pub(super) async fn key(&self, channel: &Channel, wait: Duration) -> Result<Key, ClientError> {
         let start = Instant::now();
         loop {
-            let found = self.find(&running_containers(channel).await?.ok_or(LinuxNamespaceError::OldServer)?);
+            let found = self.find(&running_containers(channel).await?);
             if found.is_ok() || start.elapsed() >= wait {
                 return Ok(found?);
             }

@@ -23,6 +23,7 @@ mod lookup_key;
 mod output;
 mod pods;
 mod probe;
+mod processes;
 mod seccomp;
 mod selection;
 mod sort;

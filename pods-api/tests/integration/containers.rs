@@ -52,10 +52,14 @@ fn agent_finds_a_container_by_the_keys_of_the_kernel_until_they_can_be_reused() 
     assert_eq!(cache.by_mount_namespace(mount).unwrap().container, Some(container));
     assert_eq!(cache.by_network_namespace(network).unwrap().container, None);
     assert_eq!(cache.by_pid_namespace(of_node), None);
-    for key in [format!("mnt:[{mount}]"), format!("net:[{network}]")] {
-        assert!(succeed(&mut server.client_command(&["lookup", &key])).contains("web-node-1"));
+    let setup = Setup::new().manifest("web.json", &pod_manifest(&json!({"name": "web", "uid": UID})));
+    let without_stream = setup.arguments(&[&cgroups.argument(), "--allow=uid=0,methods=lookup"]).start();
+    for server in [&server, &without_stream] {
+        for key in [format!("mnt:[{mount}]"), format!("net:[{network}]")] {
+            assert!(succeed(&mut server.client_command(&["lookup", &key])).contains("web-node-1"));
+        }
+        assert!(!server.client(&["lookup", &format!("pid:[{of_node}]")]).status.success());
     }
-    assert!(!server.client(&["lookup", &format!("pid:[{of_node}]")]).status.success());
 
     drop(process);
     eventually("the namespace to end", TIMEOUT, || cache.by_mount_namespace(mount).is_none().then_some(()));

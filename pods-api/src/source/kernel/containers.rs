@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use self::first_process::FirstProcess;
+pub(crate) use self::first_process::FirstProcess;
 use self::tracker::{ContainerFacts, ContainerTracker};
 use super::cgroups::PodCgroup;
 use super::locator::Locator;

@@ -37,7 +37,7 @@ mod view;
 
 pub(crate) use cgroup_path::is_uid;
 pub use cgroup_path::{CgroupRoot, MAX_PATH_BYTES, PodPath};
-pub(crate) use containers::ContainerThread;
+pub(crate) use containers::{ContainerThread, FirstProcess};
 pub use event::{CgroupMap, CgroupOwner, Feed, KernelEvent};
 pub use exits::{ExitWatcher, FirstExit};
 pub(crate) use hierarchy::is_cgroup_missing;

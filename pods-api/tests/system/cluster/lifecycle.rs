@@ -271,6 +271,9 @@ fn pod_is_found_by_its_network_namespace() {
     for key in [format!("/var/run/netns/{name}"), name] {
         assert_eq!(run(&format!("pods-api lookup {key} -A -o name")), "pod/web", "{key}");
     }
+    // The kubelet has no stream of containers.
+    let pid = "pods-api get containers web -o jsonpath={..pid}";
+    assert_eq!(run(&format!("{pid} --socket /var/lib/kubelet/pods-api/pods-api.sock")), run(pid));
 }
 
 /// A pod whose first container fails twice. Each time, the kubelet removes all containers and starts them again.

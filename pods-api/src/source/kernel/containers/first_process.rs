@@ -17,12 +17,12 @@ const MAX_PROCESSES: usize = 4096;
 
 /// The oldest process of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FirstProcess {
+pub(crate) struct FirstProcess {
     pub(super) pid: Pid,
     /// In clock ticks since the boot. With the PID, it identifies the process.
-    pub(super) started: u64,
+    pub(crate) started: u64,
     /// The inodes of its mount, network and PID namespace. 0 for one of the node, and for one that cannot be read.
-    pub(super) namespaces: [u64; 3],
+    pub(crate) namespaces: [u64; 3],
 }
 
 impl FirstProcess {
@@ -45,7 +45,8 @@ impl FirstProcess {
         Self::read(&process, &process.stat().ok().filter(|stat| stat.starttime == self.started)?)
     }
 
-    fn read(process: &Process, stat: &Stat) -> Option<Self> {
+    /// Reads the namespaces of a process. `None` if it has ended.
+    pub(crate) fn read(process: &Process, stat: &Stat) -> Option<Self> {
         let namespaces = ["ns/mnt", "ns/net", "ns/pid"].map(|file| {
             let own = process.open_relative(file).ok()?.metadata().ok()?.ino();
             // The parent belongs to the runtime, which can have other namespaces than the first process of the node.
