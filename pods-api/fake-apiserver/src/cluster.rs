@@ -146,6 +146,8 @@ pub struct Received {
     pub connection: usize,
     /// From when until when the `Retry-After` of its response asks the client to wait.
     pub retry_after: Option<Range<Instant>>,
+    /// When its response has begun, and with which status.
+    pub answered: Option<(Instant, u16)>,
 }
 
 #[derive(Debug, Clone)]

@@ -3,6 +3,7 @@
 //! The source, the store, the proxy and the standby are the real ones. The checks are the rules in `proxy/plan`, and
 //! that both clients end with the pods of the API server. `SIMULATION_SEEDS=0..10000` selects other seeds than CI's.
 
+mod cache;
 mod client;
 mod history;
 mod node;
@@ -176,7 +177,7 @@ fn simulate(history: History) -> Result<(), String> {
 
 #[test]
 fn moved_clients_are_never_worse_off_than_their_twins() {
-    let seeds = std::env::var("SIMULATION_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
+    let seeds = std::env::var("SIMULATION_SEEDS").unwrap_or_else(|_| "0..200".to_owned());
     let (first, end) = seeds.split_once("..").expect("SIMULATION_SEEDS is a range, such as 0..100");
     let mut failures = Vec::new();
     for seed in first.parse().unwrap()..end.parse().unwrap() {

@@ -33,8 +33,8 @@ pub(super) struct Observer {
     /// For each pod, the index of the earliest state that fits all that the client has seen.
     positions: [usize; NAMES.len()],
     last_responder: Option<Responder>,
-    /// Whether the API server has answered a list or a watch. From then on, the cache can be too old for these.
-    has_read_at_api_server: bool,
+    /// The end of the last list or watch at the API server. By rule 3, the next one needs a cache that has caught up since.
+    read_at_api_server: Option<Instant>,
     /// Whether the next answer from the cache can have saved pods, which are older than those of the standby.
     may_go_back: bool,
     /// Whether the last read has not been followed by a watch yet.
@@ -51,7 +51,7 @@ impl Observer {
             is_moved,
             positions,
             last_responder: None,
-            has_read_at_api_server: false,
+            read_at_api_server: None,
             may_go_back: false,
             has_just_read: false,
             immediate_expiries: 0,
@@ -96,16 +96,20 @@ impl Observer {
         };
         let is_get = target.contains("/pods/");
         let only_reads = !acts_on_pods || *client == ClientKind::Poller;
+        let is_ahead =
+            || !is_get && self.read_at_api_server.is_some_and(|at| !cache::has_caught_up(&world, at, sent));
         if is_known
             && is_cached
             && only_reads
-            && (is_get || !self.has_read_at_api_server)
-            && !has_happened(|step| *step == Step::ServerLosesRole(true))
+            && !is_ahead()
+            && !cache::may_be_stale(&world, sent)
             && !(is_from_cache && sent.elapsed() <= MAX_READ_TIME)
         {
             world.violate("rule 1: an agent that only reads does not get its pods from the cache at once");
         }
-        self.has_read_at_api_server |= !is_get && reply.code == 200 && reply.forwarded.is_some();
+        if !is_get && reply.code == 200 && reply.forwarded.is_some() {
+            self.read_at_api_server = Some(Instant::now());
+        }
         let reads = 1 + world.extra_gets.borrow().iter().filter(|at| **at >= sent).count();
         let is_access_review =
             |request: &&Received| request.at >= sent && request.target.ends_with("accessreviews");
@@ -144,6 +148,9 @@ impl Observer {
             self.name(),
             if has_expired { "expires" } else { "ends" }
         ));
+        if watch.forwarded.is_some() && self.last_responder != Some(Responder::Standby) {
+            self.read_at_api_server = Some(Instant::now());
+        }
         // The fake API server keeps its whole history.
         if has_expired && watch.forwarded.is_some() {
             self.world.violate("rule 4: pods-api ends a watch that the API server keeps open");
