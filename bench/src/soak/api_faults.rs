@@ -10,6 +10,9 @@ use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
+use super::churn::{AgentTokens, LASTING};
+use super::clients::is_from_cache;
+use super::pods::PodState;
 use super::relay::{Failure, Relay};
 use super::server::{SoakServer, TLS_ADDRESS};
 use crate::load::{API_SERVER, ClientKind, TlsEndpoint};
@@ -18,10 +21,13 @@ use crate::load::{API_SERVER, ClientKind, TlsEndpoint};
 pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(65);
 /// Allows for a server that starts without its sources.
 const TIMEOUT: Duration = Duration::from_secs(45);
+/// The cache waits only briefly for an access review. The rest is for a busy machine.
+const CACHE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(500);
 
 const FORWARDED: &str = "/api/v1/namespaces/default/configmaps";
 const AGENT: &str = "system:serviceaccount:default:agent";
+const READER: &str = "system:serviceaccount:default:reader";
 const FLOW_CONTROL: &str = "/etc/kubernetes/overload.json";
 
 pub(super) struct ApiFaults {
@@ -29,8 +35,7 @@ pub(super) struct ApiFaults {
     relay: Relay,
     pods_api: TlsEndpoint,
     api_server: TlsEndpoint,
-    /// Of the agent with the view `node`.
-    token: String,
+    tokens: AgentTokens,
     /// The requests that cause an overload. They end with the node at the latest.
     endless: Vec<Child>,
 }
@@ -41,11 +46,11 @@ impl ApiFaults {
         runtime: Handle,
         server: &SoakServer,
         relay: Relay,
-        token: String,
+        tokens: AgentTokens,
     ) -> anyhow::Result<Self> {
         let pods_api = TlsEndpoint::new(TLS_ADDRESS.parse()?, server.authority())?;
         let api_server = TlsEndpoint::new(API_SERVER, node.path("/etc/kubernetes/pki/ca.crt"))?;
-        Ok(Self { runtime, relay, pods_api, api_server, token, endless: Vec::new() })
+        Ok(Self { runtime, relay, pods_api, api_server, tokens, endless: Vec::new() })
     }
 
     /// Silences the open connections. Fails unless the server gives up those on which it misses something.
@@ -68,8 +73,11 @@ impl ApiFaults {
         self.get(&self.pods_api, FORWARDED).context("a get was not repeated after its connection closed")
     }
 
-    /// Makes the API server answer new requests of the node and of the agents with 429, for up to a minute.
+    /// Makes the API server answer new requests of the node and of the agents with 429, for up to a minute. Fails if the
+    /// read-only agent then lacks its pods.
     pub(super) fn begin_overload(&mut self, node: &TestNode) -> anyhow::Result<()> {
+        // The server may just have restarted.
+        retry(TIMEOUT, || self.check_reader())?;
         fs::write(node.path(FLOW_CONTROL), flow_control())?;
         node.kubectl(&["create", "--validate=false", "--filename", FLOW_CONTROL])?;
         retry(TIMEOUT, || {
@@ -85,7 +93,8 @@ impl ApiFaults {
                 );
                 Ok(())
             })
-        })
+        })?;
+        self.check_reader()
     }
 
     pub(super) fn end_overload(&mut self, node: &TestNode) -> anyhow::Result<()> {
@@ -112,10 +121,25 @@ impl ApiFaults {
         retry(TIMEOUT, start).context("an agent cannot start")
     }
 
+    /// Fails unless the read-only agent gets its pods from the cache, at the first attempt.
+    pub(super) fn check_reader(&self) -> anyhow::Result<()> {
+        let list = async {
+            self.pods_api.connect(ClientKind::Json, &self.tokens.reader).await?.get("/api/v1/pods").await
+        };
+        let list = self.runtime.block_on(async { timeout(CACHE_TIMEOUT, list).await? });
+        let list = serde_json::from_slice(&list.context("the read-only agent gets no pods")?)?;
+        ensure!(is_from_cache(&list), "the read-only agent does not read from the cache");
+        let pods = PodState::read_list(&list);
+        for name in LASTING {
+            ensure!(pods.values().any(|pod| pod.name == name), "the read-only agent lacks the pod {name}");
+        }
+        Ok(())
+    }
+
     /// Fails if the port is closed, or if an agent that starts now gets less there than from the API server.
     pub(super) fn check_agent_is_no_worse_off(&self) -> anyhow::Result<()> {
         let start = || {
-            let connect = self.pods_api.connect(ClientKind::Json, &self.token);
+            let connect = self.pods_api.connect(ClientKind::Json, &self.tokens.writer);
             self.runtime.block_on(async { timeout(TIMEOUT / 2, connect).await.context("connecting")? })?;
             ["/version", "/api/v1/pods?resourceVersion=0"]
                 .into_iter()
@@ -126,7 +150,8 @@ impl ApiFaults {
     }
 
     fn get(&self, server: &TlsEndpoint, path: &str) -> anyhow::Result<()> {
-        let get = async { server.connect(ClientKind::Json, &self.token).await?.get(path).await.map(drop) };
+        let get =
+            async { server.connect(ClientKind::Json, &self.tokens.writer).await?.get(path).await.map(drop) };
         self.runtime
             .block_on(async { timeout(TIMEOUT / 2, get).await.with_context(|| format!("GET {path}"))? })
     }
@@ -135,7 +160,7 @@ impl ApiFaults {
 /// A priority level that rejects what it cannot run at once, and the flow schema that leads to it.
 fn flow_control() -> String {
     let limited = json!({"nominalConcurrencyShares": 0, "borrowingLimitPercent": 0, "limitResponse": {"type": "Reject"}});
-    let users = [AGENT, &format!("system:node:{NODE_NAME}")]
+    let users = [AGENT, READER, &format!("system:node:{NODE_NAME}")]
         .map(|name| json!({"kind": "User", "user": {"name": name}}));
     let all = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": true});
     let schema = json!({

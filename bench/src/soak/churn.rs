@@ -15,9 +15,9 @@ use super::pods::{PodState, PodStates};
 use crate::generate::Random;
 use crate::load::{API_SERVER, ApiConnection, ClientKind, TlsEndpoint};
 
-/// The pods that are never deleted. The first two are moved agents, with these views.
-pub(super) const LASTING: [&str; 3] = ["lasting-node", "lasting-cluster", "lasting"];
-const VIEWS: [&str; 2] = ["node", "cluster"];
+/// The pods that are never deleted. They are moved agents, with these service accounts and views.
+pub(super) const LASTING: [&str; 3] = ["lasting-node", "lasting-cluster", "lasting-reader"];
+const AGENTS: [(&str, &str); 3] = [("agent", "node"), ("agent", "cluster"), ("reader", "node")];
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 /// The names that other pods take turns with. So a new pod can have the name of one that still terminates.
@@ -49,6 +49,17 @@ pub(super) struct Churn {
     pause: Option<OwnedMutexGuard<Changer>>,
 }
 
+/// The tokens of the moved agents.
+#[derive(Clone)]
+pub(super) struct AgentTokens {
+    /// It has the view `node`. It may write pods, so it is in pass-through.
+    pub(super) writer: String,
+    /// It has the view `cluster`.
+    pub(super) forwarded: String,
+    /// It has the view `node`, and may only read pods. So it reads from the cache.
+    pub(super) reader: String,
+}
+
 #[derive(Clone)]
 struct ApiServer {
     endpoint: TlsEndpoint,
@@ -72,7 +83,7 @@ impl Churn {
         runtime: &Runtime,
         seed: u64,
         duration: Duration,
-    ) -> anyhow::Result<(Self, [String; 2])> {
+    ) -> anyhow::Result<(Self, AgentTokens)> {
         node.kubectl(&["create", "serviceaccount", "agent"])?;
         node.kubectl(&[
             "create",
@@ -82,6 +93,15 @@ impl Churn {
             "--serviceaccount=default:default",
             "--serviceaccount=default:agent",
         ])?;
+        node.kubectl(&["create", "serviceaccount", "reader"])?;
+        node.kubectl(&["create", "clusterrole", "reader", "--verb=get,list,watch", "--resource=pods"])?;
+        node.kubectl(&[
+            "create",
+            "clusterrolebinding",
+            "reader",
+            "--clusterrole=reader",
+            "--serviceaccount=default:reader",
+        ])?;
         let lifetime = format!("--duration={}s", duration.as_secs() + 3_600);
         let token = |of: &[&str]| {
             node.kubectl(&[&["create", "token", &lifetime], of].concat()).map(|token| token.trim().to_owned())
@@ -90,17 +110,19 @@ impl Churn {
         let api = ApiServer { endpoint, token: token(&["default"])? };
         runtime.block_on(async {
             let mut connection = api.connect().await?;
-            for (index, name) in LASTING.into_iter().enumerate() {
+            for (name, (account, view)) in LASTING.into_iter().zip(AGENTS) {
                 let mut pod = pod(name, "Always", RUNS);
-                if let Some(view) = VIEWS.get(index) {
-                    pod["metadata"]["labels"] = json!({"pods-api/view": view});
-                    pod["spec"]["serviceAccountName"] = "agent".into();
-                }
+                pod["metadata"]["labels"] = json!({"pods-api/view": view});
+                pod["spec"]["serviceAccountName"] = account.into();
                 connection.create(PODS, &pod).await?;
             }
             anyhow::Ok(())
         })?;
-        let agent_token = |pod| token(&["agent", "--bound-object-kind=Pod", "--bound-object-name", pod]);
+        let agent_token = |index: usize| {
+            token(&[AGENTS[index].0, "--bound-object-kind=Pod", "--bound-object-name", LASTING[index]])
+        };
+        let tokens =
+            AgentTokens { writer: agent_token(0)?, forwarded: agent_token(1)?, reader: agent_token(2)? };
 
         let manifest = node.path("/etc/kubernetes/manifests/static.json");
         let changer = Changer {
@@ -120,7 +142,7 @@ impl Churn {
                 let _ = timeout(TIMEOUT, changer.step()).await;
             }
         });
-        Ok((churn, [agent_token(LASTING[0])?, agent_token(LASTING[1])?]))
+        Ok((churn, tokens))
     }
 
     pub(super) fn resume(&mut self) {

@@ -4,6 +4,7 @@
 
 mod grpc;
 mod informer;
+mod tracer;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,12 +16,14 @@ use pods_api_testnode::TestNode;
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
-use super::churn::LASTING;
+use super::churn::{AgentTokens, LASTING};
 use super::pods::{PodState, PodStates, first_difference};
 use super::server::{SoakServer, TLS_ADDRESS};
 use crate::load::TlsEndpoint;
 use grpc::GrpcWatch;
 use informer::Informer;
+pub(super) use informer::is_from_cache;
+use tracer::Tracer;
 
 const RETRY: Duration = Duration::from_millis(200);
 /// How long a slow client takes for each event.
@@ -30,7 +33,8 @@ const FORWARDED: &str = "forwarded watch";
 
 /// All clients. They end with the runtime.
 pub(super) struct Clients {
-    clients: Vec<Arc<Client>>,
+    watchers: Vec<Arc<Client>>,
+    tracer: Tracer,
     shared: Arc<SharedRecord>,
 }
 
@@ -73,19 +77,19 @@ enum Protocol {
 }
 
 impl Clients {
-    /// Starts a fast and a slow client of each kind.
+    /// Starts a fast and a slow client of each kind, and the tracer.
     pub(super) fn start(
         node: &TestNode,
         runtime: &Runtime,
         server: &SoakServer,
-        agent_tokens: [String; 2],
+        tokens: AgentTokens,
     ) -> anyhow::Result<Self> {
         let (shared, mut clients) = (Arc::<SharedRecord>::default(), Vec::new());
-        let grpc = |configure: fn(_) -> _| {
-            Protocol::Grpc(GrpcWatch::new(node.path("/run/pods-api/pods-api.sock"), configure))
-        };
+        let socket = node.path("/run/pods-api/pods-api.sock");
+        let grpc = |configure: fn(_) -> _| Protocol::Grpc(GrpcWatch::new(socket.clone(), configure));
         let endpoint = Box::new(TlsEndpoint::new(TLS_ADDRESS.parse()?, server.authority())?);
-        let [agent, forwarded] = agent_tokens.map(|token| Informer::Agent(endpoint.clone(), token));
+        let [agent, forwarded, reader] = [tokens.writer, tokens.forwarded, tokens.reader]
+            .map(|token| Informer::Agent(endpoint.clone(), token));
         for (speed, is_slow) in [("fast", false), ("slow", true)] {
             for (kind, protocol) in [
                 ("gRPC watch", grpc(|watch| watch.resume(false))),
@@ -96,6 +100,7 @@ impl Clients {
                     Protocol::Kubernetes(Informer::OnSocket(node.path("/run/pods-api/kubernetes.sock"))),
                 ),
                 ("moved agent", Protocol::Kubernetes(agent.clone())),
+                ("read-only agent", Protocol::Kubernetes(reader.clone())),
                 (FORWARDED, Protocol::Kubernetes(forwarded.clone())),
             ] {
                 let view = Mutex::new(ClientView {
@@ -108,7 +113,7 @@ impl Clients {
                 runtime.spawn(async move { client.run(protocol).await });
             }
         }
-        Ok(Self { clients, shared })
+        Ok(Self { watchers: clients, tracer: Tracer::start(runtime, socket), shared })
     }
 
     pub(super) fn set_slow(&self, may_be_slow: bool) {
@@ -117,12 +122,13 @@ impl Clients {
 
     /// Describes the first client that has other pods than these, or no watch.
     pub(super) fn difference(&self, expected: &PodStates) -> Option<String> {
-        self.clients.iter().find_map(|client| {
+        let of_watcher = self.watchers.iter().find_map(|client| {
             let view = lock(&client.view);
             let problem = view.problem.as_ref().map(|problem| format!("has no watch: {problem}"));
             let problem = problem.or_else(|| first_difference(expected, &view.pods))?;
             Some(format!("{} {problem}", client.name))
-        })
+        });
+        of_watcher.or_else(|| self.tracer.check(expected).err().map(|error| format!("the tracer: {error:#}")))
     }
 
     pub(super) fn events(&self) -> u64 {

@@ -209,12 +209,10 @@ impl FaultPlan {
 }
 
 /// Whether the standby can serve during these faults. A server with only saved pods leaves it the port while the API
-/// server answers at all.
+/// server is ready.
 pub(super) fn leave_port_to_standby(faults: &[Fault]) -> bool {
-    let has = |kinds: &[Fault]| faults.iter().any(|fault| kinds.contains(fault));
-    let is_restarted = has(&[Fault::Killed, Fault::KilledInSave]);
-    has(&[Fault::Gone])
-        || is_restarted && has(&[Fault::Overload, Fault::NotReady, Fault::Frozen(Component::Etcd)])
+    let has = |fault| faults.contains(&fault);
+    has(Fault::Gone) || has(Fault::Killed) && has(Fault::Overload)
 }
 
 fn signal(node: &TestNode, component: Component, signal: Signal) -> anyhow::Result<()> {

@@ -1,7 +1,7 @@
 //! The soak: pods-api on a real node, with changing pods, many clients and random faults.
 //!
 //! It runs in rounds. In each, pods change while up to three faults last. Then the faults end and the changes pause.
-//! At this *quiet moment*, every client must have the pods of the API server.
+//! At this *quiet moment*, every client must have the pods of the API server, and a tracer their containers.
 //!
 //! The main thread causes the faults. It enters the node's network, and so do the threads of the clients.
 //!
@@ -12,6 +12,7 @@
 //!   end.
 //! - During a fault of the API server, a moved agent does not get `/livez` and its pods within 45 s. In an
 //!   overload, and from the standby, it only needs to get what the API server would give it.
+//! - In an overload, a read-only agent does not get its pods from the cache of a running server.
 //! - The server waits on a silent connection for more than 65 s, or a forwarded get fails because its connection
 //!   closed.
 //! - The server exits, a saved file is damaged, or an unfinished one stays.
@@ -112,7 +113,7 @@ pub(crate) fn soak(options: &SoakOptions) -> anyhow::Result<()> {
     let server =
         SoakServer::start(&node, format!("/proc/self/fd/{}", root.as_raw_fd()).into(), results.clone())?;
     let (churn, agent_tokens) = Churn::start(&node, &runtime, seed, duration)?;
-    let api = ApiFaults::new(&node, runtime.handle().clone(), &server, relay, agent_tokens[0].clone())?;
+    let api = ApiFaults::new(&node, runtime.handle().clone(), &server, relay, agent_tokens.clone())?;
     let clients = Clients::start(&node, &runtime, &server, agent_tokens)?;
 
     let mut soak =
@@ -172,6 +173,9 @@ impl Soak<'_> {
             (true, false) | (false, true) => self.api.check_agent()?,
             (true, true) => self.api.check_agent_is_no_worse_off()?,
             (false, false) => {}
+        }
+        if faults.contains(&Fault::Overload) && !leave_port_to_standby(faults) {
+            self.api.check_reader()?;
         }
         for fault in faults.iter().rev() {
             fault.end(&mut self.node, &mut self.server, &mut self.api)?;

@@ -71,6 +71,11 @@ impl Informer {
     }
 }
 
+/// Whether a list has a revision of pods-api, and not a resource version of the API server.
+pub(in crate::soak) fn is_from_cache(list: &Value) -> bool {
+    version_of(list).is_ok_and(|version| version >= MIN_REVISION)
+}
+
 fn version_of(object: &Value) -> anyhow::Result<u64> {
     Ok(object["metadata"]["resourceVersion"].as_str().context("an object has no version")?.parse()?)
 }
