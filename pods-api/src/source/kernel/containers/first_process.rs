@@ -1,11 +1,10 @@
 //! Finds the first process of a container in its cgroups, and reads its namespaces.
 //!
-//! The runtime names that process only later, and the server asks it only with eBPF. All reads go through one descriptor
-//! of the process's directory. They fail after its end, so a reused PID cannot give the facts of another process.
+//! The runtime names that process only later, and the server asks it only with eBPF. The last read proves that the
+//! process still runs, so a reused PID cannot give the facts of another process.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use procfs::process::{Process, Stat, StatFlags};
@@ -14,6 +13,7 @@ use crate::pod::Pid;
 
 /// The most processes that one search reads.
 const MAX_PROCESSES: usize = 4096;
+const NAMESPACES: [&str; 3] = ["mnt", "net", "pid"];
 
 /// The oldest process of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,27 +41,39 @@ impl FirstProcess {
 
     /// Reads the namespaces again, because a privileged process can change them. `None` if the process has ended.
     pub(super) fn read_again(&self) -> Option<Self> {
+        let namespaces = NAMESPACES.map(|kind| namespace_of(self.pid.as_raw(), kind));
         let process = Process::new(self.pid.as_raw()).ok()?;
-        Self::read(&process, &process.stat().ok().filter(|stat| stat.starttime == self.started)?)
+        let stat = process.stat().ok().filter(|stat| stat.starttime == self.started && is_running(stat))?;
+        if namespaces == self.namespaces.map(Some) { Some(*self) } else { Self::read(&process, &stat) }
     }
 
     /// Reads the namespaces of a process. `None` if it has ended.
     pub(crate) fn read(process: &Process, stat: &Stat) -> Option<Self> {
-        let namespaces = ["ns/mnt", "ns/net", "ns/pid"].map(|file| {
-            let own = process.open_relative(file).ok()?.metadata().ok()?.ino();
+        let namespaces = NAMESPACES.map(|kind| {
+            let own = namespace_of(stat.pid, kind)?;
             // The parent belongs to the runtime, which can have other namespaces than the first process of the node.
             // A security module can hide the latter.
-            let of = |pid| fs::metadata(format!("/proc/{pid}/{file}")).ok().map(|other| other.ino());
-            (of(stat.ppid)? != own && of(1) != Some(own)).then_some(own)
+            (namespace_of(stat.ppid, kind)? != own && namespace_of(1, kind) != Some(own)).then_some(own)
         });
-        // The first thread can end before the others.
-        process.stat().ok().filter(|stat| stat.state != 'Z' || stat.num_threads > 1)?;
+        // This goes through the open directory of the process, so it fails if the PID has been reused.
+        process.stat().ok().filter(is_running)?;
         Some(Self {
             pid: Pid::new(stat.pid)?,
             started: stat.starttime,
             namespaces: namespaces.map(Option::unwrap_or_default),
         })
     }
+}
+
+/// The first thread can end before the others.
+fn is_running(stat: &Stat) -> bool {
+    stat.state != 'Z' || stat.num_threads > 1
+}
+
+/// Reads the inode from a link such as `net:[4026531840]`. To follow the link, the kernel would create a file.
+fn namespace_of(pid: i32, kind: &str) -> Option<u64> {
+    let link = fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok()?;
+    link.to_str()?.strip_suffix(']')?.split_once('[')?.1.parse().ok()
 }
 
 fn members(cgroups: &[PathBuf]) -> BTreeSet<i32> {

@@ -15,9 +15,9 @@ use crate::source::kernel::cgroups::{PodCgroup, PodCgroups};
 use crate::source::kernel::view::KernelTables;
 use crate::watch::ContainerChange;
 
-/// The pauses between the searches for a new container's facts double from the first to the last. After that, only a
-/// change of its pod or its cgroups causes a search.
-const FIRST_RETRY: Duration = Duration::from_millis(10);
+/// A change of a container's pod or cgroups causes a search for its missing facts, and its start is such a change. In case
+/// none comes, further searches follow, with pauses that double from the first to the last.
+const FIRST_RETRY: Duration = Duration::from_millis(160);
 const LAST_RETRY: Duration = Duration::from_secs(6);
 /// The most cgroups of a container in which its first process is searched. It is in one of the oldest.
 const MAX_SEARCHED: usize = 16;
