@@ -286,6 +286,22 @@ mod tests {
     }
 
     #[test]
+    fn restriction_of_pods_after_root_gets_a_remark() {
+        for (rule, remarks) in
+            [("namespace=shop,methods=get", 1), ("namespace=shop", 0), ("gid=7,methods=get", 0)]
+        {
+            let policy = policy(&["uid=0", rule]);
+            assert_eq!(policy.remarks().len(), remarks, "{rule}");
+            assert_eq!(policy.is_about_pods(), rule.starts_with("namespace"), "{rule}");
+        }
+    }
+
+    #[test]
+    fn rule_about_one_pod_admits_no_other() {
+        assert_eq!(decision(&policy(&["pod-uid=u-plain"]), &in_pod("u-agent")), "-");
+    }
+
+    #[test]
     fn default_rules_are_about_root_and_the_user_of_the_server() {
         let rules =
             |uid| Policy::for_root_and(uid).rules().iter().map(|rule| rule.subject.to_string()).collect();

@@ -68,6 +68,10 @@ fn each_state_of_the_manual_has_its_plan() {
     let [list, kubelet, ruled] = [Subject::Pods, Subject::KubeletPods, Subject::RuledPods]
         .map(|subject| Read { subject, ..Read::LIST });
     let resumed = Read { version: Version::ApiServerHistory, is_watch: true, ..list };
+    let (pinned, recalled) =
+        (AgentState { mode: Mode::PinnedToCache, ..READER }, AgentState { is_recalled: true, ..READER });
+    let approximate = Read { coverage: Coverage::Approximate, ..list };
+    let at = |version, read| Read { version, ..read };
     for (read, agent, cluster, expected) in [
         (list, READER, WELL, (Cache, Never)),
         (list, actor, WELL, (ApiServer, IfUnhealthy)),
@@ -79,12 +83,29 @@ fn each_state_of_the_manual_has_its_plan() {
         (list, READER, standby, (ApiServer, Never)),
         (kubelet, actor, WELL, (Cache, Never)),
         (kubelet, READER, stale, (ApiServer, IfUnanswered)),
+        (at(Version::ApiServer, list), READER, outage, (Cache, Never)),
+        (Read { is_by_name: true, ..at(Version::CacheHistory, list) }, ahead, outage, (ApiServer, Never)),
         (ruled, ahead, stale, (Cache, Never)),
         (ruled, READER, standby, (Nobody, Never)),
         (resumed, READER, WELL, (Cache, Never)),
         (resumed, actor, failing, (ApiServer, Never)),
         (resumed, actor, outage, (ApiServer, IfUnhealthy)),
-        (Read { coverage: Coverage::Approximate, ..list }, READER, WELL, (ApiServer, IfUnhealthy)),
+        (
+            at(Version::ApiServer, resumed),
+            AgentState { continues_list: true, ..READER },
+            WELL,
+            (Cache, Never),
+        ),
+        (Read { is_by_name: true, ..resumed }, READER, WELL, (ApiServer, Never)),
+        (at(Version::ApiServer, list), READER, WELL, (ApiServer, IfUnanswered)),
+        (at(Version::ApiServer, list), recalled, WELL, (Cache, Never)),
+        (at(Version::ApiServerHistory, list), recalled, WELL, (ApiServer, Never)),
+        (approximate, READER, WELL, (ApiServer, IfUnhealthy)),
+        (approximate, pinned, WELL, (ApiServer, IfUnhealthy)),
+        (at(Version::CacheHistory, approximate), READER, WELL, (ApiServer, IfUnhealthy)),
+        (at(Version::CacheHistory, approximate), pinned, WELL, (Cache, Never)),
+        (Read { coverage: Coverage::Outdated, ..list }, READER, failing, (Cache, Never)),
+        (Read { is_undecided: true, ..at(Version::CacheHistory, resumed) }, READER, WELL, (Nobody, Never)),
         (Read { coverage: Coverage::Outdated, ..list }, READER, WELL, (ApiServer, IfUnanswered)),
         (Read { is_undecided: true, ..list }, READER, WELL, (ApiServer, Never)),
         (Read { is_undecided: true, ..list }, READER, failing, (Nobody, Never)),
@@ -92,6 +113,7 @@ fn each_state_of_the_manual_has_its_plan() {
         let plan = decide(read, agent, cluster);
         assert_eq!((plan.source, plan.fallback), expected, "{read:?}\n{agent:?}\n{cluster:?}");
     }
+    assert_eq!(decide(list, actor, failing).reason, Reason::Unhealthy);
 }
 
 #[test]

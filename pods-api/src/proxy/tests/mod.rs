@@ -1,6 +1,7 @@
 //! The proxy on a paused clock, against an API server in memory.
 
 mod connections;
+mod freshness;
 mod modes;
 mod permissions;
 mod simulation;

@@ -180,7 +180,8 @@ async fn agent_that_is_ahead_gets_single_pods_and_after_its_restart_also_lists()
         json!({"name": id, "containerID": format!("{id}2"), "restartCount": 1, "state": {"running": {}},
             "lastState": {"terminated": {"containerID": id}}})
     };
-    node.set_containers(&[running("a"), running("b")]);
+    let ended = json!({"name": "c", "containerID": "c", "state": {"terminated": {}}});
+    node.set_containers(&[running("a"), running("b"), ended.clone()]);
     node.set_feed(PodFeed::Failed);
     assert_eq!(node.source(LIST).await, "API server");
     sleep(SECOND).await;
@@ -189,7 +190,7 @@ async fn agent_that_is_ahead_gets_single_pods_and_after_its_restart_also_lists()
     assert_eq!(node.proxy.accounts.pods()[0].mode.borrow().containers_ahead, ["a", "b"]);
     node.assert_reports("pass-through, because it has read pods that the cache may lack");
     for (second, expected) in [(running("b"), "503"), (restarted("b"), "cache")] {
-        node.set_containers(&[restarted("a"), second]);
+        node.set_containers(&[restarted("a"), second, ended.clone()]);
         assert_eq!([node.source(POD).await, node.source(LIST).await], ["cache", expected]);
     }
 }

@@ -177,7 +177,8 @@ fn kubelet_wins_a_dispute_unless_it_still_has_an_end_to_report() {
         (one(running()).base(ready()).previous(ended("Running")), false, "Running a 1/Error a0 r0"),
     ] {
         assert_eq!(decision(&scene).is_disputed, is_disputed, "{scene:?}");
-        assert_eq!(text(decide_with(&scene, &containerd(), |it| it.is_dispute_over = true)), expected);
+        let settled = decide_with(&scene, &containerd(), |it| it.is_dispute_over = true);
+        assert_eq!((settled.is_disputed, &*text(settled)), (false, expected));
     }
 }
 
@@ -203,4 +204,80 @@ fn late_report_of_the_api_server_takes_back_no_removed_container_of_this_boot() 
         let shown = text(decide_with(&removed, &facts, |it| it.is_dispute_over = true));
         assert!(shown.starts_with(expected), "boot at {booted_at}: {shown}");
     }
+}
+
+#[test]
+fn only_a_saved_static_pod_begins_again_with_a_later_start() {
+    for (is_saved, is_static, start, expected) in [
+        (true, true, 9, "Pending"),
+        (false, true, 9, "Failed"),
+        (true, false, 9, "Failed"),
+        (true, true, 7, "Failed"),
+    ] {
+        let job = pod().regular("a").policy("Never");
+        let creating = begun("Pending").waiting("a", "", "ContainerCreating");
+        let scene = scene(if is_static { job.static_pod() } else { job }, view())
+            .previous(begun("Failed").terminated("a", "a0", 1, "Error"))
+            .base(creating.change(|it| it.start_time = Some(convert::time_from_seconds(start))));
+        let shown =
+            text(decide_with(&scene, &containerd(), |it| (it.runtime, it.is_shown_saved) = (None, is_saved)));
+        assert!(shown.starts_with(expected), "saved {is_saved}, static {is_static}, start {start}: {shown}");
+    }
+}
+
+#[test]
+fn unconfirmed_runtime_counts_before_the_first_container_and_after_a_boot() {
+    let facts = RuntimeFacts { booted_at: Some(2_000), ..containerd() };
+    let creating = begun("Pending").waiting("a", "", "ContainerCreating");
+    let created = begun("Pending").waiting("a", "a0", "ContainerCreating");
+    for scene in [one(running()).base(creating), one(view()).base(created).previous(ready())] {
+        let decide = |change: fn(&mut PodEvidence<'_>)| text(decide_with(&scene, &facts, change));
+        let unconfirmed = decide(|it| it.is_runtime_confirmed = false);
+        assert_eq!(unconfirmed, decide(|_| {}));
+        assert_ne!(unconfirmed, decide(|it| it.runtime = None));
+    }
+}
+
+#[test]
+fn pod_without_a_runtime_and_a_report_keeps_no_earlier_status() {
+    assert_eq!(
+        decide_with(&one(view()).previous(ready()), &containerd(), |it| it.runtime = None).status,
+        None
+    );
+}
+
+#[test]
+fn unknown_fields_are_those_of_the_status_that_is_served() {
+    let ended = || begun("Running").terminated("a", "a0", 1, "Error");
+    let scene = one(view().ready("s").exited("a", "a0", 1)).base(ready()).previous(ended());
+    let settled = v1::PodStatus::decode(decision(&scene).status.unwrap()).unwrap();
+    let shown = &*v1::Pod { status: Some(settled), ..Default::default() }.encode_to_vec().leak();
+    for has_runtime in [true, false] {
+        let decided = decide_with(&scene, &containerd(), |it| {
+            (it.shown, it.runtime) = (Some(shown), it.runtime.filter(|_| has_runtime));
+        });
+        assert_eq!(decided.status.unwrap().ends_with(UNKNOWN), has_runtime);
+    }
+}
+
+#[test]
+fn status_of_the_kubelet_is_not_copied() {
+    let mut report = None;
+    let decided = decide_with(&one(running()).base(ready()), &containerd(), |it| {
+        report = it.base.map(|base| base.pod.clone());
+    });
+    assert!(report.unwrap().as_ptr_range().contains(&decided.status.unwrap().as_ptr()));
+}
+
+// Invalid bytes show what is decoded.
+#[test]
+fn only_a_changed_status_is_decoded_without_a_runtime() {
+    let advanced = one(view()).previous(begun("Pending")).base(ready());
+    let decided = decide_with(&advanced, &containerd(), |it| (it.runtime, it.pod) = (None, b"\x0a\xff"));
+    assert_eq!(decided.error, None);
+    let unchanged = decide_with(&one(view()), &containerd(), |it| {
+        it.pod = b"\x1a\x02\x0a\xff";
+        (it.runtime, it.shown) = (None, Some(it.pod));
+    });
+    assert_eq!(unchanged.error, None);
 }
