@@ -57,29 +57,8 @@ impl History {
     pub(super) fn random(seed: u64) -> Self {
         fastrand::seed(seed);
         let mut random = Rng::with_seed(seed);
-        // The agent is known before the first fault. Faults can overlap.
-        let mut steps = Vec::new();
-        for _ in 0..random.usize(1..5) {
-            let (begin, end) = fault(&mut random);
-            let start = random.u64(5_000..120_000);
-            steps.extend([
-                (start, begin),
-                (start + random.choice([500, 4_000, 25_000, 70_000]).unwrap(), end),
-            ]);
-            // Most faults do not affect the watches that are open.
-            steps.extend((random.u8(..3) > 0).then_some((start + 1, Step::CloseConnections)));
-        }
-        for _ in 0..10 {
-            let index = random.usize(1..NAMES.len());
-            let changes = [
-                Step::ChangePod(0),
-                Step::ChangePod(index),
-                Step::ChangePod(index),
-                Step::RemovePod(index),
-                Step::MovePod(index),
-            ];
-            steps.push((random.u64(5_000..150_000), random.choice(changes).unwrap()));
-        }
+        let mut steps =
+            if (seed / 20).is_multiple_of(2) { scattered(&mut random) } else { cascade(&mut random) };
         steps.sort_by_key(|(at, _)| *at);
         let mut last = 0;
         let delayed = |(at, step)| (Duration::from_millis(at - std::mem::replace(&mut last, at)), step);
@@ -92,6 +71,49 @@ impl History {
             steps: steps.into_iter().map(delayed).collect(),
         }
     }
+}
+
+/// Faults and changes at independent times, in milliseconds.
+fn scattered(random: &mut Rng) -> Vec<(u64, Step)> {
+    // The agent is known before the first fault. Faults can overlap.
+    let mut steps = Vec::new();
+    for _ in 0..random.usize(1..5) {
+        let (begin, end) = fault(random);
+        let start = random.u64(5_000..120_000);
+        steps.extend([(start, begin), (start + random.choice([500, 4_000, 25_000, 70_000]).unwrap(), end)]);
+        // Most faults do not affect the watches that are open.
+        steps.extend((random.u8(..3) > 0).then_some((start + 1, Step::CloseConnections)));
+    }
+    for _ in 0..10 {
+        let index = random.usize(1..NAMES.len());
+        let changes = [
+            Step::ChangePod(0),
+            Step::ChangePod(index),
+            Step::ChangePod(index),
+            Step::RemovePod(index),
+            Step::MovePod(index),
+        ];
+        steps.push((random.u64(5_000..150_000), random.choice(changes).unwrap()));
+    }
+    steps
+}
+
+/// Each fault begins while the one before still lasts, and a pod changes in each. So the cache falls behind, and has no time
+/// to catch up.
+fn cascade(random: &mut Rng) -> Vec<(u64, Step)> {
+    let (mut steps, mut start) = (Vec::new(), random.u64(5_000..20_000));
+    for _ in 0..3 {
+        let (begin, end) = fault(random);
+        let next = start + random.choice([45_000, 125_000]).unwrap();
+        steps.extend([
+            (start, begin),
+            (start + 1, Step::CloseConnections),
+            (start + 2_000, Step::ChangePod(1)),
+            (next + 1_000, end),
+        ]);
+        start = next;
+    }
+    steps
 }
 
 /// Returns the steps that begin and end a fault.
