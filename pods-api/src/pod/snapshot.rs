@@ -26,13 +26,15 @@ pub struct Snapshot {
     revision: Revision,
     table: PodTable,
     tombstones: Tombstones,
+    /// The pods that have got a container or sandbox since the previous snapshot, without a change of their status.
+    pub(crate) reindexed: Vec<PodUid>,
     /// See [`Snapshot::list_message`].
     lists: MaskCache<Arc<[Bytes]>>,
 }
 
 impl Snapshot {
     pub(super) fn new(revision: Revision, table: PodTable, tombstones: Tombstones) -> Self {
-        Self { revision, table, tombstones, lists: MaskCache::default() }
+        Self { revision, table, tombstones, ..Self::default() }
     }
 
     /// The revision of the newest change in this snapshot.

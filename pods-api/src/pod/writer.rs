@@ -90,8 +90,8 @@ pub struct StoreWriter<S> {
     revision: Revision,
     changes: Vec<Arc<PodChange>>,
     exits: NewExits,
-    /// Whether a container or sandbox was added to the index, which has to be published although no pod has changed.
-    is_reindexed: bool,
+    /// See [`Snapshot::reindexed`]. These have to be published although no pod has changed.
+    reindexed: Vec<PodUid>,
     /// The sources whose complete set of pods is in the next publication. Readiness needs the first one of each.
     delivered: Vec<SourceId>,
     published: Arc<ArcCell<Snapshot>>,
@@ -123,7 +123,7 @@ impl<S: EventSink> StoreWriter<S> {
             revision,
             changes: Vec::new(),
             exits: NewExits::default(),
-            is_reindexed: false,
+            reindexed: Vec::new(),
             delivered: Vec::new(),
             published,
             readiness: Arc::new(Readiness::new(&config.required)),
@@ -153,7 +153,7 @@ impl<S: EventSink> StoreWriter<S> {
         }
         self.apply_static_pods(now);
         let expired = self.tombstones.expire(now.instant, self.tombstones_kept_for);
-        if expired || std::mem::take(&mut self.is_reindexed) || !self.changes.is_empty() {
+        if expired || !self.reindexed.is_empty() || !self.changes.is_empty() {
             self.publish(start);
         }
         // Do this after publishing, so that a client finds all pods as soon as the server is ready.
@@ -256,7 +256,7 @@ impl<S: EventSink> StoreWriter<S> {
             if containers.iter().any(|container| !old.containers().contains(container)) {
                 // The status does not show these, such as a new sandbox. So only the index changes, without an event.
                 self.table.insert(&Arc::new(old.with_containers(&containers)));
-                self.is_reindexed = true;
+                self.reindexed.push(pod.uid.clone());
             }
             return;
         }
@@ -325,7 +325,9 @@ impl<S: EventSink> StoreWriter<S> {
     }
 
     fn publish(&mut self, start: Instant) {
-        let snapshot = Arc::new(Snapshot::new(self.revision, self.table.clone(), self.tombstones.clone()));
+        let mut snapshot = Snapshot::new(self.revision, self.table.clone(), self.tombstones.clone());
+        snapshot.reindexed = std::mem::take(&mut self.reindexed);
+        let snapshot = Arc::new(snapshot);
         self.published.store(snapshot.clone());
         self.sink.publish(&snapshot, &self.changes);
         self.changes.iter().for_each(|change| self.stats.newer_fields.record(change));

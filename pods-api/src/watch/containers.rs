@@ -17,7 +17,7 @@ pub(crate) use self::watcher::{ContainerFields, ContainerWatcher};
 use super::info::WatcherId;
 use super::log::{Log, LogReader};
 use super::wakers::Wakers;
-use crate::pod::{ContainerId, PodChange, PodUid};
+use crate::pod::{ContainerId, PodUid};
 use crate::util::lock;
 
 /// An event that the table, the log and the watches share.
@@ -95,10 +95,10 @@ impl ContainerHub {
         }
     }
 
-    /// Notifies the thread of changed pods.
-    pub(super) fn note_changes(&self, changes: &[Arc<PodChange>]) {
+    /// Notifies the thread of pods that have changed, or whose containers have.
+    pub(super) fn note_changes<'a>(&self, pods: impl Iterator<Item = &'a PodUid>) {
         if self.is_followed.load(Ordering::SeqCst) {
-            lock(&self.changed_pods).extend(changes.iter().map(|change| change.record().uid().clone()));
+            lock(&self.changed_pods).extend(pods.cloned());
             self.unpark();
         }
     }
@@ -139,5 +139,35 @@ impl Wake for ContainerHub {
         if self.is_followed.load(Ordering::SeqCst) {
             self.unpark();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::pod::status::testing::view;
+    use crate::pod::{ArcCell, ByteMeter, Now, SourceId, SourcePod, StoreConfig, StoreWriter, Update};
+    use crate::testing::api_server::encoded;
+    use crate::watch::Hub;
+
+    #[test]
+    fn thread_learns_of_a_sandbox_that_changes_no_status() {
+        let snapshots = Arc::new(ArcCell::default());
+        let (_hub, publisher) = Hub::new(snapshots.clone(), ByteMeter::default(), 0);
+        let containers = publisher.state.containers.clone();
+        let mut writer =
+            StoreWriter::new(snapshots.clone(), ByteMeter::default(), &StoreConfig::default(), publisher);
+        let pod = encoded(&json!({"metadata": {"uid": "u", "namespace": "shop", "name": "web"}}));
+        let pods = vec![SourcePod::new("u".into(), "shop".into(), "web".into(), &pod)];
+        let sandbox = |id| Update::Live { pods: vec![("u".into(), view().ready(id).live())] };
+        writer.apply([Update::Set { source: SourceId::ApiServer, pods }, sandbox("first")], Now::read());
+        let revision = snapshots.load().revision();
+
+        containers.is_followed.store(true, Ordering::SeqCst);
+        writer.apply([sandbox("second")], Now::read());
+        assert_eq!(snapshots.load().revision(), revision);
+        assert_eq!(*lock(&containers.changed_pods), ["u".into()].into());
     }
 }

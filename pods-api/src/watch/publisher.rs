@@ -40,7 +40,9 @@ impl EventSink for Publisher {
         // Pairs with the acquire load in `Watcher::next`: all events up to this revision are in the logs.
         self.state.published.store(snapshot.revision().0, Ordering::Release);
         self.limit_pinned_bytes(snapshot);
-        self.state.containers.note_changes(changes);
+        self.state
+            .containers
+            .note_changes(changes.iter().map(|change| change.record().uid()).chain(&snapshot.reindexed));
         if !changes.is_empty() {
             self.state.wakers.wake();
         }

@@ -15,7 +15,7 @@ use crate::source::kernel::cgroups::{PodCgroup, PodCgroups};
 use crate::source::kernel::view::KernelTables;
 use crate::watch::ContainerChange;
 
-/// A change of a container's pod or cgroups causes a search for its missing facts, and its start is such a change. In case
+/// A change of a container's pod or cgroups causes a search for its first process, and its start is such a change. In case
 /// none comes, further searches follow, with pauses that double from the first to the last.
 const FIRST_RETRY: Duration = Duration::from_millis(160);
 const LAST_RETRY: Duration = Duration::from_secs(6);
@@ -187,11 +187,10 @@ impl TrackedContainer {
         Some(event)
     }
 
-    /// Returns the time of another search, if facts are missing and none is planned.
+    /// Returns the time of another search, if the process is unknown and none is planned.
     fn schedule_retry(&mut self, now: Instant) -> Option<Instant> {
         let event = &self.sent.as_ref()?.0;
-        let is_named = event.container.as_ref().is_some_and(|it| it.sandbox || !it.name.is_empty());
-        if is_named && (self.process != ProcessState::Unknown || event.r#type() == Type::Removed) {
+        if self.process != ProcessState::Unknown || event.r#type() == Type::Removed {
             return None;
         }
         let pause = self.retry.map_or(Some(FIRST_RETRY), |(due, pause)| (due <= now).then_some(2 * pause));
