@@ -19,7 +19,7 @@ use super::accounts::Agent;
 use super::attributes::{Attributes, AttributesKey};
 use super::token_verdicts::TokenDigest;
 use super::{AgentProxy, lock};
-use crate::apiserver::{Backoff, Health, Verdict, retry_after};
+use crate::apiserver::{Backoff, Health, SLOW_RESPONSE, Verdict, retry_after};
 
 pub(super) const REVIEW_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -88,6 +88,11 @@ impl AgentProxy {
         let (mut pending, key) = (lock(&agent.account.reviews.pending), (agent.token, wanted.key()));
         if pending.len() >= MAX_PENDING && !pending.contains_key(&key) {
             return Err(failed("this account waits for too many decisions"));
+        }
+        // After a failure, one review that waits in a queue is enough to show when the API server has recovered.
+        let is_queued = pending.values().any(|(_, start)| start.elapsed() >= SLOW_RESPONSE);
+        if is_queued && !pending.contains_key(&key) && lock(&agent.account.reviews.pause).is_some() {
+            return Err(too_slow());
         }
         let start = || {
             let task = tokio::spawn(self.clone().run_review(agent.clone(), wanted.clone()));

@@ -33,7 +33,8 @@ impl Exchange<'_> {
         answer
     }
 
-    /// Uses the standby's own credentials, because the agent may have only a permission for the kubelet.
+    /// Uses the standby's own credentials, because the agent may have only a permission for the kubelet. If the API server
+    /// refuses them, tries those of the agent.
     pub(super) async fn list_pods_as_standby(&mut self) -> Answer {
         self.api.service.admit_http(self.caller, CallKind::List)?;
         self.api.service.check_memory(self.caller)?;
@@ -48,7 +49,15 @@ impl Exchange<'_> {
                 .read(&target, "list pods", MAX_LIST_BYTES)
                 .await
         };
-        let list = list.await.map_err(|error| {
+        let list = list.await;
+        drop(reserved);
+        if list.as_ref().is_err_and(|error| matches!(error.code(), Some(401 | 403)))
+            && let Ok(list) = self.list_pods_as_agent().await
+            && list.status().is_success()
+        {
+            return Ok(list);
+        }
+        let list = list.map_err(|error| {
             unavailable(format!("the standby of pods-api cannot list pods: {error}"), error.retry_after())
         })?;
         let bytes = list.len();

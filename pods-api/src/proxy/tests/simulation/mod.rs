@@ -259,3 +259,15 @@ fn agent_gets_changes_while_the_server_lacks_its_role() {
         &[&[Step::ServerLosesRole(true), Step::CloseConnections, Step::ChangePod(1)]],
     );
 }
+
+#[test]
+fn standby_without_its_role_answers_a_known_poller() {
+    let restart = [Step::ServerLosesRole(true), Step::StartServer, Step::ChangePod(1)];
+    expect_rules(ClientKind::Poller, false, &[&[Step::StopServer], &restart]);
+}
+
+#[test]
+fn poller_without_a_role_does_not_fill_a_queue_with_reviews() {
+    let overload = [Step::Overload(Some(Overload::Queue), false)];
+    expect_rules(ClientKind::Poller, false, &[&[Step::AgentLosesRole(true)], &overload]);
+}
