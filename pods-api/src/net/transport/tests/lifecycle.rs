@@ -46,7 +46,7 @@ over_both_drivers! {
         let outcome = server.reactor.shutdown(Duration::from_millis(100));
         assert!(!outcome.in_time && !outcome.has_panicked);
         assert!(started.elapsed() >= Duration::from_millis(100));
-        assert_eq!(hanging.read(&mut [0]).unwrap(), 0);
+        assert_eq!(hanging.read_to_end(&mut Vec::new()).unwrap(), 0);
     }
 
     fn dropping_the_reactor_closes_all_connections(transport) {
@@ -54,7 +54,7 @@ over_both_drivers! {
         let mut client = server.connect();
         assert_answers(&mut client);
         drop(server);
-        assert_eq!(client.read(&mut [0]).unwrap(), 0);
+        assert_eq!(client.read_to_end(&mut Vec::new()).unwrap(), 0);
     }
 
     fn deleted_socket_is_bound_again_and_connections_continue(transport) {

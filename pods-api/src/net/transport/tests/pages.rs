@@ -14,7 +14,7 @@ fn start_answer(server: &Server) -> UnixStream {
     let mut client = server.connect();
     command(&mut client, SEND_PAGES, LENGTH as u32);
     command(&mut client, QUIT, 0);
-    rustix::net::recv(&client, &mut [0], rustix::net::RecvFlags::PEEK).unwrap();
+    wait_for_data(&client);
     client
 }
 
@@ -44,7 +44,7 @@ over_both_drivers! {
             let mut client = server.connect();
             command(&mut client, SEND_PAGES, ANSWER as u32);
             client.shutdown(Shutdown::Write).unwrap();
-            rustix::net::recv(&client, &mut [0], rustix::net::RecvFlags::PEEK).unwrap();
+            wait_for_data(&client);
             // The only worker has finished its send when it answers another client.
             assert_answers(&mut server.connect());
             client
@@ -83,4 +83,9 @@ fn helper_is_refused_each_call() {
             assert_eq!(server.total(|counters| counters.bytes_sent_as_pages), 0);
         }
     }
+}
+
+/// The end of a ring interrupts the thread that has created it, as the check for io_uring does.
+fn wait_for_data(client: &UnixStream) {
+    rustix::io::retry_on_intr(|| rustix::net::recv(client, &mut [0], rustix::net::RecvFlags::PEEK)).unwrap();
 }

@@ -74,7 +74,7 @@ over_both_drivers! {
         let mut received = Vec::new();
         let mut piece = [0; 1000];
         while received.len() < 1 << 20 {
-            let length = client.read(&mut piece).unwrap();
+            let length = rustix::io::retry_on_intr(|| rustix::io::read(&client, &mut piece[..])).unwrap();
             received.extend_from_slice(&piece[..length]);
             thread::yield_now();
         }
@@ -173,7 +173,7 @@ over_both_drivers! {
         let mut clients: Vec<_> = (0..3).map(|_| server.connect()).collect();
         clients.iter_mut().for_each(assert_answers);
         let mut refused = server.connect();
-        assert_eq!(refused.read(&mut [0]).unwrap(), 0);
+        assert_eq!(refused.read_to_end(&mut Vec::new()).unwrap(), 0);
         assert_eq!(server.total(|counters| counters.refused), 1);
         assert!(server.status().accepting);
         drop(clients.pop());
