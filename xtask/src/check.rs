@@ -45,7 +45,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         status(cargo().args(["fmt", "--all", "--check"]))?,
         status(cargo().args(["fmt", EBPF, "--check"]))?,
         status(cargo().args(["fmt", FUZZ, "--check"]))?,
-        status(&mut clippy(&["--workspace", "--lib", "--bins", "--tests", "--test=*", "--bench=*"]))?,
+        status(&mut clippy(&["--workspace", "--lib", "--bins", "--tests", "--bench=*"]))?,
+        // `--tests` leaves out `system`, even if the same command names it.
+        status(&mut clippy(&["--workspace", "--test=*"]))?,
         // For this machine, because rustup's stable compiler has no `core` for BPF.
         status(&mut clippy(&[EBPF, "--config=profile.dev.panic='abort'"]))?,
         status(&mut clippy_for_arm64("--package=pods-api"))?,

@@ -19,8 +19,9 @@ use crate::vm::{self, Kernel, MachineTest};
 /// How many more tests run at a time than there are cores. `.config/nextest.toml` gives the reason.
 const WAITING_TESTS: usize = 2;
 
-/// Selects all test programs. Cargo leaves out `system` unless a command names it.
-const ALL_TESTS: [&str; 2] = ["--tests", "--test=*"];
+/// Selects all test programs. Cargo leaves out `system` unless a command names it, and ignores the names beside
+/// `--tests`.
+const ALL_TESTS: [&str; 3] = ["--lib", "--bins", "--test=*"];
 
 /// The arguments of `cargo xtask test`.
 #[derive(Args)]
@@ -70,6 +71,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         // Printed before nextest, whose summary should be the last output.
         say("a stage above failed; the exit status will be a failure even if all tests below pass");
     }
+    require_system_tests()?;
     let mut nextest = nextest();
     nextest.args(ALL_TESTS);
     if arguments.remaining {
@@ -77,6 +79,17 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     }
     let last = skipped::run_and_report(nextest.args(&arguments.nextest))?;
     Ok(if last.success() && !all_passed { ExitCode::FAILURE } else { exit_code(last) })
+}
+
+/// Fails if cargo does not select the tests on nodes. A run without them would pass, and report none as skipped.
+fn require_system_tests() -> Result<()> {
+    let list = ["nextest", "list", "--workspace", "--list-type=binaries-only"];
+    let programs = crate::shell::read_output(cargo().args(list).args(ALL_TESTS))?;
+    ensure!(
+        programs.contains("pods-api::system"),
+        "the test program `system` is not among these:\n{programs}"
+    );
+    Ok(())
 }
 
 /// Runs the tests that `--runtimes all` adds, also after a failure.
