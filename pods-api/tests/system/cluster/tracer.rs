@@ -51,7 +51,7 @@ pub(super) fn expect_each_exec(node: &TestNode, short_pods: usize, processes: us
             helm_and_wait(
                 node,
                 &["upgrade", "pods-api", chart.to_str().unwrap(), "--reuse-values", "--set=image.tag=next"],
-            )
+            );
         });
         for batch in names.chunks(20) {
             create_pods(node, batch.iter().cloned(), "/$HOSTNAME || true");
