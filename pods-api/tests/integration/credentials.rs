@@ -84,6 +84,14 @@ impl Node {
     }
 }
 
+impl Drop for Node {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("the log of the server:\n{}", fs::read_to_string(self.path("log")).unwrap_or_default());
+        }
+    }
+}
+
 fn kubeconfig(server: &str, token: &str) -> String {
     let config = json!({
         "clusters": [{"name": "c", "cluster": {"server": server}}],
