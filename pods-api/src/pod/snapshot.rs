@@ -34,7 +34,7 @@ pub struct Snapshot {
 
 impl Snapshot {
     pub(super) fn new(revision: Revision, table: PodTable, tombstones: Tombstones) -> Self {
-        Self { revision, table, tombstones, ..Self::default() }
+        Self { revision, table, tombstones, reindexed: Vec::new(), lists: MaskCache::default() }
     }
 
     /// The revision of the newest change in this snapshot.
