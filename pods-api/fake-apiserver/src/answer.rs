@@ -34,8 +34,7 @@ impl FakeApiServer {
         let upgrade = hyper::upgrade::on(&mut request);
         let (head, body) = request.into_parts();
         let target = head.uri.path_and_query().unwrap().to_string();
-        let request =
-            Received { at: Instant::now(), target, head, connection, retry_after: None, answered: None };
+        let request = Received { at: Instant::now(), target, head, connection, retry_after: None };
         let index = {
             let requests = &mut self.lock().requests;
             requests.push(request.clone());
@@ -47,7 +46,7 @@ impl FakeApiServer {
             Some(response) => response,
             None => self.clone().route(&request, read, body, upgrade).await,
         };
-        self.lock().requests[index].answered = Some((Instant::now(), response.status().as_u16()));
+        self.lock().requests[index].head.extensions.insert((Instant::now(), response.status().as_u16()));
         if let Some(seconds) = response.headers().get(header::RETRY_AFTER) {
             let delay = Duration::from_secs(seconds.to_str().unwrap().parse().unwrap());
             self.lock().requests[index].retry_after = Some(Instant::now()..Instant::now() + delay);

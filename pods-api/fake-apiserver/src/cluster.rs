@@ -146,8 +146,6 @@ pub struct Received {
     pub connection: usize,
     /// From when until when the `Retry-After` of its response asks the client to wait.
     pub retry_after: Option<Range<Instant>>,
-    /// When its response has begun, and with which status.
-    pub answered: Option<(Instant, u16)>,
 }
 
 #[derive(Debug, Clone)]
@@ -300,6 +298,11 @@ impl From<Value> for Object {
 }
 
 impl Received {
+    /// When its response has begun, and with which status.
+    pub fn answered(&self) -> Option<(Instant, u16)> {
+        self.head.extensions.get().copied()
+    }
+
     /// The bearer token.
     pub fn token(&self) -> Option<&str> {
         self.head.headers.get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ")

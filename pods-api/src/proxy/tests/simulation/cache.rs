@@ -38,7 +38,7 @@ fn answers_to_source(world: &World) -> Vec<Answer> {
     let requests =
         cluster.requests.iter().filter(|it| it.is_of_server() && it.head.uri.path() == "/api/v1/pods");
     let answers = requests.filter_map(|request| {
-        let (at, code) = request.answered?;
+        let (at, code) = request.answered()?;
         Some(Answer { sent: request.at, at, code, is_watch: request.target.contains("watch=") })
     });
     answers.collect()
