@@ -87,7 +87,7 @@ fn require_system_tests() -> Result<()> {
     let programs = crate::shell::read_output(cargo().args(list).args(ALL_TESTS))?;
     ensure!(
         programs.contains("pods-api::system"),
-        "the test program `system` is not among these:\n{programs}"
+        "cargo leaves out the test program `system`; correct ALL_TESTS, which selects only these:\n{programs}"
     );
     Ok(())
 }
