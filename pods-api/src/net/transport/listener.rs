@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use other_server::{SocketState, examine};
+use other_server::{SocketState, examine, wait_for_killed_server};
 use rustix::fs::{Gid, Mode};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use socket_path::{FileId, SocketPath};
@@ -177,6 +177,7 @@ impl Drop for ListenerFiles {
 
 fn bind(path: &Path, access: SocketAccess) -> Result<(OwnedFd, ListenerFiles), BindError> {
     let path = SocketPath::open(path, access.group, access.mode)?;
+    wait_for_killed_server(&path);
     let lock = StartLock::take(&path)?;
     bind_at(path, lock, access)
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::fs::FileType;
 use rustix::io::Errno;
@@ -11,6 +11,10 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
 use super::BindError;
 use super::socket_path::{FileId, SocketPath};
+use super::start_lock::StartLock;
+
+/// How long to wait until the kernel has closed the socket of a killed server.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of the socket at a path.
 #[derive(Debug)]
@@ -105,6 +109,20 @@ pub(super) fn examine(path: &SocketPath, stale_after: Duration) -> Result<Socket
                 std::thread::sleep(stale_after);
             }
         }
+    }
+}
+
+/// Waits while the socket of a killed pods-api still listens.
+///
+/// The kernel releases the lock when the process ends. It cancels the requests of an `io_uring` only later, and those keep
+/// the socket open. The caller must not hold the lock, because the socket can also be on its way to the next server.
+pub(super) fn wait_for_killed_server(path: &SocketPath) {
+    let deadline = Instant::now() + CLOSE_TIMEOUT;
+    while StartLock::is_abandoned(path)
+        && matches!(examine(path, Duration::ZERO), Ok(SocketState::Served(_)))
+        && Instant::now() < deadline
+    {
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
 

@@ -99,6 +99,12 @@ impl StartLock {
         })
     }
 
+    /// Whether the lock file of this path exists, but no process holds the lock.
+    pub(super) fn is_abandoned(path: &SocketPath) -> bool {
+        open_for_reading(path)
+            .is_some_and(|file| rustix::fs::flock(file, FlockOperation::NonBlockingLockShared).is_ok())
+    }
+
     pub(super) fn set_keeps_files(&self, keeps_files: bool) {
         self.keeps_files.store(keeps_files, Ordering::Relaxed);
     }

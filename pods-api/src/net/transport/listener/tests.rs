@@ -93,6 +93,35 @@ fn socket_of_a_killed_server_is_replaced() {
     assert_eq!(names(path.parent().unwrap()), [".pods-api.sock.lock", "pods-api.sock"]);
 }
 
+/// Leaves what the requests of an `io_uring` leave when their process is killed: a free lock, and a socket that listens.
+fn socket_without_server(root: &TempDir) -> UnixListener {
+    let listener = Listener::bind(config(root)).unwrap();
+    listener.keep_files();
+    let socket = UnixListener::from(listener.socket().try_clone().unwrap());
+    socket.set_nonblocking(false).unwrap();
+    drop(listener);
+    // The child process of another test shares the lock until its `exec`.
+    while Listener::is_locked(&config(root).path) {
+        std::thread::yield_now();
+    }
+    socket
+}
+
+#[test]
+fn socket_that_closes_after_its_server_has_ended_is_replaced() {
+    let root = TempDir::new().unwrap();
+    let socket = socket_without_server(&root);
+    std::thread::spawn(move || socket.incoming().take(3).count());
+    assert!(Listener::bind(config(&root)).unwrap().is_in_place().unwrap());
+}
+
+#[test]
+fn socket_that_stays_open_without_the_lock_is_not_replaced() {
+    let root = TempDir::new().unwrap();
+    let _socket = socket_without_server(&root);
+    assert!(matches!(Listener::bind(config(&root)).unwrap_err(), BindError::Served { .. }));
+}
+
 #[test]
 fn second_server_fails_and_names_the_first() {
     let root = TempDir::new().unwrap();
