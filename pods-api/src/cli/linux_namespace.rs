@@ -12,6 +12,7 @@ use tonic::transport::Channel;
 
 use super::container_stream::running_containers;
 use super::error::ClientError;
+use super::processes::pods_in_network_namespace;
 use crate::source::kernel::is_uid;
 
 /// The directories in which container runtimes keep network namespaces. Usually they are the same directory.
@@ -81,17 +82,29 @@ impl LinuxNamespace {
             Self::Mount(inode) => (inode, |container| container.mount_namespace),
             Self::Network(inode) => (inode, |container| container.network_namespace),
             Self::Pid(inode) => (inode, |container| container.pid_namespace),
-            Self::NetworkFile(ref path) => return Self::Network(inode_of(path)?).find(containers),
+            Self::NetworkFile(ref path) => {
+                let inode = inode_of(path)?;
+                return match Self::Network(inode).find(containers) {
+                    // `ip netns exec` moves a process that is not the first one of its container.
+                    Err(LinuxNamespaceError::NoPod) => only_pod(pods_in_network_namespace(inode)),
+                    found => found,
+                };
+            }
         };
         let members: Vec<_> =
             containers.iter().filter(|container| inode != 0 && of(container) == inode).collect();
-        let mut pods: BTreeSet<_> = members.iter().map(|container| container.pod_uid.clone()).collect();
         match members[..] {
             [only] if !matches!(self, Self::Network(_)) => Ok(Key::ContainerId(only.id.clone())),
-            _ if pods.len() > 1 => Err(LinuxNamespaceError::SeveralPods(pods.into_iter().collect())),
-            _ => pods.pop_first().map(Key::PodUid).ok_or(LinuxNamespaceError::NoPod),
+            _ => only_pod(members.iter().map(|container| container.pod_uid.clone()).collect()),
         }
     }
+}
+
+fn only_pod(mut uids: BTreeSet<String>) -> Result<Key, LinuxNamespaceError> {
+    if uids.len() > 1 {
+        return Err(LinuxNamespaceError::SeveralPods(uids.into_iter().collect()));
+    }
+    uids.pop_first().map(Key::PodUid).ok_or(LinuxNamespaceError::NoPod)
 }
 
 /// Reads the inode of a namespace's file. In a pod with `hostPID`, such as that of the server, the first process shows the

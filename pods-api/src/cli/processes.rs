@@ -1,7 +1,8 @@
-//! Finds the running containers in `/proc`, for a caller that cannot use the server's stream of containers.
+//! Finds in `/proc` what the server's stream of containers does not tell the caller.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashSet};
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 
 use pods_api_proto::podsapi::v1::Container;
 use procfs::process::Process;
@@ -10,27 +11,47 @@ use crate::source::kernel::{CgroupRoot, FirstProcess, PodPath};
 
 /// Returns each container whose processes the caller can see, with the PID and the namespaces of the oldest one.
 pub(super) fn visible_containers() -> Vec<Container> {
-    let processes = procfs::process::all_processes().into_iter().flatten().flatten();
-    let mut found: Vec<_> = processes.filter_map(|process| container_of(&process)).collect();
-    found.sort_by_key(|(started, container)| (*started, container.pid));
-    let mut oldest = HashMap::new();
-    for (_, container) in found {
-        oldest.entry(container.id.clone()).or_insert(container);
-    }
-    oldest.into_values().collect()
+    let mut found: Vec<_> = processes()
+        .filter_map(|process| {
+            let ids = find_in_cgroups(&process, |path| Some((path.container?.to_owned(), pod_uid(path))))?;
+            Some((ids, process.stat().ok()?))
+        })
+        .collect();
+    found.sort_by_key(|(_, stat)| (stat.starttime, stat.pid));
+    let mut seen = HashSet::new();
+    found.retain(|((id, _), _)| seen.insert(id.clone()));
+    let containers = found.into_iter().filter_map(|((id, uid), stat)| {
+        let first = FirstProcess::read(&Process::new(stat.pid).ok()?, &stat)?;
+        let mut container = Container::default();
+        (container.id, container.pid) = (id, stat.pid);
+        if let Some(uid) = uid {
+            container.pod_uid = uid;
+            [container.mount_namespace, container.network_namespace, container.pid_namespace] =
+                first.namespaces;
+        }
+        Some(container)
+    });
+    containers.collect()
 }
 
-/// Describes the container of a process as if that were its first one. Also returns when the process has started.
-fn container_of(process: &Process) -> Option<(u64, Container)> {
+/// Returns the UIDs of the pods that have any process in a network namespace.
+pub(super) fn pods_in_network_namespace(inode: u64) -> BTreeSet<String> {
+    let is_inside = |process: &Process| {
+        fs::metadata(format!("/proc/{}/ns/net", process.pid)).is_ok_and(|namespace| namespace.ino() == inode)
+    };
+    processes().filter(is_inside).filter_map(|process| find_in_cgroups(&process, pod_uid)).collect()
+}
+
+fn processes() -> impl Iterator<Item = Process> {
+    procfs::process::all_processes().into_iter().flatten().flatten()
+}
+
+/// Calls `find` for each cgroup of a process that belongs to a pod, until it returns a value.
+fn find_in_cgroups<T>(process: &Process, find: impl Fn(&PodPath<'_>) -> Option<T>) -> Option<T> {
     let cgroups = fs::read_to_string(format!("/proc/{}/cgroup", process.pid)).ok()?;
-    let mut paths = cgroups.lines().filter_map(|line| PodPath::parse(line, &CgroupRoot::new("/")));
-    let (id, uid) = paths.find_map(|path| Some((path.container?, path.uid.usual_uid())))?;
-    let first = FirstProcess::read(process, &process.stat().ok()?)?;
-    let mut container = Container::default();
-    (container.id, container.pid) = (id.to_owned(), process.pid);
-    if let Some(uid) = uid {
-        container.pod_uid = uid.to_string();
-        [container.mount_namespace, container.network_namespace, container.pid_namespace] = first.namespaces;
-    }
-    Some((first.started, container))
+    cgroups.lines().find_map(|line| find(&PodPath::parse(line, &CgroupRoot::new("/"))?))
+}
+
+fn pod_uid(path: &PodPath<'_>) -> Option<String> {
+    path.uid.usual_uid().map(|uid| uid.to_string())
 }

@@ -61,6 +61,14 @@ fn agent_finds_a_container_by_the_keys_of_the_kernel_until_they_can_be_reused() 
         assert!(!server.client(&["lookup", &format!("pid:[{of_node}]")]).status.success());
     }
 
+    // The file of a network namespace also finds the pod of a process that is not the first one.
+    let script =
+        r#"mount -t tmpfs none /run && mkdir /run/netns && ln -s /proc/$$/ns/net /run/netns/x && "$@""#;
+    let lookup = server.client_command(&["lookup", "/run/netns/x"]);
+    let mut later = Command::new("unshare");
+    later.args(["-m", "-n", "sh", "-c", script, "sh"]).arg(lookup.get_program()).args(lookup.get_args());
+    assert!(succeed(&mut within(&cgroup, &later)).contains("web-node-1"));
+
     drop(process);
     eventually("the namespace to end", TIMEOUT, || cache.by_mount_namespace(mount).is_none().then_some(()));
     assert!(server.stop().success());
