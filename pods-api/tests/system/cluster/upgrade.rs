@@ -334,7 +334,10 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
         // The standby stays, although the release does not share a port that it binds itself.
         kubectl(&node, &format!("set image -n kube-system daemonset/pods-api pods-api={release_image}"));
         expect_server(release_image);
-        kubectl(&node, &format!("delete pods -n kube-system {}", deployed::SELECTOR));
+        // The replacement of a deleted pod could start in time for a handover of the shared port.
+        let id = servers(&node)[0]["status"]["containerStatuses"][0]["containerID"].take();
+        let id = id.as_str().unwrap().trim_start_matches("containerd://");
+        succeed(node.command("crictl").unwrap().args(["stop", "--timeout=30", id]));
         expect_server(release_image);
         expect_standby(&node, "the server is older than 0.3.0");
     }
@@ -366,12 +369,18 @@ fn start_agent(node: &TestNode) {
 
 #[track_caller]
 fn expect_standby(node: &TestNode, state: &str) {
+    let mut last = String::new();
     eventually(&format!("the standby to say {state:?}"), TIMEOUT, || {
         let status = node
             .command("/bin/busybox")
             .unwrap()
             .args(["wget", "-qO-", "http://127.0.0.1:9478/status"])
             .output();
-        String::from_utf8(status.unwrap().stdout).unwrap().find(state)
+        let status = String::from_utf8(status.unwrap().stdout).unwrap();
+        if status != last {
+            eprintln!("the standby says: {status}");
+        }
+        last = status;
+        last.find(state)
     });
 }
