@@ -1,4 +1,4 @@
-//! Finds in `/proc` what the server's stream of containers does not tell the caller.
+//! Finds containers and pods in `/proc`. This is the fallback for the server's stream of containers.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs;
@@ -21,7 +21,10 @@ pub(super) fn visible_containers() -> Vec<Container> {
     let mut seen = HashSet::new();
     found.retain(|((id, _), _)| seen.insert(id.clone()));
     let containers = found.into_iter().filter_map(|((id, uid), stat)| {
-        let first = FirstProcess::read(&Process::new(stat.pid).ok()?, &stat)?;
+        let process = Process::new(stat.pid).ok()?;
+        // The PID may have been reused since the scan.
+        let stat = process.stat().ok().filter(|now| now.starttime == stat.starttime)?;
+        let first = FirstProcess::read(&process, &stat)?;
         let mut container = Container::default();
         (container.id, container.pid) = (id, stat.pid);
         if let Some(uid) = uid {
