@@ -33,7 +33,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(90);
 /// The shortest time before a check of a connection. After a check for a failure, the next one waits almost for the next ping.
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
 
-/// The flow-control window of a stream. With a round trip of 20 ms, it lets a streaming list pass at 100 MB/s.
+/// The flow-control window of a stream. With a round trip of 20 ms, it limits a streaming list to at most 100 MB/s.
 const WINDOW_BYTES: u32 = 2 << 20;
 /// A client can leave hundreds of logs unread, and each fills its window.
 const LOG_WINDOW_BYTES: u32 = 128 << 10;

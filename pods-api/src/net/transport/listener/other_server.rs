@@ -115,7 +115,7 @@ pub(super) fn examine(path: &SocketPath, stale_after: Duration) -> Result<Socket
 /// Waits while the socket of a killed pods-api still listens.
 ///
 /// The kernel releases the lock when the process ends. It cancels the requests of an `io_uring` only later, and those keep
-/// the socket open. The caller must not hold the lock, because the socket can also be on its way to the next server.
+/// the socket open. The caller must not hold the lock, because that would block a handover between two other servers.
 pub(super) fn wait_for_killed_server(path: &SocketPath) {
     let deadline = Instant::now() + CLOSE_TIMEOUT;
     while StartLock::is_abandoned(path)

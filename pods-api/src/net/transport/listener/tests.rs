@@ -93,7 +93,7 @@ fn socket_of_a_killed_server_is_replaced() {
     assert_eq!(names(path.parent().unwrap()), [".pods-api.sock.lock", "pods-api.sock"]);
 }
 
-/// Leaves what the requests of an `io_uring` leave when their process is killed: a free lock, and a socket that listens.
+/// Imitates a killed server that used `io_uring`: the lock is free, but the socket still listens.
 fn socket_without_server(root: &TempDir) -> UnixListener {
     let listener = Listener::bind(config(root)).unwrap();
     listener.keep_files();
