@@ -51,7 +51,7 @@ spec:
       hostNetwork: true
       containers:
         - name: pods-api
-          image: localhost/pods-api:0.5.0
+          image: localhost/pods-api:0.6.0
           args: [serve]
           env:
             - name: PODS_API_NODE_NAME
