@@ -110,8 +110,9 @@ spec:
               drop: [ALL]
               # SYS_PTRACE reads which executable a caller runs. BPF and PERFMON load the kernel programs; Linux before
               # 5.11 also needs SYS_RESOURCE for that, and Linux before 5.8 does not have them. CHOWN is for
-              # --socket-group; without that flag, the server drops CHOWN when it starts.
-              add: [SYS_PTRACE, BPF, PERFMON, CHOWN]
+              # --socket-group; without that flag, the server drops CHOWN when it starts. SETUID gets the pipes for
+              # zero-copy lists after the container runtime has used up those of root, and is dropped, too.
+              add: [SYS_PTRACE, BPF, PERFMON, CHOWN, SETUID]
             # Recent container runtimes refuse io_uring in their default profile. Then the server uses epoll, which
             # costs about the same. deploy/seccomp has a profile that allows io_uring.
             seccompProfile:

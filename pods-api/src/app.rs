@@ -180,6 +180,8 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     drop(stored);
     let (ebpf, programs) =
         kernel::load_as_configured(&config.ebpf, bound.is_none()).map_err(AppError::Ebpf)?;
+    let shares = descriptors::make_room(config);
+    let resources = ClientServer::prepare(config, &shares)?;
     // Threads keep the capabilities with which they start, so no thread starts before this.
     drop_capabilities(config, programs.is_some())?;
     log.start().map_err(AppError::start("the log thread"))?;
@@ -188,9 +190,8 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     let corrected_name = node.complete(config).await;
     let (node_name, manifests) = (node.name.clone(), node.manifests.clone());
 
-    let shares = descriptors::make_room(config);
     let mut pipeline = Pipeline::start(config, node, programs, config.limits.bytes)?;
-    let clients = ClientServer::start(config, shares, &pipeline, addresses).await?;
+    let clients = ClientServer::start(config, shares, resources, &pipeline, addresses).await?;
     let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf, log.clone(), stage.clone()));
     clients.service.reporter.get_or_init(|| Arc::<StatusView>::downgrade(&view));
     stage.status.get_or_init(|| Arc::<StatusView>::downgrade(&view));

@@ -12,13 +12,14 @@ use super::kubelet_socket::KubeletSocket;
 use super::kubernetes::{KubernetesEndpoint, TcpAddresses};
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
+use super::privileges::with_own_user_limits;
 use super::reflection::with_reflection;
 use super::sockets::{Listeners, NamedSockets};
 use super::watchdog::WatchedThread;
 use crate::access::{Policy, Shares};
 use crate::api::grpc::GrpcServer;
 use crate::config::Config;
-use crate::net::transport::{Listener, Reactor, ReactorConfig, ShutdownOutcome};
+use crate::net::transport::{Listener, Reactor, ReactorConfig, ReactorResources, ShutdownOutcome};
 use crate::service::{RefusalLog, Service};
 use crate::source::kernel::{ContainerThread, Locator};
 use crate::watch::Hub;
@@ -47,10 +48,22 @@ pub(super) struct ClientServer {
 }
 
 impl ClientServer {
+    /// Creates the pipes and rings of the workers. Call this before the server drops its capabilities.
+    pub(super) fn prepare(config: &Config, shares: &Shares) -> Result<ReactorResources, AppError> {
+        let reactor = ReactorConfig {
+            workers: config.workers.get(),
+            transport: config.transport,
+            max_connections: shares.max_open_connections(),
+            ..ReactorConfig::default()
+        };
+        Ok(with_own_user_limits(|| ReactorResources::new(reactor))?)
+    }
+
     /// Starts the workers, which have no clients until [`ClientServer::accept`].
     pub(super) async fn start(
         config: &Config,
         shares: Shares,
+        resources: ReactorResources,
         pipeline: &Pipeline,
         addresses: TcpAddresses,
     ) -> Result<Self, AppError> {
@@ -87,13 +100,7 @@ impl ClientServer {
         let health = Health::new(reporter).await;
         let routes = with_reflection(Routes::new(health_service));
         let server = GrpcServer::new(service.clone(), routes, tokio::runtime::Handle::current());
-        let reactor_config = ReactorConfig {
-            workers: config.workers.get(),
-            transport: config.transport,
-            max_connections: service.shares.max_open_connections(),
-            ..ReactorConfig::default()
-        };
-        let reactor = Reactor::spawn_waiting(server.clone(), reactor_config)?;
+        let reactor = Reactor::spawn_waiting(server.clone(), resources)?;
         let kubelet_socket = config.kubelet_socket.as_ref().map(|path| config.listener(path));
         Ok(Self {
             service,

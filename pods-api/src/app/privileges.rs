@@ -1,4 +1,4 @@
-//! Drops the capabilities that the server needs only for its start.
+//! Uses and then drops the capabilities that the server needs only for its start.
 //!
 //! Each thread has its own capabilities, and cannot change those of others. So the main thread drops them while it is
 //! the only one. Later threads inherit the rest, and cannot get more.
@@ -7,14 +7,18 @@
 //! node. Connecting first would help only until the runtime restarts.
 
 use rustix::io::Errno;
-use rustix::process::{Gid, getegid, getgroups};
+use rustix::process::{Gid, Uid, getegid, getgroups, getuid};
 use rustix::thread::{
     CapabilitySet, CapabilitySets, capabilities, capability_is_in_bounding_set, clear_ambient_capability_set,
-    remove_capability_from_bounding_set, set_capabilities, set_no_new_privs,
+    remove_capability_from_bounding_set, set_capabilities, set_no_new_privs, set_thread_res_uid,
 };
 
 /// The number of possible capabilities. Each kernel knows only some of them.
 const MAX_CAPABILITIES: u32 = 64;
+
+/// A user ID that no process has, because its processes could send signals to the server while that uses the ID. Neither
+/// Kubernetes nor systemd assigns it, and the next two stand for "nobody" and "unchanged".
+const UNUSED_USER: u32 = u32::MAX - 2;
 
 /// The work for which the running server needs capabilities.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,6 +50,24 @@ impl PrivilegedWork {
         needed.set(CapabilitySet::BPF, self.ebpf);
         needed
     }
+}
+
+/// Calls `create` with another real user ID, if this thread has `CAP_SETUID`. Its permissions stay the same.
+///
+/// The kernel limits pipe pages and locked memory for each real user ID. A container runtime holds four pipes for each
+/// container as root, so from about 250 containers on, root gets no large pipe. The perf buffers of other agents use up the
+/// locked memory that a ring needs.
+pub(crate) fn with_own_user_limits<T>(create: impl FnOnce() -> T) -> Result<T, PrivilegesError> {
+    let own = getuid();
+    let may_change = capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::SETUID));
+    // This also fails in a user namespace that does not map the ID. The limits of the own user may still be enough.
+    if !may_change || set_thread_res_uid(Uid::from_raw(UNUSED_USER), None, None).is_err() {
+        return Ok(create());
+    }
+    let created = create();
+    let restored = set_thread_res_uid(own, None, None);
+    restored.map_err(|cause| PrivilegesError::SystemCall { call: "setresuid", source: cause.into() })?;
+    Ok(created)
 }
 
 /// Drops all capabilities except those for `work`, from this thread and all that it will start. Also prevents the

@@ -106,7 +106,7 @@ impl StatusView {
             // Without eBPF, the server works, but notices changes later.
             check("ebpf", if is_degraded { CheckState::Degraded } else { CheckState::Ok }, ebpf),
             self.listener(status.accepting),
-            transport(&status, self.stage.get()),
+            transport(&status, self.reactor.copy_reason(), self.stage.get()),
         ]);
         if let Some(kubernetes) = self.kubernetes.as_ref().and_then(Weak::upgrade) {
             checks.push(kubernetes.status());
@@ -254,13 +254,17 @@ impl ReportStatus for StatusView {
     }
 }
 
-fn transport(status: &ReactorStatus, stage: Stage) -> ReadinessCheck {
+fn transport(status: &ReactorStatus, copy_reason: Option<String>, stage: Stage) -> ReadinessCheck {
     let drivers: Vec<_> = status.workers.iter().map(|worker| worker.driver.label()).collect();
     let mut detail =
         format!("{}; workers: {}, connections: {}", drivers[0], drivers.len(), status.connections);
     if let Some(refusal) = status.workers.iter().find_map(|worker| worker.refusal.as_ref()) {
         detail = format!("{detail}; io_uring is not used: {refusal}");
     }
+    detail = match copy_reason {
+        None => format!("{detail}; zero-copy lists"),
+        Some(reason) => format!("{detail}; lists are copied, which takes up to twice the CPU time: {reason}"),
+    };
     let works = stage == Stage::Replaced || status.workers.iter().all(|worker| worker.is_running);
     check("transport", if works { CheckState::Ok } else { CheckState::Failed }, detail)
 }

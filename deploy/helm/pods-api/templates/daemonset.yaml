@@ -133,7 +133,7 @@ spec:
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
-              {{- $capabilities := list "SYS_PTRACE" "BPF" "PERFMON" "CHOWN" }}
+              {{- $capabilities := list "SYS_PTRACE" "BPF" "PERFMON" "CHOWN" "SETUID" }}
               add: {{ concat $capabilities (.Values.extraCapabilities | default list) | toJson }}
             seccompProfile:
               {{- with include "pods-api.profileName" . }}

@@ -94,7 +94,11 @@ impl EpollSocket {
 }
 
 impl EpollDriver {
-    pub(super) fn new(notifier: &WorkerNotifier, counters: SharedCounters) -> Result<Self, Errno> {
+    pub(super) fn new(
+        notifier: &WorkerNotifier,
+        pages: PageSender,
+        counters: SharedCounters,
+    ) -> Result<Self, Errno> {
         let set = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         // Edge-triggered, because the count of the event descriptor is never read.
         epoll::add(&set, notifier, EventData::new_u64(NOTIFICATION), EventFlags::IN | EventFlags::ET)?;
@@ -103,7 +107,7 @@ impl EpollDriver {
             events: Vec::with_capacity(EVENTS),
             sockets: Slab::new(),
             listening: Vec::new(),
-            pages: PageSender::new(),
+            pages,
             counters,
         })
     }

@@ -17,6 +17,7 @@ mod page_send;
 mod probe;
 mod protocol;
 mod reactor;
+mod resources;
 mod ring;
 mod send_buffers;
 mod serve;
@@ -38,6 +39,7 @@ pub use listener::{BindError, Listener, ListenerConfig, OtherServer, Rebound, So
 pub use probe::RingError;
 pub use protocol::{Accept, Outgoing, Protocol};
 pub use reactor::{Reactor, ReactorConfig, ReactorMonitor, ShutdownOutcome, TransportMode};
+pub(crate) use resources::ReactorResources;
 pub(crate) use send_buffers::MAX_UNREAD_SOCKETS;
 pub(crate) use short_queue::ShortQueue;
 pub use start::StartError;

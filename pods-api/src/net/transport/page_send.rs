@@ -9,6 +9,7 @@
 use std::io::{self, PipeReader, PipeWriter, Read as _};
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use rustix::io::{Errno, ioctl_fionbio};
 use rustix::pipe::{SpliceFlags, fcntl_setpipe_size, splice};
@@ -36,13 +37,18 @@ const VECTORS: usize = 128;
 const MIN_KERNEL: [u32; 2] = [6, 5];
 
 /// Sends pages for one worker.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct PageSender {
     /// `None` if the kernel is unsuitable, or refuses one of the system calls.
     pipe: Option<(PipeReader, PipeWriter)>,
     /// Copies of the bytes between the pages. When it is full, a new mapping replaces it.
     copies: Option<AppendOnlyPages>,
+    copy_reason: Arc<CopyReason>,
 }
+
+/// The first reason for which a worker has lost its pipe. Workers set it, and the status reads it.
+#[derive(Debug, Default)]
+pub(super) struct CopyReason(OnceLock<PagesUnavailable>);
 
 /// What to do with the bytes that [`PageSender::send`] has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,24 +64,44 @@ pub(super) enum UnsentBytes {
 enum PagesUnavailable {
     #[error("before Linux 6.5, a send without a copy can wait for the client")]
     OldKernel,
-    #[error("cannot create a pipe: {0}; raise the sysctl fs.pipe-user-pages-soft, and restart the server")]
+    #[error(
+        "cannot create a large pipe: {0}; grant CAP_SETUID, or raise the sysctl fs.pipe-user-pages-soft, and restart the server"
+    )]
     Pipe(#[source] io::Error),
     #[error("vmsplice fails: {0}; allow vmsplice and splice in the seccomp profile")]
     Refused(#[source] io::Error),
     #[error("vmsplice copies in this kernel")]
     Copied,
+    #[error("cannot empty the pipe of a worker: {0}; restart the server")]
+    Stuck(#[source] io::Error),
+}
+
+impl CopyReason {
+    pub(super) fn describe(&self) -> Option<String> {
+        self.0.get().map(ToString::to_string)
+    }
 }
 
 impl PageSender {
-    pub(super) fn new() -> Self {
-        Self::on_kernel(&rustix::system::uname().release().to_string_lossy())
+    pub(super) fn new(copy_reason: Arc<CopyReason>) -> Self {
+        Self::on_kernel(&rustix::system::uname().release().to_string_lossy(), copy_reason)
     }
 
-    fn on_kernel(release: &str) -> Self {
-        let pipe = open_checked_pipe(release).inspect_err(
-            |reason| tracing::info!(%reason, "large answers are copied, which takes more CPU time"),
-        );
-        Self { pipe: pipe.ok(), copies: None }
+    fn on_kernel(release: &str, copy_reason: Arc<CopyReason>) -> Self {
+        let mut sender = Self { copy_reason, ..Self::default() };
+        match open_checked_pipe(release) {
+            Ok(pipe) => sender.pipe = Some(pipe),
+            Err(reason) => sender.disable(reason),
+        }
+        sender
+    }
+
+    fn disable(&mut self, reason: PagesUnavailable) {
+        self.pipe = None;
+        self.copy_reason.0.get_or_init(|| {
+            tracing::info!(%reason, "large answers are copied, which takes more CPU time");
+            reason
+        });
     }
 
     /// Whether this sender can send pages. Otherwise, it leaves all bytes to be copied.
@@ -97,8 +123,7 @@ impl PageSender {
             Ok(unsent) => unsent,
             Err(Errno::AGAIN) => UnsentBytes::Wait,
             Err(error @ (Errno::PERM | Errno::ACCESS | Errno::NOSYS | Errno::INVAL | Errno::NOPROTOOPT)) => {
-                tracing::info!(%error, "large answers are copied, which takes more CPU time; allow vmsplice and splice in the seccomp profile");
-                self.pipe = None;
+                self.disable(PagesUnavailable::Refused(error.into()));
                 UnsentBytes::Copy
             }
             // If the connection has failed, the copy reports that.
@@ -168,8 +193,7 @@ impl PageSender {
         let sent = splice(&*pipe, None, socket, None, length, SpliceFlags::NONBLOCK);
         let left = length - sent.unwrap_or(0);
         if let Err(error) = pipe.read_exact(&mut vec![0; left]) {
-            tracing::warn!(%error, "cannot empty the pipe of a worker, so it copies large answers from now on");
-            self.pipe = None;
+            self.disable(PagesUnavailable::Stuck(error));
         }
         sent
     }

@@ -1,6 +1,4 @@
 //! Creates a ring if the system allows it. Otherwise explains why not, and what to change.
-//!
-//! Runs on the worker's thread, because only the thread that creates a ring can use it.
 
 use std::{fs, io};
 
@@ -16,6 +14,13 @@ const MINIMUM_KERNEL: &str = "6.0";
 /// The size of the submission queue. The worker submits after every
 /// [`SENDS_PER_SUBMISSION`](super::serve::SENDS_PER_SUBMISSION) sends, or earlier.
 const SUBMISSIONS: u32 = 256;
+
+/// The completions that one connection can have at a time: one each of its receive, its send, the poll for its end, and
+/// the cancellation of these.
+const COMPLETIONS_PER_CONNECTION: usize = 4;
+
+/// The kernel's limit for the completion queue.
+const MAX_COMPLETIONS: usize = 1 << 16;
 
 /// Why io_uring cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +59,9 @@ pub enum RingError {
         feature: &'static str,
     },
     /// There is not enough memory for the ring.
-    #[error("no memory for {call}: raise the container's memory limit, or RLIMIT_MEMLOCK")]
+    #[error(
+        "no memory for {call}: raise the container's memory limit or RLIMIT_MEMLOCK, or grant CAP_SETUID"
+    )]
     NoMemory {
         /// The system call that failed.
         call: &'static str,
@@ -88,27 +95,41 @@ impl RingError {
     }
 }
 
-/// Creates a ring. Also returns how its worker must sleep.
-pub(super) fn set_up(completions: u32, preferred: RingSleep) -> Result<(IoUring, RingSleep), RingError> {
-    let mut builder = IoUring::builder();
-    // The kernel requires at least as many completions as submissions.
-    let completions = completions.max(SUBMISSIONS);
-    builder.setup_submit_all().setup_cqsize(completions).setup_single_issuer().setup_taskrun_flag();
-    // Only a ring can report the features of the kernel.
-    if preferred == RingSleep::Enter
-        && let Ok(ring) = builder.clone().setup_defer_taskrun().build(SUBMISSIONS)
-        && ring.params().is_feature_no_iowait()
-    {
-        return Ok((ring, RingSleep::Enter));
+/// A ring that belongs to no thread yet.
+pub(super) struct DisabledRing(IoUring, RingSleep);
+
+impl DisabledRing {
+    pub(super) fn new(connections: usize, preferred: RingSleep) -> Result<Self, RingError> {
+        let completions = (COMPLETIONS_PER_CONNECTION * connections + 64).next_power_of_two();
+        // The kernel requires at least as many completions as submissions.
+        let completions = (completions.min(MAX_COMPLETIONS) as u32).max(SUBMISSIONS);
+        let mut builder = IoUring::builder();
+        builder.setup_r_disabled().setup_submit_all().setup_cqsize(completions);
+        builder.setup_single_issuer().setup_taskrun_flag();
+        // Only a ring can report the features of the kernel.
+        if preferred == RingSleep::Enter
+            && let Ok(ring) = builder.clone().setup_defer_taskrun().build(SUBMISSIONS)
+            && ring.params().is_feature_no_iowait()
+        {
+            return Ok(Self(ring, RingSleep::Enter));
+        }
+        match builder.setup_coop_taskrun().build(SUBMISSIONS) {
+            Ok(ring) => Ok(Self(ring, RingSleep::Poll)),
+            Err(error) => Err(RingError::explain("io_uring_setup", errno(&error))),
+        }
     }
-    match builder.setup_coop_taskrun().build(SUBMISSIONS) {
-        Ok(ring) => Ok((ring, RingSleep::Poll)),
-        Err(error) => Err(RingError::explain("io_uring_setup", errno(&error))),
+
+    /// Makes the calling thread the only one that can use the ring. Also returns how it must sleep.
+    pub(super) fn enable(self) -> Result<(IoUring, RingSleep), RingError> {
+        let enabled = self.0.submitter().register_enable_rings();
+        enabled.map_err(|error| RingError::explain("io_uring_register", errno(&error)))?;
+        check_operations(&self.0)?;
+        Ok((self.0, self.1))
     }
 }
 
 /// Checks that the kernel supports every operation that the driver uses.
-pub(super) fn check_operations(ring: &IoUring) -> Result<(), RingError> {
+fn check_operations(ring: &IoUring) -> Result<(), RingError> {
     let mut probe = Probe::new();
     ring.submitter()
         .register_probe(&mut probe)

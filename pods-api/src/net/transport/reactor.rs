@@ -14,6 +14,7 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, bounded};
 use super::Accept;
 use super::counters::ReactorStatus;
 use super::listener::{BindError, Listener, Rebound};
+use super::resources::ReactorResources;
 use super::start::{StartError, WorkerThread};
 use super::state::{ReactorPhase, ReactorState};
 use crate::util::lock;
@@ -103,6 +104,11 @@ impl ReactorMonitor {
         self.0.status()
     }
 
+    /// Why a worker copies large answers into its sockets. `None` if all send references to pages.
+    pub(crate) fn copy_reason(&self) -> Option<String> {
+        self.0.copy_reason.describe()
+    }
+
     /// Returns a function for each worker that makes it run a round, and returns the number of its rounds before that.
     pub(crate) fn pings(&self) -> impl Iterator<Item = (String, impl FnMut() -> u64 + use<>)> {
         self.0.workers.iter().enumerate().map(|(index, worker)| {
@@ -128,28 +134,33 @@ impl Reactor {
         accept: A,
         config: ReactorConfig,
     ) -> Result<Self, StartError> {
-        let reactor = Self::spawn_workers(&[listener.socket()], accept, config)?;
+        let reactor = Self::spawn_workers(&[listener.socket()], accept, ReactorResources::new(config))?;
         reactor.sockets().listener = Some(listener);
         Ok(reactor)
     }
 
     /// Starts the workers, which have no clients until [`Reactor::set_listener`].
-    pub(crate) fn spawn_waiting<A: Accept>(accept: A, config: ReactorConfig) -> Result<Self, StartError> {
-        Self::spawn_workers(&[], accept, config)
+    pub(crate) fn spawn_waiting<A: Accept>(
+        accept: A,
+        resources: ReactorResources,
+    ) -> Result<Self, StartError> {
+        Self::spawn_workers(&[], accept, resources)
     }
 
     fn spawn_workers<A: Accept>(
         sockets: &[Arc<OwnedFd>],
         accept: A,
-        config: ReactorConfig,
+        ReactorResources { config, workers, copy_reason }: ReactorResources,
     ) -> Result<Self, StartError> {
         let accept = Arc::new(accept);
-        let state = Arc::new(ReactorState::new(config).map_err(|cause| StartError::Worker(cause.into()))?);
+        let state = Arc::new(
+            ReactorState::new(config, copy_reason).map_err(|cause| StartError::Worker(cause.into()))?,
+        );
         let (end, ends) = bounded(1);
         let mut reactor =
             Self { sockets: Mutex::default(), workers: Vec::new(), ends, state: Arc::clone(&state) };
         let (started, starts) = bounded(state.workers.len());
-        for index in 0..state.workers.len() {
+        for (index, resources) in workers.into_iter().enumerate() {
             let worker = WorkerThread {
                 index,
                 state: Arc::clone(&state),
@@ -159,7 +170,7 @@ impl Reactor {
                 _end: end.clone(),
             };
             let thread = std::thread::Builder::new().name(thread_name(index));
-            reactor.workers.push(thread.spawn(move || worker.run()).map_err(StartError::Worker)?);
+            reactor.workers.push(thread.spawn(move || worker.run(resources)).map_err(StartError::Worker)?);
         }
         // Now only the workers have senders. So `starts` closes when all workers have started, and `ends` when all have
         // ended.

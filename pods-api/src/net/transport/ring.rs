@@ -32,15 +32,8 @@ use super::driver::{Driver, Handler, OrphanedConnection, Received, Sending, Slot
 use super::notifier::WorkerNotifier;
 use super::operation::{Completion, RingOperation, RingSocket, poll_entry};
 use super::page_send::{PageSender, UnsentBytes};
-use super::probe::{RingError, check_operations, errno, set_up};
+use super::probe::{DisabledRing, RingError, errno};
 use super::sleep::{RingSleep, poll_ring};
-
-/// The completions that one connection can have at a time: one each of its receive, its send, the poll for its end, and
-/// the cancellation of these.
-const COMPLETIONS_PER_CONNECTION: usize = 4;
-
-/// The kernel's limit for the completion queue.
-const MAX_COMPLETIONS: usize = 1 << 16;
 
 /// How long the cancellation of the operations of a failed ring may take.
 const CANCEL_TIMEOUT: Timespec = Timespec::new().nsec(100_000_000);
@@ -68,17 +61,14 @@ pub(super) struct UringDriver {
 }
 
 impl UringDriver {
-    /// Creates a ring for the calling thread. No other thread can use it.
+    /// Gives a ring to the calling thread. No other thread can use it. Takes `pages` only if that succeeds.
     pub(super) fn new(
+        ring: DisabledRing,
+        pages: &mut PageSender,
         notifier: Arc<WorkerNotifier>,
-        connections: usize,
-        preferred: RingSleep,
         counters: SharedCounters,
     ) -> Result<Self, RingError> {
-        let completions =
-            (COMPLETIONS_PER_CONNECTION * connections + 64).next_power_of_two().min(MAX_COMPLETIONS) as u32;
-        let (ring, sleep) = set_up(completions, preferred)?;
-        check_operations(&ring)?;
+        let (ring, sleep) = ring.enable()?;
         let mut driver = Self {
             ring,
             sockets: Slab::new(),
@@ -90,13 +80,19 @@ impl UringDriver {
             sleep,
             completions: Vec::new(),
             overflows: 0,
-            pages: PageSender::new(),
+            pages: PageSender::default(),
             counters,
         };
         driver.poll_notifier();
         // Some seccomp filters allow creating a ring, but not entering it. So enter it once before it has connections.
         driver.wait(Some(Duration::ZERO)).map_err(|cause| RingError::explain("io_uring_enter", cause))?;
+        driver.pages = std::mem::take(pages);
         Ok(driver)
+    }
+
+    /// Returns the sender of pages, for the driver that replaces this one.
+    pub(super) fn take_pages(&mut self) -> PageSender {
+        std::mem::take(&mut self.pages)
     }
 
     /// Closes a ring that has failed. Returns the connections that have lost no bytes, and closes the others.

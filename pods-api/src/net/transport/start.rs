@@ -11,8 +11,10 @@ use super::accept::ClientAcceptor;
 use super::counters::DriverKind;
 use super::driver::Driver;
 use super::epoll::EpollDriver;
+use super::page_send::PageSender;
 use super::probe::RingError;
 use super::reactor::TransportMode;
+use super::resources::WorkerResources;
 use super::ring::UringDriver;
 use super::state::{ReactorState, WorkerState};
 use super::worker::Worker;
@@ -52,21 +54,16 @@ impl<A> Drop for WorkerThread<A> {
 
 impl<A: Accept> WorkerThread<A> {
     /// Runs the worker until it ends. Creates it here, because its protocols belong to this thread.
-    pub(super) fn run(mut self) {
-        let transport = self.state.config.transport;
-        if transport == TransportMode::Epoll {
-            return self.run_epoll(None);
-        }
+    pub(super) fn run(mut self, WorkerResources { mut pages, ring }: WorkerResources) {
+        let Some(ring) = ring else { return self.run_epoll(pages, None) };
         let WorkerState { notifier, counters, .. } = &self.state.workers[self.index];
-        let max_connections = self.state.config.max_connections;
-        match UringDriver::new(
-            Arc::clone(notifier),
-            max_connections,
-            self.state.preferred_sleep,
-            Arc::clone(counters),
-        ) {
+        match ring
+            .and_then(|ring| UringDriver::new(ring, &mut pages, Arc::clone(notifier), Arc::clone(counters)))
+        {
             Ok(ring) => self.run_ring(ring),
-            Err(refusal) if transport == TransportMode::Auto => self.run_epoll(Some(Arc::new(refusal))),
+            Err(refusal) if self.state.config.transport == TransportMode::Auto => {
+                self.run_epoll(pages, Some(Arc::new(refusal)));
+            }
             Err(refusal) => self.report_start(Err(StartError::IoUring(Arc::new(refusal)))),
         }
     }
@@ -75,9 +72,10 @@ impl<A: Accept> WorkerThread<A> {
         let mut worker = self.start_worker(&mut ring, DriverKind::IoUring, None);
         let Err(cause) = worker.run(&mut ring) else { return };
         let refusal = Arc::new(RingError::explain("io_uring_enter", cause));
+        let pages = ring.take_pages();
         // Close the ring before epoll gets the sockets. Otherwise, the ring could still receive some of their bytes.
         let orphans = worker.close_ring(ring);
-        let mut epoll = match self.create_epoll() {
+        let mut epoll = match self.create_epoll(pages) {
             Ok(epoll) => epoll,
             Err(cause) => return self.log_failure(cause),
         };
@@ -95,8 +93,8 @@ impl<A: Accept> WorkerThread<A> {
         }
     }
 
-    fn run_epoll(&mut self, refusal: Option<Arc<RingError>>) {
-        let mut epoll = match self.create_epoll() {
+    fn run_epoll(&mut self, pages: PageSender, refusal: Option<Arc<RingError>>) {
+        let mut epoll = match self.create_epoll(pages) {
             Ok(epoll) => epoll,
             Err(cause) => return self.report_start(Err(StartError::Epoll(cause))),
         };
@@ -117,9 +115,9 @@ impl<A: Accept> WorkerThread<A> {
         }
     }
 
-    fn create_epoll(&self) -> Result<EpollDriver, Errno> {
+    fn create_epoll(&self, pages: PageSender) -> Result<EpollDriver, Errno> {
         let WorkerState { notifier, counters, .. } = &self.state.workers[self.index];
-        EpollDriver::new(notifier, Arc::clone(counters))
+        EpollDriver::new(notifier, pages, Arc::clone(counters))
     }
 
     fn start_worker(

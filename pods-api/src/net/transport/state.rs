@@ -11,9 +11,9 @@ use rustix::io::Errno;
 
 use super::counters::{DriverKind, ReactorStatus, SharedCounters, WorkerStatus};
 use super::notifier::WorkerNotifier;
+use super::page_send::CopyReason;
 use super::probe::RingError;
 use super::reactor::ReactorConfig;
-use super::sleep::RingSleep;
 use crate::util::lock;
 
 /// The phase of the reactor.
@@ -33,7 +33,7 @@ pub(super) enum ReactorPhase {
 #[derive(Debug)]
 pub(super) struct ReactorState {
     pub(super) config: ReactorConfig,
-    pub(super) preferred_sleep: RingSleep,
+    pub(super) copy_reason: Arc<CopyReason>,
     pub(super) workers: Box<[WorkerState]>,
     /// The owner changes it with [`ReactorState::set_phase`].
     pub(super) phase: AtomicCell<ReactorPhase>,
@@ -64,7 +64,7 @@ pub(super) struct WorkerState {
 }
 
 impl ReactorState {
-    pub(super) fn new(config: ReactorConfig) -> Result<Self, Errno> {
+    pub(super) fn new(config: ReactorConfig, copy_reason: Arc<CopyReason>) -> Result<Self, Errno> {
         let worker = |_| {
             Ok(WorkerState {
                 notifier: Arc::new(WorkerNotifier::new()?),
@@ -78,7 +78,7 @@ impl ReactorState {
         Ok(Self {
             workers: (0..config.workers.max(1)).map(worker).collect::<Result<_, Errno>>()?,
             config,
-            preferred_sleep: RingSleep::preferred(),
+            copy_reason,
             phase: AtomicCell::new(ReactorPhase::Running),
             is_accepting: AtomicBool::new(false),
             has_stopped_accepting: AtomicBool::new(false),

@@ -22,10 +22,10 @@ echo "$checks" | grep -E '^ok +transport +io_uring;'
 echo "$checks" | grep -E '^ok +ebpf +attached'
 test -e /sys/fs/bpf/pods-api/pods_cgroups
 
-# The process can read which program a caller runs. It cannot regain more than the unit allows: CHOWN, SYS_PTRACE, PERFMON
-# and BPF.
+# The process can read which program a caller runs. It cannot regain more than the unit allows: CHOWN, SETUID, SYS_PTRACE,
+# PERFMON and BPF.
 capabilities=$(sed -n 's/^Cap\(.*\):\t0*/\1=/p' "/proc/$(pid)/status" | tr '\n' ' ')
-[ "$capabilities" = "Inh= Prm=80000 Eff=80000 Bnd=c000080001 Amb= " ]
+[ "$capabilities" = "Inh= Prm=80000 Eff=80000 Bnd=c000080081 Amb= " ]
 
 for directory in /run/pods-api /var/lib/pods-api; do
     in_service touch "$directory/file"

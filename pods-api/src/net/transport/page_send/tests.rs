@@ -15,7 +15,7 @@ const FRAME: usize = 16 * 1024;
 
 /// A sender that uses its pipe on every kernel. No client of these tests reads during a send.
 fn sender() -> PageSender {
-    PageSender { pipe: Some(open_pipe().unwrap()), copies: None }
+    PageSender { pipe: Some(open_pipe().unwrap()), ..PageSender::default() }
 }
 
 /// The server's socket and the client's.
@@ -92,8 +92,11 @@ fn kernels_in_which_splice_can_wait_get_copies() {
     for release in ["5.10.0-32-amd64", "5.15.167", "6.1.0-28-cloud-amd64", "6.4.16", "6", "unknown", ""] {
         let ((server, _client), mut outgoing) = (sockets(MEDIUM_BYTES), frames(1));
         let length = outgoing.len();
-        let unsent =
-            PageSender::on_kernel(release).send(server.as_fd(), &mut outgoing, &TransportCounters::default());
+        let unsent = PageSender::on_kernel(release, Arc::default()).send(
+            server.as_fd(),
+            &mut outgoing,
+            &TransportCounters::default(),
+        );
         assert_eq!((unsent, outgoing.len()), (UnsentBytes::Copy, length), "{release}");
     }
     for release in ["6.5-rc1", "6.5.0", "6.12.9+bpo-amd64", "7.0.1"] {

@@ -25,7 +25,7 @@ over_both_drivers! {
         assert_answers(&mut server.connect());
         assert_pattern_and_end(client, LENGTH);
         let as_pages = server.total(|counters| counters.bytes_sent_as_pages);
-        assert_eq!(as_pages > LENGTH as u64 * 9 / 10, PageSender::new().is_enabled());
+        assert_eq!(as_pages > LENGTH as u64 * 9 / 10, PageSender::new(Default::default()).is_enabled());
     }
 
     fn client_can_close_one_side_or_both_while_pages_wait(transport) {

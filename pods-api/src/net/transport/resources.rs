@@ -1,0 +1,37 @@
+//! Creates the pipes and rings of the workers before their threads start.
+//!
+//! The kernel charges both to the user who creates them. So the server can create them while it still has the capability to
+//! be another user than root, whose limits the container runtime uses up (`app/privileges`).
+
+use std::sync::Arc;
+
+use super::page_send::{CopyReason, PageSender};
+use super::probe::{DisabledRing, RingError};
+use super::reactor::{ReactorConfig, TransportMode};
+use super::sleep::RingSleep;
+
+/// The configuration of a reactor, and the kernel objects for it.
+pub(crate) struct ReactorResources {
+    pub(super) config: ReactorConfig,
+    pub(super) workers: Vec<WorkerResources>,
+    pub(super) copy_reason: Arc<CopyReason>,
+}
+
+pub(super) struct WorkerResources {
+    pub(super) pages: PageSender,
+    /// `None` with `--transport epoll`.
+    pub(super) ring: Option<Result<DisabledRing, RingError>>,
+}
+
+impl ReactorResources {
+    /// Never fails. A worker that lacks one of its objects uses the fallback, and reports why.
+    pub(crate) fn new(config: ReactorConfig) -> Self {
+        let copy_reason = Arc::<CopyReason>::default();
+        let worker = |_| WorkerResources {
+            pages: PageSender::new(copy_reason.clone()),
+            ring: (config.transport != TransportMode::Epoll)
+                .then(|| DisabledRing::new(config.max_connections, RingSleep::preferred())),
+        };
+        Self { workers: (0..config.workers.max(1)).map(worker).collect(), config, copy_reason }
+    }
+}
