@@ -125,8 +125,11 @@ impl Toolchain {
         let mut build = match self {
             Self::Debian => {
                 let mut cargo = Command::new(DEBIAN_CARGO);
-                // aya-ebpf uses inline assembly for its target, which is not stable yet.
-                cargo.arg("build").env("RUSTC", DEBIAN_RUSTC).env("RUSTC_BOOTSTRAP", "aya_ebpf");
+                // Both crates use inline assembly for BPF, which is not stable yet.
+                cargo
+                    .arg("build")
+                    .env("RUSTC", DEBIAN_RUSTC)
+                    .env("RUSTC_BOOTSTRAP", "aya_ebpf,pods_api_ebpf");
                 cargo
             }
             Self::Nightly => {

@@ -25,12 +25,12 @@ pub struct Counters {
     pub over_share: u64,
 }
 
-/// An index of the array `pods_unreported`. Its numbers show whether the server knows all cgroups of pods.
+/// An index of the array `pods_created`. Its numbers show whether the server has read the events of all new cgroups.
 #[repr(u32)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CgroupCount {
-    /// The new cgroups that may belong to a pod, but got no event.
+    /// Always 0. The array `pods_outside` shows which cgroups belong to no pod.
     Unreported = 0,
     /// The new cgroups that got an event.
     Reported = 1,

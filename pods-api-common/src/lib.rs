@@ -17,7 +17,9 @@ pub use cgroup::{CgroupEntry, ENTRY_VERSION, EntryTooLong, FLAG_CONTAINER, FLAG_
 pub use counter::{CgroupCount, Counters};
 pub use event::{EventHeader, EventKind, PATH_BYTES, PathEvent, path_hash};
 pub use process::{ENDED_KEEP_NANOS, ENDED_SLOTS, EndedProcess, PeerState, ProcessEntry};
-pub use tracked::{MAP_ENTRIES, POD_CONTAINERS, POD_PROCESSES, RecentCount, Role, TrackedCgroup};
+pub use tracked::{
+    MAP_ENTRIES, OUTSIDE_SLOTS, POD_CONTAINERS, POD_PROCESSES, RecentCount, Role, TrackedCgroup,
+};
 
 /// Names of the maps. At most 15 characters, because the kernel truncates longer names.
 pub mod map {
@@ -40,7 +42,7 @@ pub mod map {
     /// Per-CPU numbers of the events that are only counted, in the order of [`EventKind::ALL`](crate::EventKind::ALL).
     pub const UNSENT: &str = "pods_unsent";
     /// A `u64` for each [`CgroupCount`](crate::CgroupCount).
-    pub const UNREPORTED: &str = "pods_unreported";
+    pub const UNREPORTED: &str = "pods_created";
 }
 
 #[cfg(feature = "user")]

@@ -5,9 +5,12 @@
 
 use core::mem::size_of;
 
-/// The size of `pods_tracked`, `pods_processes` and `pods_cgroups16k`. 1,000 pods of four containers have 11,000 cgroups
-/// with crun.
+/// The size of `pods_tracked` and `pods_cgroups16k`. 1,000 pods of four containers have 11,000 cgroups with crun.
 pub const MAP_ENTRIES: u32 = 16_384;
+/// The number of slots in the array `pods_outside`. A cgroup uses the slot of its ID modulo this number, which is prime
+/// because IDs grow in even steps.
+#[doc(hidden)]
+pub const OUTSIDE_SLOTS: u32 = 16_381;
 /// The most containers of one pod in `pods_tracked`. Further ones count as cgroups below a container.
 pub const POD_CONTAINERS: u32 = 256;
 /// The most processes of one pod in `pods_processes`.

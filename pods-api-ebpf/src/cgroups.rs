@@ -4,11 +4,11 @@
 //! the map. What happens in them counts for the container.
 
 use aya_ebpf::helpers::generated::bpf_get_current_cgroup_id;
-use pods_api_common::{POD_CONTAINERS, RecentCount, Role, TrackedCgroup};
+use pods_api_common::{OUTSIDE_SLOTS, POD_CONTAINERS, RecentCount, Role, TrackedCgroup};
 
 use crate::events::count;
 use crate::kernel::{Cgroup, Task, now};
-use crate::maps::TRACKED;
+use crate::maps::{OUTSIDE, TRACKED};
 
 /// The most cgroups that [`owner`] looks at.
 pub const MAX_DEPTH: u32 = 32;
@@ -63,6 +63,12 @@ pub fn track(id: u64, role: Role, pod: u64) {
     if TRACKED.insert(id, TrackedCgroup::new(role, pod), 0).is_err() {
         count(|counters| &mut counters.tracked_full);
     }
+}
+
+/// Records that a new cgroup belongs to no pod.
+#[inline(always)]
+pub fn note_outside(id: u64) -> Option<()> {
+    OUTSIDE.set((id % u64::from(OUTSIDE_SLOTS)) as u32, id, 0).ok()
 }
 
 /// Adds a cgroup if its parent is a pod with room for another container. Returns whether it is.

@@ -10,7 +10,7 @@ use aya_ebpf::bindings::BPF_RB_FORCE_WAKEUP;
 use aya_ebpf::helpers::generated::bpf_ringbuf_output;
 use pods_api_common::{CgroupCount, Counters, EventHeader, EventKind, PATH_BYTES, PathEvent};
 
-use crate::maps::{COUNTERS, EVENTS, UNREPORTED, UNSENT};
+use crate::maps::{COUNTERS, CREATED, EVENTS, UNSENT};
 
 /// Sends an event without a path.
 #[inline(always)]
@@ -23,7 +23,8 @@ pub fn report(kind: EventKind, cgroup_id: u64, pid: u32, value: u32) {
 #[inline(always)]
 pub fn count_unsent(kind: EventKind) {
     if let Some(counts) = UNSENT.get_ptr_mut(0) {
-        // SAFETY: as in `count`.
+        // SAFETY: the map exists as long as the program. Only one program writes this number, and the kernel never runs
+        // it twice on one CPU.
         let counts = unsafe { &mut *counts };
         counts[kind as usize - 1] += 1;
     }
@@ -35,7 +36,7 @@ pub fn count_unsent(kind: EventKind) {
 pub fn report_path(event: &mut PathEvent, length: usize, cgroup_id: u64) -> Option<()> {
     if length >= PATH_BYTES {
         count(|counters| &mut counters.path_too_long);
-        return omit_cgroup();
+        return None;
     }
     event.header = EventHeader {
         kind: EventKind::CgroupCreated as u32,
@@ -50,22 +51,15 @@ pub fn report_path(event: &mut PathEvent, length: usize, cgroup_id: u64) -> Opti
     // less than `PATH_BYTES`.
     let outcome = unsafe { bpf_ringbuf_output(ring, from_ref(event).cast_mut().cast(), bytes, flags) };
     count_outcome(outcome == 0);
-    *cgroup_count(if outcome == 0 { CgroupCount::Reported } else { CgroupCount::Unreported })? += 1;
+    *cgroup_count(CgroupCount::Reported)? += u64::from(outcome == 0);
     Some(())
-}
-
-/// Counts a new cgroup that gets no event, although it may belong to a pod. Returns `None`, which ends the program.
-#[inline(always)]
-pub fn omit_cgroup() -> Option<()> {
-    *cgroup_count(CgroupCount::Unreported)? += 1;
-    None
 }
 
 /// A number about new cgroups. Only `pods_mkdir` may call this.
 #[inline(always)]
 pub fn cgroup_count(which: CgroupCount) -> Option<&'static mut u64> {
     // SAFETY: the map exists as long as the program, and no other program writes it at the same time.
-    UNREPORTED.get_ptr_mut(which as u32).map(|count| unsafe { &mut *count })
+    CREATED.get_ptr_mut(which as u32).map(|count| unsafe { &mut *count })
 }
 
 #[inline(always)]
@@ -82,9 +76,22 @@ fn count_outcome(is_sent: bool) {
 #[inline(always)]
 pub fn count(field: fn(&mut Counters) -> &mut u64) {
     if let Some(counters) = COUNTERS.get_ptr_mut(0) {
-        // SAFETY: the map exists as long as the program, and other CPUs have other values. If another program
-        // interrupts this one on the same CPU, an increment can be lost, but the value stays valid.
-        let count = field(unsafe { &mut *counters });
-        *count = count.wrapping_add(1);
+        // SAFETY: the map exists as long as the program, and all programs change the counters atomically.
+        add_atomically(field(unsafe { &mut *counters }), 1);
+    }
+}
+
+/// Adds to a number that several programs write. Even in a map for each CPU, one of them can preempt another, which would
+/// then write back an old value.
+#[inline(always)]
+pub fn add_atomically(number: &mut u64, amount: i64) {
+    // SAFETY: the reference is valid and aligned. `core` has no atomic addition for this target.
+    #[cfg(target_arch = "bpf")]
+    unsafe {
+        core::arch::asm!("lock *(u64 *)({0} + 0) += {1}", in(reg) number, in(reg) amount);
+    }
+    #[cfg(not(target_arch = "bpf"))]
+    {
+        *number = number.wrapping_add_signed(amount);
     }
 }

@@ -5,9 +5,15 @@
 //! the types of arguments from the running kernel's BTF, and stores them in read-only globals (`kernel`). So the
 //! programs do not depend on a kernel version. Events of other cgroups are filtered out before anything is sent. If an
 //! event cannot be sent, it is counted (`events`).
+//!
+//! From Linux 7.0 on, a task can be preempted in a program. Until it continues, the kernel skips that program for the other
+//! tasks of its CPU, but runs the other programs. The server reads how often that has happened, and repairs the maps
+//! (`source/kernel/skips.rs`).
 
 #![no_std]
 #![no_main]
+// For the atomic addition in `events`.
+#![cfg_attr(target_arch = "bpf", feature(asm_experimental_arch))]
 
 mod cgroups;
 mod events;
@@ -19,9 +25,9 @@ mod processes;
 use aya_ebpf::macros::raw_tracepoint;
 use aya_ebpf::programs::RawTracePointContext;
 use aya_log_ebpf::debug;
-use pods_api_common::{CgroupCount, EventKind, PATH_BYTES, PeerState};
+use pods_api_common::{CgroupCount, EventKind, PATH_BYTES, PeerState, Role};
 
-use crate::events::{cgroup_count, count, count_unsent, omit_cgroup, report, report_path};
+use crate::events::{cgroup_count, count, count_unsent, report, report_path};
 use crate::kernel::{Cgroup, Task, current_tgid};
 use crate::maps::{CGROUPS, FIRSTS, LARGE_CGROUPS};
 
@@ -32,6 +38,8 @@ use crate::maps::{CGROUPS, FIRSTS, LARGE_CGROUPS};
 ///
 /// Outside of pods, cgroups that other users create are ignored, even if they have such a path. Otherwise these users
 /// could fill the maps and the ring buffer.
+///
+/// A cgroup whose path proves that it belongs to no pod goes into `pods_outside`.
 #[raw_tracepoint(tracepoint = "cgroup_mkdir")]
 fn pods_mkdir(ctx: RawTracePointContext) -> Option<()> {
     let cgroup = Cgroup::of_cgroup2(ctx.arg(0))?;
@@ -46,26 +54,25 @@ fn pods_mkdir(ctx: RawTracePointContext) -> Option<()> {
 fn report_cgroup(ctx: &RawTracePointContext, cgroup: Cgroup, id: u64) -> Option<()> {
     // A deeper cgroup could be in a container although no owner is found.
     if cgroup.level()? > cgroups::MAX_DEPTH {
-        return omit_cgroup();
-    }
-    let parent = cgroup.parent()?;
-    let path = path::below_mount(cgroup, ctx.arg(1))?;
-    if !path::is_in_root(path)? {
         return None;
     }
-    let role = path::role(path)?;
+    let parent = cgroup.parent()?;
+    let Some(path) = path::on_node(cgroup, ctx.arg(1))? else { return cgroups::note_outside(id) };
+    let Some(role) = path::role(path)? else { return cgroups::note_outside(id) };
+    if role == Role::AbovePods {
+        cgroups::note_outside(id);
+    }
     let (event, length) = path::read(path)?;
     match cgroups::owner(parent) {
         None if kernel::is_of_node_user() => cgroups::track(id, role, id),
-        // Its pod may not have fit into `pods_tracked`.
-        None => return omit_cgroup(),
+        None => return None,
         Some(_) if kernel::is_of_node_user() && cgroups::track_container(id, parent.id()?) => {}
         // This is no loss, because a loss makes the server read all cgroups and containers.
         Some(_) if length >= PATH_BYTES => {
             count(|counters| &mut counters.over_share);
-            return omit_cgroup();
+            return None;
         }
-        Some(owner) => cgroups::admit_nested_event(owner).or_else(omit_cgroup)?,
+        Some(owner) => cgroups::admit_nested_event(owner)?,
     }
     report_path(event, length, id)?;
     debug!(ctx, "cgroup {} created", id);
@@ -181,10 +188,13 @@ fn pods_exit(ctx: RawTracePointContext) -> Option<()> {
     processes::record_end(pid, id, wait_status);
     // If the last two threads exit at the same time on two CPUs, both can find no live thread. Only the one that
     // removes an entry reports the exit.
-    if FIRSTS.remove(pid).is_ok() {
+    let is_first = FIRSTS.remove(pid).is_ok();
+    let is_repeated = known.is_some() && !processes::remove_from(pid, id);
+    // This comes last, because the server's thread can preempt the task that wakes it.
+    if is_first {
         report(EventKind::FirstProcessExited, id, pid, wait_status);
     }
-    if known.is_some() && !processes::remove_from(pid, id) {
+    if is_repeated {
         return None;
     }
     count_unsent(EventKind::ProcessExited);

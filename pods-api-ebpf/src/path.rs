@@ -22,10 +22,17 @@ static ROOT_HASH: Global<u32> = Global::new(0);
 #[unsafe(no_mangle)]
 static ROOT_NAME_START: Global<u32> = Global::new(0);
 
-/// Returns the part of a cgroup's path below the directory that the server has mounted. `None` if the cgroup is not
-/// below it. In a cgroup namespace, the server knows only the ID of that directory.
+/// Returns the part of a cgroup's path below the directory that the server has mounted. The inner option is `None` if the
+/// cgroup is outside of the node's cgroup root.
 #[inline(always)]
-pub fn below_mount(mut cgroup: Cgroup, mut path: *const u8) -> Option<*const u8> {
+pub fn on_node(cgroup: Cgroup, path: *const u8) -> Option<Option<*const u8>> {
+    let Some(path) = below_mount(cgroup, path)? else { return Some(None) };
+    Some(is_in_root(path)?.then_some(path))
+}
+
+/// In a cgroup namespace, the server knows only the ID of the mounted directory.
+#[inline(always)]
+fn below_mount(mut cgroup: Cgroup, mut path: *const u8) -> Option<Option<*const u8>> {
     let mut is_below = false;
     for _ in 0..MAX_DEPTH + 1 {
         is_below |= cgroup.id()? == MOUNT_ID.load();
@@ -35,12 +42,12 @@ pub fn below_mount(mut cgroup: Cgroup, mut path: *const u8) -> Option<*const u8>
         }
         cgroup = parent;
     }
-    is_below.then_some(path)
+    Some(is_below.then_some(path))
 }
 
 /// Whether a path below the mount is in the node's cgroup root.
 #[inline(always)]
-pub fn is_in_root(path: *const u8) -> Option<bool> {
+fn is_in_root(path: *const u8) -> Option<bool> {
     let (event, length) = read(path)?;
     let (start, rest) = event.path.split_at_checked(ROOT_BYTES.load() as usize)?;
     Some(
@@ -71,8 +78,10 @@ pub fn read(path: *const u8) -> Option<(&'static mut PathEvent, usize)> {
 /// Does what [`Role::of_path`] does, and overwrites the event. Reads the rest of the path again, because the verifier
 /// would check a loop that continues in the same buffer once for each position.
 #[inline(always)]
-pub fn role(path: *const u8) -> Option<Role> {
+pub fn role(path: *const u8) -> Option<Option<Role>> {
     let path = path.wrapping_add(ROOT_NAME_START.load() as usize);
-    let end = Role::end_of_kubepods(&read(path)?.0.path)?;
-    Some(Role::after_kubepods(&read(path.wrapping_add(end))?.0.path[..REST_BYTES]))
+    let (event, length) = read(path)?;
+    // The rest of a truncated path can still name a pod.
+    let Some(end) = Role::end_of_kubepods(&event.path) else { return (length < PATH_BYTES).then_some(None) };
+    Some(Some(Role::after_kubepods(&read(path.wrapping_add(end))?.0.path[..REST_BYTES])))
 }

@@ -32,8 +32,8 @@ pub enum RateClass {
     Unadmitted,
 }
 
-/// Lookups a second and in a burst, unless the operator sets a rate. A tracer on a dense node looks up 10,000 processes
-/// when it starts, and then 2,000 keys a second.
+/// Lookups a second and in a burst, unless the operator sets a rate. A tracer on a dense node looks up the 11,000 cgroups
+/// of its pods when it starts, and then 2,000 keys a second.
 const DEFAULT_LOOKUPS: [NonZeroU32; 2] = [NonZeroU32::new(2500).unwrap(), NonZeroU32::new(12_000).unwrap()];
 /// How many lookups a caller may make at once if the operator has set a rate.
 const LOOKUPS_AT_ONCE: NonZeroU32 = NonZeroU32::new(1000).unwrap();

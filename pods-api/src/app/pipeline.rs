@@ -58,11 +58,11 @@ impl Pipeline {
             .map_err(AppError::start("the kernel thread"))?;
         let exit_watcher = view.can_watch_exits().then(|| view.clone() as Arc<dyn WatchExits>);
         let sources = RunningSources::start(config, node, &store, unsaved, exit_watcher)?;
-        let (feed, map, exits) = match programs {
-            Some(KernelPrograms { ring, map, exits, .. }) => {
-                (Some(Box::new(ring) as _), Some(Box::new(map) as _), Some(exits))
+        let (feed, map, exits, sweeper) = match programs {
+            Some(KernelPrograms { ring, map, exits, sweeper, .. }) => {
+                (Some(Box::new(ring) as _), Some(Box::new(map) as _), Some(exits), Some(sweeper))
             }
-            None => (None, None, None),
+            None => (None, None, None, None),
         };
         let runtime_hints = sources.container_runtime.as_ref().map(|source| source.hints.clone());
         let kernel = KernelThread::spawn(KernelConfig {
@@ -71,6 +71,7 @@ impl Pipeline {
             feed,
             map,
             exits,
+            sweeper,
             view,
             hint: Box::new(move |hint| {
                 if let Some(runtime) = &runtime_hints {

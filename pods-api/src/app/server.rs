@@ -108,6 +108,7 @@ impl Server<'_> {
                     pipeline.save_revision();
                     if let Ok(ebpf) = &view.ebpf {
                         ebpf.check_pins();
+                        ebpf.check_skips(&pipeline.kernel.view);
                     }
                     if let Some(name) = corrected_name.get() {
                         return Err(AppError::OtherNodeName(name.clone()));

@@ -232,7 +232,7 @@ impl StatusView {
         if let Some(status) = container_runtime {
             metrics::runtime(scrape, status)?;
         }
-        metrics::kernel(scrape, &self.kernel)?;
+        metrics::kernel(scrape, &self.kernel, &self.ebpf)?;
         metrics::ebpf(scrape, &self.ebpf)?;
         metrics::transport(scrape, &self.reactor.status())
     }

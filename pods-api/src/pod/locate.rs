@@ -7,6 +7,9 @@ use std::task::Waker;
 use super::id::{CgroupId, ContainerId, Pid, PodUid};
 use super::snapshot::Snapshot;
 
+/// The start of the reason if a cgroup may belong to a pod, but is not found. The libraries depend on it (docs/grpc.md).
+pub(crate) const UNKNOWN_CGROUP: &str = "unknown cgroup";
+
 /// A pod, or one container of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodLocation {

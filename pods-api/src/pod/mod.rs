@@ -52,6 +52,7 @@ pub use id::{
 };
 pub use kubelet_identity::{IdentityRank, KubeletIdentity};
 pub use live_status::{LiveInputs, LiveStatus};
+pub(crate) use locate::UNKNOWN_CGROUP;
 pub use locate::{Locate, Located, PodLocation};
 pub use readiness::Readiness;
 pub use record::Record;

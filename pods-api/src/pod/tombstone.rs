@@ -15,6 +15,7 @@ use super::record::Record;
 
 /// The maximum number of tombstones.
 pub const MAX_TOMBSTONES: usize = 4096;
+const _: () = assert!(MAX_TOMBSTONES >= 2 * crate::util::supported_node::PODS);
 
 /// A pod that has left.
 #[derive(Debug, Clone)]

@@ -14,7 +14,8 @@ use super::lookup_key::LookupKey;
 use super::refusal::Refusal;
 use crate::access::Grant;
 use crate::pod::{
-    ContainerId, Locate, Located, Now, PodLocation, PodUid, Record, Revision, Snapshot, Tombstone,
+    CgroupId, ContainerId, Locate, Located, Now, PodLocation, PodUid, Record, Revision, Snapshot, Tombstone,
+    UNKNOWN_CGROUP,
 };
 use crate::wire::Mask;
 
@@ -80,16 +81,8 @@ impl Search<'_> {
             LookupKey::Container(prefix) => self.find_container(prefix)?,
             LookupKey::Process(pid) => self.locate.process(*pid, self.pods),
             LookupKey::CgroupPath(path) => self.locate.cgroup_path(path, self.pods),
-            LookupKey::Cgroup(id) => self.locate.cgroup(*id, self.pods),
+            LookupKey::Cgroup(id) => return self.find_cgroup(key, *id),
         };
-        // A cgroup never changes its pod. One of a hidden pod and one of the host must get the same answer.
-        let is_out_of_sight = || match &located {
-            Located::Found(location) => self.record(&location.pod).is_some_and(|pod| !self.may_see(pod)),
-            other => matches!(other, Located::Never(_)),
-        };
-        if matches!(key, LookupKey::Cgroup(_)) && self.grant.namespaces.is_some() && is_out_of_sight() {
-            return Err(LookupError::Final(Refusal::NotFound(format!("{} not found", key.subject()))));
-        }
         match located {
             Located::Found(location) => self.find_location(key, &location),
             // The reason can describe processes and cgroups outside of the namespaces that this caller may see.
@@ -108,6 +101,30 @@ impl Search<'_> {
                 Some(self.find_location(key, &self.locate.recorded_process(*pid, self.pods)?))
             }
             _ => Some(self.find(key)),
+        }
+    }
+
+    /// Finds the pod of a cgroup ID. Unless the cgroup is certainly in no pod that the caller may see, the message of a failure
+    /// begins with [`UNKNOWN_CGROUP`].
+    fn find_cgroup(&self, key: &LookupKey, id: CgroupId) -> Result<FoundPod, LookupError> {
+        let never = |reason| Err(LookupError::Final(Refusal::NotFound(reason)));
+        // A cgroup never changes its pod. One of a hidden pod and one of the host must get the same answer.
+        let hidden = || never(format!("{} not found", key.subject()));
+        let pod_unknown = || not_yet(format!("{UNKNOWN_CGROUP} {id}: no source has its pod"));
+        match self.locate.cgroup(id, self.pods) {
+            Located::Found(location) => match self.record(&location.pod) {
+                Some(pod) if !self.may_see(pod) => hidden(),
+                Some(_) => self.find_location(key, &location),
+                None => Err(pod_unknown()),
+            },
+            Located::Never(reason)
+                if reason.starts_with(UNKNOWN_CGROUP) || self.grant.namespaces.is_none() =>
+            {
+                never(reason)
+            }
+            Located::Never(_) => hidden(),
+            Located::NotYet(reason) if reason.starts_with(UNKNOWN_CGROUP) => Err(not_yet(reason)),
+            Located::NotYet(_) => Err(pod_unknown()),
         }
     }
 

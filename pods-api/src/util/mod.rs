@@ -11,6 +11,7 @@ pub(crate) mod histogram;
 pub(crate) mod lifecycle;
 pub(crate) mod probe;
 pub(crate) mod small_file;
+pub(crate) mod supported_node;
 pub(crate) mod tls;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

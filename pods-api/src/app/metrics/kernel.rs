@@ -2,11 +2,16 @@
 
 use std::fmt;
 
+use pods_api_common::Counters;
+
 use super::Scrape;
 use crate::source::kernel::{EbpfState, EbpfStatus, EbpfUnavailable, KernelView};
 
+/// The most values of the label `cpu`. A larger machine adds up several CPUs in each, so its scrapes are no larger.
+const CPU_LABELS: usize = 4;
+
 /// The known cgroups and processes of pods.
-pub(crate) fn kernel(scrape: &mut Scrape<'_>, view: &KernelView) -> fmt::Result {
+pub(crate) fn kernel(scrape: &mut Scrape<'_>, view: &KernelView, ebpf: &EbpfState) -> fmt::Result {
     let (report, tables) = (view.report(), view.tables());
     let known = [("all", tables.cgroups.len()), ("containers", tables.cgroups.container_count())];
     scrape.gauges(
@@ -17,7 +22,7 @@ pub(crate) fn kernel(scrape: &mut Scrape<'_>, view: &KernelView) -> fmt::Result 
     scrape.gauge(
         "pods_api_kernel_processes",
         "Processes of pods in the map of the eBPF programs",
-        view.processes.as_ref().map_or(0, |processes| processes.count()),
+        ebpf.as_deref().map_or(0, EbpfStatus::processes),
     )?;
     scrape.gauge(
         "pods_api_kernel_first_processes",
@@ -31,6 +36,11 @@ pub(crate) fn kernel(scrape: &mut Scrape<'_>, view: &KernelView) -> fmt::Result 
             "pods_api_kernel_unknown",
             "Containers whose pod no source reported within 10 s",
             report.unknown_total,
+        ),
+        (
+            "pods_api_kernel_cgroups_ignored",
+            "Times that a cgroup was ignored because its pod or the node has too many",
+            report.ignored_total,
         ),
     ] {
         scrape.counter(name, help, value)?;
@@ -48,7 +58,6 @@ pub(crate) fn ebpf(scrape: &mut Scrape<'_>, state: &EbpfState) -> fmt::Result {
     // Without the programs, these families are empty.
     let status = state.as_deref().ok();
     let counters = status.map(EbpfStatus::counters).unwrap_or_default();
-    let cpus = || counters.iter().enumerate();
     scrape.counters(
         "pods_api_kernel_events_read",
         "Events of the eBPF programs, by kind; those of ordinary processes are counted in the kernel",
@@ -56,19 +65,44 @@ pub(crate) fn ebpf(scrape: &mut Scrape<'_>, state: &EbpfState) -> fmt::Result {
     )?;
     scrape.counters(
         "pods_api_kernel_events_sent",
-        "Events that the eBPF programs put into the ring buffer",
-        cpus().map(|(cpu, counters)| ([("cpu", cpu)], counters.sent)),
+        "Events that the eBPF programs put into the ring buffer, by the number of the CPU modulo 4",
+        by_cpu_label(&counters, |counters| counters.sent).map(|(cpu, count)| ([("cpu", cpu)], count)),
     )?;
+    let losses = Counters::default().losses().into_iter().enumerate().flat_map(|(index, (cause, _))| {
+        by_cpu_label(&counters, move |counters| counters.losses()[index].1)
+            .map(move |(cpu, count)| (cpu, cause, count))
+    });
+    // The kernel does not say on which CPU it has skipped a program.
+    let losses = losses.chain(status.map(|status| (0, "skipped", status.skipped())));
     scrape.counters(
         "pods_api_kernel_events_lost",
-        "Events that the eBPF programs could not report, by cause",
-        cpus().flat_map(|(cpu, counters)| {
-            counters.losses().map(move |(cause, count)| (([("cpu", cpu)], [("cause", cause)]), count))
-        }),
+        "Events that the eBPF programs could not report, by cause; with skipped, the kernel did not run a program",
+        losses.map(|(cpu, cause, count)| (([("cpu", cpu)], [("cause", cause)]), count)),
     )?;
     scrape.counter(
         "pods_api_kernel_map_failures",
         "Entries that could not be written into the map pods_cgroups",
         status.map_or(0, EbpfStatus::map_failures),
     )
+}
+
+/// Adds up a counter for each value of the label `cpu`. Each series exists from the start, so a query sees its first increase.
+fn by_cpu_label(cpus: &[Counters], count: impl Fn(&Counters) -> u64) -> impl Iterator<Item = (usize, u64)> {
+    let labels = 0..CPU_LABELS.min(cpus.len());
+    labels.map(move |label| (label, cpus.iter().skip(label).step_by(CPU_LABELS).map(&count).sum()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn number_of_series_does_not_grow_with_the_cpus() {
+        let series = |cpus| {
+            let counters = vec![Counters { sent: 1, ..Counters::default() }; cpus];
+            by_cpu_label(&counters, |counters| counters.sent).collect::<Vec<_>>()
+        };
+        assert_eq!(series(2), [(0, 1), (1, 1)]);
+        assert_eq!(series(513), [(0, 129), (1, 128), (2, 128), (3, 128)]);
+    }
 }

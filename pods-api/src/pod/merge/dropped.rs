@@ -6,9 +6,10 @@ use std::collections::VecDeque;
 
 use crate::pod::id::PodUid;
 use crate::pod::update::SourceId;
+use crate::util::supported_node;
 
-/// More pods than a node runs at once. If a source is even further behind, a pod returns until that source drops it.
-const MAX_PODS: usize = 512;
+/// As many pods as a node runs at once. If a source is even further behind, a pod returns until that source drops it.
+const MAX_PODS: usize = supported_node::PODS;
 
 /// Each pod with the source that dropped it, oldest first.
 #[derive(Debug, Default)]

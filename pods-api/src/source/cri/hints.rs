@@ -12,7 +12,7 @@ use crate::wire::number::{META_UID, POD_METADATA};
 use crate::wire::varint::{text_of, values_of};
 
 /// Hints that can be queued. When the queue is full, a hint is dropped and counted, and the reconciler lists
-/// everything.
+/// everything. That costs the runtime less than so many single reads, so the length does not depend on the node's size.
 const QUEUE_LENGTH: usize = 1024;
 
 /// The sending end of the hint queue. Cheap to clone.

@@ -2,7 +2,8 @@
 //!
 //! The `kernel` thread changes its own table and publishes clones of it. The maps are persistent data structures: a
 //! clone shares their memory, and readers never wait. Cgroups that containers create below their own have a separate
-//! limit, and each pod has a share of both limits. So a container cannot displace the cgroups of others.
+//! limit, and each pod has a share of both limits. So a container cannot displace the cgroups of others. Removed
+//! cgroups have limits of their own, so they never displace one that exists.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -13,16 +14,17 @@ use imbl::{OrdMap, OrdSet};
 
 use super::cgroup_path::{CgroupRoot, PodPath, UidText};
 use crate::pod::{CgroupId, ContainerId};
+use crate::util::supported_node;
 
 /// The maximum number of cgroups that the runtime created for pods and containers. Above the limit, new ones are
 /// ignored.
-const MAX_OWN: usize = 32_768;
+const MAX_OWN: usize = 3 * supported_node::CGROUPS;
 /// The maximum number of cgroups that containers created below their own. Above the limit, new ones are ignored.
-const MAX_NESTED: usize = 16_384;
-/// One pod's share of each of these two limits. It includes the removed cgroups that are still kept.
+const MAX_NESTED: usize = 16 * MAX_OF_POD;
+/// One pod's share of each of these two limits. It can keep as many removed cgroups, and then drops its oldest.
 const MAX_OF_POD: usize = 1_024;
 /// The maximum number of removed cgroups in the table. Above the limit, the oldest is dropped.
-const MAX_RELEASED: usize = 8_192;
+const MAX_RELEASED: usize = 2 * supported_node::CGROUPS;
 
 /// The cgroup below that of a container in which crun runs the processes.
 const CRUN_CGROUP: &str = "/container";
@@ -105,6 +107,10 @@ impl PodCgroups {
         self.by_id.len()
     }
 
+    pub(super) fn newest(&self) -> Option<CgroupId> {
+        self.by_id.get_max().map(|(id, _)| *id)
+    }
+
     /// The number of cgroups that the runtime created for containers and sandboxes.
     pub(crate) fn container_count(&self) -> usize {
         self.by_container.len()
@@ -131,11 +137,17 @@ impl PodCgroups {
 #[derive(Debug, Default)]
 pub(super) struct CgroupTable {
     cgroups: PodCgroups,
-    /// The number of cgroups without `is_of_runtime`.
-    nested: usize,
-    /// The number of cgroups in each share.
-    shares: HashMap<(Arc<str>, bool), usize>,
+    /// The number of existing cgroups without and with `is_of_runtime`.
+    existing: [usize; 2],
+    shares: HashMap<(Arc<str>, bool), TableShare>,
     /// The removed cgroups by the time of their removal.
+    released: BTreeSet<(Instant, CgroupId)>,
+}
+
+/// The cgroups of one pod that count for one of the two limits.
+#[derive(Debug, Default)]
+struct TableShare {
+    existing: usize,
     released: BTreeSet<(Instant, CgroupId)>,
 }
 
@@ -150,7 +162,7 @@ impl CgroupTable {
     }
 
     fn has_room(&self, is_of_runtime: bool) -> bool {
-        if is_of_runtime { self.cgroups.len() - self.nested < MAX_OWN } else { self.nested < MAX_NESTED }
+        self.existing[usize::from(is_of_runtime)] < if is_of_runtime { MAX_OWN } else { MAX_NESTED }
     }
 
     pub(super) fn get(&self, id: CgroupId) -> Option<&Arc<PodCgroup>> {
@@ -165,11 +177,13 @@ impl CgroupTable {
             }
             self.remove(id);
         }
-        if !self.has_room(cgroup.is_of_runtime) || self.shares.get(&cgroup.share()) == Some(&MAX_OF_POD) {
+        let is_share_full =
+            self.shares.get(&cgroup.share()).is_some_and(|share| share.existing == MAX_OF_POD);
+        if is_share_full || !self.has_room(cgroup.is_of_runtime) {
             return false;
         }
-        *self.shares.entry(cgroup.share()).or_default() += 1;
-        self.nested += usize::from(!cgroup.is_of_runtime);
+        self.shares.entry(cgroup.share()).or_default().existing += 1;
+        self.existing[usize::from(cgroup.is_of_runtime)] += 1;
         if let Some(container) = cgroup.own_container() {
             self.cgroups.by_container.insert((container.clone(), id));
         }
@@ -188,9 +202,16 @@ impl CgroupTable {
     /// already.
     pub(super) fn release(&mut self, id: CgroupId, now: Instant) -> Option<Arc<PodCgroup>> {
         let before = self.get(id).filter(|cgroup| cgroup.released.is_none())?.clone();
-        if self.released.len() == MAX_RELEASED {
+        let of_pod = &self.shares.get(&before.share())?.released;
+        if let Some(&(_, oldest)) = of_pod.first().filter(|_| of_pod.len() == MAX_OF_POD) {
+            self.remove(oldest);
+        } else if self.released.len() == MAX_RELEASED {
             self.remove_oldest();
         }
+        let share = self.shares.get_mut(&before.share())?;
+        share.existing -= 1;
+        share.released.insert((now, id));
+        self.existing[usize::from(before.is_of_runtime)] -= 1;
         self.released.insert((now, id));
         self.edit(id, |cgroup| {
             cgroup.released = Some(now);
@@ -222,12 +243,16 @@ impl CgroupTable {
 
     fn remove(&mut self, id: CgroupId) {
         let Some(cgroup) = self.cgroups.by_id.remove(&id) else { return };
-        self.nested -= usize::from(!cgroup.is_of_runtime);
-        if let Some((share, count @ 2..)) = self.shares.remove_entry(&cgroup.share()) {
-            self.shares.insert(share, count - 1);
-        }
+        let Some(share) = self.shares.get_mut(&cgroup.share()) else { return };
         if let Some(at) = cgroup.released {
+            share.released.remove(&(at, id));
             self.released.remove(&(at, id));
+        } else {
+            share.existing -= 1;
+            self.existing[usize::from(cgroup.is_of_runtime)] -= 1;
+        }
+        if share.existing == 0 && share.released.is_empty() {
+            self.shares.remove(&cgroup.share());
         }
         if let Some(container) = cgroup.own_container() {
             self.cgroups.by_container.remove(&(container.clone(), id));
@@ -289,14 +314,28 @@ mod tests {
         for id in 0..=MAX_NESTED as u64 {
             let has_room = insert(&mut table, id, &format!("/kubepods/podx/a/{id}"));
             assert_eq!(has_room, id < MAX_OF_POD as u64);
-            table.release(CgroupId(id), now + Duration::from_secs(1));
         }
         for (id, path) in (1 << 33..).zip(["pody/b", "pody/b/below", "podx/c", "podx/c/container"]) {
             assert!(insert(&mut table, id, &format!("/kubepods/{path}")), "{path}");
         }
         assert_eq!(containers(&table, ""), ["b", "c", "ended"]);
+    }
+
+    #[test]
+    fn removed_cgroups_of_a_pod_displace_only_its_older_removed_ones() {
+        let (mut table, now) = (CgroupTable::default(), Instant::now());
+        insert(&mut table, 1 << 32, "/kubepods/pody/a/ended");
+        table.release(CgroupId(1 << 32), now);
+        insert(&mut table, 1 << 33, "/kubepods/podx/a/lasting");
+        for id in 0..=MAX_RELEASED as u64 {
+            assert!(insert(&mut table, id, "/kubepods/podx/a/task"));
+            table.release(CgroupId(id), now + Duration::from_secs(1));
+        }
+        let is_known = [1 << 32, 1 << 33, MAX_RELEASED as u64, 0].map(|id| table.get(CgroupId(id)).is_some());
+        assert_eq!((is_known, table.cgroups().len()), ([true, true, true, false], 2 + MAX_OF_POD));
+        table.release(CgroupId(1 << 33), now);
         table.expire(now + Duration::from_secs(1), Duration::ZERO);
-        assert!(insert(&mut table, 0, "/kubepods/podx/a/0"), "the share is free again");
+        assert!(table.shares.is_empty() && table.existing == [0, 0]);
     }
 
     #[test]

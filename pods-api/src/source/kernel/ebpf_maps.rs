@@ -1,26 +1,22 @@
 //! Writes the map `pods_cgroups`, from which other programs read the pod of a cgroup (docs/bpf-map.md), and the maps
 //! that only the eBPF programs read. Used on the `kernel` thread.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use aya::maps::{HashMap, MapData, MapError};
-use pods_api_common::{CgroupEntry, ProcessEntry, Role, TrackedCgroup};
+use aya::maps::MapError;
+use pods_api_common::{CgroupEntry, Role, TrackedCgroup};
 use tracing::warn;
 
 use super::event::{CgroupMap, CgroupOwner};
-use super::shared_maps::{SharedMaps, entries};
+use super::shared_maps::SharedMaps;
 use super::status::EbpfStatus;
+use super::sweep::ProcessSweeper;
 use crate::pod::{CgroupId, Pid};
-
-/// `BPF_EXIST`: an update does not bring back an entry that the programs have removed.
-const ONLY_EXISTING: u64 = 2;
 
 /// The maps of the eBPF programs that the server writes.
 pub struct EbpfMaps {
     pub(super) cgroups: SharedMaps,
-    pub(super) tracked: HashMap<MapData, u64, TrackedCgroup>,
-    pub(super) processes: HashMap<MapData, u32, ProcessEntry>,
+    pub(super) private: ProcessSweeper,
     pub(super) status: Arc<EbpfStatus>,
     /// Whether the last write failed. Only the first failure in a row is logged.
     pub(super) is_failing: bool,
@@ -57,11 +53,11 @@ impl CgroupMap for EbpfMaps {
     }
 
     fn track(&mut self, id: CgroupId, is_container: bool) -> bool {
-        if self.tracked.get(&id.0, 0).is_ok() {
+        if self.private.tracked.get(&id.0, 0).is_ok() {
             return true;
         }
         let role = if is_container { Role::Container } else { Role::Pod };
-        let result = self.tracked.insert(id.0, TrackedCgroup::new(role, id.0), 0);
+        let result = self.private.tracked.insert(id.0, TrackedCgroup::new(role, id.0), 0);
         self.check(id, result)
     }
 
@@ -69,29 +65,11 @@ impl CgroupMap for EbpfMaps {
         self.cgroups.remove(id.0);
         self.status.set_overflow(self.cgroups.overflow());
         // This fails if the programs have already removed the entry.
-        let _ = self.tracked.remove(&id.0);
+        let _ = self.private.tracked.remove(&id.0);
     }
 
-    /// Also corrects each pod's count of processes, which the programs keep without a lock.
     fn sweep_processes(&mut self, is_alive: &dyn Fn(Pid) -> bool) {
-        let tracked = entries(&self.tracked);
-        let mut counts = BTreeMap::<u64, u64>::new();
-        for (number, entry) in entries(&self.processes) {
-            if !i32::try_from(number).ok().and_then(Pid::new).is_some_and(is_alive) {
-                // If the PID was just reused, the new process loses its entry. The programs still report its exit.
-                let _ = self.processes.remove(&number);
-            } else if let Some(cgroup) = tracked.get(&entry.cgroup_id) {
-                *counts.entry(cgroup.pod).or_default() += 1;
-            }
-        }
-        for (id, entry) in tracked {
-            let processes = counts.get(&id).copied().unwrap_or(0);
-            if entry.processes != processes
-                && let Ok(current) = self.tracked.get(&id, 0)
-            {
-                let _ = self.tracked.insert(id, TrackedCgroup { processes, ..current }, ONLY_EXISTING);
-            }
-        }
+        self.private.sweep(is_alive, &mut || ());
     }
 }
 
@@ -99,6 +77,7 @@ impl CgroupMap for EbpfMaps {
 mod tests {
     use super::super::cgroup_path::CgroupRoot;
     use super::super::load::{DEFAULT_RING_BYTES, EbpfConfig, EbpfMode, load};
+    use pods_api_common::ProcessEntry;
     use rustix::thread::CapabilitySet;
 
     use super::super::object::embedded;
@@ -123,14 +102,14 @@ mod tests {
         // Higher than any PID of the kernel.
         let first = 1 << 23;
         for number in first..first + 1000 {
-            map.processes.insert(number, ProcessEntry { cgroup_id: 1 << 40 }, 0).unwrap();
+            map.private.processes.insert(number, ProcessEntry { cgroup_id: 1 << 40 }, 0).unwrap();
         }
         assert!(map.track(CgroupId(1 << 40), false));
         map.sweep_processes(&|process| process.as_raw() != first as i32 + 7);
-        assert_eq!(map.tracked.get(&(1 << 40), 0).unwrap().processes, 999);
-        let left = |number| map.processes.get(&number, 0).is_ok();
+        assert_eq!(map.private.tracked.get(&(1 << 40), 0).unwrap().processes, 999);
+        let left = |number| map.private.processes.get(&number, 0).is_ok();
         assert_eq!((first..first + 1000).filter(|number| !left(*number)).collect::<Vec<_>>(), [first + 7]);
         map.sweep_processes(&|process| process.as_raw() < first as i32);
-        assert!(!map.processes.keys().any(|number| number.is_ok_and(|number| number >= first)));
+        assert!(!map.private.processes.keys().any(|number| number.is_ok_and(|number| number >= first)));
     }
 }

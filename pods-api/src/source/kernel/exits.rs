@@ -9,8 +9,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use aya::maps::MapData;
+use pods_api_common::EndedProcess;
 
-use super::processes::ProcessMaps;
+use super::process_cgroups::is_running;
+use super::processes::{ProcessMaps, exists};
 use super::status::EbpfStatus;
 use crate::pod::{CgroupId, ContainerId, Pid};
 
@@ -60,9 +62,9 @@ impl ExitWatcher {
 
     /// Whether a first process that has run in this cgroup still runs, there or elsewhere.
     pub fn outlives(&self, cgroup: CgroupId) -> bool {
-        // The programs remove the entry of a process before its cgroup becomes empty.
-        let is_running = |pid: &Pid| self.firsts.get(&pid.as_raw().cast_unsigned(), 0).is_ok();
-        self.containers.iter().any(|(pid, (_, first))| *first == Some(cgroup) && is_running(pid))
+        // The programs remove the entry of a process before its cgroup becomes empty, unless the kernel skips them.
+        let runs = |pid: Pid| self.firsts.get(&pid.as_raw().cast_unsigned(), 0).is_ok() && is_running(pid);
+        self.containers.iter().any(|(pid, (_, first))| *first == Some(cgroup) && runs(*pid))
     }
 
     /// The number of watched processes.
@@ -76,23 +78,28 @@ impl ExitWatcher {
         Some(FirstExit { container, first_cgroup, cgroup, code: exit_code(wait_status) })
     }
 
-    /// Returns the exits whose events were lost. Also stops watching the other processes for which `is_alive` returns
-    /// `false`: they ran outside of pods, or their slots were reused.
-    pub(super) fn sweep(&mut self, is_alive: impl Fn(Pid) -> bool) -> Vec<FirstExit> {
-        let mut exits = Vec::new();
-        for pid in self.containers.keys().copied().collect::<Vec<_>>() {
-            // First, because a process fills its slot before it disappears.
-            let is_gone = !is_alive(pid);
-            exits.extend(self.take_if_ended(pid));
-            if is_gone && self.containers.remove(&pid).is_some() {
-                self.remove_entry(pid);
-            }
+    /// The watched processes.
+    pub(super) fn processes(&self) -> Vec<Pid> {
+        self.containers.keys().copied().collect()
+    }
+
+    /// Returns the exit of a process if its event was lost. Also stops watching a process that is gone without a known exit:
+    /// it ran outside of pods, its slot was reused, or the kernel has skipped the program.
+    pub(super) fn check(&mut self, pid: Pid) -> Option<FirstExit> {
+        // First, because a process fills its slot before it disappears.
+        let is_gone = !exists(pid);
+        let exit = self.take_if_ended(pid);
+        if is_gone && self.containers.remove(&pid).is_some() {
+            self.remove_entry(pid);
         }
-        exits
+        exit
     }
 
     fn take_if_ended(&mut self, pid: Pid) -> Option<FirstExit> {
-        let end = self.processes.end_of(pid)?;
+        let first_cgroup = self.containers.get(&pid)?.1;
+        // If the kernel has skipped `pods_fork`, the slot can be that of an earlier process with this ID.
+        let is_own = |end: &EndedProcess| first_cgroup.is_none_or(|first| first.0 == end.cgroup_id);
+        let end = self.processes.end_of(pid).filter(is_own)?;
         self.remove_entry(pid);
         self.take(pid, CgroupId(end.cgroup_id), end.wait_status)
     }

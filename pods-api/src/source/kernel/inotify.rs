@@ -23,12 +23,13 @@ use super::hierarchy::Hierarchy;
 use super::node_user::NodeUser;
 use super::scan::{Directory, Scan, children};
 use crate::pod::CgroupId;
+use crate::util::supported_node;
 
 /// The buffer holds some hundred events.
 const BUFFER_BYTES: usize = 16_384;
 /// The maximum number of watches. Each pod and each container needs one. When the limit is reached, only scans find
 /// changes of the cgroups without a watch.
-const MAX_WATCHES: usize = 16_384;
+const MAX_WATCHES: usize = supported_node::CGROUPS.next_power_of_two();
 /// The file that shows whether a cgroup has processes.
 const EVENTS_FILE: &str = "cgroup.events";
 

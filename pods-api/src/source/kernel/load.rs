@@ -7,7 +7,7 @@ use std::error::Error;
 use std::io;
 use std::os::fd::AsFd as _;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -21,6 +21,7 @@ use tracing::{debug, info, warn};
 use super::cgroup_path::CgroupRoot;
 use super::ebpf_maps::EbpfMaps;
 use super::exits::ExitWatcher;
+use super::map_sizes::MapSizes;
 use super::object::{EbpfProgram, PEER_PROGRAM, PROGRAMS};
 use super::offsets::{self, Globals};
 use super::pins::{Pins, PinsError, SharedPaths};
@@ -29,7 +30,9 @@ use super::ring::EventRing;
 use super::scan::scan;
 use super::scope::{NodeScope, has_initial_pids, sees_pods};
 use super::shared_maps::SharedMaps;
+use super::skips::Skips;
 use super::status::{EbpfState, EbpfStatus};
+use super::sweep::ProcessSweeper;
 use super::unavailable::{self, EbpfUnavailable};
 use super::{logger, object, seed};
 
@@ -57,7 +60,7 @@ pub struct EbpfConfig {
     pub cgroup_root: CgroupRoot,
 }
 
-/// The default size of the ring buffer. It holds the events of 4,000 executions, or of 1,200 new cgroups.
+/// The default size of the ring buffer. It holds the events of 5,000 containers that end at once, or of 1,200 new cgroups.
 pub const DEFAULT_RING_BYTES: u32 = 512 << 10;
 
 /// The attached programs, and the maps that the server uses. Dropping all parts detaches the programs.
@@ -69,6 +72,7 @@ pub struct KernelPrograms {
     /// The status for metrics and readiness.
     pub status: Arc<EbpfStatus>,
     pub(crate) processes: Arc<ProcessMaps>,
+    pub(crate) sweeper: ProcessSweeper,
     /// Watches the first processes of containers.
     pub exits: ExitWatcher,
 }
@@ -111,21 +115,28 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     let mut globals = offsets::of_running_kernel()?;
     let scope = NodeScope::read(&hierarchy, &config.cgroup_root).map_err(other)?;
     globals.extend(scope.globals());
+    let sizes = MapSizes::of_this_machine();
+    globals.push(("ENDED_SLOTS", sizes.ended));
     // The server works without pins.
     let mut pins = config.is_pinned.then(|| take_pins(is_successor)).transpose();
     let shared_maps = pins.as_ref().ok().and_then(Option::as_ref).map(|(_, shared_maps)| &**shared_maps);
-    let mut created = create_maps(object, &globals, scope.mount_id, config.ring_bytes, shared_maps);
+    let create =
+        |shared_maps| create_maps(object, &globals, scope.mount_id, sizes, config.ring_bytes, shared_maps);
+    let mut created = create(shared_maps);
     if let (Err(error), Some(_)) = (&created, shared_maps) {
-        pins = Err(io::Error::other(error.to_string()).into());
-        created = create_maps(object, &globals, scope.mount_id, config.ring_bytes, None);
+        let error = io::Error::other(error.to_string());
+        created = create(None);
+        pins = Err(error.into());
     }
     let (mut ebpf, ring_bytes) = created?;
     let logger = logger::take(&mut ebpf);
     for name in PROGRAMS.iter().map(|program| program.name).chain([PEER_PROGRAM]) {
         load_program(&mut ebpf, name)?;
     }
+    let mut skips = Skips::default();
     for program in &PROGRAMS {
         attach_program(&mut ebpf, program)?;
+        skips.add(raw_tracepoint(&mut ebpf, program.name)?.fd().map_err(other)?.as_fd(), program.repair);
     }
     let pins = pins.and_then(|pins| pins.map(|(pins, _)| pin(&mut ebpf, pins)).transpose());
     let pins_problem = pins.as_ref().err().map(ToString::to_string);
@@ -137,16 +148,20 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     // Take the maps only after pinning, which needs all of them in `ebpf`.
     let (events, counters) = (take_map(&mut ebpf, map::EVENTS)?, take_map(&mut ebpf, map::COUNTERS)?);
     let running = share_map(&ebpf, map::PROCESSES)?;
+    let swept = (share_map(&ebpf, map::TRACKED)?, share_map(&ebpf, map::PROCESSES)?);
     let (mut processes, mut tracked) =
         (take_map(&mut ebpf, map::PROCESSES)?, take_map(&mut ebpf, map::TRACKED)?);
     let (ended, firsts) = (take_map(&mut ebpf, map::ENDED)?, take_map(&mut ebpf, map::FIRSTS)?);
-    let unreported = take_map(&mut ebpf, map::UNREPORTED)?;
+    let (created, outside) = (take_map(&mut ebpf, map::UNREPORTED)?, take_map(&mut ebpf, "pods_outside")?);
     let (small, large) = (take_map(&mut ebpf, map::CGROUPS)?, take_map(&mut ebpf, map::LARGE_CGROUPS)?);
     let (found, seeded_processes) = seed::fill(&scope, &mut tracked, &mut processes);
     let cgroups = SharedMaps::new(small, large, |id| found.contains(&id) || tracked.get(&id, 0).is_ok());
     let status = Arc::new(EbpfStatus {
         counters,
         unsent: take_map(&mut ebpf, map::UNSENT)?,
+        population: take_map(&mut ebpf, "pods_population")?,
+        own_entries: AtomicI64::new(seeded_processes as i64),
+        skips,
         ring_bytes,
         pins_problem,
         lacks_pins,
@@ -167,10 +182,12 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     let (programs, root) = (Arc::new(ebpf), &config.cgroup_root);
     let sees_pods =
         has_initial_pids() || scan(&hierarchy, root).is_ok_and(|scan| sees_pods(&hierarchy, root, &scan));
-    let readers = Arc::new(ProcessMaps { running, ended, unreported, programs: programs.clone(), sees_pods });
+    let readers =
+        Arc::new(ProcessMaps { running, ended, created, outside, programs: programs.clone(), sees_pods });
     Ok(KernelPrograms {
         exits: ExitWatcher::new(firsts, readers.clone(), status.clone()),
         processes: readers,
+        sweeper: ProcessSweeper { tracked: swept.0, processes: swept.1, status: status.clone() },
         ring: EventRing {
             events,
             logger,
@@ -180,7 +197,12 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
             _programs: programs,
             _pins: pins,
         },
-        map: EbpfMaps { cgroups, tracked, processes, status: status.clone(), is_failing: false },
+        map: EbpfMaps {
+            cgroups,
+            private: ProcessSweeper { tracked, processes, status: status.clone() },
+            status: status.clone(),
+            is_failing: false,
+        },
         status,
     })
 }
@@ -191,6 +213,7 @@ fn create_maps(
     object: &[u8],
     globals: &Globals,
     mount_id: u64,
+    sizes: MapSizes,
     ring_bytes: u32,
     shared_maps: Option<&[(&'static str, PathBuf)]>,
 ) -> Result<(Ebpf, u32), EbpfUnavailable> {
@@ -201,6 +224,7 @@ fn create_maps(
         let mut loader = EbpfLoader::new();
         // The object needs no BTF relocations, because it gets the offsets as globals.
         loader.btf(None).map_max_entries(map::EVENTS, bytes).override_global("MOUNT_ID", &mount_id, true);
+        loader.map_max_entries(map::PROCESSES, sizes.running).map_max_entries(map::ENDED, sizes.ended);
         for (name, value) in globals {
             loader.override_global(name, value, true);
         }

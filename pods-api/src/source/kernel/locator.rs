@@ -1,8 +1,9 @@
 //! Finds the pods of processes, cgroups and containers, with the maps of the eBPF programs, the tables of the `kernel`
 //! thread, and `/proc`. Every thread can use it.
 //!
-//! The maps can only show that a process is in a pod. That it is in none always comes from `/proc`. A cgroup that the
-//! tables lack is in no pod, unless the events may have missed it. Only then a lookup requests a scan.
+//! The maps can only show that a process is in a pod. That it is in none always comes from `/proc`. That a cgroup is in
+//! none needs proof, too: a scan or the eBPF programs must have seen its path. A cgroup that the tables merely lack can be
+//! that of a pod which has gone, or whose event was lost.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt as _;
@@ -22,10 +23,11 @@ use super::hierarchy::{Hierarchy, V1_CONTROLLERS};
 use super::namespace::CgroupNamespace;
 use super::node_user::NodeUser;
 use super::process_cgroups;
+use super::processes::exists;
 use super::resolve::locate;
 use super::view::{KernelTables, KernelView};
 use crate::access::{Identify, Identity, has_proc_of_this_namespace, is_alive};
-use crate::pod::{CgroupId, Locate, Located, Pid, PodLocation, PodStore, Snapshot};
+use crate::pod::{CgroupId, Locate, Located, Pid, PodLocation, PodStore, Snapshot, UNKNOWN_CGROUP};
 
 /// Finds the pods of processes, cgroups and containers.
 #[derive(Debug, Clone)]
@@ -142,21 +144,41 @@ impl Locator {
         cgroups.iter().filter_map(|cgroup| hierarchy?.directory_of(&cgroup.path)).collect()
     }
 
-    /// Whether a cgroup that the tables lack has been created, and can never be in them. Requests a scan if the events may
-    /// have missed it.
-    fn is_outside_of_pods(&self, id: CgroupId, tables: &KernelTables) -> bool {
-        let Some(host_cgroups) = &tables.host_cgroups else { return false };
-        if host_cgroups.contains(&id) {
-            return true;
+    /// Decides about a cgroup that the tables lack. Requests a scan if that can find it.
+    fn locate_untracked(&self, id: CgroupId, tables: &KernelTables) -> Located {
+        let unknown =
+            || format!("{UNKNOWN_CGROUP} {id}: it has been removed, or this server has not seen it yet");
+        let Some(host_cgroups) = &tables.host_cgroups else { return Located::NotYet(unknown()) };
+        // Read this first, so that the other maps include the cgroup.
+        let newest = self.view.cgroup_count(CgroupCount::Newest);
+        // The first is the mounted cgroup, and all pods are younger than that.
+        if host_cgroups.contains(&id)
+            || host_cgroups.first() > Some(&id)
+            || self.view.processes.as_ref().is_some_and(|maps| maps.is_outside_of_pods(id))
+        {
+            return Located::Never(format!("no pod has a cgroup with the ID {id}"));
         }
-        let count = |which| self.view.cgroup_count(which);
-        // Read this first, so that the other counts include the cgroup.
-        let was_created = host_cgroups.last() > Some(&id) || count(CgroupCount::Newest) >= Some(id.0);
-        if tables.unreported_before_scan.is_none_or(|before| count(CgroupCount::Unreported) != Some(before)) {
+        if self.view.is_ahead_of(tables) {
+            return Located::NotYet(unknown());
+        }
+        if id.0 <= tables.scanned_up_to {
+            return Located::Never(unknown());
+        }
+        if newest.is_none_or(|newest| id.0 <= newest)
+            || host_cgroups.last().copied().max(tables.cgroups.newest()) > Some(id)
+        {
             self.view.request_scan();
-            return false;
         }
-        was_created && !self.view.is_ahead_of(tables)
+        Located::NotYet(unknown())
+    }
+
+    /// Finds a process in the maps. `has_ended` confirms a slot, which can be that of an earlier process with this ID if the
+    /// kernel has skipped `pods_fork`.
+    fn locate_in_maps(&self, pid: Pid, pods: &Snapshot, has_ended: fn(Pid) -> bool) -> Option<PodLocation> {
+        let processes = self.view.processes.as_ref()?;
+        // A process fills its slot before it leaves the map, so this order cannot miss it.
+        let ended = || processes.cgroup_of_ended(pid).filter(|_| has_ended(pid));
+        self.locate_tracked(processes.cgroup_of_running(pid).or_else(ended)?, pods)
     }
 
     /// Finds the pod of a process in `/proc`.
@@ -233,10 +255,7 @@ impl Identify for Locator {
 
 impl Locate for Locator {
     fn recorded_process(&self, pid: Pid, pods: &Snapshot) -> Option<PodLocation> {
-        let processes = self.view.processes.as_ref()?;
-        // A process fills its slot before it leaves the map, so this order cannot miss it.
-        let cgroup = processes.cgroup_of_running(pid).or_else(|| processes.cgroup_of_ended(pid))?;
-        self.locate_tracked(cgroup, pods)
+        self.locate_in_maps(pid, pods, |pid| !exists(pid))
     }
 
     fn process(&self, pid: Pid, pods: &Snapshot) -> Located {
@@ -245,8 +264,10 @@ impl Locate for Locator {
         }
         match self.locate_in_proc(pid, pods) {
             found @ Located::Found(_) => found,
-            // A process beyond the share of its pod is recorded only when it ends, which it may have done meanwhile.
-            missed => self.recorded_process(pid, pods).map_or(missed, Located::Found),
+            // The process is exiting, or has ended meanwhile.
+            missed => self
+                .locate_in_maps(pid, pods, |pid| !process_cgroups::is_running(pid))
+                .map_or(missed, Located::Found),
         }
     }
 
@@ -256,12 +277,11 @@ impl Locate for Locator {
             return self.cgroup_path(&cgroup.path, pods);
         }
         if !tables.is_v2 && tables.host_cgroups.is_some() {
-            return Located::Never(
-                "cgroups have IDs only in cgroup v2, but this node's pods use v1; look up the path".into(),
-            );
+            return Located::Never(format!(
+                "{UNKNOWN_CGROUP} {id}: cgroups have IDs only in cgroup v2, but this node's pods use v1; look up the path"
+            ));
         }
-        let reason = format!("no pod has a cgroup with the ID {id}");
-        if self.is_outside_of_pods(id, &tables) { Located::Never(reason) } else { Located::NotYet(reason) }
+        self.locate_untracked(id, &tables)
     }
 
     fn is_behind(&self) -> bool {

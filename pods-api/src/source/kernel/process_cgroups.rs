@@ -26,6 +26,12 @@ pub(super) fn read(process: Pid) -> Option<String> {
     if may_be_of_exiting_thread(&text) { read_of_running_thread(process) } else { Some(text) }
 }
 
+/// Whether a process has a thread that is not exiting.
+pub(super) fn is_running(process: Pid) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().take(MAX_THREADS);
+    threads.filter_map(Result::ok).any(|thread| start_if_running(&thread.path(), false).is_some())
+}
+
 /// Whether the thread may have been exiting while the kernel wrote these lines. In this case, at least the last line of
 /// a v1 hierarchy has the path `/`.
 fn may_be_of_exiting_thread(text: &str) -> bool {

@@ -1,5 +1,7 @@
 //! Asks the eBPF programs about processes: in which cgroup one runs, how one has ended, and whether the process that
 //! connected a socket still has its ID. Every thread can ask. Each question is one system call that does not wait.
+//!
+//! The kernel can skip a program, so an entry does not prove that a process runs, nor a slot that it has ended.
 
 use std::fmt;
 use std::os::fd::{AsRawFd as _, BorrowedFd};
@@ -9,7 +11,8 @@ use std::time::Duration;
 use aya::Ebpf;
 use aya::maps::{Array, HashMap, MapData};
 use aya::programs::{RawTracePoint, RawTracePointRunOptions, TestRun as _};
-use pods_api_common::{CgroupCount, ENDED_KEEP_NANOS, ENDED_SLOTS, EndedProcess, PeerState, ProcessEntry};
+use pods_api_common::{CgroupCount, ENDED_KEEP_NANOS, EndedProcess, OUTSIDE_SLOTS, PeerState, ProcessEntry};
+use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::object::PEER_PROGRAM;
@@ -19,7 +22,8 @@ use crate::pod::{CgroupId, Pid};
 pub(crate) struct ProcessMaps {
     pub(super) running: HashMap<MapData, u32, ProcessEntry>,
     pub(super) ended: Array<MapData, EndedProcess>,
-    pub(super) unreported: Array<MapData, u64>,
+    pub(super) created: Array<MapData, u64>,
+    pub(super) outside: Array<MapData, u64>,
     /// Keeps the programs attached, so that the maps are current for as long as they can be read.
     pub(super) programs: Arc<Ebpf>,
     /// Whether the server is in the node's PID namespace, so that the maps have the PIDs that the runtime reports.
@@ -43,22 +47,17 @@ impl ProcessMaps {
     /// How the last process with this ID has ended, if it ran in a pod.
     pub(super) fn end_of(&self, pid: Pid) -> Option<EndedProcess> {
         let key = pid.as_raw().cast_unsigned();
-        self.ended.get(&(key % ENDED_SLOTS), 0).ok().filter(|end| end.is_of(key))
+        self.ended.get(&(key % self.ended.len()), 0).ok().filter(|end| end.is_of(key))
     }
 
     /// Reads a number about new cgroups.
     pub(super) fn cgroup_count(&self, which: CgroupCount) -> Option<u64> {
-        self.unreported.get(&(which as u32), 0).ok()
+        self.created.get(&(which as u32), 0).ok()
     }
 
-    /// The number of processes that run in pods. Takes a system call for each.
-    pub(crate) fn count(&self) -> usize {
-        /// The iteration starts again when the process at its position ends.
-        const MAX_STEPS: usize = 32_768;
-        let mut pids: Vec<_> = self.running.keys().take(MAX_STEPS).filter_map(Result::ok).collect();
-        pids.sort_unstable();
-        pids.dedup();
-        pids.len()
+    /// Whether the programs have seen that a new cgroup belongs to no pod.
+    pub(super) fn is_outside_of_pods(&self, CgroupId(id): CgroupId) -> bool {
+        self.outside.get(&((id % u64::from(OUTSIDE_SLOTS)) as u32), 0).is_ok_and(|newest| newest == id)
     }
 
     /// Whether the process that connected a UNIX socket still has its ID. This works in every PID namespace.
@@ -84,4 +83,10 @@ impl fmt::Debug for ProcessMaps {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ProcessMaps").finish_non_exhaustive()
     }
+}
+
+/// Whether a process or thread has this ID, even if it has exited. Unlike a path in `/proc`, this call allocates nothing in
+/// the kernel.
+pub(super) fn exists(pid: Pid) -> bool {
+    rustix::process::getpriority_process(rustix::process::Pid::from_raw(pid.as_raw())) != Err(Errno::SRCH)
 }

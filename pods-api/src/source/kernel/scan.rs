@@ -15,7 +15,7 @@ use crate::pod::CgroupId;
 /// The maximum number of directories in a scan. A node has far fewer, but users can create any number of cgroups.
 const MAX_DIRECTORIES: usize = 131_072;
 /// The maximum number of cgroups that are read below a container, and directly below a pod. A container can create any
-/// number, and exits wait while the thread scans.
+/// number.
 const MAX_OF_CONTAINER: usize = 256;
 /// The maximum depth of a scan.
 const MAX_DEPTH: usize = 64;
@@ -35,7 +35,7 @@ pub(super) struct Scan {
     pub(super) cgroups: Vec<FoundCgroup>,
     /// The directories in which the cgroups of pods are created, and those above them.
     pub(super) above_pods: BTreeSet<PathBuf>,
-    /// The cgroups outside of pods, without those that other users have created.
+    /// The cgroups outside of pods. Of those below a cgroup of another user, it has only the first ones.
     pub(super) host_cgroups: BTreeSet<CgroupId>,
     /// The first part of the hierarchy that could not be read, and the reason. `None` if the scan is complete.
     pub(super) missing: Option<String>,
@@ -43,7 +43,14 @@ pub(super) struct Scan {
 
 impl Scan {
     /// Adds the cgroup of a pod and those below it. In one layout, it is that of a container, too.
-    fn add_pod(&mut self, hierarchy: &Hierarchy, pod: &Directory, is_container: bool) -> io::Result<()> {
+    fn add_pod(
+        &mut self,
+        hierarchy: &Hierarchy,
+        pod: &Directory,
+        is_container: bool,
+        pause: &mut dyn FnMut(),
+    ) -> io::Result<()> {
+        pause();
         let found =
             |cgroup: &Directory| Some(FoundCgroup { id: cgroup.id, path: hierarchy.path_of(&cgroup.path)? });
         self.cgroups.extend(found(pod));
@@ -52,7 +59,15 @@ impl Scan {
             return Ok(());
         }
         let containers = first_children(&pod.path, MAX_OF_CONTAINER)?;
-        containers.iter().try_for_each(|container| self.add_pod(hierarchy, container, true))
+        containers.iter().try_for_each(|container| self.add_pod(hierarchy, container, true, pause))
+    }
+
+    /// Adds the cgroups below one of another user, who can create any number of them.
+    fn add_of_user(&mut self, hierarchy: &Hierarchy, root: &CgroupRoot, directory: &Path) {
+        let is_pod = |path: &str| PodPath::parse(path, root).is_some();
+        let found = descendants(directory).unwrap_or_default().into_iter();
+        let found = found.filter(|cgroup| !hierarchy.path_of(&cgroup.path).is_some_and(|path| is_pod(&path)));
+        self.host_cgroups.extend(found.map(|cgroup| cgroup.id));
     }
 }
 
@@ -72,11 +87,20 @@ impl Directory {
     }
 }
 
-/// Scans a hierarchy. Skips directories that belong to other users, except in containers. Skips directories that are
-/// removed during the scan.
+/// Scans a hierarchy. Finds no pods in directories that belong to other users. Skips directories that are removed during
+/// the scan.
 ///
 /// Fails only if the mount itself cannot be read.
 pub(super) fn scan(hierarchy: &Hierarchy, root: &CgroupRoot) -> io::Result<Scan> {
+    scan_with_pauses(hierarchy, root, &mut || ())
+}
+
+/// Like [`scan`], but calls `pause` after each small step.
+pub(super) fn scan_with_pauses(
+    hierarchy: &Hierarchy,
+    root: &CgroupRoot,
+    pause: &mut dyn FnMut(),
+) -> io::Result<Scan> {
     std::fs::read_dir(&hierarchy.mount)?;
     let node_user = NodeUser::of(hierarchy, root);
     let mut scan = Scan::default();
@@ -101,16 +125,20 @@ pub(super) fn scan(hierarchy: &Hierarchy, root: &CgroupRoot) -> io::Result<Scan>
             }
         };
         for child in children {
+            pause();
             // `None` if the path is not UTF-8. Then it names no pod.
             let path = hierarchy.path_of(&child.path);
             let pod = path.as_deref().and_then(|path| PodPath::parse(path, root));
             let (is_pod, is_container) = (pod.is_some(), pod.is_some_and(|pod| pod.container.is_some()));
             scan.host_cgroups.extend((!is_pod).then_some(child.id));
             if !node_user.controls(child.owner) && !is_container {
+                if !is_pod && scan.host_cgroups.len() < MAX_DIRECTORIES {
+                    scan.add_of_user(hierarchy, root, &child.path);
+                }
                 continue;
             }
             if is_pod {
-                if let Err(error) = scan.add_pod(hierarchy, &child, is_container) {
+                if let Err(error) = scan.add_pod(hierarchy, &child, is_container, pause) {
                     scan.missing.get_or_insert_with(|| format!("{}: {error}", child.path.display()));
                 }
                 continue;
@@ -271,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn cgroups_of_other_users_are_not_read() {
+    fn cgroups_of_other_users_are_never_pods() {
         if !can_run(&[Need::OtherUsers]) {
             return;
         }
@@ -297,6 +325,8 @@ mod tests {
         assert_eq!(of_container.count(), MAX_OF_CONTAINER);
         assert_eq!(scan.cgroups.len(), 3 + MAX_OF_CONTAINER, "the pod and its containers, nothing else");
         assert_eq!((scan.above_pods.len(), scan.missing), (2, None));
+        let first = first_children(&directory.path().join("system.slice/a.service"), 1).unwrap();
+        assert!(scan.host_cgroups.contains(&first[0].id) && scan.host_cgroups.len() < MAX_OF_CONTAINER + 10);
         // The same user runs the node.
         let root = CgroupRoot::new("/system.slice/a.service");
         let scan = super::scan(&hierarchy, &root).unwrap();

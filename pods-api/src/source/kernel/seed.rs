@@ -6,13 +6,14 @@
 use std::collections::HashSet;
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::Path;
 
 use aya::maps::{HashMap, MapData};
 use pods_api_common::{POD_CONTAINERS, POD_PROCESSES, ProcessEntry, Role, TrackedCgroup};
 
+use super::processes::exists;
 use super::scan::{Directory, children, descendants, first_children};
 use super::scope::NodeScope;
+use crate::pod::Pid;
 
 /// The maximum depth of the search for pods.
 const MAX_DEPTH: usize = 16;
@@ -67,12 +68,9 @@ fn add_processes(
         if processes.insert(pid, ProcessEntry { cgroup_id: owner }, ONLY_NEW).is_err() {
             continue;
         }
-        if Path::new(&format!("/proc/{pid}")).exists() {
-            added += 1;
-        } else {
-            // The process exited before it had an entry, so the programs have not removed it.
-            let _ = processes.remove(&pid);
-        }
+        // A process can exit before it has its entry. If it exits later, the programs remove the entry and count that.
+        added +=
+            usize::from(Pid::new(pid.cast_signed()).is_some_and(exists) || processes.remove(&pid).is_err());
     }
     added
 }

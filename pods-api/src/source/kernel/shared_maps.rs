@@ -74,6 +74,6 @@ fn write(map: &mut Entries, id: u64, entry: &CgroupEntry) -> Result<(), MapError
 }
 
 /// Reads a hash map. The result can be incomplete while entries are removed, because that restarts the iteration.
-pub(super) fn entries<K: aya::Pod + Ord, V: aya::Pod>(map: &HashMap<MapData, K, V>) -> BTreeMap<K, V> {
+fn entries<K: aya::Pod + Ord, V: aya::Pod>(map: &HashMap<MapData, K, V>) -> BTreeMap<K, V> {
     map.iter().take(2 * MAP_ENTRIES as usize).filter_map(Result::ok).collect()
 }

@@ -1,7 +1,7 @@
 //! The status of the eBPF programs, for metrics and `/readyz`. The `kernel` thread writes it, and the control thread
 //! reads it.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
@@ -9,15 +9,19 @@ use aya::maps::{MapData, PerCpuArray};
 use pods_api_common::{Counters, EventKind};
 
 use super::pins::Pins;
+use super::skips::{Repair, Skips};
 use super::unavailable::EbpfUnavailable;
+use super::view::KernelView;
 use crate::util::lock;
 
 /// How long a loss is reported as a problem.
 const LOSS_TIME: Duration = Duration::from_secs(60);
+const FULL_MAP: &str = "a map of cgroups or containers is full, so readers of pods_cgroups can miss pods, and some exits \
+    come only from the runtime; look for unused cgroups below kubepods";
 /// What each kind of loss means, in the order of [`EbpfStatus::note_losses`].
 const LOSSES: [&str; 3] = [
     "events were lost, so changes can be late; raise --ebpf-ring-bytes",
-    "a map of cgroups or containers is full, so some exits come only from the runtime; look for unused cgroups below kubepods",
+    FULL_MAP,
     "the map of processes is full, so new ones are looked up in /proc; look for pods with thousands of processes",
 ];
 
@@ -31,6 +35,10 @@ pub(crate) type EbpfState = Result<Arc<EbpfStatus>, EbpfUnavailable>;
 pub struct EbpfStatus {
     pub(super) counters: PerCpuArray<MapData, Counters>,
     pub(super) unsent: PerCpuArray<MapData, [u64; EventKind::ALL.len()]>,
+    pub(super) population: PerCpuArray<MapData, i64>,
+    /// The entries that the server has added to `pods_processes`, minus those that it has removed.
+    pub(super) own_entries: AtomicI64,
+    pub(super) skips: Skips,
     pub(super) ring_bytes: u32,
     pub(super) pins_problem: Option<String>,
     /// Whether no server has pinned the map of cgroups, although this one should.
@@ -67,11 +75,37 @@ impl EbpfStatus {
         }
     }
 
-    /// The number of events that the programs could not send.
+    /// Makes the `kernel` thread repair what skipped programs have missed. Call this every second.
+    pub(crate) fn check_skips(&self, view: &KernelView) {
+        if self.skips.update(Repair::Sweep) {
+            view.request_sweep();
+        }
+        // The thread finds these among the lost events.
+        if self.skips.update(Repair::Scan) {
+            view.wake_thread();
+        }
+    }
+
+    /// How often the kernel has skipped a program.
+    pub(crate) fn skipped(&self) -> u64 {
+        self.skips.total()
+    }
+
+    /// The number of entries in `pods_processes`.
+    pub(crate) fn processes(&self) -> i64 {
+        let of_programs = self.population.get(&0, 0).map_or(0, |cpus| cpus.iter().sum());
+        (of_programs + self.own_entries.load(Ordering::Relaxed)).max(0)
+    }
+
+    pub(super) fn count_own_entries(&self, change: i64) {
+        self.own_entries.fetch_add(change, Ordering::Relaxed);
+    }
+
+    /// The number of lost events that only a scan can replace.
     pub(super) fn lost(&self) -> u64 {
         let counters = self.counters();
         self.note_losses(&counters);
-        counters.iter().map(Counters::lost).sum()
+        counters.iter().map(Counters::lost).sum::<u64>() + self.skips.seen(Repair::Scan)
     }
 
     /// Returns when each kind of loss has last occurred. What a pod loses beyond its own share is none of them.
@@ -95,9 +129,9 @@ impl EbpfStatus {
         losses.filter(|(_, at)| at.is_some_and(|at| now < at + LOSS_TIME)).map(|(text, _)| text).collect()
     }
 
-    /// Whether pods have lost help, or other programs cannot read the map of cgroups.
+    /// Whether other programs cannot read the map of cgroups, or miss entries in it. All other losses have a fallback.
     pub(crate) fn is_degraded(&self, now: Instant) -> bool {
-        self.lacks_pins || !self.problems(now).is_empty()
+        self.lacks_pins || self.problems(now).contains(&FULL_MAP)
     }
 
     /// Records how many entries the small map of cgroups lacks. With the first one, pins the large map in its place.
@@ -139,12 +173,17 @@ impl EbpfStatus {
     /// Describes the status in one line, for `/readyz?verbose` and `doctor`.
     pub fn summary(&self) -> String {
         let received: u64 = self.received().map(|(_, count)| count).sum();
+        let (counters, skipped) = (self.counters(), self.skipped());
+        let lost = counters.iter().map(Counters::lost).sum::<u64>() + skipped;
         let mut text = format!(
-            "attached, ring buffer of {} KiB, {received} events, {} lost",
-            self.ring_bytes / 1024,
-            self.lost()
+            "attached, ring buffer of {} KiB, {received} events, {lost} lost",
+            self.ring_bytes / 1024
         );
-        if let count @ 1.. = self.counters().iter().map(|counters| counters.over_share).sum::<u64>() {
+        if skipped > 0 {
+            text =
+                format!("{text} (the kernel skipped a program {skipped} times, and the maps were repaired)");
+        }
+        if let count @ 1.. = counters.iter().map(|counters| counters.over_share).sum::<u64>() {
             text = format!("{text}, {count} left out for pods above their share");
         }
         for problem in self.problems(Instant::now()) {

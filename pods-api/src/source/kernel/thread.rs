@@ -2,11 +2,12 @@
 //!
 //! A failure does not stop the server. Without events, the thread scans more often. Without a hierarchy, the server
 //! detects the end of containers later, from the container runtime. The report shows each problem.
+//!
+//! Scans and sweeps take long on a dense node, so they pause to pass on the events that have arrived meanwhile.
 
 use std::io;
 use std::os::fd::AsFd as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -19,17 +20,22 @@ use super::event::{CgroupMap, Feed, KernelEvent};
 use super::exits::ExitWatcher;
 use super::hierarchy::Hierarchy;
 use super::inotify::InotifyFeed;
-use super::scan::{Scan, scan};
+use super::processes::exists;
+use super::scan::{Directory, FoundCgroup, Scan, scan_with_pauses};
+use super::scheduling::avoid_preempting_programs;
 use super::scope::sees_pods;
+use super::sweep::ProcessSweeper;
 use super::tracker::Tracker;
 use super::view::KernelView;
-use crate::pod::{Pid, PodStore, RuntimeHint};
+use crate::pod::{PodStore, RuntimeHint};
 
-/// The shortest time between requested scans.
+/// The shortest time between requested scans, and between requested sweeps.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest pause before a requested scan, as a multiple of the duration of the last scan. With a thousand pods, a
 /// scan takes half a second, and a lookup requests one if the events may have missed a cgroup.
 const MIN_SCAN_PAUSE_FACTOR: u32 = 10;
+/// How long a scan or a sweep runs before it pauses for events.
+const MAX_EVENT_DELAY: Duration = Duration::from_micros(500);
 /// The time between scans while there are events. These scans find cgroups that inotify does not report: those that
 /// containers create below their own, and those below a new `kubepods` deep in the hierarchy.
 const SCAN_INTERVAL: Duration = Duration::from_secs(300);
@@ -52,6 +58,8 @@ pub(crate) struct KernelConfig {
     pub map: Option<Box<dyn CgroupMap>>,
     /// Watches the first processes of containers. `None` without eBPF.
     pub exits: Option<ExitWatcher>,
+    /// `None` without eBPF.
+    pub sweeper: Option<ProcessSweeper>,
     /// Receives the tables and the report.
     pub view: Arc<KernelView>,
     /// Receives the hints for the container runtime. Must not block.
@@ -89,12 +97,14 @@ impl KernelThread {
             tracker,
             feed: config.feed,
             exits: config.exits,
+            sweeper: config.sweeper,
             inotify: None,
             store: config.store,
             view: view.clone(),
             mounted: Box::new(mounted),
-            scan_duration: Duration::ZERO,
-            next_scan: Instant::now(),
+            scans: Schedule::due_now(),
+            sweeps: Schedule::due_now(),
+            next_pause: Instant::now(),
         };
         let thread = thread::Builder::new().name("kernel".to_owned()).spawn(move || {
             // Unwind safety: the thread shares only the view, whose parts are replaced as a whole.
@@ -124,37 +134,86 @@ struct KernelLoop {
     /// The events of the eBPF programs.
     feed: Option<Box<dyn Feed>>,
     exits: Option<ExitWatcher>,
+    sweeper: Option<ProcessSweeper>,
     inotify: Option<InotifyFeed>,
     store: PodStore,
     view: Arc<KernelView>,
     mounted: Box<dyn Fn() -> io::Result<Vec<Hierarchy>> + Send>,
-    scan_duration: Duration,
-    next_scan: Instant,
+    scans: Schedule,
+    sweeps: Schedule,
+    /// When a scan or a sweep looks for events again.
+    next_pause: Instant,
+}
+
+/// The times of work that runs regularly, and earlier on request.
+struct Schedule {
+    next: Instant,
+    /// The earliest time for a requested run.
+    earliest: Instant,
+}
+
+impl Schedule {
+    fn due_now() -> Self {
+        Self { next: Instant::now(), earliest: Instant::now() }
+    }
+
+    fn after_run(started: Instant, interval: Duration) -> Self {
+        let pause = MIN_SCAN_INTERVAL.max(started.elapsed() * MIN_SCAN_PAUSE_FACTOR);
+        Self { next: started + interval, earliest: started + pause }
+    }
+
+    fn is_due(&mut self, is_requested: bool) -> bool {
+        if is_requested {
+            self.next = self.next.min(self.earliest);
+        }
+        self.next <= Instant::now()
+    }
 }
 
 impl KernelLoop {
     fn run(&mut self) {
+        if self.feed.is_some() {
+            avoid_preempting_programs();
+        }
+        self.scan();
         while !self.view.is_stopping() {
-            let mut is_drained = self.drain();
-            if self.view.take_scan_request() | self.tracker.take_scan_request() {
-                let pause = MIN_SCAN_INTERVAL.max(self.scan_duration * MIN_SCAN_PAUSE_FACTOR);
-                let earliest = self.view.report().last_scan.map_or_else(Instant::now, |last| last + pause);
-                self.next_scan = self.next_scan.min(earliest);
-            }
             // Scan only after all pending events were applied. Otherwise, an old event could revert the result of the
             // scan.
-            if is_drained && self.next_scan <= Instant::now() {
+            if !self.handle_events() {
+                continue;
+            }
+            if self.scans.is_due(self.view.take_scan_request() | self.tracker.take_scan_request()) {
                 self.scan();
-                is_drained = self.drain();
-            }
-            if is_drained {
-                self.watch_first_processes();
-            }
-            self.tracker.advance(Instant::now(), &self.store.load());
-            if is_drained {
+            } else if self.sweeps.is_due(self.view.take_sweep_request()) {
+                self.sweep();
+            } else {
                 self.wait();
             }
         }
+    }
+
+    /// Handles a batch of events and the deadlines, and publishes the tables. Returns whether no event is left.
+    fn handle_events(&mut self) -> bool {
+        let is_drained = self.drain();
+        // The tracker ignores the exit of a container whose cgroup it lacks.
+        if is_drained && self.tracker.is_scanned() {
+            self.watch_first_processes();
+        }
+        self.tracker.advance(Instant::now(), &self.store.load());
+        is_drained
+    }
+
+    /// Handles the events that have arrived during a scan or a sweep. Cheap enough to call after each small step.
+    fn pause(&mut self) {
+        if self.has_hierarchy() && self.next_pause <= Instant::now() {
+            self.handle_events();
+            self.next_pause = Instant::now() + MAX_EVENT_DELAY;
+        }
+    }
+
+    /// Whether a scan has shown which events are those of pods. Until then, the events wait.
+    fn has_hierarchy(&self) -> bool {
+        self.tracker.is_v2 || self.tracker.is_scanned()
     }
 
     /// Passes the pending events to the tracker. Reads only a limited number of events of the eBPF programs at a time.
@@ -172,10 +231,10 @@ impl KernelLoop {
                 }
                 KernelEvent::EventsLost(..) => {
                     count += 1;
-                    exits
-                        .iter_mut()
-                        .flat_map(|exits| exits.sweep(|_| true))
-                        .for_each(|exit| tracker.exit(exit));
+                    if let Some(exits) = exits {
+                        let lost = exits.processes().into_iter().filter_map(|pid| exits.check(pid));
+                        lost.for_each(|exit| tracker.exit(exit));
+                    }
                     tracker.apply(event, now, &pods);
                 }
                 // The container has left its cgroup, and has not ended.
@@ -233,24 +292,22 @@ impl KernelLoop {
         let now = Instant::now();
         let mut problems = Vec::new();
         // Read this first, because the scan can miss a cgroup that is created while it runs.
-        let unreported = self.view.cgroup_count(CgroupCount::Unreported);
+        let newest =
+            self.view.cgroup_count(CgroupCount::Newest).unwrap_or(0).max(self.tracker.newest_known());
+        let was_v2 = self.tracker.is_v2;
         let found = self.scan_mounted(&mut problems);
-        let is_complete =
-            found.as_ref().is_some_and(|(hierarchy, scan)| hierarchy.is_v2 && scan.missing.is_none());
-        self.tracker.set_unreported_before_scan(unreported.filter(|_| is_complete));
+        let is_complete = found
+            .as_ref()
+            .is_some_and(|(hierarchy, scan)| hierarchy.is_v2 == was_v2 && scan.missing.is_none());
         let mut lacks_watches = false;
         if let Some((hierarchy, scan)) = &found {
-            self.tracker.apply_scan(scan, hierarchy.is_v2, now, &self.store.load());
+            self.apply_scan(hierarchy, scan);
             if let Some(missing) = &scan.missing {
                 problems.push(format!("some cgroups could not be read: {missing}"));
             }
             let shortage = self.watch_with_inotify(hierarchy, scan).err();
             lacks_watches = shortage.is_some();
             problems.extend(shortage);
-        }
-        self.tracker.sweep(is_alive);
-        for exit in self.exits.iter_mut().flat_map(|exits| exits.sweep(is_alive)) {
-            self.tracker.exit(exit);
         }
         let lacks_processes =
             found.as_ref().is_some_and(|(hierarchy, scan)| !sees_pods(hierarchy, &self.root, scan));
@@ -263,12 +320,11 @@ impl KernelLoop {
             (None, Some(_)) => (Some("eBPF"), SCAN_INTERVAL),
             (None, _) => (None, SCAN_INTERVAL_WITHOUT_EVENTS),
         };
-        self.next_scan = now + interval;
-        self.scan_duration = now.elapsed();
+        self.scans = Schedule::after_run(now, interval);
         let root = found.as_ref().and_then(|(hierarchy, _)| hierarchy.directory_of(&self.root.to_string()));
         let (mount, host_cgroups) =
             found.map(|(hierarchy, scan)| (hierarchy.mount.display().to_string(), scan.host_cgroups)).unzip();
-        self.tracker.set_host_cgroups(host_cgroups.unwrap_or_default());
+        self.tracker.finish_scan(host_cgroups.unwrap_or_default(), if is_complete { newest } else { 0 });
         let problem = (!problems.is_empty()).then(|| problems.join("; "));
         let before = self.view.report();
         if (&before.hierarchy, &before.problem, before.events) != (&mount, &problem, events) {
@@ -294,15 +350,43 @@ impl KernelLoop {
         }
     }
 
+    fn apply_scan(&mut self, hierarchy: &Hierarchy, scan: &Scan) {
+        // Its events are those of the former hierarchy.
+        self.inotify.take_if(|inotify| inotify.hierarchy != *hierarchy);
+        self.tracker.use_hierarchy(hierarchy.is_v2, Instant::now());
+        for cgroup in self.tracker.differences(scan) {
+            if let Some(exists) = is_in(hierarchy, &cgroup) {
+                self.tracker.correct(&cgroup, exists, Instant::now(), &self.store.load());
+            }
+            self.pause();
+        }
+    }
+
+    /// Looks for processes whose exit the eBPF programs have missed.
+    fn sweep(&mut self) {
+        let started = Instant::now();
+        for pid in self.exits.as_ref().map(ExitWatcher::processes).unwrap_or_default() {
+            if let Some(exit) = self.exits.as_mut().and_then(|exits| exits.check(pid)) {
+                self.tracker.exit(exit);
+            }
+            self.pause();
+        }
+        if let Some(mut sweeper) = self.sweeper.take() {
+            sweeper.sweep(&exists, &mut || self.pause());
+            self.sweeper = Some(sweeper);
+        }
+        self.sweeps = Schedule::after_run(started, SCAN_INTERVAL);
+    }
+
     /// Scans the mounted hierarchies. Returns the first one with pods, or the first readable one if there are no pods.
-    fn scan_mounted(&self, problems: &mut Vec<String>) -> Option<(Hierarchy, Scan)> {
+    fn scan_mounted(&mut self, problems: &mut Vec<String>) -> Option<(Hierarchy, Scan)> {
         let mounted = (self.mounted)().unwrap_or_else(|error| {
             problems.push(format!("/proc/self/mountinfo: {error}"));
             Vec::new()
         });
         let mut first = None;
         for hierarchy in mounted {
-            match scan(&hierarchy, &self.root) {
+            match scan_with_pauses(&hierarchy, &self.root.clone(), &mut || self.pause()) {
                 Ok(scan) if !scan.cgroups.is_empty() => return Some((hierarchy, scan)),
                 Ok(scan) => first = first.or(Some((hierarchy, scan))),
                 Err(error) => problems.push(format!("{}: {error}", hierarchy.mount.display())),
@@ -316,7 +400,7 @@ impl KernelLoop {
 
     /// Watches a hierarchy with inotify, unless the eBPF programs report its events.
     fn watch_with_inotify(&mut self, hierarchy: &Hierarchy, scan: &Scan) -> Result<(), String> {
-        let known = self.inotify.take().filter(|inotify| inotify.hierarchy == *hierarchy);
+        let known = self.inotify.take();
         if hierarchy.is_v2 && self.feed.is_some() {
             return Ok(());
         }
@@ -334,7 +418,8 @@ impl KernelLoop {
 
     /// Waits for an event, a wakeup by another thread or a deadline.
     fn wait(&self) {
-        let due = self.tracker.next_due().map_or(self.next_scan, |due| due.min(self.next_scan));
+        let due =
+            self.tracker.next_due().into_iter().fold(self.scans.next.min(self.sweeps.next), Instant::min);
         let time = due.saturating_duration_since(Instant::now());
         let mut fds = vec![PollFd::new(&self.view.wakeup, PollFlags::IN)];
         fds.extend(self.feed.iter().map(|feed| PollFd::from_borrowed_fd(feed.fd(), PollFlags::IN)));
@@ -346,8 +431,13 @@ impl KernelLoop {
     }
 }
 
-fn is_alive(process: Pid) -> bool {
-    Path::new(&format!("/proc/{process}")).exists()
+/// Whether a cgroup exists now. `None` if that cannot be read.
+fn is_in(hierarchy: &Hierarchy, cgroup: &FoundCgroup) -> Option<bool> {
+    match hierarchy.directory_of(&cgroup.path).map(Directory::at) {
+        Some(Ok(directory)) => Some(directory.id == cgroup.id),
+        Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => None,
+        _ => Some(false),
+    }
 }
 
 #[cfg(test)]

@@ -11,28 +11,27 @@ use super::cgroups::{CgroupTable, PodCgroup};
 use super::event::{CgroupMap, CgroupOwner, KernelEvent};
 use super::exits::FirstExit;
 use super::resolve::resolve;
-use super::scan::Scan;
+use super::scan::{FoundCgroup, Scan};
 use super::view::{KernelTables, KernelView};
-use crate::pod::{CgroupId, Pid, PodUid, RuntimeHint, Snapshot};
+use crate::pod::{CgroupId, PodUid, RuntimeHint, Snapshot};
 
 /// How long hints are sent for a cgroup whose pod is unknown. Lookups can still find the pod later.
 const HINT_TIME: Duration = Duration::from_secs(10);
 const FIRST_RETRY: Duration = Duration::from_millis(10);
 const LAST_RETRY: Duration = Duration::from_secs(1);
-/// The time between retries of the cgroups in [`Tracker::late`].
+/// The time between the retries after the hints. All such cgroups are retried together, because there can be many.
 const LATE_RETRY: Duration = Duration::from_secs(5);
 /// The shortest time between two [`RuntimeHint::Everything`]. Each one causes a list of all containers.
 const EVERYTHING_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of cgroups that are retried. Above the limit, the entry of a new cgroup in the kernel's map can
-/// be missing, or lack the pod's name.
-const MAX_PENDING: usize = 8_192;
+/// The most retries in one [`Tracker::advance`], so that events do not wait for them.
+const RETRY_BATCH: usize = 128;
 
 /// The retries of a new cgroup. The hints can help the server to find the pod.
 #[derive(Debug)]
 struct PendingCgroup {
-    next: Instant,
     delay: Duration,
-    hints_end: Instant,
+    /// `None` after the hints.
+    hints_end: Option<Instant>,
 }
 
 /// Applies events and scans. The function `H` receives the hints.
@@ -41,10 +40,9 @@ pub(super) struct Tracker<H> {
     keep: Duration,
     cgroups: CgroupTable,
     /// The new cgroups without a complete entry in the kernel's map, because their pod is unknown or the map is full.
-    pending: BTreeMap<CgroupId, PendingCgroup>,
-    /// The cgroups that still have no complete entry after the hints. They are retried together, because there can be
-    /// many.
-    late: BTreeSet<CgroupId>,
+    /// Each is under the time of its next retry.
+    pending: BTreeMap<(Instant, CgroupId), PendingCgroup>,
+    /// The next retry of the cgroups whose hints have ended.
     late_retry: Option<Instant>,
     /// The kernel's map of cgroups. `None` without eBPF.
     map: Option<Box<dyn CgroupMap>>,
@@ -52,8 +50,8 @@ pub(super) struct Tracker<H> {
     view: Arc<KernelView>,
     /// Whether the pods are in cgroup2. The eBPF programs know only this hierarchy.
     pub(super) is_v2: bool,
-    /// See [`KernelTables::unreported_before_scan`].
-    unreported_before_scan: Option<u64>,
+    /// See [`KernelTables::scanned_up_to`].
+    scanned_up_to: u64,
     /// See [`KernelTables::read_cgroups`].
     read_cgroups: u64,
     /// See [`KernelTables::host_cgroups`].
@@ -80,13 +78,12 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
             keep,
             cgroups: CgroupTable::default(),
             pending: BTreeMap::new(),
-            late: BTreeSet::new(),
             late_retry: None,
             map,
             hint,
             view,
             is_v2: false,
-            unreported_before_scan: None,
+            scanned_up_to: 0,
             read_cgroups: 0,
             host_cgroups: None,
             is_changed: false,
@@ -121,35 +118,57 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         }
     }
 
-    /// Applies a scan. If the scan is complete, a known cgroup that it did not find was removed.
-    pub(super) fn apply_scan(&mut self, scan: &Scan, is_v2: bool, now: Instant, pods: &Snapshot) {
-        // The IDs in v1 and v2 are independent, so no known cgroup exists in the other hierarchy.
-        let is_other_hierarchy = self.is_v2 != is_v2;
-        let is_complete = scan.missing.is_none();
+    /// Sets the hierarchy that has the pods. The IDs in v1 and v2 are independent, so no known cgroup exists in the other one.
+    pub(super) fn use_hierarchy(&mut self, is_v2: bool, now: Instant) {
+        if self.is_v2 != is_v2 {
+            let known: Vec<_> = self.cgroups.cgroups().iter().map(|(id, _)| id).collect();
+            known.into_iter().for_each(|id| self.release(id, now));
+            self.host_cgroups.iter_mut().for_each(|cgroups| *cgroups = Arc::default());
+            (self.is_v2, self.scanned_up_to, self.is_changed) = (is_v2, 0, true);
+        }
+    }
+
+    /// Returns the cgroups that only the table has, and then those that only the scan has.
+    ///
+    /// A scan leaves out cgroups, and events are applied while it runs. So the caller must look whether each of these exists
+    /// now, and then call [`Tracker::correct`].
+    pub(super) fn differences(&self, scan: &Scan) -> Vec<FoundCgroup> {
         let found: HashSet<_> = scan.cgroups.iter().map(|cgroup| cgroup.id).collect();
-        let removed = |(id, cgroup): (CgroupId, &Arc<PodCgroup>)| {
-            let is_missing = is_other_hierarchy || (is_complete && !found.contains(&id));
-            (cgroup.released.is_none() && is_missing).then_some(id)
+        let known = self.cgroups.cgroups().iter().filter(|(_, cgroup)| cgroup.released.is_none());
+        let missing = known.filter(|(id, _)| !found.contains(id));
+        let is_known = |found: &FoundCgroup| {
+            self.cgroups
+                .get(found.id)
+                .is_some_and(|known| known.released.is_none() && *known.path == found.path)
         };
-        let removed: Vec<_> = self.cgroups.cgroups().iter().filter_map(removed).collect();
-        for id in removed {
-            self.release(id, now);
-        }
-        self.is_v2 = is_v2;
-        self.is_changed |= is_other_hierarchy;
-        for found in &scan.cgroups {
-            self.create(found.id, &found.path, false, now, pods);
+        let missing = missing.map(|(id, cgroup)| FoundCgroup { id, path: cgroup.path.to_string() });
+        missing.chain(scan.cgroups.iter().filter(|found| !is_known(found)).cloned()).collect()
+    }
+
+    /// Adds or removes a cgroup whose event is missing.
+    pub(super) fn correct(&mut self, cgroup: &FoundCgroup, exists: bool, now: Instant, pods: &Snapshot) {
+        if exists {
+            self.create(cgroup.id, &cgroup.path, false, now, pods)
+        } else {
+            self.release(cgroup.id, now)
         }
     }
 
-    /// Sets [`KernelTables::unreported_before_scan`].
-    pub(super) fn set_unreported_before_scan(&mut self, count: Option<u64>) {
-        self.is_changed |= std::mem::replace(&mut self.unreported_before_scan, count) != count;
+    /// Sets [`KernelTables::host_cgroups`] and [`KernelTables::scanned_up_to`].
+    pub(super) fn finish_scan(&mut self, host_cgroups: BTreeSet<CgroupId>, scanned_up_to: u64) {
+        (self.host_cgroups, self.scanned_up_to) = (Some(Arc::new(host_cgroups)), scanned_up_to);
+        self.is_changed = true;
     }
 
-    /// Sets [`KernelTables::host_cgroups`].
-    pub(super) fn set_host_cgroups(&mut self, cgroups: BTreeSet<CgroupId>) {
-        (self.host_cgroups, self.is_changed) = (Some(Arc::new(cgroups)), true);
+    /// Whether the tables have the result of a scan.
+    pub(super) fn is_scanned(&self) -> bool {
+        self.host_cgroups.is_some()
+    }
+
+    /// The highest ID in the tables. IDs only increase.
+    pub(super) fn newest_known(&self) -> u64 {
+        let of_host = self.host_cgroups.as_ref().and_then(|cgroups| cgroups.last().copied());
+        of_host.max(self.cgroups.cgroups().newest()).map_or(0, |id| id.0)
     }
 
     /// Adds to [`KernelTables::read_cgroups`].
@@ -167,25 +186,13 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         }
     }
 
-    /// Removes processes from the kernel's map if `is_alive` returns `false`, because the programs can miss an exit.
-    pub(super) fn sweep(&mut self, is_alive: impl Fn(Pid) -> bool) {
-        if let Some(map) = &mut self.map {
-            map.sweep_processes(&is_alive);
-        }
-    }
-
     /// Handles deadlines, and publishes the tables if they have changed.
     pub(super) fn advance(&mut self, now: Instant, pods: &Snapshot) {
         self.is_changed |= self.cgroups.expire(now, self.keep);
-        let due: Vec<_> =
-            self.pending.iter().filter(|(_, pending)| pending.next <= now).map(|(id, _)| *id).collect();
-        for id in due {
-            self.retry(id, now, pods);
-        }
-        if self.late_retry.is_some_and(|next| next <= now) {
-            let late = std::mem::take(&mut self.late);
-            self.late = late.into_iter().filter(|id| !self.write_entry(*id, pods)).collect();
-            self.late_retry = Some(now + LATE_RETRY);
+        for _ in 0..RETRY_BATCH {
+            let Some(due) = self.pending.first_entry().filter(|first| first.key().0 <= now) else { break };
+            let ((_, id), pending) = due.remove_entry();
+            self.retry(id, &pending, now, pods);
         }
         if self.is_everything_due && self.next_everything().is_none_or(|next| next <= now) {
             self.is_everything_due = false;
@@ -197,7 +204,7 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
             self.view.publish(KernelTables {
                 cgroups: self.cgroups.cgroups().clone(),
                 is_v2: self.is_v2,
-                unreported_before_scan: self.unreported_before_scan,
+                scanned_up_to: self.scanned_up_to,
                 read_cgroups: self.read_cgroups,
                 host_cgroups: self.host_cgroups.clone(),
             });
@@ -207,10 +214,9 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
     /// The next deadline of [`Tracker::advance`].
     pub(super) fn next_due(&self) -> Option<Instant> {
         let expiry = self.cgroups.oldest_release().map(|at| at + self.keep);
-        let retry = self.pending.values().map(|pending| pending.next).min();
+        let retry = self.pending.first_key_value().map(|((at, _), _)| *at);
         let everything = self.next_everything().filter(|_| self.is_everything_due);
-        let late_retry = self.late_retry.filter(|_| !self.late.is_empty());
-        [expiry, retry, late_retry, everything].into_iter().flatten().min()
+        [expiry, retry, everything].into_iter().flatten().min()
     }
 
     /// The earliest time for the next [`RuntimeHint::Everything`]. `None` if there was none before.
@@ -230,8 +236,8 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         let container = cgroup.own_container().cloned();
         if !self.cgroups.insert(id, cgroup) {
             // The table or the pod's share of it is full. A later scan may find room.
-            if is_seen_from_start && self.cgroups.get(id).is_none() {
-                self.set_unreported_before_scan(None);
+            if self.cgroups.get(id).is_none() {
+                self.view.edit_report(|report| report.ignored_total += 1);
             }
             return;
         }
@@ -240,9 +246,9 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         if let (Some(pod), Some(container)) = (&pod, &container) {
             (self.hint)(RuntimeHint::Appeared(pod.clone(), container.clone()));
         }
-        if !self.write_entry(id, pods) && self.pending.len() + self.late.len() < MAX_PENDING {
-            let (next, hints_end) = (now + FIRST_RETRY, now + HINT_TIME);
-            self.pending.insert(id, PendingCgroup { next, delay: FIRST_RETRY, hints_end });
+        if !self.write_entry(id, pods) {
+            let pending = PendingCgroup { delay: FIRST_RETRY, hints_end: Some(now + HINT_TIME) };
+            self.pending.insert((now + FIRST_RETRY, id), pending);
         }
     }
 
@@ -261,8 +267,6 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
     fn release(&mut self, id: CgroupId, now: Instant) {
         let Some(cgroup) = self.cgroups.release(id, now) else { return };
         self.is_changed = true;
-        self.pending.remove(&id);
-        self.late.remove(&id);
         if let Some(map) = self.map.as_mut().filter(|_| self.is_v2) {
             map.remove(id);
         }
@@ -274,34 +278,33 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
     }
 
     /// Tries again to find the pod of a new cgroup, and to complete its entry in the kernel's map.
-    fn retry(&mut self, id: CgroupId, now: Instant, pods: &Snapshot) {
-        let Some(mut pending) = self.pending.remove(&id).filter(|_| !self.write_entry(id, pods)) else {
+    fn retry(&mut self, id: CgroupId, pending: &PendingCgroup, now: Instant, pods: &Snapshot) {
+        let Some(cgroup) = self.cgroups.get(id).filter(|cgroup| cgroup.released.is_none()).cloned() else {
             return;
         };
-        let Some(cgroup) = self.cgroups.get(id) else { return };
-        let container = cgroup.own_container().cloned();
-        let pod = self.pod_of(&cgroup.path, pods);
-        // If the pod is known, the map is full, and hints would not help.
+        let (container, pod) = (cgroup.own_container().cloned(), self.pod_of(&cgroup.path, pods));
         let is_known = pod.as_ref().is_some_and(|pod| pods.get(pod.as_str()).is_some());
-        if !is_known && now < pending.hints_end {
-            pending.delay = (pending.delay * 2).min(LAST_RETRY);
-            pending.next = now + pending.delay;
-            self.pending.insert(id, pending);
+        if is_known && self.write_entry(id, pods) {
+            return;
+        }
+        // If the pod is known, the map is full, and hints would not help.
+        if !is_known && pending.hints_end.is_some_and(|end| now < end) {
+            let delay = (pending.delay * 2).min(LAST_RETRY);
+            self.pending.insert((now + delay, id), PendingCgroup { delay, ..*pending });
             if let (Some(pod), Some(container)) = (pod, container) {
                 (self.hint)(RuntimeHint::Appeared(pod, container));
             }
             return;
         }
-        if !is_known && container.is_some() {
+        if !is_known && pending.hints_end.is_some() && container.is_some() {
             tracing::debug!(cgroup = &*cgroup.path, "no source knows the pod of this cgroup");
             self.view.edit_report(|report| report.unknown_total += 1);
         }
         // Without the map, there is no entry to complete.
         if self.map.is_some() && self.is_v2 {
-            if self.late.is_empty() {
-                self.late_retry = Some(now + LATE_RETRY);
-            }
-            self.late.insert(id);
+            let next =
+                *self.late_retry.insert(self.late_retry.filter(|at| now < *at).unwrap_or(now + LATE_RETRY));
+            self.pending.insert((next, id), PendingCgroup { hints_end: None, ..*pending });
         }
     }
 

@@ -16,10 +16,10 @@ use super::cgroups::PodCgroups;
 use super::processes::ProcessMaps;
 use crate::pod::{ArcCell, ArcCellGuard, CgroupId, ContainerId, Pid, WatchExits};
 use crate::util::durations::format_age;
-use crate::util::lock;
+use crate::util::{lock, supported_node};
 
 /// The most first processes that can wait for the `kernel` thread. The exits of further ones come from the runtime.
-const MAX_NEW_FIRST_PROCESSES: usize = 8192;
+const MAX_NEW_FIRST_PROCESSES: usize = supported_node::CONTAINERS;
 
 /// The known cgroups at one moment.
 #[derive(Debug, Clone, Default)]
@@ -27,9 +27,8 @@ pub(crate) struct KernelTables {
     pub(crate) cgroups: PodCgroups,
     /// Whether the cgroups are in cgroup2.
     pub(crate) is_v2: bool,
-    /// The value of [`CgroupCount::Unreported`] before the last scan. While that value is current, every new
-    /// cgroup of a pod has had an event. `None` if the table can lack cgroups for another reason.
-    pub(crate) unreported_before_scan: Option<u64>,
+    /// The cgroups up to this one are older than the last scan. If the tables lack one of them, no scan will find it.
+    pub(super) scanned_up_to: u64,
     /// How many of the [`CgroupCount::Reported`] events the thread has read.
     pub(super) read_cgroups: u64,
     /// The cgroups outside of pods that the last scan has found. `None` before the first scan.
@@ -67,6 +66,8 @@ pub(crate) struct KernelReport {
     pub scans_total: u64,
     /// The containers whose pod no source has reported in time.
     pub unknown_total: u64,
+    /// How often the table, or a pod's share of it, had no room for a cgroup.
+    pub ignored_total: u64,
 }
 
 impl KernelReport {
@@ -96,6 +97,8 @@ pub(crate) struct KernelView {
     /// Set to request a scan, and cleared by the `kernel` thread. `Relaxed` is enough, because `wakeup` orders the
     /// accesses.
     is_scan_requested: AtomicBool,
+    /// The same for a sweep of the processes.
+    is_sweep_requested: AtomicBool,
     /// Set to stop the `kernel` thread. `Relaxed` is enough here, too.
     is_stopping: AtomicBool,
     /// An eventfd that wakes the `kernel` thread.
@@ -111,6 +114,7 @@ impl KernelView {
             report: Mutex::default(),
             wakers: Mutex::default(),
             is_scan_requested: AtomicBool::new(false),
+            is_sweep_requested: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             wakeup: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
         }))
@@ -197,6 +201,17 @@ impl KernelView {
     /// Returns whether a scan was requested since the last call.
     pub(super) fn take_scan_request(&self) -> bool {
         self.is_scan_requested.swap(false, Ordering::Relaxed)
+    }
+
+    /// Requests a search for processes whose exit the eBPF programs have missed.
+    pub(super) fn request_sweep(&self) {
+        self.is_sweep_requested.store(true, Ordering::Relaxed);
+        self.wake_thread();
+    }
+
+    /// Returns whether a sweep was requested since the last call.
+    pub(super) fn take_sweep_request(&self) -> bool {
+        self.is_sweep_requested.swap(false, Ordering::Relaxed)
     }
 
     pub(super) fn stop_thread(&self) {

@@ -6,9 +6,10 @@ use std::collections::{HashMap, HashSet, VecDeque};
 
 use super::pod::KubeletPod;
 use crate::pod::{PodUid, SourceId, SourcePod, Update};
+use crate::util::supported_node;
 
-/// More pods than a node can stop at once.
-const MAX_UNLISTED: usize = 512;
+/// All pods of a node can stop at once.
+const MAX_UNLISTED: usize = supported_node::PODS;
 
 /// The pods in the store.
 #[derive(Debug, Default)]

@@ -143,10 +143,13 @@ fn full_maps_do_not_make_a_pod_pass_for_the_host() {
     let entry = ProcessEntry { cgroup_id: 1 };
     assert!((1 << 23..1 << 24).any(|pid| processes.insert(pid, entry, 0).is_err()));
     assert_eq!(fixture.caller_in(name, &agent), (AGENT.into(), AGENT_RULE.into()));
+    for text in ["the map of processes is full", "ebpf ok"] {
+        fixture.server.wait_for_report(text);
+    }
     let mut tracked = fixture.mounts.map::<u64, TrackedCgroup>("pods_tracked");
     assert!((1 << 40..1 << 41).any(|id| tracked.insert(id, TrackedCgroup::default(), 0).is_err()));
     assert_eq!(fixture.caller_in(name, &fixture.container(BANK)), (BANK.into(), "namespace=bank".into()));
-    for text in ["ebpf degraded", "the map of processes is full", "a map of cgroups or containers is full"] {
+    for text in ["ebpf degraded", "a map of cgroups or containers is full"] {
         fixture.server.wait_for_report(text);
     }
 }

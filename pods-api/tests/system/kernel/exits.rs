@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, Command};
 
+use aya::maps::{Map, MapData};
 use pods_api::pod::Pid;
 use pods_api::source::kernel::{DEFAULT_RING_BYTES, FirstExit, KernelEvent};
 
@@ -99,6 +100,22 @@ fn container_runs_until_its_first_process_ends_wherever_that_has_moved() {
         assert_eq!(programs.end_first(child, "exit 7").first_cgroup, Some(container));
         assert!(!programs.0.exits.outlives(container));
     }
+}
+
+#[test]
+fn entry_that_a_skipped_exit_has_left_does_not_keep_a_container_running() {
+    let Some(mut programs) = Programs::load(DEFAULT_RING_BYTES) else { return };
+    let cgroups = PodCgroups::new();
+    let mut child = programs.start_first(&cgroups);
+    let number = child.id();
+    let is_ours = |map: &aya::maps::HashMap<MapData, u32, u32>| map.get(&number, 0).is_ok();
+    let maps = aya::maps::loaded_maps().flatten().filter(|map| map.name() == b"pods_firsts");
+    let maps = maps.filter_map(|map| Map::HashMap(MapData::from_id(map.id()).ok()?).try_into().ok());
+    let mut firsts: Vec<_> = maps.filter(is_ours).collect();
+    child.kill().unwrap();
+    child.wait().unwrap();
+    firsts[0].insert(number, 1, 0).unwrap();
+    assert!(!programs.0.exits.outlives(id(cgroups.container())));
 }
 
 #[test]

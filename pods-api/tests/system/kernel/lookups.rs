@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use pods_api_common::EndedProcess;
 use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::podsapi::v1::LookupRequest;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
@@ -17,7 +18,7 @@ use crate::raw::RawClient;
 use crate::support::access::CallClient;
 
 /// Looks up a key without a wait. Returns the UID of the pod, or the message of the error.
-fn pod_of(calls: &mut CallClient, key: Key) -> Result<String, String> {
+pub(super) fn pod_of(calls: &mut CallClient, key: Key) -> Result<String, String> {
     let found = calls.lookup(key).map_err(|(_, message)| message)?;
     Ok(Pod::decode(found.pod).unwrap().metadata.unwrap().uid.unwrap())
 }
@@ -69,6 +70,30 @@ fn cgroup_of_the_host_causes_a_scan_only_if_events_have_missed_a_cgroup() {
     let found =
         eventually("the scan", 3 * TIMEOUT, || pod_of(&mut calls, Key::CgroupId(id(&unreported).0)).ok());
     assert_eq!(found, AGENT);
+
+    // This one is gone before a scan can find it.
+    let gone = unreported.with_file_name("e".repeat(250));
+    fs::create_dir(&gone).unwrap();
+    let key = Key::CgroupId(id(&gone).0);
+    fs::remove_dir(gone).unwrap();
+    let scans = metric("pods_api_kernel_scans_total");
+    eventually("the next scan", 3 * TIMEOUT, || {
+        let is_scanned = metric("pods_api_kernel_scans_total") > scans;
+        let message = pod_of(&mut calls, key.clone()).unwrap_err();
+        assert!(message.starts_with("unknown cgroup"), "{message}");
+        is_scanned.then_some(())
+    });
+}
+
+#[test]
+fn slot_of_an_earlier_process_does_not_name_a_running_one() {
+    let Some(fixture) = Fixture::start() else { return };
+    let agent = id(&fixture.container(AGENT)).0;
+    // This is left if the kernel skips `pods_fork` for a reused PID.
+    let (mut ended, pid) = (fixture.mounts.ended(), std::process::id());
+    ended.set(pid % ended.len(), EndedProcess::new(pid, agent, 0, 1 << 62), 0).unwrap();
+    let mut calls = CallClient::connect(&fixture.server.socket());
+    assert!(pod_of(&mut calls, Key::Pid(pid.cast_signed())).unwrap_err().contains("runs in no pod"));
 }
 
 #[test]

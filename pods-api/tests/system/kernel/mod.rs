@@ -6,6 +6,7 @@ mod capabilities;
 mod events;
 mod exits;
 mod idle;
+mod limits_of_root;
 mod lookups;
 mod maps;
 mod nested_node;
@@ -15,6 +16,7 @@ mod pod;
 mod rules;
 mod shares;
 mod storm;
+mod supported_node;
 mod unavailable;
 mod users;
 

@@ -12,17 +12,19 @@ use super::can_load;
 use super::pod::{CONTAINER_ID, POD_UID, PodCgroups};
 use crate::harness::{Server, Setup, TIMEOUT, cannot_run, eventually, succeed};
 
-const MAPS: [&str; 11] = [
+const MAPS: [&str; 13] = [
     "pods_cgroups",
     "pods_cgroups16k",
     "pods_counters",
+    "pods_created",
     "pods_ended",
     "pods_events",
     "pods_firsts",
+    "pods_outside",
+    "pods_population",
     "pods_processes",
     "pods_scratch",
     "pods_tracked",
-    "pods_unreported",
     "pods_unsent",
 ];
 const PROGRAMS: [&str; 9] = [
@@ -74,6 +76,10 @@ impl MountNamespace {
         HashMap::try_from(Map::HashMap(MapData::from_pin(self.pins().join(name)).unwrap())).unwrap()
     }
 
+    pub(super) fn ended(&self) -> aya::maps::Array<MapData, pods_api_common::EndedProcess> {
+        Map::Array(MapData::from_pin(self.pins().join("pods_ended")).unwrap()).try_into().unwrap()
+    }
+
     /// Starts a server in the namespace.
     fn server(&self) -> Server {
         self.setup().start()
@@ -90,7 +96,7 @@ impl MountNamespace {
     }
 
     /// The argument of `nsenter` that selects the namespace.
-    fn namespace(&self) -> String {
+    pub(super) fn namespace(&self) -> String {
         format!("--mount=/proc/{}/ns/mnt", self.0.id())
     }
 }

@@ -3,9 +3,8 @@
 use std::fs;
 use std::process::Command;
 
-use aya::maps::{Array, Map, MapData};
 use pods_api::source::kernel::{DEFAULT_RING_BYTES, KernelEvent};
-use pods_api_common::{Counters, ENDED_SLOTS, EndedProcess, POD_PROCESSES, ProcessEntry, TrackedCgroup};
+use pods_api_common::{Counters, EndedProcess, POD_PROCESSES, ProcessEntry, TrackedCgroup};
 
 use super::callers::{AGENT, BANK, Fixture};
 use super::pod::{PodCgroups, id, start_and_move_to};
@@ -57,11 +56,10 @@ fn processes_and_cgroups_of_a_pod_get_only_its_share_of_the_maps() {
     let children = [&busy, &busy, &other].map(|cgroup| start_and_move_to(cgroup));
     assert_eq!(children.each_ref().map(|child| processes.get(&child.id(), 0).is_ok()), [true, false, true]);
 
-    let ended = Map::Array(MapData::from_pin(fixture.mounts.pins().join("pods_ended")).unwrap());
-    let mut ended: Array<_, EndedProcess> = ended.try_into().unwrap();
+    let mut ended = fixture.mounts.ended();
     let takes_slot = children.map(|mut child| {
-        let slot = child.id() % ENDED_SLOTS;
-        let of_third_pod = EndedProcess::new(child.id() + ENDED_SLOTS, 1 << 40, 0, 1 << 62);
+        let slot = child.id() % ended.len();
+        let of_third_pod = EndedProcess::new(child.id() + ended.len(), 1 << 40, 0, 1 << 62);
         ended.set(slot, of_third_pod, 0).unwrap();
         child.wait().unwrap();
         ended.get(&slot, 0).unwrap().is_of(child.id())

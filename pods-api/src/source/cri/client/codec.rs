@@ -18,7 +18,7 @@ use super::Channel;
 use crate::wire::repair_message;
 
 const SERVICE: &str = "runtime.v1.RuntimeService";
-/// A list of 3,000 sandboxes with long annotations is larger than gRPC's default limit of 4 MiB.
+/// The list of a dense node is larger than gRPC's default limit of 4 MiB. The kubelet has this limit, too.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
 /// The start of the message of a call whose response cannot be decoded.
 const UNDECODABLE: &str = "cannot decode the response";

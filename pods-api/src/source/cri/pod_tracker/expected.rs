@@ -25,7 +25,7 @@ pub(super) const CREATION_LAG: Duration = Duration::from_millis(20);
 pub(super) const MIN_READ_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) const MAX_READ_INTERVAL: Duration = Duration::from_millis(500);
 /// Expected changes that are kept. A storm of events causes more of them, and a full list then finds the changes.
-pub(super) const MAX_EXPECTED: usize = 4096;
+pub(super) const MAX_EXPECTED: usize = crate::util::supported_node::CONTAINERS;
 
 /// The changes of a container or sandbox, in the order in which they happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -150,6 +150,24 @@ fn without_ebpf_cgroups_are_found_and_exited_processes_are_not() {
 }
 
 #[test]
+fn cgroup_that_no_scan_has_found_is_unknown_and_not_of_the_host() {
+    let fixture = Fixture::new();
+    let host_cgroups = Some(Arc::new([5, 7].map(CgroupId).into()));
+    fixture.view.publish(KernelTables {
+        is_v2: true,
+        host_cgroups,
+        scanned_up_to: 9,
+        ..KernelTables::default()
+    });
+    let is_unknown = |id| match fixture.locator.cgroup(CgroupId(id), &Snapshot::default()) {
+        Located::Never(reason) => reason.starts_with(UNKNOWN_CGROUP),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!([4, 5, 6, 7, 9].map(is_unknown), [false, false, true, false, true]);
+    assert!(!fixture.view.take_scan_request());
+}
+
+#[test]
 fn process_that_exits_while_it_is_identified_is_unknown() {
     let fixture = Fixture::new();
     let mut child = KilledOnDrop(Command::new("sleep").arg("60").stdin(Stdio::null()).spawn().unwrap());

@@ -1,5 +1,6 @@
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -46,6 +47,7 @@ impl Fixture {
             feed,
             map: None,
             exits: None,
+            sweeper: None,
             view: KernelView::new(None).unwrap(),
             hint: {
                 let hints = hints.clone();
@@ -173,6 +175,44 @@ fn scan_waits_until_all_pending_events_are_read() {
         tables.cgroups.len() == 9 && tables.cgroups.iter().all(|(_, cgroup)| cgroup.released.is_some())
     });
     assert_eq!(scans(), before + 1);
+}
+
+#[test]
+fn scan_keeps_the_cgroups_that_it_leaves_out() {
+    let (script, feed) = script();
+    let fixture = Fixture::scanned(feed);
+    for number in 0..300 {
+        fixture.make(&format!("{C1}/{number}"));
+        let id = Directory::at(fixture.directory.path().join(format!("{C1}/{number}"))).unwrap().id;
+        send(&script, KernelEvent::CgroupCreated { id, path: format!("/{C1}/{number}") });
+    }
+    send(&script, KernelEvent::EventsLost(1));
+    eventually("a scan", || fixture.thread.view.report().scans_total == 2);
+    assert!(fixture.summary().starts_with("302 cgroups"), "{}", fixture.summary());
+}
+
+#[test]
+fn events_do_not_wait_for_a_scan() {
+    let directory = tempfile::tempdir().unwrap();
+    let hierarchy =
+        Hierarchy { mount: directory.path().to_owned(), mounted_path: String::new(), is_v2: true };
+    let (script, feed) = script();
+    let (during_scan, is_later) = (script.clone(), AtomicBool::new(false));
+    let fixture = Fixture::over(directory, feed, move || {
+        if is_later.swap(true, Ordering::Relaxed) {
+            std::fs::create_dir_all(hierarchy.mount.join(C1)).unwrap();
+            send(&during_scan, KernelEvent::CgroupCreated { id: CgroupId(1), path: format!("/{C1}-gone") });
+        }
+        Ok(vec![hierarchy.clone()])
+    });
+    send(&script, KernelEvent::EventsLost(1));
+    eventually("a scan", || fixture.thread.view.report().scans_total == 2);
+    let hints = fixture.hints.lock().unwrap();
+    let appeared = hints.iter().filter_map(|hint| match hint {
+        RuntimeHint::Appeared(_, container) => Some(container.as_str()),
+        _ => None,
+    });
+    assert_eq!(appeared.collect::<Vec<_>>(), ["c1-gone", "c1"]);
 }
 
 #[test]

@@ -1,8 +1,9 @@
 use std::sync::Mutex;
 
-use super::super::scan::FoundCgroup;
 use super::*;
+use crate::pod::Pid;
 use crate::pod::testing::{PodSketch, snapshot_of};
+use crate::util::supported_node;
 
 const C1: &str = "/kubepods/burstable/pod0123456789abcdef0123456789abcdef/c1";
 const POD: &str = "0123456789abcdef0123456789abcdef";
@@ -15,7 +16,6 @@ type SharedContents = Arc<Mutex<MapContents>>;
 struct MapContents {
     entries: BTreeMap<u64, CgroupOwner>,
     is_full: bool,
-    swept: Vec<i32>,
 }
 
 /// A map in memory instead of the kernel's.
@@ -35,9 +35,7 @@ impl CgroupMap for MemoryMap {
         self.0.lock().unwrap().entries.remove(&id.0);
     }
 
-    fn sweep_processes(&mut self, is_alive: &dyn Fn(Pid) -> bool) {
-        self.0.lock().unwrap().swept.extend((1..10).filter(|number| !is_alive(pid(*number))));
-    }
+    fn sweep_processes(&mut self, _: &dyn Fn(Pid) -> bool) {}
 }
 
 struct Fixture {
@@ -62,7 +60,7 @@ impl Fixture {
         let mut tracker = Tracker::new(root, Duration::from_secs(60), Some(memory_map), hint, view.clone());
         let now = Instant::now();
         let pods = snapshot_of(pods);
-        tracker.apply_scan(&Scan::default(), true, now, &pods);
+        tracker.use_hierarchy(true, now);
         Self { tracker, hints, map, view, pods, now }
     }
 
@@ -82,7 +80,11 @@ impl Fixture {
 
     /// Applies a complete scan. Returns the new hints.
     fn scan(&mut self, found: &[(u64, &str)], is_v2: bool) -> Vec<RuntimeHint> {
-        self.tracker.apply_scan(&scan_of(found), is_v2, self.now, &self.pods);
+        let scan = scan_of(found);
+        self.tracker.use_hierarchy(is_v2, self.now);
+        for cgroup in self.tracker.differences(&scan) {
+            self.tracker.correct(&cgroup, scan.cgroups.contains(&cgroup), self.now, &self.pods);
+        }
         self.advance(Duration::ZERO)
     }
 
@@ -329,19 +331,28 @@ fn cgroup_gets_its_entry_when_the_map_is_no_longer_full() {
 }
 
 #[test]
-fn incomplete_scan_removes_no_cgroups() {
-    let mut fixture = Fixture::new(&[PodSketch::new(POD)]);
-    fixture.apply([created(3, C1), populated(3, true)]);
-    let scan = Scan { missing: Some("too many open files".to_owned()), ..Scan::default() };
-    fixture.tracker.apply_scan(&scan, true, fixture.now, &fixture.pods);
-    assert_eq!(fixture.advance(Duration::ZERO), []);
-    assert!(fixture.view.tables().cgroups.get(CgroupId(3)).unwrap().released.is_none());
-    assert_eq!(fixture.scan(&[], true), [ended()]);
-}
-
-#[test]
-fn sweep_includes_the_kernels_map() {
+fn each_entry_of_the_supported_node_gets_its_name_however_late_the_pods_come() {
+    let uids: Vec<_> = (0..supported_node::PODS).map(|number| format!("{number:032x}")).collect();
+    let containers = (0..5).flat_map(|number| [format!("/c{number}"), format!("/c{number}/container")]);
+    let below_pod: Vec<_> = [String::new()].into_iter().chain(containers).collect();
+    let paths =
+        uids.iter().flat_map(|uid| below_pod.iter().map(move |below| format!("/kubepods/pod{uid}{below}")));
     let mut fixture = Fixture::new(&[]);
-    fixture.tracker.sweep(|pid| pid.as_raw() != 7);
-    assert_eq!(fixture.map.lock().unwrap().swept, [7]);
+    fixture.apply((1..).zip(paths).map(|(id, path)| created(id, &path)));
+    let pass = |fixture: &mut Fixture, time| {
+        fixture.advance(time);
+        while fixture.tracker.next_due().is_some_and(|due| due <= fixture.now) {
+            fixture.advance(Duration::ZERO);
+        }
+    };
+    pass(&mut fixture, HINT_TIME);
+    fixture.pods = snapshot_of(&uids.iter().map(|uid| PodSketch::new(uid)).collect::<Vec<_>>());
+    pass(&mut fixture, LATE_RETRY);
+    let named = fixture.map.lock().unwrap().entries.values().filter(|entry| entry.name.is_some()).count();
+    assert_eq!((named, fixture.tracker.next_due()), (supported_node::CGROUPS, None));
+
+    // The node is drained.
+    fixture.apply((1..=named as u64).map(|id| KernelEvent::CgroupReleased(CgroupId(id))));
+    fixture.advance(Duration::from_secs(59));
+    assert_eq!(fixture.view.tables().cgroups.len(), supported_node::CGROUPS);
 }

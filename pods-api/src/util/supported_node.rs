@@ -1,0 +1,9 @@
+//! The largest node on which no fast path may turn off (docs/production.md). Fixed sizes are derived from these numbers.
+
+pub(crate) const PODS: usize = 1_000;
+/// Each pod has four containers and a sandbox.
+pub(crate) const CONTAINERS: usize = 5 * PODS;
+/// crun creates two cgroups for each container.
+pub(crate) const CGROUPS: usize = PODS + 2 * CONTAINERS;
+pub(crate) const PROCESSES: usize = 100_000;
+pub(crate) const FORKS_PER_SECOND: usize = 20_000;
