@@ -56,7 +56,7 @@ impl Platform {
     }
 
     /// Builds the server with optimisation. Returns its path.
-    pub(super) fn build(&self) -> Result<PathBuf> {
+    pub(crate) fn build(&self) -> Result<PathBuf> {
         let (mut cargo, directory) = self.build_command();
         run(&mut cargo)?;
         Ok(directory.join("release/pods-api"))

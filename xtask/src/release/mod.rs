@@ -42,6 +42,8 @@ enum Step {
     Runtimes,
     /// Installs and upgrades the chart in a virtual machine with systemd and AppArmor, and reboots it.
     Node,
+    /// Runs the server on the largest supported node, in virtual machines.
+    Dense,
     /// Runs the example tracer on a busy node.
     Tracer,
     /// Runs the tests of the transport on older kernels.
@@ -126,6 +128,7 @@ impl Step {
             Self::Upgrade => upgrade::run()?,
             Self::Runtimes => test::run_with_other_runtimes()?,
             Self::Node => vm::run(&[MachineTest::ChartNode])?,
+            Self::Dense => vm::run(&MachineTest::supported_nodes())?,
             Self::Tracer => test::run_ignored("test(cluster::tracer::)")?,
             Self::Kernels => vm::run(&[Kernel::V6_1, Kernel::V6_12].map(MachineTest::Transport))?,
             Self::Sanitizer => test::run_with_sanitizer()?,

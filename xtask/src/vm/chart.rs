@@ -54,6 +54,7 @@ pub(super) fn run(binaries: &Binaries) -> Result<MachineRun> {
             cluster.command("timeout")?,
             SECONDS,
             &devices,
+            "",
             &binaries.platform,
             system::KERNEL,
             &files,

@@ -13,8 +13,8 @@ use crate::package::Platform;
 
 /// Seconds until `timeout` ends a machine. On an idle host, it takes a minute.
 const TIMEOUT: &str = "600";
-/// The Kubernetes node needs half of this.
-const MEMORY_MIB: &str = "3072";
+/// The Kubernetes node needs half of this memory. Later arguments of QEMU replace these.
+const SIZE: [&str; 4] = ["-smp", "2", "-m", "3072"];
 /// `init.sh` prints this at the start, followed by the kernel's release.
 const RELEASE: &str = "xtask-vm: Linux ";
 /// `init.sh` prints this at the end, followed by the exit code of `/main`.
@@ -50,15 +50,16 @@ pub(super) fn files(platform: &Platform, main: &str) -> Result<FileTree> {
 
 /// Boots `kernel` with the files of an archive, and waits until the machine powers itself off.
 pub(super) fn run(platform: &Platform, kernel: Kernel, files: &[u8]) -> Result<MachineRun> {
-    run_with(Command::new("timeout"), TIMEOUT, &["-nic", "none"], platform, kernel, files)
+    run_with(Command::new("timeout"), TIMEOUT, &["-nic", "none"], "", platform, kernel, files)
 }
 
-/// Like [`run`], with a command for the program `timeout`, its seconds, and further arguments of QEMU. A reboot ends the
+/// Like [`run`], with a command for the program `timeout`, its seconds, and further arguments of QEMU and of the kernel. A reboot ends the
 /// run, too.
 pub(super) fn run_with(
     mut timeout: Command,
     seconds: &str,
     devices: &[&str],
+    kernel_arguments: &str,
     platform: &Platform,
     kernel: Kernel,
     files: &[u8],
@@ -76,8 +77,8 @@ pub(super) fn run_with(
     let status = timeout
         // Without `--foreground`, Ctrl-C would not reach QEMU.
         .args(["--foreground", seconds, qemu])
-        .args(["-accel", "tcg,thread=multi", "-cpu", cpu, "-machine", board, "-smp", "2"])
-        .args(["-m", MEMORY_MIB])
+        .args(["-accel", "tcg,thread=multi", "-cpu", cpu, "-machine", board])
+        .args(SIZE)
         .args(["-display", "none", "-monitor", "none", "-no-reboot"])
         .args(devices)
         .arg("-serial")
@@ -87,7 +88,10 @@ pub(super) fn run_with(
         .arg("-initrd")
         .arg(archive)
         // With fixed addresses, QEMU translates each program only once.
-        .args(["-append", &format!("console={console} quiet panic=-1 mitigations=off norandmaps")])
+        .args([
+            "-append",
+            &format!("console={console} quiet panic=-1 mitigations=off norandmaps {kernel_arguments}"),
+        ])
         .stdin(Stdio::null())
         .status()
         .with_context(|| format!("starting {qemu}"))?;

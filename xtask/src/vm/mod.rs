@@ -8,6 +8,7 @@ mod machine;
 mod node;
 mod package;
 mod programs;
+mod supported_node;
 mod system;
 mod unpacked;
 
@@ -37,6 +38,9 @@ pub(crate) struct Arguments {
     /// Install the Debian package in a Debian system instead.
     #[arg(long, conflicts_with_all = ["kernels", "node"])]
     package: bool,
+    /// Run the server on the largest supported node instead. This needs 4 GB of memory.
+    #[arg(long, conflicts_with_all = ["kernels", "node", "package", "arch"])]
+    supported_node: bool,
     /// Build for this architecture, and run the tests of the eBPF programs and the packaged program there [default
     /// kernel: 6.1].
     #[arg(long, value_parser = ["arm64"], conflicts_with_all = ["node", "package"])]
@@ -54,6 +58,8 @@ pub(crate) enum MachineTest {
     CrunNode,
     /// Installs the chart on such a node with systemd and AppArmor, and reboots it.
     ChartNode,
+    /// Runs the server beside 1,000 pods and 100,000 processes with this kernel.
+    SupportedNode(Kernel),
     /// Runs the unit tests of the transport with this kernel.
     Transport(Kernel),
     /// Installs the Debian package in a Debian system.
@@ -65,6 +71,7 @@ pub(crate) enum MachineTest {
 /// Runs `cargo xtask vm`.
 pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let tests = match (arguments.node, arguments.package, &arguments.kernels[..]) {
+        _ if arguments.supported_node => MachineTest::supported_nodes().to_vec(),
         (true, ..) => vec![MachineTest::Node, MachineTest::CrunNode, MachineTest::ChartNode],
         (_, true, _) => vec![MachineTest::Package],
         (_, _, kernels) if arguments.arch.is_some() => {
@@ -86,8 +93,13 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
 
 /// Does what `cargo xtask vm --arch arm64` does.
 pub(crate) fn run_on_arm64() -> Result<()> {
-    let arguments =
-        Arguments { kernels: Vec::new(), node: false, package: false, arch: Some("arm64".into()) };
+    let arguments = Arguments {
+        kernels: Vec::new(),
+        node: false,
+        package: false,
+        supported_node: false,
+        arch: Some("arm64".into()),
+    };
     ensure!(execute(&arguments)? == ExitCode::SUCCESS, "a virtual machine failed; its output is above");
     Ok(())
 }
@@ -122,7 +134,12 @@ impl<'a> Machines<'a> {
         // The tests of the programs have time limits of seconds, so no other machine runs beside them.
         let programs = thread::scope(|scope| {
             scope.spawn(|| self.create_systems());
-            self.run_each(|test| matches!(test, MachineTest::Programs(_) | MachineTest::Transport(_)))
+            self.run_each(|test| {
+                matches!(
+                    test,
+                    MachineTest::Programs(_) | MachineTest::Transport(_) | MachineTest::SupportedNode(_)
+                )
+            })
         });
         // The others have minutes. The installation of the package uses only one core.
         thread::scope(|scope| {
@@ -162,6 +179,10 @@ impl<'a> Machines<'a> {
 }
 
 impl MachineTest {
+    pub(crate) fn supported_nodes() -> [Self; 2] {
+        supported_node::KERNELS.map(Self::SupportedNode)
+    }
+
     fn is_node(&self) -> bool {
         matches!(self, Self::Node | Self::CrunNode | Self::ChartNode)
     }
@@ -182,6 +203,9 @@ impl MachineTest {
                 (boot(system::KERNEL, crun::files(binaries)?)?, "serve a node with systemd and crun")
             }
             Self::ChartNode => (chart::run(binaries)?, "install and upgrade the chart, and reboot"),
+            Self::SupportedNode(kernel) => {
+                (supported_node::run(binaries, kernel)?, "serve the supported node")
+            }
             Self::Unpacked(kernel) => (boot(kernel, unpacked::files(binaries)?)?, "run the packaged program"),
             Self::Package => (
                 boot(system::KERNEL, package::files(binaries)?)?,

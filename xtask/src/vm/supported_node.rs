@@ -1,0 +1,30 @@
+//! Boots the largest node that the manual supports, and runs `kernel::supported_node` with an optimised server on it.
+
+use std::process::Command;
+
+use anyhow::Result;
+
+use super::machine::{self, MachineRun};
+use super::{Binaries, Kernel};
+
+/// Only the first accepts more possible CPUs than QEMU emulates. Only the second can preempt eBPF programs.
+pub(super) const KERNELS: [Kernel; 2] = [Kernel::V6_1, Kernel::Newest];
+
+/// The kernel allows 100,000 processes only with so much memory. The machine touches about a quarter of it.
+const HARDWARE: [&str; 6] = ["-smp", "2,maxcpus=255", "-m", "14336", "-nic", "none"];
+const KERNEL_ARGUMENTS: &str = "possible_cpus=512 preempt=full";
+const SECONDS: &str = "2400";
+
+pub(super) fn run(binaries: &Binaries, kernel: Kernel) -> Result<MachineRun> {
+    let Binaries { platform, tests, server, .. } = binaries;
+    let main = format!("CI=1 exec {} kernel::supported_node:: --ignored --nocapture\n", tests.display());
+    let files = machine::files(platform, &format!("export PATH=/usr/bin:$PATH\n{main}"))?;
+    files.add_built_program(platform, tests, tests)?;
+    // The test expects the server at the path of the debug build.
+    files.add_built_program(platform, &platform.build()?, server)?;
+    for program in ["/usr/bin/nsenter", "/usr/bin/unshare", "/usr/bin/setpriv"] {
+        files.add_program(program.as_ref(), program)?;
+    }
+    let timeout = Command::new("timeout");
+    machine::run_with(timeout, SECONDS, &HARDWARE, KERNEL_ARGUMENTS, platform, kernel, &files.archive()?)
+}
