@@ -19,9 +19,7 @@ import (
 
 // An event has the cgroup ID, and then the name of the program.
 const cgroupBytes, nameBytes, eventBytes = 8, 16, 8 + 16
-
-// The ring buffer holds the events that arrive while the tracer waits for a new pod.
-const ringBytes = 4 << 20
+const ringBytes, columns = 1 << 20, "%-24s %-32s %-12s "
 
 func main() {
 	if err := run(context.Background()); err != nil {
@@ -54,23 +52,25 @@ func run(ctx context.Context) error {
 	}
 	defer attachment.Close()
 
-	const columns = "%-24s %-32s %-12s "
 	fmt.Printf(columns+"%s\n", "WORKLOAD", "POD", "CONTAINER", "PROGRAM")
+	queue := podsapi.NewEventQueue(ctx, containers, show)
 	var event ringbuf.Record
 	for {
 		if err := events.ReadInto(&event); err != nil {
 			return err
 		}
-		cgroup := binary.NativeEndian.Uint64(event.RawSample)
 		program, _, _ := bytes.Cut(event.RawSample[cgroupBytes:], []byte{0})
-		found, inPod, err := containers.Resolve(ctx, cgroup)
-		if err != nil {
-			log.Printf("no pod for %q in cgroup %d: %v", program, cgroup, err)
-		} else if inPod {
-			kind, workload := podsapi.Workload(found.Pod)
-			// A pod chooses the names of its programs, so quote them.
-			fmt.Printf(columns+"%q\n", kind+"/"+workload, found.Pod.Namespace+"/"+found.Pod.Name, nameOf(found.Container), program)
-		}
+		queue.Push(binary.NativeEndian.Uint64(event.RawSample), string(program))
+	}
+}
+
+// show quotes the name of the program, because a pod can choose it.
+func show(program string, found podsapi.ContainerMatch, origin podsapi.Origin) {
+	if origin == podsapi.OriginPod {
+		kind, workload := podsapi.Workload(found.Pod)
+		fmt.Printf(columns+"%q\n", kind+"/"+workload, found.Pod.Namespace+"/"+found.Pod.Name, nameOf(found.Container), program)
+	} else if origin == podsapi.OriginUnknown {
+		fmt.Printf(columns+"%q\n", "?", "?", "?", program)
 	}
 }
 

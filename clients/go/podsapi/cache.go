@@ -42,8 +42,15 @@ func StartCache(ctx context.Context, options Options) *Cache {
 
 // StartFilteredCache is like [StartCache], but the cache has only the selected pods.
 func StartFilteredCache(ctx context.Context, options Options, selector Selector) *Cache {
+	return startCache(ctx, options, selector, conditionFields)
+}
+
+func startCache(ctx context.Context, options Options, selector Selector, optionalFields ...string) *Cache {
 	c, w := newCache(), newWatch(options, selector, indexedFields()...)
-	w.mask, w.readsRule = withConditions(w.mask), true
+	for _, paths := range optionalFields {
+		w.mask = withOptional(w.mask, paths)
+	}
+	w.readsRule = true
 	go c.follow(ctx, w)
 	return c
 }

@@ -29,11 +29,13 @@ type Client struct {
 	mask        string
 	sockets     *sockets
 	connections map[string]*connection
+	pacer       pacer
 }
 
 // NewClient creates a client. The server need not run yet.
 func NewClient(options Options) (*Client, error) {
 	c := &Client{mask: options.mask(), sockets: options.sockets(), connections: map[string]*connection{}}
+	c.pacer.line = make(chan struct{}, 1)
 	// By default, gRPC would repeat an old error for up to two minutes after the server is back.
 	delays := backoff.DefaultConfig
 	delays.BaseDelay, delays.MaxDelay = firstRetry, time.Second
@@ -90,20 +92,12 @@ func IP(ip netip.Addr) Key { return Key{textField(7, canonical(ip).String())} }
 // pod, the error wraps [ErrNotFound]. If the server is replaced or restarts during the wait, the lookup continues at the
 // next server.
 //
-// At the server's rate limit, the lookup pauses for as long as the server asks, if the deadline of ctx allows that.
+// At the server's rate limit, the lookups of all goroutines take turns at that rate, if the deadline of ctx allows that.
 // Use a [Cache] for each packet or line of a log.
 func (c *Client) Lookup(ctx context.Context, key Key, wait time.Duration) (Match, error) {
-	ctx, err := withMetadata(ctx, c.mask, Selector{})
-	if err != nil {
-		return Match{}, err
-	}
-	wait = min(wait, time.Minute)
-	end := time.Now().Add(wait)
+	end := time.Now().Add(min(wait, time.Minute))
 	for interrupted := false; ; interrupted = true {
-		m, err := c.lookupOnce(ctx, key, wait)
-		for waitForRateLimit(ctx, err) {
-			m, err = c.lookupOnce(ctx, key, time.Until(end))
-		}
+		m, err := c.lookupUntil(ctx, key, end)
 		repeat := status.Code(err) == codes.Unavailable
 		if isStarting(err) {
 			repeat = interrupted
@@ -112,27 +106,19 @@ func (c *Client) Lookup(ctx context.Context, key Key, wait time.Duration) (Match
 			return m, err
 		}
 		sleep(ctx, min(2*firstRetry, time.Until(end)))
-		wait = time.Until(end)
 	}
 }
 
-// waitForRateLimit reports whether the error has a google.rpc.RetryInfo whose delay ends before the deadline. If so, it
-// waits for that delay.
-func waitForRateLimit(ctx context.Context, err error) bool {
-	for _, detail := range status.Convert(err).Proto().GetDetails() {
-		var encoded []byte
-		var seconds, nanos int
-		if !strings.HasSuffix(detail.TypeUrl, "/google.rpc.RetryInfo") || (fields{1: &encoded}).decode(detail.Value) != nil ||
-			(fields{1: &seconds, 2: &nanos}).decode(encoded) != nil {
-			continue
-		}
-		delay := time.Duration(seconds)*time.Second + time.Duration(nanos)
-		if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > delay {
-			sleep(ctx, delay)
-			return true
-		}
+// lookupUntil is like [Client.Lookup], but does not continue at the next server.
+func (c *Client) lookupUntil(ctx context.Context, key Key, end time.Time) (m Match, err error) {
+	if ctx, err = withMetadata(ctx, c.mask, Selector{}); err != nil {
+		return Match{}, err
 	}
-	return false
+	err = c.pacer.do(ctx, func() (err error) {
+		m, err = c.lookupOnce(ctx, key, time.Until(end))
+		return err
+	})
+	return m, err
 }
 
 // isStarting reports whether no server listens yet, or it is not ready. The code FailedPrecondition alone can also mean

@@ -46,7 +46,7 @@ func TestLookupFollowsTheSchema(t *testing.T) {
 		CgroupID(8):      `cgroup_id: 8`,
 		IP(address):      `pod_ip: "10.0.0.7"`,
 	} {
-		m := must(client.Lookup(t.Context(), key, 2*time.Second+3))
+		m := must(client.lookupOnce(t.Context(), key, 2*time.Second+3))
 		equal(t, strings.Join(strings.Fields(string(<-requests)), " "), want+" wait { seconds: 2 nanos: 3 }")
 		equal(t, m.ContainerID+" of "+show(m, true), "c of a main deleted released")
 	}

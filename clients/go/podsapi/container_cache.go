@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // ErrNoContainers means that the server is the kubelet, or an earlier release of pods-api.
@@ -24,8 +25,11 @@ var ErrNoContainers = status.Error(codes.Unimplemented,
 // A cgroup ID and a container ID are found for at least a minute after the container's removal. The kernel reuses the inodes of
 // namespaces, so these are found only while the container's first process runs, and not while the cache is stale.
 type ContainerCache struct {
-	pods     *Cache
-	resolver resolver
+	pods *Cache
+	// It is nil in a fake cache.
+	resolver *resolver
+	// Notifies waiting events of new containers and answers.
+	changed broadcast
 	// Guards the other fields. The watch writes them, and handlers take changes from their queues.
 	mutex  sync.RWMutex
 	store  containerStore
@@ -35,23 +39,25 @@ type ContainerCache struct {
 // StartContainerCache starts a cache, which follows the server until ctx ends. The fields of the options are those of
 // the pods. It is empty at first: see [ContainerCache.WaitForSync].
 func StartContainerCache(ctx context.Context, options Options) *ContainerCache {
-	c := newContainerCache(StartCache(ctx, options))
+	c := newContainerCache(startCache(ctx, options, Selector{}, conditionFields, imageFields))
 	client, err := NewClient(options)
 	if err != nil {
 		c.setHealth(err, true)
 		return c
 	}
-	c.resolver.client = client
+	logger := cmp.Or(options.Logger, slog.Default())
+	c.resolver = newResolver(client, &c.changed)
+	go c.resolver.run(ctx, logger)
 	go func() {
 		defer client.Close()
-		c.follow(ctx, client.sockets, cmp.Or(options.Logger, slog.Default()))
+		c.follow(ctx, client.sockets, logger)
 	}()
 	return c
 }
 
 func newContainerCache(pods *Cache) *ContainerCache {
 	return &ContainerCache{
-		pods: pods, store: newContainerStore(), resolver: resolver{answers: map[uint64]*answer{}},
+		pods: pods, store: newContainerStore(),
 		health: health{problem: errors.New("the server has not sent all containers yet"), replaced: make(chan struct{})},
 	}
 }
@@ -77,8 +83,15 @@ func (c *ContainerCache) List() []*Container {
 	return c.store.list()
 }
 
+// ContainersOf is like [ContainerCache.List], for one pod.
+func (c *ContainerCache) ContainersOf(pod types.UID) []*Container {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return sortedByID(appendContainers(nil, c.store.pods[pod]))
+}
+
 // ByCgroupID finds a container by a result of bpf_get_current_cgroup_id. An event can arrive before its container, so a
-// tracer calls [ContainerCache.Resolve] instead.
+// tracer uses an [EventQueue] instead.
 func (c *ContainerCache) ByCgroupID(id uint64) (ContainerMatch, bool) {
 	c.mutex.RLock()
 	defer c.mutex.RUnlock()
@@ -93,17 +106,26 @@ func (c *ContainerCache) ByID(id string) (ContainerMatch, bool) {
 }
 
 // ByMountNamespace finds a container by the inode number of its mount namespace.
+//
+// The key describes the present. A short container mostly never gets it, and the kernel reuses an inode at once, so an event
+// that is read late can find a wrong pod. Prefer the cgroup ID.
 func (c *ContainerCache) ByMountNamespace(inode uint64) (ContainerMatch, bool) {
 	return c.byNamespace(namespaceKey{mountNamespace, inode})
 }
 
 // ByNetworkNamespace finds a pod by the inode number of its network namespace. That of the node finds nothing.
+//
+// The key describes the present. A short container mostly never gets it, and the kernel reuses an inode at once, so an event
+// that is read late can find a wrong pod. Prefer the pod IP: see [Cache.ByIP].
 func (c *ContainerCache) ByNetworkNamespace(inode uint64) (ContainerMatch, bool) {
 	return c.byNamespace(namespaceKey{networkNamespace, inode})
 }
 
 // ByPIDNamespace finds a container by the inode number of its PID namespace, or only the pod if containers can share it.
 // That of the node finds nothing.
+//
+// The key describes the present. A short container mostly never gets it, and the kernel reuses an inode at once, so an event
+// that is read late can find a wrong pod. Prefer the cgroup ID.
 func (c *ContainerCache) ByPIDNamespace(inode uint64) (ContainerMatch, bool) {
 	return c.byNamespace(namespaceKey{pidNamespace, inode})
 }
@@ -194,6 +216,7 @@ func (c *ContainerCache) update(change func()) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	change()
+	c.changed.notify()
 }
 
 func (c *ContainerCache) currentHealth() health {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"k8s.io/apimachinery/pkg/types"
 )
 
 const (
@@ -25,6 +27,7 @@ type containerStore struct {
 	// By the first digits of the ID.
 	ids        map[string][]*slot
 	cgroups    map[uint64]*slot
+	pods       map[types.UID][]*slot
 	namespaces map[namespaceKey][]*slot
 	// The removed containers, and the cgroups that a container no longer has. The oldest come first.
 	ended  []ending
@@ -32,7 +35,10 @@ type containerStore struct {
 }
 
 // A slot has the newest state of a container.
-type slot struct{ *Container }
+type slot struct {
+	*Container
+	appeared time.Time
+}
 
 type namespaceKey struct {
 	kind  int
@@ -49,7 +55,7 @@ type ending struct {
 func newContainerStore() containerStore {
 	return containerStore{
 		ids: map[string][]*slot{}, cgroups: map[uint64]*slot{}, namespaces: map[namespaceKey][]*slot{},
-		queues: map[*containerQueue]struct{}{},
+		pods: map[types.UID][]*slot{}, queues: map[*containerQueue]struct{}{},
 	}
 }
 
@@ -79,16 +85,16 @@ func (s *containerStore) put(c *Container) {
 	s.evict()
 	own := s.find(c.ID)
 	if own == nil || own.ID != c.ID {
-		own = &slot{&Container{}}
+		own = &slot{&Container{}, time.Now()}
 		setSlot(s.ids, shorten(c.ID), own, true)
 	}
 	old := own.Container
 	if reflect.DeepEqual(old, c) {
 		return
 	}
-	s.setNamespaces(own, false)
+	s.index(own, false)
 	own.Container = c
-	s.setNamespaces(own, true)
+	s.index(own, true)
 	for _, id := range c.CgroupIDs {
 		s.cgroups[id] = own
 	}
@@ -105,7 +111,11 @@ func (s *containerStore) put(c *Container) {
 	}
 }
 
-func (s *containerStore) setNamespaces(own *slot, present bool) {
+// index adds or removes the keys that end with the container.
+func (s *containerStore) index(own *slot, present bool) {
+	if !own.Removed {
+		setSlot(s.pods, own.PodUID, own, present)
+	}
 	for kind, inode := range [...]uint64{own.MountNamespace, own.NetworkNamespace, own.PIDNamespace} {
 		if inode != 0 {
 			setSlot(s.namespaces, namespaceKey{kind, inode}, own, present)
@@ -137,15 +147,30 @@ func (s *containerStore) dropCgroup(id uint64, owner *slot) {
 
 // list returns the containers that are not removed, in the order of their IDs.
 func (s *containerStore) list() (containers []*Container) {
-	for _, slots := range s.ids {
-		for _, own := range slots {
-			if !own.Removed {
-				containers = append(containers, own.Container)
-			}
-		}
+	for _, slots := range s.pods {
+		containers = appendContainers(containers, slots)
 	}
+	return sortedByID(containers)
+}
+
+func appendContainers(containers []*Container, slots []*slot) []*Container {
+	for _, own := range slots {
+		containers = append(containers, own.Container)
+	}
+	return containers
+}
+
+func sortedByID(containers []*Container) []*Container {
 	slices.SortFunc(containers, func(a, b *Container) int { return strings.Compare(a.ID, b.ID) })
 	return containers
+}
+
+// mayBeSandbox reports whether a container without a name is the first of its pod. The runtime reports a sandbox only after it
+// has started.
+func (s *containerStore) mayBeSandbox(own *slot) bool {
+	return !slices.ContainsFunc(s.pods[own.PodUID], func(other *slot) bool {
+		return slices.Compare(other.CgroupIDs, own.CgroupIDs) < 0
+	})
 }
 
 // find returns the container with this ID, or else the only one whose ID begins with it.

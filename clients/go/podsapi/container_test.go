@@ -3,21 +3,17 @@
 package podsapi
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"net/netip"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/anypb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -101,39 +97,35 @@ func TestModelOfContainersHasNoWrongAnswer(t *testing.T) {
 	}
 }
 
-func TestResolveWaitsForTheRateLimitAndAsksOnce(t *testing.T) {
-	var lookups atomic.Int32
-	server := serveCalls(t, func(request []byte) ([]byte, error) {
-		if len(request) == 0 {
-			return nil, status.Error(codes.Unimplemented, "unknown service")
-		} else if lookups.Add(1) > 1 {
-			return nil, status.Error(codes.NotFound, "in no pod")
-		}
-		limited := status.New(codes.ResourceExhausted, "rejected by rate limit").Proto()
-		limited.Details = []*anypb.Any{{TypeUrl: "type.googleapis.com/google.rpc.RetryInfo", Value: []byte(textField(1, integerField(2, 1e6)))}}
-		return nil, status.ErrorProto(limited)
-	})
-	c := StartContainerCache(t.Context(), Options{Socket: server.socket})
-	equal(t, errors.Is(c.WaitForSync(t.Context()), ErrNoContainers), true)
-	var callers sync.WaitGroup
-	for range 10 {
-		callers.Go(func() {
-			if _, ok, err := c.Resolve(context.Background(), 7); ok || err != nil {
-				t.Error(ok, err)
-			}
-		})
+func TestKubeletHasNoContainers(t *testing.T) {
+	server := serveCalls(t, func([]byte) ([]byte, error) { return nil, status.Error(codes.Unimplemented, "unknown service") })
+	equal(t, errors.Is(StartContainerCache(t.Context(), Options{Socket: server.socket}).WaitForSync(t.Context()), ErrNoContainers), true)
+}
+
+func TestPodHasItsContainersAndEachItsImage(t *testing.T) {
+	pod := podWithUID("web")
+	pod.Spec.Containers, pod.Spec.InitContainers = []corev1.Container{{Name: "a", Image: "a:1"}}, []corev1.Container{{Name: "b", Image: "b:1"}}
+	pods, _ := NewFakeCache(pod)
+	c, writer := NewFakeContainerCache(pods, Container{ID: "2", PodUID: "web", Name: "b"}, Container{ID: "1", PodUID: "web", Name: "a"},
+		Container{ID: "0", PodUID: "web", Sandbox: true}, Container{ID: "3", PodUID: "web", Name: "a"}, Container{ID: "4", PodUID: "other"})
+	writer.Remove("3")
+	var images []string
+	for _, container := range c.ContainersOf("web") {
+		found, _ := c.ByID(container.ID)
+		images = append(images, found.Image())
 	}
-	callers.Wait()
-	equal(t, lookups.Load(), 2)
+	equal(t, fmt.Sprintf("%q", images), `["" "a:1" "b:1"]`)
 }
 
 func TestWorkloadFollowsTheNamesOfControllers(t *testing.T) {
 	for _, c := range [][3]string{
 		{"ReplicaSet", "web-5d", "Deployment web"}, {"ReplicaSet", "web-2", "ReplicaSet web-2"}, {"Node", "n", "Pod p"},
 		{"Job", "a-b-29977200", "CronJob a-b"}, {"Job", "a-20261231", "Job a-20261231"}, {"StatefulSet", "db", "StatefulSet db"},
+		{"ReplicaSet", "shop-7c", "Rollout shop"}, {"ReplicationController", "api-3", "DeploymentConfig api"},
+		{"ReplicationController", "db-3", "ReplicationController db-3"},
 	} {
 		pod, isController := podWithUID("p"), true
-		pod.Labels = map[string]string{"pod-template-hash": "5d"}
+		pod.Labels = map[string]string{"pod-template-hash": "5d", "rollouts-pod-template-hash": "7c", "deploymentconfig": "api"}
 		pod.OwnerReferences = []metav1.OwnerReference{{Kind: c[0], Name: c[1], Controller: &isController}}
 		kind, name := Workload(pod)
 		equal(t, kind+" "+name, c[2])

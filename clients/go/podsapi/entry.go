@@ -50,10 +50,13 @@ func indexedFields() []string {
 	return paths
 }
 
-// withConditions adds the paths that show a lost sandbox, if the mask has room for them.
-func withConditions(mask string) string {
+// The paths that show a lost sandbox.
+const conditionFields = "status.conditions.type,status.conditions.status"
+
+// withOptional adds paths to a mask if it has room for them.
+func withOptional(mask, paths string) string {
 	const maxPaths = 64
-	if longer := mask + ",status.conditions.type,status.conditions.status"; mask != "" && strings.Count(longer, ",") < maxPaths {
+	if longer := mask + "," + paths; mask != "" && strings.Count(longer, ",") < maxPaths {
 		return longer
 	}
 	return mask

@@ -83,6 +83,13 @@ func hiddenBy(rule string) hiddenFields {
 	return hidden
 }
 
+// allowsLookup reads a rule such as "gid=990,methods=list+watch". Without a rule, the server explains the refusal itself.
+func allowsLookup(rule string) bool {
+	_, rest, restricted := strings.Cut(quotedKey.ReplaceAllString(rule, ""), "methods=")
+	methods, _, _ := strings.Cut(rest, ",")
+	return !restricted || strings.Contains(methods, "lookup")
+}
+
 func (h hiddenFields) disable(index Index) bool { return h.byIndex[index] != "" }
 
 func (h hiddenFields) check(index Index) error {

@@ -28,7 +28,7 @@ func TestCacheResumesOrReplacesItsPodsAtOnce(t *testing.T) {
 	// The two paths of the conditions do not take the caller's room.
 	equal(t, strings.Count(call.metadata("x-kubernetes-fieldmask"), ","), 64-45+2)
 	full := strings.Repeat("a,", 62) + "a"
-	equal(t, withConditions(full), full)
+	equal(t, withOptional(full, conditionFields), full)
 	call.SendMsg([]byte(integerField(1, eventAdded) + textField(2, "no pod")))
 	call.sync(5, pod("a"), pod("b"))
 	equal(t, c.WaitForSync(t.Context()), nil)

@@ -50,9 +50,16 @@ impl Cache {
     /// Outside of a tokio runtime.
     #[must_use]
     pub fn start(options: Options) -> Self {
+        Self::start_with(options, &[CONDITIONS])
+    }
+
+    /// Adds each group of paths to the field mask, if that has room for it.
+    pub(crate) fn start_with(options: Options, optional_fields: &[&str]) -> Self {
         let (cache, writer) = Self::without_task();
-        let events = Watch::new(options.and_fields(&indexed_fields()).and_optional_fields(CONDITIONS))
-            .with_hidden_fields();
+        let options = options.and_fields(&indexed_fields());
+        let options =
+            optional_fields.iter().fold(options, |options, paths| options.and_optional_fields(paths));
+        let events = Watch::new(options).with_hidden_fields();
         tokio::spawn(async move {
             tokio::select! {
                 () = writer.problem.closed() => {}

@@ -10,12 +10,12 @@ use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::podsapi::v1::{LookupRequest, NamespacedName, WhoAmIRequest, lookup_request};
 use prost::Message as _;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-use tonic_types::StatusExt as _;
 
 use crate::connector::{Connector, Purpose};
+use crate::pacer::Pacer;
 use crate::{Error, Match, Options, Pod};
 
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
@@ -56,6 +56,7 @@ pub struct Client {
     connector: Arc<Connector>,
     /// Calls wait at this lock while one of them connects.
     channel: Arc<Mutex<Option<Channel>>>,
+    pacer: Arc<Pacer>,
 }
 
 impl Client {
@@ -65,6 +66,7 @@ impl Client {
             connector: Arc::new(Connector::new(&options, Purpose::Calls)),
             options: Arc::new(options),
             channel: Arc::default(),
+            pacer: Arc::default(),
         }
     }
 
@@ -72,7 +74,7 @@ impl Client {
     ///
     /// If the server is replaced or restarts during the wait, the lookup continues at the next server.
     ///
-    /// At the server's rate limit, the lookup pauses for as long as the server asks.
+    /// At the server's rate limit, the lookups of all clones take turns at that rate.
     /// Use a [`Cache`](crate::Cache) for each packet or line of a log.
     ///
     /// # Errors
@@ -82,13 +84,7 @@ impl Client {
         let end = Instant::now() + wait.min(LONGEST_WAIT);
         let mut was_interrupted = false;
         loop {
-            let found = self.lookup_once(key, end - Instant::now()).await;
-            if let Err(Error::Call(status)) = &found
-                && let Some(delay) = status.get_details_retry_info().and_then(|info| info.retry_delay)
-            {
-                sleep(delay).await;
-                continue;
-            }
+            let found = self.lookup_until(key, end).await.map(Result::ok);
             match &found {
                 _ if Instant::now() >= end => return found,
                 Err(error) if is_interruption(error) => was_interrupted = true,
@@ -99,17 +95,26 @@ impl Client {
         }
     }
 
-    async fn lookup_once(&self, key: Key<'_>, wait: Duration) -> Result<Option<Match>, Error> {
+    /// Like [`Client::lookup`], but does not continue at the next server. Without a pod, returns the server's reason.
+    pub(crate) async fn lookup_until(
+        &self,
+        key: Key<'_>,
+        end: Instant,
+    ) -> Result<Result<Match, Status>, Error> {
+        self.pacer.run(|| self.lookup_once(key, end - Instant::now())).await
+    }
+
+    async fn lookup_once(&self, key: Key<'_>, wait: Duration) -> Result<Result<Match, Status>, Error> {
         let request =
             self.options.request(LookupRequest { key: Some(encode(key)), wait: wait.try_into().ok() })?;
         let found = match self.node().await?.lookup(request).await {
             Ok(found) => found.into_inner(),
-            Err(status) if status.code() == Code::NotFound => return Ok(None),
+            Err(status) if status.code() == Code::NotFound => return Ok(Err(status)),
             Err(status) => return Err(self.fail(status).await),
         };
         let pod = Pod::decode(found.pod).map_err(|error| Error::Call(Status::internal(error.to_string())))?;
         let optional = |text: String| (!text.is_empty()).then(|| text.into());
-        Ok(Some(Match {
+        Ok(Ok(Match {
             pod: Arc::new(pod),
             container_id: optional(found.container_id),
             container_name: optional(found.container_name),

@@ -1,6 +1,8 @@
 //! The reading side of a cache of containers.
 
 mod changes;
+mod event_queue;
+mod origin;
 mod resolver;
 mod store;
 #[cfg(test)]
@@ -13,11 +15,17 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 pub use self::changes::{ContainerChange, ContainerChanges};
+pub use self::event_queue::EventQueue;
+pub use self::origin::Origin;
 use self::resolver::Resolver;
 use self::store::{ContainerStore, NamespaceKind, StoredContainer};
 pub(crate) use self::writer::StoreWriter;
-use crate::entry::without_scheme;
+use crate::entry::{CONDITIONS, without_scheme};
 use crate::{Cache, Client, Container, Error, Options, Pod, cache};
+
+/// The paths that [`ContainerMatch::image`] needs.
+const IMAGES: &str = "spec.containers.name,spec.containers.image,spec.initContainers.name,spec.initContainers.image,\
+    spec.ephemeralContainers.name,spec.ephemeralContainers.image";
 
 /// Finds containers and their pods by the keys that the kernel has. Clones share them. The methods that begin with `by`
 /// allocate nothing.
@@ -31,6 +39,8 @@ pub struct ContainerCache {
     store: Arc<RwLock<ContainerStore>>,
     /// The task sends why the cache is stale, also after each change. It ends when the last receiver is dropped.
     problem: watch::Receiver<Option<Error>>,
+    /// The task and the resolver notify waiting events of new containers and answers.
+    changed: watch::Sender<()>,
     /// `None` in a fake cache.
     resolver: Option<Arc<Resolver>>,
     /// Keeps the channel open in a fake cache, which has no task.
@@ -49,6 +59,18 @@ pub struct ContainerMatch {
     pub is_removed: bool,
 }
 
+impl ContainerMatch {
+    /// The container's image, as the pod's spec names it. `None` for a sandbox, and until the container has its name. The cache
+    /// adds the six fields for it to a field mask that has room for them.
+    pub fn image(&self) -> Option<&str> {
+        let (name, spec) = (Some(&*self.container.as_ref()?.name), self.pod.spec.as_ref()?);
+        let lasting = spec.containers.iter().chain(&spec.init_containers).map(|it| (&it.name, &it.image));
+        let ephemeral = spec.ephemeral_containers.iter().flat_map(|it| &it.ephemeral_container_common);
+        let mut images = lasting.chain(ephemeral.map(|it| (&it.name, &it.image)));
+        images.find(|(other, _)| other.as_deref() == name)?.1.as_deref()
+    }
+}
+
 impl ContainerCache {
     /// Starts a cache, which follows the server until all its clones and streams are dropped. It ignores the namespace and
     /// the labels of the options, and their fields are those of the pods. It is empty at first: see
@@ -60,8 +82,8 @@ impl ContainerCache {
     #[must_use]
     pub fn start(options: Options) -> Self {
         let options = options.namespace("").labels("");
-        let (cache, writer) = Self::without_task(Cache::start(options.clone()));
-        let resolver = Some(Arc::new(Resolver::new(Client::new(options.clone()))));
+        let (cache, writer) = Self::without_task(Cache::start_with(options.clone(), &[CONDITIONS, IMAGES]));
+        let resolver = Some(Arc::new(Resolver::start(Client::new(options.clone()), cache.changed.clone())));
         tokio::spawn(async move {
             tokio::select! {
                 () = writer.problem.closed() => {}
@@ -73,8 +95,10 @@ impl ContainerCache {
 
     pub(crate) fn without_task(pods: Cache) -> (Self, StoreWriter) {
         let (sender, problem) = watch::channel(Some(Error::NotSynced));
-        let writer = StoreWriter { store: Arc::default(), problem: sender.clone() };
-        (Self { pods, store: writer.store.clone(), problem, resolver: None, _sender: Some(sender) }, writer)
+        let writer =
+            StoreWriter { store: Arc::default(), problem: sender.clone(), changed: watch::Sender::new(()) };
+        let (store, changed) = (writer.store.clone(), writer.changed.clone());
+        (Self { pods, store, problem, changed, resolver: None, _sender: Some(sender) }, writer)
     }
 
     /// The cache of pods that this one uses.
@@ -103,34 +127,18 @@ impl ContainerCache {
         self.read().list().collect()
     }
 
+    /// Like [`list`](Self::list), for the pod with this UID.
+    pub fn containers_of(&self, pod_uid: &str) -> Vec<Arc<Container>> {
+        self.read().of_pod(pod_uid).cloned().collect()
+    }
+
     /// Returns a stream with [`ContainerChange::Updated`] for each container, and then with the changes.
     pub fn changes(&self) -> ContainerChanges {
         ContainerChanges::new(self.clone())
     }
 
-    /// Finds the container of an event by its cgroup ID. Returns `None` for a cgroup outside of the node's pods.
-    ///
-    /// It reads the cache. If that lacks the cgroup, its pod or the container's name, it asks the server once, which can
-    /// take two seconds. It remembers the answer, so further events of the host need no call either.
-    ///
-    /// # Errors
-    ///
-    /// The cache lacks the cgroup, and [`Client::lookup`] fails.
-    pub async fn resolve(&self, cgroup_id: u64) -> Result<Option<ContainerMatch>, Error> {
-        let is_named = |found: &Option<ContainerMatch>| {
-            found.iter().flat_map(|found| &found.container).any(|it| it.sandbox || !it.name.is_empty())
-        };
-        let cached = self.by_cgroup_id(cgroup_id);
-        let Some(resolver) = self.resolver.as_ref().filter(|_| !is_named(&cached)) else { return Ok(cached) };
-        let answer = resolver.ask(cgroup_id).await;
-        match self.by_cgroup_id(cgroup_id) {
-            cached @ Some(_) if is_named(&cached) || !answer.as_ref().is_ok_and(is_named) => Ok(cached),
-            _ => answer,
-        }
-    }
-
     /// Finds a container by a result of `bpf_get_current_cgroup_id`. An event can arrive before its container, so a tracer
-    /// calls [`resolve`](Self::resolve) instead.
+    /// uses an [`EventQueue`] instead.
     pub fn by_cgroup_id(&self, id: u64) -> Option<ContainerMatch> {
         self.with_pod(self.read().by_cgroup(id)?, false)
     }
@@ -141,17 +149,26 @@ impl ContainerCache {
     }
 
     /// Finds a container by the inode number of its mount namespace.
+    ///
+    /// The key describes the present. A short container mostly never gets it, and the kernel reuses an inode at once, so an
+    /// event that is read late can find a wrong pod. Prefer the cgroup ID.
     pub fn by_mount_namespace(&self, inode: u64) -> Option<ContainerMatch> {
         self.by_namespace(NamespaceKind::Mount, inode)
     }
 
     /// Finds a pod by the inode number of its network namespace. That of the node finds nothing.
+    ///
+    /// The key describes the present. A short container mostly never gets it, and the kernel reuses an inode at once, so an
+    /// event that is read late can find a wrong pod. Prefer the pod IP: see [`Cache::by_ip`].
     pub fn by_network_namespace(&self, inode: u64) -> Option<ContainerMatch> {
         self.by_namespace(NamespaceKind::Network, inode)
     }
 
     /// Finds a container by the inode number of its PID namespace, or only the pod if containers can share it. That of the
     /// node finds nothing.
+    ///
+    /// The key describes the present. A short container mostly never gets it, and the kernel reuses an inode at once, so an
+    /// event that is read late can find a wrong pod. Prefer the cgroup ID.
     pub fn by_pid_namespace(&self, inode: u64) -> Option<ContainerMatch> {
         self.by_namespace(NamespaceKind::Pid, inode)
     }

@@ -48,6 +48,9 @@ pub enum Error {
         "the server is the kubelet or an older pods-api, and has no stream of containers; install pods-api 0.5.0 or later"
     )]
     NoContainers,
+    /// It is not known whether a cgroup belongs to a pod. See [`Origin::Unknown`](crate::Origin::Unknown).
+    #[error("the cgroup is not known; it may have been removed before the server saw it")]
+    UnknownCgroup,
 }
 
 impl Error {
@@ -63,7 +66,7 @@ impl Error {
                 Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented
             ),
             Self::Unsupported | Self::NoContainers | Self::HiddenFields { .. } => true,
-            Self::NotSynced | Self::OnlyStaticPods => false,
+            Self::NotSynced | Self::OnlyStaticPods | Self::UnknownCgroup => false,
         }
     }
 }

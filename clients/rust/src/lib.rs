@@ -2,6 +2,7 @@
 //!
 //! - A [`Cache`] keeps the pods in memory, finds them by UID, name, container ID and address, and reports their
 //!   [`Changes`].
+//! - A [`ContainerCache`] finds the container of a kernel event, and an [`EventQueue`] does so without ever waiting.
 //! - A [`Client`] asks the server what only the server knows, such as the pod of a process.
 //! - A [`Watch`] has the events behind a cache, for an agent that needs every event or stores the pods in its own way.
 //! - [`fake`] has a cache that a unit test fills and changes.
@@ -21,7 +22,8 @@
 //!
 //! # Features
 //!
-//! [`Pod`] is generated from the protobuf schema of Kubernetes. Two features add conversions to [`PodExt`]:
+//! [`Pod`] is generated from the protobuf schema of Kubernetes. It never gains a field, because that would break code which
+//! constructs one. For fields of a later Kubernetes, decode the bytes of the gRPC API with your own types. Two features add conversions to [`PodExt`]:
 //!
 //! - `k8s-openapi` adds `to_openapi`, which returns the `Pod` of k8s-openapi 0.29. As with kube-rs, the agent selects the
 //!   version of Kubernetes with a feature of that crate.
@@ -47,6 +49,7 @@ pub mod fake;
 mod json;
 mod kubelet;
 mod options;
+mod pacer;
 mod pod;
 mod rule;
 mod selector;
@@ -57,7 +60,7 @@ mod writer;
 pub use cache::{Cache, Changes};
 pub use changes::Change;
 pub use client::{Client, Identity, Key};
-pub use containers::{ContainerCache, ContainerChange, ContainerChanges, ContainerMatch};
+pub use containers::{ContainerCache, ContainerChange, ContainerChanges, ContainerMatch, EventQueue, Origin};
 pub use error::Error;
 pub use options::Options;
 pub use pod::{Match, PodExt};

@@ -52,8 +52,8 @@ pub trait PodExt: sealed::Sealed {
     /// The kind and the name of what runs the pod, such as `Deployment` and `web`. A pod without a controller, and a static
     /// pod, is its own workload. Needs the fields `metadata.ownerReferences` and `metadata.labels`.
     ///
-    /// It asks no server, but follows the names that controllers give. So it takes every Job whose name ends with eight
-    /// digits that could be a recent time for one of a CronJob.
+    /// It asks no server, but follows the names that controllers give, also those of Argo Rollouts and OpenShift. So it
+    /// takes every Job whose name ends with eight digits that could be a recent time for one of a CronJob.
     fn workload(&self) -> (&str, &str);
 
     /// Converts the pod to the JSON of the Kubernetes API. Needs the feature `json`.
@@ -101,9 +101,17 @@ impl PodExt for Pod {
         let Some(owner) = owners.find(|owner| owner.controller() && owner.kind() != "Node") else {
             return ("Pod", self.name());
         };
-        let hash = self.labels().get("pod-template-hash").map(String::as_str);
+        let has_label = |key, value| self.labels().get(key).is_some_and(|actual| actual == value);
         match (owner.kind(), owner.name().rsplit_once('-')) {
-            ("ReplicaSet", Some((name, suffix))) if Some(suffix) == hash => ("Deployment", name),
+            ("ReplicaSet", Some((name, hash))) if has_label("pod-template-hash", hash) => {
+                ("Deployment", name)
+            }
+            ("ReplicaSet", Some((name, hash))) if has_label("rollouts-pod-template-hash", hash) => {
+                ("Rollout", name)
+            }
+            ("ReplicationController", Some((name, _))) if has_label("deploymentconfig", name) => {
+                ("DeploymentConfig", name)
+            }
             // The time is in minutes since 1970. A date such as 20261231 is lower.
             ("Job", Some((name, time))) if matches!(time.parse(), Ok(26_000_000..100_000_000)) => {
                 ("CronJob", name)

@@ -46,8 +46,7 @@ pub(crate) struct HiddenFields {
 impl HiddenFields {
     /// Reads a rule such as `gid=990,fields=metadata+status.podIPs,namespaces=shop`.
     pub(crate) fn of_rule(rule: &str) -> Self {
-        // Keys of maps are in backquotes, and can contain any separator. No index needs them.
-        let rule: String = rule.split('`').step_by(2).collect();
+        let rule = without_keys(rule);
         let Some((_, rest)) = rule.split_once("fields=") else { return Self::default() };
         let paths = rest.split([',', '+']).take_while(|path| !path.contains('='));
         let prefixes: Vec<_> = paths.map(|path| format!("{}.", path.trim()).replace("*.", "")).collect();
@@ -61,6 +60,18 @@ impl HiddenFields {
     pub(crate) fn of(&self, index: Index) -> &[&'static str] {
         &self.by_index[index as usize]
     }
+}
+
+/// Reads a rule such as `gid=990,methods=list+watch`. Without a rule, the server explains the refusal itself.
+pub(crate) fn allows_lookup(rule: &str) -> bool {
+    let rule = without_keys(rule);
+    rule.split_once("methods=")
+        .is_none_or(|(_, rest)| rest.split(',').take(1).any(|methods| methods.contains("lookup")))
+}
+
+/// Keys of maps are in backquotes, and can contain any separator. No index needs them.
+fn without_keys(rule: &str) -> String {
+    rule.split('`').step_by(2).collect()
 }
 
 #[cfg(test)]

@@ -40,6 +40,12 @@ func main() {
 			err = pods.CheckIndex(podsapi.IndexContainerID)
 		case "await":
 			found, err = client.Lookup(ctx, podsapi.Name("default", key), time.Minute)
+		case "cgroup":
+			id, _ := strconv.ParseUint(key, 10, 64)
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			_, isOfPod, err := podsapi.StartContainerCache(ctx, options).Resolve(ctx, id)
+			return isOfPod, err
 		case "pid":
 			pid, _ := strconv.Atoi(key)
 			found, err = client.Lookup(ctx, podsapi.PID(int32(pid)), 0)

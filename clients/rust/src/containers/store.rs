@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 use super::changes::ContainerQueue;
 use crate::Container;
@@ -19,6 +20,8 @@ pub(super) struct ContainerStore {
     ids: BTreeMap<String, StoredContainer>,
     /// A cgroup that its container no longer has keeps the last state that had it.
     cgroups: HashMap<u64, StoredContainer>,
+    /// By the UID of the pod and the ID: when each container that is not removed has appeared.
+    pods: HashMap<String, BTreeMap<String, Instant>>,
     namespaces: HashMap<(NamespaceKind, u64), Vec<StoredContainer>>,
     /// The states that are removed, or that had cgroups which the next one lacks. The oldest come first.
     ended: VecDeque<(Instant, StoredContainer)>,
@@ -59,17 +62,25 @@ impl ContainerStore {
 
     pub(super) fn put(&mut self, new: &StoredContainer, now: Instant) {
         self.evict(now);
-        let Container { id, cgroup_ids, .. } = &*new.container;
+        let Container { id, cgroup_ids, pod_uid, .. } = &*new.container;
         if self.ids.get(id) == Some(new) {
             return;
         }
+        let mut appeared = now;
         if let Some(old) = self.ids.insert(id.clone(), new.clone()) {
+            if let Some((uid, mut containers)) = self.pods.remove_entry(&old.container.pod_uid) {
+                appeared = containers.remove(id).unwrap_or(now);
+                self.pods.extend((!containers.is_empty()).then_some((uid, containers)));
+            }
             for key in namespaces(&old.container) {
                 let mut members = self.namespaces.remove(&key).unwrap_or_default();
                 members.retain(|member| member.container.id != *id);
                 self.namespaces.extend((!members.is_empty()).then_some((key, members)));
             }
             self.ended.extend((!cgroup_ids.starts_with(&old.container.cgroup_ids)).then_some((now, old)));
+        }
+        if !new.is_removed {
+            self.pods.entry(pod_uid.clone()).or_default().insert(id.clone(), appeared);
         }
         namespaces(&new.container).for_each(|key| self.namespaces.entry(key).or_default().push(new.clone()));
         self.cgroups.extend(cgroup_ids.iter().map(|id| (*id, new.clone())));
@@ -98,6 +109,18 @@ impl ContainerStore {
 
     pub(super) fn list(&self) -> impl Iterator<Item = Arc<Container>> {
         self.ids.values().filter(|stored| !stored.is_removed).map(|stored| stored.container.clone())
+    }
+
+    pub(super) fn of_pod(&self, uid: &str) -> impl Iterator<Item = &Arc<Container>> {
+        let ids = self.pods.get(uid).into_iter().flat_map(BTreeMap::keys);
+        ids.filter_map(|id| Some(&self.ids.get(id)?.container))
+    }
+
+    /// When a container has appeared. `None` if it is removed, or if it is the first of its pod and so may be the sandbox,
+    /// which the runtime reports only after it has started.
+    pub(super) fn appeared_after_sandbox(&self, container: &Container) -> Option<Instant> {
+        let is_later = self.of_pod(&container.pod_uid).any(|other| other.cgroup_ids < container.cgroup_ids);
+        self.pods.get(&container.pod_uid)?.get(&container.id).copied().filter(|_| is_later)
     }
 
     pub(super) fn by_cgroup(&self, id: u64) -> Option<&StoredContainer> {

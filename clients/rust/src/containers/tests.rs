@@ -4,6 +4,7 @@ use super::*;
 use crate::PodExt as _;
 use crate::entry::RETENTION;
 use crate::fake::{self, PodBuilder};
+use crate::k8s::io::api::core::v1;
 use crate::k8s::io::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 fn pods() -> Cache {
@@ -40,11 +41,30 @@ fn key_names_only_what_it_identifies() {
     assert_eq!([cache.by_pid_namespace(4), cache.by_mount_namespace(3)].map(named), ["web", ""]);
 }
 
+#[test]
+fn pod_has_its_containers_and_each_its_image() {
+    let mut pod = PodBuilder::new("shop", "web").uid("web").build();
+    let of_spec = |name: &str| v1::Container {
+        name: Some(name.into()),
+        image: Some(format!("{name}:1")),
+        ..Default::default()
+    };
+    let spec = pod.spec.get_or_insert_default();
+    (spec.containers, spec.init_containers) = (vec![of_spec("a")], vec![of_spec("b")]);
+    let containers =
+        [("2", "web", "b"), ("1", "web", "a"), ("0", "web", ""), ("3", "web", "a"), ("4", "other", "a")];
+    let containers = containers.map(|(id, pod, name)| container(id, pod, name, [0; 3]));
+    let (cache, writer) = fake::container_cache(fake::cache([pod]).0, containers);
+    writer.remove("3");
+    let found: Vec<_> = cache.containers_of("web").iter().filter_map(|it| cache.by_id(&it.id)).collect();
+    assert_eq!(found.iter().map(ContainerMatch::image).collect::<Vec<_>>(), [None, Some("a:1"), Some("b:1")]);
+}
+
 /// The model reuses five inodes at once, and loses the events while it is disconnected.
 #[test]
 fn model_of_containers_has_no_wrong_answer() {
     for seed in 0..20 {
-        let (mut random, mut now) = (fastrand::Rng::with_seed(seed), Instant::now());
+        let (mut random, mut now) = (fastrand::Rng::with_seed(seed), tokio::time::Instant::now());
         let (cache, writer) = ContainerCache::without_task(pods());
         let (mut changes, mut handled) = (cache.changes(), BTreeSet::new());
         let (mut running, mut last_seen) = (BTreeMap::new(), BTreeMap::new());
@@ -100,11 +120,16 @@ fn workload_follows_the_names_of_controllers() {
         ("ReplicaSet", "web-2", ("ReplicaSet", "web-2")),
         ("Job", "a-b-29977200", ("CronJob", "a-b")),
         ("Job", "a-20261231", ("Job", "a-20261231")),
+        ("ReplicaSet", "shop-7c", ("Rollout", "shop")),
+        ("ReplicationController", "api-3", ("DeploymentConfig", "api")),
+        ("ReplicationController", "db-3", ("ReplicationController", "db-3")),
         ("Node", "n", ("Pod", "p")),
     ] {
         let mut pod = PodBuilder::new("shop", "p").build();
         let metadata = pod.metadata.as_mut().unwrap();
-        metadata.labels.insert("pod-template-hash".into(), "5d".into());
+        let labels =
+            [("pod-template-hash", "5d"), ("rollouts-pod-template-hash", "7c"), ("deploymentconfig", "api")];
+        metadata.labels.extend(labels.map(|(key, value)| (key.into(), value.into())));
         let owner = OwnerReference {
             kind: Some(kind.into()),
             name: Some(name.into()),

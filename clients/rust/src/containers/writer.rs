@@ -2,13 +2,13 @@
 
 use std::convert::Infallible;
 use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Instant;
 
 use backon::BackoffBuilder as _;
 use pods_api_proto::podsapi::v1::WatchContainersRequest;
 use pods_api_proto::podsapi::v1::container_event::Type;
 use pods_api_proto::podsapi::v1::containers_client::ContainersClient;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
@@ -21,6 +21,7 @@ use crate::{Container, Error, Options};
 pub(crate) struct StoreWriter {
     pub(super) store: Arc<RwLock<ContainerStore>>,
     pub(crate) problem: watch::Sender<Option<Error>>,
+    pub(super) changed: watch::Sender<()>,
 }
 
 impl StoreWriter {
@@ -38,6 +39,7 @@ impl StoreWriter {
     pub(super) fn change(&self, change: impl FnOnce(&mut ContainerStore)) {
         change(&mut self.store.write().unwrap_or_else(PoisonError::into_inner));
         self.problem.send_if_modified(|problem| !problem.as_ref().is_some_and(Error::is_refusal));
+        self.changed.send_replace(());
     }
 
     pub(super) async fn follow(&self, options: &Options) {
