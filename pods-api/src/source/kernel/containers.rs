@@ -4,6 +4,7 @@
 //! delay exits.
 
 mod first_process;
+mod namespace_checks;
 mod tracker;
 
 use std::io;
@@ -66,7 +67,7 @@ fn run(hub: &ContainerHub, locator: &Locator, view: &KernelView, store: &PodStor
             }
             _ => tracker = ContainerTracker::default(),
         }
-        match tracker.next_retry() {
+        match tracker.next_due() {
             Some(due) => thread::park_timeout(due.saturating_duration_since(Instant::now())),
             None => thread::park(),
         }
@@ -84,5 +85,13 @@ impl ContainerFacts for Locator {
 
     fn read_again(&self, process: &FirstProcess) -> Option<FirstProcess> {
         process.read_again()
+    }
+
+    fn has_stayed(&self, process: &FirstProcess) -> bool {
+        process.has_stayed()
+    }
+
+    fn is_privileged(&self, process: &FirstProcess) -> bool {
+        process.is_privileged()
     }
 }

@@ -8,6 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use procfs::process::{Process, Stat, StatFlags};
+use rustix::thread::CapabilitySet;
 
 use crate::pod::Pid;
 
@@ -45,6 +46,18 @@ impl FirstProcess {
         let process = Process::new(self.pid.as_raw()).ok()?;
         let stat = process.stat().ok().filter(|stat| stat.starttime == self.started && is_running(stat))?;
         if namespaces == self.namespaces.map(Some) { Some(*self) } else { Self::read(&process, &stat) }
+    }
+
+    /// Whether the process is still in its mount and network namespace. It cannot leave its PID namespace.
+    pub(super) fn has_stayed(&self) -> bool {
+        let mut own = NAMESPACES.into_iter().zip(self.namespaces).take(2).filter(|(_, inode)| *inode != 0);
+        own.all(|(kind, inode)| namespace_of(self.pid.as_raw(), kind) == Some(inode))
+    }
+
+    /// Whether the process can get the capability to change its namespaces. Others need a new user namespace for that.
+    pub(super) fn is_privileged(&self) -> bool {
+        let status = Process::new(self.pid.as_raw()).and_then(|process| process.status());
+        status.is_ok_and(|status| status.capbnd.is_none_or(|set| set & CapabilitySet::SYS_ADMIN.bits() != 0))
     }
 
     /// Reads the namespaces of a process. `None` if it has ended.

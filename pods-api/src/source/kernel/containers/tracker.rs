@@ -10,6 +10,7 @@ use pods_api_proto::podsapi::v1::ContainerEvent;
 use pods_api_proto::podsapi::v1::container_event::Type;
 
 use super::first_process::FirstProcess;
+use super::namespace_checks::NamespaceChecks;
 use crate::pod::{CgroupId, ContainerId, PodUid, Record, Snapshot};
 use crate::source::kernel::cgroups::{PodCgroup, PodCgroups};
 use crate::source::kernel::view::KernelTables;
@@ -30,6 +31,10 @@ pub(super) trait ContainerFacts {
     fn find_process(&self, cgroups: &[&PodCgroup]) -> Option<FirstProcess>;
     /// See [`FirstProcess::read_again`].
     fn read_again(&self, process: &FirstProcess) -> Option<FirstProcess>;
+    /// See [`FirstProcess::has_stayed`].
+    fn has_stayed(&self, process: &FirstProcess) -> bool;
+    /// See [`FirstProcess::is_privileged`].
+    fn is_privileged(&self, process: &FirstProcess) -> bool;
 }
 
 #[derive(Default)]
@@ -40,6 +45,7 @@ pub(super) struct ContainerTracker {
     /// The containers of each pod, and under `None` those whose pod is not certain.
     by_pod: BTreeSet<(Option<PodUid>, ContainerId)>,
     retries: BTreeSet<(Instant, ContainerId)>,
+    checks: NamespaceChecks,
     hasher: RandomState,
 }
 
@@ -78,9 +84,15 @@ impl ContainerTracker {
                 self.by_pod.range((pod.clone(), ContainerId::from(""))..).take_while(|(of, _)| *of == pod);
             due.extend(of_pod.map(|(_, id)| id.clone()));
         }
-        while self.next_retry().is_some_and(|at| at <= now) {
+        while self.retries.first().is_some_and(|(at, _)| *at <= now) {
             due.extend(self.retries.pop_first().map(|(_, id)| id));
         }
+        let process = |id: &ContainerId| match &self.containers.get(id)?.process {
+            ProcessState::Running(process) => Some(process),
+            _ => None,
+        };
+        let checked = self.checks.take_due(now, |id| process(id).is_some_and(|it| facts.is_privileged(it)));
+        due.extend(checked.into_iter().filter(|id| !process(id).is_some_and(|it| facts.has_stayed(it))));
         let mut changes = Vec::new();
         for id in due {
             let Some(mut container) = self.containers.remove(&id) else { continue };
@@ -93,6 +105,10 @@ impl ContainerTracker {
                 changes.push((id.clone(), Some(event.clone())));
                 container.sent = sent;
             }
+            // The program of a sandbox only sleeps.
+            let is_sandbox =
+                container.sent.iter().flat_map(|(event, _)| &event.container).any(|it| it.sandbox);
+            self.checks.set(&id, matches!(container.process, ProcessState::Running(_)) && !is_sandbox, now);
             if container.cgroups.is_empty() {
                 changes.push((id, None));
                 continue;
@@ -105,8 +121,8 @@ impl ContainerTracker {
     }
 
     /// When [`ContainerTracker::update`] is due although nothing has changed.
-    pub(super) fn next_retry(&self) -> Option<Instant> {
-        self.retries.first().map(|(at, _)| *at)
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.retries.first().map(|(at, _)| *at).into_iter().chain(self.checks.next_round()).min()
     }
 
     /// Returns the containers whose cgroups have changed.

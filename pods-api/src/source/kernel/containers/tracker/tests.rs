@@ -101,7 +101,15 @@ impl ContainerFacts for ModelNode {
     }
 
     fn read_again(&self, process: &FirstProcess) -> Option<FirstProcess> {
-        self.running().find(|other| other == process)
+        self.running().find(|other| (other.pid, other.started) == (process.pid, process.started))
+    }
+
+    fn has_stayed(&self, process: &FirstProcess) -> bool {
+        self.running().any(|other| other == *process)
+    }
+
+    fn is_privileged(&self, _: &FirstProcess) -> bool {
+        false
     }
 }
 
@@ -174,4 +182,22 @@ fn work_for_a_change_does_not_depend_on_the_number_of_containers() {
         node.reads.get()
     });
     assert_eq!(many, 10 * few);
+}
+
+#[test]
+fn namespace_that_a_process_has_left_stops_naming_its_container() {
+    let (mut node, mut tracker, start) = (ModelNode::default(), ContainerTracker::default(), Instant::now());
+    (0..2).for_each(|_| node.advance(0, false));
+    node.report(0, start);
+    assert_eq!(node.update(&mut tracker, std::iter::empty(), start).len(), 1);
+    let mut wait = |node: &ModelNode| {
+        let due = tracker.next_due().unwrap();
+        let changes = node.update(&mut tracker, std::iter::empty(), due).into_iter();
+        changes
+            .map(|(_, event)| event.unwrap().container.as_ref().unwrap().mount_namespace)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!([wait(&node), wait(&node)], [[0; 0]; 2]);
+    node.containers[0].process.as_mut().unwrap().namespaces[0] = 77;
+    assert_eq!(wait(&node), [77]);
 }
