@@ -22,7 +22,7 @@ On a Kubernetes node, as root:
   pods-api get pods -A
 
 With static pods from a directory, on any machine:
-  pods-api serve --sources manifest --manifests examples/manifests --socket /tmp/pods/pods.sock
+  pods-api serve --sources manifest --manifests examples/manifests --ebpf off --socket /tmp/pods/pods.sock
   pods-api get pods -A --socket /tmp/pods/pods.sock"
 )]
 struct Program {
@@ -41,6 +41,8 @@ enum Command {
     InstallSeccompProfile(cli::InstallSeccompProfile),
     #[command(flatten)]
     Client(Box<cli::Command>),
+    /// Copy the input, and add the pod and the container to each line that has a PID, a cgroup, an ID or a pod IP
+    Annotate(cli::Annotate),
 }
 
 fn main() -> ExitCode {
@@ -74,6 +76,7 @@ fn main() -> ExitCode {
         Command::Serve(args) => app::serve(*args),
         Command::Standby(args) => app::standby(*args),
         Command::InstallSeccompProfile(command) => command.run(),
+        Command::Annotate(command) => command.run(),
         Command::Client(command) => cli::run(*command, Program::command),
     }
 }

@@ -89,6 +89,19 @@ impl Grant {
         paths.into_iter().find(|path| !self.visible_fields.contains(path.as_ref())).map_or(Ok(()), Err)
     }
 
+    /// Like [`Grant::require_visible`], for a field of each kind of container status. A container appears before its kind is
+    /// known.
+    pub(crate) fn require_of_containers(&self, field: &str) -> Result<(), String> {
+        let kinds = ["container", "initContainer", "ephemeralContainer"];
+        self.require_visible(kinds.map(|kind| format!("status.{kind}Statuses.{field}")))
+    }
+
+    /// Requires the fields that the stream of containers reveals.
+    pub(crate) fn require_container_ids(&self) -> Result<(), String> {
+        self.require_of_containers("containerID")?;
+        self.require_visible(["metadata.uid".to_owned()])
+    }
+
     /// Returns a field that identifies pods and that this rule hides in watches. `None` if there is none.
     pub fn hidden_identity(&self) -> Option<&'static str> {
         let is_watched = self.allows(Operation::Watch);

@@ -5,8 +5,8 @@ use std::error::Error as _;
 
 use bytes::Bytes;
 use pods_api_proto::v1alpha1::EventType;
-use tonic::transport::Channel;
 
+use super::container_stream::ContainerFeed;
 use super::containers::{ListedContainer, add_processes, containers};
 use super::error::ClientError;
 use super::output::{Printer, print_note};
@@ -60,7 +60,7 @@ pub(super) async fn print_pod_changes(
 /// Prints containers and their changes until the watch ends, as [`print_pod_changes`] does for pods.
 pub(super) async fn print_container_changes(
     client: PodClient,
-    channel: &Channel,
+    feed: &ContainerFeed,
     mut printer: Printer,
     only_changes: bool,
 ) -> Result<(), ClientError> {
@@ -78,7 +78,7 @@ pub(super) async fn print_container_changes(
             changes.push((EventType::Deleted, container));
         }
         let mut current = list(current)?;
-        add_processes(&mut current, channel).await;
+        add_processes(&mut current, feed).await;
         for container in current {
             let last = printed.insert(container.key(), container.clone());
             if last.as_ref().is_none_or(|last| *last != container && printer.shows_change(last, &container)) {

@@ -1,13 +1,13 @@
-//! `get containers`: lists the containers of pods with their main processes.
+//! `get containers`: lists the containers of pods with their main processes, cgroups and namespaces.
 
 use pods_api_proto::k8s::io::api::core::v1::{
     Container, ContainerState, ContainerStateTerminated, ContainerStatus, Pod,
 };
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
+use pods_api_proto::podsapi::v1::Container as KernelContainer;
 use serde_json::{Value, json};
-use tonic::transport::Channel;
 
-use super::container_stream::first_processes;
+use super::container_stream::ContainerFeed;
 use super::error::ClientError;
 use super::output::Printable;
 use super::pods::ShownPod;
@@ -74,8 +74,8 @@ pub(super) struct ListedContainer {
     /// How the last run has ended.
     last_exit: Option<ContainerStateTerminated>,
     restarts: Option<i32>,
-    /// The main process in the caller's PID namespace. `None` if the caller cannot see it.
-    pid: Option<i32>,
+    /// What the kernel shows of a container that runs. Its PID is of the caller's PID namespace. Unknown numbers are 0.
+    kernel: KernelContainer,
 }
 
 impl ListedContainer {
@@ -111,12 +111,14 @@ pub(super) fn containers(pods: &[ShownPod]) -> Result<Vec<ListedContainer>, Clie
     Ok(all)
 }
 
-/// Adds the PIDs of the containers that run.
-pub(super) async fn add_processes(containers: &mut [ListedContainer], channel: &Channel) {
-    let mut running = containers.iter_mut().filter(|container| container.state == RUNNING).peekable();
-    if running.peek().is_some() {
-        let processes = first_processes(channel).await;
-        running.for_each(|container| container.pid = processes.get(&container.id).copied());
+/// Adds the PIDs, cgroups and namespaces of the containers that run.
+pub(super) async fn add_processes(containers: &mut [ListedContainer], feed: &ContainerFeed) {
+    let is_running = |container: &ListedContainer| container.state == RUNNING;
+    let ids: Vec<_> = containers.iter().filter(|it| is_running(it)).map(|it| it.id.as_str()).collect();
+    if !ids.is_empty() {
+        let mut found = feed.find(&ids).await;
+        let running = containers.iter_mut().filter(|it| is_running(it));
+        running.for_each(|container| container.kernel = found.remove(&container.id).unwrap_or_default());
     }
 }
 
@@ -158,7 +160,7 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
             is_ready: container.ready,
             last_exit,
             restarts: container.restart_count,
-            pid: None,
+            kernel: KernelContainer::default(),
         }
     };
     let init_kind = |is_sidecar| if is_sidecar { "sidecar" } else { "init" };
@@ -191,6 +193,11 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
         containers.iter_mut().filter(has_never_run).for_each(|container| container.state = NEVER_STARTED);
     }
     containers
+}
+
+/// Returns a value of a protobuf message, unless it is the default.
+fn known<T: Default + PartialEq>(value: T) -> Option<T> {
+    (value != T::default()).then_some(value)
 }
 
 /// Returns the start of a container's ID.
@@ -267,6 +274,11 @@ impl Printable for ListedContainer {
             ("TYPE", Shown::Wide),
             ("LAST EXIT", Shown::Wide),
             ("MESSAGE", Shown::Wide),
+            ("MNT NS", Shown::Wide),
+            ("NET NS", Shown::Wide),
+            ("PID NS", Shown::Wide),
+            ("CGROUP ID", Shown::Wide),
+            ("CGROUP PATH", Shown::Wide),
         ]
     }
 
@@ -274,6 +286,7 @@ impl Printable for ListedContainer {
         let or_hidden = |text: &str| if text.is_empty() { HIDDEN.to_owned() } else { text.to_owned() };
         let number =
             |number: Option<i32>| number.map_or_else(|| HIDDEN.to_owned(), |number| number.to_string());
+        let inode = |inode: u64| known(inode).map_or_else(|| HIDDEN.to_owned(), |inode| inode.to_string());
         vec![
             or_hidden(&self.namespace),
             or_hidden(&self.pod),
@@ -284,19 +297,28 @@ impl Printable for ListedContainer {
             self.is_ready.map_or(HIDDEN, |is_ready| if is_ready { "yes" } else { "no" }).to_owned(),
             or_hidden(&self.reason),
             number(self.restarts),
-            number(self.pid),
+            number(known(self.kernel.pid)),
             self.kind.to_owned(),
             self.last_exit.as_ref().map_or_else(|| HIDDEN.to_owned(), describe_exit),
             or_hidden(&short_message(self.most_useful_message())),
+            inode(self.kernel.mount_namespace),
+            inode(self.kernel.network_namespace),
+            inode(self.kernel.pid_namespace),
+            inode(self.kernel.cgroup_ids.first().copied().unwrap_or(0)),
+            or_hidden(&self.kernel.cgroup_path),
         ]
     }
 
     fn json(&self) -> Result<Value, ClientError> {
+        let kernel = &self.kernel;
         let mut container = json!({
             "namespace": self.namespace, "pod": self.pod, "podUid": self.pod_uid, "name": self.name,
             "type": self.kind, "id": self.id, "image": self.image, "state": self.state, "reason": self.reason,
             "message": self.message, "ready": self.is_ready, "lastExit": self.last_exit.as_ref().map(exit_json),
-            "restarts": self.restarts, "pid": self.pid,
+            "restarts": self.restarts, "pid": known(kernel.pid), "cgroupId": kernel.cgroup_ids.first(),
+            "cgroupIds": known(kernel.cgroup_ids.as_slice()), "cgroupPath": known(kernel.cgroup_path.as_str()),
+            "mountNamespace": known(kernel.mount_namespace), "networkNamespace": known(kernel.network_namespace),
+            "pidNamespace": known(kernel.pid_namespace),
         });
         // A template prints nothing for a missing field, but `null` for this value.
         container.as_object_mut().expect("this is an object").retain(|_, value| !value.is_null());

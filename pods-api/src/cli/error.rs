@@ -166,6 +166,12 @@ pub(super) enum ClientError {
     GoTemplate(#[from] gotmpl::TemplateError),
     #[error("cannot fill the template")]
     JsonPath(#[from] IndexError),
+    #[error("the access rule allows neither watch nor lookup\npods-api whoami shows the rule")]
+    NoMethodForKeys,
+    #[error("cannot read the pods")]
+    Cache(#[source] pods_api_client::Error),
+    #[error("reading the input")]
+    Input(#[source] io::Error),
     #[error("writing the output")]
     Output(#[from] io::Error),
 }

@@ -10,6 +10,7 @@ use super::arguments::parse_duration;
 use super::changes::{print_container_changes, print_pod_changes};
 use super::completion::{output_format, resource_or_pod};
 use super::connect::{connect, connect_to_pods_api, wait_for_default_server};
+use super::container_stream::ContainerFeed;
 use super::containers::{STATES, add_processes, container_fields, containers};
 use super::error::ClientError;
 use super::go_template::GoTemplate;
@@ -160,6 +161,7 @@ impl Get {
             return Err(ClientError::HiddenField(field.to_owned()));
         }
         let client = PodClient::new(channel.clone(), selection, fields, grant.visible_fields.clone());
+        let feed = ContainerFeed::new(&channel, &grant);
         if self.watch {
             note_failing_sources(channel.clone()).await?;
             let options = self.table_options(&client.selection);
@@ -168,7 +170,7 @@ impl Get {
             return if is_of_pods {
                 print_pod_changes(client, printer, self.watch_only).await
             } else {
-                print_container_changes(client, &channel, printer, self.watch_only).await
+                print_container_changes(client, &feed, printer, self.watch_only).await
             };
         }
         let pods = client.list().await?;
@@ -185,7 +187,7 @@ impl Get {
                 let owner = if selection.names.is_empty() { "" } else { " of the named pods" };
                 subject = format!("containers{owner} in the state {}", self.state.join(" or "));
             }
-            add_processes(&mut containers, &channel).await;
+            add_processes(&mut containers, &feed).await;
             self.print(resource, containers, selection, &selection.describe_empty(&subject, &grant))?;
         }
         note_failing_sources(channel.clone()).await?;

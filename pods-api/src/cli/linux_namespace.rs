@@ -8,9 +8,8 @@ use std::time::{Duration, Instant};
 
 use pods_api_proto::podsapi::v1::Container;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
-use tonic::transport::Channel;
 
-use super::container_stream::running_containers;
+use super::container_stream::ContainerFeed;
 use super::error::ClientError;
 use super::processes::pods_in_network_namespace;
 use crate::source::kernel::is_uid;
@@ -66,10 +65,10 @@ impl LinuxNamespace {
     }
 
     /// Returns the key of what the namespace identifies. Searches again until it finds that or `wait` is over.
-    pub(super) async fn key(&self, channel: &Channel, wait: Duration) -> Result<Key, ClientError> {
+    pub(super) async fn key(&self, containers: &ContainerFeed, wait: Duration) -> Result<Key, ClientError> {
         let start = Instant::now();
         loop {
-            let found = self.find(&running_containers(channel).await?);
+            let found = self.find(&containers.running().await?);
             if found.is_ok() || start.elapsed() >= wait {
                 return Ok(found?);
             }

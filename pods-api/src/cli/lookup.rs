@@ -22,6 +22,7 @@ use super::completion::{namespace, output_format};
 use super::connect::{
     MESSAGE_LIMIT, connect_to_pods_api, paced_call, wait_for_default_server, wait_until_ready,
 };
+use super::container_stream::ContainerFeed;
 use super::containers::short_id;
 use super::error::ClientError;
 use super::linux_namespace::LinuxNamespace;
@@ -48,6 +49,9 @@ const EXAMPLES: &str = "\
 Examples:
   pods-api lookup kube-system/etcd-node-1
   pods-api lookup kube-system/etcd-node-1 -o jsonpath='{.status.podIP}'
+  pods-api lookup --pid $(pidof -s httpd)
+  pods-api lookup --ip 10.244.0.7
+  pods-api lookup --cgroup /proc/$(pidof -s httpd)/cgroup
 
 The output as json is the pod. `containerName` and `containerId` in it name the container that was found.";
 
@@ -86,7 +90,7 @@ impl Lookup {
         let word = self.key.word().map(str::to_owned);
         let (start, wait) = (Instant::now(), self.wait.unwrap_or_default());
         let key = match word.as_deref().and_then(LinuxNamespace::parse) {
-            Some(namespace) => Some(namespace.key(&channel, wait).await?),
+            Some(namespace) => Some(namespace.key(&ContainerFeed::new(&channel, &grant), wait).await?),
             None => self.key.key(self.namespace.as_deref().unwrap_or_default()),
         };
         let max = if has_any_namespace(key.as_ref()) { NAMESPACE_WAIT } else { MAX_CALL_WAIT };

@@ -13,19 +13,22 @@ use super::selection::NamedPod;
 use crate::source::kernel::is_uid;
 
 /// The number of characters of a container ID that Docker prints. crictl prints one more.
-const SHORTEST_ID: usize = 12;
+pub(super) const SHORTEST_ID: usize = 12;
 
 /// The shortest word that is tried as the start of a container ID. Shorter names would often match by chance.
 const SHORTEST_PREFIX: usize = 4;
 
 /// The highest process ID on Linux.
-const MAX_PID: i32 = 1 << 22;
+pub(super) const MAX_PID: i32 = 1 << 22;
 
 /// The number of characters of a complete container ID.
-const ID_CHARS: usize = 64;
+pub(super) const ID_CHARS: usize = 64;
 
 /// What precedes the ID of a container in the output of `get containers -o name`.
 const CONTAINER: &str = "container/";
+
+/// What precedes the cgroup of the victim in the kernel's message about an OOM kill.
+pub(super) const OOM_VICTIM: &str = "task_memcg=";
 
 /// What precedes the path of a cgroup in a message that the kernel writes before an OOM kill.
 const STATISTICS: &str = "Memory cgroup stats for ";
@@ -178,7 +181,7 @@ fn is_cgroup(text: &str) -> bool {
     let is_path = is_path && (text.contains("kubepods") || text.contains("cgroup"));
     let is_unit = text.starts_with("kubepods-") && text.ends_with(".slice");
     let is_relative = text.starts_with("kubepods/") || is_unit;
-    let is_of_kernel = ["task_memcg=", "Killed process", STATISTICS].iter().any(|part| text.contains(part));
+    let is_of_kernel = [OOM_VICTIM, "Killed process", STATISTICS].iter().any(|part| text.contains(part));
     is_line || is_path || is_relative || is_of_kernel
 }
 
@@ -220,10 +223,10 @@ fn parse_address(text: &str) -> Result<IpAddr, AddrParseError> {
 }
 
 fn parse_cgroup(text: &str) -> Result<String, String> {
-    if text.contains("Killed process") && !text.contains("task_memcg=") {
+    if text.contains("Killed process") && !text.contains(OOM_VICTIM) {
         return Err("this message names no cgroup; the one before it does, with task_memcg=".to_owned());
     }
-    let kills = text.matches("task_memcg=").count();
+    let kills = text.matches(OOM_VICTIM).count();
     if kills > 1 {
         return Err(format!(
             "these are the messages of {kills} OOM kills; give one, such as the last: \
@@ -239,7 +242,7 @@ fn parse_cgroup(text: &str) -> Result<String, String> {
 
 /// Returns the path or the line that leads to a container.
 fn cgroup_path<'a>(text: &'a str) -> &'a str {
-    for marker in ["task_memcg=", STATISTICS] {
+    for marker in [OOM_VICTIM, STATISTICS] {
         if let Some((_, path)) = text.split_once(marker) {
             return path.split([',', '\n', ' ']).next().unwrap_or(path).trim_end_matches(':');
         }

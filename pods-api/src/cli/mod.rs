@@ -1,7 +1,8 @@
-//! The client commands: `get`, `lookup`, `whoami`, `doctor`, `kubeconfig`, `inject`, `version` and `completion`.
+//! The client commands: `get`, `lookup`, `annotate`, `whoami`, `doctor`, `kubeconfig`, `inject`, `version` and `completion`.
 //!
 //! `get pods` and `get containers` also work with the kubelet's own Pods API. Each command uses one thread.
 
+mod annotate;
 mod arguments;
 mod changes;
 pub mod compare;
@@ -42,6 +43,7 @@ use clap::{Args, Subcommand};
 
 use crate::config::{EXIT_USAGE, socket_parser};
 use crate::util::causes::with_causes;
+pub use annotate::Annotate;
 pub use arguments::{advice_for_kubectl_command, advice_for_several_processes, arrange_arguments};
 pub use completion::complete;
 use error::ClientError;
@@ -107,10 +109,13 @@ pub fn run(command: Command, program: impl FnOnce() -> clap::Command) -> ExitCod
         Command::Version(version) => version.run(),
         Command::Completion { shell } => completion::print_script(&shell.to_string()),
         Command::Probe { kind } => probe::run(kind),
-        Command::Manual { directory } => {
-            clap_mangen::generate_to(program(), directory).map_err(ClientError::from)
-        }
+        Command::Manual { directory } => clap_mangen::generate_to(program(), directory).map_err(ClientError::from),
     };
+    exit_code(outcome)
+}
+
+/// Prints the error of a command.
+fn exit_code(outcome: Result<(), ClientError>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.is_closed_pipe() => ExitCode::SUCCESS,

@@ -102,15 +102,9 @@ impl<'a> PodReader<'a> {
         coalesce: bool,
         waker: &Waker,
     ) -> Result<ContainerWatcher, Refusal> {
-        // A container appears before its kind is known.
-        let of_each_kind = |field: &str| {
-            ["container", "initContainer", "ephemeralContainer"]
-                .map(|kind| format!("status.{kind}Statuses.{field}"))
-        };
-        let needed = of_each_kind("containerID").into_iter().chain(["metadata.uid".to_owned()]);
-        self.grant.require_visible(needed).map_err(|hidden| self.forbid("watching containers", &hidden))?;
+        self.grant.require_container_ids().map_err(|hidden| self.forbid("watching containers", &hidden))?;
         let fields = ContainerFields {
-            has_name: self.grant.require_visible(of_each_kind("name")).is_ok(),
+            has_name: self.grant.require_of_containers("name").is_ok(),
             has_cgroup_path: self.grant.require_visible(["status.qosClass"]).is_ok(),
         };
         let watcher =

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stderr, reason = "test code that clippy takes for the product's")]
 
 mod access;
+mod annotate;
 mod cleanup;
 mod cli;
 mod commit;

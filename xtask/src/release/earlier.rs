@@ -10,11 +10,22 @@ use crate::cache;
 use crate::shell::{cargo, in_root, run, say, target};
 
 /// The commit of each release, the oldest first.
-pub(crate) const RELEASES: [&str; 6] = ["90467359", "2a2dcc82", "7e07f903", "a08bc7b2", "0e819b4d", "79a6ac89"];
+pub(crate) const RELEASES: [&str; 6] =
+    ["90467359", "2a2dcc82", "7e07f903", "a08bc7b2", "0e819b4d", "79a6ac89"];
 
 /// Returns a directory with the program `pods-api` and the directory `deploy` of a release. Creates it if it is missing.
 pub(crate) fn files(commit: &str) -> Result<PathBuf> {
-    let kept = target().join("releases").join(commit);
+    build(commit, &target().join("releases"), "dev", "debug")
+}
+
+/// Returns the program of the last release, with optimisation.
+pub(crate) fn last_optimised() -> Result<PathBuf> {
+    let commit = RELEASES[RELEASES.len() - 1];
+    Ok(build(commit, &target().join("releases/optimised"), "release", "release")?.join("pods-api"))
+}
+
+fn build(commit: &str, parent: &Path, profile: &str, output: &str) -> Result<PathBuf> {
+    let kept = parent.join(commit);
     if !kept.is_dir() {
         say(format_args!("building the release {commit}, which takes some minutes, once"));
         cache::keep(&kept, |scratch, files| {
@@ -22,7 +33,7 @@ pub(crate) fn files(commit: &str) -> Result<PathBuf> {
             let (built, wrapper) = (scratch.join("target"), scratch.join("env"));
             let mut build = cargo();
             build.current_dir(&source).env("CARGO_TARGET_DIR", &built).env("PODS_API_BUILD_EBPF", "require");
-            // This is a debug build, like the version under test, and shares the compiled dependencies with that.
+            // It shares the compiled dependencies with the version under test.
             build.env("CARGO_BUILD_BUILD_DIR", target()).env("CARGO_INCREMENTAL", "0");
             build.args([
                 "--config=profile.dev.package.'*'.debug=false",
@@ -32,9 +43,10 @@ pub(crate) fn files(commit: &str) -> Result<PathBuf> {
             // this wrapper.
             symlink("/usr/bin/env", &wrapper).context("creating a wrapper for the compiler")?;
             build.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
-            run(build.args(["build", "--locked", "--package", "pods-api"]))?;
+            run(build.args(["build", "--locked", "--package", "pods-api", "--profile", profile]))?;
             fs::rename(source.join("deploy"), files.join("deploy")).context("keeping the manifests")?;
-            fs::rename(built.join("debug/pods-api"), files.join("pods-api")).context("keeping the program")
+            fs::rename(built.join(output).join("pods-api"), files.join("pods-api"))
+                .context("keeping the program")
         })?;
     }
     Ok(kept)

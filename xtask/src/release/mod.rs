@@ -12,7 +12,7 @@ use std::time::Instant;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 
-pub(crate) use self::earlier::{RELEASES, files};
+pub(crate) use self::earlier::{RELEASES, files, last_optimised};
 pub(crate) use self::interfaces::install_semver_checks;
 use crate::setup::{self, Purpose};
 use crate::shell::{bold, say, status};
@@ -129,7 +129,10 @@ impl Step {
             Self::Runtimes => test::run_with_other_runtimes()?,
             Self::Node => vm::run(&[MachineTest::ChartNode])?,
             Self::Dense => vm::run(&MachineTest::supported_nodes())?,
-            Self::Tracer => test::run_ignored("test(cluster::tracer::)")?,
+            Self::Tracer => {
+                setup::ensure(Purpose::Tracer)?;
+                test::run_ignored("test(cluster::tracer::)")?;
+            }
             Self::Kernels => vm::run(&[Kernel::V6_1, Kernel::V6_12].map(MachineTest::Transport))?,
             Self::Sanitizer => test::run_with_sanitizer()?,
             Self::Newcomer => newcomer::run()?,

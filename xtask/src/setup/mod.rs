@@ -65,6 +65,8 @@ pub(crate) enum Purpose {
     Release,
     /// The step `interfaces` of `release`.
     Interfaces,
+    /// The step `tracer` of `release`.
+    Tracer,
     /// The step `newcomer` of `release`.
     Newcomer,
     /// The step `dockerfile` of `release`.

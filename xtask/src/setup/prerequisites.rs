@@ -336,6 +336,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Other(crate::release::install_semver_checks),
     },
     Prerequisite {
+        description: "bpftrace and procps, whose output a test annotates",
+        purposes: &[Purpose::Tracer],
+        is_present: || has_program("bpftrace") && has_program("top"),
+        seconds: 30,
+        installation: Installation::Debian(&["bpftrace", "procps"]),
+    },
+    Prerequisite {
         description: "cargo-sbom, which writes the bills of materials",
         purposes: &[Purpose::Release],
         is_present: || has_program("cargo-sbom"),

@@ -38,7 +38,7 @@ fn started_and_planned_containers_are_listed() {
         }),
     };
     let containers = pod_containers(&pod, true);
-    let cells: Vec<_> = containers.iter().map(|container| container.cells()[2..].join(" ")).collect();
+    let cells: Vec<_> = containers.iter().map(|container| container.cells()[2..13].join(" ")).collect();
     assert_eq!(
         cells,
         [
@@ -129,7 +129,7 @@ fn failing_container_shows_its_reason_and_last_exit_code() {
     };
     let cells = pod_containers(&pod, true)[0].cells();
     assert_eq!(
-        cells[5..],
+        cells[5..13],
         ["Waiting", "-", "CrashLoopBackOff", "3", "-", "app", "7 Error", "config.yaml: no such file"]
     );
 }

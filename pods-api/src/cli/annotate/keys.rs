@@ -1,0 +1,141 @@
+//! Finds the keys in a line. No I/O.
+
+use std::net::IpAddr;
+
+use super::columns::{Columns, number};
+use crate::cli::lookup_key::{ID_CHARS, MAX_PID, OOM_VICTIM, SHORTEST_ID};
+use crate::source::kernel::is_uid;
+
+/// Limits the work for one line.
+const MAX_KEYS: usize = 16;
+/// The length of a UID with dashes, and that of a static pod's UID.
+const UUID_CHARS: usize = 36;
+const HASH_CHARS: usize = 32;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) enum LineKey {
+    /// A UID in the name of a cgroup, which is certainly that of a pod.
+    PodCgroup(String),
+    Uid(String),
+    ContainerId(String),
+    CgroupId(u64),
+    Pid(u32),
+    Ip(IpAddr),
+}
+
+/// The keys of one line.
+#[derive(Debug, Default)]
+pub(super) struct LineKeys {
+    /// Keys that are never reused, in their order.
+    pub(super) lasting: Vec<LineKey>,
+    /// PIDs, or else IPs, which count only if no lasting key has a pod.
+    pub(super) reused: Vec<LineKey>,
+}
+
+impl LineKeys {
+    /// Replaces the keys by those of `line`, which `columns` has just read.
+    pub(super) fn find(&mut self, line: &[u8], columns: &Columns) {
+        self.lasting.clear();
+        self.reused.clear();
+        self.lasting.extend(columns.cgroup_id(line).and_then(cgroup_id));
+        let has_cgroup_path = self.find_words(line);
+        let is_cgroup = |key: &LineKey| matches!(key, LineKey::PodCgroup(_) | LineKey::CgroupId(_));
+        if has_cgroup_path || self.lasting.iter().any(is_cgroup) {
+            // The line may be old, and its PID or IP may belong to another pod by now.
+            self.reused.clear();
+        } else if let Some(number) = columns.pid(line) {
+            // A command's arguments can look like any key, so these do not hide the PID of the row.
+            self.reused.clear();
+            self.reused.extend(pid(number));
+        } else if self.lasting.iter().any(is_complete) {
+            self.reused.clear();
+        } else if self.reused.is_empty() && line.iter().any(|byte| b".:".contains(byte)) {
+            self.reused.extend(addresses(line).map(LineKey::Ip).take(MAX_KEYS));
+        }
+    }
+
+    /// Finds UIDs, container IDs and numbers with a name. Returns whether the line has the path of a cgroup.
+    fn find_words(&mut self, line: &[u8]) -> bool {
+        let (mut rest, mut has_cgroup_path) = (line, false);
+        while let Some(start) = rest.iter().position(u8::is_ascii_alphanumeric) {
+            let before = &line[..line.len() - rest.len() + start];
+            rest = &rest[start..];
+            let (word, after) = split_word(rest);
+            let value = || number(split_word(&after[1..]).0);
+            match after.first() {
+                Some(b'=') if word.eq_ignore_ascii_case(b"pid") => self.reused.extend(value().and_then(pid)),
+                Some(b'=') if is_name_of_cgroup_id(before, word) => {
+                    self.lasting.extend(value().and_then(cgroup_id));
+                }
+                // The message about an OOM kill first names the cgroups that needed the memory.
+                Some(b'_') if rest.starts_with(OOM_VICTIM.as_bytes()) => {
+                    self.lasting.clear();
+                    has_cgroup_path = true;
+                }
+                Some(b':') => has_cgroup_path |= after.starts_with(b"::/") && word == b"0",
+                _ => {}
+            }
+            let (id, length) = identifier(rest, word).unzip();
+            self.lasting.extend(id);
+            self.lasting.truncate(MAX_KEYS);
+            self.reused.truncate(MAX_KEYS);
+            rest = &rest[length.unwrap_or(word.len())..];
+        }
+        has_cgroup_path
+    }
+}
+
+/// Splits a text after its first letters and digits.
+fn split_word(text: &[u8]) -> (&[u8], &[u8]) {
+    text.split_at(text.iter().position(|byte| !byte.is_ascii_alphanumeric()).unwrap_or(text.len()))
+}
+
+fn is_name_of_cgroup_id(before: &[u8], word: &[u8]) -> bool {
+    ["cgroup", "cgroupid", "cgid"].iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+        || (word == b"id" && before.ends_with(b"cgroup_"))
+}
+
+/// Returns the UID or the container ID with which `text` begins, and its length. `word` is the first word of the text.
+fn identifier(text: &[u8], word: &[u8]) -> Option<(LineKey, usize)> {
+    let digits = word.strip_prefix(b"pod").unwrap_or(word);
+    let prefix = word.len() - digits.len();
+    if digits.len() < 8 || !digits.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
+        return None;
+    }
+    let length = if digits.len() == 8 { UUID_CHARS } else { digits.len() };
+    let found = str::from_utf8(text.get(prefix..prefix + length)?).ok()?;
+    let key = if digits.len() == 8 || length == HASH_CHARS {
+        // The systemd driver writes underscores for dashes.
+        let uid = Some(found.replace('_', "-")).filter(|uid| is_uid(uid))?;
+        if prefix > 0 { LineKey::PodCgroup(uid) } else { LineKey::Uid(uid) }
+    } else {
+        (SHORTEST_ID..=ID_CHARS).contains(&length).then(|| LineKey::ContainerId(found.to_owned()))?
+    };
+    Some((key, prefix + length))
+}
+
+/// Whether a key is a UID or a whole container ID. The start of a container ID can also be a size or a time.
+fn is_complete(key: &LineKey) -> bool {
+    !matches!(key, LineKey::ContainerId(id) if id.len() < ID_CHARS)
+}
+
+fn pid(number: u64) -> Option<LineKey> {
+    u32::try_from(number).ok().filter(|pid| *pid <= MAX_PID.cast_unsigned()).map(LineKey::Pid)
+}
+
+fn cgroup_id(number: u64) -> Option<LineKey> {
+    (number > 0).then_some(LineKey::CgroupId(number))
+}
+
+/// Finds IP addresses, also with a port after a colon or, as in packet captures, after a dot.
+fn addresses(line: &[u8]) -> impl Iterator<Item = IpAddr> {
+    let runs = line.split(|byte| !byte.is_ascii_hexdigit() && !b".:".contains(byte));
+    runs.filter(|run| run.len() > "::1".len()).filter_map(|run| {
+        let text = str::from_utf8(run).ok()?;
+        let version_4 = text.split(':').find_map(|part| {
+            let end = part.match_indices('.').nth(3).map_or(part.len(), |(dot, _)| dot);
+            part[..end].parse().ok()
+        });
+        version_4.or_else(|| text.split('.').next()?.trim_end_matches(':').parse().ok())
+    })
+}

@@ -1,0 +1,116 @@
+//! `annotate`: copies its input, and adds the pod and the container to each line that has a key.
+//!
+//! [`columns`] follows the headings of tables, [`keys`] finds the keys in a line, and [`names`] finds their pods. The
+//! input is bytes, and need not be UTF-8.
+
+mod columns;
+mod keys;
+mod names;
+#[cfg(test)]
+mod tests;
+
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Write};
+use std::num::NonZeroUsize;
+use std::process::ExitCode;
+
+use clap::Args;
+
+use self::columns::Columns;
+use self::keys::LineKeys;
+use self::names::PodNames;
+use super::error::ClientError;
+use super::{ServerAddress, exit_code, in_runtime};
+
+/// Keys are searched in this much of a line. The rest of a longer line is copied without being held in memory.
+const SEARCHED_BYTES: usize = 64 << 10;
+
+const EXAMPLES: &str = "\
+These keys are found anywhere in a line: a pod UID, a container ID, a cgroup path and a pod IP. A number is a key
+after pid= or cgroup=, under the heading PID or CGROUP_ID, and in a column that you name.
+
+Examples:
+  ps -eo pid,pcpu,comm | pods-api annotate
+  ss -tp | pods-api annotate
+  dmesg | pods-api annotate
+  pgrep -l httpd | pods-api annotate --pid-column 1";
+
+/// The arguments of `annotate`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Annotate {
+    /// The column that has PIDs, if no heading names it. Spaces separate columns, and the first one is 1
+    #[arg(long, value_name = "N")]
+    pid_column: Option<NonZeroUsize>,
+    /// The column that has cgroup IDs, if no heading names it
+    #[arg(long, value_name = "N")]
+    cgroup_id_column: Option<NonZeroUsize>,
+    #[command(flatten)]
+    target: ServerAddress,
+}
+
+impl Annotate {
+    /// Runs the command until its input ends, and prints its error.
+    #[must_use]
+    pub fn run(&self) -> ExitCode {
+        exit_code(in_runtime(async {
+            let names = PodNames::start(&self.target).await?;
+            let columns = Columns::new(self.pid_column, self.cgroup_id_column);
+            annotate(io::stdin().lock(), io::stdout().lock(), columns, names).await
+        }))
+    }
+}
+
+/// Flushes the output whenever it has to wait, for the input or for the server.
+async fn annotate(
+    input: impl Read,
+    output: impl Write,
+    mut columns: Columns,
+    mut names: PodNames,
+) -> Result<(), ClientError> {
+    let mut input = BufReader::with_capacity(SEARCHED_BYTES, input);
+    let mut output = BufWriter::with_capacity(SEARCHED_BYTES, output);
+    let (mut line, mut keys, mut added) = (Vec::new(), LineKeys::default(), String::new());
+    while read_part(&mut input, &mut line, &mut output)? {
+        added.clear();
+        if columns.read(&line) {
+            added.push_str("\tPOD");
+        } else {
+            keys.find(&line, &columns);
+            let mut naming = std::pin::pin!(names.append(&keys, &mut added));
+            tokio::select! {
+                biased;
+                () = &mut naming => {}
+                () = std::future::ready(()) => {
+                    output.flush()?;
+                    naming.await;
+                }
+            }
+        }
+        while line.len() == SEARCHED_BYTES && !line.ends_with(b"\n") {
+            // The last byte stays, because it can be the first half of a CRLF.
+            output.write_all(&line[..SEARCHED_BYTES - 1])?;
+            line.drain(..SEARCHED_BYTES - 1);
+            read_part(&mut input, &mut line, &mut output)?;
+        }
+        let text =
+            line.strip_suffix(b"\n").map_or(&line[..], |text| text.strip_suffix(b"\r").unwrap_or(text));
+        [text, added.as_bytes(), &line[text.len()..]]
+            .into_iter()
+            .try_for_each(|part| output.write_all(part))?;
+        line.clear();
+    }
+    Ok(output.flush()?)
+}
+
+/// Appends to `line` until the line ends or has [`SEARCHED_BYTES`]. Returns `false` at the end of the input.
+fn read_part(
+    input: &mut BufReader<impl Read>,
+    line: &mut Vec<u8>,
+    output: &mut impl Write,
+) -> Result<bool, ClientError> {
+    if memchr::memchr(b'\n', input.buffer()).is_none() {
+        output.flush()?;
+    }
+    let room = (SEARCHED_BYTES - line.len()) as u64;
+    Ok(input.take(room).read_until(b'\n', line).map_err(ClientError::Input)? > 0)
+}

@@ -1,0 +1,225 @@
+//! Finds the pods of a line's keys: in the caches of the Rust library, and by lookups for what these cannot have.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pods_api_client::{Cache, Client, ContainerCache, ContainerMatch, Key, Match, Options, Pod, PodExt as _};
+use tokio::time::timeout;
+
+use super::keys::{LineKey, LineKeys};
+use crate::access::{Grant, Operation};
+use crate::cli::ServerAddress;
+use crate::cli::connect::{connect_to_pods_api, wait_until_ready};
+use crate::cli::error::ClientError;
+use crate::cli::output::print_note;
+use crate::cli::pods::{note_hidden_namespaces, own_grant};
+use crate::config::DEFAULT_SOCKET;
+
+const SYNC_TIME: Duration = Duration::from_secs(10);
+/// How long a line waits for a lookup.
+const LOOKUP_TIME: Duration = Duration::from_secs(2);
+/// How long answers are remembered. The kernel hardly reuses a PID within this time.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+const MAX_ANSWERS: usize = 16_384;
+/// After a lookup has failed, none is made for this many times the duration of that lookup, or else for [`ANSWER_TIME`].
+/// So a server that hangs delays the lines for only a fifth of the time.
+const PAUSE_FACTOR: u32 = 4;
+
+/// A pod, and the name of a container if the key identifies one.
+#[derive(Clone)]
+struct Found(Arc<Pod>, Option<ContainerName>);
+
+#[derive(Clone)]
+enum ContainerName {
+    Streamed(Arc<pods_api_client::Container>),
+    Reported(Arc<str>),
+}
+
+pub(super) struct PodNames {
+    /// `None` if the access rule lacks the method `watch`.
+    pods: Option<Cache>,
+    /// Also `None` if the rule hides the IDs of containers.
+    containers: Option<ContainerCache>,
+    /// `None` if it lacks the method `lookup`.
+    client: Option<Client>,
+    grant: Grant,
+    answers: HashMap<LineKey, Option<Found>>,
+    answers_expire: Instant,
+    /// When the next lookup may be made. `None` while the server answers.
+    retry: Option<Instant>,
+}
+
+impl PodNames {
+    /// Connects, and waits until the caches are filled.
+    pub(super) async fn start(address: &ServerAddress) -> Result<Self, ClientError> {
+        let channel = connect_to_pods_api(address).await?;
+        wait_until_ready(&channel).await?;
+        let grant = own_grant(channel).await?;
+        let socket = address.socket.clone().unwrap_or_else(|| DEFAULT_SOCKET.into());
+        let options = Options::default().socket(socket).fields(["metadata.name"]);
+        let may_watch = grant.allows(Operation::Watch);
+        let containers = (may_watch && grant.require_container_ids().is_ok())
+            .then(|| ContainerCache::start(options.clone()));
+        let pods = containers.as_ref().map(|containers| containers.pods().clone());
+        let pods = pods.or_else(|| may_watch.then(|| Cache::start(options.clone())));
+        let client = grant.allows(Operation::Lookup).then(|| Client::new(options));
+        match (&pods, &client) {
+            (None, None) => return Err(ClientError::NoMethodForKeys),
+            (_, None) => print_note("the access rule lacks the method lookup, so PIDs get no pods")?,
+            _ => {}
+        }
+        note_hidden_namespaces(&grant)?;
+        if let Some(pods) = &pods {
+            pods.wait_for_sync(SYNC_TIME).await.map_err(ClientError::Cache)?;
+        }
+        if let Some(containers) = &containers {
+            // Without the stream of containers, the statuses of pods and lookups still find them.
+            let _ = containers.wait_for_sync(LOOKUP_TIME).await;
+        }
+        Ok(Self { grant, ..Self::new(pods, containers, client) })
+    }
+
+    pub(super) fn new(
+        pods: Option<Cache>,
+        containers: Option<ContainerCache>,
+        client: Option<Client>,
+    ) -> Self {
+        Self {
+            grant: Grant::of_everything(""),
+            pods,
+            containers,
+            client,
+            answers: HashMap::new(),
+            answers_expire: Instant::now(),
+            retry: None,
+        }
+    }
+
+    /// Appends a tab and `NAMESPACE/POD/CONTAINER` to the empty `text`, if a key has a pod.
+    pub(super) async fn append(&mut self, keys: &LineKeys, text: &mut String) {
+        let mut first: Option<Found> = None;
+        for key in &keys.lasting {
+            match (&first, self.find(key).await) {
+                (None, found) => first = found,
+                // A container can give any name to a cgroup below its own, so a later key cannot change the pod.
+                (Some(Found(pod, _)), Some(found)) if pod.uid() == found.0.uid() => first = Some(found),
+                _ => {}
+            }
+            if first.as_ref().is_some_and(|found| found.1.is_some()) {
+                break;
+            }
+        }
+        if let Some(found) = first {
+            return found.append('\t', text);
+        }
+        // The two ends of a connection can be two pods.
+        for key in &keys.reused {
+            match (&first, self.find(key).await) {
+                (None, Some(found)) => first.insert(found).append('\t', text),
+                (Some(Found(pod, _)), Some(found)) if pod.uid() != found.0.uid() => {
+                    return found.append(',', text);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    async fn find(&mut self, key: &LineKey) -> Option<Found> {
+        match (key, &self.pods, &self.containers) {
+            (LineKey::Uid(uid), Some(pods), _) => pods.by_uid(uid).map(Found::from),
+            (LineKey::Ip(ip), Some(pods), _) => pods.by_ip(*ip).map(Found::from),
+            // The server also knows the pods that were deleted in the minute before this command started.
+            (LineKey::PodCgroup(uid), Some(pods), _) if pods.by_uid(uid).is_some() => {
+                pods.by_uid(uid).map(Found::from)
+            }
+            (LineKey::ContainerId(id), Some(pods), containers) => {
+                let streamed = containers.as_ref().and_then(|containers| containers.by_id(id));
+                streamed.map(Found::from).or_else(|| pods.by_container_id(id).map(Found::from))
+            }
+            (LineKey::CgroupId(id), _, Some(containers)) if self.client.is_none() => {
+                containers.by_cgroup_id(*id).map(Found::from)
+            }
+            (LineKey::CgroupId(id), _, Some(containers)) => match containers.resolve(*id).await {
+                Ok(found) => found.map(Found::from),
+                Err(pods_api_client::Error::UnknownCgroup) => None,
+                Err(error) => self.note_failure(&error, Duration::ZERO),
+            },
+            _ => self.ask(key).await,
+        }
+    }
+
+    async fn ask(&mut self, key: &LineKey) -> Option<Found> {
+        let now = Instant::now();
+        if now >= self.answers_expire || self.answers.len() >= MAX_ANSWERS {
+            self.answers.clear();
+            self.answers_expire = now + ANSWER_TIME;
+        }
+        if let Some(answer) = self.answers.get(key) {
+            return answer.clone();
+        }
+        let request = match key {
+            LineKey::Pid(0) => return None,
+            // The server would refuse these, which raises an alert.
+            LineKey::ContainerId(_) if self.grant.require_container_ids().is_err() => return None,
+            LineKey::Ip(_) if self.grant.require_visible(["status.podIPs"]).is_err() => return None,
+            LineKey::PodCgroup(uid) | LineKey::Uid(uid) => Key::Uid(uid),
+            LineKey::ContainerId(id) => Key::ContainerId(id),
+            LineKey::CgroupId(id) => Key::CgroupId(*id),
+            LineKey::Pid(pid) => Key::Pid(*pid),
+            LineKey::Ip(ip) => Key::Ip(*ip),
+        };
+        let client = self.client.as_ref().filter(|_| self.retry.is_none_or(|retry| retry <= now))?;
+        let answer = match timeout(LOOKUP_TIME, client.lookup(request, Duration::ZERO)).await {
+            Ok(Ok(answer)) => answer.map(Found::from),
+            // The key is at fault, for example an IP of several pods.
+            Ok(Err(pods_api_client::Error::Call(status))) if is_about_key(status.code()) => None,
+            Ok(Err(error)) => return self.note_failure(&error, now.elapsed()),
+            Err(_) => return self.note_failure(&"the server does not answer", now.elapsed()),
+        };
+        self.retry = None;
+        self.answers.insert(key.clone(), answer.clone());
+        answer
+    }
+
+    fn note_failure(&mut self, error: &dyn std::fmt::Display, took: Duration) -> Option<Found> {
+        if self.retry.replace(Instant::now() + ANSWER_TIME.max(PAUSE_FACTOR * took)).is_none() {
+            // The lines matter more than this note.
+            let _ = print_note(&format!("some lines get no pod until lookups work again: {error}"));
+        }
+        None
+    }
+}
+
+fn is_about_key(code: tonic::Code) -> bool {
+    matches!(code, tonic::Code::InvalidArgument | tonic::Code::FailedPrecondition)
+}
+
+impl Found {
+    fn append(&self, separator: char, text: &mut String) {
+        let Self(pod, container) = self;
+        text.push(separator);
+        match pod.name() {
+            // An access rule can hide the name.
+            "" => text.push_str(pod.uid()),
+            name => text.extend([pod.namespace(), "/", name]),
+        }
+        match container {
+            Some(ContainerName::Streamed(container)) => text.extend(["/", &container.name]),
+            Some(ContainerName::Reported(name)) => text.extend(["/", name]),
+            None => {}
+        }
+    }
+}
+
+impl From<Match> for Found {
+    fn from(found: Match) -> Self {
+        Self(found.pod, found.container_name.map(ContainerName::Reported))
+    }
+}
+
+impl From<ContainerMatch> for Found {
+    fn from(found: ContainerMatch) -> Self {
+        Self(found.pod, found.container.filter(|it| !it.name.is_empty()).map(ContainerName::Streamed))
+    }
+}
