@@ -17,6 +17,7 @@ use super::account::Account;
 use super::attributes::Attributes;
 use super::mode::{AgentMode, MODE_ANNOTATION, ModeAnnotation};
 use super::own_writes::OwnWrites;
+use super::restart::AgentRun;
 use super::token_verdicts::{TokenDigest, TokenVerdicts};
 use super::transport::{AgentPool, LogPool};
 use super::{VIEW_LABEL, lock};
@@ -187,10 +188,11 @@ impl Accounts {
         shared
             .mode
             .send_if_modified(|mode| std::mem::replace(&mut mode.annotation, annotation) != annotation);
-        let have_ended = |ids: &[String]| !ids.is_empty() && ids.iter().all(|id| fields.shows_exit(id));
-        if have_ended(&shared.mode.borrow().containers_ahead) {
-            self.set_ahead(&shared, None);
-        }
+        shared.mode.send_if_modified(|mode| {
+            let has_restarted = mode.is_ahead && !mode.has_restarted && mode.run_ahead.has_ended(pod);
+            mode.has_restarted |= has_restarted;
+            has_restarted
+        });
         Ok(Some(Agent {
             uid: token.pod.clone(),
             view,
@@ -218,12 +220,12 @@ impl Accounts {
         lock(&self.known).pods.values().map(|known| known.shared.clone()).collect()
     }
 
-    /// Marks an agent with these running containers as ahead of the cache. `None` ends that.
-    pub(super) fn set_ahead(&self, pod: &AgentPod, containers: Option<Vec<String>>) {
-        let (is_ahead, containers) = (containers.is_some(), containers.unwrap_or_default());
+    /// Marks this run of an agent as ahead of the cache. `None` ends that.
+    pub(super) fn set_ahead(&self, pod: &AgentPod, run: Option<AgentRun>) {
+        let (is_ahead, run) = (run.is_some(), run.unwrap_or_default());
         let has_changed = pod.mode.send_if_modified(|mode| {
-            let differs = mode.is_ahead != is_ahead || mode.containers_ahead != containers;
-            (mode.is_ahead, mode.containers_ahead) = (is_ahead, containers);
+            let differs = mode.is_ahead != is_ahead || mode.run_ahead != run || mode.has_restarted;
+            (mode.is_ahead, mode.run_ahead, mode.has_restarted) = (is_ahead, run, false);
             differs
         });
         if has_changed {

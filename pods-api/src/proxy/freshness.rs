@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::AgentProxy;
 use super::accounts::Agent;
 use super::plan::CacheState;
+use super::restart::AgentRun;
 use crate::pod::{PodFeed, Snapshot};
 
 /// The cache is stale when a ready API server has turned the source away for this long.
@@ -22,9 +23,8 @@ impl AgentProxy {
     /// Keeps the lists and watches of an agent at the API server, if it has got pods there while the cache gets no changes.
     pub(super) fn note_pods_from_api_server(&self, agent: &Agent, pods: &Snapshot) {
         if !self.facts.borrow().feed.is_watching() {
-            let pod = pods.get(agent.uid.as_str()).map(|pod| pod.view()).unwrap_or_default();
-            let running = pod.containers().filter(|(_, id)| pod.shows_running(id));
-            self.accounts.set_ahead(&agent.pod, Some(running.map(|(_, id)| id.to_owned()).collect()));
+            let run = pods.get(agent.uid.as_str()).map(|pod| AgentRun::current(pod));
+            self.accounts.set_ahead(&agent.pod, Some(run.unwrap_or_default()));
         }
     }
 

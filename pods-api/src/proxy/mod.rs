@@ -29,6 +29,7 @@ mod path;
 mod permissions;
 mod plan;
 mod report;
+mod restart;
 mod review;
 mod route;
 mod rules_review;

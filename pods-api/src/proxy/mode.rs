@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::plan::{AgentState, Mode};
+use super::restart::AgentRun;
 
 /// The annotation with which a pod chooses its mode.
 pub(super) const MODE_ANNOTATION: &str = "pods-api/mode";
@@ -43,9 +44,12 @@ pub(super) struct AgentMode {
     /// See [`AgentState::is_ahead`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_ahead: bool,
-    /// The IDs of the containers that ran when it last got newer pods. Their successors have not seen those.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) containers_ahead: Vec<String>,
+    /// The run that has last got newer pods. Its successors have not seen those.
+    #[serde(flatten)]
+    pub(super) run_ahead: AgentRun,
+    /// See [`AgentState::has_restarted`].
+    #[serde(skip)]
+    pub(super) has_restarted: bool,
     /// When a watch last got 410 to bring the agent back to the cache.
     #[serde(skip)]
     pub(super) recalled_at: Option<Instant>,
@@ -83,6 +87,7 @@ impl AgentMode {
         AgentState {
             mode: self.mode().0,
             is_ahead: self.is_ahead,
+            has_restarted: self.has_restarted,
             continues_list: self.lists_at_api_server || is_within(self.listed_at, WATCH_TIME),
             is_recalled: is_within(self.recalled_at, RELIST_TIME),
         }

@@ -11,7 +11,11 @@
 //! 4. **No watch ends to offer the cache.** Only a watch of the cache is planned again while it is open.
 //! 5. **A read from the cache costs at most one request.** [`permissions`](super::permissions) sees to that.
 //! 6. **In an outage, a known agent gets every cached pod that it asks for by name**, whatever came before. An agent that has
-//!    just started also gets its list and its watch.
+//!    just started also gets its list and its watch, also beside a sidecar and in a crash loop.
+//!
+//! No request shows which container of a pod has sent it, so rule 6 holds only for the [default container](super::restart).
+//! After its restart, rule 3 still holds for another container that continues from its last resource version, as an informer
+//! does. One that lists without a version can get older pods.
 
 use crate::apiserver::Health;
 
@@ -75,6 +79,8 @@ pub(super) struct AgentState {
     pub(super) mode: Mode,
     /// Whether it has listed or watched pods at the API server while the cache got no changes.
     pub(super) is_ahead: bool,
+    /// Whether its default container has restarted since then.
+    pub(super) has_restarted: bool,
     /// Whether its watch continues a list of the API server: one of a moment ago, or one that the cache cannot answer.
     pub(super) continues_list: bool,
     /// Whether the cache has just answered its watch with 410, so that it lists again here.
@@ -172,6 +178,13 @@ impl Read {
     }
 }
 
+impl AgentState {
+    /// Whether the sender of a read may have seen newer pods. A process that has just started has no version of the API server.
+    fn may_be_ahead(self, read: Read) -> bool {
+        self.is_ahead && !(self.has_restarted && matches!(read.version, Version::Any | Version::CacheHistory))
+    }
+}
+
 pub(super) fn decide(read: Read, agent: AgentState, cluster: ClusterState) -> Plan {
     let plan = |source, reason| Plan { source, fallback: Fallback::Never, reason };
     let api_server = |fallback, reason| Plan { source: Source::ApiServer, fallback, reason };
@@ -190,7 +203,7 @@ pub(super) fn decide(read: Read, agent: AgentState, cluster: ClusterState) -> Pl
         _ if read.is_undecided => return plan(Source::ApiServer, Reason::Undecided),
         _ if !has_cache => return plan(Source::ApiServer, Reason::NoCache),
         _ if read.coverage == Coverage::Nothing => return plan(Source::ApiServer, Reason::Coverage),
-        Subject::Pods | Subject::KubeletPods if agent.is_ahead && read.must_not_go_back() => {
+        Subject::Pods | Subject::KubeletPods if agent.may_be_ahead(read) && read.must_not_go_back() => {
             return plan(Source::ApiServer, Reason::Ahead);
         }
         _ => {}

@@ -1,7 +1,12 @@
 use super::*;
 
-const READER: AgentState =
-    AgentState { mode: Mode::Cache, is_ahead: false, continues_list: false, is_recalled: false };
+const READER: AgentState = AgentState {
+    mode: Mode::Cache,
+    is_ahead: false,
+    has_restarted: false,
+    continues_list: false,
+    is_recalled: false,
+};
 const WELL: ClusterState =
     ClusterState { cache: CacheState::Usable, health: Health::Ready, is_outage: false };
 
@@ -29,7 +34,7 @@ fn for_all_states(check: impl Fn(Read, AgentState, ClusterState, Plan) -> Result
     reads.retain(|it| !it.is_get || (it.is_by_name && !it.is_watch));
     let agents = vary(&[READER], &[Mode::Cache, Mode::PinnedToCache, Mode::PassThrough], |it, x| it.mode = x);
     let agents = vary(&vary(&agents, both, |it, x| it.is_ahead = x), both, |it, x| it.continues_list = x);
-    let agents = vary(&agents, both, |it, x| it.is_recalled = x);
+    let agents = vary(&vary(&agents, both, |it, x| it.is_recalled = x), both, |it, x| it.has_restarted = x);
     let clusters =
         vary(&[WELL], &[CacheState::Usable, CacheState::Stale, CacheState::Missing], |it, x| it.cache = x);
     let clusters =
@@ -129,7 +134,8 @@ fn cache_answers_only_what_it_has_and_may_show() {
             )?;
             require(!read.is_undecided, "RBAC allows it")?;
             let is_of_one_pod = read.is_get || (read.is_by_name && read.version == Version::CacheHistory);
-            require(subject == Subject::Other || is_of_one_pod || !agent.is_ahead, "rule 3")
+            let is_new = agent.has_restarted && matches!(read.version, Version::Any | Version::CacheHistory);
+            require(subject == Subject::Other || is_of_one_pod || !agent.is_ahead || is_new, "rule 3")
         }
     });
 }

@@ -175,24 +175,25 @@ async fn pod_that_the_cache_lacks_is_an_error_in_an_outage_and_takes_nothing_awa
 #[tokio::test(start_paused = true)]
 async fn agent_that_is_ahead_gets_single_pods_and_after_its_restart_also_lists() {
     let mut node = Node::start(&["patch pods"]);
-    let running = |id: &str| json!({"name": id, "containerID": id, "state": {"running": {}}});
-    let restarted = |id: &str| {
-        json!({"name": id, "containerID": format!("{id}2"), "restartCount": 1, "state": {"running": {}},
-            "lastState": {"terminated": {"containerID": id}}})
-    };
-    let ended = json!({"name": "c", "containerID": "c", "state": {"terminated": {}}});
-    node.set_containers(&[running("a"), running("b"), ended.clone()]);
+    let run = |name: &str, restarts: u8| json!({"name": name, "containerID": format!("{name}{restarts}"), "restartCount": restarts, "state": {"running": {}}});
+    node.set_containers(&[run("a", 0), run("b", 0)]);
     node.set_feed(PodFeed::Failed);
     assert_eq!(node.source(LIST).await, "API server");
     sleep(SECOND).await;
     node.server.set_unreachable(true);
     node.restart().await;
-    assert_eq!(node.proxy.accounts.pods()[0].mode.borrow().containers_ahead, ["a", "b"]);
     node.assert_reports("pass-through, because it has read pods that the cache may lack");
-    for (second, expected) in [(running("b"), "503"), (restarted("b"), "cache")] {
-        node.set_containers(&[restarted("a"), second, ended.clone()]);
+    for (restarts, expected) in [([0, 1], "503"), ([2, 1], "cache")] {
+        node.set_containers(&[run("a", restarts[0]), run("b", restarts[1])]);
         assert_eq!([node.source(POD).await, node.source(LIST).await], ["cache", expected]);
     }
+    assert_eq!(node.source(&format!("{LIST}?resourceVersion=7")).await, "503", "the sidecar may be ahead");
+}
+
+#[test]
+fn containers_that_a_release_has_saved_as_ahead_are_kept() {
+    let saved = json!({"reason": null, "reviewed": [], "is_ahead": true, "containers_ahead": ["a", "b"]});
+    assert_eq!(json!(serde_json::from_value::<mode::AgentMode>(saved.clone()).unwrap()), saved);
 }
 
 #[tokio::test(start_paused = true)]

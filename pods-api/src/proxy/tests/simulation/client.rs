@@ -66,7 +66,20 @@ impl Client {
         self.observer.borrow().is_current()
     }
 
+    /// Starts anew with each restart of the agent's container.
     pub(super) async fn run(&self) {
+        let mut restarts = self.world.restarts.subscribe();
+        loop {
+            let count = restarts.borrow()[0];
+            tokio::select! {
+                biased;
+                _ = restarts.wait_for(|counts| counts[0] > count) => self.observer.borrow_mut().forget(),
+                () = self.read_pods() => {}
+            }
+        }
+    }
+
+    async fn read_pods(&self) {
         const OF_NODE: &str = "/api/v1/pods?fieldSelector=spec.nodeName%3Dnode-1&";
         let History { client, view, .. } = self.world.history;
         let (is_twin, mut version) = (self.token == TWIN, "0".to_owned());

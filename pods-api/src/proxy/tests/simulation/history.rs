@@ -37,6 +37,9 @@ pub(super) enum Step {
     CloseConnections,
     StopServer,
     StartServer,
+    /// The agent's container restarts this many times. Its twin restarts, too.
+    RestartAgent(u8),
+    RestartSidecar,
 }
 
 impl Step {
@@ -59,6 +62,12 @@ impl History {
         let mut random = Rng::with_seed(seed);
         let mut steps =
             if (seed / 20).is_multiple_of(2) { scattered(&mut random) } else { cascade(&mut random) };
+        if !(seed / 40).is_multiple_of(2) {
+            let end = steps.iter().map(|(at, _)| *at).max().unwrap();
+            let restarts =
+                [Step::RestartSidecar, Step::RestartAgent(1), Step::RestartSidecar, Step::RestartAgent(3)];
+            steps.extend(restarts.map(|step| (random.u64(5_000..end), step)));
+        }
         steps.sort_by_key(|(at, _)| *at);
         let mut last = 0;
         let delayed = |(at, step)| (Duration::from_millis(at - std::mem::replace(&mut last, at)), step);

@@ -35,6 +35,8 @@ struct World {
     states: RefCell<[Vec<Option<PodState>>; NAMES.len()]>,
     /// When the check of rule 6 has sent a get in the name of the moved client.
     extra_gets: RefCell<Vec<Instant>>,
+    /// How often the agent and its sidecar have restarted.
+    restarts: watch::Sender<[u8; 2]>,
     /// A failure prints it.
     log: RefCell<Vec<String>>,
     violations: RefCell<Vec<String>>,
@@ -59,11 +61,13 @@ impl World {
             steps: RefCell::default(),
             states: RefCell::default(),
             extra_gets: RefCell::default(),
+            restarts: watch::Sender::default(),
             log: RefCell::default(),
             violations: RefCell::default(),
         };
         world.set_permissions(true);
         (0..NAMES.len()).for_each(|index| world.change_pod(index, true));
+        world.restart([0, 0]);
         world.into()
     }
 
@@ -96,7 +100,21 @@ impl World {
             }
             Step::StopServer => self.node.stop(self.history.has_standby).await,
             Step::StartServer => self.node.start(),
+            Step::RestartAgent(times) => self.restart([times, 0]),
+            Step::RestartSidecar => self.restart([0, 1]),
         }
+    }
+
+    /// The container runtime reports restarts, so the server learns of them in an outage, too.
+    fn restart(&self, times: [u8; 2]) {
+        self.restarts.send_modify(|counts| *counts = [counts[0] + times[0], counts[1] + times[1]]);
+        let statuses = ["app", "sidecar"].into_iter().zip(*self.restarts.borrow()).map(|(name, count)| {
+            json!({"name": name, "containerID": format!("{name}{count}"), "restartCount": count, "state": {"running": {}}})
+        });
+        let pod = encoded(
+            &json!({"status": {"phase": "Running", "containerStatuses": statuses.collect::<Vec<_>>()}}),
+        );
+        self.node.at_runtime.send_replace(crate::wire::PodView::parse(&pod).unwrap().status.to_vec().into());
     }
 
     fn set_permissions(&self, has_role: bool) {
@@ -112,6 +130,7 @@ impl World {
         let mut pod = cluster.get("pods", name).unwrap_or_else(|| {
             let mut pod = Object::pod(&if index == 0 { name.to_owned() } else { format!("uid-{stamp}") });
             pod.json["metadata"]["name"] = name.into();
+            pod.json["spec"]["containers"] = json!([{"name": "app"}, {"name": "sidecar"}]);
             pod.json["spec"]["nodeName"] = if is_new_on_node { NODE } else { "node-2" }.into();
             pod
         });
@@ -229,6 +248,17 @@ fn outage_after_an_overload_leaves_gets_and_takes_no_list_back() {
         [Step::Overload(Some(Overload::Reject(1)), true), Step::CloseConnections, Step::ChangePod(1)];
     for client in [ClientKind::Getter, ClientKind::GetThenWatch, ClientKind::Informer] {
         expect_rules(client, true, &[&overload, &[Step::Unreachable(true)]]);
+    }
+}
+
+#[test]
+fn agent_that_restarts_in_an_outage_gets_its_list_and_one_whose_sidecar_restarts_does_not_go_back() {
+    let overload =
+        [Step::Overload(Some(Overload::Reject(1)), true), Step::CloseConnections, Step::ChangePod(1)];
+    for restart in [Step::RestartSidecar, Step::RestartAgent(1), Step::RestartAgent(2)] {
+        for client in [ClientKind::Informer, ClientKind::Relister] {
+            expect_rules(client, true, &[&overload, &[Step::Unreachable(true), restart]]);
+        }
     }
 }
 

@@ -1,10 +1,11 @@
 //! The server and the standby of the node, and who has the port.
 
+use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::pod::Record;
+use crate::pod::{LiveInputs, LiveStatus, Record};
 use crate::source::apiserver::{ApiServerConfig, follow};
 use crate::state::SavedPods;
 
@@ -17,6 +18,21 @@ pub(super) struct SimulatedNode {
     server: RefCell<Option<Process>>,
     standby: RefCell<Option<Process>>,
     saved_pods: RefCell<Option<SavedPods>>,
+    /// The encoded status of the agent's pod, as the container runtime shows it.
+    pub(super) at_runtime: watch::Sender<Bytes>,
+}
+
+#[derive(Debug)]
+struct AgentStatus(Bytes);
+
+impl LiveStatus for AgentStatus {
+    fn status(&self, _: &LiveInputs<'_>) -> Option<Bytes> {
+        Some(self.0.clone())
+    }
+
+    fn is_running(&self) -> bool {
+        true
+    }
 }
 
 struct Process {
@@ -43,7 +59,14 @@ impl SimulatedNode {
         // On a disk, saving would take most of the time.
         let state = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
         let access = MemoryAccess::new(server);
-        Self { access, state, server: None.into(), standby: None.into(), saved_pods: None.into() }
+        Self {
+            access,
+            state,
+            server: None.into(),
+            standby: None.into(),
+            saved_pods: None.into(),
+            at_runtime: watch::Sender::default(),
+        }
     }
 
     pub(super) fn start(&self) {
@@ -51,15 +74,23 @@ impl SimulatedNode {
             return;
         }
         let micros = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros();
-        let ((api, mut writer), config) =
+        let ((api, writer), config) =
             (cache(Revision(micros.try_into().unwrap())), ApiServerConfig::new(NODE.into()));
         let proxy = Arc::new(proxy(&self.access, &config.facts, &self.state));
         let config = ApiServerConfig { saved_pods: self.saved_pods.borrow().clone(), ..config };
-        let (_, source) = follow(config, proxy.api_server.client.clone(), move |update| {
-            writer.apply([update], Now::read());
-        });
+        let writer = Arc::new(std::sync::Mutex::new(writer));
+        let apply = move |update| writer.lock().unwrap().apply([update], Now::read());
+        let (_, source) = follow(config, proxy.api_server.client.clone(), apply.clone());
         let (mut tasks, relayed) = (JoinSet::from_iter([source]), api.clone());
         tasks.spawn(async move { relayed.notifier.relay(&relayed.timeline).await });
+        let mut at_runtime = self.at_runtime.subscribe();
+        at_runtime.mark_changed();
+        tasks.spawn(async move {
+            while at_runtime.changed().await.is_ok() {
+                let status = AgentStatus(at_runtime.borrow().clone());
+                apply(Update::Live { pods: vec![(NAMES[0].into(), Arc::new(status))] });
+            }
+        });
         self.server.replace(Some(Process::start(api, proxy, tasks)));
     }
 

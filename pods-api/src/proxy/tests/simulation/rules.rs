@@ -58,6 +58,11 @@ impl Observer {
         }
     }
 
+    /// A new process has seen nothing. The server still knows its pod.
+    pub(super) fn forget(&mut self) {
+        *self = Self { last_responder: self.last_responder, ..Self::new(self.world.clone(), self.is_moved) };
+    }
+
     pub(super) fn name(&self) -> &'static str {
         if self.is_moved { "the moved client" } else { "the twin" }
     }
@@ -260,6 +265,17 @@ pub(super) async fn check_gains(world: &World, [moved, twin]: &[Rc<Client>; 2]) 
             world.violate(format_args!(
                 "rule 6: in an outage, the get of a cached pod has the status {code:?}"
             ));
+        }
+    }
+    let is_restart_in_outage = |(at, step): &(Instant, Step)| {
+        matches!(step, Step::RestartAgent(_))
+            && last_switch(world, Step::Unreachable).is_some_and(|(began, _)| began <= *at)
+    };
+    if lasts(Step::Unreachable, OUTAGE_TIME) && world.steps.borrow().iter().any(is_restart_in_outage) {
+        let target = "/api/v1/pods?fieldSelector=spec.nodeName%3Dnode-1";
+        let reply = timeout(MAX_READ_TIME, world.node.get(&moved.token, target)).await.ok().flatten();
+        if reply.is_none_or(|(reply, _)| reply.code != 200) {
+            world.violate("rule 6: in an outage, an agent that has just started gets no list");
         }
     }
     let is_quiet = world.steps.borrow().last().is_some_and(|(at, _)| at.elapsed() >= STALE_TIME);
