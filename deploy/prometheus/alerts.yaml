@@ -75,16 +75,25 @@ groups:
         annotations:
           summary: A rollout of pods-api is stalled
           description: The new servers do not become ready, or crash. pods-api doctor names their pods.
-      # Any TLS client that reaches --kubernetes-listen, such as a scanner, can fire this with the reason `certificate`.
       - alert: PodsApiClientRefused
-        expr: increase(pods_api_requests_rejected_total{job="pods-api"}[10m]) > 0
+        expr: increase(pods_api_requests_rejected_total{job="pods-api", reason!~"rate_limit|certificate|token"}[10m]) > 0
         labels: {severity: warning}
         annotations:
           summary: Calls of an agent to pods-api on {{ $labels.instance }} fail ({{ $labels.reason }})
           description: The log of pods-api names the agent and the cause.
+      # A load test, a burst of lookups or a port scanner causes these for a moment. So they must recur for five minutes.
+      - alert: PodsApiClientRefused
+        expr: increase(pods_api_requests_rejected_total{job="pods-api", reason=~"rate_limit|certificate|token"}[10m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Calls of an agent to pods-api on {{ $labels.instance }} keep failing ({{ $labels.reason }})
+          description: The log of pods-api names the agent and the cause.
+      # A client reads all pods again after one such error, so this must recur, too.
       - alert: PodsApiWatchTooSlow
         expr: increase(kubelet_pod_watch_events_dropped_total{job="pods-api"}[10m]) > 0
+        for: 15m
         labels: {severity: warning}
         annotations:
           summary: An agent on {{ $labels.instance }} reads its watch of pods-api too slowly
-          description: The watch ended with an error, and the agent has to read all pods again. The log names the agent.
+          description: Its watches keep ending with an error, and it has to read all pods each time. The log names the agent.

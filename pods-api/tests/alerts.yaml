@@ -119,11 +119,32 @@ tests:
       - {series: 'up{job="pods-api", instance="a"}', values: '1+0x12'}
       - {series: 'pods_api_ready{job="pods-api"}', values: '0+0x12'}
       - {series: 'pods_api_requests_rejected_total{job="pods-api"}', values: '0+1x12'}
-      - {series: 'kubelet_pod_watch_events_dropped_total{job="pods-api"}', values: '0+1x12'}
     promql_expr_test:
       - expr: group by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 12m
         exp_samples:
           - {labels: '{alertname="PodsApiNotReady"}', value: 1}
+          - {labels: '{alertname="PodsApiClientRefused"}', value: 1}
+  - name: a load test, a port scan and a suspended watch
+    interval: 1m
+    input_series:
+      - {series: 'up{job="pods-api", instance="a"}', values: '1+0x30'}
+      - {series: 'pods_api_requests_rejected_total{job="pods-api", reason="rate_limit"}', values: '0 0 5000 9000+0x27'}
+      - {series: 'pods_api_requests_rejected_total{job="pods-api", reason="certificate"}', values: '0 0 3+0x28'}
+      - {series: 'kubelet_pod_watch_events_dropped_total{job="pods-api"}', values: '0 0 1+0x28'}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[30m])
+        eval_time: 30m
+        exp_samples: []
+  - name: an agent that distrusts the CA is in a crash loop, and a watch is always too slow
+    interval: 1m
+    input_series:
+      - {series: 'up{job="pods-api", instance="a"}', values: '1+0x25'}
+      - {series: 'pods_api_requests_rejected_total{job="pods-api", reason="certificate"}', values: '0x4 1x4 2x4 3x4 4x4 5'}
+      - {series: 'kubelet_pod_watch_events_dropped_total{job="pods-api"}', values: '0+1x25'}
+    promql_expr_test:
+      - expr: group by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
           - {labels: '{alertname="PodsApiClientRefused"}', value: 1}
           - {labels: '{alertname="PodsApiWatchTooSlow"}', value: 1}

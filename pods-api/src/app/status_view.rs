@@ -74,6 +74,8 @@ impl StatusView {
         Arc::new(registry)
     }
 
+    /// A check is degraded only if clients get wrong, missing or much later answers, or lack a feature that was asked for. A
+    /// fallback that works is `ok`, and its text names the cost and the setting that would avoid it.
     fn checks(&self) -> Vec<ReadinessCheck> {
         let status = self.reactor.status();
         let kernel = match self.kernel.report() {
@@ -113,7 +115,7 @@ impl StatusView {
             checks.extend(kubernetes.agents.as_ref().map(|agents| agents.check(&self.service.store.load())));
         }
         checks.extend(super::rollout::check(&self.service.store.load()));
-        checks.extend(self.log.problem().map(|problem| check("log", CheckState::Degraded, problem)));
+        checks.extend(self.log.problem().map(|problem| check("log", CheckState::Ok, problem)));
         checks
     }
 
@@ -139,9 +141,16 @@ impl StatusView {
             checks.push(source(SourceId::ApiServer, report.works(), detail));
         }
         if let Some(report) = self.sources.upstream.as_ref().map(|source| source.load()) {
-            // It is no problem if the kubelet has no Pods API.
-            let works = !matches!(report.link, UpstreamLink::Failing(_));
-            let detail = format!("the kubelet's Pods API: {}", report.summary(now));
+            // It is no problem if the kubelet has no Pods API, or if its statuses come through the API server.
+            let is_failing = matches!(report.link, UpstreamLink::Failing(_));
+            let works =
+                !is_failing || self.sources.api_server.as_ref().is_some_and(|source| source.load().works());
+            let fallback = if is_failing && works {
+                "; its statuses come a little later, from the API server"
+            } else {
+                ""
+            };
+            let detail = format!("the kubelet's Pods API: {}{fallback}", report.summary(now));
             checks.push(source(SourceId::Upstream, works, detail));
         }
         if let Some(report) = self.sources.manifests.as_ref().map(|source| source.load()) {

@@ -18,6 +18,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::file_names::FileNames;
+use self::selinux::LabelFailure;
 use super::lock;
 use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::network::update_file;
@@ -52,16 +53,29 @@ pub(super) struct AccountDirectory {
     authority: String,
     /// Why the files are missing or outdated. The thread `http` writes it, and the admin thread reads it.
     problem: Mutex<Option<String>>,
+    /// Why the files lack their SELinux label. The same threads use it.
+    label_failure: Mutex<Option<LabelFailure>>,
 }
 
 impl AccountDirectory {
     pub(super) fn new(state_directory: &Path, authority: &str) -> Self {
         let authority = format!("{}\n", authority.trim_end());
-        Self { path: state_directory.join(NAME), authority, problem: Mutex::default() }
+        Self {
+            path: state_directory.join(NAME),
+            authority,
+            problem: Mutex::default(),
+            label_failure: Mutex::default(),
+        }
     }
 
     pub(super) fn problem(&self) -> Option<String> {
-        lock(&self.problem).clone()
+        let harmful = || lock(&self.label_failure).filter(LabelFailure::is_harmful).map(|it| it.to_string());
+        lock(&self.problem).clone().or_else(harmful)
+    }
+
+    /// Describes a failure that agents need not notice.
+    pub(super) fn note(&self) -> Option<String> {
+        lock(&self.label_failure).filter(|failure| !failure.is_harmful()).map(|failure| failure.to_string())
     }
 
     /// Writes the files, and again when they are outdated or missing. Never returns.
@@ -79,9 +93,12 @@ impl AccountDirectory {
                 if has_all_pods {
                     remove_other_links(&path, &links)?;
                 }
-                selinux::share_with_containers(&path)
+                io::Result::Ok(selinux::share_with_containers(&path).err())
             };
             let written = spawn_blocking(update).await;
+            if let Ok(Ok(failure)) = written {
+                *lock(&self.label_failure) = failure;
+            }
             let problem = match written {
                 Ok(Err(error)) => Some(format!(
                     "agents cannot start: cannot write {}: {error}; retrying",
@@ -133,7 +150,7 @@ fn write(path: &Path, own: &str, of_cluster: Option<&str>, links: &BTreeSet<Stri
     let new = path.with_extension("incomplete");
     unless_replaced(|| DirBuilder::new().recursive(true).mode(0o700).create(&new))?;
     fill(&new, own, of_cluster, links)?;
-    // The caller repeats this and reports a failure. If SELinux is permissive, agents work without the label.
+    // The caller repeats this and reports a failure.
     let _ = selinux::share_with_containers(&new);
     unless_replaced(|| {
         fs::set_permissions(&new, Permissions::from_mode(0o755))?;

@@ -37,7 +37,7 @@ pub(super) struct HostAliases {
     /// The CA certificate of this server, as PEM.
     authority: String,
     /// The thread `http` writes them, and the report reads them.
-    failures: Mutex<BTreeMap<IpAddr, String>>,
+    failures: Mutex<BTreeMap<IpAddr, Arc<io::Error>>>,
 }
 
 impl HostAliases {
@@ -45,18 +45,26 @@ impl HostAliases {
         Self { authority: authority.to_owned(), failures: Mutex::default() }
     }
 
-    /// Describes each pod whose alias does not work.
-    pub(super) fn problems(&self, pods: &Snapshot) -> Vec<String> {
-        let failures = lock(&self.failures).clone();
+    /// Describes each pod whose alias does not work, or else each whose alias cannot be checked.
+    pub(super) fn findings(&self, pods: &Snapshot, are_problems: bool) -> Vec<String> {
+        let mut failures = lock(&self.failures).clone();
+        // Pods have a default route, also if the node has none.
+        failures.retain(|_, error| (error.kind() != io::ErrorKind::NetworkUnreachable) == are_problems);
         if failures.is_empty() {
             return Vec::new();
         }
         let describe = |(pod, address)| {
-            Some(format!(
-                "in the pod {pod}, {NAME} is {address}, which does not lead to pods-api: {}; if the Service local-pods-api \
-                 has another cluster IP, recreate the pod; otherwise check kube-proxy, or set agents.hostAlias=false",
-                failures.get(&address)?
-            ))
+            let error = failures.get(&address)?;
+            Some(if are_problems {
+                format!(
+                    "in the pod {pod}, {NAME} is {address}, which does not lead to pods-api: {error}; if the Service local-pods-api \
+                     has another cluster IP, recreate the pod; otherwise check kube-proxy, or set agents.hostAlias=false"
+                )
+            } else {
+                format!(
+                    "the host alias of the pod {pod} is not checked, because the node has no route to {address}"
+                )
+            })
         };
         aliases(pods).filter_map(describe).collect()
     }
@@ -73,7 +81,7 @@ impl HostAliases {
                 if self.connect(address).await.is_err() {
                     sleep(SHORT_INTERVAL).await;
                     failures
-                        .extend(self.connect(address).await.err().map(|error| (address, error.to_string())));
+                        .extend(self.connect(address).await.err().map(|error| (address, Arc::new(error))));
                 }
             }
             *lock(&self.failures) = failures;

@@ -50,7 +50,7 @@ impl AgentProxy {
             self.unmoved(pods).partition(|(_, is_problem)| *is_problem);
         let [not_injected, silent] =
             [not_injected, silent].map(|pods| pods.into_iter().map(|(line, _)| line).take(MAX_UNMOVED));
-        lines.extend(silent);
+        lines.extend(silent.chain(self.directory.note()).chain(self.host_aliases.findings(pods, false)));
         let reviews = accounts.iter().map(|account| {
             let reason = account.reviews.problem().filter(|_| !self.api_server.is_unreachable())?;
             Some(format!(
@@ -71,7 +71,7 @@ impl AgentProxy {
             .chain(reviews)
             .flatten()
             .chain(not_injected)
-            .chain(self.host_aliases.problems(pods))
+            .chain(self.host_aliases.findings(pods, true))
             .collect();
         let state = if problems.is_empty() { CheckState::Ok } else { CheckState::Degraded };
         lines.extend(problems);

@@ -5,6 +5,7 @@
 
 mod access;
 mod annotate;
+mod checks;
 mod cleanup;
 mod cli;
 mod commit;

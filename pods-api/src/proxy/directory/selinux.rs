@@ -1,30 +1,49 @@
 //! Labels the files for agents, so that SELinux lets every container read them. The kubelet does not label a `hostPath`.
 
 use std::path::Path;
-use std::{fs, io};
+use std::{fmt, fs, io};
 
 use rustix::fs::{XattrFlags, lgetxattr, lsetxattr};
+use rustix::io::Errno;
 
 const ATTRIBUTE: &str = "security.selinux";
 /// The type and the level of a label. With categories, only one pod could read the file.
 const SHARED: &str = "container_file_t:s0";
 
+/// Why the label cannot be set.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LabelFailure(Errno);
+
+impl LabelFailure {
+    /// Whether agents probably cannot read the files. A policy that refuses the label, as that of Bottlerocket does, or that
+    /// lacks its type, as that of Talos does, has its own way to let containers read the files of the node.
+    pub(super) fn is_harmful(&self) -> bool {
+        ![Errno::ACCESS, Errno::INVAL, Errno::OPNOTSUPP].contains(&self.0)
+    }
+}
+
+impl fmt::Display for LabelFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let advice = if self.is_harmful() {
+            "so agents may not be able to read them; allow lgetxattr and lsetxattr in the seccomp profile of pods-api"
+        } else {
+            "which is usual on Bottlerocket and Talos; if an agent cannot read ca.crt, give pods-api the SELinux type spc_t"
+        };
+        write!(f, "the files for agents cannot get the SELinux label {SHARED}: {}, {advice}", self.0)
+    }
+}
+
 /// Labels a directory and its files. Does nothing on a node without SELinux.
-pub(super) fn share_with_containers(directory: &Path) -> io::Result<()> {
+pub(super) fn share_with_containers(directory: &Path) -> Result<(), LabelFailure> {
     // Without a policy, the label of a process is `kernel`. Other security modules have no roles.
     let has_selinux = fs::read("/proc/self/attr/current").is_ok_and(|label| shared_label(&label).is_some());
     if has_selinux { label_all(directory) } else { Ok(()) }
 }
 
-fn label_all(directory: &Path) -> io::Result<()> {
+fn label_all(directory: &Path) -> Result<(), LabelFailure> {
     let result =
         label(directory).and_then(|()| fs::read_dir(directory)?.try_for_each(|file| label(&file?.path())));
-    result.map_err(|error| {
-        io::Error::other(format!(
-            "setting the SELinux label {SHARED} failed: {error}; give pods-api the SELinux type spc_t, and allow \
-             lgetxattr and lsetxattr in its seccomp profile"
-        ))
-    })
+    result.map_err(|error| LabelFailure(Errno::from_io_error(&error).unwrap_or(Errno::IO)))
 }
 
 fn label(path: &Path) -> io::Result<()> {
@@ -57,6 +76,12 @@ mod tests {
         for other in ["kernel\0", "unconfined\n", ":lxd-a:unconfined (enforce)\n", ""] {
             assert_eq!(shared_label(other.as_bytes()), None);
         }
+    }
+
+    #[test]
+    fn refusal_of_the_policy_is_harmless_and_that_of_seccomp_is_not() {
+        let errors = [Errno::ACCESS, Errno::INVAL, Errno::PERM, Errno::NOSYS];
+        assert_eq!(errors.map(|error| LabelFailure(error).is_harmful()), [false, false, true, true]);
     }
 
     /// Without a policy, the kernel stores a label like any other attribute.

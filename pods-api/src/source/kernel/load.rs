@@ -140,7 +140,11 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     }
     let pins = pins.and_then(|pins| pins.map(|(pins, _)| pin(&mut ebpf, pins)).transpose());
     let pins_problem = pins.as_ref().err().map(ToString::to_string);
-    let lacks_pins = !matches!(pins, Ok(_) | Err(PinsError::Taken));
+    // Without the file system, nobody can read a wrong map, and only `--ebpf require` asks for one.
+    let lacks_pins = match pins {
+        Err(PinsError::NoFilesystem(_)) => config.mode == EbpfMode::Require,
+        _ => pins.is_err(),
+    };
     if let Some(error) = &pins_problem {
         warn!(error, "cannot pin the maps of the eBPF programs");
     }

@@ -44,11 +44,14 @@ pub(super) type SharedPaths = Vec<(&'static str, PathBuf)>;
 pub(super) enum PinsError {
     #[error(
         "/sys/fs/bpf is not a bpf file system, and mounting one failed ({0}), so other programs cannot read the map of \
-         cgroups; run `mount -t bpf bpf /sys/fs/bpf` on the node (in kind, with `docker exec NODE`), and then delete \
+         cgroups; if they need it, run `mount -t bpf bpf /sys/fs/bpf` on the node (in kind, with `docker exec NODE`), and then delete \
          this pod or restart the service"
     )]
     NoFilesystem(io::Error),
-    #[error("another pods-api uses {DIRECTORY}")]
+    #[error(
+        "another pods-api uses {DIRECTORY}, or did when this one started, so the map there lacks these pods; stop it, \
+         and restart this one"
+    )]
     Taken,
     #[error("{DIRECTORY}: {0}")]
     Directory(#[from] io::Error),

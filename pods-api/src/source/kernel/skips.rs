@@ -40,7 +40,7 @@ impl Skips {
         match File::open(format!("/proc/self/fdinfo/{}", program.as_raw_fd())) {
             Ok(info) => self.0.push(ProgramSkips { info, repair, seen: AtomicU64::new(0) }),
             Err(error) => {
-                tracing::warn!(%error, "cannot count the skipped runs of an eBPF program; mount /proc")
+                tracing::warn!(%error, "cannot count the skipped runs of an eBPF program; mount /proc");
             }
         }
     }

@@ -41,7 +41,7 @@ pub struct EbpfStatus {
     pub(super) skips: Skips,
     pub(super) ring_bytes: u32,
     pub(super) pins_problem: Option<String>,
-    /// Whether no server has pinned the map of cgroups, although this one should.
+    /// Whether the pinned map of cgroups is missing although it was asked for, or is not that of this server.
     pub(super) lacks_pins: bool,
     /// The control thread moves them, and the `kernel` thread changes `pods_cgroups`. They are removed with the latter.
     pub(super) pins: Weak<Mutex<Option<Pins>>>,

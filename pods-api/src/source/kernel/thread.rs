@@ -299,15 +299,12 @@ impl KernelLoop {
         let is_complete = found
             .as_ref()
             .is_some_and(|(hierarchy, scan)| hierarchy.is_v2 == was_v2 && scan.missing.is_none());
-        let mut lacks_watches = false;
         if let Some((hierarchy, scan)) = &found {
             self.apply_scan(hierarchy, scan);
             if let Some(missing) = &scan.missing {
                 problems.push(format!("some cgroups could not be read: {missing}"));
             }
-            let shortage = self.watch_with_inotify(hierarchy, scan).err();
-            lacks_watches = shortage.is_some();
-            problems.extend(shortage);
+            problems.extend(self.watch_with_inotify(hierarchy, scan).err());
         }
         let lacks_processes =
             found.as_ref().is_some_and(|(hierarchy, scan)| !sees_pods(hierarchy, &self.root, scan));
@@ -335,7 +332,6 @@ impl KernelLoop {
             report.hierarchy = mount;
             report.root = root;
             report.problem = problem;
-            report.lacks_watches = lacks_watches;
             report.lacks_processes = lacks_processes;
             report.events = events;
             report.last_scan = Some(now);
@@ -406,12 +402,12 @@ impl KernelLoop {
         }
         let inotify = known.map_or_else(|| InotifyFeed::new(hierarchy.clone(), self.root.clone()), Ok);
         let inotify =
-            inotify.map_err(|error| format!("inotify: {error}; raise fs.inotify.max_user_instances"))?;
+            inotify.map_err(|error| format!("polling every {SCAN_INTERVAL_WITHOUT_EVENTS:?}, because inotify fails: {error}; raise fs.inotify.max_user_instances, or allow eBPF"))?;
         let inotify = self.inotify.insert(inotify);
         inotify.update_watches(scan);
         inotify.shortage.map_or(Ok(()), |error| {
             Err(format!(
-                "not all cgroups are watched: {error}; raise fs.inotify.max_user_watches, or allow eBPF"
+                "polling every {SCAN_INTERVAL_WITH_SHORTAGE:?}, because not all cgroups are watched: {error}; raise fs.inotify.max_user_watches, or allow eBPF"
             ))
         })
     }

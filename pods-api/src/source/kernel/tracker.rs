@@ -148,9 +148,9 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
     /// Adds or removes a cgroup whose event is missing.
     pub(super) fn correct(&mut self, cgroup: &FoundCgroup, exists: bool, now: Instant, pods: &Snapshot) {
         if exists {
-            self.create(cgroup.id, &cgroup.path, false, now, pods)
+            self.create(cgroup.id, &cgroup.path, false, now, pods);
         } else {
-            self.release(cgroup.id, now)
+            self.release(cgroup.id, now);
         }
     }
 

@@ -46,8 +46,6 @@ pub(crate) struct KernelReport {
     pub root: Option<PathBuf>,
     /// What does not work, and how to fix it.
     pub problem: Option<String>,
-    /// Whether inotify is needed, but cannot watch all cgroups.
-    pub lacks_watches: bool,
     /// Whether the processes of pods are outside of the server's PID namespace.
     pub lacks_processes: bool,
     /// Whether the table of cgroups is full.
@@ -71,9 +69,9 @@ pub(crate) struct KernelReport {
 }
 
 impl KernelReport {
-    /// Whether pods get less help from the kernel than this node can give.
+    /// Whether lookups miss pods. Scans replace missing events, so these are no reason.
     pub(crate) fn is_degraded(&self) -> bool {
-        self.lacks_watches || self.lacks_processes || self.is_table_full || self.missing_root().is_some()
+        self.lacks_processes || self.is_table_full || self.missing_root().is_some()
     }
 
     /// The directory of `--cgroup-root`, if it does not exist now. The kubelet may create it after the server's start.

@@ -17,8 +17,10 @@ pub(crate) struct ManifestReport {
     pub path: PathBuf,
     /// When the source last scanned all files.
     pub last_scan: Option<Instant>,
-    /// Why the path cannot be read or watched. The text continues "the path of the manifests".
+    /// Why the path cannot be read. The text continues "the path of the manifests".
     pub path_problem: Option<String>,
+    /// Why the source polls instead of watching the path, and what that costs.
+    pub polling: Option<String>,
     /// When the source next tries to read all files.
     pub next_attempt: Option<Instant>,
     /// The number of files that can be manifests.
@@ -65,7 +67,7 @@ impl ManifestReport {
             let next_attempt = describe_next_attempt(self.next_attempt, now);
             text = format!("{text}; the path of the manifests {problem}, {next_attempt}");
         }
-        for problem in &self.problems {
+        for problem in self.polling.iter().chain(&self.problems) {
             text = format!("{text}\n    {problem}");
         }
         text

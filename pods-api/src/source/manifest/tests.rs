@@ -283,8 +283,8 @@ fn scans_find_changes_without_inotify() {
         rustix::io::write(&stop, &1_u64.to_ne_bytes()).unwrap();
         assert_eq!(second.unwrap().iter().map(describe).collect::<Vec<_>>(), ["a-n 2"]);
     });
-    let problem = status.load_full().path_problem.clone().unwrap();
-    assert!(problem.contains("there are no events"), "{problem}");
+    let report = status.load_full();
+    assert!(report.path_problem.is_none() && report.polling.as_ref().unwrap().contains("max_user_instances"));
 }
 
 #[test]

@@ -226,19 +226,21 @@ impl<S: FnMut(Update)> ManifestWorker<S> {
             self.enqueue_missing(&name, now);
         }
         self.report.rescans_total += 1;
-        match self.watch.as_ref().and_then(|watch| watch.inotify.as_ref().err()) {
-            Some(error) => {
-                let error = std::io::Error::from(*error);
-                self.set_problem(&format!(
-                    "is only scanned every {:?}, because there are no events: {error}",
-                    self.config.rescan
-                ));
-            }
-            None if self.report.path_problem.take().is_some() => {
-                tracing::info!(path = %self.config.path.display(), files = names.len(), "can read the manifests again");
-            }
-            None => {}
+        if self.report.path_problem.take().is_some() {
+            tracing::info!(path = %self.config.path.display(), files = names.len(), "can read the manifests again");
         }
+        let polling = self.watch.as_ref().and_then(|watch| watch.inotify.as_ref().err()).map(|error| {
+            let limit = if *error == Errno::NOSPC { "watches" } else { "instances" };
+            format!(
+                "polling every {:?}, because inotify fails: {error}; to see changes at once, raise the sysctl \
+                 fs.inotify.max_user_{limit}",
+                self.config.rescan
+            )
+        });
+        if let Some(polling) = polling.as_ref().filter(|_| self.report.polling.is_none()) {
+            tracing::info!(path = %self.config.path.display(), "{polling}");
+        }
+        self.report.polling = polling;
         self.missing_since = None;
         self.report.last_scan = Some(now);
         self.next_scan = now + self.config.rescan;

@@ -3,6 +3,7 @@
 mod agents;
 mod conversion;
 mod handover;
+mod rules;
 
 use std::collections::BTreeMap;
 use std::fs;

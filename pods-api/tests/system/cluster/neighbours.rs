@@ -9,7 +9,7 @@ use crate::harness::{BINARY, eventually, succeed};
 /// Both nodes must run the chart. Only `node` has mounted `/sys/fs/bpf`.
 pub(super) fn expect_separate_kernel_events(node: &TestNode, neighbour: &TestNode) {
     neighbour.install(BINARY.as_ref()).unwrap();
-    let doctor = shell(neighbour, "pods-api doctor | grep '^degraded *ebpf'");
+    let doctor = shell(neighbour, "pods-api doctor | grep '^ok *ebpf'");
     assert!(doctor.contains("mount -t bpf bpf /sys/fs/bpf"), "{doctor}");
     let metric = |node, name: &str| -> u64 {
         let metrics = shell(node, "/bin/busybox wget -qO- http://127.0.0.1:9477/metrics");

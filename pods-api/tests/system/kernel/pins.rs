@@ -151,7 +151,8 @@ fn second_server_runs_without_pins() {
     let first = mounts.server();
     let mut second = mounts.server();
     let (_, report) = second.http("/readyz?verbose");
-    assert!(report.contains("not pinned: another pods-api uses /sys/fs/bpf/pods-api"), "{report}");
+    let texts = ["ebpf degraded", "not pinned: another pods-api uses /sys/fs/bpf/pods-api"];
+    assert!(texts.iter().all(|text| report.contains(text)), "{report}");
     assert!(second.stop().success());
     assert_eq!(mounts.pinned(), all_names(), "the pins of the first server stay");
     let (_, report) = first.http("/readyz?verbose");

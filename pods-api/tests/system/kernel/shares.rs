@@ -83,6 +83,6 @@ fn shortage_of_inotify_watches_is_reported_at_once() {
     limit.args(["--user", "--preserve-credentials", &format!("--target={}", server.pid())]);
     succeed(limit.args(["sh", "-c", "echo 0 >/proc/sys/user/max_inotify_watches"]));
     cgroups.container(CgroupDriver::Cgroupfs, AGENT, "c1");
-    server.wait_for_report("kernel degraded");
     server.wait_for_report("raise fs.inotify.max_user_watches");
+    server.wait_for_report("kernel ok");
 }

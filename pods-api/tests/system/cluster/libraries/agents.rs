@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use pods_api_client::{Cache, Client, Error, Index, Key, Options, PodExt as _};
+use pods_api_client::{Cache, Client, ContainerCache, Error, Index, Key, Options, PodExt as _};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
@@ -14,7 +14,7 @@ use crate::harness::{ChildGuard, root, succeed};
 
 pub(super) enum LibraryAgent {
     Go(ChildGuard, BufReader<ChildStdout>),
-    Rust(Cache, Client),
+    Rust(Cache, Client, Options),
 }
 
 impl LibraryAgent {
@@ -26,7 +26,10 @@ impl LibraryAgent {
         let answers = BufReader::new(child.0.stdout.take().unwrap());
         let options =
             Options::default().socket(socket).fields([mask]).namespace(selection[0]).labels(selection[1]);
-        [Self::Go(child, answers), Self::Rust(Cache::start(options.clone()), Client::new(options))]
+        [
+            Self::Go(child, answers),
+            Self::Rust(Cache::start(options.clone()), Client::new(options.clone()), options),
+        ]
     }
 
     pub(super) fn ask(&mut self, question: &str, key: &str) -> Value {
@@ -35,7 +38,12 @@ impl LibraryAgent {
                 writeln!(child.0.stdin.as_ref().unwrap(), "{question} {key}").unwrap();
                 serde_json::from_str(&answers.lines().next().expect("the agent runs").unwrap()).unwrap()
             }
-            Self::Rust(cache, client) => {
+            Self::Rust(_, _, options) if question == "cgroup" => {
+                let containers = ContainerCache::start(options.clone());
+                let found = Handle::current().block_on(containers.resolve(key.parse().unwrap()));
+                found.map_or_else(|error| error.to_string().into(), |found| found.is_some().into())
+            }
+            Self::Rust(cache, client, _) => {
                 let answer = Handle::current().block_on(answer(cache, client, question, key));
                 answer.unwrap_or_else(|error| error.to_string().into())
             }

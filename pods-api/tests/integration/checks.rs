@@ -1,0 +1,121 @@
+//! Holds each check and each alert against one rule: it reports a problem only if clients get wrong, missing or much later
+//! answers, or lack a feature that was asked for. A fallback that works is `ok`.
+//!
+//! A new check or alert needs a row here. A fault that flags can cause runs here, and any other names the test that causes it.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use self::Cause::{Flags, Limit, Test};
+use self::Effect::{Fallback, Harm};
+use crate::harness::{Setup, TIMEOUT, eventually, root, succeed};
+use crate::support::documents::read;
+
+enum Effect {
+    /// What clients lose. The check must not be `ok`.
+    Harm(&'static str),
+    /// Why clients lose nothing. The check must be `ok`.
+    Fallback(&'static str),
+}
+
+enum Cause {
+    /// The flags of the server, and what the check must say.
+    Flags(&'static str, &'static str),
+    /// A limit of a user namespace that is 0, and what the check must say.
+    Limit(&'static str, &'static str),
+    Test(&'static str),
+}
+
+#[rustfmt::skip]
+const CHECKS: &[(&str, Effect, Cause)] = &[
+    ("source/apiserver", Harm("pods are stale"), Test("unreachable_api_server")),
+    ("source/upstream", Fallback("statuses come from the API server"), Test("expect_termination_message")),
+    ("source/manifest", Harm("a static pod is missing"), Test("invalid_manifest_is_reported_once")),
+    ("source/manifest", Fallback("polling finds the changes"), Limit("max_inotify_instances", "fs.inotify.max_user_instances")),
+    ("source/manifest", Fallback("polling finds the changes"), Limit("max_inotify_watches", "fs.inotify.max_user_watches")),
+    ("source/cri", Harm("exits come seconds later"), Test("runtime_without_the_kubelets_pods")),
+    ("decoding", Harm("a pod is missing"), Test("pod_that_cannot_be_decoded")),
+    ("schema", Harm("JSON and field masks lack fields"), Test("pods_of_a_newer_kubernetes")),
+    ("state", Harm("a restart in an outage loses the pods"), Test("agents_are_served_over_tls_while_the_disk_is_full")),
+    ("kernel", Harm("lookups find no pod"), Flags("--cgroup-root=/none", "correct --cgroup-root")),
+    ("kernel", Fallback("scans replace the events"), Test("shortage_of_inotify_watches")),
+    ("ebpf", Fallback("inotify and /proc replace the programs"), Flags("--ebpf=off", "not used")),
+    ("ebpf", Fallback("nobody has asked for the pinned map"), Test("expect_separate_kernel_events")),
+    ("ebpf", Harm("the pinned map has the pods of another server"), Test("second_server_runs_without_pins")),
+    ("ebpf", Harm("the pinned map lacks pods"), Test("full_maps_do_not_make_a_pod_pass_for_the_host")),
+    ("listener", Harm("clients cannot connect"), Test("socket_of_another_server_is_reported")),
+    ("transport", Fallback("epoll serves the same answers"), Flags("--transport=epoll", "epoll")),
+    ("speed", Fallback("it only reports durations"), Test("metrics_and_doctor_show_the_durations")),
+    ("log", Fallback("no answer waits for the log"), Test("lines_are_dropped_and_counted")),
+    ("kubernetes", Harm("tokens are refused"), Test("missing_right_to_review_tokens")),
+    ("agents", Harm("a labelled pod is not moved, or its host alias fails"), Test("expect_findings_of_doctor")),
+    ("agents", Fallback("the SELinux policy lets agents read unlabelled files"), Test("refusal_of_the_policy_is_harmless")),
+    ("rollout", Harm("the upgrade does not arrive"), Test("only_a_pod_that_fails_or_is_late_stalls")),
+    ("cluster", Harm("moved agents have no server"), Test("expect_doctor")),
+    ("standby", Harm("it would not take all connections"), Test("listeners_of_other_programs_at_the_port")),
+    ("server", Harm("gRPC clients have no server"), Test("expect_standby")),
+];
+
+/// Each alert, and whom it finds harmed. `tests/alerts.yaml` also has the states in which none may fire.
+const ALERTS: [(&str, &str); 10] = [
+    ("PodsApiDown", "gRPC clients get no changes"),
+    ("PodsApiMissing", "no node has a server, or nobody would learn of a failure"),
+    ("PodsApiNotReady", "calls fail"),
+    ("PodsApiDegraded", "see the checks"),
+    ("PodsApiStandbyServes", "gRPC clients have no server"),
+    ("PodsApiStandbyDown", "the standby that was asked for would not take over"),
+    ("PodsApiAgentsWithoutServer", "moved agents have no Kubernetes API"),
+    ("PodsApiRolloutStalled", "the upgrade that was asked for does not arrive"),
+    ("PodsApiClientRefused", "an agent is denied, or its calls keep failing"),
+    ("PodsApiWatchTooSlow", "an agent keeps losing its watch"),
+];
+
+fn search(arguments: &[&str]) -> String {
+    succeed(
+        Command::new("grep")
+            .args(["-rhoE", "--include=*.rs"])
+            .args(arguments)
+            .current_dir(root().join("pods-api")),
+    )
+}
+
+#[test]
+fn check_is_ok_unless_clients_are_harmed() {
+    let functions = search(&["fn [a-z_0-9]+", "src", "tests"]);
+    for (check, effect, cause) in CHECKS {
+        let (setup, text) = match cause {
+            Flags(flags, text) => (Setup::new().arguments(&flags.split(' ').collect::<Vec<_>>()), text),
+            Limit(name, text) => {
+                let script = format!("echo 0 >/proc/sys/user/{name} && exec \"$@\"");
+                (Setup::new().within(&["unshare", "--map-root-user", "sh", "-c", &script, "sh"]), text)
+            }
+            Test(name) => {
+                assert!(functions.contains(name), "{check}: there is no test {name}");
+                continue;
+            }
+        };
+        let server = setup.start();
+        let report = eventually(&format!("{check} to say {text}"), TIMEOUT, || {
+            let (_, report) = server.http("/readyz?verbose");
+            report.split("[+]").find(|part| part.starts_with(check) && part.contains(text)).map(str::to_owned)
+        });
+        let (is_ok, why) = match effect {
+            Harm(why) => (false, why),
+            Fallback(why) => (true, why),
+        };
+        assert_eq!(report.starts_with(&format!("{check} ok")), is_ok, "{why}: {report}");
+    }
+}
+
+#[test]
+fn each_check_and_alert_has_a_row() {
+    let found = search(&[r#"(check\(|name: )"[a-z/]+""#, "src/app", "src/cli/doctor", "src/proxy/report.rs"]);
+    for name in found.lines().filter_map(|line| line.split('"').nth(1)) {
+        assert!(CHECKS.iter().any(|(check, ..)| *check == name), "the check {name} has no row");
+    }
+    let (rules, cases) = (read("deploy/prometheus/alerts.yaml"), read("pods-api/tests/alerts.yaml"));
+    let alerts: BTreeSet<_> =
+        rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
+    assert_eq!(alerts, ALERTS.map(|(alert, _)| alert).into());
+    assert!(alerts.iter().all(|alert| cases.contains(alert)), "each alert needs a state in which it fires");
+}
