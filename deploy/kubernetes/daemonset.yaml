@@ -23,9 +23,11 @@ spec:
   template:
     metadata:
       labels: *labels
-      # The default AppArmor profile would hide the executables of callers and refuse mounts. A node without AppArmor
-      # ignores this. Kubernetes 1.30 and later warn that the field appArmorProfile replaces it, but 1.29 refuses that.
       annotations:
+        # The Cluster Autoscaler would evict the server before the agents that need it.
+        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
+        # The default AppArmor profile would hide the executables of callers and refuse mounts. A node without AppArmor
+        # ignores this. Kubernetes 1.30 and later warn that the field appArmorProfile replaces it, but 1.29 refuses that.
         container.apparmor.security.beta.kubernetes.io/pods-api: unconfined
     spec:
       priorityClassName: system-node-critical
@@ -53,6 +55,7 @@ spec:
         - name: pods-api
           image: localhost/pods-api:0.6.0
           args: [serve]
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             - name: PODS_API_NODE_NAME
               valueFrom:

@@ -58,6 +58,8 @@ standby:
   updateStrategy: ""
   # The port of its metrics and probes, at metrics.address.
   metricsPort: 9478
+  podLabels: {}
+  podAnnotations: {}
   resources:
     requests:
       cpu: 25m
@@ -133,9 +135,24 @@ extraVolumeMounts: []
 # Linux before 5.11 needs [SYS_RESOURCE] for the eBPF programs.
 extraCapabilities: []
 
+# For all pods of the chart. `server`, `standby` and `guard` have the same two values for their own pods.
 podLabels: {}
 podAnnotations: {}
+server:
+  podLabels: {}
+  podAnnotations: {}
+# The Job that checks for moved agents before an uninstall or a rollback.
+guard:
+  podLabels: {}
+  podAnnotations: {}
+  # The default is `resources`.
+  resources: {}
+
 priorityClassName: system-node-critical
+# Creates the ResourceQuota that GKE requires for this priority class outside of kube-system. By default, the chart
+# creates it there. Set true if Helm does not know the cluster's version, as with `helm template`.
+priorityQuota:
+  enabled: null
 # A rollout continues to the next nodes only after the new servers and standbys have been ready for this long.
 minReadySeconds: 60
 updateStrategy:

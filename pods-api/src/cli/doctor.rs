@@ -1,6 +1,7 @@
 //! `doctor`: shows whether each part of the server on this machine works, and what to do if one does not.
 
 mod cluster;
+mod release;
 
 use std::path::{Path, PathBuf};
 
@@ -33,12 +34,15 @@ pub struct Doctor {
     /// Only fail if the cluster has moved pods, and print this advice then. For the hooks of the chart
     #[arg(long, hide = true, value_name = "ADVICE")]
     refuse_moved_pods: Option<String>,
+    /// With --refuse-moved-pods, ignore the pods of this Helm release. Older images ignore the variable
+    #[arg(long, hide = true, env = "PODS_API_REMOVED_RELEASE", value_name = "NAMESPACE/NAME")]
+    removed_release: Option<String>,
 }
 
 impl Doctor {
     pub(super) fn run(&self) -> Result<(), ClientError> {
         if let Some(advice) = &self.refuse_moved_pods {
-            return super::in_runtime(cluster::refuse_moved_pods(advice));
+            return super::in_runtime(cluster::refuse_moved_pods(advice, self.removed_release.as_deref()));
         }
         if self.compare { self.compare() } else { self.check() }
     }

@@ -169,7 +169,7 @@ fn values_reach_the_pod() {
     assert_eq!(container["args"], json!(["serve", "--log-format=json"]));
     assert_eq!(container["ports"][0]["containerPort"], 9000);
     assert_eq!(container["securityContext"]["seLinuxOptions"], Value::Null);
-    assert_eq!(container["securityContext"]["capabilities"]["add"][4], "SYS_RESOURCE");
+    assert_eq!(container["securityContext"]["capabilities"]["add"][5], "SYS_RESOURCE");
     for (name, value) in [
         ("PODS_API_ALLOW", "gid=990,fields=metadata;uid=0"),
         ("PODS_API_SOCKET_GROUP", "1000680000"),
@@ -366,6 +366,45 @@ fn wrong_values_are_refused_by_name() {
         assert!(error.contains(name), "{values}: {error}");
     }
     assert!(render("1.28.15", "").unwrap_err().contains(">=1.29.0"));
+}
+
+#[test]
+fn values_of_each_release_still_render() {
+    if !has_helm() {
+        return;
+    }
+    let files = fs::read_dir(root().join("pods-api/tests/release"))
+        .unwrap()
+        .map(|it| it.unwrap().path().join("values.yaml"));
+    let values: Vec<_> = files.filter_map(|file| fs::read_to_string(file).ok()).collect();
+    assert!(values.len() >= 5, "{} releases", values.len());
+    values.iter().for_each(|values| drop(render(VERSION, values).unwrap()));
+}
+
+#[test]
+fn each_pod_has_its_own_labels_and_annotations_and_gke_gets_a_quota() {
+    if !has_helm() {
+        return;
+    }
+    let values = "{agents: {enabled: true}, podLabels: {a: all, b: all}, server: {podLabels: {a: server}},
+        standby: {podLabels: {a: standby}, podAnnotations: {cluster-autoscaler.kubernetes.io/enable-ds-eviction: 'true'}}}";
+    let objects = render(VERSION, values).unwrap();
+    let pods = objects.iter().filter(|object| object["kind"] == "DaemonSet").map(|object| {
+        let Value::Object(metadata) = &object["spec"]["template"]["metadata"] else { panic!("{object}") };
+        let eviction = &metadata["annotations"]["cluster-autoscaler.kubernetes.io/enable-ds-eviction"];
+        json!([metadata["labels"]["a"], metadata["labels"]["b"], eviction])
+    });
+    assert_eq!(pods.collect::<Value>(), json!([["server", "all", "false"], ["standby", "all", "true"]]));
+    for (flags, has_quota) in [
+        ("--namespace=own --kube-version=1.37.2-gke.100", true),
+        ("--namespace=own --kube-version=1.37.2-gke.100 --set=priorityQuota.enabled=false", false),
+        ("--namespace=kube-system --kube-version=1.37.2-gke.100", false),
+        ("--namespace=own", false),
+        ("--namespace=own --set=priorityQuota.enabled=true", true),
+    ] {
+        let text = succeed(Command::new(programs::helm()).arg("template").args(flags.split(' ')).arg(path()));
+        assert_eq!(text.contains("kind: ResourceQuota"), has_quota, "{flags}");
+    }
 }
 
 #[test]

@@ -70,6 +70,45 @@ pods-api/endpoint: "true"
 {{- end }}
 {{- end }}
 
+{{- /*
+The `metadata` and the `resources` of a pod. Takes a list: the chart's context, and `server`, `standby` or `guard`. The
+values below that name win over those for all pods. A guard without resources gets those of the server, which already
+satisfy the quotas of the namespace.
+*/}}
+{{- define "pods-api.podSettings" -}}
+{{- $context := first . }}
+{{- $name := last . }}
+{{- $values := $context.Values }}
+{{- $own := get $values $name | default dict }}
+{{- $labels := dict "app.kubernetes.io/name" (eq $name "server" | ternary "pods-api" (print "pods-api-" $name)) }}
+{{- $annotations := dict }}
+{{- if ne $name "guard" }}
+{{- /* The Cluster Autoscaler would evict these pods before the agents that need them. */}}
+{{- $_ := set $annotations "cluster-autoscaler.kubernetes.io/enable-ds-eviction" "false" }}
+{{- if or $values.kubernetesApi.enabled ($values.agents).enabled }}
+{{- $labels = merge $labels (include "pods-api.endpointLabel" $context | fromYaml) }}
+{{- end }}
+{{- end }}
+{{- /* Also with a newer API server: a kubelet before 1.30 does not know the field appArmorProfile. */}}
+{{- $appArmor := "container.apparmor.security.beta.kubernetes.io/pods-api" }}
+{{- $annotations = merge dict ($own.podAnnotations | default dict) ($values.podAnnotations | default dict) $annotations (dict $appArmor "unconfined") }}
+{{- if ne $name "server" }}
+{{- $_ := unset $annotations $appArmor }}
+{{- else if include "pods-api.installsProfile" $context }}
+{{- $_ := set $annotations "kubectl.kubernetes.io/default-container" "pods-api" }}
+{{- end }}
+{{- $labels = merge $labels ($own.podLabels | default dict) ($values.podLabels | default dict) }}
+{{- /* With --reuse-values, the defaults of values.yaml can be missing. */}}
+{{- $ofStandby := fromYaml "{requests: {cpu: 25m, memory: 24Mi}, limits: {memory: 512Mi}}" }}
+{{- $resources := $own.resources | default (eq $name "standby" | ternary $ofStandby $values.resources) | default dict }}
+{{- dict "metadata" (dict "labels" $labels "annotations" $annotations) "resources" $resources | toYaml }}
+{{- end }}
+
+{{- /* Not empty if another chart depends on this one, and so can have agents in the same release. */}}
+{{- define "pods-api.isSubchart" -}}
+{{- if contains "/charts/" .Template.BasePath }}true{{ end }}
+{{- end }}
+
 {{- /* The variables that the server, the standby and the hook have in common. */}}
 {{- define "pods-api.commonEnv" -}}
 {{- $listens := or .Values.kubernetesApi.enabled (.Values.agents).enabled -}}

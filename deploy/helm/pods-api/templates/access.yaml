@@ -29,6 +29,11 @@ rules:
     resources: [nodes, namespaces]
     verbs: [list, watch]
   {{- end }}
+  {{- if and (include "pods-api.isSubchart" .) (or .Values.kubernetesApi.enabled (.Values.agents).enabled) }}
+  {{- /* The guard reads the owners of moved pods, because those of this release do not block its removal. */}}
+  - {apiGroups: [apps], resources: [daemonsets, deployments, replicasets, statefulsets], verbs: [get]}
+  - {apiGroups: [batch], resources: [cronjobs, jobs], verbs: [get]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -1,6 +1,7 @@
 {{- /* deploy/kubernetes/daemonset.yaml has the reasons for the settings that no value changes. */ -}}
 {{- $directories := (include "pods-api.directories" . | fromYaml).directories }}
 {{- $installsProfile := include "pods-api.installsProfile" . }}
+{{- $pod := include "pods-api.podSettings" (list . "server") | fromYaml }}
 {{- $api := .Values.kubernetesApi }}
 {{- $listens := or $api.enabled (.Values.agents).enabled }}
 {{- if and $api.caSecret (not $listens) }}
@@ -25,20 +26,7 @@ spec:
   minReadySeconds: {{ include "pods-api.minReadySeconds" . }}
   template:
     metadata:
-      labels:
-        {{- merge (include "pods-api.selector" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
-        {{- if $listens }}
-        {{- include "pods-api.endpointLabel" . | nindent 8 }}
-        {{- end }}
-      annotations:
-        {{- /* Also with a newer API server: a kubelet before 1.30 does not know the field appArmorProfile. */}}
-        container.apparmor.security.beta.kubernetes.io/pods-api: unconfined
-        {{- if $installsProfile }}
-        kubectl.kubernetes.io/default-container: pods-api
-        {{- end }}
-        {{- with .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+      {{- toYaml $pod.metadata | nindent 6 }}
     spec:
       {{- include "pods-api.placement" . | trim | nindent 6 }}
       serviceAccountName: pods-api
@@ -55,6 +43,7 @@ spec:
           imagePullPolicy: {{ . }}
           {{- end }}
           args: {{ prepend (.Values.extraArgs | default list) "serve" | toJson }}
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             {{- include "pods-api.commonEnv" . | nindent 12 }}
             {{- with .Values.access.socketMode }}
@@ -123,7 +112,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 18
           {{- end }}
-          {{- with .Values.resources }}
+          {{- with $pod.resources }}
           resources:
             {{- toYaml . | nindent 12 }}
           {{- end }}

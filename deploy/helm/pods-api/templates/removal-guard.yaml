@@ -5,9 +5,13 @@ no template for these commands, so a Job checks. A rollback runs the hooks of th
 {{- if and (include "pods-api.isLive" .) (not (include "pods-api.hasEarlierImage" .)) }}
 {{- $listens := or .Values.kubernetesApi.enabled (.Values.agents).enabled }}
 {{- $advice := "Remove the label pods-api/view from them first, or force the command with --no-hooks." }}
-{{- if $listens }}
+{{- $pod := include "pods-api.podSettings" (list . "guard") | fromYaml }}
 {{- /* Helm has marked the release by then, and refuses to upgrade it. */}}
+{{- if $listens }}
 {{- $advice = printf "%s To keep pods-api, end the state uninstalling with: helm rollback %s %d --namespace %s" $advice .Release.Name .Release.Revision .Release.Namespace }}
+{{- else }}
+{{- /* Without a number, Helm returns to the revision before the refused one. */}}
+{{- $advice = printf "%s To keep the running revision, end this attempt with: helm rollback %s --namespace %s" $advice .Release.Name .Release.Namespace }}
 {{- end -}}
 apiVersion: batch/v1
 kind: Job
@@ -26,6 +30,7 @@ spec:
   activeDeadlineSeconds: 90
   ttlSecondsAfterFinished: 600
   template:
+    metadata: {{ toJson $pod.metadata }}
     spec:
       {{- omit (include "pods-api.placement" . | fromYaml) "tolerations" | toYaml | trimPrefix "{}" | nindent 6 }}
       tolerations: {{ include "pods-api.tolerationsOfHealthyNodes" . }}
@@ -41,7 +46,11 @@ spec:
           args: [doctor, --refuse-moved-pods, {{ quote $advice }}]
           env:
             {{- include "pods-api.commonEnv" . | nindent 12 }}
-          resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 256Mi}}
+            {{- if $listens }}
+            - {name: PODS_API_REMOVED_RELEASE, value: {{ print .Release.Namespace "/" .Release.Name | quote }}}
+            {{- end }}
+          resources: {{ toJson $pod.resources }}
+          terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             runAsUser: 65534
             readOnlyRootFilesystem: true

@@ -6,6 +6,7 @@ the API server and stayed ready, so a bad release or value removes neither. Its 
 */}}
 {{- if include "pods-api.hasStandby" . }}
 {{- $hasSurge := include "pods-api.hasStandbySurge" . }}
+{{- $pod := include "pods-api.podSettings" (list . "standby") | fromYaml }}
 {{- $port := include "pods-api.standbyPort" . }}
 {{- $name := dict "app.kubernetes.io/name" "pods-api-standby" }}
 {{- $labels := merge dict $name (include "pods-api.labels" . | fromYaml) | toJson -}}
@@ -41,11 +42,7 @@ spec:
   updateStrategy: {type: OnDelete}
   {{- end }}
   template:
-    metadata:
-      labels: {{ merge (include "pods-api.endpointLabel" . | fromYaml) $name (.Values.podLabels | default dict) | toJson }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{ toJson . }}
-      {{- end }}
+    metadata: {{ toJson $pod.metadata }}
     spec:
       {{- include "pods-api.placement" . | trim | nindent 6 }}
       serviceAccountName: pods-api-standby
@@ -57,6 +54,7 @@ spec:
           imagePullPolicy: {{ . }}
           {{- end }}
           args: {{ prepend (.Values.extraArgs | default list) "standby" | toJson }}
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             {{- include "pods-api.commonEnv" . | nindent 12 }}
             - {name: PODS_API_ADMIN, value: {{ include "pods-api.admin" . | quote }}}
@@ -85,8 +83,7 @@ spec:
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 9
-          {{- /* With --reuse-values, the defaults of values.yaml can be missing. */}}
-          resources: {{ (.Values.standby).resources | default (fromYaml "{requests: {cpu: 25m, memory: 24Mi}, limits: {memory: 512Mi}}") | toJson }}
+          resources: {{ toJson $pod.resources }}
           securityContext:
             # The kernel shares a port only between sockets of one user, and the CA key belongs to root.
             runAsUser: 0

@@ -8,6 +8,7 @@ use kube_client::core::Request;
 use kube_client::core::params::ListParams;
 use serde_json::Value;
 
+use super::release::RemovedRelease;
 use crate::apiserver::credentials::{Credentials, Discovery};
 use crate::cli::error::ClientError;
 use crate::pod::injection::DIRECTORY_VOLUME;
@@ -47,8 +48,11 @@ pub(super) async fn check() -> ReadinessCheck {
     ReadinessCheck { name: "cluster".to_owned(), state, detail }
 }
 
-pub(super) async fn refuse_moved_pods(advice: &str) -> Result<(), ClientError> {
-    let problem = match async { moved_pods(&client()?).await }.await {
+pub(super) async fn refuse_moved_pods(
+    advice: &str,
+    removed_release: Option<&str>,
+) -> Result<(), ClientError> {
+    let problem = match async { moved_pods(&client()?, removed_release).await }.await {
         Ok(pods) if pods.is_empty() => return Ok(()),
         Ok(pods) => {
             let names = shortened(pods.into_iter().map(|(name, _)| name).collect()).join(", ");
@@ -66,7 +70,7 @@ async fn problems() -> Result<Vec<String>, String> {
         served.insert(text(&pod["spec"]["nodeName"]));
     })
     .await?;
-    for (pod, node) in moved_pods(&client).await? {
+    for (pod, node) in moved_pods(&client, None).await? {
         if !node.is_empty() && !served.contains(&node) {
             problems.push(format!(
                 "the node {node} has the moved pod {pod} and no server; check the chart's nodeSelector, affinity and tolerations"
@@ -76,22 +80,31 @@ async fn problems() -> Result<Vec<String>, String> {
     Ok(problems)
 }
 
-/// Returns the name and the node of each injected pod that has not finished.
-async fn moved_pods(client: &Client) -> Result<Vec<(String, String)>, String> {
+/// Returns the name and the node of each injected pod that has not finished, and is not part of the release.
+async fn moved_pods(client: &Client, removed_release: Option<&str>) -> Result<Vec<(String, String)>, String> {
     let mut pods = Vec::new();
     visit_pods(client, VIEW_LABEL, |pod| {
         let (metadata, spec) = (&pod["metadata"], &pod["spec"]);
         let is_injected =
             spec["volumes"].as_array().into_iter().flatten().any(|volume| volume["name"] == DIRECTORY_VOLUME);
         if is_injected && metadata["deletionTimestamp"].is_null() {
+            let name = format!("{}/{}", text(&metadata["namespace"]), text(&metadata["name"]));
             pods.push((
-                format!("{}/{}", text(&metadata["namespace"]), text(&metadata["name"])),
+                name,
                 text(&spec["nodeName"]),
+                removed_release.map(|_| RemovedRelease::origin_of(metadata)),
             ));
         }
     })
     .await?;
-    Ok(pods)
+    let (mut release, mut staying) = (RemovedRelease::new(removed_release.unwrap_or_default()), Vec::new());
+    for (name, node, origin) in pods {
+        match origin {
+            Some(origin) if release.has(client, &origin).await => {}
+            _ => staying.push((name, node)),
+        }
+    }
+    Ok(staying)
 }
 
 async fn visit_pods(client: &Client, labels: &str, mut visit: impl FnMut(&Value)) -> Result<(), String> {

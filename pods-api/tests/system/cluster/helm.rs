@@ -15,6 +15,9 @@ use crate::harness::{BINARY, eventually, succeed};
 /// A socket in a directory that the defaults do not mount.
 const RUNTIME_SOCKET: &str = "/var/lib/containerd/other.sock";
 
+/// The values that satisfy [`apply_policies`].
+const WITHIN_POLICIES: &str = "--set=resources.limits.cpu=2,podLabels.team=platform";
+
 #[test]
 fn chart_is_installed_upgraded_and_uninstalled() {
     if !chart::has_helm() {
@@ -31,7 +34,8 @@ fn chart_is_installed_upgraded_and_uninstalled() {
     node.kubectl(&["run", "ends", "--image", TEST_IMAGE, "--restart=Never", "--", "sh", "-c", script])
         .unwrap();
 
-    helm_and_wait(&node, &["install", "pods-api", chart]);
+    let policies = apply_policies(&node);
+    helm_and_wait(&node, &["install", "pods-api", chart, WITHIN_POLICIES]);
     expect_checks(&node, &["source/apiserver ok: ", "source/manifest ok: ", "source/cri ok: ", "ebpf ok: "]);
     deployed::expect_token_reviews(&node);
 
@@ -41,6 +45,7 @@ fn chart_is_installed_upgraded_and_uninstalled() {
             "upgrade",
             "pods-api",
             chart,
+            WITHIN_POLICIES,
             "--set=ioUring.enabled=true,kubelet.rootDirectory=/var/lib/kubelet/other",
         ],
     );
@@ -61,7 +66,10 @@ fn chart_is_installed_upgraded_and_uninstalled() {
     });
     let file = tempfile::NamedTempFile::new().unwrap();
     serde_json::to_writer(&file, &values).unwrap();
-    helm_and_wait(&node, &["upgrade", "pods-api", chart, "--values", file.path().to_str().unwrap()]);
+    helm_and_wait(
+        &node,
+        &["upgrade", "pods-api", chart, WITHIN_POLICIES, "--values", file.path().to_str().unwrap()],
+    );
     expect_checks(
         &node,
         &["source/apiserver ok: ", "source/cri ok: ", "ebpf ok: ", "transport ok: io_uring;"],
@@ -83,7 +91,13 @@ fn chart_is_installed_upgraded_and_uninstalled() {
     assert_eq!(lines(&over_tls.unwrap()), expected);
     expect_termination_message(&mut node);
 
-    helm(&node, &["uninstall", "pods-api"]);
+    // The guard runs before the first and the third of these.
+    for command in
+        [&["rollback", "pods-api", "1"][..], &["rollback", "pods-api", "3"], &["uninstall", "pods-api"]]
+    {
+        helm(&node, command);
+    }
+    node.kubectl(&["delete", "--filename", policies.path().to_str().unwrap()]).unwrap();
     let kinds = "daemonsets,pods,serviceaccounts,clusterroles,clusterrolebindings";
     eventually("all objects of the chart to be removed", TIMEOUT, || {
         let left = node.kubectl(&["get", kinds, "--all-namespaces", "--output=name"]).unwrap();
@@ -93,6 +107,42 @@ fn chart_is_installed_upgraded_and_uninstalled() {
 
     node.kubectl(&["delete", "pods", "--all", "--grace-period=1", KUBECTL_TIMEOUT]).unwrap();
     super::surge::upgrade_under_load_fails_no_call(&node);
+}
+
+/// Makes kube-system require a CPU limit and a label of each pod. Returns the file with the objects.
+fn apply_policies(node: &TestNode) -> tempfile::NamedTempFile {
+    let objects = "\
+apiVersion: v1
+kind: ResourceQuota
+metadata: {name: limits, namespace: kube-system}
+spec: {hard: {limits.cpu: 16}}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: team}
+spec:
+  validations: [{expression: has(object.metadata.labels.team), message: it has no label team}]
+  matchConstraints:
+    namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}
+    resourceRules: [{apiGroups: [''], apiVersions: [v1], operations: [CREATE], resources: [pods]}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: team}
+spec: {policyName: team, validationActions: [Deny]}
+";
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, objects).unwrap();
+    node.kubectl(&["create", "--filename", file.path().to_str().unwrap()]).unwrap();
+    for (labels, refusal) in
+        [("--labels=a=b", "no label team"), ("--labels=team=a", "must specify limits.cpu")]
+    {
+        eventually(refusal, TIMEOUT, || {
+            let run = ["run", "trial", "--namespace=kube-system", "--image=none", "--dry-run=server", labels];
+            format!("{:#}", node.kubectl(&run).err()?).contains(refusal).then_some(())
+        });
+    }
+    file
 }
 
 /// The flags with which Helm waits for the new pods as in a pipeline, except that they need not stay ready for a minute.
@@ -134,6 +184,8 @@ fn expect_termination_message(node: &mut TestNode) {
         (pod["status"]["containerStatuses"][0]["state"]["terminated"]["message"] == "farewell\n")
             .then_some(())
     });
+    let doctor = succeed(node.command("pods-api").unwrap().arg("doctor"));
+    assert!(doctor.contains("its statuses come a little later, from the API server"), "{doctor}");
     node.start_component(Component::Kubelet).unwrap();
     node.kubectl(&["wait", "--for=condition=Ready", "node", NODE_NAME, KUBECTL_TIMEOUT]).unwrap();
 }

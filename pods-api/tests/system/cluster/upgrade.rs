@@ -151,6 +151,11 @@ fn record(node: &TestNode, files: &[(&str, String)]) {
         // Each start creates the links, which lead to files in the containers of agents, and the socket.
         succeed(Command::new("find").arg(&directory).args(["-type", "l,s", "-delete"]));
         files.iter().for_each(|(name, text)| fs::write(directory.join(name), text).unwrap());
+        let values = fs::read_to_string(released("deploy/helm/pods-api/values.yaml")).unwrap();
+        let values = values
+            .split_inclusive('\n')
+            .filter(|line| !line.trim().is_empty() && !line.trim().starts_with('#'));
+        fs::write(directory.join("values.yaml"), values.collect::<String>()).unwrap();
         fs::write(directory.join("version"), released_version() + "\n").unwrap();
         fs::write(directory.join("offered.txt"), offered()).unwrap();
     }

@@ -83,8 +83,11 @@ pub(super) fn expect_refusals(fleet: &Fleet) {
         run_helm(fleet, "uninstall pods-api"),
         "--no-hooks. To keep pods-api, end the state uninstalling with: helm rollback pods-api 2",
     );
-    expect(run_helm(fleet, "rollback pods-api 1"), "--no-hooks");
-    run_helm(fleet, "rollback pods-api 2").unwrap();
+    expect(
+        run_helm(fleet, "rollback pods-api 1"),
+        "end this attempt with: helm rollback pods-api --namespace",
+    );
+    run_helm(fleet, "rollback pods-api").unwrap();
     fleet.kubectl("uncordon node-1 node-2");
     fleet.kubectl("delete node dead");
     fleet.kubectl("delete pods --namespace=kube-system --field-selector=spec.nodeName=dead --force");
