@@ -112,7 +112,7 @@ fn measure_node(program: &ServerProgram, node: &SimulatedNode, is_quick: bool) -
     let mut server = node.start(program)?;
     micros("start", start.elapsed().as_secs_f64() * 1e6);
 
-    let sync = load::initial_sync(&server.target, 1)?;
+    let sync = load::sync_sample(&server.target, 1)?;
     micros("initial sync", sync.latency.p50 as f64 / 1e3);
     micros("initial sync, CPU", sync.cpu_micros * sync.operations as f64);
 

@@ -37,11 +37,9 @@ mod soak;
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
-
 #[allow(clippy::print_stderr, reason = "prints the error of the command")]
 fn main() -> ExitCode {
-    match commands::run(commands::CommandLine::parse()) {
+    match commands::run() {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");

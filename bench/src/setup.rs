@@ -18,6 +18,8 @@ pub(crate) const STEP: Duration = Duration::from_millis(200);
 /// The program to measure, the CPUs to use, and the state of the signal handler.
 pub(crate) struct ExperimentSetup {
     pods_api: Option<PathBuf>,
+    /// The program of the last release.
+    pub(crate) release: Option<PathBuf>,
     pub(crate) is_quick: bool,
     /// A CPU for the server and another one for the client. `None` if this process may use only one.
     cpus: Option<(usize, usize)>,
@@ -25,20 +27,30 @@ pub(crate) struct ExperimentSetup {
     interrupted: Arc<AtomicBool>,
 }
 
+/// Returns a flag that SIGINT and SIGTERM set, instead of ending the process.
+pub(crate) fn catch_signals() -> anyhow::Result<Arc<AtomicBool>> {
+    let interrupted = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM] {
+        signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
+    }
+    Ok(interrupted)
+}
+
 impl ExperimentSetup {
-    pub(crate) fn new(pods_api: Option<&Path>, is_quick: bool) -> anyhow::Result<Self> {
+    pub(crate) fn new(
+        pods_api: Option<&Path>,
+        release: Option<&Path>,
+        is_quick: bool,
+    ) -> anyhow::Result<Self> {
         let absolute = |path: &Path| {
             path.canonicalize().with_context(|| format!("looking for the program {}", path.display()))
         };
-        let interrupted = Arc::new(AtomicBool::new(false));
-        for signal in [SIGINT, SIGTERM] {
-            signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
-        }
         Ok(Self {
             pods_api: pods_api.map(absolute).transpose()?,
+            release: release.map(absolute).transpose()?,
             is_quick,
             cpus: launch::cpus()?,
-            interrupted,
+            interrupted: catch_signals()?,
         })
     }
 

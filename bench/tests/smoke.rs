@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests are tests too")]
 
+use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -214,6 +215,39 @@ fn wrong_usage_and_missing_servers_are_explained() {
     let output = bench(&["detect"]);
     assert!(String::from_utf8(output.stderr).unwrap().contains("--ours is missing"));
     assert_eq!(bench(&["density", "--node", "0x5"]).status.code(), Some(2));
+}
+
+#[test]
+fn load_at_the_rate_limit_prints_what_it_has_measured_when_it_is_interrupted() {
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("pods.sock");
+    let mut server = Command::new(pods_api());
+    server.args([
+        "serve",
+        "--sources=manifest",
+        "--ebpf=off",
+        "--admin=off",
+        "--manifests=../examples/manifests",
+    ]);
+    let mut server = server.env("PODS_API_SOCKET", &socket).stderr(Stdio::null()).spawn().unwrap();
+    let socket = format!("--socket={}", socket.display());
+    eventually("the server to answer", || bench(&["sync", &socket]).status.success());
+
+    let mut load = Command::new(env!("CARGO_BIN_EXE_pods-bench"));
+    load.args(["get", &socket, "--rate=1000", "--seconds=600", "--json", "--fields=metadata.name"]);
+    let mut load = load.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut progress = BufReader::new(load.stderr.take().unwrap()).lines();
+    assert!(progress.next().unwrap().unwrap().contains(" calls answered"));
+    kill(&load, Signal::INT);
+    let result: Value = serde_json::from_str(&stdout(&load.wait_with_output().unwrap())).unwrap();
+    let wrong_mask = bench(&["list", &socket, "--rate=2", "--seconds=1", "--fields=no.such"]);
+    kill(&server, Signal::TERM);
+    server.wait().unwrap();
+
+    assert!(result["statuses"]["ResourceExhausted"].as_u64().unwrap() > 0, "{result}");
+    assert_eq!([&result["operations"], &result["latency"]["count"]], [&result["statuses"]["OK"]; 2]);
+    assert_eq!(result["cpu_micros"], Value::Null, "it would include the rejected calls");
+    assert!(String::from_utf8_lossy(&wrong_mask.stderr).contains("no call has succeeded"), "{wrong_mask:?}");
 }
 
 #[test]

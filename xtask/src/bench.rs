@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use clap::builder::PossibleValue;
 
+use crate::release;
 use crate::setup::{self, Purpose};
 use crate::shell::{cargo, exit_code, in_root, read_output, run, say, status, target};
 
@@ -51,7 +52,7 @@ pub(crate) struct Arguments {
     against: Option<PathBuf>,
 }
 
-/// Runs the experiments and prints a report. Fails if an experiment fails or a budget is exceeded.
+/// Runs the experiments and prints a report. Fails if an experiment fails, or if the report shows a regression.
 pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let is_root = rustix::process::geteuid().is_root();
     let is_wanted = |name: &'static str| {
@@ -73,6 +74,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let commit =
         read_output(in_root("git").args(["describe", "--always", "--dirty", "--abbrev=8", "--exclude=*"]));
     let commit = if arguments.publish { Some(commit?) } else { commit.ok() };
+    let release = (is_root && is_wanted("kernel") && commit.is_some() && !arguments.quick)
+        .then(release::last_optimised);
+    let release = release.transpose()?;
     let (started, mut failed) = (SystemTime::now(), None);
     for (name, needs_root) in EXPERIMENTS.into_iter().filter(|(name, _)| is_wanted(name)) {
         if needs_root && !is_root {
@@ -88,6 +92,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         command.arg("--ours").arg(target().join("release/pods-api")).arg("--results").arg(results());
         if let Some(commit) = &commit {
             command.args(["--commit", commit.trim()]);
+        }
+        if let Some(release) = &release {
+            command.arg("--release").arg(release);
         }
         if arguments.quick {
             command.arg("--quick");
@@ -105,6 +112,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let mut report = bench();
     report.arg("report").arg(newest_results(started)?);
     report.args(["--budgets", "bench/budgets.toml"]);
+    report.args(
+        EXPERIMENTS.into_iter().filter(|(name, _)| is_wanted(name)).flat_map(|(name, _)| ["--only", name]),
+    );
     if arguments.publish {
         report.args(["--document", DOCUMENT, "--published", "bench/published.toml"]);
     }

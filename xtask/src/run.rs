@@ -217,6 +217,9 @@ impl Demo {
     {}
     {}
 
+  Or load the server, which is not optimised in this build. The command compiles the load generator first:
+    {}
+
   The pod web-{NODE_NAME} comes from a manifest. Edit it, or add others beside it. No kubelet runs them, so they stay Pending.
   A pod without a UID appears after 5 seconds, in which the server waits for the kubelet to give it one.
     {}
@@ -227,6 +230,7 @@ impl Demo {
             command("get pods --fields metadata.name,status.podIP -o yaml"),
             command(&format!("lookup {}", self.pod_ip)),
             command("doctor"),
+            bold(format_args!("cargo run --manifest-path {} -- list --rate 50", root().join("bench/Cargo.toml").display())),
             bold(self.manifest().display()),
         );
     }

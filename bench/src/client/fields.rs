@@ -31,10 +31,12 @@ impl RequestEncoder {
         self.field(block, 31, "", "application/grpc"); // content-type
         self.field(block, 58, "", "pods-bench"); // user-agent
         self.field(block, 0, "te", "trailers");
-        if let Some(revision) = call.resume {
-            block.push(0); // Not added to the table, because each value is new.
-            append_string(block, "x-pods-api-resume");
-            append_string(block, &revision.to_string());
+        if call.resume.is_some() || call.fields.is_some() {
+            let mut metadata = hpack::Encoder::default();
+            call.resume
+                .inspect(|revision| metadata.field(b"x-pods-api-resume", revision.to_string().as_bytes()));
+            call.fields.as_ref().inspect(|paths| metadata.field(b"x-kubernetes-fieldmask", paths.as_bytes()));
+            block.extend(metadata.finish());
         }
     }
 

@@ -71,15 +71,17 @@ pub(crate) struct EncodedCall {
     pub(crate) request: Bytes,
     /// The value of `x-pods-api-resume`, which only pods-api knows.
     pub(crate) resume: Option<u64>,
+    /// The value of `x-kubernetes-fieldmask`.
+    pub(crate) fields: Option<String>,
 }
 
 impl EncodedCall {
     pub(crate) fn list() -> Self {
-        Self { method: PodsMethod::List, request: Bytes::new(), resume: None }
+        Self { method: PodsMethod::List, request: Bytes::new(), resume: None, fields: None }
     }
 
     pub(crate) fn watch() -> Self {
-        Self { method: PodsMethod::Watch, request: Bytes::new(), resume: None }
+        Self { method: PodsMethod::Watch, ..Self::list() }
     }
 
     /// A watch whose events have revisions. It continues after `revision`, or begins with all pods if that is 0.
@@ -89,12 +91,12 @@ impl EncodedCall {
 
     pub(crate) fn lookup(key: Key) -> Self {
         let request = LookupRequest { key: Some(key), wait: None };
-        Self { method: PodsMethod::Lookup, request: request.encode_to_vec().into(), resume: None }
+        Self { method: PodsMethod::Lookup, request: request.encode_to_vec().into(), ..Self::list() }
     }
 
     pub(crate) fn get(uid: &str) -> Self {
         let request = pods_api_proto::v1alpha1::GetPodRequest { pod_uid: uid.to_owned() };
-        Self { method: PodsMethod::Get, request: request.encode_to_vec().into(), resume: None }
+        Self { method: PodsMethod::Get, request: request.encode_to_vec().into(), ..Self::list() }
     }
 }
 

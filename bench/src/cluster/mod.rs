@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use pods_api_testnode::{Component, TestNode};
 
-use crate::load::{self, Target, Watchers, listener_of};
+use crate::load::{self, KUBELET_SOCKET, PODS_API_SOCKET as OUR_SOCKET, Target, Watchers};
 use crate::measure::{Memory, Usage};
 use crate::report::{Experiment, Figures, Unit, bytes};
 use crate::setup::{ExperimentSetup, STEP};
@@ -32,8 +32,6 @@ use single_calls::{SingleCallOptions, SingleCalls};
 #[cfg(test)]
 pub(crate) use workload::workload_names;
 
-const OUR_SOCKET: &str = "/run/pods-api/pods-api.sock";
-const KUBELET_SOCKET: &str = "/var/lib/kubelet/pods-api/pods-api.sock";
 /// How long to wait after a start or after new connections, until the server is at rest.
 const SETTLE: Duration = Duration::from_secs(2);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
@@ -177,9 +175,7 @@ fn targets(node: &TestNode) -> anyhow::Result<[Target; 2]> {
 }
 
 fn target(node: &TestNode, socket: &str) -> anyhow::Result<Target> {
-    let socket = node.path(socket);
-    let pid = listener_of(&socket)?;
-    Ok(Target::new(socket, pid))
+    Target::of_socket(&node.path(socket))
 }
 
 /// Measures a server while `clients` watch it. Returns its memory, and how much of a core it used.

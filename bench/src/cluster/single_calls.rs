@@ -12,7 +12,7 @@ use super::go_client::{AT_API_SERVER, CallCost, GoClient, output};
 use super::{KUBELET_SOCKET, server};
 use crate::launch::RunningServer;
 use crate::load::list_pods;
-use crate::measure::{Spread, Usage};
+use crate::measure::{Cost, Spread, Usage};
 use crate::report::{Figures, PODS_API, Unit};
 use crate::setup::ExperimentSetup;
 
@@ -196,7 +196,8 @@ impl<'a> SingleCalls<'a> {
         Ok(())
     }
 
-    /// Returns for each server its own CPU times, and those of the client.
+    /// Returns for each server its own CPU times, and those of the client. Subtracts what the server usually does otherwise in
+    /// the time of a call.
     fn call(
         &mut self,
         row: &str,
@@ -207,20 +208,29 @@ impl<'a> SingleCalls<'a> {
         self.setup.step(&format!("single calls: {row}"))?;
         let start = |index: usize| self.client.caller(self.node, call, servers[index].address);
         let (mut callers, mut costs) = ([start(0)?, start(1)?], <[(Vec<_>, Vec<_>); 2]>::default());
+        let mut idle = [Vec::new(), Vec::new()];
         for _ in 0..=self.calls {
             self.change_pods()?;
-            for ((server, caller), costs) in servers.iter().zip(&mut callers).zip(&mut costs) {
+            for (((server, caller), costs), idle) in
+                servers.iter().zip(&mut callers).zip(&mut costs).zip(&mut idle)
+            {
                 self.setup.wait(PAUSE)?;
                 let before = Usage::of(server.pid)?;
                 let CallCost { pods, micros } =
                     caller.call().with_context(|| format!("{row} at {}", server.name))?;
-                costs.extend([(Usage::of(server.pid)?.since(&before).micros_per(1), micros)]);
+                let cost = Usage::of(server.pid)?.since(&before);
+                costs.extend([(cost.micros_per(1), micros)]);
+                self.setup.wait(PAUSE / 5)?;
+                idle.push(Cost::without_load(server.pid, cost.elapsed())?.micros_per(1));
                 ensure!(
                     pods == expected_pods,
                     "{row} at {} has got {pods} of {expected_pods} pods",
                     server.name
                 );
             }
+        }
+        for ((micros, _), idle) in costs.iter_mut().zip(&idle) {
+            micros.iter_mut().for_each(|micros| *micros -= later_median(idle));
         }
         Ok(costs)
     }

@@ -20,9 +20,9 @@ pub(super) struct ExperimentCommand<O: clap::Args> {
     /// The commit from which that program was built.
     #[arg(long)]
     commit: Option<String>,
-    /// Has no effect. Scripts for earlier versions pass it.
-    #[arg(long = "release", alias = "last-release", value_name = "PROGRAM", hide = true)]
-    _releases: Vec<PathBuf>,
+    /// The pods-api of the last release, with which `kernel` compares the memory.
+    #[arg(long = "release", alias = "last-release", value_name = "PROGRAM")]
+    releases: Vec<PathBuf>,
     /// Measure less, in a fraction of the time.
     #[arg(long)]
     quick: bool,
@@ -39,7 +39,11 @@ impl<O: clap::Args> ExperimentCommand<O> {
         &self,
         experiment: impl FnOnce(&O, &ExperimentSetup) -> anyhow::Result<Experiment>,
     ) -> anyhow::Result<()> {
-        let setup = ExperimentSetup::new(self.ours.as_deref(), self.quick)?;
+        let setup = ExperimentSetup::new(
+            self.ours.as_deref(),
+            self.releases.last().map(PathBuf::as_path),
+            self.quick,
+        )?;
         // Call this before the experiment pins this thread to one CPU, which would then be the only one it sees.
         let machine = Machine::this()?;
         let clock = ConditionsClock::start(self.ours.as_deref(), self.commit.clone())?;

@@ -1,27 +1,36 @@
 //! The commands that load a running server: get, list, sync and connect.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
+use tonic::Code;
 
+use super::load_report::LoadReport;
 use crate::client::{EncodedCall, Settings};
-use crate::load::{self, RequestPace, RequestPlan, Target};
-use crate::report::text::{print, print_json};
-use crate::report::{Sample, WorkloadResult};
+use crate::load::{self, LoadOutcome, Observer, RequestPace, RequestPlan, SingleCaller, Target};
+
+use crate::report::text::{print, print_json, progress, progress_done};
+use crate::setup::{STEP, catch_signals};
 
 /// How many connections `connect` opens.
 const CONNECTIONS: u64 = 1_000;
+/// If calls were rejected, this many further ones measure the CPU time, each after a pause of [`STEP`] / 4.
+const SLOW_CALLS: u32 = 20;
 
 /// Options that all of these commands have.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct TargetOptions {
     /// Socket of the server.
-    #[arg(long)]
-    socket: PathBuf,
+    #[arg(long, env = "PODS_API_SOCKET", default_value = load::PODS_API_SOCKET)]
+    pub(super) socket: PathBuf,
+    /// Field mask of each call, such as metadata.name,status.podIPs. The kubelet sends whole pods anyway.
+    #[arg(long, value_name = "PATHS")]
+    fields: Option<String>,
     /// Print the result as JSON.
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
 }
 
 /// Options of `get` and `list`.
@@ -55,16 +64,20 @@ pub(super) struct SyncOptions {
 }
 
 pub(super) fn get(options: &RequestOptions) -> anyhow::Result<()> {
-    let calls = load::get_calls(&options.target.target()?)?;
-    ensure!(!calls.is_empty(), "the server has no pods");
-    request(options, "get", "GetPod", calls)
+    let target = options.target.target()?;
+    request(options, &target, "GetPod", load::get_calls(&target)?)
 }
 
 pub(super) fn list(options: &RequestOptions) -> anyhow::Result<()> {
-    request(options, "list", "ListPods", vec![EncodedCall::list()])
+    request(options, &options.target.target()?, "ListPods", vec![EncodedCall::list()])
 }
 
-fn request(options: &RequestOptions, id: &str, title: &str, calls: Vec<EncodedCall>) -> anyhow::Result<()> {
+fn request(
+    options: &RequestOptions,
+    target: &Target,
+    title: &str,
+    calls: Vec<EncodedCall>,
+) -> anyhow::Result<()> {
     let pace = match options.rate {
         Some(rate) => {
             ensure!(rate > 0.0 && rate <= 1e6, "--rate must be above 0 and at most 1,000,000");
@@ -75,40 +88,98 @@ fn request(options: &RequestOptions, id: &str, title: &str, calls: Vec<EncodedCa
     let plan = RequestPlan {
         connections: options.connections.max(1),
         streams: options.concurrency.max(1),
-        ..RequestPlan::new(calls, pace, Duration::try_from_secs_f64(options.seconds)?)
+        warm_up: Duration::ZERO,
+        ..RequestPlan::new(
+            options.target.with_fields(calls),
+            pace,
+            Duration::try_from_secs_f64(options.seconds)?,
+        )
     };
-    let sample = load::request(&options.target.target()?, &plan)?.sample()?;
-    options.target.show(id, title, "request", sample)
+    let caller = || SingleCaller::new(target, plan.calls.clone(), false);
+    options
+        .target
+        .run(target, title, caller, |observer| Ok((load::observed_request(target, &plan, observer)?, None)))
 }
 
 pub(super) fn sync(options: &SyncOptions) -> anyhow::Result<()> {
-    let sample = load::initial_sync(&options.target.target()?, options.watches)?;
-    options.target.show("sync", "initial sync", "pod", sample)
+    let (target, calls) = (options.target.target()?, options.target.with_fields(vec![EncodedCall::watch()]));
+    let caller = || SingleCaller::new(&target, calls.clone(), true);
+    options.target.run(&target, "initial sync of WatchPods", caller, |observer| {
+        let mut outcome = LoadOutcome::start(&target)?;
+        let pods = load::initial_sync(&target, &calls[0], options.watches, &mut outcome, observer)?;
+        Ok((outcome.finish()?, Some(pods)))
+    })
 }
 
 pub(super) fn connect(options: &TargetOptions) -> anyhow::Result<()> {
     let target = options.target()?;
-    let calls = load::get_calls(&target)?;
-    let call = calls.first().context("the server has no pods")?;
-    let sample = load::connect(&target, call, CONNECTIONS)?;
-    options.show("connect", "connection with one GetPod", "connection", sample)
+    let calls = options.with_fields(load::get_calls(&target)?);
+    let caller = || SingleCaller::new(&target, calls[..1].to_vec(), true);
+    options.run(&target, "GetPod on a new connection", caller, |observer| {
+        let (mut caller, mut outcome) = (caller()?, LoadOutcome::start(&target)?);
+        for _ in 0..CONNECTIONS {
+            caller.call(&mut outcome)?;
+            if !observer(&outcome) {
+                break;
+            }
+        }
+        Ok((outcome.finish()?, None))
+    })
 }
 
 impl TargetOptions {
     /// The server, with the settings of common gRPC clients.
     fn target(&self) -> anyhow::Result<Target> {
-        let target = Target::new(self.socket.clone(), load::listener_of(&self.socket)?);
-        Ok(Target { settings: Settings::default(), ..target })
+        Ok(Target { settings: Settings::default(), ..Target::of_socket(&self.socket)? })
     }
 
-    /// Prints a result as JSON or as a table.
-    fn show(&self, id: &str, title: &str, operation: &str, sample: Sample) -> anyhow::Result<()> {
-        if self.json {
-            return print_json(&sample);
+    pub(super) fn with_fields(&self, calls: Vec<EncodedCall>) -> Vec<EncodedCall> {
+        calls.into_iter().map(|call| EncodedCall { fields: self.fields.clone(), ..call }).collect()
+    }
+
+    /// Runs a load with a line of progress, and prints the result. The load also returns the pods of a sync.
+    fn run(
+        &self,
+        target: &Target,
+        title: &str,
+        caller: impl Fn() -> anyhow::Result<SingleCaller>,
+        load: impl FnOnce(Observer<'_>) -> anyhow::Result<(LoadOutcome, Option<u64>)>,
+    ) -> anyhow::Result<()> {
+        let (interrupted, start, mut shown) = (catch_signals()?, Instant::now(), 0);
+        let (outcome, pods) = load(&mut |outcome| {
+            let seconds = start.elapsed().as_secs();
+            if std::mem::replace(&mut shown, seconds) < seconds {
+                let failed: u64 = outcome.failed.values().sum();
+                progress(&format!("{seconds} s: {} calls answered, {failed} failed", outcome.answered));
+            }
+            !interrupted.load(Ordering::Relaxed)
+        })?;
+        // The server's CPU time includes that for rejected calls, so only a load without any can measure it.
+        let is_rejected = outcome.answered > 0 && outcome.failed.contains_key(&Code::ResourceExhausted);
+        let mut slow = None;
+        if is_rejected && target.pid != 0 && !interrupted.load(Ordering::Relaxed) {
+            progress("measuring the CPU time below the rate limit");
+            let mut caller = caller()?;
+            std::thread::sleep(STEP);
+            let mut calls = LoadOutcome::start(target)?;
+            for _ in 0..SLOW_CALLS {
+                caller.call(&mut calls)?;
+                std::thread::sleep(STEP / 4);
+            }
+            slow = Some(calls.finish()?);
         }
-        let mut result = WorkloadResult::new(id, title, operation, [&*self.socket.to_string_lossy()]);
-        result.add([sample]);
-        print(&result.table().to_string());
+        progress_done();
+        let report = LoadReport::new(&outcome, slow.as_ref(), pods, target.pid != 0);
+        if self.json {
+            print_json(&report)?;
+        } else {
+            print(&report.text(&format!("{title} at {}", self.socket.display())));
+        }
+        ensure!(
+            outcome.answered > 0 || outcome.failed.is_empty(),
+            "no call has succeeded{}",
+            outcome.first_failure
+        );
         Ok(())
     }
 }

@@ -2,12 +2,14 @@
 
 mod experiment;
 mod load;
+mod load_report;
+mod node;
 mod report;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::cluster::{ClusterOptions, DenseOptions, InformerOptions, cluster, dense, informers};
 use crate::compare::{CompareOptions, compare};
@@ -22,16 +24,18 @@ use crate::servers::{self, ServeOptions};
 use crate::soak::{SoakOptions, soak};
 use experiment::ExperimentCommand;
 
-/// Measures servers of the Kubelet Pods API: loads a running server, or compares servers in experiments.
+/// Loads a running server of the Kubelet Pods API, and measures it.
 #[derive(Debug, Parser)]
 #[command(name = "pods-bench", version)]
-pub(crate) struct CommandLine {
+struct CommandLine {
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Compare pods-api with the kubelet of this node, with a few calls a second for 20 seconds.
+    Node(node::NodeOptions),
     /// Load a running server with GetPod.
     Get(load::RequestOptions),
     /// Load a running server with ListPods.
@@ -40,30 +44,36 @@ enum Command {
     Sync(load::SyncOptions),
     /// Open connections one after the other, with one GetPod on each.
     Connect(load::TargetOptions),
-    /// Experiment: compare pods-api with other servers.
+    #[command(flatten)]
+    Development(DevelopmentCommand),
+}
+
+#[derive(Debug, Subcommand)]
+enum DevelopmentCommand {
+    /// Compare pods-api with other servers.
     Compare(ExperimentCommand<CompareOptions>),
-    /// Experiment: measure how costs grow with the number and the size of the pods.
+    /// Measure how costs grow with the number and the size of the pods.
     Density(ExperimentCommand<DensityOptions>),
-    /// Experiment: measure how soon a watch reports the end of a container. Needs root.
+    /// Measure how soon a watch reports the end of a container. Needs root.
     Detect(ExperimentCommand<()>),
-    /// Experiment: measure the cost of identifying callers, and of the eBPF programs. Needs root.
+    /// Measure the cost of identifying callers, and of the eBPF programs. Needs root.
     Kernel(ExperimentCommand<()>),
-    /// Experiment: compare pods-api with the kubelet on a Kubernetes node with many pods. Needs root.
+    /// Compare pods-api with the kubelet on a Kubernetes node with many pods. Needs root.
     Cluster(ExperimentCommand<ClusterOptions>),
-    /// Experiment: measure what pods-api costs a Kubernetes node with many running pods and short jobs. Needs root.
+    /// Measure what pods-api costs a Kubernetes node with many running pods and short jobs. Needs root.
     #[command(alias = "footprint")]
     Dense(ExperimentCommand<DenseOptions>),
-    /// Experiment: compare pods-api with the API server, both with many informers. Needs root.
+    /// Compare pods-api with the API server, both with many informers. Needs root.
     Informers(ExperimentCommand<InformerOptions>),
-    /// Experiment: measure what the API server saves when the agents of many nodes move to pods-api. Needs root.
+    /// Measure what the API server saves when the agents of many nodes move to pods-api. Needs root.
     Fleet(ExperimentCommand<FleetOptions>),
-    /// Experiment: compare the first sync and the gets of a moved agent with those at the API server. Needs root.
+    /// Compare the first sync and the gets of a moved agent with those at the API server. Needs root.
     Moved(ExperimentCommand<MovedOptions>),
-    /// Experiment: measure the containers of the Helm chart at rest, and on a saturated node. Needs root.
+    /// Measure the containers of the Helm chart at rest, and on a saturated node. Needs root.
     Chart(ExperimentCommand<()>),
-    /// Experiment: measure how much a greedy caller slows down another caller.
+    /// Measure how much a greedy caller slows down another caller.
     Neighbour(ExperimentCommand<()>),
-    /// Experiment: measure the cost of resuming all watches after their connections were lost.
+    /// Measure the cost of resuming all watches after their connections were lost.
     Resume(ExperimentCommand<()>),
     /// Check that clients keep the right pods while a node has faults, and that pods-api does not grow. Needs root.
     Soak(SoakOptions),
@@ -76,14 +86,39 @@ enum Command {
     Greedy { socket: PathBuf },
 }
 
-/// Runs the command. The exit code is 1 if a budget is missed.
-pub(crate) fn run(line: CommandLine) -> anyhow::Result<ExitCode> {
+/// Parses the command line. The help lists the commands for development in a section of their own.
+fn parse() -> Command {
+    let mut program = CommandLine::command();
+    let mut section = "For the development of pods-api. Experiments start their own servers; do not run them on a node in use:\n".to_owned();
+    for command in DevelopmentCommand::augment_subcommands(clap::Command::default()).get_subcommands() {
+        if let Some(about) = command.get_about().filter(|_| !command.is_hide_set()) {
+            section += &format!("  {:<10} {about}\n", command.get_name());
+        }
+        program = program.mut_subcommand(command.get_name(), |command| command.hide(true));
+    }
+    CommandLine::from_arg_matches(&program.after_help(section).get_matches())
+        .unwrap_or_else(|error| error.exit())
+        .command
+}
+
+pub(crate) fn run() -> anyhow::Result<ExitCode> {
+    let command = parse();
     launch::raise_descriptor_limit()?;
-    match line.command {
+    match command {
+        Command::Node(options) => node::node(&options)?,
         Command::Get(options) => load::get(&options)?,
         Command::List(options) => load::list(&options)?,
         Command::Sync(options) => load::sync(&options)?,
         Command::Connect(options) => load::connect(&options)?,
+        Command::Development(command) => return develop(command),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The exit code is 1 if a report shows a regression.
+fn develop(command: DevelopmentCommand) -> anyhow::Result<ExitCode> {
+    use DevelopmentCommand as Command;
+    match command {
         Command::Compare(command) => command.execute(compare)?,
         Command::Density(command) => command.execute(density)?,
         Command::Detect(command) => command.execute(|(), setup| detect(setup))?,

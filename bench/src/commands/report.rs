@@ -1,5 +1,6 @@
 //! `pods-bench report`: shows stored results, and compares them with budgets and older results.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -19,7 +20,10 @@ pub(super) struct ReportOptions {
     /// Directory of older results to compare with.
     #[arg(long, value_name = "DIR")]
     against: Option<PathBuf>,
-    /// File with budgets. The exit code is 1 if one is missed.
+    /// Show only these experiments. The page and the document still have all.
+    #[arg(long, value_name = "EXPERIMENT")]
+    only: Vec<String>,
+    /// File with budgets. The exit code is 1 if a ceiling is missed, or a budget that has none.
     #[arg(long, value_name = "FILE")]
     budgets: Option<PathBuf>,
     /// Markdown document whose tables to replace with those of the results, which must be of one build.
@@ -32,15 +36,17 @@ pub(super) struct ReportOptions {
 
 pub(super) fn report(options: &ReportOptions) -> anyhow::Result<ExitCode> {
     let run = Run::read(&options.directory.join(RUN_FILE))?;
-    print(&report::summary(&run));
+    let mut shown = run.clone();
+    shown.experiments.retain(|experiment| options.only.is_empty() || options.only.contains(&experiment.name));
+    print(&report::summary(&shown));
     let against =
         options.against.as_ref().map(|directory| Run::read(&directory.join(RUN_FILE))).transpose()?;
-    let against = against.map(|older| report::compare_runs(&run, &older));
+    let against = against.map(|older| report::compare_runs(&shown, &older));
     if let Some(table) = &against {
         print(&table.to_string());
     }
     let budgets = options.budgets.as_deref().map(Budgets::read).transpose()?.unwrap_or_default();
-    let findings = budgets.check(&run);
+    let findings = budgets.check(&shown);
     if !findings.is_empty() {
         print("\nBudgets\n");
     }
@@ -49,14 +55,18 @@ pub(super) fn report(options: &ReportOptions) -> anyhow::Result<ExitCode> {
         print(&format!("{:<32}  {}{measured}\n", finding.outcome, finding.budget));
     }
     let page = options.directory.join(PAGE_FILE);
-    std::fs::write(&page, report::page(&run, &findings, against.as_ref())?)
+    std::fs::write(&page, report::page(&run, &budgets.check(&run), against.as_ref())?)
         .with_context(|| format!("writing {}", page.display()))?;
     print(&format!("\nThe same as a page: {}\n", page.display()));
     if let Some(path) = &options.document {
         let published = options.published.as_deref().map(Published::read).transpose()?.unwrap_or_default();
         publish(path, &run, &published).with_context(|| format!("updating {}", path.display()))?;
     }
-    let is_missed = findings.iter().any(|finding| finding.outcome == BudgetOutcome::Missed);
+    let mut totals = BTreeMap::<_, usize>::new();
+    findings.iter().for_each(|finding| *totals.entry(finding.outcome).or_default() += 1);
+    print("\n");
+    totals.iter().for_each(|(outcome, budgets)| print(&format!("{budgets:>4}  {outcome}\n")));
+    let is_missed = totals.contains_key(&BudgetOutcome::Missed);
     Ok(if is_missed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 

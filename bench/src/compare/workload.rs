@@ -169,7 +169,7 @@ impl Workload {
                 let (sample, _) = load::list_after_event(target, changer, scale.lists)?;
                 Ok(without_reading(sample, scale.lists, reading))
             }
-            Load::InitialSync => load::initial_sync(&server.target, scale.watches),
+            Load::InitialSync => load::sync_sample(&server.target, scale.watches),
             Load::FanOut { connections, streams } => {
                 let has_few_watches = connections * streams <= FEW_WATCHES;
                 let (more, faster) = if has_few_watches { (4, 2.0) } else { (1, 1.0) };

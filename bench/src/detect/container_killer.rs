@@ -12,7 +12,7 @@ use super::node::{ContainerOptions, IMAGE, Node, SandboxOptions};
 use super::reports::{Report, Reports, read_event};
 use crate::generate::Random;
 use crate::launch::{self, NODE_NAME, RunningServer};
-use crate::load::EventWatch;
+use crate::load::{EventWatch, Target};
 use crate::measure::ServerCgroups;
 
 /// The number of pods. Each has one container at a time.
@@ -27,7 +27,7 @@ const MAX_PAUSE_MILLIS: f64 = 200.0;
 /// its server, and the server before containerd.
 pub(super) struct ContainerKiller {
     watch: EventWatch<Report>,
-    _server: RunningServer,
+    server: RunningServer,
     node: Node,
     _directory: tempfile::TempDir,
     pods: Vec<BenchPod>,
@@ -64,7 +64,7 @@ impl ContainerKiller {
         let watch = EventWatch::open(&server.target, read_event)?;
         Ok(Self {
             watch,
-            _server: server,
+            server,
             node,
             _directory: directory,
             pods,
@@ -73,9 +73,17 @@ impl ContainerKiller {
         })
     }
 
+    pub(super) fn target(&self) -> &Target {
+        &self.server.target
+    }
+
     /// Starts a container in each pod, and kills the containers one after the other. Starts at most `max` containers.
     /// Returns how many it has killed.
-    pub(super) fn round(&mut self, max: usize) -> anyhow::Result<usize> {
+    pub(super) fn round(
+        &mut self,
+        max: usize,
+        before_kill: &mut dyn FnMut() -> anyhow::Result<()>,
+    ) -> anyhow::Result<usize> {
         let mut containers = Vec::new();
         for pod in self.pods.iter_mut().take(max) {
             if let Some(last) = pod.last.take() {
@@ -99,7 +107,9 @@ impl ContainerKiller {
             let pause = Duration::from_secs_f64(self.random.unit() * MAX_PAUSE_MILLIS / 1e3);
             // Read the reports that arrive during the pause.
             self.receive_until(Instant::now() + pause, |_| false)?;
-            self.kill(container)?;
+            let process = self.process_of(container)?;
+            before_kill()?;
+            self.kill(container, &process)?;
         }
         // An end that is not reported in time is not an error: the result shows how many there were.
         self.receive_until(Instant::now() + TIMEOUT, |reports| {
@@ -124,12 +134,10 @@ impl ContainerKiller {
     }
 
     /// Kills a container's process, and records when it has ended.
-    fn kill(&mut self, container: &str) -> anyhow::Result<()> {
-        let process = self.process_of(container)?;
+    fn kill(&mut self, container: &str, process: &OwnedFd) -> anyhow::Result<()> {
         let killed = Instant::now();
-        pidfd_send_signal(&process, Signal::KILL)
-            .with_context(|| format!("killing container {container}"))?;
-        let mut descriptors = [PollFd::new(&process, PollFlags::IN)];
+        pidfd_send_signal(process, Signal::KILL).with_context(|| format!("killing container {container}"))?;
+        let mut descriptors = [PollFd::new(process, PollFlags::IN)];
         let timeout = Timespec { tv_sec: TIMEOUT.as_secs() as i64, tv_nsec: 0 };
         let ready = rustix::io::retry_on_intr(|| poll(&mut descriptors, Some(&timeout)))?;
         let ended = Instant::now();

@@ -6,6 +6,7 @@
 //! before it has cleaned up after the process.
 
 mod container_killer;
+mod during_scans;
 #[path = "../../../pods-api/tests/support/runtime/node/mod.rs"]
 #[allow(
     dead_code,
@@ -107,6 +108,9 @@ pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
         }
     }
     experiment.tables = vec![figures, after_end, compared];
+    if node::missing().is_none() {
+        experiment.tables.push(during_scans::measure(setup)?);
+    }
     let title = "Latency from the kill, by percentile".to_owned();
     experiment.plots.push(Plot { title, x: PlotAxis::Percentile, unit: Unit::Micros, lines });
     Ok(experiment)
@@ -128,7 +132,7 @@ fn measure(
     let mut killed = 0;
     while killed < kills {
         setup.step(&format!("{name}: {killed} of {kills} containers killed"))?;
-        killed += run.round(kills - killed)?;
+        killed += run.round(kills - killed, &mut || Ok(()))?;
     }
     Ok(run.reports)
 }

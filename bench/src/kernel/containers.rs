@@ -11,16 +11,18 @@ use crate::launch::RunningServer;
 use crate::load::{WatchUntil, watch_containers};
 use crate::measure::Usage;
 use crate::report::{Figures, Unit};
+use crate::setup::ExperimentSetup;
 
 /// The time in which the server drops its containers after a watch.
 const SETTLE: Duration = Duration::from_millis(100);
 
-/// Measures with a container in a tenth of these pods, and then in all of them.
+/// Measures with a container in a tenth of these pods, and then in all of them. Then measures `annotate` with these.
 pub(super) fn sync_containers(
     ratios: &mut Figures,
     server: &mut RunningServer,
     first: &SandboxCgroup,
     uids: &[String],
+    setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
     let mut figures = Figures::new("First watch of containers");
     let (mut containers, mut costs) = (Vec::new(), Vec::new());
@@ -46,5 +48,7 @@ pub(super) fn sync_containers(
     for (few, all) in costs.iter().zip(&costs[ROUNDS..]) {
         ratios.add("watch of all containers, over a tenth", "ratio", Unit::Factor, all / few);
     }
+    setup.step("annotate")?;
+    super::annotate::compare(ratios, server, &containers, setup)?;
     Ok(figures)
 }

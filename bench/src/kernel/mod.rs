@@ -1,19 +1,22 @@
 //! Measures the CPU time that pods-api needs to identify callers, with eBPF and with procfs, the latency of lookups, and
 //! the CPU time of the eBPF programs while processes start as fast as possible.
 
+mod annotate;
 mod containers;
+mod dense;
 mod lookups;
 mod programs;
 mod sandbox;
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::cgroups;
 
 use crate::generate::{PodPlan, uid_of};
-use crate::launch::RunningServer;
+use crate::launch::{RunningServer, ServerProgram};
 use crate::load;
 use crate::measure::Usage;
 use crate::report::{Experiment, Figures, Sample, Unit};
@@ -23,6 +26,7 @@ use programs::{ProgramStatistics, RunTime};
 use sandbox::SandboxCgroup;
 
 const ROUNDS: usize = 5;
+const EBPF: &[&str] = &["--ebpf=require"];
 const PODS: PodPlan = PodPlan { pods: 500, pod_bytes: 6_000 };
 
 /// A place of processes, and its cgroup.
@@ -30,7 +34,6 @@ type Place<'a> = (&'static str, Option<&'a SandboxCgroup>);
 
 /// Runs all measurements.
 pub(crate) fn kernel(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
-    const EBPF: &[&str] = &["--ebpf=require"];
     let node = setup.simulated_node(PODS, None)?;
     setup.step("starting the servers")?;
     let mut ours = node.start(&setup.program("eBPF", EBPF)?)?;
@@ -66,7 +69,17 @@ pub(crate) fn kernel(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     }
     drop(procfs);
     setup.step("watches of containers")?;
-    let containers = containers::sync_containers(&mut ratios, &mut ours, &cgroup, &uids)?;
+    let containers = containers::sync_containers(&mut ratios, &mut ours, &cgroup, &uids, setup)?;
+    setup.step("scrapes beside many processes")?;
+    dense::compare_scrapes(&mut ratios, &ours)?;
+    drop(ours);
+    setup.step("lists with root's pipes used up")?;
+    dense::compare_lists(&mut ratios, &node, setup, Duration::from_secs_f64(seconds))?;
+    if let Some(release) = &setup.release {
+        setup.step("memory, beside the last release")?;
+        let release = ServerProgram { name: "release", pods_api: Some((release.clone(), EBPF)) };
+        dense::compare_memory(&mut ratios, &release, setup)?;
+    }
     let mut experiment = Experiment::new("kernel", "Following processes in the kernel".to_owned());
     experiment.tables = vec![callers, lookups, processes, containers, ratios];
     Ok(experiment)

@@ -1,6 +1,6 @@
 //! The run time of eBPF programs, which the kernel measures.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
 
@@ -36,22 +36,11 @@ pub(super) struct RunTime {
 impl RunTime {
     /// Reads the run time from the descriptors of a process.
     pub(super) fn of(pid: u32) -> anyhow::Result<Self> {
-        let directory = PathBuf::from(format!("/proc/{pid}/fdinfo"));
-        let entries =
-            std::fs::read_dir(&directory).with_context(|| format!("reading {}", directory.display()))?;
-        let (mut seen, mut total) = (Vec::new(), Self::default());
-        for entry in entries.flatten() {
-            let text = std::fs::read_to_string(entry.path()).unwrap_or_default();
-            let Some((id, run_time)) = parse(&text) else { continue };
-            // Several descriptors can refer to one program.
-            if !seen.contains(&id) {
-                seen.push(id);
-                total.nanos += run_time.nanos;
-                total.count += run_time.count;
-            }
-        }
-        ensure!(!seen.is_empty(), "the server has no eBPF program");
-        Ok(total)
+        // Several descriptors can refer to one program.
+        let programs: BTreeMap<_, _> = descriptors(pid)?.filter_map(|text| parse(&text)).collect();
+        ensure!(!programs.is_empty(), "the server has no eBPF program");
+        let sum = |field: fn(&Self) -> u64| programs.values().map(field).sum();
+        Ok(Self { nanos: sum(|time| time.nanos), count: sum(|time| time.count) })
     }
 
     pub(super) fn since(&self, earlier: &Self) -> Self {
@@ -62,10 +51,26 @@ impl RunTime {
     }
 }
 
+/// The memory of the eBPF maps of a process.
+pub(super) fn map_bytes(pid: u32) -> anyhow::Result<u64> {
+    let size = |text: String| value(&text, "map_id:").zip(value(&text, "memlock:"));
+    Ok(descriptors(pid)?.filter_map(size).collect::<BTreeMap<_, _>>().values().sum())
+}
+
+/// What the kernel says about each descriptor of a process.
+fn descriptors(pid: u32) -> anyhow::Result<impl Iterator<Item = String>> {
+    let directory = format!("/proc/{pid}/fdinfo");
+    let entries = std::fs::read_dir(&directory).with_context(|| format!("reading {directory}"))?;
+    Ok(entries.flatten().filter_map(|entry| std::fs::read_to_string(entry.path()).ok()))
+}
+
+fn value(fdinfo: &str, name: &str) -> Option<u64> {
+    fdinfo.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+}
+
 /// Returns ID and run time if the descriptor is a program.
 fn parse(fdinfo: &str) -> Option<(u64, RunTime)> {
-    let value =
-        |name: &str| fdinfo.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
+    let value = |name| value(fdinfo, name);
     // Links have a `prog_id`, too.
     value("prog_type:")?;
     Some((value("prog_id:")?, RunTime { nanos: value("run_time_ns:")?, count: value("run_cnt:")? }))

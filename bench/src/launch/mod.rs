@@ -1,5 +1,6 @@
 //! Starts servers as child processes, each on a CPU of its own.
 
+mod pod_cgroups;
 mod server;
 mod simulated_node;
 
@@ -10,6 +11,7 @@ use anyhow::Context as _;
 use rustix::process::{Resource, Rlimit};
 use rustix::thread::CpuSet;
 
+pub(crate) use pod_cgroups::PodCgroups;
 pub(crate) use server::RunningServer;
 pub(crate) use simulated_node::{COMPARISON_SERVERS, ON_POLLED_RING, ServerProgram, SimulatedNode};
 
@@ -38,8 +40,14 @@ pub(crate) fn pods_api_command(
     socket: &Path,
     manifests: &Path,
 ) -> Command {
-    let mut command = command(program, cpu);
-    command.arg("serve").arg("--socket").arg(socket).arg("--manifests").arg(manifests);
+    let mut command = command(Path::new("setpriv"), cpu);
+    // The capabilities of the chart. With others, the limits of root would not apply to the server.
+    command.args(
+        rustix::process::geteuid()
+            .is_root()
+            .then_some("--bounding-set=-all,+sys_ptrace,+bpf,+perfmon,+chown,+setuid"),
+    );
+    command.arg(program).arg("serve").arg("--socket").arg(socket).arg("--manifests").arg(manifests);
     command.args(["--node-name", NODE_NAME, "--admin", "127.0.0.1:0", "--max-connections", "4096"]);
     // Includes the cost of the rate limiter, but rejects no call.
     command.args(["--rate-limit-qps", "1000000000", "--rate-limit-burst", "1000000000"]);

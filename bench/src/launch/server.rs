@@ -1,6 +1,8 @@
 //! A running server, and how to reach it.
 
 use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -81,6 +83,23 @@ impl RunningServer {
 
     pub(crate) fn memory(&self) -> anyhow::Result<Memory> {
         Memory::of(self.child.id())
+    }
+
+    /// Scrapes the admin listener, whose port is in the log.
+    pub(crate) fn scrape(&self) -> anyhow::Result<String> {
+        let log = std::fs::read_to_string(&self.log)?;
+        let address = log.split_whitespace().find_map(|word| word.strip_prefix("admin="));
+        let mut stream = TcpStream::connect(address.context("the log names no admin listener")?)?;
+        stream.set_read_timeout(Some(START_TIMEOUT))?;
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
+        let mut text = String::new();
+        stream.read_to_string(&mut text).context("reading the metrics")?;
+        Ok(text)
+    }
+
+    pub(crate) fn metric(&self, name: &str) -> anyhow::Result<f64> {
+        let value = self.scrape()?.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+        value.with_context(|| format!("{} has no metric {name}", self.name))
     }
 
     /// The highest memory use of the server's cgroup in bytes. It includes memory of the kernel.

@@ -117,7 +117,7 @@ impl Channels {
         }
         match end {
             Some((code, message)) if code != Code::Ok => {
-                bail!("{} failed: {code:?}, {message}", call.method.path())
+                Err(tonic::Status::new(code, message)).context(call.method.path())
             }
             _ => Ok(response),
         }
@@ -130,6 +130,7 @@ impl Channels {
             Ok(0) => bail!("the server closed connection {channel}"),
             Ok(read) => session.receive(&self.buffer[..read], on),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock && !self.is_blocking => Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
             Err(error) => Err(error).with_context(|| format!("reading from connection {channel}")),
         }
     }

@@ -1,19 +1,18 @@
 //! GetPod or ListPods calls, in a closed or an open loop.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::Context as _;
 use slab::Slab;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::arrivals::Arrivals;
 use super::channels::Channels;
+use super::outcome::{LoadOutcome, Observer};
 use super::target::Target;
 use crate::client::{CallEvent, EncodedCall};
-use crate::measure::{Costs, Latency, LatencySummary, Meter};
-use crate::report::Sample;
 
 /// Time to wait for responses after the end.
 const GRACE: Duration = Duration::from_secs(5);
@@ -52,30 +51,16 @@ impl RequestPlan {
     }
 }
 
-/// The cost and latency of the calls.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct RequestOutcome {
-    /// Requests with status OK and one message.
-    pub(crate) answered: u64,
-    /// All other responses, by gRPC code.
-    pub(crate) failed: HashMap<Code, u64>,
-    elapsed: Duration,
-    /// In an open loop, this includes the requests without a response at the end, with their time until then.
-    pub(crate) latency: LatencySummary,
-    pub(crate) costs: Costs,
-}
-
-impl RequestOutcome {
-    /// The cost and latency of one call. Fails if a call has failed.
-    pub(crate) fn sample(self) -> anyhow::Result<Sample> {
-        ensure!(self.failed.is_empty(), "calls failed, by gRPC code: {:?}", self.failed);
-        let per_second = self.answered as f64 / self.elapsed.as_secs_f64();
-        Ok(Sample { per_second, ..Sample::new(self.answered, self.costs, self.latency)? })
-    }
-}
-
 /// Makes the calls of a plan.
-pub(crate) fn request(target: &Target, plan: &RequestPlan) -> anyhow::Result<RequestOutcome> {
+pub(crate) fn request(target: &Target, plan: &RequestPlan) -> anyhow::Result<LoadOutcome> {
+    observed_request(target, plan, &mut |_| true)
+}
+
+pub(crate) fn observed_request(
+    target: &Target,
+    plan: &RequestPlan,
+    observer: Observer<'_>,
+) -> anyhow::Result<LoadOutcome> {
     let mut load = RequestLoop::new(target, plan)?;
     if plan.pace == RequestPace::Closed {
         load.channels.block_on_read()?;
@@ -83,7 +68,7 @@ pub(crate) fn request(target: &Target, plan: &RequestPlan) -> anyhow::Result<Req
         // The default timer slack of 50 µs would add to each latency.
         rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
     }
-    load.run()
+    load.run(observer)
 }
 
 struct RequestLoop<'a> {
@@ -98,21 +83,15 @@ struct RequestLoop<'a> {
     backlog: VecDeque<Instant>,
     next_call: usize,
     next_channel: usize,
-    measurement: Option<Measurement>,
+    /// The end of the warm-up.
+    measure_from: Instant,
+    /// `None` during the warm-up.
+    outcome: Option<LoadOutcome>,
 }
 
 struct OpenRequest {
     due: Instant,
     messages: u32,
-}
-
-/// The time after the warm-up.
-struct Measurement {
-    /// In an open loop, earlier requests are not counted.
-    start: Instant,
-    meter: Meter,
-    outcome: RequestOutcome,
-    latency: Latency,
 }
 
 impl<'a> RequestLoop<'a> {
@@ -126,14 +105,17 @@ impl<'a> RequestLoop<'a> {
             backlog: VecDeque::new(),
             next_call: 0,
             next_channel: 0,
-            measurement: None,
+            measure_from: Instant::now(),
+            outcome: None,
         })
     }
 
-    fn run(mut self) -> anyhow::Result<RequestOutcome> {
+    fn run(mut self, observer: Observer<'_>) -> anyhow::Result<LoadOutcome> {
+        // Reading the costs takes a while, which must not delay the first calls.
+        self.outcome = self.plan.warm_up.is_zero().then(|| LoadOutcome::start(self.target)).transpose()?;
         let start = Instant::now();
-        let measure_from = start + self.plan.warm_up;
-        let end = measure_from + self.plan.duration;
+        self.measure_from = start + self.plan.warm_up;
+        let end = self.measure_from + self.plan.duration;
         let mut arrivals = match self.plan.pace {
             RequestPace::Closed => None,
             RequestPace::Open { rate, is_poisson } => Some(Arrivals::new(start, rate, is_poisson)),
@@ -144,12 +126,13 @@ impl<'a> RequestLoop<'a> {
         let mut ended = Vec::new();
         loop {
             let now = Instant::now();
-            if self.measurement.is_none() && now >= measure_from {
-                self.start_measurement(measure_from)?;
+            if self.outcome.is_none() && now >= self.measure_from {
+                self.outcome = Some(LoadOutcome::start(self.target)?);
             }
+            let is_stopped = self.outcome.as_ref().is_some_and(|outcome| !observer(outcome));
             // Wait for a slow server: in a closed loop for one response, in an open loop for all that are due.
             let is_complete = || if arrivals.is_none() { self.has_response() } else { self.is_idle() };
-            if now >= end && (is_complete() || now >= end + GRACE) {
+            if is_stopped || (now >= end && (is_complete() || now >= end + GRACE)) {
                 return self.finish(end);
             }
             let mut timeout = None;
@@ -159,14 +142,14 @@ impl<'a> RequestLoop<'a> {
                 }
                 let last = if now < end { end } else { end + GRACE };
                 let wake = if arrivals.next < end { arrivals.next } else { last };
-                timeout = Some(wake.saturating_duration_since(now));
+                timeout = Some(wake.saturating_duration_since(now).min(super::STEP));
             }
             self.send_backlog()?;
             for channel in self.channels.wait(timeout)? {
                 self.read(channel, &mut ended)?;
                 let now = Instant::now();
-                for (request, code) in ended.drain(..) {
-                    self.record(&request, code, now);
+                for (request, status) in ended.drain(..) {
+                    self.record(&request, &status, now);
                     self.in_flight[channel] -= 1;
                     if arrivals.is_none() {
                         self.backlog.push_back(now);
@@ -180,8 +163,7 @@ impl<'a> RequestLoop<'a> {
     }
 
     fn has_response(&self) -> bool {
-        let outcome = self.measurement.as_ref().map(|measurement| &measurement.outcome);
-        outcome.is_some_and(|outcome| outcome.answered > 0 || !outcome.failed.is_empty())
+        self.outcome.as_ref().is_some_and(|outcome| outcome.answered > 0 || !outcome.failed.is_empty())
     }
 
     fn is_idle(&self) -> bool {
@@ -218,58 +200,40 @@ impl<'a> RequestLoop<'a> {
         unflushed.into_iter().try_for_each(|channel| self.channels.flush(channel))
     }
 
-    /// Reads from a connection. Moves each request that has ended to `ended`, with its gRPC code.
-    fn read(&mut self, channel: usize, ended: &mut Vec<(OpenRequest, Code)>) -> anyhow::Result<()> {
+    /// Reads from a connection. Moves each request that has ended to `ended`, with its status.
+    fn read(&mut self, channel: usize, ended: &mut Vec<(OpenRequest, Status)>) -> anyhow::Result<()> {
         let requests = &mut self.requests;
         self.channels.read(channel, &mut |event| match event {
             CallEvent::Message { tag, .. } => requests[tag as usize].messages += 1,
-            CallEvent::End { tag, code, .. } => ended.push((requests.remove(tag as usize), code)),
+            CallEvent::End { tag, code, message } => {
+                ended.push((requests.remove(tag as usize), Status::new(code, message)));
+            }
         })
     }
 
-    fn record(&mut self, request: &OpenRequest, code: Code, now: Instant) {
-        let Some(measurement) = &mut self.measurement else { return };
+    fn record(&mut self, request: &OpenRequest, status: &Status, now: Instant) {
+        let Some(outcome) = &mut self.outcome else { return };
         // A closed loop counts all responses after the warm-up.
-        if self.plan.pace != RequestPace::Closed && request.due < measurement.start {
+        if self.plan.pace != RequestPace::Closed && request.due < self.measure_from {
             return;
         }
-        let outcome = &mut measurement.outcome;
-        match (code, request.messages) {
-            (Code::Ok, 1) => {
-                outcome.answered += 1;
-                measurement.latency.record(now.saturating_duration_since(request.due));
-            }
-            // The response to a unary call is exactly one message.
-            (Code::Ok, _) => *outcome.failed.entry(Code::Internal).or_default() += 1,
-            (code, _) => *outcome.failed.entry(code).or_default() += 1,
-        }
+        // The response to a unary call is exactly one message.
+        let code =
+            if status.code() == Code::Ok && request.messages != 1 { Code::Internal } else { status.code() };
+        outcome.record(code, status.message(), now.saturating_duration_since(request.due));
     }
 
-    fn start_measurement(&mut self, start: Instant) -> anyhow::Result<()> {
-        self.measurement = Some(Measurement {
-            start,
-            meter: self.target.meter()?,
-            outcome: RequestOutcome::default(),
-            latency: Latency::new(),
-        });
-        Ok(())
-    }
-
-    fn finish(self, end: Instant) -> anyhow::Result<RequestOutcome> {
-        let Some(measurement) = self.measurement else { return Ok(RequestOutcome::default()) };
-        let Measurement { start, meter, mut outcome, mut latency } = measurement;
-        outcome.costs = meter.finish()?;
-        outcome.elapsed = outcome.costs.client.elapsed();
+    fn finish(self, end: Instant) -> anyhow::Result<LoadOutcome> {
+        let mut outcome = self.outcome.context("the load has ended in its warm-up")?.finish()?;
         if self.plan.pace != RequestPace::Closed {
             let now = Instant::now();
             let unfinished = self.requests.iter().map(|(_, request)| request.due).chain(self.backlog);
-            for due in unfinished.filter(|due| *due >= start) {
-                latency.record(now - due);
+            for due in unfinished.filter(|due| *due >= self.measure_from && now >= end) {
+                outcome.latency.record(now - due);
             }
             // Without the time to wait for the last responses, in which no request was due.
-            outcome.elapsed = outcome.elapsed.min(end.saturating_duration_since(start));
+            outcome.elapsed = outcome.elapsed.min(end.saturating_duration_since(self.measure_from));
         }
-        outcome.latency = latency.summary();
         Ok(outcome)
     }
 }

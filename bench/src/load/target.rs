@@ -1,17 +1,21 @@
 //! Which server to load, and its pods.
 
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use pods_api_proto::v1alpha1::ListPodsResponse;
 use prost::Message as _;
+use tokio::net::UnixStream;
+use tonic::{Code, Status};
 
 use super::channels::Channels;
 use crate::client::{EncodedCall, Settings};
 use crate::generate::uid_of;
-use crate::measure::Meter;
+use crate::measure::{Meter, Usage};
+
+pub(crate) const PODS_API_SOCKET: &str = "/run/pods-api/pods-api.sock";
+pub(crate) const KUBELET_SOCKET: &str = "/var/lib/kubelet/pods-api/pods-api.sock";
 
 /// So large that flow control never limits a transfer. One workload measures the default windows.
 const LARGE_WINDOW_BYTES: u32 = 0x4000_0000;
@@ -29,7 +33,7 @@ pub(crate) struct Target {
     pub(crate) socket: PathBuf,
     pub(crate) protocol: ServerProtocol,
     pub(crate) settings: Settings,
-    /// The server's process, whose cost is measured.
+    /// The server's process, whose cost is measured. 0 if it is hidden.
     pub(crate) pid: u32,
     /// The name of a thread whose cost does not count.
     pub(crate) ignored_thread: Option<&'static str>,
@@ -42,18 +46,25 @@ impl Target {
         Self { socket, protocol: ServerProtocol::Http2, settings, pid, ignored_thread: None }
     }
 
+    /// A running server.
+    pub(crate) fn of_socket(socket: &Path) -> anyhow::Result<Self> {
+        Ok(Self::new(socket.to_owned(), listener_of(socket)?))
+    }
+
     /// Starts to measure the cost of the server and of this process.
     pub(super) fn meter(&self) -> anyhow::Result<Meter> {
         Meter::start(self.pid, self.ignored_thread)
     }
 }
 
-/// Returns the process that listens on a socket.
-pub(crate) fn listener_of(socket: &Path) -> anyhow::Result<u32> {
-    let stream =
-        UnixStream::connect(socket).with_context(|| format!("connecting to {}", socket.display()))?;
-    let peer = rustix::net::sockopt::socket_peercred(&stream).context("reading the server's process ID")?;
-    Ok(peer.pid.as_raw_nonzero().get().unsigned_abs())
+/// Returns the process that listens on a socket, or 0 if this process cannot see it.
+fn listener_of(socket: &Path) -> anyhow::Result<u32> {
+    // Unlike rustix, tokio allows the process ID 0.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let stream = runtime.block_on(UnixStream::connect(socket));
+    let stream = stream.with_context(|| format!("connecting to {}", socket.display()))?;
+    let pid = stream.peer_cred().context("reading the server's process ID")?.pid().map(i32::unsigned_abs);
+    Ok(pid.filter(|pid| Usage::of(*pid).is_ok()).unwrap_or(0))
 }
 
 /// Returns the pods of a server, each encoded.
@@ -64,7 +75,18 @@ pub(crate) fn list_pods(target: &Target) -> anyhow::Result<Vec<Bytes>> {
     Ok(ListPodsResponse::decode(response).context("decoding the ListPodsResponse")?.pods)
 }
 
-/// Returns a GetPod call for each pod of a server.
+/// Returns a GetPod call for each pod of a server. Waits for the rate limit, which an earlier load may have reached.
 pub(crate) fn get_calls(target: &Target) -> anyhow::Result<Vec<EncodedCall>> {
-    list_pods(target)?.iter().map(|pod| Ok(EncodedCall::get(&uid_of(pod)?))).collect()
+    let is_rejected =
+        |error: &anyhow::Error| error.downcast_ref().map(Status::code) == Some(Code::ResourceExhausted);
+    let mut pods = list_pods(target);
+    for _ in 0..10 {
+        if pods.as_ref().is_err_and(is_rejected) {
+            std::thread::sleep(super::STEP);
+            pods = list_pods(target);
+        }
+    }
+    let pods = pods?;
+    ensure!(!pods.is_empty(), "the server has no pods");
+    pods.iter().map(|pod| Ok(EncodedCall::get(&uid_of(pod)?))).collect()
 }

@@ -88,7 +88,7 @@ fn every_request_is_answered_once(kind: ComparisonServer) {
             request(&server.target, &plan(calls.clone(), connections, streams, RequestPace::Closed)).unwrap();
         assert!(outcome.failed.is_empty(), "{outcome:?}");
         assert!(outcome.answered > 0, "{outcome:?}");
-        assert_eq!(outcome.latency.count, outcome.answered);
+        assert_eq!(outcome.latency.summary().count, outcome.answered);
         assert!(outcome.costs.server.cpu_nanos > 0);
     }
 }
@@ -126,7 +126,7 @@ fn workloads_count_their_operations(kind: ComparisonServer) {
     let (lists, event) = list_after_event(&server.target, &mut server.changer, 4).unwrap();
     assert_eq!((lists.operations, lists.latency.count, event.count), (4, 4, 4));
 
-    let sync = initial_sync(&server.target, 5).unwrap();
+    let sync = sync_sample(&server.target, 5).unwrap();
     assert_eq!((sync.operations, sync.latency.count), (5 * PODS.pods as u64, 5));
 }
 
@@ -179,7 +179,7 @@ fn open_loop_sends_every_request_that_is_due() {
         plan(vec![EncodedCall::list()], 2, 4, RequestPace::Open { rate: 400.0, is_poisson: false });
     plan.duration = Duration::from_millis(500);
     let outcome = request(&server.target, &plan).unwrap();
-    assert_eq!(outcome.latency.count, 200);
+    assert_eq!(outcome.latency.summary().count, 200);
 }
 
 #[test]
@@ -195,23 +195,23 @@ fn latency_includes_the_time_before_a_request_can_be_sent() {
     plan.duration = Duration::from_millis(200);
     let outcome = request(&target, &plan).unwrap();
     drop(listener);
-    assert_eq!((outcome.answered, outcome.latency.count), (0, 20));
-    let spread = outcome.latency.max - outcome.latency.curve[0].1;
+    assert_eq!((outcome.answered, outcome.latency.summary().count), (0, 20));
+    let spread = outcome.latency.summary().max - outcome.latency.summary().curve[0].1;
     assert!(spread > 150_000_000, "the first request has waited 190 ms longer than the last: {spread} ns");
 }
 
 #[test]
-fn each_connection_is_answered_once() {
-    for kind in [ComparisonServer::Floor, ComparisonServer::Tonic] {
-        let server = start(kind);
-        let uid = uid_of(&list_pods(&server.target).unwrap()[0]).unwrap();
-        let sample = connect(&server.target, &EncodedCall::get(&uid), 20).unwrap();
-        assert_eq!((sample.operations, sample.latency.count), (20, 20), "{kind:?}");
-        assert!(sample.cpu_micros > 0.0);
-        // The floor's protocol has no answer for an unknown pod.
-        assert!(
-            kind == ComparisonServer::Floor
-                || connect(&server.target, &EncodedCall::get("unknown"), 1).is_err()
+fn single_calls_are_counted_by_their_status() {
+    let server = start(ComparisonServer::Tonic);
+    let known = get_calls(&server.target).unwrap().remove(0);
+    for reconnects in [false, true] {
+        let calls = vec![known.clone(), EncodedCall::get("unknown"), EncodedCall::watch()];
+        let mut caller = SingleCaller::new(&server.target, calls, reconnects).unwrap();
+        let mut outcome = LoadOutcome::start(&server.target).unwrap();
+        (0..6).for_each(|_| caller.call(&mut outcome).unwrap());
+        assert_eq!(
+            (outcome.answered, outcome.latency.summary().count, outcome.failed[&Code::NotFound]),
+            (4, 4, 2)
         );
     }
 }

@@ -59,6 +59,13 @@ impl Usage {
         Ok(usage)
     }
 
+    /// The CPU time of the thread with this name.
+    pub(crate) fn of_thread(pid: u32, name: &str) -> anyhow::Result<Duration> {
+        let mut threads = process(pid)?.tasks()?.flatten();
+        let thread = threads.find(|thread| thread.stat().is_ok_and(|stat| stat.comm == name));
+        Ok(Duration::from_nanos(thread.context("there is no such thread")?.schedstat()?.sum_exec_runtime))
+    }
+
     pub(crate) fn of_this_process() -> anyhow::Result<Self> {
         Self::of(std::process::id())
     }
@@ -82,6 +89,13 @@ impl Usage {
 }
 
 impl Cost {
+    /// Measures what a process does in this time while the bench leaves it alone.
+    pub(crate) fn without_load(pid: u32, period: Duration) -> anyhow::Result<Self> {
+        let before = Usage::of(pid)?;
+        std::thread::sleep(period.saturating_sub(before.at.elapsed()));
+        Ok(Usage::of(pid)?.since(&before))
+    }
+
     /// CPU time for each operation in microseconds.
     pub(crate) fn micros_per(&self, operations: u64) -> f64 {
         self.cpu_nanos as f64 / 1e3 / operations as f64

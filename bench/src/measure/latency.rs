@@ -12,6 +12,7 @@ const SIGNIFICANT_DIGITS: u8 = 3;
 const CURVE_HALVINGS: i32 = 14;
 
 /// A histogram of durations.
+#[derive(Debug)]
 pub(crate) struct Latency(Histogram<u64>);
 
 /// The percentiles of a histogram in nanoseconds.
@@ -34,6 +35,18 @@ impl Latency {
 
     pub(crate) fn record(&mut self, latency: Duration) {
         self.0.saturating_record(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX));
+    }
+
+    /// Returns the counts of at most ten ranges from the shortest latency to the longest, each with its upper bound.
+    pub(crate) fn histogram(&self) -> Vec<(u64, u64)> {
+        let (shortest, longest) = (self.0.min().max(1) as f64, self.0.max() as f64);
+        let (ranges, mut below) = (self.0.len().min(10), 0);
+        let bounds = (1..=ranges)
+            .map(|step| (shortest * (longest / shortest).powf(step as f64 / ranges as f64)).round() as u64);
+        let mut count = |bound| {
+            self.0.count_between(0, bound) - std::mem::replace(&mut below, self.0.count_between(0, bound))
+        };
+        bounds.map(|bound| (bound, count(bound))).collect()
     }
 
     pub(crate) fn summary(&self) -> LatencySummary {
@@ -75,6 +88,8 @@ mod tests {
             assert!((value as f64 / wanted - 1.0).abs() < 0.002, "{value} instead of {wanted}");
         }
         assert_eq!(summary.count, 1000);
+        let counts: Vec<_> = latency.histogram().iter().map(|(_, count)| *count).collect();
+        assert_eq!(counts, [1, 2, 4, 8, 16, 32, 62, 126, 250, 499]);
         assert!(summary.curve.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1));
         assert_eq!(summary.curve.len(), 10, "1 - 2^-9 is the last percentile that 1000 samples support");
     }

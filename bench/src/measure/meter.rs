@@ -3,11 +3,13 @@
 use super::{Cost, Usage};
 
 /// A running measurement.
+#[derive(Debug)]
 pub(crate) struct Meter {
     server_pid: u32,
     /// The name of a thread of the server whose cost does not count.
     ignored_thread: Option<&'static str>,
-    server: Usage,
+    /// `None` if the server is hidden.
+    server: Option<Usage>,
     client: Usage,
 }
 
@@ -20,12 +22,15 @@ pub(crate) struct Costs {
 
 impl Meter {
     pub(crate) fn start(server_pid: u32, ignored_thread: Option<&'static str>) -> anyhow::Result<Self> {
-        let server = Usage::without_thread(server_pid, ignored_thread)?;
+        let server =
+            (server_pid != 0).then(|| Usage::without_thread(server_pid, ignored_thread)).transpose()?;
         Ok(Self { server_pid, ignored_thread, server, client: Usage::of_this_process()? })
     }
 
     pub(crate) fn finish(&self) -> anyhow::Result<Costs> {
-        let server = Usage::without_thread(self.server_pid, self.ignored_thread)?.since(&self.server);
+        let since =
+            |before| anyhow::Ok(Usage::without_thread(self.server_pid, self.ignored_thread)?.since(before));
+        let server = self.server.as_ref().map_or(Ok(Cost::default()), since)?;
         Ok(Costs { server, client: Usage::of_this_process()?.since(&self.client) })
     }
 }

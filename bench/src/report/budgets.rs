@@ -1,4 +1,5 @@
-//! Budgets: the largest ratios and figures that a run may have.
+//! Budgets: the goals for ratios and figures. A budget that the last release misses also has a ceiling, which guards against
+//! a regression.
 
 use std::fmt;
 use std::path::Path;
@@ -31,6 +32,7 @@ pub(crate) struct RatioBudget {
     over: String,
     compared: ComparedFigure,
     at_most: f64,
+    ceiling: Option<f64>,
     /// What the budget protects.
     why: String,
 }
@@ -44,6 +46,7 @@ pub(crate) struct FigureBudget {
     row: Option<String>,
     column: String,
     at_most: f64,
+    ceiling: Option<f64>,
     why: String,
 }
 
@@ -66,15 +69,18 @@ pub(crate) enum BudgetOutcome {
     ProbablyKept,
     /// The median exceeds the budget, but not every round, or there was only one.
     ProbablyMissed,
+    /// The budget is missed, but its ceiling is not.
+    BelowCeiling,
     Missed,
     NotMeasured,
 }
 
 impl BudgetOutcome {
-    fn new(values: &[f64], spread: &Spread, at_most: f64, is_exact: bool) -> Self {
+    fn new(values: &[f64], spread: &Spread, at_most: f64, ceiling: Option<f64>, is_exact: bool) -> Self {
         match (spread.median <= at_most, spread.max <= at_most, spread.min > at_most) {
             (_, true, _) => Self::Kept,
             (true, ..) => Self::ProbablyKept,
+            (_, _, true) if ceiling.is_some_and(|ceiling| spread.min <= ceiling) => Self::BelowCeiling,
             (_, _, true) if values.len() > 1 || is_exact => Self::Missed,
             _ => Self::ProbablyMissed,
         }
@@ -87,6 +93,7 @@ impl fmt::Display for BudgetOutcome {
             Self::Kept => "kept",
             Self::ProbablyKept => "unclear (noise), probably kept",
             Self::ProbablyMissed => "unclear (noise), probably missed",
+            Self::BelowCeiling => "missed, but no regression",
             Self::Missed => "MISSED",
             Self::NotMeasured => "not measured",
         })
@@ -105,26 +112,30 @@ impl Budgets {
         toml::from_str(&text).with_context(|| format!("decoding {}", path.display()))
     }
 
-    /// Compares a run with every budget.
+    /// Compares a run with the budgets of its experiments.
     pub(crate) fn check(&self, run: &Run) -> Vec<Finding> {
-        let ratios = self.ratio.iter().map(|budget| budget.check(run));
-        ratios.chain(self.figure.iter().flat_map(|budget| budget.check(run))).collect()
+        let ratios = self.ratio.iter().filter(|budget| run.experiment(&budget.experiment).is_some());
+        let figures = self.figure.iter().filter(|budget| run.experiment(&budget.experiment).is_some());
+        ratios.map(|budget| budget.check(run)).chain(figures.flat_map(|budget| budget.check(run))).collect()
     }
 }
 
 impl RatioBudget {
     fn check(&self, run: &Run) -> Finding {
-        let Self { experiment, workload, over, compared, at_most, why } = self;
+        let Self { experiment, workload, over, compared, at_most, ceiling, why } = self;
         let compared_name = compared.name();
         let mut finding = Finding {
             outcome: BudgetOutcome::NotMeasured,
-            budget: format!("{experiment}, {workload}: {compared_name} over {over} at most {at_most}"),
+            budget: format!(
+                "{experiment}, {workload}: {compared_name} over {over} at most {at_most}{}",
+                with_ceiling(*ceiling)
+            ),
             measured: None,
             why: why.clone(),
         };
         let workload = run.experiment(experiment).and_then(|experiment| experiment.workload(workload));
         if let Some(ratio) = workload.and_then(|workload| workload.ratio(PODS_API, over, *compared)) {
-            finding.outcome = BudgetOutcome::new(&ratio.rounds, &ratio.spread, *at_most, false);
+            finding.outcome = BudgetOutcome::new(&ratio.rounds, &ratio.spread, *at_most, *ceiling, false);
             finding.measured = Some(with_range(&ratio.spread, significant));
         }
         finding
@@ -133,10 +144,10 @@ impl RatioBudget {
 
 impl FigureBudget {
     fn check(&self, run: &Run) -> Vec<Finding> {
-        let Self { experiment, row, column, at_most, why } = self;
+        let Self { experiment, row, column, at_most, ceiling, why } = self;
         let finding = |outcome, row: &str, limit: String, measured| Finding {
             outcome,
-            budget: format!("{experiment}, {row}: {column} at most {limit}"),
+            budget: format!("{experiment}, {row}: {column} at most {limit}{}", with_ceiling(*ceiling)),
             measured,
             why: why.clone(),
         };
@@ -147,7 +158,7 @@ impl FigureBudget {
         let findings = figures.filter_map(|figure| {
             let unit: Unit = figure.unit;
             let spread = Spread::of(&figure.values)?;
-            let outcome = BudgetOutcome::new(&figure.values, &spread, *at_most, unit.is_exact());
+            let outcome = BudgetOutcome::new(&figure.values, &spread, *at_most, *ceiling, unit.is_exact());
             let measured = with_range(&spread, |value| unit.format(value));
             Some(finding(outcome, &figure.row, unit.format(*at_most), Some(measured)))
         });
@@ -158,6 +169,10 @@ impl FigureBudget {
         }
         findings
     }
+}
+
+fn with_ceiling(ceiling: Option<f64>) -> String {
+    ceiling.map(|ceiling| format!(", ceiling {ceiling}")).unwrap_or_default()
 }
 
 /// Formats the median, and the range if its ends differ.
@@ -197,6 +212,9 @@ mod tests {
         let outcome = |rest: &str| outcomes(&format!("[[figure]]\nexperiment='cluster'\nwhy='w'\n{rest}"));
         assert_eq!(outcome("column='watches'\nat_most=1"), [BudgetOutcome::Kept, BudgetOutcome::Kept]);
         assert_eq!(outcome("column='watches'\nat_most=0"), [BudgetOutcome::Missed, BudgetOutcome::Missed]);
+        assert_eq!(outcome("column='watches'\nat_most=0\nceiling=1"), [BudgetOutcome::BelowCeiling; 2]);
+        assert_eq!(outcome("column='watches'\nat_most=0\nceiling=0.5"), [BudgetOutcome::Missed; 2]);
+        assert_eq!(outcomes("[[figure]]\nexperiment='not run'\nwhy='w'\ncolumn='CPU'\nat_most=1"), []);
         // Measured once, with 0.1% and 0.2%.
         assert_eq!(
             outcome("column='CPU'\nat_most=0.15"),

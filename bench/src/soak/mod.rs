@@ -92,7 +92,7 @@ struct Soak<'a> {
 
 /// Runs the soak, and prints its summary. Fails if a client had a wrong pod, or if the server has grown.
 pub(crate) fn soak(options: &SoakOptions) -> anyhow::Result<()> {
-    let setup = ExperimentSetup::new(Some(&options.ours), false)?;
+    let setup = ExperimentSetup::new(Some(&options.ours), None, false)?;
     let seed =
         options.seed.unwrap_or_else(|| jiff::Timestamp::now().subsec_microsecond().unsigned_abs().into());
     let duration = Duration::from_mins(options.minutes.into());

@@ -102,7 +102,7 @@ fn add_documentation(files: &FileTree) -> Result<()> {
     {
         files.copy(page, Path::new(DOCUMENTATION).join(page), 0o644)?;
     }
-    files.add(licences::PATH, licences::collect()?.as_bytes(), 0o644)
+    files.add(licences::PATH, licences::collect("pods-api")?.as_bytes(), 0o644)
 }
 
 fn add_manual(files: &FileTree, platform: &Platform, program: &Path) -> Result<()> {

@@ -15,7 +15,7 @@ const PROGRAM: &str = "/usr/local/bin/pods-api";
 pub(super) fn create(programs: &[Program], output: &Path) -> Result<PathBuf> {
     let architectures: Vec<_> = programs.iter().map(|program| program.platform.name()).collect();
     let archive = output.join(file_name(&architectures.join("-"), "tar"));
-    let licences = licences::collect()?;
+    let licences = licences::collect("pods-api")?;
     let images = programs.iter().map(|program| image(program, &licences)).collect::<Result<_>>()?;
     Image::write_all(images, &archive)?;
     Ok(archive)

@@ -15,11 +15,11 @@ pub(super) const PATH: &str = "/usr/share/doc/pods-api/copyright";
 /// How the names of licence files begin, in lower case.
 const FILES: [&str; 6] = ["copying", "copyright", "licence", "license", "notice", "unlicense"];
 
-/// Returns the licences of pods-api and of the crates that it is built from. The eBPF programs are a separate
+/// Returns the licences of a program and of the crates that it is built from. The eBPF programs are a separate
 /// workspace.
-pub(super) fn collect() -> Result<String> {
+pub(super) fn collect(program: &str) -> Result<String> {
     let mut crates_by_text = BTreeMap::<String, BTreeSet<String>>::new();
-    for (manifest, package) in [("Cargo.toml", "pods-api"), ("pods-api-ebpf/Cargo.toml", "pods-api-ebpf")] {
+    for (manifest, package) in [("Cargo.toml", program), ("pods-api-ebpf/Cargo.toml", "pods-api-ebpf")] {
         for (name, text) in dependencies(manifest, package)? {
             crates_by_text.entry(text).or_default().insert(name);
         }

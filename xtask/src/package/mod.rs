@@ -94,7 +94,7 @@ pub(crate) fn create_all(arguments: &Arguments) -> Result<()> {
         if arguments.binary.is_empty() {
             let object = output.join(file_name(platform.name(), "bpf.o"));
             fs::copy(platform.ebpf_object()?, &object).context("copying the eBPF object")?;
-            files.push(object);
+            files.extend([object, create_bench(platform, &output)?]);
         }
     }
     run(in_root(helm()).args(["package", "deploy/helm/pods-api", "--destination"]).arg(&output))?;
@@ -106,6 +106,22 @@ pub(crate) fn create_all(arguments: &Arguments) -> Result<()> {
     let list = output.join("SHA256SUMS");
     fs::write(&list, sums).with_context(|| format!("writing {}", list.display()))?;
     files.iter().chain([&list]).try_for_each(|file| report(file))
+}
+
+/// Creates an archive with pods-bench and its licences.
+fn create_bench(platform: &Platform, output: &Path) -> Result<PathBuf> {
+    let (directory, program) = (tempfile::tempdir()?, strip(platform, &platform.build_bench()?, None)?);
+    run(in_root("install").arg(program.path()).arg(directory.path().join("pods-bench")))?;
+    fs::write(directory.path().join("pods-bench.licences"), licences::collect("pods-bench")?)?;
+    // This shows that it starts outside of the checkout.
+    read_output(
+        platform.command(&directory.path().join("pods-bench")).arg("--help").current_dir(&directory),
+    )?;
+    let archive = output.join(format!("pods-bench-{VERSION}-{}.tar.gz", platform.name()));
+    let mut tar = in_root("tar");
+    tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--file"]).arg(&archive);
+    run(tar.args(["pods-bench", "pods-bench.licences"]).current_dir(&directory))?;
+    Ok(archive)
 }
 
 /// Builds the programs unless the arguments name them. Returns them and the directory for the files, into which it

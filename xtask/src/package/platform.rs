@@ -57,14 +57,21 @@ impl Platform {
 
     /// Builds the server with optimisation. Returns its path.
     pub(crate) fn build(&self) -> Result<PathBuf> {
-        let (mut cargo, directory) = self.build_command();
+        let (mut cargo, directory) = self.build_command("pods-api");
         run(&mut cargo)?;
         Ok(directory.join("release/pods-api"))
     }
 
+    /// Builds pods-bench with optimisation. Returns its path.
+    pub(super) fn build_bench(&self) -> Result<PathBuf> {
+        let (mut cargo, directory) = self.build_command("pods-bench");
+        run(&mut cargo)?;
+        Ok(directory.join("release/pods-bench"))
+    }
+
     /// Returns the path of the eBPF object that [`Platform::build`] has embedded.
     pub(super) fn ebpf_object(&self) -> Result<PathBuf> {
-        let messages = read_output(self.build_command().0.arg("--message-format=json"))?;
+        let messages = read_output(self.build_command("pods-api").0.arg("--message-format=json"))?;
         let messages =
             messages.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
         let mut objects = messages
@@ -73,14 +80,14 @@ impl Platform {
     }
 
     /// Also returns the directory of the profiles.
-    fn build_command(&self) -> (Command, PathBuf) {
+    fn build_command(&self, program: &str) -> (Command, PathBuf) {
         let mut cargo = cargo();
         // A package must contain the eBPF programs. Other builds leave the variable alone, because each change of it
         // compiles the server again.
         if std::env::var_os(BUILD_EBPF).is_none() {
             cargo.env(BUILD_EBPF, "require");
         }
-        cargo.args(["build", "--release", "--package", "pods-api", "--bin", "pods-api"]);
+        cargo.args(["build", "--release", "--package", program, "--bin", program]);
         let directory = self.select_target(&mut cargo);
         (cargo, directory)
     }

@@ -1,9 +1,12 @@
 //! Measures the memory of pods-api, its CPU time at rest, and that of a changed label.
 
+use std::time::Duration;
+
 use anyhow::ensure;
 use pods_api::wire::PodView;
 
 use super::DenseNode;
+use super::runtime_calls::{self, RuntimeCalls};
 use crate::cluster::{KUBELET_SOCKET, SETTLE, pods, target};
 use crate::generate::PodPlan;
 use crate::launch::RunningServer;
@@ -27,7 +30,6 @@ struct Footprint<'a, 'b> {
 /// Adds pods that run no containers, and measures. Returns the costs of the server.
 pub(super) fn measure(dense: &mut DenseNode<'_>, rejected: PodPlan, rounds: u16) -> anyhow::Result<Figures> {
     let setup = dense.setup;
-    pods::delete_jobs(&dense.node)?;
     pods::create_rejected(&dense.node, rejected, setup)?;
     dense.pods += rejected.pods;
     dense.wait_for_last_change(dense.period / 6)?;
@@ -35,15 +37,16 @@ pub(super) fn measure(dense: &mut DenseNode<'_>, rejected: PodPlan, rounds: u16)
     let server = dense.start_server(PODS_API)?;
     let pods_bytes: usize = list_pods(&server.target)?.iter().map(|pod| pod.len()).sum();
     dense.notes.push(format!("after the jobs, {} pods of {} in all", dense.pods, bytes(pods_bytes as f64)));
-    // After its start, the server lists the kubelet's pods more often.
+    let call_costs = runtime_calls::costs(&dense.node)?;
+    // After its start, the server lists the kubelet's pods more often. It reads pods from the runtime again after ten lists.
     setup.step("waiting until the server is at rest")?;
-    dense.setup.wait(dense.period + dense.period / 6)?;
+    dense.setup.wait(dense.period * if setup.is_quick { 1 } else { 10 } + dense.period / 6)?;
     let kubelet = target(&dense.node, KUBELET_SOCKET)?.pid;
     let mut footprint =
         Footprint { server, kubelet, at_rest: 0.0, pods_bytes, costs: Figures::new("Costs"), dense };
     for round in 1..=rounds {
         setup.step(&format!("at rest, round {round} of {rounds}"))?;
-        footprint.measure_rest()?;
+        footprint.measure_rest(call_costs)?;
     }
     for round in 1..=rounds {
         setup.step(&format!("changing labels, round {round} of {rounds}"))?;
@@ -55,10 +58,13 @@ pub(super) fn measure(dense: &mut DenseNode<'_>, rejected: PodPlan, rounds: u16)
 }
 
 impl Footprint<'_, '_> {
-    fn measure_rest(&mut self) -> anyhow::Result<()> {
+    fn measure_rest(&mut self, call_costs: [Duration; 2]) -> anyhow::Result<()> {
+        let calls = RuntimeCalls::of(&self.server)?;
         let kubelet = Usage::of(self.kubelet)?;
         let cost = self.cost_of(|| self.dense.setup.wait(self.dense.period))?;
         let kubelet = Usage::of(self.kubelet)?.since(&kubelet).utilisation();
+        let added = RuntimeCalls::of(&self.server)?.share_since(&calls, call_costs);
+        self.costs.add(PODS_API, "added to containerd at rest", Unit::Percent, added * 1e2);
         self.at_rest = cost.utilisation();
         let memory = self.server.memory()?;
         self.costs.add(PODS_API, "CPU at rest", Unit::Percent, self.at_rest * 1e2);

@@ -28,8 +28,6 @@ const COLLECTION_TIMEOUT: Duration = Duration::from_secs(180);
 pub(super) struct JobCosts {
     /// The CPU time of containerd in microseconds.
     pub(super) runtime: f64,
-    /// The share of a CPU that it used before the jobs.
-    pub(super) runtime_at_rest: f64,
     /// The CPU time of the server in microseconds. 0 without a server.
     pub(super) server: f64,
     pub(super) kubelet: f64,
@@ -53,10 +51,7 @@ pub(super) fn measure(
     let server = server.map(|name| node.start_server(name)).transpose()?;
     // After its start, a server reads its sources more often. The wait counts from the garbage collection, so that the
     // server's start does not delay the series.
-    node.setup.wait_until(start + node.period / 3)?;
-    let rest = Usage::of(runtime)?;
-    node.setup.wait(node.period)?;
-    let runtime_at_rest = Usage::of(runtime)?.since(&rest).utilisation();
+    node.setup.wait_until(start + node.period / 3 + node.period)?;
 
     let read_server = || {
         let pid = server.as_ref().map(|server| server.target.pid);
@@ -75,7 +70,7 @@ pub(super) fn measure(
     let age = age.join().expect("the thread does not panic");
     let lists = metrics::kubelet_lists(&node.node)? - lists;
 
-    let mut costs = JobCosts { runtime: runtime.micros_per(1), runtime_at_rest, server: 0.0, kubelet };
+    let mut costs = JobCosts { runtime: runtime.micros_per(1), server: 0.0, kubelet };
     let mut figures = vec![
         ("duration", Unit::Micros, runtime.elapsed().as_secs_f64() * 1e6),
         ("CPU of containerd", Unit::Micros, costs.runtime),
@@ -90,7 +85,6 @@ pub(super) fn measure(
             ("age of the saved pods", Unit::Micros, age.as_secs_f64() * 1e6),
         ]);
     }
-    figures.push(("containerd at rest", Unit::Percent, runtime_at_rest * 1e2));
     figures.iter().for_each(|&(column, unit, value)| node.job_costs.add(row, column, unit, value));
     let shown: Vec<_> =
         figures.iter().map(|(column, unit, value)| format!("{column} {}", unit.format(*value))).collect();

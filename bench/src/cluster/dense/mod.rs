@@ -2,10 +2,11 @@
 //! that it causes in containerd, the kubelet and the disk counts, too.
 //!
 //! The same [`jobs`] run with a tenth of the pods, with the 110 of a default node, and then with all of them: in turn
-//! without a server and with pods-api. The [`footprint`] comes last, because its changes keep the kubelet busy for a while.
+//! without a server and with pods-api. Single calls go to servers that start after all pods. The [`footprint`] comes last, because its changes keep the kubelet busy for a while.
 
 mod footprint;
 mod jobs;
+mod runtime_calls;
 mod saved_age;
 
 use std::time::{Duration, Instant};
@@ -13,6 +14,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::TestNode;
 
+use super::go_client::GoClient;
+use super::single_calls::{SingleCallOptions, SingleCalls};
 use super::{pods, server};
 use crate::generate::PodPlan;
 use crate::launch::RunningServer;
@@ -43,6 +46,8 @@ pub(crate) struct DenseOptions {
     /// Seconds of a round at rest. The default is the interval at which the servers list their sources.
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
+    #[command(flatten)]
+    single_calls: SingleCallOptions,
 }
 
 /// The node, and what has been measured on it.
@@ -77,12 +82,16 @@ pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::
         setup,
     };
     node.compare_jobs(running, rounds)?;
+    pods::delete_jobs(&node.node)?;
+    let client = GoClient::build(running, setup)?;
+    let calls = SingleCalls::new(&node.node, &client, options.single_calls, setup)?.of_grpc(rounds);
+    let calls = node.note_failure("single calls", calls)?;
     let costs = footprint::measure(&mut node, rejected, rounds);
     let costs = node.note_failure("the footprint", costs)?;
 
     let title = format!("A Kubernetes node with {running} running pods and {jobs} short jobs");
     let mut experiment = Experiment::new("dense", title);
-    experiment.tables = [node.job_costs, node.ratios].into_iter().chain(costs).collect();
+    experiment.tables = [node.job_costs, node.ratios].into_iter().chain(calls).chain(costs).collect();
     experiment.notes = node.notes;
     Ok(experiment)
 }
@@ -120,8 +129,6 @@ impl DenseNode<'_> {
     fn add_comparisons(&mut self, ours: &JobCosts, without: Option<&JobCosts>, few: Option<&JobCosts>) {
         if let Some(without) = without {
             self.add_ratio("containerd during the jobs, over no server", ours.runtime / without.runtime);
-            let added = (ours.runtime_at_rest - without.runtime_at_rest) * 1e2;
-            self.job_costs.add(PODS_API, "added to containerd at rest", Unit::Percent, added);
         }
         if let Some(few) = few {
             self.add_ratio("CPU during the jobs, over a tenth of the pods", ours.server / few.server);

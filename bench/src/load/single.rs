@@ -1,0 +1,41 @@
+//! Calls that are made one at a time, with pauses or on a new connection each.
+
+use std::time::Instant;
+
+use tonic::Status;
+
+use super::channels::Channels;
+use super::outcome::LoadOutcome;
+use super::sync::initial_sync;
+use super::target::Target;
+use crate::client::{EncodedCall, PodsMethod};
+
+/// Makes its calls in turn.
+pub(crate) struct SingleCaller {
+    target: Target,
+    calls: std::iter::Cycle<std::vec::IntoIter<EncodedCall>>,
+    /// `None` if each call opens a connection, as each watch does.
+    connection: Option<Channels>,
+}
+
+impl SingleCaller {
+    pub(crate) fn new(target: &Target, calls: Vec<EncodedCall>, reconnects: bool) -> anyhow::Result<Self> {
+        let connection = (!reconnects).then(|| Channels::connect(target, 1)).transpose()?;
+        Ok(Self { target: target.clone(), calls: calls.into_iter().cycle(), connection })
+    }
+
+    /// Makes the next call, and adds it to `outcome`. A watch ends after its initial sync.
+    pub(crate) fn call(&mut self, outcome: &mut LoadOutcome) -> anyhow::Result<()> {
+        let (call, start) = (self.calls.next().expect("there is a call"), Instant::now());
+        let result = match &mut self.connection {
+            _ if call.method == PodsMethod::Watch => {
+                return initial_sync(&self.target, &call, 1, outcome, &mut |_| true).map(drop);
+            }
+            Some(connection) => connection.call(&call),
+            None => Channels::connect(&self.target, 1)?.call(&call),
+        };
+        let status = result.map_or_else(anyhow::Error::downcast, |_| Ok(Status::ok("")))?;
+        outcome.record(status.code(), status.message(), start.elapsed());
+        Ok(())
+    }
+}
