@@ -20,6 +20,9 @@ const SCHEMAS: &[&str] = &[
 const RUNTIME_SCHEMAS: &[&str] =
     &["runtime/v1/api.proto", "containerd/services/events/v1/events.proto", "containerd/events/task.proto"];
 
+/// The package that this project defines. The server reads and writes it only through the Rust types.
+const OWN_PACKAGE: &str = "podsapi.";
+
 const POD_SCHEMA: &str = "k8s.io/api/core/v1/generated.proto";
 
 fn main() -> anyhow::Result<()> {
@@ -95,6 +98,12 @@ fn generate(schemas: &[&str], file: &str) -> anyhow::Result<(FileDescriptorSet, 
         let package = schema.package().to_owned();
         released.freeze(&package, &mut schema.message_type, &mut schema.enum_type);
     }
+    anyhow::ensure!(
+        released.own_dropped.is_empty(),
+        "the Rust types would lack {}, because a released type cannot grow; declare a new message instead, as \
+         docs/development.md shows under \"Extend a released type\"",
+        released.own_dropped.join(", ")
+    );
     let mut builder = tonic_prost_build::configure();
     // An attribute also applies to the nested types.
     let is_nested = |name: &str| released.new.iter().any(|outer| name.starts_with(&format!("{outer}.")));
@@ -118,6 +127,8 @@ struct ReleasedTypes {
     numbers: HashMap<&'static str, Vec<i32>>,
     /// The message and the name of each field that was dropped.
     dropped: Vec<(String, String)>,
+    /// The full names of the fields and values of [`OWN_PACKAGE`] that were dropped.
+    own_dropped: Vec<String>,
     /// The full names of the types that were not released.
     new: Vec<String>,
 }
@@ -129,7 +140,7 @@ impl ReleasedTypes {
             let mut words = line.split(' ');
             Some((words.next()?, words.filter_map(|number| number.parse().ok()).collect()))
         });
-        Self { numbers: numbers.collect(), dropped: Vec::new(), new: Vec::new() }
+        Self { numbers: numbers.collect(), dropped: Vec::new(), own_dropped: Vec::new(), new: Vec::new() }
     }
 
     /// Drops the new fields and values of the released types in a package or a message. These must come last in their
@@ -138,14 +149,25 @@ impl ReleasedTypes {
         let full_name = |name: &str| format!("{parent}.{name}").trim_start_matches('.').to_owned();
         for enumeration in enums {
             if let Some(numbers) = self.numbers_of(&full_name(enumeration.name())) {
-                enumeration.value.retain(|value| numbers.contains(&value.number()));
+                let new = enumeration.value.extract_if(.., |value| !numbers.contains(&value.number()));
+                let own = new.filter(|_| parent.starts_with(OWN_PACKAGE)).collect::<Vec<_>>();
+                self.own_dropped.extend(
+                    own.iter().map(|value| format!("{}.{}", full_name(enumeration.name()), value.name())),
+                );
             }
         }
         for message in messages {
             let name = message.name().to_owned();
             if let Some(numbers) = self.numbers_of(&full_name(&name)) {
                 let new = message.field.extract_if(.., |field| !numbers.contains(&field.number()));
-                self.dropped.extend(new.map(|field| (name.clone(), field.name().to_owned())));
+                for field in new {
+                    self.own_dropped.extend(
+                        parent
+                            .starts_with(OWN_PACKAGE)
+                            .then(|| format!("{}.{}", full_name(&name), field.name())),
+                    );
+                    self.dropped.push((name.clone(), field.name().to_owned()));
+                }
             }
             self.freeze(&full_name(&name), &mut message.nested_type, &mut message.enum_type);
         }
