@@ -21,6 +21,7 @@ mod kubeconfig;
 mod linux_namespace;
 mod lookup;
 mod lookup_key;
+mod manual;
 mod output;
 mod pods;
 mod probe;
@@ -109,7 +110,7 @@ pub fn run(command: Command, program: impl FnOnce() -> clap::Command) -> ExitCod
         Command::Version(version) => version.run(),
         Command::Completion { shell } => completion::print_script(&shell.to_string()),
         Command::Probe { kind } => probe::run(kind),
-        Command::Manual { directory } => clap_mangen::generate_to(program(), directory).map_err(ClientError::from),
+        Command::Manual { directory } => manual::write(program(), &directory).map_err(ClientError::from),
     };
     exit_code(outcome)
 }

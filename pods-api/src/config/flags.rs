@@ -71,7 +71,7 @@ pub struct ServeArgs {
     #[arg(long, env = "PODS_API_KUBERNETES_HTTP", value_name = "PORT", value_parser = parse_port)]
     pub(super) kubernetes_http: Option<u16>,
 
-    /// Sources to use, comma-separated: pods come from `apiserver`, `upstream` (the kubelet's own Pods API) and
+    /// Sources to use, comma-separated: pods come from `apiserver`, `upstream` or `kubelet` (the kubelet's own Pods API) and
     /// `manifest` (static pods), the state of their containers from `cri` [default: all that the node has]
     #[arg(long, env = "PODS_API_SOURCES", value_delimiter = ',', value_name = "LIST", help_heading = SOURCES)]
     pub(super) sources: Vec<String>,

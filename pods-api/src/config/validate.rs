@@ -196,7 +196,8 @@ fn named_sources(
     available: &BTreeSet<SourceId>,
 ) -> Result<Option<BTreeSet<SourceId>>, ConfigError> {
     let find = |name: &String| {
-        available.iter().copied().find(|source| source.as_str() == name).ok_or_else(|| ConfigError::Source {
+        let usual = if name == "kubelet" { SourceId::Upstream.as_str() } else { name };
+        available.iter().copied().find(|source| source.as_str() == usual).ok_or_else(|| ConfigError::Source {
             flag,
             name: name.clone(),
             available: available.iter().map(|source| source.as_str()).collect::<Vec<_>>().join(", "),
