@@ -141,16 +141,10 @@ impl StatusView {
             checks.push(source(SourceId::ApiServer, report.works(), detail));
         }
         if let Some(report) = self.sources.upstream.as_ref().map(|source| source.load()) {
-            // It is no problem if the kubelet has no Pods API, or if its statuses come through the API server.
-            let is_failing = matches!(report.link, UpstreamLink::Failing(_));
-            let works =
-                !is_failing || self.sources.api_server.as_ref().is_some_and(|source| source.load().works());
-            let fallback = if is_failing && works {
-                "; its statuses come a little later, from the API server"
-            } else {
-                ""
-            };
-            let detail = format!("the kubelet's Pods API: {}{fallback}", report.summary(now));
+            // It is no problem if the kubelet has no Pods API. If that API fails, the kubelet has usually stopped or hangs, and
+            // then the API server gets no results of probes either.
+            let works = !matches!(report.link, UpstreamLink::Failing(_));
+            let detail = format!("the kubelet's Pods API: {}", report.summary(now));
             checks.push(source(SourceId::Upstream, works, detail));
         }
         if let Some(report) = self.sources.manifests.as_ref().map(|source| source.load()) {

@@ -29,7 +29,7 @@ enum Cause {
 #[rustfmt::skip]
 const CHECKS: &[(&str, Effect, Cause)] = &[
     ("source/apiserver", Harm("pods are stale"), Test("unreachable_api_server")),
-    ("source/upstream", Fallback("statuses come from the API server"), Test("expect_termination_message")),
+    ("source/upstream", Harm("a stopped kubelet runs no probes"), Test("restarts_of_the_kubelet_are_no_events")),
     ("source/manifest", Harm("a static pod is missing"), Test("invalid_manifest_is_reported_once")),
     ("source/manifest", Fallback("polling finds the changes"), Limit("max_inotify_instances", "fs.inotify.max_user_instances")),
     ("source/manifest", Fallback("polling finds the changes"), Limit("max_inotify_watches", "fs.inotify.max_user_watches")),

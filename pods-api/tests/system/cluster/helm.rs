@@ -184,8 +184,6 @@ fn expect_termination_message(node: &mut TestNode) {
         (pod["status"]["containerStatuses"][0]["state"]["terminated"]["message"] == "farewell\n")
             .then_some(())
     });
-    let doctor = succeed(node.command("pods-api").unwrap().arg("doctor"));
-    assert!(doctor.contains("its statuses come a little later, from the API server"), "{doctor}");
     node.start_component(Component::Kubelet).unwrap();
     node.kubectl(&["wait", "--for=condition=Ready", "node", NODE_NAME, KUBECTL_TIMEOUT]).unwrap();
 }
