@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::chunk_pages::{PageCache, PageLayout, PagedPods};
 use super::id::UidPrefix;
+use super::idle::IdleCountdown;
 use super::mask_cache::MaskCache;
 use super::record::Record;
 use crate::net::pages::{MIN_SEALED_BYTES, concat_in_pages};
@@ -61,6 +62,11 @@ impl Chunk {
         })]
     }
 
+    /// Whether whole pods of this chunk have been listed recently.
+    pub(super) fn list_use(&self) -> &IdleCountdown {
+        &self.pages[PageLayout::List as usize].idle
+    }
+
     /// The messages of an initial sync in pages. `None` if copies into the socket cost less.
     pub(super) fn sync_pages(&self, layout: PageLayout) -> Option<Arc<PagedPods>> {
         let cache = &self.pages[layout as usize];
@@ -71,7 +77,7 @@ impl Chunk {
     pub(super) fn sweep(&self, is_listed: bool) {
         if is_listed {
             self.bodies.idle.record_use();
-            self.pages[PageLayout::List as usize].idle.record_use();
+            self.list_use().record_use();
         }
         self.bodies.sweep();
         self.pages.iter().for_each(PageCache::sweep);

@@ -27,6 +27,11 @@ impl IdleCountdown {
         self.0.load(Ordering::Relaxed) == IDLE_SWEEPS
     }
 
+    /// Whether the cache has never been used, or not for [`IDLE_SWEEPS`].
+    pub(crate) fn is_idle(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == 0
+    }
+
     /// Counts a sweep, and returns how many are left. `None` if the cache was idle already.
     pub(crate) fn count_sweep(&self) -> Option<u8> {
         self.0

@@ -103,7 +103,16 @@ impl Snapshot {
 
     /// The answer to ListPods with all pods and the fields in `mask`, as the parts of one gRPC message. The first caller
     /// encodes it, and all others share it. After a change, only the chunk with the changed pod is encoded again.
+    ///
+    /// The first list of whole pods after a pause refers to the records instead. To copy them into the socket costs half as much
+    /// as new pages, which a client that lists rarely would never use again.
     pub fn list_message(&self, mask: &Mask) -> Arc<[Bytes]> {
+        if mask.is_all() && self.table.chunks().all(|chunk| chunk.list_use().is_idle()) {
+            self.table.chunks().for_each(|chunk| chunk.list_use().record_use());
+            return with_message_prefix(
+                self.iter().map(|record| record.get_message().slice_ref(record.list_element())),
+            );
+        }
         self.lists
             .get_or_make(mask, || with_message_prefix(self.table.chunks().flat_map(|chunk| chunk.body(mask))))
     }
@@ -236,17 +245,19 @@ mod tests {
     fn list_is_every_pod_in_uid_order_in_few_parts() {
         // 3 MB in chunks of 128 to 256 kB.
         let snapshot = snapshot(500, 6_000);
-        let list = snapshot.list_message(&Mask::All);
+        let [first, list] = [(); 2].map(|()| snapshot.list_message(&Mask::All));
+        assert!(first.concat() == list.concat());
         assert!(list.len() < 30, "{}", list.len());
         let response: ListPodsResponse = decode_message(&list.concat());
         let pods: Vec<_> = snapshot.iter().map(|record| record.pod()).collect();
         assert_eq!(response.pods, pods);
-        assert!(Arc::ptr_eq(&list, &snapshot.list_message(&Mask::All)), "the second caller gets no copy");
+        assert!(Arc::ptr_eq(&list, &snapshot.list_message(&Mask::All)), "the next caller gets no copy");
     }
 
     #[test]
     fn pages_stay_while_clients_list_and_are_evicted_afterwards() {
         let snapshot = snapshot(10, 6_000);
+        assert_eq!(snapshot.list_message(&Mask::All).len(), 11, "one list writes no pages");
         let first = snapshot.list_message(&Mask::All);
         for _ in 0..3 {
             (1..IDLE_SWEEPS).for_each(|_| snapshot.sweep());
@@ -254,6 +265,7 @@ mod tests {
         }
         assert_eq!(snapshot.table.chunks().next().unwrap().body(&Mask::All)[0].as_ptr(), first[1].as_ptr());
         (0..IDLE_SWEEPS).for_each(|_| snapshot.sweep());
+        assert_eq!(snapshot.list_message(&Mask::All).len(), 11);
         assert_ne!(snapshot.list_message(&Mask::All)[1].as_ptr(), first[1].as_ptr());
     }
 

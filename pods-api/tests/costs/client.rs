@@ -117,6 +117,9 @@ impl Client {
         // A thread allocates the buckets for durations once, so that is no part of a call either.
         let get = client.request(GET, &GetPodRequest { pod_uid: uid(0) }.encode_to_vec(), None);
         client.serve(&get);
+        // Only the second list fills the cache.
+        let list = client.request(LIST, &[], None);
+        client.serve(&list);
         client
     }
 

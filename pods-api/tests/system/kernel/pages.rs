@@ -79,6 +79,8 @@ fn stalled_clients_read_their_own_revision_and_fields() {
         let (whole, masked) =
             (change_pods(&server, letter, step), StalledCall::start(&server, LIST, MASK).finish_list());
         assert!(whole != masked);
+        // Only repeated lists get pages.
+        assert!(StalledCall::start(&server, LIST, &[]).finish_list() == whole);
         assert_eq!(sent_as_pages() > (PODS * PADDING_BYTES) as f64, kernel_takes_pages());
         let lists = [&[], MASK].map(|metadata| StalledCall::start(&server, LIST, metadata));
         let watches = [(); 3].map(|()| StalledCall::start(&server, WATCH, &[]));

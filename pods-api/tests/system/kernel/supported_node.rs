@@ -96,7 +96,8 @@ fn no_fast_path_turns_off() {
     let processes = || server.metric("pods_api_kernel_processes").unwrap() as usize;
     assert_eq!(processes(), PODS * 4 * PROCESSES_OF_CONTAINER);
     let mut calls = CallClient::connect(&server.socket());
-    assert_eq!(calls.list("v1alpha1.Pods", &[]).unwrap().len(), PODS);
+    // The first list is always copied.
+    (0..2).for_each(|_| assert_eq!(calls.list("v1alpha1.Pods", &[]).unwrap().len(), PODS));
     assert_eq!(server.metric("pods_api_sent_without_copy_bytes_total") > Some(0.0), kernel_takes_pages());
 
     // A container of each pod ends at once. There is no runtime that could name the first processes.
