@@ -10,20 +10,24 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use pods_api::config::{EXIT_USAGE, ServeArgs, StandbyArgs};
 use pods_api::{app, cli};
 
-/// Serves the pods of this Kubernetes node to local programs, and shows them.
-#[derive(Debug, Parser)]
-#[command(
-    name = "pods-api",
-    version,
-    propagate_version = true,
-    after_help = "\
+const EXAMPLES: &str = "\
 On a Kubernetes node, as root:
   pods-api serve
   pods-api get pods -A
 
 With static pods from a directory, on any machine:
   pods-api serve --sources manifest --manifests examples/manifests --ebpf off --socket /tmp/pods/pods.sock
-  pods-api get pods -A --socket /tmp/pods/pods.sock"
+  pods-api get pods -A --socket /tmp/pods/pods.sock";
+
+/// Serves the pods of this Kubernetes node to local programs, and shows them.
+#[derive(Debug, Parser)]
+#[command(
+    name = "pods-api",
+    version,
+    propagate_version = true,
+    after_help = EXAMPLES,
+    // clap would wrap the commands in `after_help`, and then they could not be copied.
+    help_template = format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{{all-args}}\n\n{EXAMPLES}")
 )]
 struct Program {
     #[command(subcommand)]

@@ -38,10 +38,15 @@ fn defaults_are_those_documented() {
 }
 
 #[test]
+fn kubelet_is_another_name_of_the_source_upstream() {
+    assert_eq!(config(&["--sources", "kubelet"]).unwrap().sources, BTreeSet::from([SourceId::Upstream]));
+}
+
+#[test]
 fn invalid_flags_are_rejected_with_the_fix() {
     for (flags, expected) in [
         (&["--admin", "localhost"][..], "give one like 127.0.0.1:9477"),
-        (&["--require", "kubelet"], "--require kubelet: not one of the available sources"),
+        (&["--require", "etcd"], "--require etcd: not one of the available sources"),
         (
             &["--sources", "manifest,docker"],
             "--sources docker: not one of the available sources: apiserver, upstream, manifest, cri",
