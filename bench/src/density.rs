@@ -14,6 +14,8 @@ use crate::measure::fit_exponent;
 use crate::report::{Experiment, Figures, PODS_API, Plot, PlotAxis, PlotLine, Unit, bytes, count};
 use crate::setup::ExperimentSetup;
 
+/// An exponent varies between rounds, so one round cannot decide its budget.
+const ROUNDS: usize = 3;
 /// Nodes with pods of this size show the growth with the number of pods.
 const POD_BYTES: usize = 6_000;
 /// Numbers and sizes of pods: far more pods than nodes have today, and the largest pods that people report.
@@ -56,13 +58,37 @@ struct Point {
 
 /// Measures every node.
 pub(crate) fn density(options: &DensityOptions, setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
-    let program = setup.program(PODS_API, &[])?;
     let nodes = match &options.nodes[..] {
         [] if setup.is_quick => QUICK_NODES,
         [] => NODES,
         nodes => nodes,
     };
     let mut figures = Figures::new("By number and size of pods");
+    let mut lines = Vec::new();
+    for _ in 0..if setup.is_quick { 1 } else { ROUNDS } {
+        lines = measure_round(nodes, &mut figures, setup)?;
+    }
+    let mut experiment = Experiment::new("density", "Growth of pods-api with its pods".to_owned());
+    experiment.notes.push(format!(
+        "the exponent e is that of a cost which grows as pods^e, with pods of {}",
+        bytes(POD_BYTES as f64)
+    ));
+    experiment.tables.push(figures);
+    for (title, unit) in [("Times", Unit::Micros), ("Memory", Unit::Bytes)] {
+        let of_unit = lines.iter().filter(|(other, _)| *other == unit).map(|(_, line)| line.clone());
+        let lines = of_unit.collect();
+        experiment.plots.push(Plot { title: title.to_owned(), x: PlotAxis::Pods, unit, lines });
+    }
+    Ok(experiment)
+}
+
+/// Measures each node once, and fits the exponents. Returns the lines for the plots.
+fn measure_round(
+    nodes: &[(usize, usize)],
+    figures: &mut Figures,
+    setup: &ExperimentSetup,
+) -> anyhow::Result<Vec<(Unit, PlotLine)>> {
+    let program = setup.program(PODS_API, &[])?;
     let mut lines: Vec<(Unit, PlotLine)> = Vec::new();
     for &(pods, pod_bytes) in nodes {
         let column = format!("{} x {}", count(pods as f64), bytes(pod_bytes as f64));
@@ -89,22 +115,11 @@ pub(crate) fn density(options: &DensityOptions, setup: &ExperimentSetup) -> anyh
             figures.add(&line.label, "exponent", Unit::Exponent, exponent);
         }
     }
-    let mut experiment = Experiment::new("density", "Growth of pods-api with its pods".to_owned());
-    experiment.notes.push(format!(
-        "the exponent e is that of a cost which grows as pods^e, with pods of {}",
-        bytes(POD_BYTES as f64)
-    ));
-    experiment.tables.push(figures);
-    for (title, unit) in [("Times", Unit::Micros), ("Memory", Unit::Bytes)] {
-        let of_unit = lines.iter().filter(|(other, _)| *other == unit).map(|(_, line)| line.clone());
-        let lines = of_unit.collect();
-        experiment.plots.push(Plot { title: title.to_owned(), x: PlotAxis::Pods, unit, lines });
-    }
-    Ok(experiment)
+    Ok(lines)
 }
 
 fn measure_node(program: &ServerProgram, node: &SimulatedNode, is_quick: bool) -> anyhow::Result<Vec<Point>> {
-    let (duration, changes) = if is_quick { (0.3, 10) } else { (1.0, 30) };
+    let (duration, changes) = if is_quick { (0.3, 10) } else { (0.5, 30) };
     let mut points = Vec::new();
     let mut micros = |name, value| points.push(Point { name, unit: Unit::Micros, value });
 

@@ -395,11 +395,6 @@ fn clients_on_a_kubernetes_node_share_one_watch() {
     let cells = |table: usize| cluster["tables"][table]["cells"].as_array().unwrap().iter();
     let watches = cells(1).filter(|cell| cell["column"] == "watches at the API server");
     assert!(watches.map(|cell| &cell["values"][0]).eq([&Value::from(1.0); 2]), "{cluster}");
-    let workloads = cluster["workloads"].as_array().unwrap();
-    assert_eq!(workloads.len(), 1, "{cluster}");
-    for server in workloads.iter().flat_map(|workload| workload["servers"].as_array().unwrap()) {
-        assert!(server["samples"][0]["operations"].as_u64().unwrap() > 0, "{server}");
-    }
     let changes: Vec<_> = cells(2).filter(|cell| cell["column"] == "changes").collect();
     assert_eq!(changes.len(), 7, "{cluster}");
     assert!(changes.iter().all(|cell| cell["values"][0].as_f64().unwrap() >= 2.0), "{changes:?}");

@@ -14,7 +14,6 @@ mod pods;
 mod server;
 mod single_calls;
 mod tracer;
-mod workload;
 
 use std::time::{Duration, Instant};
 
@@ -29,8 +28,6 @@ pub(crate) use dense::{DenseOptions, dense};
 use go_client::GoClient;
 pub(crate) use informers::{InformerOptions, informers};
 use single_calls::{SingleCallOptions, SingleCalls};
-#[cfg(test)]
-pub(crate) use workload::workload_names;
 
 /// How long to wait after a start or after new connections, until the server is at rest.
 const SETTLE: Duration = Duration::from_secs(2);
@@ -71,7 +68,6 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     // The watches of the kubelet, the scheduler and the controllers.
     let other_watches = metrics::pod_watches(&node)?;
     let (mut starts, mut rest) = (Figures::new("Start"), Figures::new("At rest"));
-    let mut events = workload::events_result();
     let (mut pods_bytes, mut notes) = (0, Vec::new());
     for round in 1..=rounds {
         let step = |what: &str| setup.step(&format!("round {round} of {rounds}: {what}"));
@@ -110,13 +106,6 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     };
     node.start_component(Component::PodsApi)?;
     let servers = targets(&node)?;
-    let deletions = (pods / usize::from(rounds) / 2).min(workload::MAX_DELETIONS);
-    let result = (1..=rounds).try_for_each(|round| {
-        setup.step(&format!("round {round} of {rounds}: events to {clients} clients"))?;
-        events.add(workload::events(&node, &servers, clients, deletions, setup)?);
-        Ok(())
-    });
-    note("events", result)?;
     setup.step(&format!("changes of {timed_pods} pods with containers"))?;
     let result = lead::lead(&node, &servers, timed_pods, setup).map(|figures| leads = Some(figures));
     note("changes", result)?;
@@ -129,7 +118,6 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
 
     let title = format!("On a Kubernetes node with {pods} pods of {} in all", bytes(pods_bytes as f64));
     let mut experiment = Experiment::new("cluster", title);
-    experiment.workloads = vec![events];
     experiment.tables = [starts, rest]
         .into_iter()
         .chain(leads)

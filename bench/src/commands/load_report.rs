@@ -11,7 +11,7 @@ use crate::report::{Sample, Unit, count};
 const BAR_WIDTH: u64 = 40;
 const RATE_LIMIT: &str = "\
 The server's limits have decided this result. The latencies are those of the answered calls. To load pods-api harder,
-start it with a higher --rate-limit-qps, or with 0 for no limit. The kubelet's limit is fixed, and its clients share it.
+raise its --rate-limit-qps and --rate-limit-burst. The kubelet's limit is fixed, and all its clients share it.
 ";
 
 /// The result of a load. In JSON, the operations of a sync are its pods, and an unknown cost is `null`.

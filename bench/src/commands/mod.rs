@@ -96,7 +96,7 @@ fn parse() -> Command {
         }
         program = program.mut_subcommand(command.get_name(), |command| command.hide(true));
     }
-    CommandLine::from_arg_matches(&program.after_help(section).get_matches())
+    CommandLine::from_arg_matches(&program.after_help(section).term_width(120).get_matches())
         .unwrap_or_else(|error| error.exit())
         .command
 }

@@ -87,11 +87,9 @@ mod tests {
     #[test]
     fn budgets_of_the_project_name_existing_workloads() {
         let budgets = Budgets::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("budgets.toml")).unwrap();
-        let compared = crate::compare::ALL.iter().map(|workload| workload.id.to_owned());
-        let workloads: Vec<String> = compared.chain(crate::cluster::workload_names()).collect();
         assert!(!budgets.ratio.is_empty() && !budgets.figure.is_empty());
         for budget in &budgets.ratio {
-            assert!(workloads.contains(&budget.workload), "{}", budget.workload);
+            assert!(crate::compare::ALL.iter().any(|it| it.id == budget.workload), "{}", budget.workload);
         }
     }
 }

@@ -13,7 +13,6 @@ use crate::client::{CallEvent, EncodedCall};
 use crate::generate::sequence_of;
 
 const ADDED: u8 = 1;
-const DELETED: u8 = 3;
 const INITIAL_SYNC_COMPLETE: u8 = 4;
 
 /// The start of each event that is read: its type and the pod's annotations.
@@ -48,9 +47,6 @@ pub(crate) struct Delivery {
     pub(crate) at: Instant,
     /// The sequence number of the change, if the pod has one.
     pub(crate) sequence: Option<u64>,
-    /// Number of changes that the watch has received before.
-    pub(crate) number: u64,
-    pub(crate) is_deletion: bool,
 }
 
 impl Watchers {
@@ -143,10 +139,8 @@ impl Watchers {
                             }
                             [0x08, ADDED, ..] if watch.synced_after.is_none() => watch.added += 1,
                             _ => {
-                                let is_deletion = matches!(head, [0x08, DELETED, ..]);
-                                let (number, sequence) = (watch.changes, sequence_of(head));
                                 watch.changes += 1;
-                                on(Delivery { at, sequence, number, is_deletion });
+                                on(Delivery { at, sequence: sequence_of(head) });
                             }
                         }
                     }

@@ -176,13 +176,6 @@ impl WorkloadResult {
             servers: servers.into_iter().map(server).collect(),
         }
     }
-
-    /// Adds a round: a sample of each server.
-    pub(crate) fn add<const SERVERS: usize>(&mut self, samples: [Sample; SERVERS]) {
-        for (server, sample) in self.servers.iter_mut().zip(samples) {
-            server.samples.push(sample);
-        }
-    }
 }
 
 impl ServerResult {
