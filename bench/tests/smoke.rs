@@ -241,6 +241,7 @@ fn load_at_the_rate_limit_prints_what_it_has_measured_when_it_is_interrupted() {
     kill(&load, Signal::INT);
     let result: Value = serde_json::from_str(&stdout(&load.wait_with_output().unwrap())).unwrap();
     let wrong_mask = bench(&["list", &socket, "--rate=2", "--seconds=1", "--fields=no.such"]);
+    let alone = bench(&["node", &socket, &socket.replace("--socket", "--kubelet-socket"), "--seconds=1"]);
     kill(&server, Signal::TERM);
     server.wait().unwrap();
 
@@ -248,6 +249,7 @@ fn load_at_the_rate_limit_prints_what_it_has_measured_when_it_is_interrupted() {
     assert_eq!([&result["operations"], &result["latency"]["count"]], [&result["statuses"]["OK"]; 2]);
     assert_eq!(result["cpu_micros"], Value::Null, "it would include the rejected calls");
     assert!(String::from_utf8_lossy(&wrong_mask.stderr).contains("no call has succeeded"), "{wrong_mask:?}");
+    assert!(stdout(&alone).contains("The kubelet is left out: pods-api itself serves"), "{alone:?}");
 }
 
 #[test]

@@ -4,16 +4,18 @@
 //! the cost of a call is the difference of their medians.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use pods_api_proto::podsapi::v1::lookup_request::Key;
 use serde::Serialize;
+use tonic::{Code, Status};
 
 use super::load::TargetOptions;
 use crate::client::EncodedCall;
-use crate::load::{self, LoadOutcome, SingleCaller, Target};
+use crate::load::{self, Channels, LoadOutcome, SingleCaller, Target};
 use crate::measure::{Cost, Spread};
 use crate::report::Unit;
 use crate::report::text::{TextTable, print, print_json, progress, progress_done};
@@ -58,7 +60,7 @@ pub(super) fn node(options: &NodeOptions) -> anyhow::Result<()> {
     let mut servers =
         vec![("pods-api", series(&Target::of_socket(&options.target.socket)?, &options.target)?)];
     let mut notes = Vec::new();
-    match Target::of_socket(&options.kubelet_socket).and_then(|target| series(&target, &options.target)) {
+    match kubelet(&options.kubelet_socket).and_then(|target| series(&target, &options.target)) {
         Ok(series) => servers.push(("kubelet", series)),
         Err(error) => notes.push(format!(
             "The kubelet is left out: {error:#}.\nIt serves the Pods API to root, from Kubernetes 1.37 on."
@@ -119,6 +121,15 @@ pub(super) fn node(options: &NodeOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Fails if pods-api serves the socket, as it does on a node whose kubelet has no Pods API.
+fn kubelet(socket: &Path) -> anyhow::Result<Target> {
+    let target = Target::of_socket(socket)?;
+    let answer = Channels::connect(&target, 1)?.call(&EncodedCall::lookup(Key::PodUid("none".to_owned())));
+    let code = answer.map_or_else(anyhow::Error::downcast, |_| Ok(Status::ok("")))?.code();
+    ensure!(code == Code::Unimplemented, "pods-api itself serves {}", socket.display());
+    Ok(target)
+}
+
 fn series(target: &Target, options: &TargetOptions) -> anyhow::Result<[Series; 3]> {
     let of = |calls, reconnects| {
         let caller = SingleCaller::new(target, options.with_fields(calls), reconnects)?;
@@ -138,8 +149,7 @@ impl Series {
         self.caller.call(&mut call)?;
         std::thread::sleep(SETTLE);
         let call = call.finish()?;
-        let is_usual =
-            |code: &tonic::Code| matches!(code, tonic::Code::ResourceExhausted | tonic::Code::NotFound);
+        let is_usual = |code: &Code| matches!(code, Code::ResourceExhausted | Code::NotFound);
         ensure!(call.failed.keys().all(is_usual), "a call has failed{}", call.first_failure);
         if call.answered > 0 {
             let pid = Some(self.target.pid).filter(|pid| *pid != 0);
