@@ -19,6 +19,8 @@ pub(super) fn install(fleet: &Fleet) {
             fleet.kubectl("run trial --image=none --labels=pods-api/view=node --dry-run=server -o=json");
         if pod.contains("KUBERNETES_SERVICE_HOST") && pod.contains("hostAliases") { Ok(()) } else { Err(pod) }
     });
+    // The node has no default route, and without any route the server cannot check an alias.
+    succeed(node.command("ip").unwrap().args(["route", "add", "unreachable", "10.0.0.254"]));
     fleet.run_pod("astray", &labelled_pod(&json!([{"ip": "10.0.0.254", "hostnames": ["pods-api.invalid"]}])));
     expect_doctor(
         &fleet.worker,
