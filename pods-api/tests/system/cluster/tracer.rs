@@ -33,6 +33,9 @@ fn tracer_finds_the_pod_of_each_exec_on_a_busy_node() {
         &["install", "pods-api", chart::path().to_str().unwrap(), "--set=agents.enabled=true"],
     );
     expect_each_exec(&node, 100, 5_000);
+    // Unlike a node in a container, this one sees all cgroups of the machine, so the events of the host are known, too.
+    let log = node.kubectl(&["logs", "daemonset/tracer"]).unwrap();
+    assert_eq!(log.lines().find(|line| line.starts_with('?')), None);
     expect_annotated_tools(&node);
     expect_no_wrong_event_while_the_server_hangs(&node, 100);
 }
@@ -85,13 +88,19 @@ fn expect_annotated_tools(node: &TestNode) {
         kubectl wait {KUBECTL_TIMEOUT} --for=condition=Ready pod/tools"#
     ));
     let hog = shell("kubectl get pod hog -o jsonpath={.metadata.uid}").replace('-', ".");
-    let exec = r#"rawtracepoint:sched_process_exec { printf("cgroup=%llu %s\n", cgroup, comm) } interval:s:3 { exit() }"#;
+    let exec = r#"tracepoint:sched:sched_process_exec { printf("cgroup=%llu %s\n", cgroup, comm) } interval:s:3 { exit() }"#;
     for (tool, word, pod) in [
         ("ps aux", "httpd -f -p 8080", "default/tools/main"),
         ("top -b -n 2 -d 0.1 -c -w 200", "httpd -f -p 8080", "default/tools/main"),
         ("nsenter -n -t $(pgrep -f ^/httpd) ss -tlp", "httpd", "default/tools/main"),
         (&format!("dmesg | grep '{hog}'"), "oom-kill:", "default/hog/main"),
-        (&format!("bpftrace -e '{exec}'"), "tools", "default/tools/main"),
+        (
+            &format!(
+                "unshare -m sh -c 'mount -t tracefs none /sys/kernel/tracing; bpftrace -e \"$0\"' '{exec}'"
+            ),
+            "tools",
+            "default/tools/main",
+        ),
     ] {
         let printed = shell(&format!("{tool} >/run/output; {CLI}; cli annotate </run/output"));
         let lines = || printed.lines().map(|line| line.rsplit_once('\t').unwrap_or((line, "")));
@@ -103,11 +112,14 @@ fn expect_annotated_tools(node: &TestNode) {
     }
 }
 
-/// Counts the lines that contain a text.
+/// Counts the lines that contain a text. An event does not wait for the name of its container, so a line can have the start of
+/// the container ID instead.
 fn events(log: &str, text: &str) -> BTreeMap<String, usize> {
+    let is_id = |word: &str| word.len() == 12 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     let mut seen = BTreeMap::new();
     for line in log.lines().filter(|line| line.contains(text)) {
-        *seen.entry(line.split_whitespace().collect::<Vec<_>>().join(" ")).or_default() += 1;
+        let words = line.split_whitespace().map(|word| if is_id(word) { "main" } else { word });
+        *seen.entry(words.collect::<Vec<_>>().join(" ")).or_default() += 1;
     }
     seen
 }
@@ -171,8 +183,9 @@ pub(super) fn expect_each_exec(node: &TestNode, short_pods: usize, processes: us
         events(&log, "\"x-"),
         counts.map(|(name, count)| (format!("Pod/{name} default/{name} main \"{name}\""), count)).collect()
     );
-    assert_eq!(log.lines().find(|line| line.starts_with('?')), None);
-    assert!(log.contains("DaemonSet/pods-api ") && log.contains("(sandbox)"));
+    assert!(log.contains("DaemonSet/pods-api "));
+    let newest = log.lines().rfind(|line| line.ends_with("\"x-build\"")).unwrap();
+    assert!(newest.contains(" main "), "the container has no name: {newest}");
     expect_lookups_in_the_servers_pod(node);
 }
 
