@@ -23,7 +23,9 @@
 //!   connection closes at once.
 //! - HTTP/1.1 has no GOAWAY. So for half a second before the handover, and for every watch, the response says that the
 //!   connection closes. Watches end half a second later, so that their clients do not try an idle connection at the
-//!   moment when it closes.
+//!   moment when it closes. A client that has paused for longer, and sends a request just then, must repeat it.
+//! - Before Linux 6.5, a server without eBPF that has access rules for pods closes the connections that wait at that moment,
+//!   because it cannot prove who opened them.
 //! - Afterwards, the old server idles and counts as ready. If it exited, the kubelet would start it again, and it would
 //!   take the sockets back. If it failed its probe, a rollback to its version would wait for ever. It exits once no
 //!   server is left.

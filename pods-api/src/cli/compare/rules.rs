@@ -1,4 +1,4 @@
-//! The differences that are expected, each with its reason. `docs/pod-status.md` has the same texts.
+//! The differences that are expected, each with its reason. `doctor --compare` prints those that apply.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use crate::pod::KUBELET_CONDITIONS;
 /// A kind of difference that is expected.
 #[derive(Debug, Serialize)]
 pub struct ExpectedDifference {
-    /// Its name in `docs/pod-status.md`.
+    /// Its name in the output.
     #[serde(rename = "rule")]
     pub name: &'static str,
     /// What differs and why.
@@ -211,17 +211,6 @@ mod tests {
         let value = |value: &Value| (!value.is_null()).then(|| value.clone());
         let difference = Difference { field: field.to_owned(), kubelet: value(kubelet), ours: value(ours) };
         assert_eq!(find_rule(&difference).map(|rule| rule.name), expected, "{difference}");
-    }
-
-    #[test]
-    fn documentation_has_every_rule() {
-        let page = include_str!("../../../../docs/pod-status.md");
-        for ExpectedDifference { name, reason, .. } in
-            RULES.iter().chain(RULES_FOR_STATES.iter().map(|it| &it.rule))
-        {
-            let row = format!("| `{name}` | {reason} |");
-            assert!(page.contains(&row), "docs/pod-status.md has no row\n{row}");
-        }
     }
 
     #[test]

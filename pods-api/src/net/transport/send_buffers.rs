@@ -5,6 +5,8 @@
 //! worker has [`MAX_HUGE`] huge buffers, [`MAX_LARGE`] large ones and [`MAX_MEDIUM`] medium ones. A connection keeps
 //! its buffer until that is nearly empty and another connection needs one.
 //!
+//! These are 146 buffers of 18.5 MiB together. The pages that they refer to can keep three times as much memory alive.
+//!
 //! The contents of a buffer that was taken earlier would stay in memory without being counted. Sizes do not adapt to
 //! how a client behaves, because a thousand clients could first behave well and then stall.
 //!

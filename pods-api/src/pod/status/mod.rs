@@ -5,6 +5,11 @@
 //! an earlier status no longer does. The other modules are the kubelet's rules. If the kubelet's word counts
 //! everywhere, its status (`base`) is served as it is. Nothing here does I/O or reads a clock.
 //!
+//! The guarantees in `docs/pod-status.md` have three rare limits. Without the kubelet's Pods API, a pod that has lost both its
+//! sandbox and a container that ran since the boot waits indefinitely for a newer report. And one whose containers have ended
+//! for good keeps its final phase, because the kubelet reports that to the API server only after it has stopped the sandbox. A
+//! static pod that the kubelet has never reported gets a final phase if it loses its sandbox and no exit calls for a restart.
+//!
 //! The fields come from these places, the first choice first:
 //!
 //! - `ready` and `started`, with probes or a `postStart` hook: the base, or the last there was, if it is about this

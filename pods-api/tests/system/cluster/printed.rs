@@ -4,6 +4,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use pods_api_testnode::{Options, TEST_IMAGE, TestNode, architecture};
@@ -20,6 +21,7 @@ use crate::support::documents::{code_blocks, commands};
 
 /// The pod that the examples name.
 const POD: &str = "etcd-node-1";
+const EXAMPLE_IP: &str = "10.244.0.7";
 
 /// The processes of a command that runs until it is stopped. Dropping this ends them.
 struct Background(Child);
@@ -180,6 +182,9 @@ fn printed_commands_work_as_printed() {
             terminal.serve(&mut server, command);
         } else if command.ends_with(" -w") || command.ends_with(" --watch") {
             terminal.watch(command);
+        } else if command.contains(EXAMPLE_IP) {
+            let ip = format!("$(pods-api lookup kube-system/{POD} -o jsonpath={{.status.podIP}})");
+            assert!(terminal.run(&command.replace(EXAMPLE_IP, &ip)).contains(POD), "{command}");
         } else if command.contains("--pid") || command.starts_with("grpcurl") {
             assert!(terminal.run(command).contains(POD), "{command}");
         } else if command.starts_with("curl") {
@@ -192,7 +197,8 @@ fn printed_commands_work_as_printed() {
 
 #[test]
 fn daemonset_is_installed_as_printed() {
-    install_as_printed(deployed::load_image);
+    // The pods need not stay ready for a minute.
+    install_as_printed(deployed::load_image, "--set=minReadySeconds=0");
 }
 
 #[test]
@@ -201,11 +207,35 @@ fn release_image_is_installed_as_printed() {
     // Build first, because an idle node takes CPU time from the compiler.
     let image = format!("packages/pods-api-{}-{}.tar", env!("CARGO_PKG_VERSION"), architecture());
     let image = checkout::create("cargo xtask image", &image);
-    install_as_printed(|node| node.import_image(&image).unwrap());
+    install_as_printed(|node| node.import_image(&image).unwrap(), "");
+}
+
+/// Runs the commands of the page about load tests, all at once. The server has its default rate limit.
+fn expect_load_tests(terminal: &Terminal) {
+    terminal.node.link("pods-bench".as_ref(), &Path::new(BINARY).with_file_name("pods-bench")).unwrap();
+    let page = fs::read_to_string(root().join("docs/load-test.md")).unwrap();
+    let commands: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("# pods-bench ")).collect();
+    assert!(commands.len() >= 3 && commands.contains(&"node"), "{commands:?}");
+    let run = |command: &str| succeed(&mut terminal.shell(&format!("pods-bench {command}")));
+    std::thread::scope(|scope| {
+        let comparison = scope.spawn(|| run("node"));
+        for command in commands.into_iter().filter(|command| *command != "node") {
+            let printed = run(command);
+            assert!(printed.contains("p99") && printed.contains("CPU of the server"), "{command}: {printed}");
+            assert_eq!(
+                printed.contains("ResourceExhausted"),
+                printed.contains("--rate-limit-qps"),
+                "{printed}"
+            );
+        }
+        let printed = comparison.join().unwrap();
+        let rows = printed.lines().filter(|line| line.contains(" kubelet ") && line.contains("s "));
+        assert_eq!(rows.filter(|row| !row.starts_with("The")).count(), 3, "{printed}");
+    });
 }
 
 /// Runs the commands of the README for a node, from the installation of the chart on.
-fn install_as_printed(load_image: impl Fn(&TestNode)) {
+fn install_as_printed(load_image: impl Fn(&TestNode), helm_flags: &str) {
     let Some(terminal) = chart::has_helm().then(Terminal::open).flatten() else { return };
     terminal.create_agent();
     let neighbour = terminal.node.start_worker().unwrap();
@@ -213,11 +243,18 @@ fn install_as_printed(load_image: impl Fn(&TestNode)) {
     let block = |heading: &str, index: usize| code_blocks("README.md", heading, "console").remove(index);
 
     // As if pasted: no command is repeated, and none waits for the reader.
-    let script = |block: String| block.replace("\\\n", "").replace("\n$ ", " && ").replace("$ ", "");
+    let script = |block: String| {
+        let commands = block.replace("\\\n", "").replace("\n$ ", " && ").replace("$ ", "");
+        format!("helm() {{ command helm \"$@\" {helm_flags}; }}; {commands}")
+    };
     succeed(&mut terminal.shell(&script(block("## On a node", 0))));
     expect_checks(
         &terminal.node,
         &["source/apiserver ok: ", "source/cri ok: ", "ebpf ok: ", "transport ok: io_uring;"],
+    );
+    assert_eq!(
+        terminal.run("pods-api doctor").contains("zero-copy lists"),
+        crate::kernel::pages::kernel_takes_pages()
     );
 
     // Each command is followed by an example of its output.
@@ -234,6 +271,7 @@ fn install_as_printed(load_image: impl Fn(&TestNode)) {
         }
     }
 
+    expect_load_tests(&terminal);
     super::seccomp::expect_no_more_than_the_default(&terminal.node);
     super::neighbours::expect_separate_kernel_events(&terminal.node, &neighbour);
 

@@ -5,7 +5,15 @@
 //! a pod is compared by itself, such as the status of one container or one condition: our stream must have the
 //! kubelet's values in the kubelet's order, perhaps with others between them, and end with the same value.
 //!
-//! `docs/pod-status.md` has the rules for everything else.
+//! `cli/compare/rules.rs` has the rules for values that differ. These explain the events:
+//!
+//! - `finished-pods`: the kubelet sends DELETED when a pod has finished, and continues to list it.
+//! - `forced-deletion`: after a forced deletion, pods-api reports only the end of the containers.
+//! - `unchecked-pods`: after its restart, the kubelet reports a pod as not ready, or a static pod as pending, until it has
+//!   looked at the containers. pods-api keeps the last status until then.
+//! - `short-states`: pods-api can leave out a state that the containers left within a few seconds.
+//! - `earlier-end`: pods-api sends DELETED when a pod is gone from the API server or the manifests, and its containers have
+//!   ended. After a forced deletion or the removal of a manifest, that can be seconds before the kubelet's last events.
 
 mod lifetime;
 mod short;

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::events::{EventLog, NamedPod, WatchedEvent, list_pods};
 use super::served::{KUBELET_SOCKET, ServedNode, TIMEOUT};
-use crate::harness::{eventually, root};
+use crate::harness::eventually;
 
 const POLL: Duration = Duration::from_secs(1);
 
@@ -38,7 +38,8 @@ fn our_stream_contains_every_state_of_the_kubelets_stream() {
     let kubelet = [kubelet, restarted];
     rules.extend(compare_streams(&served, &kubelet).into_iter().map(str::to_owned));
 
-    let unused: Vec<_> = documented_rules().into_iter().filter(|rule| !rules.contains(rule)).collect();
+    let unused: Vec<_> =
+        NEEDED_RULES.into_iter().filter(|rule| !rules.iter().any(|used| used == rule)).collect();
     assert_eq!(unused, [""; 0], "these rules explain nothing any more");
     let mut static_uids = BTreeMap::<_, BTreeSet<_>>::new();
     for event in kubelet.iter().flat_map(|log| log.since(0)) {
@@ -134,13 +135,17 @@ impl Pods {
     }
 }
 
-/// The rules of the documentation that every run needs.
-fn documented_rules() -> Vec<String> {
-    let page = std::fs::read_to_string(root().join("docs/pod-status.md")).unwrap();
-    let (_, page) = page.split_once("## Differences from the kubelet").expect("the page has this section");
-    let (always, _) = page.split_once("These depend on timing").expect("the page says so");
-    let names = always.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
-    let names: Vec<_> = names.map(|(name, _)| name.to_owned()).collect();
-    assert!(!names.is_empty());
-    names
-}
+/// The rules that every run needs. The others depend on timing.
+const NEEDED_RULES: [&str; 11] = [
+    "first-sight",
+    "storage-fields",
+    "old-metadata",
+    "conditions-of-others",
+    "transition-times",
+    "finished-addresses",
+    "static-mounts",
+    "terminating-pods",
+    "early-phase",
+    "finished-pods",
+    "forced-deletion",
+];
