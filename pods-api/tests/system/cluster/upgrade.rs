@@ -29,6 +29,10 @@ const KUBECONFIG: &str = "{apiVersion: v1, kind: Config, current-context: c,
     contexts: [{name: c, context: {cluster: c, user: u}}]}";
 const AS_ACCOUNT: [&str; 2] = ["--kubeconfig=/etc/kubernetes/pods-api.conf", "--node-name=node-1"];
 
+/// Succeeds if the server has pinned its maps, and each map of cgroups has the bytes of the name `web`.
+const READ_PINS: &str = r#"cd /sys/fs/bpf/pods-api; test -e pods_events
+    for map in pods_cgroups*; do bpftool --json map dump pinned $map | grep -q '"0x77","0x65","0x62","0x00"'; done"#;
+
 /// The program of the release, or its directory `deploy`.
 fn released(name: &str) -> PathBuf {
     Path::new(&std::env::var_os("PODS_API_TEST_RELEASE").expect("run cargo xtask upgrade")).join(name)
@@ -285,8 +289,7 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
             &format!("the pins of the server, which has logged:\n{}", deployed::log(&node)),
             TIMEOUT,
             || {
-                let pins =
-                    node.command("ls").unwrap().arg("/sys/fs/bpf/pods-api/pods_events").output().unwrap();
+                let pins = node.command("sh").unwrap().args(["-ec", READ_PINS]).output().unwrap();
                 pins.status.success().then_some(())
             },
         );
