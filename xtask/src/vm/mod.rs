@@ -38,7 +38,7 @@ pub(crate) struct Arguments {
     /// Install the Debian package in a Debian system instead.
     #[arg(long, conflicts_with_all = ["kernels", "node"])]
     package: bool,
-    /// Run the server on the largest supported node instead. This needs 4 GB of memory.
+    /// Run the server on the largest supported node instead. This needs 6 GB of memory.
     #[arg(long, conflicts_with_all = ["kernels", "node", "package", "arch"])]
     supported_node: bool,
     /// Build for this architecture, and run the tests of the eBPF programs and the packaged program there [default

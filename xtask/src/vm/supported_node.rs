@@ -7,12 +7,13 @@ use anyhow::Result;
 use super::machine::{self, MachineRun};
 use super::{Binaries, Kernel};
 
-/// Only the first accepts more possible CPUs than QEMU emulates. Only the second can preempt eBPF programs.
-pub(super) const KERNELS: [Kernel; 2] = [Kernel::V6_1, Kernel::Newest];
+/// Only the first can preempt eBPF programs. Only the second accepts more possible CPUs than QEMU emulates.
+pub(super) const KERNELS: [Kernel; 2] = [Kernel::Newest, Kernel::V6_1];
 
-/// The kernel allows 100,000 processes only with so much memory. The machine touches about a quarter of it.
-const HARDWARE: [&str; 6] = ["-smp", "2,maxcpus=255", "-m", "14336", "-nic", "none"];
-const KERNEL_ARGUMENTS: &str = "possible_cpus=512 preempt=full";
+/// The kernel allows 100,000 processes only with so many CPUs and so much memory. The machine starts two of
+/// the CPUs, and touches about a third of the memory.
+const HARDWARE: [&str; 6] = ["-smp", "128", "-m", "14336", "-nic", "none"];
+const KERNEL_ARGUMENTS: &str = "maxcpus=2 possible_cpus=512 preempt=full";
 const SECONDS: &str = "2400";
 
 pub(super) fn run(binaries: &Binaries, kernel: Kernel) -> Result<MachineRun> {

@@ -1,6 +1,6 @@
 //! The largest node that the manual supports, with hand-made cgroups. `cargo xtask vm --supported-node` boots it.
 //!
-//! The emulator has hundreds of possible CPUs, but only two run, and it reaches a small part of 20,000 forks a second.
+//! The emulator has 128 or 512 possible CPUs, but only two run, and it reaches a small part of 20,000 forks a second.
 
 use std::fs;
 use std::path::Path;
@@ -66,14 +66,15 @@ fn no_fast_path_turns_off() {
     fs::write(own.join("memory.max"), CHART_MEMORY_LIMIT).unwrap();
     let _pipes = use_up_pipes();
     let join = format!("echo $$ >{}/cgroup.procs && exec \"$@\"", own.display());
+    // Without their paths, the shell of busybox would run its own versions of these programs.
     let wrapper = [
         "sh",
         "-c",
         &join,
         "sh",
-        "nsenter",
+        "/usr/bin/nsenter",
         &mounts.namespace(),
-        "setpriv",
+        "/usr/bin/setpriv",
         &format!("{CAPABILITIES},+setuid"),
     ];
     let server = Setup::new().within(&wrapper).arguments(&["--ebpf=require", &cgroups.argument()]).spawn();
@@ -112,7 +113,13 @@ fn no_fast_path_turns_off() {
     let skipped = server.metric("pods_api_kernel_events_lost_total{cpu=\"0\",cause=\"skipped\"}").unwrap();
     let exits = || server.metric("pods_api_kernel_events_read_total{kind=\"first_process_exited\"}").unwrap();
     eventually("each exit or its loss", TIMEOUT, || (exits() + skipped >= PODS as f64).then_some(()));
-    assert_eq!(server.metric("pods_api_kernel_events_lost_total"), Some(skipped), "no map was full");
+    let (_, metrics) = server.http("/metrics");
+    let mut losses = metrics.lines().filter(|line| line.starts_with("pods_api_kernel_events_lost_total"));
+    assert_eq!(
+        losses.find(|line| !line.contains("skipped") && !line.ends_with(" 0")),
+        None,
+        "a map was full"
+    );
     let mut calls = CallClient::connect(&server.socket());
     for (pod, containers) in pods.iter().enumerate().step_by(10) {
         assert_eq!(pod_of(&mut calls, Key::Pid(containers[3][0].as_raw_pid())), Ok(uid(pod)));
@@ -120,7 +127,7 @@ fn no_fast_path_turns_off() {
 
     let doctor = server.client(&["doctor"]);
     assert!(doctor.status.success(), "{}", String::from_utf8_lossy(&doctor.stdout));
-    let series = server.http("/metrics").1.lines().filter(|line| line.contains("cpu=")).count();
+    let series = metrics.lines().filter(|line| line.contains("cpu=")).count();
     assert!(series < 40, "{series} series have the label cpu");
     let read = |file: &Path| fs::read_to_string(file).unwrap().trim().to_owned();
     assert!(
