@@ -1,8 +1,6 @@
 //! A running server, and how to reach it.
 
 use std::fs::File;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -89,12 +87,13 @@ impl RunningServer {
     pub(crate) fn scrape(&self) -> anyhow::Result<String> {
         let log = std::fs::read_to_string(&self.log)?;
         let address = log.split_whitespace().find_map(|word| word.strip_prefix("admin="));
-        let mut stream = TcpStream::connect(address.context("the log names no admin listener")?)?;
-        stream.set_read_timeout(Some(START_TIMEOUT))?;
-        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
-        let mut text = String::new();
-        stream.read_to_string(&mut text).context("reading the metrics")?;
-        Ok(text)
+        let url = format!("http://{}/metrics", address.context("the log names no admin listener")?);
+        // The server of a node has the node's network namespace.
+        let mut curl = Command::new("nsenter");
+        curl.args(["--net", "--target", &self.child.id().to_string()]);
+        let output = curl.args(["curl", "-fsS", "--noproxy", "*", "--max-time", "60", &url]).output()?;
+        ensure!(output.status.success(), "scraping {url}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
     }
 
     pub(crate) fn metric(&self, name: &str) -> anyhow::Result<f64> {
