@@ -13,7 +13,8 @@ use tempfile::TempDir;
 use crate::cgroups::{CgroupDriver, Cgroups};
 use crate::clients::installed;
 use crate::harness::{
-    Need, Server, Setup, TIMEOUT, can_run, cannot_run, eventually, pod_manifest, root, succeed, target,
+    ChildGuard, Need, Server, Setup, TIMEOUT, can_run, cannot_run, eventually, pod_manifest, root, succeed,
+    target,
 };
 use crate::support::documents::commands;
 use crate::support::lookup::{C1, UID, pid, serve, start_process_in};
@@ -266,7 +267,7 @@ fn quotes_in_the_documentation_are_lines_of_the_programs() {
 
 /// The commands in the documentation that begin with a program's name.
 fn lines_of(program: &str) -> Vec<String> {
-    let documentation = documentation();
+    let documentation = documentation().replace("\\\n", "");
     let lines = documentation.lines().filter_map(|line| line.strip_prefix("# "));
     let lines: Vec<_> = lines.filter(|line| line.starts_with(program)).map(str::to_owned).collect();
     assert!(!lines.is_empty(), "the documentation has no command of {program}");
@@ -280,15 +281,36 @@ fn grpcurl_and_curl_commands_work_as_printed() {
         return cannot_run("grpcurl is missing");
     }
     let server = Setup::new().manifest("shown.json", &manifest("shown", 1)).start();
-    let run = |command: &str| {
+    let shell = |command: &str| {
+        // jq only shortens the output.
         let command = command
+            .split(" | jq")
+            .next()
+            .unwrap()
             .replace("/run/pods-api/pods-api.sock", server.socket().to_str().unwrap())
-            .replace("127.0.0.1:9477", &server.admin().unwrap().to_string());
-        succeed(Command::new("bash").args(["-c", &format!("PATH={}:$PATH; {command}", programs.display())]))
+            .replace("127.0.0.1:9477", &server.admin().unwrap().to_string())
+            .replace("namespace: shop", "namespace: default")
+            .replace(r#""pid": 16600"#, &format!(r#""pid": {}"#, server.pid()));
+        let mut shell = Command::new("bash");
+        shell.args(["-c", &format!("PATH={}:$PATH; exec {command}", programs.display())]);
+        shell
     };
+    let run = |command: &str| succeed(&mut shell(command));
     for command in lines_of("grpcurl ") {
-        let answer: Value = serde_json::from_str(&run(&command)).unwrap();
-        assert_eq!(answer["pods"][0]["metadata"]["name"], "shown-node-1", "{command}: {answer}");
+        if command.contains("/ListPods") {
+            let answer: Value = serde_json::from_str(&run(&command)).unwrap();
+            assert_eq!(answer["pods"][0]["metadata"]["name"], "shown-node-1", "{command}: {answer}");
+            continue;
+        }
+        // A watch does not end, and the process of the lookup is in no pod.
+        let expected =
+            if command.contains("/WatchPods") { "INITIAL_SYNC_COMPLETE" } else { "Code: NotFound" };
+        let output = tempfile::NamedTempFile::new().unwrap();
+        let [stdout, stderr] = [(); 2].map(|()| output.as_file().try_clone().unwrap());
+        let _child = ChildGuard(shell(&command).stdout(stdout).stderr(stderr).spawn().unwrap());
+        eventually(&format!("`{command}` to print {expected}"), TIMEOUT, || {
+            fs::read_to_string(&output).unwrap().find(expected)
+        });
     }
     for command in lines_of("curl ") {
         let answer = run(&command);
