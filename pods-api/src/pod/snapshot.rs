@@ -104,8 +104,8 @@ impl Snapshot {
     /// The answer to ListPods with all pods and the fields in `mask`, as the parts of one gRPC message. The first caller
     /// encodes it, and all others share it. After a change, only the chunk with the changed pod is encoded again.
     ///
-    /// The first list of whole pods after a pause refers to the records instead. To copy them into the socket costs half as much
-    /// as new pages, which a client that lists rarely would never use again.
+    /// The first list of whole pods after a pause refers to the records instead. To copy them into the socket costs less
+    /// than new pages, which a client that lists rarely would never use again.
     pub fn list_message(&self, mask: &Mask) -> Arc<[Bytes]> {
         if mask.is_all() && self.table.chunks().all(|chunk| chunk.list_use().is_idle()) {
             self.table.chunks().for_each(|chunk| chunk.list_use().record_use());
