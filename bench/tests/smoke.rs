@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use pods_api_testnode::{Need, can_run, cannot_run};
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 fn bench(arguments: &[&str]) -> Output {
     let mut bench = Command::new(env!("CARGO_BIN_EXE_pods-bench"));
@@ -81,7 +81,7 @@ fn comparison_is_stored_reported_and_checked() {
 }
 
 #[test]
-fn missed_budget_fails_the_report() {
+fn missed_budget_or_failed_measurement_fails_the_report() {
     let directory = tempfile::tempdir().unwrap();
     let results = directory.path().join("results");
     let arguments = ["compare", "--smoke", "--pods", "5", "--pod-bytes", "3000", "--only", "get-1x1"];
@@ -91,9 +91,26 @@ fn missed_budget_fails_the_report() {
     let budget = "[[figure]]\nexperiment='compare'\ncolumn='resident'\nat_most=1\nwhy='test'\n";
     std::fs::write(&budgets, budget).unwrap();
     let stored = only_entry(&results);
-    let output = bench(&["report", stored.to_str().unwrap(), "--budgets", budgets.to_str().unwrap()]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(String::from_utf8(output.stdout).unwrap().contains("MISSED"));
+    let report = || bench(&["report", stored.to_str().unwrap(), "--budgets", budgets.to_str().unwrap()]);
+    let assert_fails_with = |cause: &str| {
+        let output = report();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.code() == Some(1) && text.contains(cause), "{}: {text}", output.status);
+    };
+    assert_fails_with("MISSED");
+
+    std::fs::write(&budgets, "").unwrap();
+    stdout(&report());
+    let passed = stored_results(&results);
+    for (part, failure) in [
+        ("/failures", json!(["no answer"])),
+        ("/workloads/0/servers/0", json!({"server": "pods-api", "samples": [], "failure": "no answer"})),
+    ] {
+        let mut run = passed.clone();
+        *run["experiments"][0].pointer_mut(part).unwrap() = failure;
+        std::fs::write(stored.join("run.json"), run.to_string()).unwrap();
+        assert_fails_with("no answer");
+    }
 }
 
 #[test]
@@ -392,7 +409,7 @@ fn dense_kubernetes_node_has_a_figure_for_each_budget() {
 fn clients_on_a_kubernetes_node_share_one_watch() {
     let arguments = ["--pods=20", "--clients=5", "--seconds=1", "--timed-pods=2", "--calls=1"];
     let Some(cluster) = run_on_kubernetes_node("cluster", &arguments) else { return };
-    assert!(!cluster["notes"].to_string().contains("not measured"), "{}", cluster["notes"]);
+    assert_eq!(cluster["failures"], json!([]));
     assert_budgets_are_measured(&cluster);
     let cells = |table: usize| cluster["tables"][table]["cells"].as_array().unwrap().iter();
     let watches = cells(1).filter(|cell| cell["column"] == "watches at the API server");

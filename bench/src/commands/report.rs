@@ -23,7 +23,7 @@ pub(super) struct ReportOptions {
     /// Show only these experiments. The page and the document still have all.
     #[arg(long, value_name = "EXPERIMENT")]
     only: Vec<String>,
-    /// File with budgets. The exit code is 1 if a ceiling is missed, or a budget that has none.
+    /// File with budgets. The exit code is 1 if a ceiling is missed, or a budget that has none, or if a measurement has failed.
     #[arg(long, value_name = "FILE")]
     budgets: Option<PathBuf>,
     /// Markdown document whose tables to replace with those of the results, which must be of one build.
@@ -66,8 +66,12 @@ pub(super) fn report(options: &ReportOptions) -> anyhow::Result<ExitCode> {
     findings.iter().for_each(|finding| *totals.entry(finding.outcome).or_default() += 1);
     print("\n");
     totals.iter().for_each(|(outcome, budgets)| print(&format!("{budgets:>4}  {outcome}\n")));
-    let is_missed = totals.contains_key(&BudgetOutcome::Missed);
-    Ok(if is_missed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    let mut has_failed = totals.contains_key(&BudgetOutcome::Missed);
+    for experiment in shown.experiments.iter().filter(|experiment| experiment.has_failed()) {
+        print(&format!("A part of {} has FAILED. Its note has the error.\n", experiment.name));
+        has_failed = true;
+    }
+    Ok(if has_failed && options.budgets.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 /// Updates a document and its plot. Changes neither if a figure is missing.

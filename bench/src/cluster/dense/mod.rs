@@ -62,6 +62,7 @@ struct DenseNode<'a> {
     job_costs: Figures,
     ratios: Figures,
     notes: Vec<String>,
+    failures: Vec<String>,
     setup: &'a ExperimentSetup,
 }
 
@@ -79,6 +80,7 @@ pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::
         job_costs: Figures::new("Jobs"),
         ratios: Figures::new("Ratios"),
         notes: Vec::new(),
+        failures: Vec::new(),
         setup,
     };
     node.compare_jobs(running, rounds)?;
@@ -92,8 +94,7 @@ pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::
     let title = format!("A Kubernetes node with {running} running pods and {jobs} short jobs");
     let mut experiment = Experiment::new("dense", title);
     experiment.tables = [node.job_costs, node.ratios].into_iter().chain(calls).chain(costs).collect();
-    experiment.notes = node.notes;
-    Ok(experiment)
+    Ok(Experiment { notes: node.notes, failures: node.failures, ..experiment })
 }
 
 impl DenseNode<'_> {
@@ -156,7 +157,7 @@ impl DenseNode<'_> {
         if let Err(error) = &result {
             let note = format!("{what}: not measured to the end: {error:#}");
             self.setup.step(&note)?;
-            self.notes.push(note);
+            self.failures.push(note);
         }
         Ok(result.ok())
     }
