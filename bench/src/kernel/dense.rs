@@ -1,10 +1,11 @@
 //! Costs that must not depend on what else the machine runs: pipes of the container runtime, and processes of pods.
 
 use std::io::PipeWriter;
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use pods_api_testnode::cgroups;
 
 use super::{EBPF, ROUNDS};
@@ -83,17 +84,22 @@ pub(super) fn compare_scrapes(ratios: &mut Figures, server: &RunningServer) -> a
 /// Compares the memory for a default node with that of an earlier release. Includes the eBPF maps.
 pub(super) fn compare_memory(
     ratios: &mut Figures,
-    release: &ServerProgram,
+    release: &Path,
     setup: &ExperimentSetup,
 ) -> anyhow::Result<()> {
+    let memory = |program: &Path| {
+        // A page fault also maps the neighbouring pages that are cached, so resident memory depends on how the program got
+        // into the page cache. With a new copy of each, that is the same for both.
+        let directory = tempfile::tempdir()?;
+        let copy = directory.path().join("pods-api");
+        std::fs::copy(program, &copy).with_context(|| format!("copying {}", program.display()))?;
+        let node = setup.simulated_node(PodPlan { pods: 110, pod_bytes: 6_000 }, None)?;
+        let server = node.start(&ServerProgram { name: "copy", pods_api: Some((copy, EBPF)) })?;
+        setup.wait(Duration::from_secs(1))?;
+        anyhow::Ok((server.memory()?.resident + super::programs::map_bytes(server.target.pid)?) as f64)
+    };
     for _ in 0..ROUNDS {
-        let memory = |program: &ServerProgram| {
-            let node = setup.simulated_node(PodPlan { pods: 110, pod_bytes: 6_000 }, None)?;
-            let server = node.start(program)?;
-            setup.wait(Duration::from_secs(1))?;
-            anyhow::Ok((server.memory()?.resident + super::programs::map_bytes(server.target.pid)?) as f64)
-        };
-        let ratio = memory(&setup.program("ours", EBPF)?)? / memory(release)?;
+        let ratio = memory(setup.pods_api()?)? / memory(release)?;
         ratios.add("memory with 110 pods, over the last release", "ratio", Unit::Factor, ratio);
     }
     Ok(())

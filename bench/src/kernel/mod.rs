@@ -16,7 +16,7 @@ use anyhow::{Context as _, ensure};
 use pods_api_testnode::cgroups;
 
 use crate::generate::{PodPlan, uid_of};
-use crate::launch::{RunningServer, ServerProgram};
+use crate::launch::RunningServer;
 use crate::load;
 use crate::measure::Usage;
 use crate::report::{Experiment, Figures, Sample, Unit};
@@ -77,8 +77,7 @@ pub(crate) fn kernel(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     dense::compare_lists(&mut ratios, &node, setup, Duration::from_secs_f64(seconds))?;
     if let Some(release) = &setup.release {
         setup.step("memory, beside the last release")?;
-        let release = ServerProgram { name: "release", pods_api: Some((release.clone(), EBPF)) };
-        dense::compare_memory(&mut ratios, &release, setup)?;
+        dense::compare_memory(&mut ratios, release, setup)?;
     }
     let mut experiment = Experiment::new("kernel", "Following processes in the kernel".to_owned());
     experiment.tables = vec![callers, lookups, processes, containers, ratios];
