@@ -150,7 +150,10 @@ impl TargetOptions {
             let seconds = start.elapsed().as_secs();
             if std::mem::replace(&mut shown, seconds) < seconds {
                 let failed: u64 = outcome.failed.values().sum();
-                progress(&format!("{seconds} s: {} calls answered, {failed} failed", outcome.answered));
+                progress(&format!(
+                    "{seconds} s: {} calls answered, {failed} rejected or failed",
+                    outcome.answered
+                ));
             }
             !interrupted.load(Ordering::Relaxed)
         })?;
