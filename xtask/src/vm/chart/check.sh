@@ -66,6 +66,7 @@ kubectl create clusterrolebinding fluentd --clusterrole fluentd --serviceaccount
 sed 's/watcher/fluentd/; s/namespace: agents/namespace: default/; s/test:1/busybox:1/
     s|{labels:|{annotations: {pods-api/host-alias: "false"}, labels:|' watcher.yaml | kubectl create --filename -
 as_printed 'helm install'
+as_printed 'kubectl rollout'
 as_printed 'helm upgrade'
 as_printed 'kubectl rollout'
 as_printed 'kubectl patch'
