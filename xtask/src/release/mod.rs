@@ -32,21 +32,22 @@ pub(crate) struct Arguments {
 /// The steps, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Step {
-    /// Looks for crates with known vulnerabilities.
+    /// Looks for crates with known vulnerabilities, if their database can be fetched.
     Advisories,
-    /// Looks for breaks of the Rust and Go interfaces since the last release.
+    /// Looks for breaks of the Rust and Go interfaces since the last release, whatever the version number allows.
     Interfaces,
     /// Tests upgrades from each earlier release, and rollbacks to it.
     Upgrade,
     /// Tests with containerd 1.7 and 2.x, and with CRI-O.
     Runtimes,
-    /// Installs and upgrades the chart in a virtual machine with systemd and AppArmor, and reboots it.
+    /// Installs and upgrades the chart in a virtual machine with systemd and AppArmor, and reboots it. Fails on iowait,
+    /// denials or warnings.
     Node,
-    /// Runs the server on the largest supported node, in virtual machines.
+    /// Runs the server on the largest supported node, in virtual machines with full preemption.
     Dense,
-    /// Runs the example tracer on a busy node.
+    /// Runs the example tracer on a busy node, and `annotate` with real tools. No other node may run.
     Tracer,
-    /// Runs the tests of the transport on older kernels.
+    /// Runs the tests of the transport on Linux 6.1 and 6.12.
     Kernels,
     /// Runs the tests of the unsafe code with AddressSanitizer.
     Sanitizer,
