@@ -4,6 +4,7 @@
 //! that may wait for the file system.
 
 use std::os::fd::OwnedFd;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
@@ -96,6 +97,10 @@ struct ListeningSockets {
 /// Reports the status of a reactor, also after it has stopped.
 #[derive(Clone, Debug)]
 pub struct ReactorMonitor(Arc<ReactorState>);
+
+// Both traits are part of the released interface. A monitor only observes the state, so a panic cannot leave it half changed.
+impl UnwindSafe for ReactorMonitor {}
+impl RefUnwindSafe for ReactorMonitor {}
 
 impl ReactorMonitor {
     /// Returns the current status.
