@@ -102,14 +102,18 @@ fn missed_budget_or_failed_measurement_fails_the_report() {
     std::fs::write(&budgets, "").unwrap();
     stdout(&report());
     let passed = stored_results(&results);
-    for (part, failure) in [
-        ("/failures", json!(["no answer"])),
-        ("/workloads/0/servers/0", json!({"server": "pods-api", "samples": [], "failure": "no answer"})),
+    for (part, failure, cause) in [
+        ("/is_incomplete", json!(true), "compare has FAILED"),
+        (
+            "/workloads/0/servers/0",
+            json!({"server": "pods-api", "samples": [], "failure": "no answer"}),
+            "no answer",
+        ),
     ] {
         let mut run = passed.clone();
         *run["experiments"][0].pointer_mut(part).unwrap() = failure;
         std::fs::write(stored.join("run.json"), run.to_string()).unwrap();
-        assert_fails_with("no answer");
+        assert_fails_with(cause);
     }
 }
 
@@ -409,7 +413,7 @@ fn dense_kubernetes_node_has_a_figure_for_each_budget() {
 fn clients_on_a_kubernetes_node_share_one_watch() {
     let arguments = ["--pods=20", "--clients=5", "--seconds=1", "--timed-pods=2", "--calls=1"];
     let Some(cluster) = run_on_kubernetes_node("cluster", &arguments) else { return };
-    assert_eq!(cluster["failures"], json!([]));
+    assert!(!cluster["notes"].to_string().contains("not measured"), "{}", cluster["notes"]);
     assert_budgets_are_measured(&cluster);
     let cells = |table: usize| cluster["tables"][table]["cells"].as_array().unwrap().iter();
     let watches = cells(1).filter(|cell| cell["column"] == "watches at the API server");

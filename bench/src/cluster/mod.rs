@@ -68,7 +68,7 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     // The watches of the kubelet, the scheduler and the controllers.
     let other_watches = metrics::pod_watches(&node)?;
     let (mut starts, mut rest) = (Figures::new("Start"), Figures::new("At rest"));
-    let (mut pods_bytes, mut failures) = (0, Vec::new());
+    let (mut pods_bytes, mut notes) = (0, Vec::new());
     for round in 1..=rounds {
         let step = |what: &str| setup.step(&format!("round {round} of {rounds}: {what}"));
         step("starting pods-api")?;
@@ -101,7 +101,7 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     // If one of these fails, the results above are still valid.
     let (mut leads, mut sights) = (None, None);
     let mut note = |what: &str, result: anyhow::Result<()>| {
-        failures.extend(result.err().map(|error| format!("{what}: not measured to the end: {error:#}")));
+        notes.extend(result.err().map(|error| format!("{what}: not measured to the end: {error:#}")));
         setup.check_for_signal()
     };
     node.start_component(Component::PodsApi)?;
@@ -124,7 +124,8 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
         .chain(sights.into_iter().flatten())
         .chain([single_calls])
         .collect();
-    experiment.failures = failures;
+    experiment.is_incomplete = !notes.is_empty();
+    experiment.notes = notes;
     Ok(experiment)
 }
 

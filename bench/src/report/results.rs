@@ -35,9 +35,9 @@ pub(crate) struct Experiment {
     pub(crate) conditions: Conditions,
     /// Notes about the figures, for example why one is missing.
     pub(crate) notes: Vec<String>,
-    /// The errors of parts after which the experiment went on.
+    /// Whether a part has failed. A note has its error.
     #[serde(default)]
-    pub(crate) failures: Vec<String>,
+    pub(crate) is_incomplete: bool,
     pub(crate) workloads: Vec<WorkloadResult>,
     pub(crate) tables: Vec<Figures>,
     pub(crate) plots: Vec<Plot>,
@@ -158,7 +158,7 @@ impl Experiment {
     /// Whether a part of the experiment has failed, or pods-api under one of its loads.
     pub(crate) fn has_failed(&self) -> bool {
         let mut servers = self.workloads.iter().flat_map(|workload| &workload.servers);
-        !self.failures.is_empty() || servers.any(|it| it.server.starts_with(PODS_API) && it.failure.is_some())
+        self.is_incomplete || servers.any(|it| it.server.starts_with(PODS_API) && it.failure.is_some())
     }
 
     pub(crate) fn new(name: &str, title: String) -> Self {

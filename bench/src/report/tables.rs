@@ -26,7 +26,7 @@ impl Experiment {
                 workload.servers.iter().filter_map(|result| Some((result, result.failure.as_ref()?)));
             failed.map(|(result, why)| format!("{} failed under {}: {why}", result.server, workload.id))
         });
-        [self.conditions.notes(), self.notes.clone(), self.failures.clone(), failures.collect()].concat()
+        self.conditions.notes().into_iter().chain(self.notes.clone()).chain(failures).collect()
     }
 
     pub(super) fn tables(&self) -> Vec<TextTable> {

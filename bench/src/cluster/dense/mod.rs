@@ -62,7 +62,7 @@ struct DenseNode<'a> {
     job_costs: Figures,
     ratios: Figures,
     notes: Vec<String>,
-    failures: Vec<String>,
+    is_incomplete: bool,
     setup: &'a ExperimentSetup,
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::
         job_costs: Figures::new("Jobs"),
         ratios: Figures::new("Ratios"),
         notes: Vec::new(),
-        failures: Vec::new(),
+        is_incomplete: false,
         setup,
     };
     node.compare_jobs(running, rounds)?;
@@ -94,7 +94,7 @@ pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::
     let title = format!("A Kubernetes node with {running} running pods and {jobs} short jobs");
     let mut experiment = Experiment::new("dense", title);
     experiment.tables = [node.job_costs, node.ratios].into_iter().chain(calls).chain(costs).collect();
-    Ok(Experiment { notes: node.notes, failures: node.failures, ..experiment })
+    Ok(Experiment { notes: node.notes, is_incomplete: node.is_incomplete, ..experiment })
 }
 
 impl DenseNode<'_> {
@@ -157,7 +157,8 @@ impl DenseNode<'_> {
         if let Err(error) = &result {
             let note = format!("{what}: not measured to the end: {error:#}");
             self.setup.step(&note)?;
-            self.failures.push(note);
+            self.notes.push(note);
+            self.is_incomplete = true;
         }
         Ok(result.ok())
     }
