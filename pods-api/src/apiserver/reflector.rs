@@ -37,6 +37,17 @@ pub(crate) enum Event<T> {
     Bookmark(ResourceVersion),
 }
 
+impl<T: Object> Event<T> {
+    /// The version up to which all changes have been returned with this event.
+    pub(crate) fn version(&self) -> Option<ResourceVersion> {
+        match self {
+            Self::Connected { .. } | Self::Watching => None,
+            Self::Listed(_, version) | Self::Bookmark(version) => Some(*version),
+            Self::Changed(object) | Self::Deleted(object) => Some(object.version()),
+        }
+    }
+}
+
 enum State {
     /// Until the next attempt.
     Waiting(Instant),

@@ -12,6 +12,8 @@ pub(crate) struct ClusterFacts {
     /// The namespaces in which the API server has pods of this node, mirrors included. `None` before the first list.
     pub(crate) namespaces: Option<BTreeSet<Namespace>>,
     pub(crate) feed: PodFeed,
+    /// The source has sent all changes of pods up to this resource version. 0 before the first list. Its changes wake no reader.
+    pub(crate) pods_version: u64,
     /// How many attempts to watch have ended.
     pub(crate) attempts: u64,
     /// Whether the pods are still those that an earlier process has saved.

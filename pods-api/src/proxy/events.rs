@@ -14,20 +14,18 @@ use http_body_util::BodyExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use super::event_start::{EventStart, START_BYTES};
 use crate::api::kubernetes::form::Form;
 use crate::api::kubernetes::format::PodFormat;
 use crate::api::kubernetes::protobuf;
 use crate::api::kubernetes::status::KubernetesStatus;
+use crate::apiserver::{MediaType, ResourceVersion};
 
 /// How long a watch that should be over can be silent. Without the pings of HTTP/2, only this finds a dead connection.
 pub(super) const OVERTIME: Duration = Duration::from_secs(5);
 
 /// In protobuf, a big-endian length of four bytes precedes each event.
 const LENGTH_BYTES: usize = 4;
-
-/// How the events without an object begin: in JSON, and after the length in protobuf.
-const WITHOUT_OBJECT: [&[u8]; 4] =
-    [br#"{"type":"BOOKMARK""#, br#"{"type":"ERROR""#, b"\n\x08BOOKMARK", b"\n\x05ERROR"];
 
 /// How pods-api ends a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,21 +88,27 @@ pub(super) fn ending_with(
     Response::from_parts(head, Body::from_stream(pieces))
 }
 
-/// Calls `on_object` at the end of each event that is no bookmark and no error. If the encoding is unknown, calls it for
-/// each piece. `watch` must be from [`ending_with`].
+/// Calls `on_object` at the end of each event that is no bookmark and no error, with its resource version if that can be read.
+/// If the encoding is unknown, calls it for each piece. `watch` must be from [`ending_with`].
 pub(super) fn inspect_objects(
     watch: Response<Body>,
-    on_object: impl Fn() + Send + 'static,
+    on_object: impl Fn(Option<ResourceVersion>) + Send + 'static,
 ) -> Response<Body> {
     let (mut framing, mut start) = (EventFraming::of(watch.headers()), Vec::new());
-    let skipped = if framing.form == Some(Form::Protobuf) { LENGTH_BYTES } else { 0 };
     let inspect = move |frame: &Frame<Bytes>| {
         let Some(piece) = frame.data_ref() else { return };
-        start.extend(piece.iter().take(skipped + WITHOUT_OBJECT[0].len() - start.len()));
+        let (media_type, skipped) = match framing.form {
+            None => return on_object(None),
+            Some(Form::Protobuf) => (MediaType::Protobuf, LENGTH_BYTES),
+            Some(_) => (MediaType::Json, 0),
+        };
+        start.extend_from_slice(&piece[..piece.len().min(skipped + START_BYTES - start.len())]);
         framing.advance(piece);
-        if framing.passed == 0 || framing.form.is_none() {
-            let event = start.get(skipped..).unwrap_or_default();
-            (!WITHOUT_OBJECT.iter().any(|kind| event.starts_with(kind))).then(&on_object);
+        if framing.passed == 0 {
+            let event = EventStart { media_type, bytes: start.get(skipped..).unwrap_or_default() };
+            if event.has_object() {
+                on_object(event.version());
+            }
             start.clear();
         }
     };
@@ -247,8 +251,10 @@ mod tests {
             for size in 1..events.len() {
                 let (objects, noticed) = std::sync::mpsc::channel();
                 let cut = watch(format.media_type(true), &events[..events.len() - 1], size);
-                read(inspect_objects(ending_with(cut, SECOND, pending()), move || objects.send(()).unwrap()))
-                    .await;
+                read(inspect_objects(ending_with(cut, SECOND, pending()), move |_| {
+                    objects.send(()).unwrap()
+                }))
+                .await;
                 assert_eq!(noticed.try_iter().count(), 2, "{size}");
             }
         }

@@ -11,7 +11,8 @@ use super::AgentProxy;
 use super::accounts::Agent;
 use super::plan::CacheState;
 use super::restart::AgentRun;
-use crate::pod::{PodFeed, Snapshot};
+use crate::apiserver::ResourceVersion;
+use crate::pod::{ClusterFacts, PodFeed, Snapshot};
 
 /// The cache is stale when a ready API server has turned the source away for this long.
 const STALE_DELAY: Duration = Duration::from_secs(15);
@@ -21,11 +22,28 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
 impl AgentProxy {
     /// Keeps the lists and watches of an agent at the API server, if it has got pods there while the cache gets no changes.
-    pub(super) fn note_pods_from_api_server(&self, agent: &Agent, pods: &Snapshot) {
-        if !self.facts.borrow().feed.is_watching() {
-            let run = pods.get(agent.uid.as_str()).map(|pod| AgentRun::current(pod));
-            self.accounts.set_ahead(&agent.pod, Some(run.unwrap_or_default()));
+    ///
+    /// `version` is that of a watch event. When an outage begins, a slow agent still reads events that the cache already has.
+    pub(super) fn note_pods_from_api_server(
+        &self,
+        agent: &Agent,
+        pods: &Snapshot,
+        version: Option<ResourceVersion>,
+    ) {
+        let ClusterFacts { feed, pods_version, .. } = *self.facts.borrow();
+        if feed.is_watching() || version.is_some_and(|version| version.0 <= pods_version) {
+            return;
         }
+        if !agent.pod.mode.borrow().is_ahead {
+            tracing::info!(
+                pod_uid = agent.uid.as_str(),
+                event_version = version.map(|version| version.0),
+                cache_version = pods_version,
+                "an agent may have newer pods than the cache, so it lists at the API server until the cache has caught up"
+            );
+        }
+        let run = pods.get(agent.uid.as_str()).map(|pod| AgentRun::current(pod));
+        self.accounts.set_ahead(&agent.pod, Some(run.unwrap_or_default()));
     }
 
     /// Keeps the state of the cache current. Never returns.

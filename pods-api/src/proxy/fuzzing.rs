@@ -4,6 +4,7 @@
 use http::{HeaderValue, Request};
 
 use super::accounts::AgentView;
+use super::event_start::EventStart;
 use super::forward::request_head;
 use super::objects::{ObjectCache, ObjectKind, decode};
 use super::route::{Route, RouteContext};
@@ -41,8 +42,13 @@ pub fn route_request(text: &str) {
     assert!(!forwarded.headers().keys().any(|name| name == "host" || name.as_str().starts_with("x-remote-")));
 }
 
-/// Applies each line as an event of a watch.
+/// Reads the version of the first event, and applies each line as an event of a watch.
 pub fn apply_events(text: &[u8]) {
+    for media_type in [MediaType::Json, MediaType::Protobuf] {
+        let [whole, cut] =
+            [text, &text[..text.len() / 2]].map(|bytes| EventStart { media_type, bytes }.version());
+        assert!(cut.is_none() || cut == whole, "the start of an event has another version than the event");
+    }
     let cache = ObjectCache::new(ObjectKind::Namespace, "".as_ref());
     for line in text.split(|byte| *byte == b'\n') {
         if let Ok(WatchEvent::Changed(object) | WatchEvent::Deleted(object)) =

@@ -16,6 +16,7 @@ mod body;
 mod connection;
 mod directory;
 mod discovery_copies;
+mod event_start;
 mod events;
 mod forward;
 mod freshness;

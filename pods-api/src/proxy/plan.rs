@@ -77,7 +77,7 @@ pub(super) enum Version {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct AgentState {
     pub(super) mode: Mode,
-    /// Whether it has listed or watched pods at the API server while the cache got no changes.
+    /// Whether the API server has sent it a list, or an event that the cache lacks, while the cache got no changes.
     pub(super) is_ahead: bool,
     /// Whether its default container has restarted since then.
     pub(super) has_restarted: bool,

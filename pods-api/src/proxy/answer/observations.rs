@@ -84,12 +84,12 @@ impl Exchange<'_> {
     /// Notes when a list or a watch has pods of this node that can be newer than those of the cache.
     fn observe_pods(&self, response: Response<Body>) -> Response<Body> {
         let (proxy, agent, store) = (self.proxy.clone(), self.agent.clone(), self.api.service.store.clone());
-        let note = move || proxy.note_pods_from_api_server(&agent, &store.load());
-        if self.target.is_watch {
-            // An API server that shuts down refuses the source, but still sends bookmarks on open watches.
-            return inspect_objects(response, note);
+        let note = move |version| proxy.note_pods_from_api_server(&agent, &store.load(), version);
+        // A list, or the initial events of a watch, can lack a deleted pod. The versions of the other pods do not show that.
+        if !self.target.is_watch || self.target.version != Version::ApiServerHistory {
+            note(None);
         }
-        note();
-        response
+        // An API server that shuts down refuses the source, but still sends bookmarks on open watches.
+        if self.target.is_watch { inspect_objects(response, note) } else { response }
     }
 }

@@ -109,6 +109,38 @@ async fn only_a_pod_on_a_forwarded_watch_keeps_the_agent_from_the_cache() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_agent_keeps_the_cache_unless_it_reads_an_event_that_the_cache_lacks() {
+    for (events_read, expected) in [(1, "cache"), (2, "503")] {
+        let node = Node::start(&["patch pods"]);
+        let mut watch = node.list_and_watch(LIST, "/api/v1/pods?watch=1").await;
+        node.server.change(|cluster| cluster.create("cached"));
+        node.facts.send_modify(|facts| facts.pods_version = node.server.cluster().version);
+        node.set_feed(PodFeed::Failed);
+        node.server.change(|cluster| cluster.create("missed"));
+        for _ in 0..events_read {
+            assert_eq!(watch.within(1).await, "sends");
+        }
+        node.server.set_unreachable(true);
+        sleep(10 * SECOND).await;
+        assert_eq!(node.source(LIST).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn initial_events_count_as_a_list_although_the_cache_has_their_versions() {
+    let node = Node::start(&["patch pods"]);
+    node.server.cluster().create("kept");
+    node.server.cluster().create("deleted");
+    node.facts.send_modify(|facts| facts.pods_version = node.server.cluster().version);
+    node.set_feed(PodFeed::Failed);
+    node.server.cluster().delete("pods", "deleted");
+    assert_eq!(node.get("/api/v1/pods?watch=1").await.within(1).await, "sends");
+    node.server.set_unreachable(true);
+    sleep(10 * SECOND).await;
+    assert_eq!(node.source(LIST).await, "503");
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_watches_of_pods_are_forwarded_without_compression() {
     let node = Node::start(&["patch pods"]);
     for (target, expected) in [(WATCH, false), (LIST, true), ("/api/v1/configmaps?watch=1", true)] {

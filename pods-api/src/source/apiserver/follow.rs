@@ -66,7 +66,7 @@ impl<S: FnMut(Update)> PodSource<S> {
                     }
                 },
             };
-            let count = self.sent.len();
+            let (count, version) = (self.sent.len(), event.version());
             let update = match event {
                 Event::Connected { requests, will_list } => {
                     self.update_addresses(connection.insert(requests)).await?;
@@ -95,6 +95,12 @@ impl<S: FnMut(Update)> PodSource<S> {
             if let Some(update) = update {
                 (self.sink)(update);
                 is_watching.then(|| self.report_database(true));
+            }
+            if let Some(version) = version {
+                self.config.facts.send_if_modified(|facts| {
+                    facts.pods_version = version.0;
+                    false
+                });
             }
             self.report.has_had_pods |= self.sent.len() > 0;
             self.report.last_response = Some(Instant::now().into());

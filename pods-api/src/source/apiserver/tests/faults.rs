@@ -223,6 +223,27 @@ async fn requests_are_repeated_after_server_errors() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn facts_have_the_version_of_the_last_list_or_event() {
+    let fixture = Fixture::start(|cluster| cluster.create("a"));
+    let changes: [fn(&mut Cluster); 4] = [
+        |_| {},
+        |it| it.create("b"),
+        |it| it.delete("pods", "a"),
+        |it| {
+            it.restore(1, Vec::new());
+            it.disrupt(Disruption::Close);
+        },
+    ];
+    for change in changes {
+        fixture.server.change(change);
+        let version = fixture.server.cluster().version;
+        fixture
+            .eventually(&format!("version {version}"), |it| it.facts.borrow().pods_version == version)
+            .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn failure_of_etcd_is_reported_and_the_watch_stays() {
     let fixture = Fixture::start(|cluster| {
         cluster.create("a");
