@@ -281,7 +281,8 @@ fn permission_advice(socket: &Path) -> String {
         }
         None => "run this as root. To allow a group, start the server with --socket-group GROUP --allow \
                  'gid=NUMBER;uid=0'. To allow pods, use --socket-mode 0666 --allow \
-                 'serviceaccount=NAMESPACE/NAME;uid=0'. Connecting needs write permission on the socket, but a \
+                 'serviceaccount=NAMESPACE/NAME;uid=0'. In the chart, these two are access.socketMode and \
+                 access.rules. Connecting needs write permission on the socket, but a \
                  read-only mount of its directory is enough"
             .to_owned(),
     }
