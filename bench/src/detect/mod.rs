@@ -56,7 +56,7 @@ const DETECTIONS: [Detection; 5] = [
 const LIMITS: [(&str, f64, &str); 3] =
     [("eBPF", 0.5, "events"), ("eBPF", 0.05, "inotify"), ("default", 1.1, "eBPF")];
 
-/// Measures each way. If one is not available, a note says why.
+/// Measures each way. If one cannot start on this machine, a note says why. A later error fails the experiment.
 pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     let program = setup.pods_api()?;
     let title = "From the end of a container to the event at a watch";
@@ -66,7 +66,9 @@ pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     let mut medians = HashMap::new();
     for Detection { name, arguments, kills } in DETECTIONS {
         let kills = if setup.is_quick { kills / 3 } else { kills };
-        let result = measure(name, program, arguments, kills, setup);
+        let result = start(name, program, arguments, setup).and_then(|run| {
+            measure(name, run, kills, setup).inspect_err(|_| experiment.is_incomplete = true)
+        });
         setup.check_for_signal()?;
         match result {
             Ok(reports) => {
@@ -116,19 +118,26 @@ pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     Ok(experiment)
 }
 
-fn measure(
+fn start(
     name: &str,
     program: &Path,
     arguments: &[&str],
-    kills: usize,
     setup: &ExperimentSetup,
-) -> anyhow::Result<reports::Reports> {
+) -> anyhow::Result<ContainerKiller> {
     // Each measurement has a new containerd, so that nothing remains from the one before.
     setup.step(&format!("{name}: starting containerd"))?;
     if let Some(missing) = node::missing() {
         bail!("this machine cannot run containers: {missing}");
     }
-    let mut run = ContainerKiller::new(Node::start(), program, arguments)?;
+    ContainerKiller::new(Node::start(), program, arguments)
+}
+
+fn measure(
+    name: &str,
+    mut run: ContainerKiller,
+    kills: usize,
+    setup: &ExperimentSetup,
+) -> anyhow::Result<reports::Reports> {
     let mut killed = 0;
     while killed < kills {
         setup.step(&format!("{name}: {killed} of {kills} containers killed"))?;
