@@ -8,7 +8,7 @@ use std::process::Command;
 
 use self::Cause::{Flags, Limit, Test};
 use self::Effect::{Fallback, Harm};
-use crate::harness::{Setup, TIMEOUT, eventually, root, succeed};
+use crate::harness::{Need, Setup, TIMEOUT, can_run, eventually, root, succeed};
 use crate::support::documents::read;
 
 enum Effect {
@@ -85,6 +85,7 @@ fn check_is_ok_unless_clients_are_harmed() {
     for (check, effect, cause) in CHECKS {
         let (setup, text) = match cause {
             Flags(flags, text) => (Setup::new().arguments(&flags.split(' ').collect::<Vec<_>>()), text),
+            Limit(..) if !can_run(&[Need::UserNamespace]) => continue,
             Limit(name, text) => {
                 let script = format!("echo 0 >/proc/sys/user/{name} && exec \"$@\"");
                 (Setup::new().within(&["unshare", "--map-root-user", "sh", "-c", &script, "sh"]), text)

@@ -27,7 +27,7 @@ pub enum Need {
     Cgroups,
     /// To create mount, PID and cgroup namespaces.
     Namespaces,
-    /// To create a user namespace.
+    /// To create a user namespace, and to be root in it.
     UserNamespace,
     /// A ring like that of the server.
     IoUring,
@@ -63,7 +63,7 @@ impl Need {
                 (succeeds(Command::new("unshare").args(arguments)), "to create namespaces")
             }
             Self::UserNamespace => {
-                (succeeds(Command::new("unshare").args(["--user", "true"])), "a user namespace")
+                (succeeds(Command::new("unshare").args(["--map-root-user", "true"])), "a user namespace")
             }
             Self::IoUring => {
                 let ring: std::io::Result<IoUring> = IoUring::builder().setup_single_issuer().build(1);
