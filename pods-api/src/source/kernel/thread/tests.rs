@@ -11,6 +11,7 @@ use crate::testing::eventually;
 /// A `kernel` thread that uses a directory tree instead of a mounted hierarchy.
 struct Fixture {
     directory: tempfile::TempDir,
+    /// Each hint once. The thread repeats a hint while its pod is unknown, so their number depends on the time.
     hints: Arc<Mutex<Vec<RuntimeHint>>>,
     _store: StoreThread,
     thread: KernelThread,
@@ -51,7 +52,12 @@ impl Fixture {
             view: KernelView::new(None).unwrap(),
             hint: {
                 let hints = hints.clone();
-                Box::new(move |hint| hints.lock().unwrap().push(hint))
+                Box::new(move |hint| {
+                    let mut hints = hints.lock().unwrap();
+                    if !hints.contains(&hint) {
+                        hints.push(hint);
+                    }
+                })
             },
             store,
         };
@@ -188,6 +194,11 @@ fn scan_keeps_the_cgroups_that_it_leaves_out() {
     }
     send(&script, KernelEvent::EventsLost(1));
     eventually("a scan", || fixture.thread.view.report().scans_total == 2);
+    // The thread counts a scan before it publishes the tables. The last change is the cgroup of the container.
+    let container = Directory::at(fixture.directory.path().join(C1)).unwrap().id;
+    eventually("the tables of the scan", || {
+        fixture.thread.view.tables().cgroups.iter().any(|(id, _)| id == container)
+    });
     assert!(fixture.summary().starts_with("302 cgroups"), "{}", fixture.summary());
 }
 
