@@ -252,7 +252,7 @@ mod tests {
                 let (objects, noticed) = std::sync::mpsc::channel();
                 let cut = watch(format.media_type(true), &events[..events.len() - 1], size);
                 read(inspect_objects(ending_with(cut, SECOND, pending()), move |_| {
-                    objects.send(()).unwrap()
+                    objects.send(()).unwrap();
                 }))
                 .await;
                 assert_eq!(noticed.try_iter().count(), 2, "{size}");
