@@ -11,7 +11,7 @@ use crate::testing::eventually;
 /// A `kernel` thread that uses a directory tree instead of a mounted hierarchy.
 struct Fixture {
     directory: tempfile::TempDir,
-    /// Each hint once. The thread repeats a hint while its pod is unknown, so their number depends on the time.
+    /// The distinct hints, in their order. While a pod is unknown, the thread repeats its hints on a timer.
     hints: Arc<Mutex<Vec<RuntimeHint>>>,
     _store: StoreThread,
     thread: KernelThread,
@@ -194,7 +194,7 @@ fn scan_keeps_the_cgroups_that_it_leaves_out() {
     }
     send(&script, KernelEvent::EventsLost(1));
     eventually("a scan", || fixture.thread.view.report().scans_total == 2);
-    // The thread counts a scan before it publishes the tables. The last change is the cgroup of the container.
+    // The thread counts a scan before it publishes the tables. This scan adds the container's cgroup last.
     let container = Directory::at(fixture.directory.path().join(C1)).unwrap().id;
     eventually("the tables of the scan", || {
         fixture.thread.view.tables().cgroups.iter().any(|(id, _)| id == container)
