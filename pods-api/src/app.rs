@@ -18,6 +18,7 @@ mod malloc;
 mod metrics;
 mod node;
 mod node_name;
+mod outage;
 mod own_socket;
 mod pipeline;
 mod privileges;

@@ -74,6 +74,8 @@ pub(crate) struct Config {
     pub cri: Option<Vec<PathBuf>>,
     /// Whether to subscribe to the events of the container runtime.
     pub runtime_events: bool,
+    /// Whether to run the readiness and startup probes of pods in an outage.
+    pub outage_probes: bool,
     /// The sources that must have been read before the server answers calls. `None` for all that are in use.
     pub require: Option<BTreeSet<SourceId>>,
     /// How long a deleted pod can still be looked up.

@@ -166,7 +166,7 @@ impl Demo {
         let mut server = in_root(&self.binary);
         server.arg("serve").arg("--socket").arg(self.socket()).arg("--manifests").arg(self.manifests());
         // Use no other source, even on a machine that belongs to a cluster.
-        // There are no containers to observe.
+        // There are no containers to observe. Without a runtime, the server probes no pod IP of the recording.
         server.args(["--node-name", NODE_NAME, "--sources", "apiserver,manifest", "--ebpf", "off"]);
         server.arg("--kubeconfig").arg(self.kubeconfig()).env("NO_PROXY", "127.0.0.1").env_remove("no_proxy");
         server.arg("--admin").arg(self.admin.to_string());

@@ -92,6 +92,11 @@ kubelet:
 terminationMessages:
   enabled: false
 
+# Runs the pods' readiness and startup probes while neither the API server nor the kubelet's Pods API answers
+# (docs/pod-status.md). With false, pods-api never connects to a pod, and readiness is frozen in such an outage.
+outageProbes:
+  enabled: true
+
 # The address of the API server. Without a host, pods-api uses the Service `kubernetes`. Set it if a CNI agent replaces
 # kube-proxy and also waits for pods-api: on a new node, each would wait for the other.
 apiServer:

@@ -23,6 +23,7 @@ mod tls;
 pub(super) use client::RejectedCredentials;
 pub(crate) use discovery::Discovery;
 pub(crate) use node_name::{NodeNameError, ask_node_name, host_name, node_name};
+pub(crate) use tls::unverified_tls;
 
 use std::sync::Arc;
 

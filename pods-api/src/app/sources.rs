@@ -9,12 +9,13 @@ use super::api_server::ApiServerAddress;
 use super::node::LocalNode;
 use crate::config::Config;
 use crate::pod::{ArcCell, PodStore, SourceId, SourcePod, Update, WatchExits};
-use crate::source::SourceHandle;
 use crate::source::apiserver::{self, ApiServerConfig, ApiServerReport};
 use crate::source::cri::{RuntimeConfig, RuntimeSource, RuntimeStatus};
 use crate::source::kubelet::{self, UpstreamConfig, UpstreamHints, UpstreamReport};
 use crate::source::manifest::{ManifestConfig, ManifestReport, ManifestSource};
+use crate::source::{SourceHandle, prober};
 use crate::state::{SaveReport, SaveTrigger, SavedPods, StateSaver, UnsavedPods};
+use crate::util::lifecycle::AsyncThread;
 use crate::wire::PodView;
 
 /// If the container runtime does not answer, the server starts after this time with the status from other sources.
@@ -31,6 +32,7 @@ pub(super) struct RunningSources {
     api_server: Option<SourceHandle<ApiServerReport>>,
     api_server_address: ApiServerAddress,
     upstream: Option<SourceHandle<UpstreamReport>>,
+    prober: Option<AsyncThread>,
 }
 
 /// The reports of the sources. `None` for those that are not used.
@@ -40,6 +42,7 @@ pub(super) struct SourceReports {
     pub(super) api_server: Option<Arc<ArcCell<ApiServerReport>>>,
     pub(super) api_server_address: ApiServerAddress,
     pub(super) upstream: Option<Arc<ArcCell<UpstreamReport>>>,
+    pub(super) has_prober: bool,
     /// The last attempt to save the pods.
     pub(super) save: Option<Arc<ArcCell<SaveReport>>>,
 }
@@ -121,6 +124,12 @@ impl RunningSources {
         });
         let api_server = api_server.transpose().map_err(AppError::start("the apiserver thread"))?;
 
+        let prober = (config.outage_probes && api_server.is_some()).then(|| {
+            let (reports, runs) = (store.outage().clone(), store.probe_runs.clone());
+            AsyncThread::spawn("readiness", move || prober::run(reports, move |run| drop(runs.send(run))))
+        });
+        let prober = prober.transpose().map_err(AppError::start("the readiness thread"))?;
+
         // All other sources are on this node and can be read again after a restart, so only pods of the API server are
         // worth saving.
         let may_save = Arc::new(AtomicBool::new(false));
@@ -136,7 +145,16 @@ impl RunningSources {
             StateSaver::spawn(directory, node.name, store.snapshots(), unsaved, is_complete, runtime_socket)
         });
         let saver = saver.transpose().map_err(AppError::start("the state thread"))?;
-        Ok(Self { saver, may_save, manifests, container_runtime, api_server, api_server_address, upstream })
+        Ok(Self {
+            saver,
+            may_save,
+            manifests,
+            container_runtime,
+            api_server,
+            api_server_address,
+            upstream,
+            prober,
+        })
     }
 
     /// Saves the pods from now on.
@@ -154,6 +172,7 @@ impl RunningSources {
             self.api_server.as_ref().map(|source| &source.thread),
             self.upstream.as_ref().map(|source| &source.thread),
             self.container_runtime.as_ref().map(|source| &source.thread),
+            self.prober.as_ref(),
         ];
         let panicked = threads.into_iter().flatten().find(|thread| !thread.is_running());
         let manifests = self.manifests.as_ref().filter(|source| !source.is_running());
@@ -167,6 +186,7 @@ impl RunningSources {
             api_server: self.api_server.as_ref().map(|source| source.status.clone()),
             api_server_address: self.api_server_address.clone(),
             upstream: self.upstream.as_ref().map(|source| source.status.clone()),
+            has_prober: self.prober.is_some(),
             save: self.saver.as_ref().map(StateSaver::report),
         }
     }

@@ -96,6 +96,9 @@ impl StatusView {
         };
         let is_degraded = self.ebpf.as_ref().is_ok_and(|status| status.is_degraded(Instant::now()));
         let mut checks = self.sources();
+        if self.sources.api_server.is_some() {
+            checks.push(super::outage::check(&self.service.store.outage().borrow(), self.sources.has_prober));
+        }
         checks.extend(decoding::check(self.service.store.stats(), self.sources.container_runtime.as_deref()));
         checks.extend(decoding::check_schema(self.service.store.stats()));
         checks.extend(self.sources.save.as_ref().map(|report| {
@@ -225,6 +228,7 @@ impl StatusView {
         metrics::source_ages(scrape, ages)?;
         if let Some(status) = api_server {
             metrics::api_server(scrape, &status.load())?;
+            metrics::outage(scrape, store)?;
         }
         if let Some(status) = upstream {
             metrics::upstream(scrape, &status.load())?;

@@ -97,8 +97,8 @@ fn notes(status: &ServerStatus) -> impl Iterator<Item = &'static str> {
             Some("no changes arrive from the API server; pods can be missing, and their labels out of date")
         }
         "source/apiserver" => Some(
-            "no changes arrive from the API server; pods can be missing. READY can be wrong, because results of probes \
-             are not updated, and CrashLoopBackOff can be missing",
+            "no changes arrive from the API server; pods can be missing. READY can be wrong for containers that pods-api \
+             cannot probe itself, and CrashLoopBackOff can be missing",
         ),
         "source/upstream" => Some("the kubelet's Pods API does not answer; results of probes can be out of date"),
         "source/cri" => Some("the container runtime does not answer; states of containers can be out of date"),

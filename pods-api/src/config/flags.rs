@@ -104,6 +104,12 @@ pub struct ServeArgs {
           action = ArgAction::Set,
           value_parser = clap::builder::PossibleValuesParser::new(["auto", "off"]).map(|mode| mode == "auto"))]
     pub(super) runtime_events: bool,
+    /// Whether to run the pods' readiness and startup probes while neither the API server nor the kubelet's Pods API
+    /// answers. With `off`, the server never connects to a pod, and readiness is frozen in such an outage
+    #[arg(long, env = "PODS_API_OUTAGE_PROBES", default_value = "auto", value_name = "MODE", help_heading = SOURCES,
+          action = ArgAction::Set,
+          value_parser = clap::builder::PossibleValuesParser::new(["auto", "off"]).map(|mode| mode == "auto"))]
+    pub(super) outage_probes: bool,
     /// Directory where the server saves its pods, to serve them after a restart without the API server; `off` to save
     /// none [default: /var/lib/pods-api; off if --socket is not the default]
     #[arg(long, env = "PODS_API_STATE_DIR", value_name = "PATH", help_heading = SOURCES)]

@@ -91,6 +91,7 @@ impl ServeArgs {
             names_api_server,
             kubeconfig: self.kubeconfig.map(absolute),
             runtime_events: self.runtime_events,
+            outage_probes: self.outage_probes,
             require,
             tombstone_ttl: Duration::from_secs(self.tombstone_seconds.into()),
             cgroup_root: self.cgroup_root.clone(),

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::container::ContainerRef;
 use super::id::{ContainerId, PodUid};
 use super::live_status::{LiveStatus, foreign_status};
+use super::outage::{Outage, ProbeRun};
 use super::record::Record;
 use super::reported::{Base, BaseOrigin, status_of};
 use super::status::{PodEvidence, decide};
@@ -53,6 +54,7 @@ pub(super) struct LivePods {
     /// Pods that were terminating before a restart. The first list of the runtime shows whether they still run.
     pub(super) saved_terminating: Vec<SourcePod>,
     node_addresses: Vec<IpAddr>,
+    pub(super) outage: Outage,
 }
 
 impl LivePods {
@@ -99,6 +101,22 @@ impl LivePods {
     pub(super) fn set_node_addresses(&mut self, addresses: Vec<IpAddr>) {
         self.node_addresses = addresses;
         self.derived.clear();
+    }
+
+    /// See [`Outage::advance`].
+    pub(super) fn advance_outage(&mut self, has_reports: bool, now: Instant) -> bool {
+        let affects_pods = self.outage.advance(has_reports, now);
+        if affects_pods {
+            self.derived.clear();
+        }
+        affects_pods
+    }
+
+    /// Counts a run of a probe. Returns its pod if that must be decided again.
+    pub(super) fn record_probe(&mut self, run: &ProbeRun) -> Option<PodUid> {
+        let uid = self.outage.record(run).then(|| run.0.pod.clone())?;
+        self.derived.remove(&uid);
+        Some(uid)
     }
 
     /// Replaces a copy of `pod` with this one, so that each pod is in memory once.
@@ -189,6 +207,7 @@ impl LivePods {
         let base = self.reported.get(&pod.uid).map(|base| &base.status);
         let live = self.status(&pod.uid);
         let state = live.and_then(|live| live.runtime_state());
+        let probe_results = self.outage.results(&pod.uid);
         let evidence = PodEvidence {
             pod: &pod.pod,
             base,
@@ -201,6 +220,8 @@ impl LivePods {
             runtime: state.and_then(|state| state.evidence()),
             is_runtime_confirmed: self.is_confirmed,
             is_dispute_over: self.disputes.get(&pod.uid).is_some_and(|end| *end <= now.instant),
+            is_outage_recent: self.outage.is_recent(),
+            probe_results: probe_results.as_deref(),
             node_addresses: &self.node_addresses,
             now,
         };
@@ -218,6 +239,10 @@ impl LivePods {
                 self.derived.insert(pod.uid.clone());
             }
             self.disputes.remove(&pod.uid);
+        }
+        match decision.probes {
+            Some(plan) => self.outage.follow(&pod.uid, plan),
+            None => self.outage.remove(&pod.uid),
         }
         match decision.status {
             Some(status) => pod.with_status(&status),

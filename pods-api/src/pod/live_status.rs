@@ -89,6 +89,8 @@ impl LiveStatus for RuntimeState {
             runtime: Some(self.evidence()?),
             is_runtime_confirmed: true,
             is_dispute_over: false,
+            is_outage_recent: false,
+            probe_results: None,
             node_addresses,
             now,
         });

@@ -30,7 +30,7 @@ use crate::wire::PodView;
 use dropped::DroppedPods;
 
 /// How long the API server may take to send the changes that a new watch has missed, or that the kubelet has shown.
-const CATCH_UP_TIME: Duration = Duration::from_secs(3);
+pub(super) const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 
 /// The pods of every source.
 #[derive(Debug, Default)]
@@ -43,6 +43,8 @@ pub(super) struct SourcePods {
     unreceived: Vec<PodUid>,
     api_server: SourceConnection,
     kubelet: SourceConnection,
+    /// Whether the node belongs to a cluster. Without credentials, the source `apiserver` runs, but never connects.
+    pub(super) has_cluster: bool,
     /// The pods that one source has dropped, and that the other one has not reported yet.
     dropped: DroppedPods,
     /// When [`SourcePods::settle`] is due.
@@ -107,7 +109,7 @@ impl SourcePods {
             pods.retain(|pod| is_static(&pod.pod) || self.pods_of(SourceId::Upstream).contains_key(&pod.uid));
         }
         let affected = self.set(SourceId::ApiServer, pods, started);
-        self.are_saved = true;
+        (self.are_saved, self.has_cluster) = (true, true);
         affected
     }
 
@@ -209,7 +211,7 @@ impl SourcePods {
             SourceId::ApiServer => {
                 self.api_server = SourceConnection::Connected;
                 self.api_server_activity.set_connected(true);
-                self.are_saved = false;
+                (self.are_saved, self.has_cluster) = (false, true);
                 self.settle_at = Some(now + CATCH_UP_TIME);
                 let mut uids = self.drop_unreceived();
                 // The bases that come from it are current again.
@@ -247,6 +249,12 @@ impl SourcePods {
     /// Whether the kubelet's list replaces that of the API server, because the API server cannot be reached.
     pub(super) fn kubelet_replaces_api_server(&self) -> bool {
         matches!(self.api_server, SourceConnection::Failed { .. }) && self.kubelet_has_api_pods()
+    }
+
+    /// Whether neither the API server nor the kubelet's Pods API brings the kubelet's reports.
+    pub(super) fn lacks_reports(&self) -> bool {
+        let is_down = self.are_saved || matches!(self.api_server, SourceConnection::Failed { .. });
+        self.has_cluster && is_down && !self.kubelet_reports_all_pods()
     }
 
     /// Replaces copies of `pod` with this one, so that each pod is in memory once.

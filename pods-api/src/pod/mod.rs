@@ -22,6 +22,7 @@ mod locate;
 mod mask_cache;
 mod merge;
 mod newer_fields;
+pub(crate) mod outage;
 mod readiness;
 mod record;
 mod reported;

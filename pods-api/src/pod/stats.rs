@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::change::ChangeKind;
 use super::newer_fields::NewerFields;
+use super::outage::ProbeOutcome;
 use super::undecodable::Undecodable;
 use crate::util::histogram::DurationHistogram;
 
@@ -16,6 +17,7 @@ pub const PUBLISH_SECONDS: [f64; 8] = [0.000_01, 0.000_05, 0.000_1, 0.000_5, 0.0
 #[derive(Debug, Default)]
 pub struct StoreStats {
     events: [AtomicU64; 3],
+    probes: [AtomicU64; ProbeOutcome::ALL.len()],
     /// The pods that the store has rejected.
     pub(crate) rejected: Undecodable,
     /// The pods that these two sources have skipped. Their threads record them.
@@ -60,6 +62,15 @@ impl StoreStats {
             buckets: std::array::from_fn(|index| self.publish_buckets[index].load(Ordering::Relaxed)),
             sum: Duration::from_nanos(self.publish_nanoseconds.load(Ordering::Relaxed)),
         }
+    }
+
+    /// The runs of this server's own probes that had this outcome.
+    pub(crate) fn probes(&self, outcome: ProbeOutcome) -> u64 {
+        self.probes[outcome as usize].load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_probe(&self, outcome: ProbeOutcome) {
+        self.probes[outcome as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn count_event(&self, kind: ChangeKind) {

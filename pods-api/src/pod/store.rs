@@ -3,16 +3,19 @@
 //! Sources send [`Update`]s through a bounded channel. If it is full, the source waits, so no update is lost. Updates
 //! that arrive during a publication are published together afterwards, so a burst of updates causes few publications.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
 use crossbeam::channel::{self, Receiver, Sender};
+use tokio::sync::watch;
 
 use super::activity::ApiServerActivity;
 use super::arc_cell::{ArcCell, ArcCellGuard};
 use super::byte_meter::ByteMeter;
 use super::id::Revision;
+use super::outage::{OutageReport, ProbeRun};
 use super::readiness::Readiness;
 use super::snapshot::Snapshot;
 use super::stats::StoreStats;
@@ -58,7 +61,17 @@ pub struct PodStore {
     stats: Arc<StoreStats>,
     pub(crate) api_server_activity: Arc<ApiServerActivity>,
     updates: Sender<Update>,
+    /// The `readiness` thread runs the probes in `outage`, and sends each run to `probe_runs`. It waits if that is full.
+    /// Wrapped, because this handle is unwind safe in the releases, and a report is only ever replaced as a whole.
+    outage: Arc<AssertUnwindSafe<watch::Receiver<OutageReport>>>,
+    pub(crate) probe_runs: Sender<ProbeRun>,
     tombstones_kept_for: Duration,
+}
+
+/// What the store's thread receives. [`Update`] is a released type, so the runs of probes cannot be one of its variants.
+pub(crate) struct StoreQueues {
+    updates: Receiver<Update>,
+    probe_runs: Receiver<ProbeRun>,
 }
 
 impl PodStore {
@@ -79,20 +92,31 @@ impl PodStore {
         Ok((store, StoreThread { stop, thread }))
     }
 
-    /// Returns the store with its writer and the queue of updates, for tests that call the writer themselves.
+    /// Returns the store with its writer and its queues, for tests that call the writer themselves.
     pub(crate) fn without_thread<S: EventSink>(
         config: &StoreConfig,
         snapshot: Arc<ArcCell<Snapshot>>,
         meter: ByteMeter,
         sink: S,
-    ) -> (Self, StoreWriter<S>, Receiver<Update>) {
+    ) -> (Self, StoreWriter<S>, StoreQueues) {
         let (updates, queue) = channel::bounded(config.queue);
+        let (probe_runs, runs) = channel::bounded(config.queue);
         let writer = StoreWriter::new(snapshot.clone(), meter, config, sink);
         let (readiness, stats) = (writer.readiness.clone(), writer.stats.clone());
         let (api_server_activity, tombstones_kept_for) =
             (writer.api_server_activity.clone(), config.tombstones_kept_for);
-        let store = Self { snapshot, readiness, stats, api_server_activity, updates, tombstones_kept_for };
-        (store, writer, queue)
+        let outage = Arc::new(AssertUnwindSafe(writer.outage_reports()));
+        let store = Self {
+            snapshot,
+            readiness,
+            stats,
+            api_server_activity,
+            updates,
+            outage,
+            probe_runs,
+            tombstones_kept_for,
+        };
+        (store, writer, StoreQueues { updates: queue, probe_runs: runs })
     }
 
     /// Borrows the newest snapshot, for one request.
@@ -130,6 +154,11 @@ impl PodStore {
         self.updates.clone()
     }
 
+    /// The probes to run, and what they achieve.
+    pub(crate) fn outage(&self) -> &watch::Receiver<OutageReport> {
+        &self.outage
+    }
+
     /// The number of queued updates.
     pub fn queued(&self) -> usize {
         self.updates.len()
@@ -159,7 +188,8 @@ impl StoreThread {
     }
 }
 
-fn run<S: EventSink>(mut writer: StoreWriter<S>, updates: &Receiver<Update>, stopped: &Receiver<()>) {
+fn run<S: EventSink>(mut writer: StoreWriter<S>, queues: &StoreQueues, stopped: &Receiver<()>) {
+    let (updates, mut probe_runs) = (&queues.updates, queues.probe_runs.clone());
     loop {
         let due = writer.next_due().map_or_else(channel::never, channel::at);
         channel::select! {
@@ -170,6 +200,14 @@ fn run<S: EventSink>(mut writer: StoreWriter<S>, updates: &Receiver<Update>, sto
                     writer.apply(batch, Now::read());
                 }
                 Err(channel::RecvError) => return,
+            },
+            recv(probe_runs) -> run => match run {
+                Ok(first) => {
+                    let batch = std::iter::once(first).chain(probe_runs.try_iter().take(MAX_BATCH - 1));
+                    writer.apply_probes(batch, Now::read());
+                }
+                // A sender of updates can outlive all handles.
+                Err(channel::RecvError) => probe_runs = channel::never(),
             },
             recv(due) -> _ => writer.apply([], Now::read()),
         }

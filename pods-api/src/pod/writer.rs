@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use jiff::Timestamp;
+use tokio::sync::watch;
 
 use super::activity::ApiServerActivity;
 use super::arc_cell::ArcCell;
@@ -18,6 +19,7 @@ use super::exit_delay::NewExits;
 use super::id::{PodUid, Revision};
 use super::live::LivePods;
 use super::merge::{AffectedPods, SourcePods};
+use super::outage::{OutageReport, ProbeRun};
 use super::readiness::Readiness;
 use super::record::Record;
 use super::snapshot::Snapshot;
@@ -109,7 +111,8 @@ impl<S: EventSink> StoreWriter<S> {
     pub fn new(published: Arc<ArcCell<Snapshot>>, meter: ByteMeter, config: &StoreConfig, sink: S) -> Self {
         let revision = config.first_revision;
         published.store(Arc::new(Snapshot::new(revision, PodTable::default(), Tombstones::default())));
-        let sources = SourcePods::default();
+        let mut sources = SourcePods::default();
+        sources.has_cluster = config.required.contains(&SourceId::ApiServer);
         Self {
             started: Instant::now(),
             api_server_activity: sources.api_server_activity.clone(),
@@ -143,8 +146,10 @@ impl<S: EventSink> StoreWriter<S> {
             let affected = self.apply_update(update, now);
             self.update_table(affected, now);
             self.apply_static_pods(now);
+            self.advance_outage(now);
         }
-        // Do this also without an update, because all three wait for a certain time.
+        // Do this also without an update, because all of these wait for a certain time.
+        self.advance_outage(now);
         let affected = self.sources.settle(now.instant);
         self.update_table(affected, now);
         if self.next_dispute_end().is_some_and(|end| end <= now.instant) {
@@ -156,11 +161,40 @@ impl<S: EventSink> StoreWriter<S> {
         if expired || !self.reindexed.is_empty() || !self.changes.is_empty() {
             self.publish(start);
         }
+        self.live.outage.publish();
         // Do this after publishing, so that a client finds all pods as soon as the server is ready.
         self.delivered.drain(..).for_each(|source| self.readiness.record_delivery(source));
         if self.readiness.is_ready() {
             self.live.saved = None;
         }
+    }
+
+    /// Counts runs of this server's own probes, and publishes the result once.
+    pub(crate) fn apply_probes(&mut self, runs: impl IntoIterator<Item = ProbeRun>, now: Now) {
+        for run in runs {
+            self.stats.count_probe(run.1);
+            let changed = self.live.record_probe(&run);
+            self.update_table(self.sources.affected(changed), now);
+        }
+        self.apply([], now);
+    }
+
+    /// The probes to run, and what they achieve.
+    pub(crate) fn outage_reports(&self) -> watch::Receiver<OutageReport> {
+        self.live.outage.report.subscribe()
+    }
+
+    fn advance_outage(&mut self, now: Now) {
+        if self.live.advance_outage(!self.sources.lacks_reports(), now.instant) {
+            self.update_table(self.all_pods(), now);
+        }
+    }
+
+    /// The pods of all sources and of the runtime.
+    fn all_pods(&self) -> AffectedPods {
+        let mut uids = self.sources.uids();
+        uids.extend(self.live.uids().cloned());
+        self.sources.affected(uids)
     }
 
     /// Applies the changes of static pods.
@@ -178,14 +212,20 @@ impl<S: EventSink> StoreWriter<S> {
     }
 
     /// When to call [`StoreWriter::apply`] without an update: a tombstone expires, a static pod no longer waits
-    /// for its UID, the API server has had time to confirm what the kubelet reported, or a wait for a newer report of
-    /// the kubelet ends.
+    /// for its UID, the API server has had time to confirm what the kubelet reported, a wait for a newer report of
+    /// the kubelet ends, or an outage reaches its next stage.
     pub fn next_due(&self) -> Option<Instant> {
         let expiry = self.tombstones.oldest().map(|left| left + self.tombstones_kept_for);
-        [expiry, self.static_pods.next_due(), self.sources.next_due(), self.next_dispute_end()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            expiry,
+            self.static_pods.next_due(),
+            self.sources.next_due(),
+            self.next_dispute_end(),
+            self.live.outage.next_due(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// When the next wait for a newer report of the kubelet ends.
@@ -314,6 +354,7 @@ impl<S: EventSink> StoreWriter<S> {
         self.namesakes -= usize::from(shares_name);
         self.revision = self.next_revision(shares_name);
         self.sources.record_deletion(uid);
+        self.live.outage.remove(uid);
         self.tombstones.insert(Tombstone { record: old.clone(), deleted: self.revision, left: now.instant });
         self.record_change(PodChange::deleted(old, self.revision, now.unix_seconds));
     }

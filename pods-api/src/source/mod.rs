@@ -7,6 +7,7 @@ pub mod kernel;
 pub(crate) mod kubelet;
 mod kubelet_annotations;
 pub mod manifest;
+pub(crate) mod prober;
 #[cfg(test)]
 mod testing;
 

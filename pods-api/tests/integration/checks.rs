@@ -34,6 +34,7 @@ const CHECKS: &[(&str, Effect, Cause)] = &[
     ("source/manifest", Fallback("polling finds the changes"), Limit("max_inotify_instances", "fs.inotify.max_user_instances")),
     ("source/manifest", Fallback("polling finds the changes"), Limit("max_inotify_watches", "fs.inotify.max_user_watches")),
     ("source/cri", Harm("exits come seconds later"), Test("runtime_without_the_kubelets_pods")),
+    ("readiness", Harm("a container keeps an outdated readiness"), Test("outages_delete_nothing")),
     ("decoding", Harm("a pod is missing"), Test("pod_that_cannot_be_decoded")),
     ("schema", Harm("JSON and field masks lack fields"), Test("pods_of_a_newer_kubernetes")),
     ("state", Harm("a restart in an outage loses the pods"), Test("agents_are_served_over_tls_while_the_disk_is_full")),

@@ -58,6 +58,10 @@ spec:
             - name: PODS_API_CRI_SOCKET
               value: {{ print "/host" . | quote }}
             {{- end }}
+            {{- if eq (toString (.Values.outageProbes).enabled) "false" }}
+            - name: PODS_API_OUTAGE_PROBES
+              value: "off"
+            {{- end }}
             {{- $manifests := clean .Values.kubelet.manifestsDirectory }}
             {{- if ne $manifests "/etc/kubernetes/manifests" }}
             - name: PODS_API_MANIFESTS

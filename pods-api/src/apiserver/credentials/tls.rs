@@ -97,6 +97,11 @@ pub(super) fn client_config(
     Ok(config)
 }
 
+/// A configuration that accepts any certificate, and has no credentials.
+pub(crate) fn unverified_tls() -> Option<ClientConfig> {
+    client_config(&ServerTrust::Any, None).ok()
+}
+
 impl ClientIdentity {
     /// Compares the key with the certificate here, because the library can do so only for version 3 of X.509.
     fn load(&self, config: &ClientConfig) -> Result<CertifiedKey, String> {

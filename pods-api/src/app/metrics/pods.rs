@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::Scrape;
 use super::scrape::DURATION_SECONDS;
+use crate::pod::outage::ProbeOutcome;
 use crate::pod::{ChangeKind, PUBLISH_SECONDS, PodStore};
 use crate::watch::Hub;
 
@@ -36,6 +37,29 @@ pub(crate) fn watch(scrape: &mut Scrape<'_>, hub: &Hub) -> fmt::Result {
         "pods_api_watchers_coalesced",
         "Times that a slow watch switched from single events to the newest state of each pod",
         stats.coalesced(),
+    )
+}
+
+/// The probes that this server runs in an outage.
+pub(crate) fn outage(scrape: &mut Scrape<'_>, store: &PodStore) -> fmt::Result {
+    let (probed, frozen) = {
+        let report = store.outage().borrow();
+        (report.probed, report.frozen)
+    };
+    scrape.gauge(
+        "pods_api_readiness_probed_containers",
+        "Containers whose readiness follows the probes of pods-api, in an outage",
+        probed,
+    )?;
+    scrape.gauge(
+        "pods_api_readiness_frozen_containers",
+        "Containers that keep their last readiness, in an outage",
+        frozen,
+    )?;
+    scrape.counters(
+        "pods_api_readiness_probes",
+        "Probes that pods-api has run, by outcome",
+        ProbeOutcome::ALL.map(|(outcome, name)| ([("outcome", name)], store.stats().probes(outcome))),
     )
 }
 

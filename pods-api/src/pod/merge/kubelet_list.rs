@@ -38,6 +38,17 @@ impl SourcePods {
             && self.pods_of(SourceId::Upstream).values().any(|known| !known.is_static)
     }
 
+    /// Whether the kubelet is connected, and has not restarted without the pods of the API server.
+    pub(super) fn kubelet_reports_all_pods(&self) -> bool {
+        self.kubelet == SourceConnection::Connected
+            && self.unreceived.is_empty()
+            && (self.kubelet_has_api_pods()
+                || self
+                    .pods_of(SourceId::ApiServer)
+                    .values()
+                    .all(|known| known.is_static || known.is_dropped))
+    }
+
     /// Removes the saved pods that the kubelet no longer lists. Returns their UIDs.
     pub(super) fn drop_unlisted_saved_pods(&mut self) -> BTreeSet<PodUid> {
         if !self.are_saved || !self.kubelet_has_api_pods() {

@@ -8,8 +8,8 @@ use crate::pod::KUBELET_CONDITIONS;
 
 const READY_TO_START: &str = "PodReadyToStartContainers";
 const INITIALIZED: &str = "Initialized";
-const READY: &str = "Ready";
-const CONTAINERS_READY: &str = "ContainersReady";
+pub(super) const READY: &str = "Ready";
+pub(super) const CONTAINERS_READY: &str = "ContainersReady";
 const SCHEDULED: &str = "PodScheduled";
 /// The conditions that this server derives, in the kubelet's order.
 pub(super) const DERIVED: [&str; 5] = [READY_TO_START, INITIALIZED, READY, CONTAINERS_READY, SCHEDULED];

@@ -72,6 +72,7 @@ fn derive_one<'a>(
     if let Some(shown) = shown.filter(|shown| shown.restart_count() > status.restart_count()) {
         status.restart_count = shown.restart_count;
     }
+    probes::apply_own_result(context, spec, &mut status);
     DerivedContainer { spec, newest, differs_from_base: reported != Some(&status), status }
 }
 

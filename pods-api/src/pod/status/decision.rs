@@ -9,7 +9,10 @@ use super::choice::is_behind;
 use super::divergence::{ComparedField, divergence};
 use super::forgotten::begins_again;
 use super::view::RuntimePod;
-use super::{StatusInputs, agreement, derive, entry, needs_list, reboot, v1};
+use super::{
+    ProbePlan, ProbeResult, StatusInputs, agreement, convert, derive, entry, needs_list, node_controller,
+    probe_plan, reboot, v1,
+};
 use crate::pod::{BaseOrigin, Now, ReportedStatus, status_of};
 use crate::wire::{PodView, with_future_fields};
 
@@ -42,6 +45,10 @@ pub(crate) struct PodEvidence<'a> {
     pub is_runtime_confirmed: bool,
     /// Whether the status [is disputed](StatusDecision::is_disputed) for longer than a report can be late.
     pub is_dispute_over: bool,
+    /// Whether an outage lasts, or has ended so recently that the kubelet may not have reported since.
+    pub is_outage_recent: bool,
+    /// The results of this server's own probes. `None` unless it probes the pod.
+    pub probe_results: Option<&'a [ProbeResult]>,
     /// The node's own addresses. Empty until a source reports them.
     pub node_addresses: &'a [IpAddr],
     pub now: Now,
@@ -56,6 +63,8 @@ pub(crate) struct StatusDecision {
     pub needs_read: bool,
     /// Whether kubelet and runtime agree, and only what was shown before makes the status differ from theirs.
     pub is_disputed: bool,
+    /// The probes to run from now on. `None` unless this server probes the pod.
+    pub probes: Option<ProbePlan>,
     /// A comparison of the rules with a status of the kubelet that has just arrived.
     pub comparison: Option<[ComparedField; 12]>,
     /// Why the pod or the kubelet's status cannot be decoded. That status is then served as it is.
@@ -74,21 +83,36 @@ fn as_reported(evidence: &PodEvidence<'_>) -> StatusDecision {
 }
 
 fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError> {
-    let PodEvidence { runtime, origin, node_addresses, now, .. } = *evidence;
+    let PodEvidence { runtime, origin, node_addresses, probe_results, now, .. } = *evidence;
     let report = evidence.base.map(|base| &*base.pod).or(runtime.is_none().then_some(evidence.pod));
     let report = report.and_then(status_of);
     let shown = evidence.shown.filter(|_| runtime.is_some() || report.is_some()).and_then(status_of);
-    if runtime.is_none() && report == shown {
+    if runtime.is_none() && report == shown && probe_results.is_none() {
         return Ok(as_reported(evidence));
     }
     let base = report.map(v1::PodStatus::decode).transpose()?;
     let previous = shown.and_then(|shown| v1::PodStatus::decode(shown).ok());
     let previous = previous.filter(|previous| !is_of_removed_manifest(evidence, base.as_ref(), previous));
-    let (base, previous) = (base.as_ref(), previous.as_ref());
+    let (reported, previous) = (base.as_ref(), previous.as_ref());
+    let marked =
+        reported.filter(|reported| evidence.is_outage_recent && node_controller::is_marked(reported));
     // Decoding the spec costs the most, and the rules need it only to compose a status.
-    let needs_spec =
-        runtime.is_some() || base.zip(previous).is_some_and(|(base, previous)| is_behind(base, previous));
+    let needs_spec = runtime.is_some()
+        || marked.is_some()
+        || probe_results.is_some()
+        || reported.zip(previous).is_some_and(|(base, previous)| is_behind(base, previous));
     let pod = v1::Pod::decode(if needs_spec { evidence.pod } else { &[] })?;
+    let unmarked = marked.zip(previous).and_then(|(marked, previous)| {
+        let is_probed = probe_results.is_some_and(|results| !results.is_empty());
+        node_controller::without_mark(
+            &pod,
+            marked,
+            previous,
+            is_probed,
+            convert::time_from_seconds(now.unix_seconds),
+        )
+    });
+    let base = unmarked.as_ref().or(reported);
 
     let unread =
         StatusInputs { base, origin, previous, node_addresses, ..StatusInputs::without_runtime(&pod, now) };
@@ -99,6 +123,7 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
         has_runtime: true,
         is_base_newer: received > Some(runtime.listed_at()),
         booted_at: facts.booted_at,
+        probe_results,
         ..unread
     });
     let inputs = read.filter(|read| is_kubelets_runtime(evidence, read)).unwrap_or(unread);
@@ -108,7 +133,7 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
         Some(agreed) if evidence.is_dispute_over => (agreed, false),
         agreed => (status, agreed.is_some()),
     };
-    let encoded = match base.zip(report) {
+    let encoded = match reported.zip(report) {
         Some((base, _)) if *base == status => as_reported(evidence).status,
         _ if !inputs.has_runtime && previous == Some(&status) => shown.map(Bytes::copy_from_slice),
         Some((base, report)) if base.encoded_len() != report.len() => {
@@ -120,6 +145,7 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
         status: encoded,
         needs_read: read.is_some_and(|read| needs_list(&read, &status)),
         is_disputed,
+        probes: probe_results.map(|_| probe_plan::plan(&inputs, reported, &status)),
         comparison: read
             .filter(|read| received > Some(read.runtime.requested_at()))
             .as_ref()

@@ -20,7 +20,7 @@ pub(super) fn divergence(inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12
         return None;
     }
     // Takes the results of probes and the waiting reasons from `base`, and derives everything else from the runtime.
-    let inputs = StatusInputs { previous: None, ..*inputs };
+    let inputs = StatusInputs { previous: None, probe_results: None, ..*inputs };
     let context = Context { inputs, facts: &facts };
     let derived = context.compose(containers::derive(&context, |name| {
         let choice = choose(&inputs, name);

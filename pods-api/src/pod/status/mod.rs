@@ -12,8 +12,8 @@
 //!
 //! The fields come from these places, the first choice first:
 //!
-//! - `ready` and `started`, with probes or a `postStart` hook: the base, or the last there was, if it is about this
-//!   very container and that runs; false.
+//! - `ready` and `started`, with probes or a `postStart` hook: this server's own probe in an outage; the base, or the
+//!   last there was, if it is about this very container and that runs; false.
 //! - Waiting reasons: the base, until a newer container has started; `ContainerCreating` or `PodInitializing`.
 //! - `lastState`: the runtime's second newest container; what was shown before.
 //! - The `message` of an exit: the base, if it is about this container; the kubelet's files; what was shown before.
@@ -34,9 +34,11 @@ mod facts;
 mod forgotten;
 mod messages;
 mod network;
+mod node_controller;
 mod phase;
 mod pod_resources;
 mod presence;
+mod probe_plan;
 mod probes;
 mod qos;
 mod reboot;
@@ -58,6 +60,8 @@ use pods_api_proto::k8s::io::apimachinery::pkg::api::resource::Quantity as ApiQu
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 
 pub(crate) use decision::{PodEvidence, RuntimeFacts, StatusDecision, decide};
+pub(crate) use probe_plan::{ContainerProbe, ProbeAction, ProbeKind, ProbePlan};
+pub(crate) use probes::ProbeResult;
 pub(crate) use reboot::revise_saved;
 pub(crate) use view::{
     Container, ContainerMount, Exit, RunState, RuntimePod, Sandbox, SandboxNetwork, UnixNanos,
@@ -90,6 +94,8 @@ pub(crate) struct StatusInputs<'a> {
     pub runtime_name: &'a str,
     /// The node's own addresses. Empty if no source reports them.
     pub node_addresses: &'a [IpAddr],
+    /// The results of this server's own probes. `None` unless it probes the pod.
+    pub probe_results: Option<&'a [ProbeResult]>,
     /// When the node has booted, in seconds since the epoch. `None` without a runtime.
     pub booted_at: Option<i64>,
     /// The time, in seconds since the epoch.
@@ -111,6 +117,7 @@ impl<'a> StatusInputs<'a> {
             has_runtime: false,
             runtime_name: "",
             node_addresses: &[],
+            probe_results: None,
             booted_at: None,
             now: now.unix_seconds,
         }

@@ -1,11 +1,21 @@
 //! `started` and `ready` of a container.
 //!
-//! Only the kubelet runs probes and `postStart` hooks, so their results come from its last status.
+//! The results of probes and `postStart` hooks come from the kubelet's last status. In an outage, the results of this
+//! server's own probes replace them.
 
 use super::entry;
 use super::facts::{Role, SpecContainer};
 use super::view::Container;
-use super::{Context, v1};
+use super::{Context, ProbeKind, v1};
+use crate::pod::ContainerId;
+
+/// The result of a probe that this server runs.
+#[derive(Debug, Clone)]
+pub(crate) struct ProbeResult {
+    pub(crate) container: ContainerId,
+    pub(crate) kind: ProbeKind,
+    pub(crate) has_passed: bool,
+}
 
 /// The fields of a container status that depend on probes and hooks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,4 +63,26 @@ pub(super) fn started_and_ready(
         || !(container.has_startup_probe || container.has_start_hook);
     let is_probed_ready = !container.has_readiness_probe || reported.is_some_and(|entry| entry.ready());
     Probes { is_started: Some(is_started), is_ready: is_started && is_probed_ready }
+}
+
+/// Writes the result of this server's own probe into the status of a running container.
+pub(super) fn apply_own_result(
+    context: &Context<'_>,
+    container: &SpecContainer<'_>,
+    status: &mut v1::ContainerStatus,
+) {
+    let Some(results) = context.inputs.probe_results.filter(|_| entry::is_running(status)) else { return };
+    let own =
+        results.iter().find(|result| result.container.as_str() == entry::bare_id(status.container_id()));
+    let has_passed = |kind| own.filter(|own| own.kind == kind).map(|own| own.has_passed);
+    // A startup probe ends with its first success. From then on, only the served status has that result.
+    let was_started = entry::find(context.inputs.previous, container.name)
+        .is_some_and(|shown| shown.started() && shown.container_id == status.container_id);
+    if !status.started() && (was_started || has_passed(ProbeKind::Startup) == Some(true)) {
+        status.started = Some(true);
+        status.ready = Some(container.role != Role::Init && !container.has_readiness_probe);
+    }
+    if let Some(is_ready) = has_passed(ProbeKind::Readiness) {
+        (status.started, status.ready) = (Some(true), Some(is_ready));
+    }
 }

@@ -26,7 +26,7 @@ impl UnixNanos {
         Self::new(time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_nanos().try_into().ok()?)
     }
 
-    fn to_system(self) -> SystemTime {
+    pub(super) fn to_system(self) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_nanos(self.0.unsigned_abs())
     }
 

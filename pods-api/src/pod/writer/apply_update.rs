@@ -31,6 +31,9 @@ impl<S: EventSink> StoreWriter<S> {
                 affected
             }
             Update::Shown(pods) => {
+                if !pods.is_empty() {
+                    self.live.outage.resume(now.instant);
+                }
                 self.live.saved =
                     Some(pods.into_iter().map(SourcePod::canonical).map(|it| (it.uid, it.pod)).collect());
                 AffectedPods::new()
@@ -82,9 +85,7 @@ impl<S: EventSink> StoreWriter<S> {
                 let identities = pods.iter().filter_map(|(_, live)| live.kubelet_identity());
                 self.static_pods.replace_sandboxes(identities);
                 self.live.replace(pods, absent);
-                let mut uids = self.sources.uids();
-                uids.extend(self.live.uids().cloned());
-                self.sources.affected(uids)
+                self.all_pods()
             }
             Update::NodeAddresses(addresses) => {
                 self.live.set_node_addresses(addresses);

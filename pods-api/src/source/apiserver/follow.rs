@@ -217,6 +217,8 @@ impl<S: FnMut(Update)> PodSource<S> {
         }
         self.report.problem = problem;
         self.send_feed(if works { PodFeed::Current } else { PodFeed::Stalled });
+        // Without etcd, the open watch brings no reports of the kubelet. For the store, that is an outage.
+        (self.sink)(if works { Update::Connected } else { Update::Disconnected }(SourceId::ApiServer));
         self.publish_report();
     }
 

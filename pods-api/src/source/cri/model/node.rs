@@ -1,5 +1,6 @@
 //! One run: all parts take steps in a random order, and a client checks each status that it gets.
 
+mod outage;
 mod quiet;
 mod reboot;
 
@@ -21,6 +22,7 @@ use crate::pod::status::revise_saved;
 use crate::pod::status::testing::{containers, status};
 use crate::pod::testing::StatusHistory;
 use crate::pod::{ContainerId, Now, RuntimeHint, SourceId, Update, status_of};
+use outage::ProbeState;
 use reboot::BootState;
 
 /// An error says which invariant is broken.
@@ -44,6 +46,7 @@ pub(super) struct ModelNode {
     written: v1::PodStatus,
     server: ModelServer,
     boot: BootState,
+    probes: ProbeState,
     /// Whether all reports are being delivered before a dispute ends.
     is_catching_up: bool,
     /// The last pod that the client got, which is also the saved one, and its status.
@@ -77,6 +80,7 @@ impl ModelNode {
             api_server: ReportWatch::new(SourceId::ApiServer),
             written: v1::PodStatus::default(),
             boot: BootState::default(),
+            probes: ProbeState::new(seed),
             is_catching_up: false,
             served: None,
             shown: v1::PodStatus::default(),
@@ -96,6 +100,7 @@ impl ModelNode {
             return Ok(());
         }
         self.end_dispute()?;
+        self.advance_probes()?;
         if step >= ModelStep::LoseHints {
             self.trace.push(format!("{step:?}"));
         }
@@ -215,6 +220,7 @@ impl ModelNode {
     fn restart_server(&mut self) {
         self.server = ModelServer::new(self.has_events, self.has_ebpf, self.boot.booted_at, self.now);
         self.known_oom_kills.clear();
+        self.probes.restart_server();
         self.runtime.hints.clear();
         self.runtime.events.clear();
         let has_rebooted = self.boot.saved_in != self.runtime.boot;
@@ -273,6 +279,7 @@ impl ModelNode {
             self.server.has_read_pod =
                 pods.iter().all(|(_, it)| !it.is_running() || !it.containers().is_empty());
         }
+        self.probes.observe(&update, self.now.instant);
         self.server.store.apply([update], self.now);
         self.check_served(from)
     }

@@ -94,7 +94,13 @@ impl ModelSpec {
                 None => builder,
             };
             if container.has_probes {
-                builder = builder.readiness_probe().with(|it| it.liveness_probe = Some(v1::Probe::default()));
+                let grpc = Some(v1::GrpcAction { port: Some(80), ..Default::default() });
+                let probe = v1::Probe {
+                    handler: Some(v1::ProbeHandler { grpc, ..Default::default() }),
+                    ..Default::default()
+                };
+                builder = builder
+                    .with(|it| (it.readiness_probe, it.liveness_probe) = (Some(probe.clone()), Some(probe)));
             }
         }
         let mut pod = if self.is_on_host_network { builder.host_network() } else { builder }.build();

@@ -16,6 +16,8 @@ impl ModelNode {
         self.finish_boot();
         self.report_current_state();
         self.read_all_sources()?;
+        // The probes of an outage can still contradict the kubelet.
+        self.probe_for(0)?;
         let shown = std::mem::take(&mut self.shown);
 
         self.trace.push("a server without saved state starts".into());
@@ -23,19 +25,24 @@ impl ModelNode {
         self.restart_server();
         self.read_all_sources()?;
         compare(&shown, &self.shown, "that of a server without saved state")?;
-        compare(&shown, &self.kubelet.status, "the kubelet's")
+        compare(&shown, &self.kubelet.status, "the kubelet's")?;
+        self.live_through_partition()
     }
 
     /// Lets the kubelet finish its plan, and report the result.
     fn report_current_state(&mut self) {
+        self.finish_kubelet_plan();
+        if !self.boot.is_api_server_down {
+            self.write_to_api_server();
+        }
+    }
+
+    pub(super) fn finish_kubelet_plan(&mut self) {
         loop {
             self.runtime.running().iter().for_each(|id| self.runtime.notice_end(id, false));
             if !self.run_kubelet() && !self.is_report_early() {
                 break;
             }
-        }
-        if !self.boot.is_api_server_down {
-            self.write_to_api_server();
         }
     }
 
@@ -76,7 +83,7 @@ impl ModelNode {
         self.deliver_all()
     }
 
-    fn deliver_all(&mut self) -> Checked {
+    pub(super) fn deliver_all(&mut self) -> Checked {
         while !(self.server.answers.is_empty()
             && [&self.socket.updates, &self.api_server.updates, &self.server.updates]
                 .iter()

@@ -1,0 +1,248 @@
+//! One pod in an outage, with the real store. The seeded model in `source/cri` has the orders of events.
+
+use std::time::Duration;
+
+use pods_api_proto::k8s::io::api::core::v1;
+use prost::Message as _;
+use serde_json::{Value, json};
+
+use super::ProbeOutcome::{Discarded, Failure, Inconclusive, Success};
+use super::*;
+use crate::pod::SourceId::{ApiServer, Upstream};
+use crate::pod::status::testing::{RuntimeView, StatusBuilder, condition, status, view};
+use crate::pod::{ArcCell, ByteMeter, Now, Snapshot, SourcePod, StoreConfig, StoreWriter, Update};
+use crate::wire::{encode_pod, parse_json};
+
+struct OutageNode {
+    store: StoreWriter<()>,
+    published: Arc<ArcCell<Snapshot>>,
+    pod: Value,
+    now: Now,
+}
+
+fn tcp(port: u16) -> Value {
+    json!({"tcpSocket": {"port": port}})
+}
+
+fn running() -> RuntimeView {
+    view().ready("s").ips(&["10.0.0.1", "fd00::1"]).sandbox(|it| it.network = None).running("a", "a0")
+}
+
+fn restarted() -> RuntimeView {
+    view().ready("s").exited("a", "a0", 1).running("a", "a1")
+}
+
+/// A report of a ready container. With `False`, it has the node controller's mark.
+fn report(ready: &str) -> StatusBuilder {
+    let report = status("Running").running("a", "a0").ready().pod_ips(&["10.0.0.1", "fd00::1"]);
+    let report = report.change(|it| it.start_time = Some(Default::default()));
+    report.condition("Ready", ready, 1).condition("ContainersReady", "True", 1)
+}
+
+impl OutageNode {
+    fn new(mut container: Value) -> Self {
+        (container["name"], container["ports"]) = ("a".into(), json!([{"name": "web", "containerPort": 81}]));
+        let published = Arc::<ArcCell<Snapshot>>::default();
+        let config = StoreConfig { required: vec![ApiServer], ..StoreConfig::default() };
+        let store = StoreWriter::new(published.clone(), ByteMeter::default(), &config, ());
+        let pod = json!({"metadata": {"uid": "p"}, "spec": {"containers": [container]}});
+        let mut node = Self { store, published, pod, now: Now::read() };
+        node.connect(report("True"));
+        node.run(running());
+        node
+    }
+
+    fn encoded(&self, report: StatusBuilder) -> Vec<SourcePod> {
+        let pod = encode_pod(&parse_json(self.pod.to_string().as_bytes()).unwrap()).unwrap();
+        vec![
+            SourcePod::new("p".into(), "p".into(), "p".into(), &pod)
+                .with_status(&report.build().encode_to_vec()),
+        ]
+    }
+
+    fn connect(&mut self, report: StatusBuilder) {
+        let list = Update::Set { source: ApiServer, pods: self.encoded(report) };
+        self.store.apply([list, Update::Connected(ApiServer)], self.now);
+    }
+
+    fn run(&mut self, runtime: RuntimeView) {
+        self.store.apply([Update::Live { pods: vec![("p".into(), runtime.live())] }], self.now);
+    }
+
+    fn disconnect_for(&mut self, seconds: u64) {
+        self.store.apply([Update::Disconnected(ApiServer)], self.now);
+        self.wait(seconds);
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        self.now.instant += Duration::from_secs(seconds);
+        while let Some(instant) = self.store.next_due().filter(|due| *due <= self.now.instant) {
+            self.store.apply([], Now { instant, ..self.now });
+        }
+    }
+
+    fn target(&self) -> Option<Arc<ProbeTarget>> {
+        self.store.outage_reports().borrow().targets.first().cloned()
+    }
+
+    fn address(&self) -> String {
+        self.target().map(|target| target.probe.address.to_string()).unwrap_or_default()
+    }
+
+    /// Returns whether the pod is ready after these outcomes.
+    fn probe(&mut self, outcomes: &[ProbeOutcome]) -> bool {
+        for outcome in outcomes {
+            self.store.apply_probes([(self.target().expect("the pod is probed"), *outcome)], self.now);
+        }
+        self.is_ready()
+    }
+
+    fn is_ready(&self) -> bool {
+        let pod = v1::Pod::decode(self.published.load().get("p").unwrap().pod()).unwrap();
+        condition(&pod.status.unwrap(), "Ready") == "True"
+    }
+}
+
+#[test]
+fn probe_goes_only_to_the_pods_own_address() {
+    let get = |host: &str| json!({"httpGet": {"host": host, "port": "web"}});
+    for (probe, is_host_network, expected) in [
+        (get(""), false, "10.0.0.1:81"),
+        (get("fd00::1"), false, "[fd00::1]:81"),
+        (get("127.0.0.1"), true, "127.0.0.1:81"),
+        (json!({"grpc": {"port": 82}}), true, "10.0.0.1:82"),
+        (get("127.0.0.1"), false, ""),
+        (get("10.0.0.2"), true, ""),
+        (get("localhost"), true, ""),
+        (json!({"tcpSocket": {"host": "10.0.0.2", "port": 80}}), false, ""),
+        (json!({"tcpSocket": {"port": "unknown"}}), false, ""),
+        (json!({"httpGet": {"port": 80, "protocol": "HTTP3"}}), false, ""),
+        (json!({"exec": {"command": ["true"]}}), false, ""),
+    ] {
+        let mut node = OutageNode::new(json!({"readinessProbe": probe, "livenessProbe": tcp(1)}));
+        node.pod["spec"]["hostNetwork"] = is_host_network.into();
+        node.connect(report("True"));
+        node.disconnect_for(5);
+        assert_eq!(node.address(), expected, "{probe}");
+        assert_eq!(node.store.outage_reports().borrow().frozen, 1, "there is no result yet");
+    }
+}
+
+#[test]
+fn pod_ip_that_only_a_report_has_is_not_probed() {
+    let mut node = OutageNode::new(json!({"readinessProbe": tcp(80)}));
+    node.disconnect_for(5);
+    for runtime in
+        [running().ips(&[]), view().stopped("s").running("a", "a0"), running().event_exit(1), view()]
+    {
+        node.run(runtime);
+        assert_eq!(node.address(), "");
+    }
+}
+
+#[test]
+fn probes_begin_after_five_seconds_without_the_kubelets_reports() {
+    let mut node = OutageNode::new(json!({"readinessProbe": tcp(80)}));
+    let list = |pods| [Update::Set { source: Upstream, pods }, Update::Connected(Upstream)];
+    node.store.apply(list(node.encoded(report("True"))), node.now);
+    node.disconnect_for(60);
+    // A kubelet of 1.36 restarts, and answers without the pod.
+    node.store.apply([Update::Disconnected(Upstream)].into_iter().chain(list(Vec::new())), node.now);
+    node.disconnect_for(4);
+    assert_eq!(node.address(), "");
+    node.disconnect_for(1);
+    assert_eq!(node.address(), "10.0.0.1:80");
+}
+
+#[test]
+fn result_changes_at_the_thresholds_and_not_for_our_own_trouble() {
+    let mut node =
+        OutageNode::new(json!({"readinessProbe": {"tcpSocket": {"port": 80}, "successThreshold": 2}}));
+    node.disconnect_for(5);
+    assert!(node.probe(&[Inconclusive; 9]));
+    assert!(node.probe(&[Failure, Failure, Success, Failure, Discarded, Discarded, Inconclusive]));
+    assert!(!node.probe(&[Inconclusive]));
+    assert!(!node.probe(&[Success, Failure, Success]));
+    assert!(node.probe(&[Success]));
+}
+
+#[test]
+fn new_container_passes_its_startup_probe_first_and_inherits_nothing() {
+    let mut node = OutageNode::new(json!({"startupProbe": tcp(1), "readinessProbe": tcp(2)}));
+    node.disconnect_for(5);
+    let old = node.target().unwrap();
+    node.run(restarted());
+    node.store.apply_probes([(old, Success)], node.now);
+    assert_eq!((node.probe(&[Failure; 9]), &*node.address()), (false, "10.0.0.1:1"));
+    assert_eq!((node.probe(&[Success]), &*node.address()), (false, "10.0.0.1:2"));
+    assert!(node.probe(&[Success]));
+}
+
+#[test]
+fn startup_probe_does_not_run_behind_a_hook_or_in_a_terminating_pod() {
+    for (hook, deletion) in [(json!({}), Value::Null), (Value::Null, json!("2026-01-02T03:04:05Z"))] {
+        let container =
+            json!({"startupProbe": tcp(1), "readinessProbe": tcp(2), "lifecycle": {"postStart": hook}});
+        let mut node = OutageNode::new(container);
+        node.pod["metadata"]["deletionTimestamp"] = deletion;
+        node.connect(report("True"));
+        node.disconnect_for(5);
+        assert_eq!(node.address(), "10.0.0.1:2");
+        node.run(restarted());
+        assert_eq!(node.address(), "");
+    }
+}
+
+#[test]
+fn kubelet_that_disagrees_wins_two_minutes_after_the_outage() {
+    let mut node = OutageNode::new(json!({"readinessProbe": tcp(80)}));
+    node.disconnect_for(5);
+    node.probe(&[Failure; 3]);
+    node.connect(report("True"));
+    node.wait(119);
+    assert!(!node.probe(&[Failure]));
+    node.wait(1);
+    assert!(node.is_ready() && node.target().is_none());
+}
+
+#[test]
+fn replayed_reports_cause_no_flap() {
+    let mut node = OutageNode::new(json!({"readinessProbe": tcp(80)}));
+    node.disconnect_for(5);
+    node.probe(&[Success]);
+    let failed = status("Running").running("a", "a0").started().condition("Ready", "False", 2);
+    for replayed in [report("True"), failed, report("True")] {
+        node.connect(replayed);
+        assert!(node.is_ready());
+    }
+    node.wait(3);
+    assert_eq!(node.address(), "");
+}
+
+#[test]
+fn node_controllers_mark_is_ignored_only_for_two_minutes_after_an_interruption() {
+    let mut node = OutageNode::new(json!({}));
+    node.connect(report("False"));
+    node.disconnect_for(5);
+    assert!(!node.is_ready(), "the kubelet has stopped before the outage");
+    node.connect(report("True"));
+    node.wait(120);
+    node.disconnect_for(1);
+    let revision = node.published.load().revision();
+    node.connect(report("False"));
+    node.wait(119);
+    assert_eq!((node.is_ready(), node.published.load().revision()), (true, revision));
+    node.wait(1);
+    assert!(!node.is_ready());
+}
+
+#[test]
+fn mark_stays_if_a_readiness_gate_is_not_true() {
+    let mut node = OutageNode::new(json!({}));
+    node.pod["spec"]["readinessGates"] = json!([{"conditionType": "gate"}]);
+    node.disconnect_for(5);
+    for gate in ["True", "False"] {
+        node.connect(report("False").condition("gate", gate, 1));
+        assert_eq!(node.is_ready(), gate == "True");
+    }
+}

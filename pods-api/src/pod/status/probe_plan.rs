@@ -1,0 +1,176 @@
+//! Decides which probes this server runs for a pod in an outage, and where it may send them.
+//!
+//! A container has one probe at a time: its startup probe until that has succeeded, and then its readiness probe. A
+//! probe goes only to a container that the runtime shows as running, at an address of its sandbox or of the node.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, SystemTime};
+
+use pods_api_proto::k8s::io::apimachinery::pkg::util::intstr::IntOrString;
+
+use super::facts::PodFacts;
+use super::view::{Container, RunState, SandboxNetwork};
+use super::{StatusInputs, entry, node_controller, v1};
+use crate::pod::{BaseOrigin, ContainerId};
+
+/// The probes of one pod.
+#[derive(Debug, Default)]
+pub(crate) struct ProbePlan {
+    /// The probes to run, each with whether the served status shows it as passed.
+    pub(crate) probes: Vec<(ContainerProbe, bool)>,
+    /// How many running containers depend on a probe or a hook that this server cannot run.
+    pub(crate) unsupported: usize,
+    /// Whether a connected source has a report of the kubelet that agrees with the served readiness.
+    pub(crate) is_confirmed: bool,
+}
+
+/// One probe of one container.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct ContainerProbe {
+    pub(crate) container: ContainerId,
+    pub(crate) kind: ProbeKind,
+    pub(crate) action: ProbeAction,
+    pub(crate) address: SocketAddr,
+    /// The node IP, if the pod has `hostNetwork`. It can come from a saved status, so the prober checks that the node
+    /// still has it.
+    pub(crate) node_ip: Option<IpAddr>,
+    pub(crate) started_at: SystemTime,
+    pub(crate) initial_delay: Duration,
+    pub(crate) period: Duration,
+    pub(crate) timeout: Duration,
+    pub(crate) success_threshold: u32,
+    pub(crate) failure_threshold: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ProbeKind {
+    Startup,
+    Readiness,
+}
+
+/// What a probe sends.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum ProbeAction {
+    Tcp,
+    Http { path: String, headers: Vec<v1::HttpHeader>, has_tls: bool, is_http2: bool },
+    Grpc { service: String, has_tls: bool },
+}
+
+/// Plans the probes of a pod that is served with `status`. `report` is the kubelet's status as it has arrived.
+pub(super) fn plan(
+    inputs: &StatusInputs<'_>,
+    report: Option<&v1::PodStatus>,
+    status: &v1::PodStatus,
+) -> ProbePlan {
+    let facts = PodFacts::new(inputs.pod);
+    let is_current =
+        inputs.origin != BaseOrigin::LastKnown && !report.is_some_and(node_controller::is_marked);
+    let mut plan = ProbePlan { is_confirmed: is_current, ..ProbePlan::default() };
+    // Of the init containers, only sidecars can have probes and hooks.
+    for spec in facts.spec.init_containers.iter().chain(&facts.spec.containers) {
+        let Some(served) = entry::find(Some(status), spec.name()) else { continue };
+        plan.is_confirmed &= entry::find(report, spec.name()).map(readiness) == Some(readiness(served));
+        let (kind, probe) = match (served.started(), &spec.readiness_probe) {
+            _ if !entry::is_running(served) => continue,
+            (true, None) => continue,
+            (true, probe) => (ProbeKind::Readiness, probe.as_ref()),
+            // The kubelet runs a startup probe only after the hook, and not in a terminating pod.
+            (false, _) => {
+                let has_hook = spec.lifecycle.as_ref().is_some_and(|it| it.post_start.is_some());
+                (ProbeKind::Startup, spec.startup_probe.as_ref().filter(|_| !has_hook && !facts.is_deleted))
+            }
+        };
+        let running = RunningContainer::find(inputs, &facts, spec, status);
+        match running.zip(probe).and_then(|(running, probe)| running.probe(kind, probe)) {
+            Some(probe) => plan.probes.push((probe, kind == ProbeKind::Readiness && served.ready())),
+            None => plan.unsupported += 1,
+        }
+    }
+    plan
+}
+
+fn readiness(entry: &v1::ContainerStatus) -> (&str, bool, bool) {
+    (entry.container_id(), entry.started(), entry.ready())
+}
+
+/// A container that runs in the ready sandbox of its pod.
+struct RunningContainer<'a> {
+    spec: &'a v1::Container,
+    container: &'a Container,
+    /// The pod IPs, with `status.podIP` first.
+    ips: Vec<IpAddr>,
+    is_host_network: bool,
+}
+
+impl<'a> RunningContainer<'a> {
+    fn find(
+        inputs: &StatusInputs<'a>,
+        facts: &PodFacts<'_>,
+        spec: &'a v1::Container,
+        status: &v1::PodStatus,
+    ) -> Option<Self> {
+        let (sandbox, served) = (inputs.runtime.active_sandbox()?, entry::find(Some(status), spec.name())?);
+        let container = inputs.runtime.named(spec.name()).find(|container| {
+            entry::is_about(served, container)
+                && container.state == RunState::Running
+                && container.sandbox == sandbox.id
+        })?;
+        let is_host_network = facts.spec.host_network() && sandbox.network != Some(SandboxNetwork::Pod);
+        let ips = status.pod_i_ps.iter().filter_map(|pod| pod.ip().parse().ok());
+        let ips = ips.filter(|ip| is_host_network || sandbox.ips.contains(ip)).collect();
+        Some(Self { spec, container, ips, is_host_network })
+    }
+
+    /// Returns `None` for an exec probe, for another host, and for a protocol of a later Kubernetes.
+    fn probe(&self, kind: ProbeKind, probe: &v1::Probe) -> Option<ContainerProbe> {
+        let (action, host, port) = match probe.handler.as_ref()? {
+            v1::ProbeHandler { http_get: Some(get), .. } => {
+                let action = ProbeAction::Http {
+                    path: get.path().to_owned(),
+                    headers: get.http_headers.clone(),
+                    has_tls: is_second(get.scheme(), ["HTTP", "HTTPS"])?,
+                    is_http2: is_second(get.protocol(), ["HTTP1", "HTTP2"])?,
+                };
+                (action, get.host(), self.port(get.port.as_ref()?)?)
+            }
+            v1::ProbeHandler { tcp_socket: Some(tcp), .. } => {
+                (ProbeAction::Tcp, tcp.host(), self.port(tcp.port.as_ref()?)?)
+            }
+            v1::ProbeHandler { grpc: Some(grpc), .. } => {
+                let has_tls = is_second(grpc.mode(), ["Plaintext", "TLS"])?;
+                (ProbeAction::Grpc { service: grpc.service().to_owned(), has_tls }, "", grpc.port())
+            }
+            _ => return None,
+        };
+        let pod_ip = *self.ips.first()?;
+        let is_own = |ip: &IpAddr| self.ips.contains(ip) || (self.is_host_network && ip.is_loopback());
+        let ip = if host.is_empty() { pod_ip } else { host.parse().ok().filter(is_own)? };
+        let positive_or = |value: i32, default| if value > 0 { value.unsigned_abs() } else { default };
+        let seconds = |value, default| Duration::from_secs(positive_or(value, default).into());
+        Some(ContainerProbe {
+            container: self.container.id.clone(),
+            kind,
+            action,
+            address: SocketAddr::new(ip, port.try_into().ok().filter(|port| *port > 0)?),
+            node_ip: self.is_host_network.then_some(if ip.is_loopback() { pod_ip } else { ip }),
+            started_at: self.container.started_at?.to_system(),
+            initial_delay: seconds(probe.initial_delay_seconds(), 0),
+            period: seconds(probe.period_seconds(), 10),
+            timeout: seconds(probe.timeout_seconds(), 1),
+            success_threshold: positive_or(probe.success_threshold(), 1),
+            failure_threshold: positive_or(probe.failure_threshold(), 3),
+        })
+    }
+
+    fn port(&self, port: &IntOrString) -> Option<i32> {
+        if port.str_val().is_empty() {
+            return port.int_val;
+        }
+        self.spec.ports.iter().find(|named| named.name() == port.str_val())?.container_port
+    }
+}
+
+/// Whether a field has the second of its two known values. The first one is the default.
+fn is_second(value: &str, [first, second]: [&str; 2]) -> Option<bool> {
+    ["", first, second].contains(&value).then_some(value == second)
+}

@@ -1,0 +1,160 @@
+//! The server's own probes, and a partition in which the node controller marks the pod.
+//!
+//! Probes run whenever the server asks for them, so the other checks cover them. Each run also ends with a partition in
+//! which no report is late, because only then is the right readiness known.
+
+use std::time::{Duration, Instant};
+
+use super::ModelStep::{Call, Exit, List, Probe, Wait};
+use super::{Checked, ModelNode, Update, encode, entries, source_pod, v1};
+use crate::pod::SourceId;
+use crate::pod::outage::ProbeOutcome;
+
+/// The default `failureThreshold`.
+const THRESHOLD: usize = 3;
+
+pub(super) struct ProbeState {
+    /// Another generator, so that probes leave the steps of the rare seeds as they are.
+    random: fastrand::Rng,
+    /// Whether a firewall drops the server's probes, but not the kubelet's.
+    has_firewall: bool,
+    /// Since when the store knows that the API server is down.
+    down_since: Option<Instant>,
+    /// Whether that has lasted for five seconds, since the server has started.
+    had_outage: bool,
+}
+
+impl ProbeState {
+    pub(super) fn new(seed: u64) -> Self {
+        let mut random = fastrand::Rng::with_seed(!seed);
+        Self { has_firewall: random.u8(..4) == 0, random, down_since: None, had_outage: false }
+    }
+
+    pub(super) fn observe(&mut self, update: &Update, now: Instant) {
+        match update {
+            Update::Disconnected(SourceId::ApiServer) | Update::Saved { .. } => {
+                self.down_since.get_or_insert(now);
+            }
+            Update::Connected(SourceId::ApiServer) => self.down_since = None,
+            _ => {}
+        }
+    }
+
+    pub(super) fn restart_server(&mut self) {
+        (self.down_since, self.had_outage) = (None, false);
+    }
+}
+
+impl ModelNode {
+    /// Checks that the server probes only after an outage has begun, and runs the probes at random.
+    pub(super) fn advance_probes(&mut self) -> Checked {
+        let probes = &mut self.probes;
+        probes.had_outage |= probes.down_since.is_some_and(|since| (self.now.instant - since).as_secs() >= 5);
+        if !self.is_probing() || !self.can_take(Wait) {
+            return Ok(());
+        }
+        if !self.probes.had_outage {
+            return Err("the server probes on a healthy node".into());
+        }
+        if self.probes.random.u8(..8) == 0 { self.run_probes() } else { Ok(()) }
+    }
+
+    fn is_probing(&self) -> bool {
+        !self.server.store.outage_reports().borrow().targets.is_empty()
+    }
+
+    fn run_probes(&mut self) -> Checked {
+        let targets = self.server.store.outage_reports().borrow().targets.clone();
+        let runs = targets.into_iter().map(|target| {
+            let id = &target.probe.container;
+            let outcome = match self.kubelet.ready.contains(id) && !self.runtime.dead.contains_key(id) {
+                _ if self.probes.has_firewall => ProbeOutcome::Inconclusive,
+                true => ProbeOutcome::Success,
+                false => ProbeOutcome::Failure,
+            };
+            self.trace.push(format!("probe of {id}: {outcome:?}"));
+            (target, outcome)
+        });
+        self.server.store.apply_probes(runs, self.now);
+        self.check_served(Probe)
+    }
+
+    /// Lets time pass, in which the probes reach their thresholds.
+    pub(super) fn probe_for(&mut self, seconds: u8) -> Checked {
+        self.now.instant += Duration::from_secs(seconds.into());
+        self.now.unix_seconds += i64::from(seconds);
+        (0..=THRESHOLD).try_for_each(|_| self.run_probes())
+    }
+
+    /// Cuts a quiet node off, changes its pod, and connects the server before the kubelet.
+    pub(super) fn live_through_partition(&mut self) -> Checked {
+        let is_lasting =
+            self.kubelet.ending.is_none() && self.kubelet.plan.is_empty() && self.runtime.has_sandbox();
+        if !is_lasting || self.shown.phase() != "Running" || self.spec.has_newer_kubelet {
+            return Ok(());
+        }
+        self.trace.push(format!("a partition begins, firewall: {}", self.probes.has_firewall));
+        self.socket.disconnect();
+        self.api_server.disconnect();
+        let mut marked = self.written.clone();
+        marked.conditions[2].status = Some("False".into());
+        self.api_server.report(Some(encode(&self.pod, &marked)));
+        for _ in 0..self.random.u8(1..5) {
+            self.change_in_partition()?;
+        }
+
+        self.trace.push("the partition ends".into());
+        let before = readiness(&self.shown);
+        self.api_server.connect();
+        for seconds in [0, 5] {
+            self.deliver_all()?;
+            self.probe_for(seconds)?;
+            if readiness(&self.shown) != before {
+                return Err("readiness changes at the end of the partition".into());
+            }
+        }
+        self.connect();
+        self.write_to_api_server();
+        self.deliver_all()?;
+        if self.is_probing() {
+            return Err("the server probes although the kubelet agrees".into());
+        }
+        Ok(())
+    }
+
+    fn change_in_partition(&mut self) -> Checked {
+        let (_, before) = readiness(&self.shown);
+        match self.random.u8(..6) {
+            0 => {
+                self.trace.push("the server restarts".into());
+                self.restart_server();
+                self.server.connect();
+                let pods = self.served.iter().map(|pod| source_pod(pod)).collect();
+                self.api_server.updates.push_front(Update::Saved { pods });
+            }
+            1 => self.take(Exit)?,
+            _ => self.take(Probe)?,
+        }
+        self.finish_kubelet_plan();
+        for _ in 0..2 {
+            [List, Call].into_iter().try_for_each(|step| self.take(step))?;
+            self.deliver_all()?;
+            self.probe_for(5)?;
+        }
+        let ((_, shown), (_, healthy)) = (readiness(&self.shown), readiness(&self.kubelet.status));
+        if before.iter().any(|id| healthy.contains(id) && !shown.contains(id)) {
+            return Err("a healthy container is no longer ready".into());
+        }
+        if shown != healthy && !self.probes.has_firewall {
+            return Err("readiness does not follow the probes".into());
+        }
+        Ok(())
+    }
+}
+
+/// Whether the pod is ready, and the IDs of its containers that run and are ready.
+fn readiness(status: &v1::PodStatus) -> (bool, Vec<String>) {
+    let is_ready = status.conditions.iter().any(|it| (it.r#type(), it.status()) == ("Ready", "True"));
+    let ready = entries(status).filter(|entry| entry.ready() && entry.started());
+    (is_ready, ready.map(|entry| entry.container_id().to_owned()).collect())
+}
