@@ -60,6 +60,22 @@ func TestWhoAmIFollowsTheSchema(t *testing.T) {
 	equal(t, must(client.WhoAmI(t.Context())), Identity{true, 1, 2, 3, "a", "b", "c", "d", "e", "f", "g"})
 }
 
+func TestReadinessCanBeOutdatedWithoutTheReportsOfTheKubelet(t *testing.T) {
+	const up, down = `checks {name: "source/apiserver" state: OK} `, `checks {name: "source/apiserver" state: DEGRADED} `
+	for status, want := range map[string]bool{
+		up + `checks {name: "ebpf" state: DEGRADED}`:            false,
+		down + `kubelet_connected: true`:                        false,
+		down + `checks {name: "readiness" state: OK}`:           true,
+		up + `checks {name: "readiness" state: DEGRADED}`:       true,
+		up + `checks {name: "source/upstream" state: DEGRADED}`: true,
+	} {
+		client := clientOf(t, func([]byte) ([]byte, error) { return protoc("--encode", "StatusResponse", []byte(status)), nil })
+		if got := must(client.ReadinessCanBeOutdated(t.Context())); got != want {
+			t.Errorf("got %v for %s", got, status)
+		}
+	}
+}
+
 func TestCallersCanTellErrorsApart(t *testing.T) {
 	lookup := func(response string, code codes.Code) error {
 		client := clientOf(t, func([]byte) ([]byte, error) { return []byte(response), status.Error(code, "") })

@@ -43,6 +43,8 @@ func (f fields) decode(message []byte) error {
 		switch destination := f[number].(type) {
 		case *[]byte:
 			*destination = bytes
+		case *[][]byte:
+			*destination = append(*destination, bytes)
 		case *string:
 			*destination = string(bytes)
 		case *bool:

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
-use pods_api_proto::podsapi::v1::{LookupRequest, NamespacedName, WhoAmIRequest, lookup_request};
+use pods_api_proto::podsapi::v1::{
+    LookupRequest, NamespacedName, StatusRequest, WhoAmIRequest, check, lookup_request,
+};
 use prost::Message as _;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
@@ -133,6 +135,26 @@ impl Client {
             Ok(identity) => Ok(identity.into_inner()),
             Err(status) => Err(self.fail(status).await),
         }
+    }
+
+    /// Returns whether the kubelet's probe results do not reach pods-api, as in an outage of the API server on a node
+    /// whose kubelet has no Pods API.
+    ///
+    /// pods-api then runs HTTP, TCP and gRPC probes itself, but other containers keep their last readiness. A
+    /// [`Cache`](crate::Cache) is not stale for that reason.
+    ///
+    /// # Errors
+    ///
+    /// The server is unreachable, is the kubelet, or rejects the call.
+    pub async fn readiness_can_be_outdated(&self) -> Result<bool, Error> {
+        let status = match self.node().await?.status(StatusRequest {}).await {
+            Ok(status) => status.into_inner(),
+            Err(status) => return Err(self.fail(status).await),
+        };
+        let is_ok =
+            |name| Some(status.checks.iter().find(|check| check.name == name)?.state() == check::State::Ok);
+        let has_reports = status.kubelet_connected || is_ok("source/apiserver") == Some(true);
+        Ok(!has_reports || ["readiness", "source/upstream"].map(is_ok).contains(&Some(false)))
     }
 
     async fn node(&self) -> Result<NodeClient<Channel>, Error> {

@@ -246,7 +246,16 @@ fn documentation() -> String {
 fn quotes_in_the_documentation_are_lines_of_the_programs() {
     let documentation = documentation();
     let programs: [(_, &[_]); 3] = [
-        ("go", &["go/main.go", "go/address/main.go", "go/address/main_test.go", "go/lookup/main.go"]),
+        (
+            "go",
+            &[
+                "go/main.go",
+                "go/address/main.go",
+                "go/address/main_test.go",
+                "go/backends/main.go",
+                "go/lookup/main.go",
+            ],
+        ),
         ("js", &["node/watch.js"]),
         ("rust", &["rust/src/main.rs", "rust/src/bin/address.rs", "rust/src/bin/lookup.rs"]),
     ];
