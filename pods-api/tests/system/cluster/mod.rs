@@ -26,6 +26,7 @@ mod printed;
 mod reboots;
 mod restarts;
 mod seccomp;
+mod second_server;
 mod served;
 mod starts;
 mod streams;

@@ -1,6 +1,8 @@
 //! The API server and the kubelet stop and start again. pods-api continues to serve, and its watch reports only real
 //! changes.
 
+mod readiness;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::Stdio;
@@ -47,8 +49,10 @@ fn outages_delete_nothing_and_end_with_the_differences_only() {
     // In a long outage, the controller manager would report the pods as not ready.
     served.node.stop_component(Component::ControllerManager);
     restart_kubelet(&mut served);
+    let mut probed = readiness::ProbedPods::start(&served);
     let (_, api_server) = find_process(&served.node, |arguments| arguments[0].ends_with("kube-apiserver"));
     let static_uid = stop_api_server(&mut served);
+    probed.change(&served.node);
     let position = served.events.position();
     change_pods_through_another_server(&mut served, &api_server);
     served.node.start_component(Component::ApiServer).unwrap();
@@ -64,6 +68,7 @@ fn outages_delete_nothing_and_end_with_the_differences_only() {
     let is_right =
         matches!(&*kinds(&changes), [stops @ .., "Deleted"] if stops.iter().all(|kind| *kind == "Modified"));
     assert!(is_right, "API server back: `deleted` had\n{}", changes.join("\n"));
+    probed.check_end();
     let proxy = format!("kube-system/proxy-{NODE_NAME}");
     served.events.check(&BTreeMap::from([(proxy, BTreeSet::from([static_uid]))]));
 }
