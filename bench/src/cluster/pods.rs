@@ -59,14 +59,30 @@ pub(super) fn create_rejected(node: &TestNode, plan: PodPlan, setup: &Experiment
 pub(super) fn create_running(
     node: &TestNode,
     numbers: Range<usize>,
+    change: fn(&mut Value),
     setup: &ExperimentSetup,
 ) -> anyhow::Result<()> {
     for first in numbers.clone().step_by(CHUNK) {
         let end = numbers.end.min(first + CHUNK);
         setup.step(&format!("starting pods {} to {end} of {}", first + 1, numbers.end))?;
-        let pods: Vec<_> =
-            (first..end).map(|number| sleeping_pod(&format!("running-{number}"), 86_400)).collect();
+        let mut pods: Vec<_> =
+            (first..end).map(|number| sleeping_pod(&running_name(number), 86_400)).collect();
+        pods.iter_mut().for_each(change);
         create(node, &pods, "Running", end, setup)?;
+    }
+    Ok(())
+}
+
+pub(super) fn running_name(number: usize) -> String {
+    format!("running-{number}")
+}
+
+/// Deletes the pods of [`create_running`], as few at a time as that starts.
+pub(super) fn delete_running(node: &TestNode, count: usize, setup: &ExperimentSetup) -> anyhow::Result<()> {
+    for names in (0..count).map(running_name).collect::<Vec<_>>().chunks(CHUNK) {
+        setup.step(&format!("deleting the pods from {} on", names[0]))?;
+        let delete = ["delete", "pods", "--grace-period=1", "--timeout=300s"];
+        node.kubectl(&delete.into_iter().chain(names.iter().map(String::as_str)).collect::<Vec<_>>())?;
     }
     Ok(())
 }

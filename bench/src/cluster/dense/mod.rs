@@ -2,10 +2,12 @@
 //! that it causes in containerd, the kubelet and the disk counts, too.
 //!
 //! The same [`jobs`] run with a tenth of the pods, with the 110 of a default node, and then with all of them: in turn
-//! without a server and with pods-api. Single calls go to servers that start after all pods. The [`footprint`] comes last, because its changes keep the kubelet busy for a while.
+//! without a server and with pods-api. Single calls go to servers that start after all pods. The [`footprint`] follows,
+//! because its changes keep the kubelet busy for a while. The [`outage`] comes last.
 
 mod footprint;
 mod jobs;
+mod outage;
 mod runtime_calls;
 mod saved_age;
 
@@ -90,10 +92,13 @@ pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::
     let calls = node.note_failure("single calls", calls)?;
     let costs = footprint::measure(&mut node, rejected, rounds);
     let costs = node.note_failure("the footprint", costs)?;
+    let outage = outage::measure(&mut node, running, rounds);
+    let outage = node.note_failure("the outage", outage)?;
 
     let title = format!("A Kubernetes node with {running} running pods and {jobs} short jobs");
     let mut experiment = Experiment::new("dense", title);
-    experiment.tables = [node.job_costs, node.ratios].into_iter().chain(calls).chain(costs).collect();
+    experiment.tables =
+        [node.job_costs, node.ratios].into_iter().chain(calls).chain(costs).chain(outage).collect();
     Ok(Experiment { notes: node.notes, is_incomplete: node.is_incomplete, ..experiment })
 }
 
@@ -141,7 +146,12 @@ impl DenseNode<'_> {
         if count == self.pods {
             return Ok(());
         }
-        pods::create_running(&self.node, std::mem::replace(&mut self.pods, count)..count, self.setup)?;
+        pods::create_running(
+            &self.node,
+            std::mem::replace(&mut self.pods, count)..count,
+            |_| {},
+            self.setup,
+        )?;
         self.setup.step("waiting until the kubelet is at rest")?;
         // The kubelet reports a running pod once more at its first periodic sync, after 60 to 90 s.
         self.setup.wait(self.period * 3)
