@@ -183,11 +183,12 @@ impl LivePods {
             .map(|(uid, _)| uid.clone())
     }
 
-    /// Returns the pod with the status to serve.
+    /// Returns the pod with the status to serve. `expects_report` is whether a pod without a `base` will get one.
     pub(super) fn with_live_status(
         &mut self,
         pod: SourcePod,
         base: Option<Base>,
+        expects_report: bool,
         served: Option<&Record>,
         now: Now,
     ) -> SourcePod {
@@ -220,6 +221,7 @@ impl LivePods {
             runtime: state.and_then(|state| state.evidence()),
             is_runtime_confirmed: self.is_confirmed,
             is_dispute_over: self.disputes.get(&pod.uid).is_some_and(|end| *end <= now.instant),
+            expects_report,
             is_outage_recent: self.outage.is_recent(),
             probe_results: probe_results.as_deref(),
             node_addresses: &self.node_addresses,

@@ -89,6 +89,7 @@ impl LiveStatus for RuntimeState {
             runtime: Some(self.evidence()?),
             is_runtime_confirmed: true,
             is_dispute_over: false,
+            expects_report: false,
             is_outage_recent: false,
             probe_results: None,
             node_addresses,

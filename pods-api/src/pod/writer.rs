@@ -261,7 +261,7 @@ impl<S: EventSink> StoreWriter<S> {
         }
         for (pod, served) in added.into_iter().chain(modified) {
             let base = self.sources.base(&pod, self.live.base(&pod.uid));
-            let pod = self.live.with_live_status(pod, base, served.as_deref(), now);
+            let pod = self.live.with_live_status(pod, base, self.sources.has_cluster, served.as_deref(), now);
             self.upsert(&pod, served.as_ref(), now);
         }
     }

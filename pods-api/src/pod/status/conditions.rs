@@ -2,7 +2,7 @@
 
 use super::containers::DerivedContainer;
 use super::facts::{PodFacts, Role};
-use super::view::{RuntimePod, SandboxNetwork};
+use super::view::SandboxNetwork;
 use super::{Context, StatusInputs, Time, convert, entry, phase, runs_unknown_container, v1};
 use crate::pod::KUBELET_CONDITIONS;
 
@@ -48,7 +48,7 @@ pub(super) fn conditions(
 
     let containers_ready = containers_ready(containers, phase);
     let derived = [
-        ready_to_start(context.facts, context.inputs.runtime),
+        ready_to_start(context),
         initialized(context, containers, phase),
         ready(context.facts, &containers_ready, &conditions),
         containers_ready,
@@ -70,8 +70,9 @@ pub(super) fn find<'a>(conditions: &'a [v1::PodCondition], kind: &str) -> Option
 }
 
 /// The newest sandbox is the only ready one, and its network is what the spec asks for.
-fn ready_to_start(facts: &PodFacts<'_>, runtime: &RuntimePod) -> ConditionValue {
-    let is_host_network = facts.spec.host_network();
+fn ready_to_start(context: &Context<'_>) -> ConditionValue {
+    let StatusInputs { runtime, base, previous, .. } = context.inputs;
+    let is_host_network = context.facts.spec.host_network();
     let ready = runtime.sandboxes().iter().filter(|sandbox| sandbox.is_ready).count();
     let expected = if is_host_network { SandboxNetwork::Node } else { SandboxNetwork::Pod };
     let problem = match runtime.active_sandbox() {
@@ -81,11 +82,17 @@ fn ready_to_start(facts: &PodFacts<'_>, runtime: &RuntimePod) -> ConditionValue 
         Some(active) if active.network.is_some_and(|network| network != expected) => {
             "network namespace mode changed and sandbox needs to be recreated"
         }
-        Some(active) if !is_host_network && active.has_network_status && active.ips.is_empty() => {
+        Some(active) if active.lacks_ips() && previous.or(base).and_then(is_sandbox_ready) != Some(true) => {
             "pod sandbox has no IP address"
         }
         Some(_) => return ConditionValue::yes(),
     };
+    let mut earlier =
+        [base, previous].into_iter().flatten().filter_map(|it| find(&it.conditions, READY_TO_START));
+    // Older kubelets give this condition no reason.
+    if context.follows_kubelet() && earlier.all(|condition| condition.reason().is_empty()) {
+        return ConditionValue::no("", String::new());
+    }
     ConditionValue::no("PodSandboxNotReady", problem.to_owned())
 }
 
@@ -105,7 +112,7 @@ pub(super) fn shows_sandbox(context: &Context<'_>, base: &v1::PodStatus) -> bool
             let mut its_containers = runtime.containers().iter().filter(|it| it.sandbox == active.id);
             is_final
                 || its_containers.any(|it| entry::all(base).any(|entry| entry::is_about(entry, it)))
-                || !ready_to_start(context.facts, runtime).is_true
+                || !ready_to_start(context).is_true
         }
         // A late report must not take back the end of the sandbox.
         (Some(true), None) if is_final => previous.and_then(is_sandbox_ready) != Some(false),

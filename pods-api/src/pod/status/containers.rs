@@ -136,6 +136,8 @@ fn from_runtime(
     let is_running = state.running.is_some();
     let probes = probes::started_and_ready(context, spec, newest, &state);
     let granted = resources::granted(context, spec);
+    let has_user =
+        !context.follows_kubelet() || context.entries_of(spec.name).any(|entry| entry.user.is_some());
     v1::ContainerStatus {
         name: Some(spec.name.to_owned()),
         last_state: Some(v1::ContainerState { terminated: last_state, ..Default::default() }),
@@ -148,8 +150,8 @@ fn from_runtime(
         started: probes.is_started,
         resources: resources::effective(&granted, newest, is_running, last),
         allocated_resources: granted.allocated,
-        volume_mounts: convert::volume_mounts(spec, &newest.mounts, last),
-        user: newest.user.as_ref().map(convert::user),
+        volume_mounts: convert::volume_mounts(context, spec, &newest.mounts),
+        user: newest.user.as_ref().filter(|_| has_user).map(convert::user),
         allocated_resources_status: last
             .map_or_else(Vec::new, |last| last.allocated_resources_status.clone()),
         stop_signal: newest.stop_signal.as_deref().filter(|_| spec.has_stop_signal).map(str::to_owned),
@@ -212,7 +214,7 @@ fn not_created(context: &Context<'_>, spec: &SpecContainer<'_>) -> v1::Container
         state: Some(convert::waiting_state(reason, "")),
         image: convert::non_empty(spec.image),
         started: (spec.role != Role::Ephemeral).then_some(false),
-        volume_mounts: convert::volume_mounts(spec, &[], None),
+        volume_mounts: convert::volume_mounts(context, spec, &[]),
         ..Default::default()
     }
 }

@@ -4,7 +4,7 @@ use pods_api_proto::runtime::v1::LinuxContainerUser;
 
 use super::facts::SpecContainer;
 use super::view::{Container, ContainerMount, UnixNanos};
-use super::{Time, v1};
+use super::{Context, Time, v1};
 
 pub(super) const COMPLETED: &str = "Completed";
 const ERROR: &str = "Error";
@@ -100,15 +100,16 @@ pub(super) fn user(user: &LinuxContainerUser) -> v1::ContainerUser {
     v1::ContainerUser { linux: Some(linux) }
 }
 
-/// Returns the volume mounts that the last status shows, or else an entry for each volume mount of the spec. It shows
-/// whether a read-only mount includes the mounts below it.
+/// Returns the volume mounts that were reported or shown. Without a kubelet, makes an entry for each one of the spec, which
+/// shows whether a read-only mount includes the mounts below it.
 pub(super) fn volume_mounts(
+    context: &Context<'_>,
     container: &SpecContainer<'_>,
     mounts: &[ContainerMount],
-    last: Option<&v1::ContainerStatus>,
 ) -> Vec<v1::VolumeMountStatus> {
-    if let Some(last) = last.filter(|last| !last.volume_mounts.is_empty()) {
-        return last.volume_mounts.clone();
+    let known = context.entries_of(container.name).find(|entry| !entry.volume_mounts.is_empty());
+    if known.is_some() || context.follows_kubelet() {
+        return known.map_or_else(Vec::new, |entry| entry.volume_mounts.clone());
     }
     let status = |mount: &v1::VolumeMount| {
         let is_recursive =

@@ -45,6 +45,8 @@ pub(crate) struct PodEvidence<'a> {
     pub is_runtime_confirmed: bool,
     /// Whether the status [is disputed](StatusDecision::is_disputed) for longer than a report can be late.
     pub is_dispute_over: bool,
+    /// Whether the kubelet will report the pod, even if there is no `base` yet.
+    pub expects_report: bool,
     /// Whether an outage lasts, or has ended so recently that the kubelet may not have reported since.
     pub is_outage_recent: bool,
     /// The results of this server's own probes. `None` unless it probes the pod.
@@ -123,6 +125,7 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
         has_runtime: true,
         is_base_newer: received > Some(runtime.listed_at()),
         booted_at: facts.booted_at,
+        expects_report: evidence.expects_report,
         probe_results,
         ..unread
     });

@@ -17,8 +17,8 @@
 //! - Waiting reasons: the base, until a newer container has started; `ContainerCreating` or `PodInitializing`.
 //! - `lastState`: the runtime's second newest container; what was shown before.
 //! - The `message` of an exit: the base, if it is about this container; the kubelet's files; what was shown before.
-//! - Resources: the base, with the runtime's limits and CPU shares while the container runs; the spec.
-//! - `podIPs`: the newest sandbox, if it is ready; what was shown before. With `hostNetwork`: the base; the node's.
+//! - Resources: the base, with the runtime's limits and CPU shares while the container runs; without a kubelet, the spec.
+//! - `podIPs`: the newest sandbox, if it is ready and has any; what was shown before. With `hostNetwork`: the base; the node's.
 //! - `hostIPs`, `qosClass` and `startTime`: the base; the Node, the spec and the sandboxes.
 
 mod agreement;
@@ -94,6 +94,8 @@ pub(crate) struct StatusInputs<'a> {
     pub runtime_name: &'a str,
     /// The node's own addresses. Empty if no source reports them.
     pub node_addresses: &'a [IpAddr],
+    /// Whether the kubelet will report the pod, even if there is no `base` yet.
+    pub expects_report: bool,
     /// The results of this server's own probes. `None` unless it probes the pod.
     pub probe_results: Option<&'a [ProbeResult]>,
     /// When the node has booted, in seconds since the epoch. `None` without a runtime.
@@ -117,6 +119,7 @@ impl<'a> StatusInputs<'a> {
             has_runtime: false,
             runtime_name: "",
             node_addresses: &[],
+            expects_report: false,
             probe_results: None,
             booted_at: None,
             now: now.unix_seconds,
@@ -205,7 +208,7 @@ struct Context<'a> {
     facts: &'a PodFacts<'a>,
 }
 
-impl Context<'_> {
+impl<'a> Context<'a> {
     fn status(&self) -> v1::PodStatus {
         if let Some(base) = self.inputs.base.filter(|base| self.has_nothing_to_add(base)) {
             match self.inputs.previous.filter(|previous| is_behind(base, previous)) {
@@ -249,7 +252,7 @@ impl Context<'_> {
             let shown = self.inputs.previous.map_or("", |previous| previous.qos_class());
             status.qos_class = Some(if shown.is_empty() { qos::class(self.facts) } else { shown }.to_owned());
         }
-        if self.inputs.base.is_none() {
+        if !self.follows_kubelet() {
             let resources = pod_resources::pod_resources(self.facts);
             status.allocated_resources = resources.requests.clone();
             status.resources = Some(resources);
@@ -270,7 +273,20 @@ impl Context<'_> {
         !containers.iter().any(|container| container.differs_from_base)
             && shows_ips
             && conditions::shows_sandbox(self, base)
+            && !phase::is_withheld(self, base, containers)
             && (self.is_base_terminal() || !was_terminal)
+    }
+
+    /// Whether the fields that only some kubelets have must wait for this one's report. Otherwise they could vanish again.
+    fn follows_kubelet(&self) -> bool {
+        self.inputs.base.is_some() || self.inputs.expects_report
+    }
+
+    /// The kubelet's entry of a container, and then the one that was shown last.
+    fn entries_of(&self, name: &str) -> impl Iterator<Item = &'a v1::ContainerStatus> {
+        [self.inputs.base, self.inputs.previous]
+            .into_iter()
+            .filter_map(move |status| entry::find(status, name))
     }
 
     fn is_base_terminal(&self) -> bool {

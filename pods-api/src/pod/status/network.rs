@@ -11,7 +11,16 @@ pub(super) fn pod_ips(context: &Context<'_>) -> Option<Vec<IpAddr>> {
         return host_network_ips(context, &host_ips);
     }
     // Without an active sandbox the pod keeps its addresses: it has ended, or its next sandbox is being created.
-    context.inputs.runtime.active_sandbox().map(|active| one_per_family(&active.ips, host_ips.first()))
+    let active = context.inputs.runtime.active_sandbox()?;
+    if active.ips.is_empty() {
+        // That is no news, so it contradicts neither the kubelet nor what was shown.
+        return [context.inputs.base, context.inputs.previous]
+            .into_iter()
+            .flatten()
+            .map(ips_in)
+            .find(|ips| !ips.is_empty());
+    }
+    Some(one_per_family(&active.ips, host_ips.first()))
 }
 
 /// The addresses of a pod on the node's network: those of the node.

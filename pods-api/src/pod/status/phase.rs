@@ -27,8 +27,8 @@ pub(super) fn phase(context: &Context<'_>, containers: &[DerivedContainer<'_>]) 
     if is_terminal(computed) && !is_end_certain(context, containers, computed) {
         return if counts.has_failed_init && shown != RUNNING { PENDING } else { RUNNING };
     }
-    // A running pod becomes pending only if it starts over, as after a reboot of the node.
-    if computed == PENDING && shown == RUNNING && !counts.starts_over(context) {
+    // Only some kubelets make a pod pending when it starts over, as after a reboot. So that waits for the report.
+    if computed == PENDING && shown == RUNNING {
         return RUNNING;
     }
     // A pod that starts over does not run in the pause between two init containers.
@@ -38,6 +38,21 @@ pub(super) fn phase(context: &Context<'_>, containers: &[DerivedContainer<'_>]) 
         return PENDING;
     }
     computed
+}
+
+/// Whether the kubelet reports a pod as pending only because it withholds the final phase.
+///
+/// Until it has stopped the sandbox, it leaves the phase in the API server as it is. For a job that it has never seen
+/// running, that is `Pending`.
+pub(super) fn is_withheld(
+    context: &Context<'_>,
+    base: &v1::PodStatus,
+    containers: &[DerivedContainer<'_>],
+) -> bool {
+    base.phase() == PENDING
+        && context.inputs.origin != BaseOrigin::Kubelet
+        && context.inputs.previous.is_some_and(|previous| previous.phase() == RUNNING)
+        && ContainerCounts::new(context, containers).phase() != PENDING
 }
 
 /// Whether these containers give the pod a final phase.
@@ -223,12 +238,5 @@ impl ContainerCounts {
         } else {
             FAILED
         }
-    }
-
-    /// Whether the pod runs its init containers again: in a new sandbox, or after `RestartAllContainers`.
-    fn starts_over(&self, context: &Context<'_>) -> bool {
-        let sandbox = context.inputs.runtime.active_sandbox();
-        self.is_uninitialized()
-            && sandbox.is_some_and(|active| active.attempt > 0 || context.facts.can_restart_all())
     }
 }

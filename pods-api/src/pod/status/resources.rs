@@ -22,25 +22,16 @@ pub(super) struct Granted<'a> {
     pub(super) resources: Option<&'a v1::ResourceRequirements>,
 }
 
-/// Finds what the kubelet has granted. After a resize, the spec has only what the user wants. So the spec counts only
-/// until the kubelet has reported the container.
+/// Finds what the kubelet has granted. After a resize, the spec has only what the user wants, and a kubelet that cannot
+/// resize containers reports no resources at all. So the spec counts only without a kubelet.
 pub(super) fn granted<'a>(context: &Context<'a>, container: &SpecContainer<'a>) -> Granted<'a> {
-    if let Some(base) = context.inputs.base {
-        let shows_resources =
-            |entry: &&v1::ContainerStatus| entry.resources.is_some() || !entry.allocated_resources.is_empty();
-        // A kubelet that cannot resize containers reports them without resources.
-        let reported = entry::find(Some(base), container.name)
-            .filter(|entry| shows_resources(entry) || !entry.container_id().is_empty());
-        let shown = || entry::find(context.inputs.previous, container.name).filter(shows_resources);
-        if let Some(entry) = reported.or_else(shown) {
-            return Granted {
-                allocated: entry.allocated_resources.clone(),
-                resources: entry.resources.as_ref(),
-            };
-        }
-        if base.conditions.iter().any(|condition| condition.r#type() == "PodResizePending") {
-            return Granted::default();
-        }
+    if context.follows_kubelet() {
+        let mut entries = context.entries_of(container.name);
+        let entry = entries.find(|entry| entry.resources.is_some() || !entry.allocated_resources.is_empty());
+        return entry.map_or_else(Granted::default, |entry| Granted {
+            allocated: entry.allocated_resources.clone(),
+            resources: entry.resources.as_ref(),
+        });
     }
     let requests =
         container.resources.filter(|_| container.role != Role::Ephemeral).map(|it| it.requests.clone());

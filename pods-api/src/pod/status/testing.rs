@@ -79,6 +79,7 @@ impl Scene {
             has_runtime: true,
             runtime_name: "containerd",
             node_addresses: &self.node_addresses,
+            expects_report: false,
             probe_results: None,
             booted_at: None,
             now: NOW,

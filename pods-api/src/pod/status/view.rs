@@ -63,6 +63,16 @@ pub(crate) struct Sandbox {
     pub kubelet_identity: Option<Box<KubeletIdentity>>,
 }
 
+impl Sandbox {
+    /// Whether it is ready, but has no pod IP. cri-dockerd shows that while the CNI plugin sets it up or tears it down.
+    pub(crate) fn lacks_ips(&self) -> bool {
+        self.is_ready
+            && self.network == Some(SandboxNetwork::Pod)
+            && self.has_network_status
+            && self.ips.is_empty()
+    }
+}
+
 /// The state of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RunState {

@@ -45,6 +45,7 @@ fn decide_with(
         runtime: Some((&scene.runtime, facts)),
         is_runtime_confirmed: true,
         is_dispute_over: false,
+        expects_report: false,
         is_outage_recent: false,
         probe_results: None,
         node_addresses: &[],

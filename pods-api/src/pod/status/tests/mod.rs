@@ -9,6 +9,7 @@ mod fields;
 mod forgotten;
 mod messages;
 mod network;
+mod older_kubelets;
 mod overlay;
 mod phase;
 mod probes;

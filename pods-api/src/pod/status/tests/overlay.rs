@@ -210,7 +210,7 @@ fn newer_state_of_the_sandbox_changes_the_conditions() {
             (
                 "the sandbox has ended since",
                 scene(pod().regular("a"), sandbox_ended()).base(base()),
-                "False PodSandboxNotReady pod sandbox is not ready / a running a0 r0 ready started",
+                "False / a running a0 r0 ready started",
             ),
             (
                 "the kubelet has a container in a newer sandbox",

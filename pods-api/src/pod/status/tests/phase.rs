@@ -180,7 +180,7 @@ fn pod_is_pending_until_its_init_containers_have_succeeded() {
                         .ready("s1")
                         .running("i", "i1"),
                 )
-                .previous(status("Running").running("a", "a0")),
+                .previous(status("Pending").running("a", "a0")),
                 "Pending",
             ),
             (
@@ -194,7 +194,7 @@ fn pod_is_pending_until_its_init_containers_have_succeeded() {
                         .ready("s1")
                         .running("s", "x1"),
                 )
-                .previous(status("Running").running("a", "a0")),
+                .previous(status("Pending").running("a", "a0")),
                 "Pending",
             ),
         ],
@@ -322,12 +322,18 @@ fn pod_does_not_end_while_all_its_containers_restart() {
 }
 
 #[test]
-fn pod_is_pending_while_a_restart_of_all_containers_repeats_its_init_container() {
-    let phase =
-        |pod| scene(pod, view().ready("s").running("i", "i1")).previous(status("Running")).derive().phase;
+fn running_pod_that_starts_over_becomes_pending_only_by_the_kubelets_report() {
     let plain = || pod().init("i").regular("a");
-    assert_eq!(phase(plain().restarts_all_after(42)).unwrap(), "Pending");
-    assert_eq!(phase(plain()).unwrap(), "Running");
+    for (pod, runtime) in [(plain().restarts_all_after(42), view()), (plain(), view().stopped("old"))] {
+        let scene =
+            scene(pod, runtime.ready("s").ips(&["10.0.0.7"]).running("i", "i1")).previous(status("Running"));
+        assert_eq!(scene.derive().phase(), "Running");
+        for phase in ["Running", "Pending"] {
+            let report =
+                status(phase).waiting("a", "", "PodInitializing").running("i", "i1").started().of_init();
+            assert_eq!(scene.clone().newer_base(report.pod_ips(&["10.0.0.7"])).derive().phase(), phase);
+        }
+    }
 }
 
 #[test]

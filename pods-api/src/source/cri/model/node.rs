@@ -195,15 +195,20 @@ impl ModelNode {
         false
     }
 
-    /// Whether the kubelet's status has a final phase and a running container. Only its own socket shows such a status.
+    /// Whether the kubelet's status has a final phase although the pod has not stopped. Only its own socket shows that
+    /// phase, and the API server keeps the one that it has.
     fn is_report_early(&self) -> bool {
-        self.kubelet.is_final() && entries(&self.kubelet.status).any(v1::ContainerStatus::started)
+        self.kubelet.is_final()
+            && (self.runtime.has_sandbox() || entries(&self.kubelet.status).any(v1::ContainerStatus::started))
     }
 
     fn write_to_api_server(&mut self) {
-        if self.kubelet.status.phase.is_some() && !self.is_report_early() {
-            self.written = self.kubelet.status.clone();
-            self.api_server.report(Some(encode(&self.pod, &self.kubelet.status)));
+        if self.kubelet.status.phase.is_some() {
+            let before = std::mem::replace(&mut self.written, self.kubelet.status.clone());
+            if self.is_report_early() {
+                self.written.phase = before.phase.or(Some("Pending".into()));
+            }
+            self.api_server.report(Some(encode(&self.pod, &self.written)));
         }
     }
 

@@ -79,8 +79,8 @@ impl ReadPlan {
             let is_kept = |id: ContainerId| self.ids.contains(&id) && !changed.contains(&ChangedPart::Id(id));
             let ended = last.containers().iter().filter(|it| it.state == RunState::Exited);
             known.containers.extend(ended.filter(|it| is_kept(it.id.clone())).cloned());
-            // A sandbox can become ready without an event.
-            let ready = last.sandboxes().iter().filter(|it| it.is_ready);
+            // A sandbox can become ready, and get its pod IP, without an event.
+            let ready = last.sandboxes().iter().filter(|it| it.is_ready && !it.lacks_ips());
             known.sandboxes.extend(ready.filter(|it| is_kept(it.id.as_str().into())).cloned());
         }
         Some(known)

@@ -407,3 +407,13 @@ fn failing_pods_do_not_delay_others() {
     fixture.list(&pods, now + MS);
     assert_eq!(fixture.start_reads(), ["new"]);
 }
+
+#[test]
+fn ready_sandbox_is_read_until_it_has_a_pod_ip() {
+    let mut fixture = Fixture::new();
+    fixture.track("p", &view().ready("s").ips(&[]));
+    let (_, known) = fixture.wait(10 * MS).tracker.next_read().expect("no list shows the pod IP");
+    assert_eq!(known.unwrap().unread().sandboxes.len(), 1);
+    assert!(fixture.read("p", &view().ready("s"), fixture.now).is_some());
+    assert_eq!(fixture.tracker.next_due(), None);
+}

@@ -30,9 +30,11 @@ pub(super) struct TrackedPod {
     pub(super) needs_report: bool,
     /// The next delays, while reads fail.
     pub(super) failure_delays: Option<ExponentialBackoff>,
-    /// The next delays, while a container is unsettled: it has not started, or its state is unknown.
+    /// A container that has not started or whose state is unknown, or a ready sandbox without a pod IP.
+    unsettled: Option<ContainerId>,
+    /// The next delays, while that one is unsettled.
     unsettled_delays: Option<ExponentialBackoff>,
-    /// When the pod is read again because of an unsettled container.
+    /// When the pod is read again because of it.
     unsettled_retry: Option<Instant>,
 }
 
@@ -69,7 +71,7 @@ impl TrackedPod {
         next_delay(&mut self.failure_delays, FIRST_FAILURE_RETRY)
     }
 
-    /// Schedules another read if a container is unsettled. Returns `None` if one is scheduled already.
+    /// Schedules another read if a container or the sandbox is unsettled. Returns `None` if one is scheduled already.
     pub(super) fn schedule_unsettled_retry(
         &mut self,
         pod: &RuntimePod,
@@ -77,16 +79,19 @@ impl TrackedPod {
         now: Instant,
     ) -> Option<(Instant, ChangedPart)> {
         let is_unsettled = |state| matches!(state, RunState::Created | RunState::Unknown);
-        let Some(unsettled) = pod.containers().iter().find(|container| is_unsettled(container.state)) else {
+        let container = pod.containers().iter().find(|container| is_unsettled(container.state));
+        let sandbox = pod.active_sandbox().filter(|sandbox| sandbox.lacks_ips());
+        let unsettled = container.map(|it| it.id.clone()).or_else(|| Some(sandbox?.id.as_str().into()));
+        if std::mem::replace(&mut self.unsettled, unsettled.clone()) != unsettled {
             (self.unsettled_delays, self.unsettled_retry) = (None, None);
-            return None;
-        };
+        }
+        let unsettled = unsettled?;
         if self.unsettled_retry.is_some_and(|at| at > now) {
             return None;
         }
         let first = if has_events { FIRST_UNSETTLED_RETRY_WITH_EVENTS } else { FIRST_UNSETTLED_RETRY };
         let at = self.unsettled_retry.insert(now + next_delay(&mut self.unsettled_delays, first));
-        Some((*at, ChangedPart::Id(unsettled.id.clone())))
+        Some((*at, ChangedPart::Id(unsettled)))
     }
 }
 
