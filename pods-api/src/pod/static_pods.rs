@@ -24,13 +24,17 @@ use smallvec::SmallVec;
 
 use super::id::{Namespace, PodName, PodUid};
 use super::update::SourcePod;
+use crate::wire::PodView;
 use edit::{Edit, EditAge};
 use entry::{RuntimeEvidence, StaticPod};
 use removed::RemovedPods;
 
-/// The kubelet starts an edited pod only 10 to 15 seconds after it began to stop the old one, so an edited manifest
-/// waits this many times longer for its UID.
+/// The kubelet starts an edited pod up to 15 seconds after the old one has stopped. From then on, an edited manifest
+/// waits this many times longer for its UID than a new one.
 const EDITED_WAIT_FACTOR: u32 = 4;
+/// A provisional UID is for the CNI plugin, which needs the pod before it has a sandbox. A pod with `hostNetwork` has no
+/// plugin, and kubeadm writes such manifests before it starts the kubelet. So they wait this many times longer.
+const HOST_NETWORK_WAIT_FACTOR: u32 = 12;
 
 /// A namespace and a name.
 type StaticPodKey = (Namespace, PodName);
@@ -135,11 +139,13 @@ impl StaticPods {
         }
         let entry = self.pods.entry(key.clone()).or_default();
         if pod.is_uid_provisional {
-            let wait =
-                if entry.versions.is_empty() { self.uid_wait } else { self.uid_wait * EDITED_WAIT_FACTOR };
+            let awaits_sandbox = self.runtime != RuntimeEvidence::Missing
+                && PodView::parse(&pod.pod).is_ok_and(|pod| pod.host_network);
+            let factor = if entry.versions.is_empty() { 1 } else { EDITED_WAIT_FACTOR };
+            entry.uid_wait = self.uid_wait * if awaits_sandbox { HOST_NETWORK_WAIT_FACTOR } else { factor };
             let until = match self.first_set {
                 FirstSet::Waiting(until) => until,
-                FirstSet::Missing | FirstSet::Published => now + wait,
+                FirstSet::Missing | FirstSet::Published => now + entry.uid_wait,
             };
             self.waiting.insert(key.clone(), Some(until));
             if !entry.versions.is_empty() {
@@ -213,15 +219,15 @@ impl StaticPods {
     }
 
     fn end_waits(&mut self, now: Instant) {
-        let (pods, uid_wait) = (&self.pods, self.uid_wait);
-        let dirty = &mut self.dirty;
+        let (pods, dirty) = (&mut self.pods, &mut self.dirty);
         self.waiting.retain(|key, until| {
-            if until.is_none_or(|until| until > now) {
-                return true;
+            let (Some(until), Some(entry)) = (until, pods.get_mut(key)) else { return true };
+            // The kubelet starts the new version only after the old one has stopped, so the wait counts from then.
+            let runs_older_version = entry.runs_older_version();
+            if std::mem::replace(&mut entry.ran_older_version, runs_older_version) || runs_older_version {
+                *until = now + entry.uid_wait;
             }
-            // The kubelet starts the new version only after the old one has stopped.
-            if pods.get(key).is_some_and(StaticPod::runs_older_version) {
-                *until = Some(now + uid_wait);
+            if *until > now {
                 return true;
             }
             dirty.push(key.clone());
@@ -235,6 +241,9 @@ impl StaticPods {
         let (manifests, published) = (&self.manifests, &mut self.published);
         let is_stated_elsewhere = |uid: &PodUid| manifests.get(uid).is_some_and(|other| other != key);
         entry.drop_deleted_mirror();
+        if !self.has_kubelet_list {
+            entry.drop_superseded_listing();
+        }
         entry.update_kubelet_pod(self.has_kubelet_list, is_stated_elsewhere);
         if entry.has_kubelet_uid() {
             self.waiting.remove(key);

@@ -56,6 +56,10 @@ pub(super) struct StaticPod {
     pub(super) edit_age: EditAge,
     /// The longest grace period of the earlier versions of the manifest that the kubelet has run.
     pub(super) grace_period: Duration,
+    /// How long the manifest waits for the kubelet's UID.
+    pub(super) uid_wait: Duration,
+    /// The last result of [`StaticPod::runs_older_version`] during that wait.
+    pub(super) ran_older_version: bool,
     /// The UID of the published pod.
     pub(super) published: Option<PodUid>,
 }
@@ -137,6 +141,19 @@ impl StaticPod {
         let is_over = |mirror: &Mirror| mirror.is_deleted && !self.has_sandbox(&mirror.identity.uid);
         if self.mirror.as_ref().is_some_and(is_over) {
             self.mirror = None;
+        }
+    }
+
+    /// Drops what a disconnected kubelet has listed, once a pod that was first seen later has a ready sandbox. Another
+    /// version of the kubelet gives the same manifest another UID, and may have no Pods API.
+    pub(super) fn drop_superseded_listing(&mut self) {
+        let is_superseded = |Listed { identity, .. }: &Listed| {
+            let mut others =
+                self.sandboxes.iter().filter(|it| it.uid != identity.uid && it.rank.has_ready_sandbox);
+            others.any(|other| other.seen_at() > identity.seen_at())
+        };
+        if self.listed.as_ref().is_some_and(is_superseded) {
+            (self.listed, self.replaced) = (None, Vec::new());
         }
     }
 

@@ -101,6 +101,8 @@ impl StaticPods {
             if let Some(key) = self.sandboxes.remove(uid) {
                 if let Some(entry) = self.pods.get_mut(&key) {
                     entry.sandboxes.retain(|known| known.uid != *uid);
+                    // A disconnected kubelet would list the pod for ever.
+                    entry.listed.take_if(|listed| !self.has_kubelet_list && listed.pod.uid == *uid);
                 }
                 self.dirty.push(key);
             }

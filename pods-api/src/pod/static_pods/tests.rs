@@ -1,3 +1,5 @@
+mod upgrades;
+
 use std::collections::BTreeMap;
 
 use pods_api_proto::k8s::io::api::core::v1;

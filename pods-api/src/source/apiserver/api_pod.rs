@@ -97,8 +97,10 @@ impl ApiPod {
             // Deleting a mirror pod does not stop the static pod: the kubelet creates a new mirror pod.
             edit.uid(self.uid.as_str()).without_deletion().without_generation();
             edit.without_annotation(CONFIG_MIRROR).without_owners("Node");
-            // Mirror pods of the kubelet have this annotation. Other users can create mirror pods without it.
-            edit.annotation(CONFIG_SOURCE, "file");
+            // Mirror pods of the kubelet have `file` or `http` there. Other users can create mirror pods without it.
+            if !PodView::of_metadata(&self.pod).is_static() {
+                edit.annotation(CONFIG_SOURCE, "file");
+            }
         } else {
             kubelet_annotations::add(&mut edit, &self.pod);
         }
@@ -149,14 +151,14 @@ mod tests {
             "deletionTimestamp": "2026-01-02T03:04:05Z", "deletionGracePeriodSeconds": 30,
             "resourceVersion": "7", "ownerReferences": [{"kind": "Node", "name": "n"}],
             "annotations": {"kubernetes.io/config.mirror": "0123", "kubernetes.io/config.hash": "0123",
-                "kubernetes.io/config.source": "file", "kubernetes.io/config.seen": "then"}}}),
+                "kubernetes.io/config.source": "http", "kubernetes.io/config.seen": "then"}}}),
         );
         assert_eq!((pod.object.uid.as_str(), pod.uid.as_str(), pod.object.is_mirror), ("a-b", "0123", true));
         assert_eq!(
             pod_to_json(&pod.to_source_pod().pod).unwrap()["metadata"],
             json!({"name": "etcd-n", "namespace": "kube-system", "uid": "0123",
                 "annotations": {"kubernetes.io/config.hash": "0123",
-                    "kubernetes.io/config.source": "file", "kubernetes.io/config.seen": "then"}})
+                    "kubernetes.io/config.source": "http", "kubernetes.io/config.seen": "then"}})
         );
     }
 
