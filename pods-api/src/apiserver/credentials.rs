@@ -173,6 +173,11 @@ impl Credentials {
         self.configuration.server.to_string()
     }
 
+    /// A checksum of the CA certificates.
+    pub(crate) fn authorities(&self) -> u32 {
+        crc32fast::hash(self.configuration.trust.authorities().as_bytes())
+    }
+
     /// Describes the address of the API server, the chosen credentials and the rejected ones in one line.
     pub(crate) fn description(&self) -> String {
         let mut text = format!("{} with {}", self.address(), self.chosen.origin);

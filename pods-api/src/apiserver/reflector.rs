@@ -152,8 +152,12 @@ impl<T: Object> Reflector<T> {
         until
     }
 
-    /// Begins the next attempt with a list, because the owner has dropped its objects.
+    /// Continues with a list, because the owner has dropped its objects, or the cluster may be another one. Ends an open
+    /// watch.
     pub(crate) fn list_again(&mut self) {
+        if let State::Watching(..) = self.state {
+            self.state = State::Waiting(Instant::now());
+        }
         self.next_request = NextRequest::List(Freshness::Latest);
     }
 }

@@ -31,6 +31,8 @@ pub(super) struct ApiServerAccess {
     /// Drives the connection, so that the pods do not wait for the thread `http`. Without it, the first caller does.
     pub(super) runtime: OnceLock<Handle>,
     pub(super) address: ApiServerAddress,
+    /// See [`Credentials::authorities`]. It is written with each new client, and the source reads it.
+    pub(super) authorities: Arc<ArcCell<u32>>,
 }
 
 impl ApiServerAccess {
@@ -47,7 +49,13 @@ impl ApiServerAccess {
             }
             found => found.into(),
         };
-        Ok(Arc::new(Self { discovery, credentials, runtime: OnceLock::new(), address: Arc::default() }))
+        Ok(Arc::new(Self {
+            discovery,
+            credentials,
+            runtime: OnceLock::new(),
+            address: Arc::default(),
+            authorities: Arc::default(),
+        }))
     }
 
     /// The result of the last search.
@@ -104,6 +112,7 @@ impl ApiServerAccess {
         let credentials = found.as_mut().map_err(|error| error.to_string())?;
         let created = create(credentials);
         self.address.store(Arc::new(Some(credentials.address())));
+        self.authorities.store(Arc::new(credentials.authorities()));
         Ok(created?)
     }
 }

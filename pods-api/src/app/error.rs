@@ -59,6 +59,9 @@ pub(super) enum AppError {
     /// The server has assumed a wrong name for this node, and has saved the right one.
     #[error("the credentials belong to the node {0}; the next start uses this name")]
     OtherNodeName(NodeName),
+    /// Only a new start by systemd makes the directory of the kubelet's socket writable.
+    #[error("the kubelet's directory is new or was emptied; the next start serves the kubelet's socket path")]
+    NewKubeletDirectory,
     /// A flag cannot work in this process.
     #[error(transparent)]
     Config(ConfigError),

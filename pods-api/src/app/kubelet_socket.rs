@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use rustix::fs::{StatVfsMountFlags, statvfs};
 use tracing::{info, warn};
 
 use crate::net::transport::{Listener, ListenerConfig, OtherServer, Reactor, SocketOwner};
@@ -37,6 +38,8 @@ struct KubeletPath {
     state: PathState,
     /// The socket that was bound to the path at the last check.
     bound: Option<SocketFile>,
+    /// Whether the path was read-only when this process started.
+    was_read_only: bool,
 }
 
 /// The inode of a socket's file, and the time of its last change in seconds and nanoseconds.
@@ -98,6 +101,18 @@ impl KubeletSocket {
         }
     }
 
+    /// Whether the path cannot be served because it has become read-only.
+    ///
+    /// systemd makes only the socket's directory writable, with a mount at the start of the service. That mount is missing
+    /// after `kubeadm reset` has deleted the directory, and if the kubelet was installed later.
+    pub(super) fn has_become_read_only(&self) -> bool {
+        self.0.as_ref().map(lock).is_some_and(|path| {
+            matches!(path.state, PathState::Failed(_))
+                && !path.was_read_only
+                && is_read_only(&path.config.path)
+        })
+    }
+
     /// Which server has the path, for `/readyz`.
     pub(super) fn summary(&self) -> Option<String> {
         let path = lock(self.0.as_ref()?);
@@ -107,7 +122,15 @@ impl KubeletSocket {
 
 impl KubeletPath {
     fn new(config: ListenerConfig) -> Self {
-        Self { config, listener: None, blocked_at: None, state: PathState::Unchecked, bound: None }
+        let was_read_only = is_read_only(&config.path);
+        Self {
+            config,
+            listener: None,
+            was_read_only,
+            blocked_at: None,
+            state: PathState::Unchecked,
+            bound: None,
+        }
     }
 
     /// Returns the socket on which to accept connections, if it has changed.
@@ -207,6 +230,12 @@ fn bound_socket(path: &Path) -> Option<SocketFile> {
     let file = std::fs::symlink_metadata(path).ok()?;
     let error = UnixDatagram::unbound().ok()?.connect(path).err()?;
     (error.raw_os_error() == Some(libc::EPROTOTYPE)).then(|| (file.ino(), file.ctime(), file.ctime_nsec()))
+}
+
+/// Whether the socket's directory is on a read-only mount. If it is missing, the kubelet's directory counts.
+fn is_read_only(socket: &Path) -> bool {
+    let mount = socket.ancestors().skip(1).take(2).find_map(|directory| statvfs(directory).ok());
+    mount.is_some_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY))
 }
 
 /// `/var/lib/kubelet`: the directory above the one that the socket is in.

@@ -64,7 +64,7 @@ impl Server<'_> {
     }
 
     /// Reports when the server is ready, and checks sockets and threads. Returns after a stop signal, with a new server
-    /// that takes over, or with an error when a thread has panicked or the node's name was wrong.
+    /// that takes over, or with an error when a thread has panicked or systemd must start the server again.
     pub(super) async fn supervise(
         &mut self,
         mut signal: Pin<&mut impl Future<Output = ()>>,
@@ -112,6 +112,9 @@ impl Server<'_> {
                     }
                     if let Some(name) = corrected_name.get() {
                         return Err(AppError::OtherNodeName(name.clone()));
+                    }
+                    if clients.kubelet_socket.has_become_read_only() && super::health::is_service_of_systemd() {
+                        return Err(AppError::NewKubeletDirectory);
                     }
                     let panicked = pipeline.panicked_thread().or(clients.panicked_thread());
                     if let Some(thread) = panicked {

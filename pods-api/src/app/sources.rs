@@ -112,6 +112,7 @@ impl RunningSources {
                 served: store.snapshots(),
                 saved_pods,
                 facts: node.facts,
+                authorities: access.authorities.clone(),
                 undecodable,
                 ..ApiServerConfig::new(node.name.clone())
             };

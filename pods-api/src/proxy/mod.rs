@@ -126,8 +126,8 @@ impl AgentProxy {
                 () = self.api_server.run() => {}
                 () = self.follow_freshness() => {}
                 () = self.check_with_source() => {}
-                () = self.node.follow(&self.api_server) => {}
-                () = self.namespaces.follow(&self.api_server) => {}
+                () = self.node.follow(&self.api_server, self.facts.clone()) => {}
+                () = self.namespaces.follow(&self.api_server, self.facts.clone()) => {}
                 () = self.directory.keep_current(&self.api_server, &api) => {}
                 () = self.host_aliases.keep_checked(&api.service.store) => {}
             }
@@ -172,6 +172,10 @@ impl AgentProxy {
 }
 
 impl ServeAgents for AgentProxy {
+    fn facts(&self) -> watch::Receiver<ClusterFacts> {
+        self.facts.clone()
+    }
+
     fn node_name(&self) -> &NodeName {
         &self.node_name
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::answer::KubernetesApi;
@@ -15,7 +16,7 @@ use super::network::{BlockedSince, Identified};
 use super::status::KubernetesStatus;
 use super::tokens::ServiceAccountToken;
 use crate::access::Peer;
-use crate::pod::NodeName;
+use crate::pod::{ClusterFacts, NodeName};
 
 /// Answers one request of a known agent. The second argument is when the request has arrived.
 pub(crate) type AnswerAgent<'a> =
@@ -23,6 +24,9 @@ pub(crate) type AnswerAgent<'a> =
 
 /// Serves the agents of this node.
 pub(crate) trait ServeAgents: std::fmt::Debug + Send + Sync {
+    /// What the source knows about the cluster.
+    fn facts(&self) -> watch::Receiver<ClusterFacts>;
+
     fn node_name(&self) -> &NodeName;
 
     /// Whether this process is the standby, whose store has only the pods of its callers.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::sync::watch;
 
 use super::cached::{ObjectsByName, ObjectsState, by_name};
 use super::object::ClusterObject;
@@ -11,11 +12,15 @@ use crate::apiserver::{
     ApiServerError, Collection, Event, Health, HealthMonitor, MalformedResponse, Object, Reflector,
     ResourceVersion, RestartReason,
 };
-use crate::pod::Revision;
+use crate::pod::{ClusterFacts, ClusterIdentity, Revision};
 
 impl ObjectCache {
     /// Follows the API server from the first request on. Never returns.
-    pub(in crate::proxy) async fn follow(&self, api_server: &HealthMonitor) {
+    pub(in crate::proxy) async fn follow(
+        &self,
+        api_server: &HealthMonitor,
+        mut facts: watch::Receiver<ClusterFacts>,
+    ) {
         let mut cached = self.cached.subscribe();
         let _ = cached.wait_for(|cached| cached.state != ObjectsState::Unused).await;
         let selected = (self.kind == ObjectKind::Node).then(|| cached.borrow().node.clone());
@@ -24,8 +29,16 @@ impl ObjectCache {
         let mut reflector = Reflector::new(api_server.client.clone(), collection);
         // An API server that starts turns everyone away, so only a failure after a good health check counts.
         let mut was_ready = false;
+        let mut cluster = facts.borrow().identity.clone();
         loop {
-            let error = match reflector.next().await {
+            let next = tokio::select! {
+                next = reflector.next() => next,
+                () = async { while !ClusterIdentity::changed(&mut facts, &mut cluster).await {} } => {
+                    reflector.list_again();
+                    continue;
+                }
+            };
+            let error = match next {
                 Ok(event) => {
                     was_ready &= !matches!(event, Event::Watching);
                     self.apply(event);

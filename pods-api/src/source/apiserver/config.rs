@@ -18,6 +18,8 @@ pub(crate) struct ApiServerConfig {
     pub served: Arc<ArcCell<Snapshot>>,
     /// Where the source records the pods that it skips.
     pub undecodable: Arc<Undecodable>,
+    /// A checksum of the CA certificates of the last client.
+    pub authorities: Arc<ArcCell<u32>>,
     /// Where the source sends what it knows about the cluster.
     pub facts: watch::Sender<ClusterFacts>,
 }
@@ -30,6 +32,7 @@ impl ApiServerConfig {
             saved_pods: None,
             served: Arc::default(),
             undecodable: Arc::default(),
+            authorities: Arc::default(),
             facts: watch::Sender::default(),
         }
     }

@@ -12,7 +12,7 @@ use super::api_pod::{ApiPod, pods_of_node};
 use super::sent::SentApiPods;
 use super::{ApiServerConfig, ApiServerReport, node};
 use crate::apiserver::{ApiServerError, Connect, Event, Reflector, Requests, RestartReason};
-use crate::pod::{ArcCell, PodFeed, SourceId, Update};
+use crate::pod::{ArcCell, ClusterIdentity, PodFeed, SourceId, Update};
 use crate::state::SavedPods;
 
 /// How long the source waits for the first list before it sends the saved pods.
@@ -30,6 +30,8 @@ struct PodSource<S> {
     sent: SentApiPods,
     /// The addresses of the node that were sent last.
     addresses: Vec<IpAddr>,
+    /// Whether the last request for the Node has returned it.
+    has_node: bool,
 }
 
 /// Returns the report of a source, and the future that runs it. See [`spawn`](super::spawn).
@@ -41,8 +43,16 @@ pub(crate) fn follow(
     let (mut reflector, started) = (Reflector::new(connect, pods_of_node(&config)), Instant::now());
     let report = ApiServerReport::new(started.into());
     let (status, sent) = (Arc::new(ArcCell::new(report.clone())), SentApiPods::default());
-    let mut source =
-        PodSource { config, started, sink, status: status.clone(), report, sent, addresses: Vec::new() };
+    let mut source = PodSource {
+        config,
+        started,
+        sink,
+        status: status.clone(),
+        report,
+        sent,
+        addresses: Vec::new(),
+        has_node: false,
+    };
     source.send_feed(PodFeed::Connecting);
     (status, async move {
         loop {
@@ -69,8 +79,9 @@ impl<S: FnMut(Update)> PodSource<S> {
             let (count, version) = (self.sent.len(), event.version());
             let update = match event {
                 Event::Connected { requests, will_list } => {
-                    self.update_addresses(connection.insert(requests)).await?;
-                    will_list.then(|| self.config.undecodable.clear());
+                    let is_other_cluster = self.read_node(connection.insert(requests)).await?;
+                    is_other_cluster.then(|| reflector.list_again());
+                    (will_list || is_other_cluster).then(|| self.config.undecodable.clear());
                     continue;
                 }
                 Event::Listed(pods, _) => {
@@ -105,6 +116,14 @@ impl<S: FnMut(Update)> PodSource<S> {
             self.report.has_had_pods |= self.sent.len() > 0;
             self.report.last_response = Some(Instant::now().into());
             self.publish_report();
+            // A new cluster answers before the kubelet has registered its Node. The first pods come after that.
+            if let Some(requests) =
+                connection.as_ref().filter(|_| is_watching && !self.has_node && self.sent.len() > count)
+                && self.read_node(requests).await?
+            {
+                reflector.list_again();
+                is_watching = false;
+            }
         }
     }
 
@@ -136,13 +155,17 @@ impl<S: FnMut(Update)> PodSource<S> {
     }
 
     /// Gets the Node, which shows that the API server knows its name. Sends its addresses if they have changed.
-    async fn update_addresses(&mut self, api: &Requests) -> Result<(), ApiServerError> {
-        self.report.restriction = None;
+    /// Returns whether the cluster may be another one than before.
+    async fn read_node(&mut self, api: &Requests) -> Result<bool, ApiServerError> {
+        (self.report.restriction, self.has_node) = (None, false);
+        let known = self.config.facts.borrow().identity.clone();
+        let mut node_uid = known.as_ref().and_then(|known| known.node_uid.clone());
         let name = self.config.node_name.clone();
         // Pods were listed for this name before, so an empty list would not mean that it is wrong.
         let is_name_known = self.report.is_synced() || self.config.saved_pods.is_some();
         match self.wait_for(node::get(api, &name)).await {
             Ok((uid, addresses)) => {
+                (self.has_node, node_uid) = (true, uid.as_ref().map(ToString::to_string));
                 self.config.facts.send_modify(|facts| facts.node_uid = uid);
                 if addresses != self.addresses {
                     self.addresses.clone_from(&addresses);
@@ -155,6 +178,7 @@ impl<S: FnMut(Update)> PodSource<S> {
             }
             // The node existed before, so it was deleted. The list shows which of its pods remain.
             Err(ApiServerError::UnknownNode { .. }) if is_name_known => {
+                node_uid = Some(String::new());
                 self.report.restriction = Some(format!("the cluster no longer has the node {name}"));
             }
             // The pods do not depend on the addresses.
@@ -165,7 +189,13 @@ impl<S: FnMut(Update)> PodSource<S> {
             }
             Err(error) => return Err(error),
         }
-        Ok(())
+        let identity = ClusterIdentity { authorities: *self.config.authorities.load_full(), node_uid };
+        let is_other_cluster = known.is_some_and(|known| known.contradicts(&identity));
+        if is_other_cluster {
+            tracing::info!("the CA or the Node has changed, so this may be another cluster; listing again");
+        }
+        self.config.facts.send_if_modified(|facts| facts.identity.replace(identity) != facts.identity);
+        Ok(is_other_cluster)
     }
 
     /// Reports that the watch is open. Returns the update for the store.

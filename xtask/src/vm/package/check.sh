@@ -71,6 +71,15 @@ eventually fails test -e "/proc/$before"
 list
 [ "$(stored)" = 3 ]
 
+# The kubelet is installed after the service, and then `kubeadm reset` empties its directory.
+serves_kubelet_path() { pods-api get pods -A --socket /var/lib/kubelet/pods-api/pods-api.sock | grep web-vm; }
+mkdir /var/lib/kubelet
+eventually serves_kubelet_path
+rm -r /var/lib/kubelet/*
+eventually serves_kubelet_path
+fails in_service touch /var/lib/kubelet/file
+rm -r /var/lib/kubelet
+
 # With the unit of release 0.1.0, which cannot use them, systemd closes the sockets.
 sed -i /^FileDescriptorStoreMax/d /usr/lib/systemd/system/pods-api.service
 systemctl daemon-reload

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -125,7 +126,11 @@ impl NetworkAddress {
     async fn keep_authenticator_current(&self) {
         match self.tls_if_first() {
             Some(tls) => {
-                tokio::join!(tls.authenticator.keep_keys_current(), tls.authenticator.keep_rights_current());
+                let tokens = &tls.authenticator;
+                let cluster = OptionFuture::from(
+                    self.agents.as_ref().map(|agents| tokens.follow_cluster(agents.facts())),
+                );
+                tokio::join!(tokens.keep_keys_current(), tokens.keep_rights_current(), cluster);
             }
             None => std::future::pending().await,
         }

@@ -57,6 +57,13 @@ impl AcceptedTokens {
         self.tokens.store(Arc::new(tokens.unwrap_or_default()));
     }
 
+    /// Drops all tokens. Blocks while it writes the file.
+    pub(super) fn clear(&self) -> std::io::Result<()> {
+        let directory = lock(&self.state_directory);
+        self.tokens.store(Arc::default());
+        replace_file(&directory, FILE, |file| file.write_all(b"[]"))
+    }
+
     /// Whether the API server has accepted this token. It may have expired since then.
     pub(super) fn contains(&self, token: &str, pod: &PodUid) -> bool {
         self.tokens.load().contains(&AcceptedToken::new(token, pod))

@@ -19,6 +19,7 @@ use k8s_openapi::api::authorization::v1::{
 use kube_client::core::params::PostParams;
 use kube_client::{Api, Client};
 use ring::rand::{SecureRandom as _, SystemRandom};
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -27,13 +28,14 @@ use super::cluster_keys::{ClusterKeys, KeySet};
 use super::reviews::Reviews;
 use super::rights::{MissingRights, Right};
 use super::token::{ServiceAccountToken, TokenError, TokenOrigin, digest_of};
-use crate::pod::ArcCell;
+use crate::pod::{ArcCell, ClusterFacts, ClusterIdentity};
 use crate::state::{load_file, replace_file};
 use crate::util::causes::with_causes;
 use crate::util::lock;
 
 /// The files in the state directory.
 const KEYS: &str = "token-keys";
+const CLUSTER: &str = "token-cluster";
 const HOST_TOKEN: &str = "token";
 
 /// The shortest time between two requests for the keys.
@@ -142,6 +144,35 @@ impl Authenticator {
         loop {
             let is_current = self.refresh_keys().await;
             sleep(if is_current { KEYS_LIFETIME } else { KEYS_INTERVAL }).await;
+        }
+    }
+
+    /// Drops the keys and the accepted tokens whenever the node may have joined another cluster, also while no server
+    /// ran. Never returns.
+    pub(crate) async fn follow_cluster(&self, mut facts: watch::Receiver<ClusterFacts>) {
+        let mut cluster = load_file(&self.state_directory, CLUSTER, |text| serde_json::from_slice(&text));
+        loop {
+            let is_other = ClusterIdentity::changed(&mut facts, &mut cluster).await;
+            if is_other {
+                let mut requested = self.keys_requested.lock().await;
+                self.keys.store(Arc::default());
+                self.save_keys(ClusterKeys::default()).await;
+                *requested = None;
+            }
+            let (directory, accepted, cluster) =
+                (self.state_directory.clone(), self.accepted.clone(), cluster.clone());
+            let save = move || {
+                if is_other {
+                    accepted.clear()?;
+                }
+                replace_file(&directory, CLUSTER, |file| Ok(serde_json::to_writer(file, &cluster)?))
+            };
+            if let Ok(Err(error)) = spawn_blocking(save).await {
+                tracing::warn!(%error, "cannot save which cluster the keys of tokens belong to");
+            }
+            if is_other {
+                self.refresh_keys().await;
+            }
         }
     }
 

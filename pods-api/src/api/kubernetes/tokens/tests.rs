@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::testing::{AUDIENCE, ISSUER, TokenApiServer, TokenIssuer};
 use super::*;
+use crate::pod::{ClusterFacts, ClusterIdentity};
 
 const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -273,4 +274,34 @@ fn host_token_is_secret_and_stays_the_same() {
     assert!(!without_api_server(tempfile::tempdir().unwrap().path()).is_host_token(token));
     let mode = std::fs::metadata(directory.path().join("token")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
+}
+
+#[tokio::test]
+async fn tokens_of_the_cluster_before_a_reset_are_not_trusted_after_a_restart() {
+    let (issuer, directory) = (TokenIssuer::new("k1"), tempfile::tempdir().unwrap());
+    let server = TokenApiServer::start(&[&issuer]);
+    let tokens = [issuer.token("u-1"), TokenIssuer::new("k2").token("u-1")];
+    server.accept(&tokens[1], "u-1");
+    let first = authenticator(directory.path(), &server, Some(issuer.token("own")));
+    for token in &tokens {
+        verify(&first, token).await.unwrap();
+    }
+    // A release has not saved its cluster, so the first one counts as the same.
+    for (node_uid, is_trusted) in [("first", true), ("second", false)] {
+        let identity = Some(ClusterIdentity { authorities: 1, node_uid: Some(node_uid.into()) });
+        let (_source, facts) = tokio::sync::watch::channel(ClusterFacts { identity, ..Default::default() });
+        let (running, file) = (without_api_server(directory.path()), directory.path().join("token-cluster"));
+        let is_saved = move || std::fs::read_to_string(&file).is_ok_and(|text| text.contains(node_uid));
+        let saved =
+            tokio::task::spawn_blocking(|| crate::testing::eventually("the cluster is saved", is_saved));
+        tokio::select! {
+            () = running.follow_cluster(facts) => unreachable!(),
+            saved = saved => saved.unwrap(),
+        }
+        for authenticator in [running, without_api_server(directory.path())] {
+            for token in &tokens {
+                assert_eq!(verify(&authenticator, token).await.is_ok(), is_trusted, "{node_uid}");
+            }
+        }
+    }
 }
