@@ -8,6 +8,7 @@ use std::thread;
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
+use pods_api_testnode::programs::VERSION_VARIABLE;
 
 pub(crate) use self::quick::PACKAGES as QUICK_PACKAGES;
 use crate::containerd;
@@ -22,6 +23,9 @@ const WAITING_TESTS: usize = 2;
 /// Selects all test programs. Cargo leaves out `system` unless a command names it, and ignores the names beside
 /// `--tests`.
 const ALL_TESTS: [&str; 3] = ["--lib", "--bins", "--test=*"];
+
+/// Versions between the oldest and the newest one, whose kubelets have other rules and fields than both.
+const OTHER_KUBERNETES: [&str; 2] = ["1.31.4", "1.34.3"];
 
 /// The arguments of `cargo xtask test`.
 #[derive(Args)]
@@ -44,7 +48,7 @@ pub(crate) struct Arguments {
 enum Runtimes {
     /// The installed containerd, and 2.x on nodes with the newest Kubernetes.
     Installed,
-    /// Also containerd 1.7 and 2.x without a kubelet, and a node with CRI-O.
+    /// Also containerd 1.7 and 2.x without a kubelet, a node with CRI-O, and Kubernetes 1.31 and 1.34.
     All,
 }
 
@@ -105,6 +109,13 @@ pub(crate) fn run_with_other_runtimes() -> Result<()> {
     }
     if !status(system_tests("our_stream_contains_every_state").env("PODS_API_TEST_CRIO", "1"))?.success() {
         failed.push("CRI-O".to_owned());
+    }
+    for version in OTHER_KUBERNETES {
+        setup::install_kubernetes(version)?;
+        let mut tests = system_tests("pods_look_the_same_as_in_kubectl_on_the_oldest");
+        if !status(tests.env(VERSION_VARIABLE, version))?.success() {
+            failed.push(format!("Kubernetes {version}"));
+        }
     }
     ensure!(failed.is_empty(), "tests failed with {}", failed.join(" and "));
     Ok(())

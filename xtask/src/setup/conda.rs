@@ -11,10 +11,18 @@ use crate::shell::{has_program, in_root, run};
 
 /// Installs the oldest supported version of Kubernetes, and etcd. Building them would take another ten minutes.
 pub(super) fn install_oldest_kubernetes() -> Result<()> {
-    let packages =
-        ["server", "node", "client"].map(|part| format!("kubernetes-{part}={}", programs::OLDEST_VERSION));
-    install_programs(&packages, &programs::KUBERNETES, &programs::oldest_directory())?;
+    install_kubernetes(programs::OLDEST_VERSION)?;
     install_program(&format!("etcd={}", programs::OLDEST_ETCD_VERSION), &programs::oldest_etcd())
+}
+
+/// Installs a version of Kubernetes, unless the cache has it.
+pub(crate) fn install_kubernetes(version: &str) -> Result<()> {
+    let directory = programs::directory_of(version);
+    if programs::KUBERNETES.iter().all(|program| directory.join(program).is_file()) {
+        return Ok(());
+    }
+    let packages = ["server", "node", "client"].map(|part| format!("kubernetes-{part}={version}"));
+    install_programs(&packages, &programs::KUBERNETES, &directory)
 }
 
 pub(super) fn install_helm() -> Result<()> {

@@ -153,7 +153,8 @@ impl TestNode {
         if options.runtime == Runtime::Crio {
             node.link_all(&crio::directory())?;
             crio::configure(&node)?;
-        } else if options.version == Version::Newest {
+        } else if options.version == Version::Newest || std::env::var_os(programs::VERSION_VARIABLE).is_some()
+        {
             node.link_all(&programs::containerd_directory(programs::CONTAINERD_SUITE))?;
         }
         node.launch(Component::Etcd)?;

@@ -17,6 +17,8 @@ pub const VERSION: &str = "1.37.2";
 
 /// The oldest version of Kubernetes that pods-api supports. The README, docs/platforms.md and the chart name it, too.
 pub const OLDEST_VERSION: &str = "1.29.4";
+/// The variable that names a version for [`Version::Oldest`] to stand for. That node then has containerd 2.x.
+pub const VERSION_VARIABLE: &str = "PODS_API_TEST_KUBERNETES";
 /// The version of etcd for [`OLDEST_VERSION`].
 pub const OLDEST_ETCD_VERSION: &str = "3.4.16";
 /// The Debian release that has containerd 2.x.
@@ -62,12 +64,17 @@ pub fn clients_directory() -> PathBuf {
 
 /// The directory with the programs. [`build`] creates it.
 pub fn directory() -> PathBuf {
-    cache_directory().join("kubernetes").join(VERSION)
+    directory_of(VERSION)
+}
+
+/// The directory with the programs of a version of Kubernetes.
+pub fn directory_of(version: &str) -> PathBuf {
+    cache_directory().join("kubernetes").join(version)
 }
 
 /// The directory with the programs of [`OLDEST_VERSION`].
 pub fn oldest_directory() -> PathBuf {
-    cache_directory().join("kubernetes").join(OLDEST_VERSION)
+    directory_of(OLDEST_VERSION)
 }
 
 /// The path of etcd for [`OLDEST_VERSION`].
@@ -100,7 +107,10 @@ pub fn helm() -> PathBuf {
 pub(crate) fn install(bin: &Path, options: Options) -> Result<(), NodeError> {
     let (kubernetes, etcd) = match options.version {
         Version::Newest => (directory(), directory().join(ETCD)),
-        Version::Oldest => (oldest_directory(), oldest_etcd()),
+        Version::Oldest => (
+            directory_of(std::env::var(VERSION_VARIABLE).as_deref().unwrap_or(OLDEST_VERSION)),
+            oldest_etcd(),
+        ),
     };
     symlink(etcd, bin.join(ETCD)).map_err(NodeError::at("creating", &bin.join(ETCD)))?;
     for name in KUBERNETES.into_iter().filter(|name| *name != "kubectl") {

@@ -1,6 +1,8 @@
 //! Follows pods from their start to their end: pods-api shows the same as kubectl, and its watch reports each step in
 //! order.
 
+mod steps_back;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -112,6 +114,32 @@ spec:
   containers: [{name: main, image: localhost/test:1, command: [sh, -c, "trap '' TERM; while :; do sleep 1; done"]}]
 "#;
 
+/// Jobs that can end before the kubelet has seen them run, and a pod that will lose its sandbox.
+const BRIEF: &str = r#"
+apiVersion: batch/v1
+kind: Job
+metadata: {name: brief}
+spec:
+  completions: 6
+  parallelism: 2
+  template:
+    spec:
+      restartPolicy: Never
+      containers: [{name: main, image: localhost/test:1, command: [sleep, "0.1"], resources: {requests: {cpu: 10m}}}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: starts-over}
+spec:
+  initContainers: [{name: first, image: localhost/test:1, command: [sleep, "3"]}]
+  containers: [{name: main, image: localhost/test:1}]
+"#;
+
+/// A static pod that needs its whole grace period to stop, as the API server can in `kubeadm upgrade`.
+const SLOW: &str = "---
+{apiVersion: v1, kind: Pod, metadata: {name: slow}, spec: {terminationGracePeriodSeconds: 22,
+    containers: [{name: main, image: 'localhost/test:1', command: [sleep, '10000']}]}}";
+
 #[test]
 fn pods_look_the_same_as_in_kubectl_all_their_lives() {
     compare_lives(Version::Newest);
@@ -124,11 +152,14 @@ fn pods_look_the_same_as_in_kubectl_on_the_oldest_kubernetes() {
 
 fn compare_lives(version: Version) {
     let Some(served) = ServedNode::start(Options { version, ..Options::default() }) else { return };
+    let watches = steps_back::ComparedWatches::start(&served, version);
 
+    served.write_manifest("slow.yaml", SLOW);
     served.apply(CONTROLLERS);
     served.both_show("deployment created", "web-", &["1/1 Running"]);
     served.both_show("daemon set created", "agent-", &["1/1 Running"]);
     served.apply(UNUSUAL);
+    served.apply(BRIEF);
     served.kubectl(&["scale", "deployment/web", "--replicas=3"]);
     served.both_show("deployment scaled up", "web-", &["1/1 Running"; 3]);
     served.kubectl(&["scale", "deployment/web", "--replicas=1"]);
@@ -167,15 +198,22 @@ fn compare_lives(version: Version) {
     served.apply(STUBBORN);
     served.both_show("pod that ignores SIGTERM", "lingers", &["1/1 Running"]);
     served.both_show("pod that ignores SIGTERM", "forced", &["1/1 Running"]);
+    served.both_show("pod with an init container", "starts-over", &["1/1 Running"]);
     served.kubectl(&["delete", "pod/lingers", "--wait=false"]);
     served.both_show("pod in its grace period", "lingers", &["1/1 Terminating"]);
+    // Both happen during the grace periods.
+    served.write_manifest("slow.yaml", &SLOW.replace("10000", "20000"));
+    succeed(served.command("sh").args(["-c", "crictl stopp $(crictl pods --quiet --name starts-over)"]));
     for pod in ["pod/lingers", "pod/forced"] {
         served.kubectl(&["delete", pod, "--force", "--grace-period=0"]);
     }
     served.both_show("deletion forced in the grace period", "lingers", &[]);
     served.both_show("deletion forced", "forced", &[]);
+    served.both_show("short jobs", "brief-", &["0/1 Completed"; 6]);
+    served.both_show("sandbox replaced", "starts-over", &["1/1 Running"]);
+    served.both_show("manifest edited", "slow-", &["1/1 Running"]);
 
-    served.events.check(&BTreeMap::new());
+    served.events.check(&watches.check());
 }
 
 #[test]
