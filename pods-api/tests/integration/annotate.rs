@@ -1,4 +1,4 @@
-//! Tests of `annotate` as a filter in a pipe. They need root, because they move a process into a cgroup.
+//! Tests of `annotate` as a filter in a pipe. Some need root, because they move a process into a cgroup.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -60,6 +60,27 @@ fn each_line_is_printed_as_it_comes_also_while_the_server_restarts() {
     drop(output);
     writeln!(child.0.stdin.as_ref().unwrap(), "nobody reads this").unwrap();
     assert!(eventually("the end of annotate", TIMEOUT, || child.0.try_wait().unwrap()).success());
+}
+
+#[test]
+fn pod_that_was_deleted_before_the_start_is_found() {
+    let server = Setup::new().manifest(&file("web"), &pod("web", UID)).start();
+    server.remove_manifest(&file("web"));
+    eventually("the deletion", TIMEOUT, || (server.metric("pods_api_tombstones") == Some(1.0)).then_some(()));
+    assert_eq!(Filter::start(&server).added_to(UID), WEB);
+}
+
+#[test]
+fn table_without_its_heading_gets_one_note() {
+    let server = Setup::new().start();
+    for (heading, rows, notes) in
+        [("", 1, 1), ("", 300, 1), ("up 3 days\nUSER PID COMMAND\n", 300, 0), ("", 0, 0)]
+    {
+        let input = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&input, heading.to_owned() + &"root 1 init\n".repeat(rows)).unwrap();
+        let output = server.client_command(&["annotate"]).stdin(input.reopen().unwrap()).output().unwrap();
+        assert_eq!(stderr(&output).matches("--pid-column").count(), notes, "{heading:?} and {rows} rows");
+    }
 }
 
 #[test]

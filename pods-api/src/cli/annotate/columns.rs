@@ -3,15 +3,15 @@
 use std::num::NonZeroUsize;
 use std::ops::Range;
 
-/// The first of these that a heading has names the column.
+/// The first of these columns that has a number counts. The row of a thread can have `-` or 0 for its process.
 const PID_HEADINGS: [&str; 5] = ["PID", "TGID", "TID", "LWP", "SPID"];
 const CGROUP_HEADINGS: [&str; 4] = ["CGROUP_ID", "CGROUPID", "CGID", "CGROUP"];
 
 /// Reads one line after the other, and remembers the heading of the current table.
 #[derive(Debug, Default)]
 pub(super) struct Columns {
-    pid: Option<Column>,
-    cgroup_id: Option<Column>,
+    pid: Vec<Column>,
+    cgroup: Vec<Column>,
     /// Where the words of the last line are.
     words: Vec<Range<usize>>,
 }
@@ -22,12 +22,24 @@ enum Column {
     Named(usize),
     /// The word `index` of a heading with `count` words, and where it is in the line.
     Headed { index: usize, count: usize, place: Range<usize> },
+    /// A heading such as `PID/Program`, whose cells are like `7/sshd`.
+    BeforeSlash,
+}
+
+/// The PID in a column.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum ColumnPid {
+    /// The line is the row of this process.
+    Owner(u64),
+    /// The PID is in brackets, as in a log line that this process has written.
+    Writer(u64),
 }
 
 impl Columns {
     pub(super) fn new(pid: Option<NonZeroUsize>, cgroup_id: Option<NonZeroUsize>) -> Self {
-        let [pid, cgroup_id] = [pid, cgroup_id].map(|number| Some(Column::Named(number?.get() - 1)));
-        Self { pid, cgroup_id, words: Vec::new() }
+        let [pid, cgroup] =
+            [pid, cgroup_id].map(|number| number.iter().map(|it| Column::Named(it.get() - 1)).collect());
+        Self { pid, cgroup, words: Vec::new() }
     }
 
     /// Splits the next line into words. Returns whether it is the heading of a table with keys. An empty line ends a table.
@@ -44,17 +56,22 @@ impl Columns {
         if words().any(|word| number(word).is_some()) {
             return false;
         }
-        let headed = |headings: &[&str]| {
-            let index =
-                headings.iter().find_map(|heading| words().position(|word| word == heading.as_bytes()))?;
-            Some(Column::Headed { index, count: self.words.len(), place: self.words[index].clone() })
+        let column = |heading: &&str| {
+            words().enumerate().find_map(|(index, word)| match word.strip_prefix(heading.as_bytes())? {
+                [] => {
+                    Some(Column::Headed { index, count: self.words.len(), place: self.words[index].clone() })
+                }
+                [b'/', ..] => Some(Column::BeforeSlash),
+                _ => None,
+            })
         };
-        let found = [headed(&PID_HEADINGS), headed(&CGROUP_HEADINGS)];
+        let found: [Vec<_>; 2] =
+            [&PID_HEADINGS[..], &CGROUP_HEADINGS].map(|it| it.iter().filter_map(column).collect());
         let is_prose = 2 * words().filter(|word| word[0].is_ascii_lowercase()).count() > self.words.len();
-        let is_heading = found.iter().any(Option::is_some) && !is_prose;
+        let is_heading = found.iter().any(|columns| !columns.is_empty()) && !is_prose;
         if is_heading || self.words.is_empty() {
-            for (column, found) in [&mut self.pid, &mut self.cgroup_id].into_iter().zip(found) {
-                if !matches!(column, Some(Column::Named(_))) {
+            for (column, found) in [&mut self.pid, &mut self.cgroup].into_iter().zip(found) {
+                if !matches!(column[..], [Column::Named(_)]) {
                     *column = found;
                 }
             }
@@ -63,17 +80,33 @@ impl Columns {
     }
 
     /// Returns the PID of the line that was read last.
-    pub(super) fn pid(&self, line: &[u8]) -> Option<u64> {
-        self.value(self.pid.as_ref()?, line)
+    pub(super) fn pid(&self, line: &[u8]) -> Option<ColumnPid> {
+        self.pid.iter().find_map(|column| {
+            let pid = self.value(column, line).filter(|pid| *pid > 0)?;
+            let is_in_brackets =
+                matches!(column, Column::Named(index) if self.word(*index, line).and_then(number).is_none());
+            Some(if is_in_brackets { ColumnPid::Writer(pid) } else { ColumnPid::Owner(pid) })
+        })
     }
 
     /// Returns the cgroup ID of the line that was read last.
     pub(super) fn cgroup_id(&self, line: &[u8]) -> Option<u64> {
-        self.value(self.cgroup_id.as_ref()?, line)
+        self.value(self.cgroup.first()?, line)
+    }
+
+    /// Returns the cell under a heading for cgroups, which can also be a path.
+    pub(super) fn cgroup_cell<'a>(&self, line: &'a [u8]) -> Option<&'a [u8]> {
+        let Column::Headed { index, count, place } = self.cgroup.first()? else { return None };
+        let aligned = self.words.iter().position(|word| word.start == place.start);
+        self.word(if self.words.len() == *count { *index } else { aligned? }, line)
+    }
+
+    pub(super) fn word<'a>(&self, index: usize, line: &'a [u8]) -> Option<&'a [u8]> {
+        Some(&line[self.words.get(index)?.clone()])
     }
 
     fn value(&self, column: &Column, line: &[u8]) -> Option<u64> {
-        let word = |index: usize| Some(&line[self.words.get(index)?.clone()]);
+        let word = |index| self.word(index, line);
         match column {
             // Accepts a number in brackets, as in `sshd[7]:` and `@calls[7, read]:`.
             Column::Named(index) => {
@@ -81,6 +114,10 @@ impl Columns {
                 let punctuation = inner.iter().rev().take_while(|byte| b"]):,".contains(byte)).count();
                 number(&inner[..inner.len() - punctuation])
             }
+            Column::BeforeSlash => self.words.iter().find_map(|place| {
+                let word = &line[place.clone()];
+                number(&word[..memchr::memchr(b'/', word)?])
+            }),
             // A cell with spaces shifts the later words. Then the alignment with the heading decides.
             Column::Headed { index, count, place } => {
                 let others = self.words.iter().filter(|_| self.words.len() != *count);

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::columns::{Columns, number};
+use super::columns::{ColumnPid, Columns, number};
 use crate::cli::lookup_key::{ID_CHARS, MAX_PID, OOM_VICTIM, SHORTEST_ID};
 use crate::source::kernel::is_uid;
 
@@ -38,13 +38,22 @@ impl LineKeys {
         self.lasting.clear();
         self.reused.clear();
         self.lasting.extend(columns.cgroup_id(line).and_then(cgroup_id));
-        let has_cgroup_path = self.find_words(line);
+        let column_pid = columns.pid(line);
+        let has_cgroup_path = if let Some(ColumnPid::Owner(_)) = column_pid {
+            // A process can name any pod in its arguments and files. Only its cgroup, and a container ID that begins the
+            // row, are about the process itself.
+            let id = columns.word(0, line).filter(|word| word.len() == ID_CHARS);
+            self.lasting.extend(id.and_then(|id| identifier(id, id)).map(|(key, _)| key));
+            self.find_words(columns.cgroup_cell(line).unwrap_or_default());
+            false
+        } else {
+            self.find_words(line)
+        };
         let is_cgroup = |key: &LineKey| matches!(key, LineKey::PodCgroup(_) | LineKey::CgroupId(_));
         if has_cgroup_path || self.lasting.iter().any(is_cgroup) {
             // The line may be old, and its PID or IP may belong to another pod by now.
             self.reused.clear();
-        } else if let Some(number) = columns.pid(line) {
-            // A command's arguments can look like any key, so these do not hide the PID of the row.
+        } else if let Some(ColumnPid::Owner(number) | ColumnPid::Writer(number)) = column_pid {
             self.reused.clear();
             self.reused.extend(pid(number));
         } else if self.lasting.iter().any(is_complete) {
@@ -52,6 +61,14 @@ impl LineKeys {
         } else if self.reused.is_empty() && line.iter().any(|byte| b".:".contains(byte)) {
             self.reused.extend(addresses(line).map(LineKey::Ip).take(MAX_KEYS));
         }
+    }
+
+    /// Whether the line has a PID or a cgroup ID. Only then is a line without a pod one of the host.
+    pub(super) fn identifies_process(&self) -> bool {
+        self.lasting
+            .iter()
+            .chain(&self.reused)
+            .any(|key| matches!(key, LineKey::Pid(_) | LineKey::CgroupId(_)))
     }
 
     /// Finds UIDs, container IDs and numbers with a name. Returns whether the line has the path of a cgroup.
@@ -120,7 +137,7 @@ fn is_complete(key: &LineKey) -> bool {
 }
 
 fn pid(number: u64) -> Option<LineKey> {
-    u32::try_from(number).ok().filter(|pid| *pid <= MAX_PID.cast_unsigned()).map(LineKey::Pid)
+    u32::try_from(number).ok().filter(|pid| (1..=MAX_PID.cast_unsigned()).contains(pid)).map(LineKey::Pid)
 }
 
 fn cgroup_id(number: u64) -> Option<LineKey> {

@@ -5,6 +5,7 @@
 
 mod columns;
 mod keys;
+mod misses;
 mod names;
 #[cfg(test)]
 mod tests;
@@ -19,14 +20,21 @@ use self::columns::Columns;
 use self::keys::LineKeys;
 use self::names::PodNames;
 use super::error::ClientError;
+use super::output::print_note;
 use super::{ServerAddress, exit_code, in_runtime};
 
 /// Keys are searched in this much of a line. The rest of a longer line is copied without being held in memory.
 const SEARCHED_BYTES: usize = 64 << 10;
 
+/// An input can be endless, so [`NO_KEYS`] is printed after this many lines without a pod, if not at its end.
+const MAX_BARE_LINES: usize = 100;
+const NO_KEYS: &str = "found no PID or cgroup ID in the input, so a line without a pod can still belong to one; for a table, \
+                       keep its heading and filter afterwards, or give --pid-column";
+
 const EXAMPLES: &str = "\
 These keys are found anywhere in a line: a pod UID, a container ID, a cgroup path and a pod IP. A number is a key
-after pid= or cgroup=, under the heading PID or CGROUP_ID, and in a column that you name.
+after pid= or cgroup=, under the heading PID or CGROUP_ID, and in a column that you name. In a
+table, the PID decides.
 
 Examples:
   ps -eo pid,pcpu,comm | pods-api annotate
@@ -70,6 +78,8 @@ async fn annotate(
     let mut input = BufReader::with_capacity(SEARCHED_BYTES, input);
     let mut output = BufWriter::with_capacity(SEARCHED_BYTES, output);
     let (mut line, mut keys, mut added) = (Vec::new(), LineKeys::default(), String::new());
+    // `None` once the note is needless or printed.
+    let mut bare_lines = Some(0);
     while read_part(&mut input, &mut line, &mut output)? {
         added.clear();
         if columns.read(&line) {
@@ -86,6 +96,12 @@ async fn annotate(
                 }
             }
         }
+        let is_bare = added.is_empty() && !line.trim_ascii().is_empty();
+        bare_lines =
+            bare_lines.filter(|_| !keys.identifies_process()).map(|count| count + usize::from(is_bare));
+        if bare_lines.take_if(|count| *count == MAX_BARE_LINES).is_some() {
+            print_note(NO_KEYS)?;
+        }
         while line.len() == SEARCHED_BYTES && !line.ends_with(b"\n") {
             // The last byte stays, because it can be the first half of a CRLF.
             output.write_all(&line[..SEARCHED_BYTES - 1])?;
@@ -99,7 +115,8 @@ async fn annotate(
             .try_for_each(|part| output.write_all(part))?;
         line.clear();
     }
-    Ok(output.flush()?)
+    output.flush()?;
+    if bare_lines > Some(0) { print_note(NO_KEYS) } else { Ok(()) }
 }
 
 /// Appends to `line` until the line ends or has [`SEARCHED_BYTES`]. Returns `false` at the end of the input.

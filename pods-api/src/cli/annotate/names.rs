@@ -8,6 +8,7 @@ use pods_api_client::{Cache, Client, ContainerCache, ContainerMatch, Key, Match,
 use tokio::time::timeout;
 
 use super::keys::{LineKey, LineKeys};
+use super::misses::Misses;
 use crate::access::{Grant, Operation};
 use crate::cli::ServerAddress;
 use crate::cli::connect::{connect_to_pods_api, wait_until_ready};
@@ -46,6 +47,9 @@ pub(super) struct PodNames {
     grant: Grant,
     answers: HashMap<LineKey, Option<Found>>,
     answers_expire: Instant,
+    misses: Misses,
+    /// Whether a note has said that [`Misses`] had no time for a lookup.
+    has_skipped: bool,
     /// When the next lookup may be made. `None` while the server answers.
     retry: Option<Instant>,
 }
@@ -92,8 +96,18 @@ impl PodNames {
             client,
             answers: HashMap::new(),
             answers_expire: Instant::now(),
+            misses: Misses::default(),
+            has_skipped: false,
             retry: None,
         }
+    }
+
+    /// Sets the answers to the lookups of these PIDs.
+    #[cfg(test)]
+    pub(super) fn with_processes(mut self, processes: impl Iterator<Item = (u32, Match)>) -> Self {
+        self.answers.extend(processes.map(|(pid, found)| (LineKey::Pid(pid), Some(found.into()))));
+        self.answers_expire += Duration::from_secs(3_600);
+        self
     }
 
     /// Appends a tab and `NAMESPACE/POD/CONTAINER` to the empty `text`, if a key has a pod.
@@ -126,13 +140,9 @@ impl PodNames {
     }
 
     async fn find(&mut self, key: &LineKey) -> Option<Found> {
-        match (key, &self.pods, &self.containers) {
-            (LineKey::Uid(uid), Some(pods), _) => pods.by_uid(uid).map(Found::from),
+        let cached = match (key, &self.pods, &self.containers) {
+            (LineKey::Uid(uid) | LineKey::PodCgroup(uid), Some(pods), _) => pods.by_uid(uid).map(Found::from),
             (LineKey::Ip(ip), Some(pods), _) => pods.by_ip(*ip).map(Found::from),
-            // The server also knows the pods that were deleted in the minute before this command started.
-            (LineKey::PodCgroup(uid), Some(pods), _) if pods.by_uid(uid).is_some() => {
-                pods.by_uid(uid).map(Found::from)
-            }
             (LineKey::ContainerId(id), Some(pods), containers) => {
                 let streamed = containers.as_ref().and_then(|containers| containers.by_id(id));
                 streamed.map(Found::from).or_else(|| pods.by_container_id(id).map(Found::from))
@@ -140,13 +150,37 @@ impl PodNames {
             (LineKey::CgroupId(id), _, Some(containers)) if self.client.is_none() => {
                 containers.by_cgroup_id(*id).map(Found::from)
             }
-            (LineKey::CgroupId(id), _, Some(containers)) => match containers.resolve(*id).await {
-                Ok(found) => found.map(Found::from),
-                Err(pods_api_client::Error::UnknownCgroup) => None,
-                Err(error) => self.note_failure(&error, Duration::ZERO),
-            },
-            _ => self.ask(key).await,
+            (LineKey::CgroupId(id), _, Some(containers)) => {
+                return match containers.resolve(*id).await {
+                    Ok(found) => found.map(Found::from),
+                    Err(pods_api_client::Error::UnknownCgroup) => None,
+                    Err(error) => self.note_failure(&error, Duration::ZERO),
+                };
+            }
+            _ => return self.ask(key).await,
+        };
+        if cached.is_some() || self.client.is_none() || self.misses.contains(key) {
+            return cached;
         }
+        self.ask_within_budget(key).await
+    }
+
+    async fn ask_within_budget(&mut self, key: &LineKey) -> Option<Found> {
+        let start = Instant::now();
+        if !self.misses.has_time_for(key, start) {
+            if !std::mem::replace(&mut self.has_skipped, true) {
+                let _ = print_note(
+                    "the input has too many unknown IDs to look up all, so lines about removed containers and deleted pods \
+                     can lack their pod; filter it first",
+                );
+            }
+            return self.answers.get(key)?.clone();
+        }
+        let found = self.ask(key).await;
+        if found.is_none() && self.retry.is_none() {
+            self.misses.insert(key, start, start.elapsed());
+        }
+        found
     }
 
     async fn ask(&mut self, key: &LineKey) -> Option<Found> {
@@ -159,7 +193,6 @@ impl PodNames {
             return answer.clone();
         }
         let request = match key {
-            LineKey::Pid(0) => return None,
             // The server would refuse these, which raises an alert.
             LineKey::ContainerId(_) if self.grant.require_container_ids().is_err() => return None,
             LineKey::Ip(_) if self.grant.require_visible(["status.podIPs"]).is_err() => return None,

@@ -78,6 +78,32 @@ async fn each_kind_of_key_names_its_pod_and_a_lasting_one_wins() {
     }
 }
 
+/// The file begins with the name, UID, container ID, pod IP and PIDs of two pods of a real node. `shipper` reads the log of
+/// `web` and connects to it. Then comes the output of each tool, with the right pod after a tab.
+#[tokio::test]
+async fn recorded_output_of_real_tools_gets_the_pod_that_owns_each_row() {
+    let mut sections = include_str!("recorded.txt").split("\n$ ");
+    let facts: Vec<Vec<_>> = sections.next().unwrap().lines().map(|line| line.split(' ').collect()).collect();
+    let (pods, _writer) = fake::cache(facts.iter().map(|it| {
+        PodBuilder::new("default", it[0])
+            .uid(it[1])
+            .container("main", it[2])
+            .ip(it[3].parse().unwrap())
+            .build()
+    }));
+    for (tool, expected) in sections.map(|section| section.split_once('\n').unwrap()) {
+        let processes = facts.iter().flat_map(|it| {
+            it[4..].iter().map(|pid| (pid.parse().unwrap(), pods.by_container_id(it[2]).unwrap()))
+        });
+        let names = PodNames::new(Some(pods.clone()), None, None).with_processes(processes);
+        let input: String =
+            expected.lines().flat_map(|line| [line.split('\t').next().unwrap(), "\n"]).collect();
+        let mut output = Vec::new();
+        annotate(input.as_bytes(), &mut output, Columns::default(), names).await.unwrap();
+        assert_eq!(String::from_utf8(output).unwrap(), expected, "{tool}");
+    }
+}
+
 #[tokio::test]
 async fn no_byte_is_lost_or_changed() {
     let long =
@@ -125,6 +151,7 @@ fn number_is_a_key_only_under_a_heading_or_after_its_name() {
         ("PID\tCOMM\n14\tcat 1 2\nLost 3 events", "-,14,"),
         ("PID CGROUP_ID\n15 71", "-,c71"),
         ("PID CMD\n16 app --token 7c0f6a52-0000-4000-8000-00000000c00f", "-,16"),
+        ("TGID TID\n22 0\n0 23\n- 24\n0 0\npid=0", "-,22,23,24,,"),
         ("could not find the PID\n1 2 3 4 5", ","),
         ("CPU: 1 PID: 17\n[  pid  ]   uid\n[  18]   0", ",,"),
         (r#"ESTAB 0 0 10.0.0.7:80 users:(("a",pid=19,fd=3),("a",pid=20,fd=3)) ppid=1"#, "19+20"),
