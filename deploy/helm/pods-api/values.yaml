@@ -153,6 +153,8 @@ guard:
   # The default is `resources`.
   resources: {}
 
+# A RuntimeClass with runc or crun. Set it if the default handler is gVisor or Kata, from which no socket reaches the node.
+runtimeClassName: ""
 priorityClassName: system-node-critical
 # Creates the ResourceQuota that GKE requires for this priority class outside of kube-system. By default, the chart
 # creates it there. Set true if Helm does not know the cluster's version, as with `helm template`.

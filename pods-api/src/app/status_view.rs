@@ -174,8 +174,8 @@ impl StatusView {
             let mut detail = report.summary(now);
             if lacks_pods {
                 detail += "\n    it has none of the pods that the kubelet reports as running, so their status is the \
-                           kubelet's: give the socket of the kubelet's runtime with --cri-socket; if pods-api runs in \
-                           a container, mount the socket's directory";
+                           kubelet's: give the socket of the kubelet's runtime with ";
+                detail += crate::source::cri::socket_setting();
             }
             checks.push(source(SourceId::Cri, report.is_answering() && !lacks_pods, detail));
         }

@@ -149,6 +149,8 @@ fn values_reach_the_pod() {
         "runtime": {"socket": "/run/cri-dockerd.sock"},
         "kubelet": {"rootDirectory": "/data/kubelet/", "manifestsDirectory": "/data/static: pods"},
         "terminationMessages": {"enabled": true},
+        "outageProbes": {"enabled": false},
+        "runtimeClassName": "runc",
         "apiServer": {"host": "api.example"},
         "seLinux": {"type": ""},
         "metrics": {"port": 9000},
@@ -179,6 +181,7 @@ fn values_reach_the_pod() {
         ("PODS_API_MANIFESTS", "/data/static: pods"),
         ("PODS_API_ADMIN", "127.0.0.1:9000"),
         ("PODS_API_WORKERS", "1"),
+        ("PODS_API_OUTAGE_PROBES", "off"),
         ("KUBERNETES_SERVICE_HOST", "api.example"),
         ("KUBERNETES_SERVICE_PORT", "6443"),
     ] {
@@ -196,6 +199,7 @@ fn values_reach_the_pod() {
         assert_eq!(named(&container["volumeMounts"], name)["mountPath"], in_pod, "{name}");
     }
     assert_eq!(*named(&template["spec"]["volumes"], "containerd"), Value::Null);
+    assert_eq!(template["spec"]["runtimeClassName"], "runc");
     assert_eq!(template["spec"]["imagePullSecrets"], values["imagePullSecrets"]);
     assert_eq!(template["spec"]["nodeSelector"], json!({"kubernetes.io/os": "linux", "pool": "a"}));
     assert_eq!(

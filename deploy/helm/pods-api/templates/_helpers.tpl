@@ -63,7 +63,7 @@ pods-api/endpoint: "true"
 
 {{- /* The fields of a pod that decide where it runs. */}}
 {{- define "pods-api.placement" -}}
-{{- range $key := list "priorityClassName" "nodeSelector" "affinity" "tolerations" "imagePullSecrets" }}
+{{- range $key := list "priorityClassName" "runtimeClassName" "nodeSelector" "affinity" "tolerations" "imagePullSecrets" }}
 {{- with get $.Values $key }}
 {{ dict $key . | toYaml }}
 {{- end }}

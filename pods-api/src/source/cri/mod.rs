@@ -15,6 +15,7 @@ mod report;
 mod session;
 mod source;
 
+pub(crate) use client::socket_setting;
 pub use client::{RuntimeVersion, default_sockets};
 pub use events::EventSource;
 pub use hints::RuntimeHints;

@@ -142,6 +142,13 @@ fn pod_that_cannot_be_decoded_is_counted_and_shown() {
 }
 
 #[test]
+fn server_in_a_pod_names_the_charts_value_for_a_missing_runtime() {
+    let setup = Setup::new().within(&["env", "KUBERNETES_SERVICE_HOST=127.0.0.1"]);
+    let server = setup.argument("--cri-socket=/nonexistent/cri.sock").listen();
+    server.wait_for_report("the chart's runtime.socket, such as /run/cri-dockerd.sock");
+}
+
+#[test]
 fn runtime_without_the_kubelets_pods_changes_no_status_and_is_shown() {
     let directory = tempfile::tempdir().unwrap();
     let node = FakeNode::start(directory.path(), vec![ready_pod("failed")], |_| {});

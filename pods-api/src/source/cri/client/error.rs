@@ -14,9 +14,9 @@ use super::denial::SocketDenial;
 pub(crate) enum CriError {
     /// None of the sockets exists.
     #[error(
-        "no container runtime found, there is no {}: start the runtime, or give its socket with --cri-socket PATH, or \
-         --cri-socket none on a machine without one; if pods-api runs in a container, mount the socket's directory",
-        list(sockets)
+        "no container runtime found, there is no {}: start the runtime, or give its socket with {}",
+        list(sockets),
+        socket_setting()
     )]
     NoSocket { sockets: Vec<PathBuf> },
     /// The runtime has answered before, and has removed its socket.
@@ -28,15 +28,17 @@ pub(crate) enum CriError {
     /// The socket exists, but no process listens on it.
     #[error(
         "the container runtime is down, {} refuses connections: start the runtime, or give the socket of another one \
-         with --cri-socket",
-        socket.display()
+         with {}",
+        socket.display(),
+        socket_setting()
     )]
     Down { socket: PathBuf },
     /// The server on the socket does not offer CRI.
     #[error(
-        "{} answers, but not to CRI ({reason}): give the socket of the node's container runtime with --cri-socket; if \
+        "{} answers, but not to CRI ({reason}): give the socket of the node's container runtime with {}; if \
          this is the node's containerd, remove \"cri\" from disabled_plugins in its config.toml and restart it",
-        socket.display()
+        socket.display(),
+        socket_setting()
     )]
     NoCri { socket: PathBuf, reason: String },
     /// Connecting failed for another reason.
@@ -59,6 +61,16 @@ pub(crate) enum CriError {
     /// A task that calls the runtime panicked, which is a bug in this program.
     #[error("a task that calls the container runtime panicked")]
     Panicked,
+}
+
+/// Names the setting for the runtime's socket that the operator of this server has.
+pub(crate) fn socket_setting() -> &'static str {
+    if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
+        "the chart's runtime.socket, such as /run/cri-dockerd.sock for Docker with cri-dockerd (without the chart, set \
+         --cri-socket and mount its directory)"
+    } else {
+        "--cri-socket PATH (--cri-socket none on a machine without one; in a container, mount the socket's directory)"
+    }
 }
 
 impl CriError {

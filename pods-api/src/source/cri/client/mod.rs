@@ -26,6 +26,7 @@ use channel::Channel;
 pub(super) use codec::subscribe;
 pub use connect::default_sockets;
 pub(super) use error::CriError;
+pub(crate) use error::socket_setting;
 use lists::{ContainerList, SandboxList, by_pod};
 
 /// The label with the pod's UID. The kubelet sets it on every sandbox and container.
