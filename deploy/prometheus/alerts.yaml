@@ -85,7 +85,7 @@ groups:
       - alert: PodsApiClientRefused
         expr: increase(pods_api_requests_rejected_total{job="pods-api", reason=~"rate_limit|certificate|token"}[10m]) > 0
         for: 15m
-        labels: {severity: warning}
+        labels: {severity: warning, recurring: "true"}
         annotations:
           summary: Calls of an agent to pods-api on {{ $labels.instance }} keep failing ({{ $labels.reason }})
           description: The log of pods-api names the agent and the cause.

@@ -104,18 +104,19 @@ fn alerts_name_what_is_wrong() {
 }
 
 #[test]
-fn each_failure_fires_its_alert() {
-    match Command::new(installed().join("promtool/promtool"))
-        .args(["test", "rules"])
-        .arg(root().join("pods-api/tests/alerts.yaml"))
-        .output()
+fn alerts_pass_the_linter_and_each_failure_fires_one() {
+    for arguments in
+        ["check rules --lint-fatal deploy/prometheus/alerts.yaml", "test rules pods-api/tests/alerts.yaml"]
     {
-        Ok(output) => assert!(
+        let mut promtool = Command::new(installed().join("promtool/promtool"));
+        let Ok(output) = promtool.args(arguments.split(' ')).current_dir(root()).output() else {
+            return cannot_run("promtool is missing");
+        };
+        assert!(
             output.status.success(),
             "{}",
             String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
-        ),
-        Err(_) => cannot_run("promtool is missing"),
+        );
     }
 }
 
