@@ -85,7 +85,8 @@ pub fn serve(args: ServeArgs) -> ExitCode {
 /// Forwards the requests of moved agents whenever no server listens, until SIGTERM or SIGINT.
 #[must_use]
 pub fn standby(args: StandbyArgs) -> ExitCode {
-    execute(args.server.check, args.validate(), standby::run)
+    let unknown = args.unknown.clone();
+    execute(args.server.check, args.validate(), async |config, log| standby::run(config, log, &unknown).await)
 }
 
 /// Starts the log, and runs `work` on this thread.

@@ -54,7 +54,8 @@ fn main() -> ExitCode {
     if cli::complete(Program::command) {
         return ExitCode::SUCCESS;
     }
-    let arguments = cli::arrange_arguments(std::env::args_os());
+    let mut arguments = cli::arrange_arguments(std::env::args_os());
+    let unknown = StandbyArgs::remove_unused(&mut arguments);
     let program = match Program::try_parse_from(&arguments) {
         Ok(program) => program,
         Err(mut error) => {
@@ -78,7 +79,10 @@ fn main() -> ExitCode {
     };
     match program.command {
         Command::Serve(args) => app::serve(*args),
-        Command::Standby(args) => app::standby(*args),
+        Command::Standby(mut args) => {
+            args.unknown = unknown;
+            app::standby(*args)
+        }
         Command::InstallSeccompProfile(command) => command.run(),
         Command::Annotate(command) => command.run(),
         Command::Client(command) => cli::run(*command, Program::command),

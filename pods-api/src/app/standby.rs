@@ -51,6 +51,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 struct Standby<'a> {
     config: &'a Config,
     tls: &'a KubernetesTls,
+    unknown: &'a [String],
     node: LocalNode,
     access: Arc<ApiServerAccess>,
     /// The connections since the server went down, and the files with which they are served.
@@ -65,7 +66,8 @@ struct ServerFiles {
     certificate: Vec<u8>,
 }
 
-pub(super) async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
+/// `unknown` are the arguments that it has ignored although they belong to no flag.
+pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) -> Result<(), AppError> {
     let mut signal = pin!(StopSignals::new().map_err(AppError::start("signal handling"))?.received());
     let tls = config.kubernetes_tls.as_ref().ok_or(AppError::StandbyAddress)?;
     state::stop_writing();
@@ -73,6 +75,9 @@ pub(super) async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError
     let access = node.access(config)?;
     privileges::drop_all_except(PrivilegedWork { socket_group: false, ebpf: false })?;
     log.start().map_err(AppError::start("the log thread"))?;
+    if !unknown.is_empty() {
+        tracing::warn!(arguments = ?unknown, "ignored unknown arguments; the server does not start with them");
+    }
     let (status, port) = (Arc::new(StandbyStatus::default()), config.admin.map(admin::Port::new));
     if let Some(port) = port.clone() {
         port.bind_as_standby()?;
@@ -89,7 +94,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError
     info!(version = env!("CARGO_PKG_VERSION"), admin, node = %node.name, "serving");
 
     let mut contact = contact::watch(access.clone().client(), &node.name);
-    let mut standby = Standby { config, tls, node, access, takeover: None, failure: None };
+    let mut standby = Standby { config, tls, unknown, node, access, takeover: None, failure: None };
     let mut listeners = StandbyListeners::new(config, tls);
     let mut next_check = Instant::now();
     loop {
@@ -161,6 +166,13 @@ impl Standby<'_> {
     }
 
     fn read_files(&self) -> Result<ServerFiles, String> {
+        // Otherwise, the rules of the last server that ran still apply.
+        if !self.unknown.is_empty() && saved_rules::saved_at(&self.tls.state_directory).is_none() {
+            return Err(format!(
+                "no server has saved its access rules, and the unknown arguments {:?} can be misspelt rules; correct them",
+                self.unknown
+            ));
+        }
         let path = self.authority().join("tls.crt");
         let certificate = std::fs::read(&path).map_err(|error| {
             format!("cannot read {}: {error}; the server creates it at its first start", path.display())

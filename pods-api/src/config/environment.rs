@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::Args as _;
 
-use super::StandbyArgs;
+use super::{ServeArgs, StandbyArgs};
 
 const PREFIX: &str = "PODS_API_";
 /// Prefixes of variables that the build and the tests read.
@@ -24,8 +24,13 @@ pub(crate) fn unknown_variables() -> Vec<UnknownVariable> {
 }
 
 fn find_unknown(names: impl Iterator<Item = OsString>) -> Vec<UnknownVariable> {
-    let serve = StandbyArgs::augment_args(clap::Command::new("serve"));
-    let known: Vec<_> = serve.get_arguments().filter_map(|flag| flag.get_env()?.to_str()).collect();
+    let commands =
+        [ServeArgs::augment_args, StandbyArgs::augment_args].map(|add| add(clap::Command::new("pods-api")));
+    let known: Vec<_> = commands
+        .iter()
+        .flat_map(clap::Command::get_arguments)
+        .filter_map(|flag| flag.get_env()?.to_str())
+        .collect();
     let is_ours =
         |name: &str| name.starts_with(PREFIX) && !OTHER_PREFIXES.iter().any(|other| name.starts_with(other));
     let mut unknown: Vec<_> = names

@@ -1,7 +1,9 @@
 //! The flags of `pods-api standby`.
 //!
-//! It accepts all flags of `serve`, so that both can get the same. Its help shows only those that it uses.
+//! It accepts all flags of `serve`, so that both can get the same. It ignores all but those that it
+//! uses, so that a typo which stops the server does not stop the standby, too.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 
 use clap::{Arg, Args};
@@ -32,7 +34,7 @@ const USED: [&str; 16] = [
 
 /// The flags of `pods-api standby`.
 #[derive(Debug, Clone, Args)]
-#[command(mut_args = hide_unused)]
+#[command(mut_args = ignore_unused)]
 #[non_exhaustive]
 pub struct StandbyArgs {
     /// Address of the standby's /metrics, /status, /healthz and /readyz
@@ -40,9 +42,41 @@ pub struct StandbyArgs {
     standby_admin: SocketAddr,
     #[command(flatten)]
     pub(crate) server: ServeArgs,
+    /// The arguments that [`StandbyArgs::remove_unused`] has not recognized.
+    #[arg(skip)]
+    pub unknown: Vec<String>,
 }
 
 impl StandbyArgs {
+    /// Removes what the standby does not use from a command line of `pods-api standby`. Returns the arguments that `serve`
+    /// does not know either, without what follows a `=`.
+    pub fn remove_unused(arguments: &mut Vec<OsString>) -> Vec<String> {
+        if arguments.get(1).is_none_or(|command| command != "standby") {
+            return Vec::new();
+        }
+        let mut command =
+            Self::augment_args(clap::Command::new("standby").version(env!("CARGO_PKG_VERSION")));
+        command.build();
+        let (mut given, mut unknown) = (arguments.split_off(2).into_iter().peekable(), Vec::new());
+        while let Some(argument) = given.next() {
+            let text = argument.to_string_lossy().into_owned();
+            let name = text.split('=').next().unwrap_or_default();
+            let flag = command.get_arguments().find(|flag| {
+                name.strip_prefix("--") == flag.get_long()
+                    || flag.get_short().is_some_and(|short| name == format!("-{short}"))
+            });
+            let value = given.next_if(|next| name == text && !next.as_encoded_bytes().starts_with(b"-"));
+            match flag {
+                Some(flag) if !flag.is_hide_set() || flag.get_id() == "check" => {
+                    arguments.extend([argument].into_iter().chain(value));
+                }
+                Some(_) => {}
+                None => unknown.push(name.to_owned()),
+            }
+        }
+        unknown
+    }
+
     /// Returns the configuration of the server, without its sources, and with the standby's admin listener.
     pub(crate) fn validate(self) -> Result<Config, ConfigError> {
         let admin = Some(with_family_of_node(self.standby_admin, &self.server.node_ips));
@@ -50,14 +84,21 @@ impl StandbyArgs {
     }
 }
 
-fn hide_unused(flag: Arg) -> Arg {
-    let is_used = USED.contains(&flag.get_id().as_str());
-    flag.hide(!is_used)
+fn ignore_unused(flag: Arg) -> Arg {
+    if USED.contains(&flag.get_id().as_str()) { flag } else { flag.hide(true).env(None) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_used_arguments_stay_and_a_typo_takes_no_rule_with_it() {
+        let line = "pods-api standby --typo --allow uid=7 --ebpf wrong --sources=x --alow uid=8 --workers --log=warn x -h";
+        let mut arguments = line.split(' ').map(OsString::from).collect();
+        assert_eq!(StandbyArgs::remove_unused(&mut arguments), ["--typo", "--alow", "x"]);
+        assert_eq!(arguments, ["pods-api", "standby", "--allow", "uid=7", "--log=warn", "-h"]);
+    }
 
     #[test]
     fn help_shows_each_used_flag() {

@@ -19,17 +19,24 @@ impl Node {
         test(self);
     }
 
-    /// The standby has outdated rules, as after an upgrade. The API server has the view `node` for the agent.
+    /// The standby has outdated rules, as after an upgrade, and arguments that would stop a server.
+    /// The API server has the view `node` for the agent.
     fn start_standby(&mut self) {
         for (uid, labels) in [(WEB, json!({"pods-api/view": "node"})), (OTHER, json!({}))] {
             let mut pod = pod("shop", &uid.replace('-', ""));
             (pod["metadata"]["uid"], pod["metadata"]["labels"]) = (uid.into(), labels);
             self.api_server.cluster().put("pods", pod);
         }
-        let standby = self
-            .tls
-            .server
-            .beside_as("standby", &[&self.listen_flag(), "--standby-admin=127.0.0.1:0", "--allow=uid=77"]);
+        let standby = self.tls.server.beside_as(
+            "standby",
+            &[
+                &self.listen_flag(),
+                "--standby-admin=127.0.0.1:0",
+                "--allow=uid=77",
+                "--alow=uid=78",
+                "--ebpf=wrong",
+            ],
+        );
         standby.wait_for_log("ready to take over");
         self.standby = Some(standby);
     }
@@ -102,6 +109,9 @@ fn standby_keeps_the_first_view_and_makes_way_for_an_earlier_release() {
     fs::write(node.tls.state_directory().join("ruled-callers"), r#"["future=kind"]"#).unwrap();
     node.standby().wait_for_report("from a later version");
     assert!(node.tls.connect().write_all(b"GET").is_err(), "nobody is served without the rules");
+    fs::remove_file(node.tls.state_directory().join("ruled-callers")).unwrap();
+    node.standby().wait_for_report("can be misspelt rules");
+    assert!(node.tls.connect().write_all(b"GET").is_err(), "a typo must not admit more callers");
 }
 
 #[test]
