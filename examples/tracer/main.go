@@ -6,8 +6,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"log"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/cilium/ebpf"
@@ -54,9 +57,19 @@ func run(ctx context.Context) error {
 
 	fmt.Printf(columns+"%s\n", "WORKLOAD", "POD", "CONTAINER", "PROGRAM")
 	queue := podsapi.NewEventQueue(ctx, containers, show)
+	defer queue.Drain(ctx)
+	// After a signal, the loop reads the rest of the ring buffer. The cache keeps running, to name the last events.
+	stopped, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(stopped, func() {
+		attachment.Close()
+		events.Flush()
+	})
 	var event ringbuf.Record
 	for {
-		if err := events.ReadInto(&event); err != nil {
+		if err := events.ReadInto(&event); errors.Is(err, ringbuf.ErrFlushed) {
+			return nil
+		} else if err != nil {
 			return err
 		}
 		program, _, _ := bytes.Cut(event.RawSample[cgroupBytes:], []byte{0})

@@ -218,6 +218,22 @@ func TestFloodOfOneCgroupDoesNotCrowdOutTheEventsOfOthers(t *testing.T) {
 	})
 }
 
+func TestDrainWaitsForOriginsAndLosesNoEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, writer, server := startModel(t, &strings.Builder{})
+		server.state.Store(hanging)
+		var origins []Origin
+		queue := NewEventQueue(t.Context(), c, func(_ int, _ ContainerMatch, origin Origin) { origins = append(origins, origin) })
+		start := time.Now()
+		queue.Push(1, 0)
+		queue.Push(2, 0)
+		time.AfterFunc(time.Second, func() { writer.Put(Container{ID: "a", PodUID: "p", CgroupIDs: []uint64{1}}) })
+		queue.Drain(t.Context())
+		equal(t, fmt.Sprint(origins), fmt.Sprint([]Origin{OriginPod, OriginUnknown}))
+		equal(t, time.Since(start) <= holdTime+recheckInterval, true)
+	})
+}
+
 func TestGoroutinesTakeTurnsAtTheRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const goroutines, each, interval = 400, 4, 50 * time.Millisecond

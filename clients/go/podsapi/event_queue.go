@@ -35,7 +35,7 @@ type heldEvents[E any] struct {
 }
 
 // NewEventQueue creates a queue that holds events until ctx ends. The handler gets one event at a time, from
-// [EventQueue.Push] or from another goroutine. It must not call Push.
+// [EventQueue.Push] or from another goroutine. It must not call Push or Drain.
 func NewEventQueue[E any](ctx context.Context, cache *ContainerCache, handler func(event E, found ContainerMatch, origin Origin)) *EventQueue[E] {
 	q := &EventQueue[E]{cache: cache, handler: handler, filled: make(chan struct{}, 1), held: map[uint64]*heldEvents[E]{}}
 	go q.run(ctx)
@@ -63,6 +63,18 @@ func (q *EventQueue[E]) Push(cgroupID uint64, event E) {
 	select {
 	case q.filled <- struct{}{}:
 	default:
+	}
+}
+
+// Drain returns when the handler has had all events. Call it after the last Push, and before the cache ends. It waits for
+// the origins of the held events, for five seconds at most. Once ctx has ended, the handler gets the rest at once.
+func (q *EventQueue[E]) Drain(ctx context.Context) {
+	for {
+		changed := q.cache.changed.next()
+		if !q.releaseDue(ctx.Err() != nil) {
+			return
+		}
+		waitForChange(ctx, changed, holdTime)
 	}
 }
 
@@ -109,9 +121,9 @@ func (q *EventQueue[E]) run(ctx context.Context) {
 func (q *EventQueue[E]) releaseDue(hasEnded bool) bool {
 	q.mutex.Lock()
 	defer q.mutex.Unlock()
-	q.hasEnded = hasEnded
+	q.hasEnded = q.hasEnded || hasEnded
 	for id, held := range q.held {
-		if a := q.cache.answerFor(id); a.missed.IsZero() || a.origin != OriginUnknown || hasEnded || !time.Now().Before(held.until) {
+		if a := q.cache.answerFor(id); a.missed.IsZero() || a.origin != OriginUnknown || q.hasEnded || !time.Now().Before(held.until) {
 			q.release(id, a)
 		}
 	}

@@ -84,8 +84,23 @@ impl<E> EventQueue<E> {
         }
     }
 
+    /// Returns all events, for a tracer that ends. Waits for the origins of the held ones, for five seconds at most. This is
+    /// cancel safe.
+    pub async fn drain(&mut self) -> Vec<(E, Origin)> {
+        while !self.held.is_empty() {
+            wait_for_change(&mut self.changed.clone(), self.next_check).await;
+            self.release_due();
+        }
+        std::mem::take(&mut self.ready).into()
+    }
+
     /// Returns the next event that is ready, if there is one.
     pub fn try_recv(&mut self) -> Option<(E, Origin)> {
+        self.release_due();
+        self.ready.pop_front()
+    }
+
+    fn release_due(&mut self) {
         if !self.held.is_empty()
             && (self.changed.has_changed().unwrap_or(false) || self.next_check <= Instant::now())
         {
@@ -98,7 +113,6 @@ impl<E> EventQueue<E> {
             });
             due.collect::<Vec<_>>().into_iter().for_each(|(cgroup, origin)| self.release(cgroup, &origin));
         }
-        self.ready.pop_front()
     }
 
     fn release(&mut self, cgroup: u64, origin: &Origin) {

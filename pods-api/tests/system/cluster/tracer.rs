@@ -48,8 +48,8 @@ fn expect_no_wrong_event_while_the_server_hangs(node: &TestNode, short_pods: usi
     let server =
         shell("crictl inspect -o go-template --template {{.info.pid}} $(crictl ps -q --name pods-api)");
     let names: Vec<_> = (0..short_pods).map(|number| format!("f-{number}")).collect();
-    std::thread::scope(|scope| {
-        scope.spawn(|| run_short_pods(node, &names));
+    let ids = std::thread::scope(|scope| {
+        let ids = scope.spawn(|| run_short_pods(node, &names));
         eventually("the first short pod", TIMEOUT, || (count("\"f-") > 0).then_some(()));
         shell(&format!("kill -STOP {server}"));
         let frozen = Instant::now();
@@ -60,10 +60,12 @@ fn expect_no_wrong_event_while_the_server_hangs(node: &TestNode, short_pods: usi
             });
         }
         shell(&format!("kill -KILL {server}"));
+        ids.join().unwrap()
     });
     // The tracer prints no event of the host, so each of these must be right or unknown.
     let seen = eventually("an event of each short pod", TIMEOUT, || {
-        Some(events(&shell("kubectl logs daemonset/tracer"), "\"f-")).filter(|seen| seen.len() >= short_pods)
+        Some(events(&shell("kubectl logs daemonset/tracer"), "\"f-", &ids))
+            .filter(|seen| seen.len() >= short_pods)
     });
     let is_seen = |name: &String| {
         let named = seen.keys().any(|line| {
@@ -72,7 +74,7 @@ fn expect_no_wrong_event_while_the_server_hangs(node: &TestNode, short_pods: usi
         named || seen.contains_key(&format!("? ? ? \"{name}\""))
     };
     assert!(names.iter().all(is_seen) && seen.values().sum::<usize>() == short_pods, "{seen:#?}");
-    assert_eq!(events(&shell("kubectl logs daemonset/tracer"), "\"steady\"").len(), 1);
+    assert_eq!(events(&shell("kubectl logs daemonset/tracer"), "\"steady\"", &ids).len(), 1);
     eprintln!("{} events stayed unknown", seen.keys().filter(|line| line.starts_with('?')).count());
 }
 
@@ -113,26 +115,34 @@ fn expect_annotated_tools(node: &TestNode) {
 }
 
 /// Counts the lines that contain a text. An event does not wait for the name of its container, so a line can have the start of
-/// the container ID instead.
-fn events(log: &str, text: &str) -> BTreeMap<String, usize> {
-    let is_id = |word: &str| word.len() == 12 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+/// the container ID instead. `ids` has that for each pod.
+fn events(log: &str, text: &str, ids: &BTreeMap<String, String>) -> BTreeMap<String, usize> {
     let mut seen = BTreeMap::new();
     for line in log.lines().filter(|line| line.contains(text)) {
-        let words = line.split_whitespace().map(|word| if is_id(word) { "main" } else { word });
+        let id = line.split('"').nth(1).and_then(|pod| ids.get(pod));
+        let words =
+            line.split_whitespace().map(|word| if id.is_some_and(|id| id == word) { "main" } else { word });
         *seen.entry(words.collect::<Vec<_>>().join(" ")).or_default() += 1;
     }
     seen
 }
 
-fn run_short_pods(node: &TestNode, names: &[String]) {
+/// Returns the first twelve digits of the container ID of each pod in the namespace, by the pod's name.
+fn run_short_pods(node: &TestNode, names: &[String]) -> BTreeMap<String, String> {
+    let mut ids = BTreeMap::new();
     for batch in names.chunks(20) {
         create_pods(node, batch.iter().cloned(), "/$HOSTNAME || true");
         let script = format!(
-            "kubectl wait {KUBECTL_TIMEOUT} --for=jsonpath={{.status.phase}}=Succeeded pods {0}; kubectl delete pods {0}",
+            "kubectl wait {KUBECTL_TIMEOUT} --for=jsonpath={{.status.phase}}=Succeeded pods {0}
+            kubectl get pods -o custom-columns=:.metadata.name,:.status.containerStatuses[0].containerID
+            kubectl delete pods {0}",
             batch.join(" ")
         );
-        succeed(node.command("sh").unwrap().args(["-ec", &script]));
+        let printed = succeed(node.command("sh").unwrap().args(["-ec", &script]));
+        let rows = printed.lines().filter_map(|row| row.split_once("containerd://"));
+        ids.extend(rows.map(|(pod, id)| (pod.trim().to_owned(), id[..12].to_owned())));
     }
+    ids
 }
 
 /// The node must run the chart with a surge.
@@ -152,14 +162,14 @@ pub(super) fn expect_each_exec(node: &TestNode, short_pods: usize, processes: us
     let names: Vec<_> = (0..short_pods).map(|number| format!("x-{number}")).collect();
     deployed::tag_image(node, "next");
     let (chart, files) = (chart::path(), tempfile::tempdir().unwrap());
-    std::thread::scope(|scope| {
+    let ids = std::thread::scope(|scope| {
         scope.spawn(|| {
             helm_and_wait(
                 node,
                 &["upgrade", "pods-api", chart.to_str().unwrap(), "--reuse-values", "--set=image.tag=next"],
             );
         });
-        run_short_pods(node, &names);
+        run_short_pods(node, &names)
     });
     shell(&format!(
         r#"ln -s /bin/true {0}/x-build
@@ -180,7 +190,7 @@ pub(super) fn expect_each_exec(node: &TestNode, short_pods: usize, processes: us
     });
     let counts = names.iter().map(|name| (&**name, 1)).chain([("x-build", built + NESTED_CGROUPS)]);
     assert_eq!(
-        events(&log, "\"x-"),
+        events(&log, "\"x-", &ids),
         counts.map(|(name, count)| (format!("Pod/{name} default/{name} main \"{name}\""), count)).collect()
     );
     assert!(log.contains("DaemonSet/pods-api "));

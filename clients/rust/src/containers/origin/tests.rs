@@ -250,3 +250,14 @@ async fn known_event_passes_held_ones_and_a_flood_crowds_out_only_itself() {
     writer.put(container(1, "main"), false);
     assert!(matches!(queue.try_recv(), Some((1, Origin::Pod(_)))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn drain_waits_for_origins_and_returns_every_event() {
+    let (cache, writer, server) = start();
+    server.set(ServerState::Hanging);
+    let mut queue = EventQueue::new(cache);
+    [1, 2].into_iter().for_each(|cgroup| queue.push(cgroup, cgroup));
+    assert!(tokio::time::timeout(HOLD_TIME / 2, queue.drain()).await.is_err());
+    writer.put(container(2, "main"), false);
+    assert!(matches!(queue.drain().await[..], [(2, Origin::Pod(_)), (1, Origin::Unknown)]));
+}
