@@ -25,8 +25,10 @@ pub(crate) fn install_kubernetes(version: &str) -> Result<()> {
     install_programs(&packages, &programs::KUBERNETES, &directory)
 }
 
-pub(super) fn install_helm() -> Result<()> {
-    install_program(&format!("kubernetes-helm={}", programs::HELM_VERSION), &programs::helm())
+/// Installs a version of Helm, unless the cache has it.
+pub(crate) fn install_helm(version: &str) -> Result<()> {
+    let path = programs::helm_of(version);
+    if path.is_file() { Ok(()) } else { install_program(&format!("kubernetes-helm={version}"), &path) }
 }
 
 /// Installs the program of a package at `path`, in a directory of its own.

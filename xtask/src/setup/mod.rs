@@ -17,7 +17,7 @@ use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 
 pub(crate) use self::clients::grpcurl;
-pub(crate) use self::conda::install_kubernetes;
+pub(crate) use self::conda::{install_helm, install_kubernetes};
 use self::prerequisites::{Installation, PREREQUISITES, Prerequisite};
 use crate::shell::{in_root, run, say};
 

@@ -256,7 +256,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         purposes: &[Purpose::Test, Purpose::Release, Purpose::Chart],
         is_present: || programs::helm().is_file(),
         seconds: 10,
-        installation: Installation::Other(conda::install_helm),
+        installation: Installation::Other(|| conda::install_helm(programs::HELM_VERSION)),
     },
     Prerequisite {
         description: "Prometheus, to discover pods",

@@ -25,6 +25,8 @@ pub const OLDEST_ETCD_VERSION: &str = "3.4.16";
 pub const CONTAINERD_SUITE: &str = "sid";
 /// The version of Helm.
 pub const HELM_VERSION: &str = "4.2.0";
+/// The variable that names another version of Helm for the tests.
+pub const HELM_VARIABLE: &str = "PODS_API_TEST_HELM";
 
 /// The programs that each version of Kubernetes has.
 pub const KUBERNETES: [&str; 5] =
@@ -99,7 +101,12 @@ pub fn is_containerd_installed() -> bool {
 
 /// The path of Helm.
 pub fn helm() -> PathBuf {
-    cache_directory().join("tools").join(format!("helm-{HELM_VERSION}")).join("helm")
+    helm_of(std::env::var(HELM_VARIABLE).as_deref().unwrap_or(HELM_VERSION))
+}
+
+/// The path of a version of Helm.
+pub fn helm_of(version: &str) -> PathBuf {
+    cache_directory().join("tools").join(format!("helm-{version}")).join("helm")
 }
 
 /// Creates in `bin` a `kubectl` and a `helm` that have the administrator's rights on the node, and a `crictl` that finds

@@ -4,14 +4,15 @@ no template for these commands, so a Job checks. A rollback runs the hooks of th
 */}}
 {{- if and (include "pods-api.isLive" .) (not (include "pods-api.hasEarlierImage" .)) }}
 {{- $listens := or .Values.kubernetesApi.enabled (.Values.agents).enabled }}
-{{- $advice := "Remove the label pods-api/view from them first, or force the command with --no-hooks." }}
 {{- $pod := include "pods-api.podSettings" (list . "guard") | fromYaml }}
-{{- /* Helm has marked the release by then, and refuses to upgrade it. */}}
+{{- /*
+Helm has stored the refused rollback as its newest revision. It would compare the next command with that revision, and so leave
+the objects of the running one behind.
+*/}}
+{{- $advice := printf "Before any other Helm command, delete the refused revision with `kubectl delete secrets --selector owner=helm,name=%s,status=pending-rollback --namespace %s`. Then remove the label pods-api/view from the agents and roll back again, or force the rollback with --no-hooks." .Release.Name .Release.Namespace }}
 {{- if $listens }}
-{{- $advice = printf "%s To keep pods-api, end the state uninstalling with: helm rollback %s %d --namespace %s" $advice .Release.Name .Release.Revision .Release.Namespace }}
-{{- else }}
-{{- /* Without a number, Helm returns to the revision before the refused one. */}}
-{{- $advice = printf "%s To keep the running revision, end this attempt with: helm rollback %s --namespace %s" $advice .Release.Name .Release.Namespace }}
+{{- /* Helm has marked the release by then, and refuses to upgrade it. */}}
+{{- $advice = printf "Remove the label pods-api/view from them first, or force the command with --no-hooks. To keep pods-api, end the state uninstalling with `helm rollback %s %d --namespace %s`." .Release.Name .Release.Revision .Release.Namespace }}
 {{- end -}}
 apiVersion: batch/v1
 kind: Job

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::deployed;
-use super::helm::{WAIT, helm_and_wait};
+use super::helm::{WAIT, helm_and_wait, run_printed_command};
 use super::moved::agents::{output, retry};
 use crate::chart;
 use crate::clients::installed;

@@ -3,11 +3,13 @@
 
 use std::fs;
 
+use pods_api_testnode::programs::HELM_VARIABLE;
 use pods_api_testnode::{Component, NODE_NAME, Options, TEST_IMAGE, TestNode};
 use serde_json::{Value, json};
 
 use super::agent::{self, Agent, KUBECTL_TIMEOUT, lines};
 use super::deployed::{self, expect_checks};
+use super::moved::agents::{output, retry};
 use super::served::TIMEOUT;
 use crate::chart;
 use crate::harness::{BINARY, eventually, succeed};
@@ -91,22 +93,57 @@ fn chart_is_installed_upgraded_and_uninstalled() {
     assert_eq!(lines(&over_tls.unwrap()), expected);
     expect_termination_message(&mut node);
 
-    // The guard runs before the first and the third of these.
-    for command in
-        [&["rollback", "pods-api", "1"][..], &["rollback", "pods-api", "3"], &["uninstall", "pods-api"]]
-    {
-        helm(&node, command);
-    }
+    expect_clean_removal_after_refusals(&node);
     node.kubectl(&["delete", "--filename", policies.path().to_str().unwrap()]).unwrap();
-    let kinds = "daemonsets,pods,serviceaccounts,clusterroles,clusterrolebindings";
-    eventually("all objects of the chart to be removed", TIMEOUT, || {
-        let left = node.kubectl(&["get", kinds, "--all-namespaces", "--output=name"]).unwrap();
-        (!left.contains("pods-api")).then_some(())
-    });
     assert!(!node.path("/run/pods-api/pods-api.sock").exists());
 
     node.kubectl(&["delete", "pods", "--all", "--grace-period=1", KUBECTL_TIMEOUT]).unwrap();
     super::surge::upgrade_under_load_fails_no_call(&node);
+}
+
+/// Revision 1 of the release must have no TLS listener.
+fn expect_clean_removal_after_refusals(node: &TestNode) {
+    let shell = |script: &str| output(node.command("sh").unwrap().args(["-ec", script]));
+    helm(
+        node,
+        &[
+            "upgrade",
+            "pods-api",
+            chart::path().to_str().unwrap(),
+            "--reuse-values",
+            "--set=agents.enabled=true",
+        ],
+    );
+    let run = r#"kubectl run moved --image=none --labels=pods-api/view=node --overrides='{"spec": {"schedulerName": "none"}}'"#;
+    retry("the policies to change pods", || {
+        shell(&format!("{run} --dry-run=server -o=json | grep pods-api-serviceaccount"))
+    });
+    shell(run).unwrap();
+
+    let refusals = [(); 2].map(|()| shell("helm rollback pods-api 1 --namespace kube-system").unwrap_err());
+    run_printed_command(node, &refusals[1]);
+    run_printed_command(node, &shell("helm uninstall pods-api --namespace kube-system").unwrap_err());
+    helm(node, &["rollback", "pods-api", "1", "--no-hooks"]);
+    shell("kubectl delete pod moved").unwrap();
+    // The guard runs before the first and the third of these.
+    for command in
+        [&["rollback", "pods-api", "1"][..], &["rollback", "pods-api", "3"], &["uninstall", "pods-api"]]
+    {
+        helm(node, command);
+    }
+    retry("all objects of the chart to be removed, except its Service", || {
+        let kinds = "$(kubectl api-resources --verbs=list --output=name | grep -v '^events\\|^endpoint' | paste -sd,)";
+        let left = shell(&format!("kubectl get {kinds} --all-namespaces --output=name | grep pods-api"))?;
+        if left == "service/local-pods-api\n" { Ok(()) } else { Err(left) }
+    });
+    shell("kubectl delete service local-pods-api --namespace kube-system").unwrap();
+}
+
+/// Runs the command that the chart's guard has printed in backquotes.
+#[track_caller]
+pub(super) fn run_printed_command(node: &TestNode, refusal: &str) {
+    let command = refusal.split('`').nth(1);
+    succeed(node.command("sh").unwrap().args(["-c", command.expect(refusal)]));
 }
 
 /// Makes kube-system require a CPU limit and a label of each pod. Returns the file with the objects.
@@ -152,6 +189,17 @@ pub(super) const WAIT: [&str; 3] = ["--wait", "--timeout=5m", "--set=minReadySec
 #[track_caller]
 pub(super) fn helm_and_wait(node: &TestNode, arguments: &[&str]) {
     helm(node, &[arguments, &WAIT].concat());
+    // Helm 3 does not wait for the pods that `maxUnavailable` allows to be missing.
+    if std::env::var_os(HELM_VARIABLE).is_some() {
+        node.kubectl(&[
+            "rollout",
+            "status",
+            "--namespace=kube-system",
+            "daemonset/pods-api",
+            KUBECTL_TIMEOUT,
+        ])
+        .unwrap();
+    }
 }
 
 #[track_caller]

@@ -81,15 +81,9 @@ pub(super) fn expect_refusals(fleet: &Fleet) {
     fleet.kubectl(&format!("create --filename={}", file.path().display()));
     // The Job must also run during maintenance.
     fleet.kubectl("cordon node-1 node-2");
-    expect(
-        run_helm(fleet, "uninstall pods-api"),
-        "--no-hooks. To keep pods-api, end the state uninstalling with: helm rollback pods-api 2",
-    );
-    expect(
-        run_helm(fleet, "rollback pods-api 1"),
-        "end this attempt with: helm rollback pods-api --namespace",
-    );
-    run_helm(fleet, "rollback pods-api").unwrap();
+    let refusal = run_helm(fleet, "uninstall pods-api");
+    run_printed_command(&fleet.control_plane, refusal.as_ref().unwrap_err());
+    expect(refusal, "--no-hooks");
     fleet.kubectl("uncordon node-1 node-2");
     fleet.kubectl("delete node dead");
     fleet.kubectl("delete pods --namespace=kube-system --field-selector=spec.nodeName=dead --force");
