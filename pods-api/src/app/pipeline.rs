@@ -8,7 +8,7 @@ use super::node::LocalNode;
 use super::sources::RunningSources;
 use crate::api::kubernetes::PodTimeline;
 use crate::config::Config;
-use crate::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, StoreThread, WatchExits};
+use crate::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, StoreThread};
 use crate::source::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView};
 use crate::state::{RevisionMark, SaverWaker};
 use crate::watch::Hub;
@@ -56,8 +56,7 @@ impl Pipeline {
             .map_err(AppError::start("the store thread"))?;
         let view = KernelView::new(programs.as_ref().map(|programs| programs.processes.clone()))
             .map_err(AppError::start("the kernel thread"))?;
-        let exit_watcher = view.can_watch_exits().then(|| view.clone() as Arc<dyn WatchExits>);
-        let sources = RunningSources::start(config, node, &store, unsaved, exit_watcher)?;
+        let sources = RunningSources::start(config, node, &store, unsaved, &view)?;
         let (feed, map, exits, sweeper) = match programs {
             Some(KernelPrograms { ring, map, exits, sweeper, .. }) => {
                 (Some(Box::new(ring) as _), Some(Box::new(map) as _), Some(exits), Some(sweeper))

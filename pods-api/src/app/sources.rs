@@ -10,7 +10,8 @@ use super::node::LocalNode;
 use crate::config::Config;
 use crate::pod::{ArcCell, PodStore, SourceId, SourcePod, Update, WatchExits};
 use crate::source::apiserver::{self, ApiServerConfig, ApiServerReport};
-use crate::source::cri::{RuntimeConfig, RuntimeSource, RuntimeStatus};
+use crate::source::cri::{NodeView, RuntimeConfig, RuntimeSource, RuntimeStatus};
+use crate::source::kernel::KernelView;
 use crate::source::kubelet::{self, UpstreamConfig, UpstreamHints, UpstreamReport};
 use crate::source::manifest::{ManifestConfig, ManifestReport, ManifestSource};
 use crate::source::{SourceHandle, prober};
@@ -54,7 +55,7 @@ impl RunningSources {
         node: LocalNode,
         store: &PodStore,
         unsaved: UnsavedPods,
-        exit_watcher: Option<Arc<dyn WatchExits>>,
+        kernel: &Arc<KernelView>,
     ) -> Result<Self, AppError> {
         let updates = store.updates();
         // Sending fails only after the store has stopped, and the sources stop before it.
@@ -67,11 +68,12 @@ impl RunningSources {
             let runtime_config = RuntimeConfig {
                 follow_events: config.runtime_events,
                 max_start_delay: config.require.is_none().then_some(MAX_START_DELAY),
-                exit_watcher,
+                exit_watcher: kernel.can_watch_exits().then(|| kernel.clone() as Arc<dyn WatchExits>),
                 ..RuntimeConfig::new(sockets.clone())
             };
             let former_socket = node.saved_pods.as_ref().and_then(|saved| saved.runtime_socket.clone());
-            RuntimeSource::resume(runtime_config, former_socket, to_store.clone())
+            let view = NodeView { served: store.snapshots(), kernel: kernel.clone() };
+            RuntimeSource::resume(runtime_config, former_socket, Some(view), to_store.clone())
         });
         let container_runtime = runtime.transpose().map_err(AppError::start("the runtime thread"))?;
 

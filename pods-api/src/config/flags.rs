@@ -99,7 +99,8 @@ pub struct ServeArgs {
     /// k3s, RKE2, k0s and MicroK8s; `none` is for a machine without a container runtime
     #[arg(long, env = "PODS_API_CRI_SOCKET", default_value = "auto", value_name = "PATH", help_heading = SOURCES)]
     pub(super) cri_socket: String,
-    /// Whether to subscribe to the runtime's events. With `off`, the server lists all containers every second
+    /// Whether to subscribe to the runtime's events. With `off`, the server lists all containers every second,
+    /// unless the kernel watches a quiet node
     #[arg(long, env = "PODS_API_RUNTIME_EVENTS", default_value = "auto", value_name = "MODE", help_heading = SOURCES,
           action = ArgAction::Set,
           value_parser = clap::builder::PossibleValuesParser::new(["auto", "off"]).map(|mode| mode == "auto"))]

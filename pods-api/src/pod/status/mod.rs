@@ -60,6 +60,7 @@ use pods_api_proto::k8s::io::apimachinery::pkg::api::resource::Quantity as ApiQu
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 
 pub(crate) use decision::{PodEvidence, RuntimeFacts, StatusDecision, decide};
+pub(crate) use phase::awaits_start;
 pub(crate) use probe_plan::{ContainerProbe, ProbeAction, ProbeKind, ProbePlan};
 pub(crate) use probes::ProbeResult;
 pub(crate) use reboot::revise_saved;

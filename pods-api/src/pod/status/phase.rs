@@ -1,10 +1,12 @@
 //! The pod's phase.
 
+use prost::Message as _;
+
 use super::containers::DerivedContainer;
 use super::facts::{Role, SpecContainer};
 use super::view::RunState;
 use super::{Context, StatusInputs, entry, exit, v1};
-use crate::pod::BaseOrigin;
+use crate::pod::{BaseOrigin, status_of};
 
 pub(super) const PENDING: &str = "Pending";
 pub(super) const RUNNING: &str = "Running";
@@ -53,6 +55,17 @@ pub(super) fn is_withheld(
         && context.inputs.origin != BaseOrigin::Kubelet
         && context.inputs.previous.is_some_and(|previous| previous.phase() == RUNNING)
         && ContainerCounts::new(context, containers).phase() != PENDING
+}
+
+/// Whether the kubelet may start a container of this encoded Pod without any other change before.
+pub(crate) fn awaits_start(pod: &[u8]) -> bool {
+    let status = status_of(pod).and_then(|status| v1::PodStatus::decode(status).ok()).unwrap_or_default();
+    let has_failed = |it| entry::terminated(it).is_some_and(|exit| exit.exit_code() != 0);
+    !is_terminal(status.phase())
+        && (status.phase() != RUNNING
+            || entry::all(&status).any(|it| entry::waiting(it).is_some())
+            || status.init_container_statuses.iter().any(has_failed)
+            || !status.container_statuses.iter().all(entry::is_running))
 }
 
 /// Whether these containers give the pod a final phase.

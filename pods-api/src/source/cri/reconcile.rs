@@ -1,8 +1,8 @@
 //! The loop that keeps the store up to date with the container runtime: lists, reads, events and hints.
 //!
 //! One task on the `runtime` thread owns all state. It lists everything once a second, or every 30 seconds while an
-//! event stream is open. While no runtime answers, all pods keep their last state, except that the ends of containers
-//! come from the kernel.
+//! event stream is open or [the kernel watches a quiet node](super::relist). While no runtime answers, all pods keep their
+//! last state, except that the ends of containers come from the kernel.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,9 +16,10 @@ use super::client::{CriClient, CriError};
 use super::events::{EventSource, StreamMessage};
 use super::hints::RuntimeHints;
 use super::pod_tracker::{ChangedPod, PodTracker};
+use super::relist::Relist;
 use super::report::RuntimeStatus;
 use super::session::{MAX_RETRY_DELAY, RuntimeSession, TaskResult, retry_delays};
-use super::source::RuntimeConfig;
+use super::source::{NodeView, RuntimeConfig};
 use crate::pod::status::RuntimeFacts;
 use crate::pod::{RuntimeHint, RuntimeLink, SourceId, Update};
 use crate::util::causes::with_causes;
@@ -33,6 +34,8 @@ pub(super) struct Reconciler<S> {
     live: Arc<RuntimeLink>,
     /// The socket of the runtime that had the saved pods.
     former_socket: Option<PathBuf>,
+    node: Option<NodeView>,
+    relist: Relist,
     /// The number of dropped hints at the last check. If it has grown, the reconciler lists everything.
     dropped_hints: u64,
     /// Sends updates to the store. Blocks while the store's queue is full.
@@ -49,11 +52,14 @@ impl<S: FnMut(Update)> Reconciler<S> {
         hints: mpsc::Receiver<RuntimeHint>,
         hint_sender: RuntimeHints,
         former_socket: Option<PathBuf>,
+        node: Option<NodeView>,
         sink: S,
     ) -> Self {
         let live = RuntimeLink { facts: RuntimeFacts::default(), decisions: Arc::new(hint_sender) };
         Self {
             pods: PodTracker::new(config.exit_watcher.is_some()),
+            relist: Relist::new(config.list_interval_with_events, Instant::now()),
+            node,
             config,
             status,
             hints,
@@ -218,7 +224,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
         if self.pods.take_list_request() || has_new_drops {
             session.request_list(now);
         }
-        session.list_if_due(now);
+        session.list_if_due(now, || self.can_skip_relist(now));
         while let Some((uid, known)) = self.pods.next_read() {
             self.status.update(|report| report.counts.reads += 1);
             session.start_read(uid, known);
@@ -231,6 +237,19 @@ impl<S: FnMut(Update)> Reconciler<S> {
         }
         self.status.update(|report| report.kernel_exits.clone_from(self.pods.kernel_exits()));
         self.send_all_when_read(session);
+    }
+
+    fn can_skip_relist(&mut self, now: Instant) -> bool {
+        let Some(NodeView { served, kernel }) = &self.node else { return false };
+        let is_watched = || {
+            kernel.watched_containers().is_some_and(|watched| self.pods.is_watched(|id| watched.contains(id)))
+        };
+        self.relist.can_skip(
+            &served.load(),
+            self.status.update(|report| report.counts.hints),
+            is_watched,
+            now,
+        )
     }
 
     fn apply_stream_message(&mut self, session: &mut RuntimeSession, message: StreamMessage) {

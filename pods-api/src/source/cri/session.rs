@@ -55,6 +55,8 @@ pub(super) struct RuntimeSession {
     stream: StreamState,
     stream_delays: backon::ExponentialBackoff,
     is_listing: bool,
+    /// Whether the next list has another reason than the interval.
+    is_list_requested: bool,
     /// When the last list started.
     last_list: Instant,
     next_list: Instant,
@@ -93,6 +95,7 @@ impl RuntimeSession {
             stream: StreamState::RetryAt(now),
             stream_delays: retry_delays(),
             is_listing: false,
+            is_list_requested: true,
             last_list: now,
             next_list: now,
             no_list_before: now,
@@ -115,23 +118,27 @@ impl RuntimeSession {
         RuntimePod::absent(self.last_list)
     }
 
-    /// Schedules a full list as soon as one is allowed.
-    pub(super) fn request_list(&mut self, now: Instant) {
-        self.next_list = self.next_list.min(now);
+    /// Schedules a full list for this time, or as soon afterwards as one is allowed.
+    pub(super) fn request_list(&mut self, at: Instant) {
+        self.is_list_requested = true;
+        self.next_list = self.next_list.min(at);
     }
 
     fn next_list_start(&self) -> Instant {
         self.next_list.max(self.no_list_before)
     }
 
-    /// Starts a full list if one is due and none is in progress.
-    pub(super) fn list_if_due(&mut self, now: Instant) {
+    /// Starts a full list if one is due and none is in progress. `can_skip` decides about the relists without events.
+    pub(super) fn list_if_due(&mut self, now: Instant, can_skip: impl FnOnce() -> bool) {
         if self.is_listing || self.next_list_start() > now {
+            return;
+        }
+        self.next_list = now + self.list_interval(now);
+        if !std::mem::take(&mut self.is_list_requested) && self.subscribed_at().is_none() && can_skip() {
             return;
         }
         self.is_listing = true;
         self.last_list = now;
-        self.next_list = now + self.list_interval(now);
         self.no_list_before = now + MIN_LIST_INTERVAL;
         let client = self.client.clone();
         self.tasks.spawn(async move { TaskResult::List(client.list().await) });
@@ -154,7 +161,7 @@ impl RuntimeSession {
     /// Records that the list in progress has failed, and schedules a retry.
     pub(super) fn record_failed_list(&mut self, now: Instant) {
         self.is_listing = false;
-        self.next_list = self.next_list.min(now + FAILED_LIST_RETRY);
+        self.request_list(now + FAILED_LIST_RETRY);
         self.no_list_before = now + FAILED_LIST_PAUSE;
     }
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 use super::hints::RuntimeHints;
 use super::reconcile::Reconciler;
 use super::report::RuntimeStatus;
-use crate::pod::{Update, WatchExits};
+use crate::pod::{ArcCell, Snapshot, Update, WatchExits};
+use crate::source::kernel::KernelView;
 use crate::util::lifecycle::AsyncThread;
 
 /// How to follow the container runtime.
@@ -23,7 +24,7 @@ pub struct RuntimeConfig {
     pub follow_events: bool,
     /// The time between full lists without an event stream.
     pub list_interval: Duration,
-    /// The time between full lists with an event stream.
+    /// The time between full lists with an event stream, or while the kernel watches a quiet node.
     pub list_interval_with_events: Duration,
     /// The time between the first two lists with a new event stream. A runtime under load may start to send events
     /// after the first list, and then only the second one shows the changes in between.
@@ -51,6 +52,12 @@ impl RuntimeConfig {
     }
 }
 
+/// What the other threads of a server know of the node. Without it, no relist is skipped.
+pub(crate) struct NodeView {
+    pub(crate) served: Arc<ArcCell<Snapshot>>,
+    pub(crate) kernel: Arc<KernelView>,
+}
+
 /// The running `runtime` thread. Dropping this stops it.
 #[derive(Debug)]
 pub struct RuntimeSource {
@@ -68,19 +75,20 @@ impl RuntimeSource {
     /// When the thread or its tokio runtime cannot be created. Without a container runtime the thread starts and
     /// retries, and the status has the error.
     pub fn spawn(config: RuntimeConfig, sink: impl FnMut(Update) + Send + 'static) -> io::Result<Self> {
-        Self::resume(config, None, sink)
+        Self::resume(config, None, None, sink)
     }
 
     /// The same for a server with saved pods. `former_socket` is that of the runtime that had them.
     pub(crate) fn resume(
         config: RuntimeConfig,
         former_socket: Option<PathBuf>,
+        node: Option<NodeView>,
         sink: impl FnMut(Update) + Send + 'static,
     ) -> io::Result<Self> {
         let status = Arc::new(RuntimeStatus::default());
         let (hints, hint_queue) = RuntimeHints::new(status.clone());
         let reconciler =
-            Reconciler::new(config, status.clone(), hint_queue, hints.clone(), former_socket, sink);
+            Reconciler::new(config, status.clone(), hint_queue, hints.clone(), former_socket, node, sink);
         let thread = AsyncThread::spawn("runtime", || reconciler.run())?;
         Ok(Self { status, hints, thread })
     }

@@ -1,6 +1,6 @@
 //! The data that the `kernel` thread shares with other threads: its tables and its report.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -121,6 +121,16 @@ impl KernelView {
     /// Returns the newest report.
     pub(crate) fn report(&self) -> KernelReport {
         lock(&self.report).clone()
+    }
+
+    /// The containers whose cgroup has processes. `None` unless the kernel reports each cgroup that appears or becomes empty.
+    pub(crate) fn watched_containers(&self) -> Option<HashSet<ContainerId>> {
+        let (report, tables) = (self.report(), self.tables());
+        let has_problem = report.problem.is_some() || report.has_failed || report.is_degraded();
+        (tables.is_v2 && report.events.is_some() && !has_problem).then(|| {
+            let populated = tables.cgroups.iter().filter(|(_, it)| it.is_populated && it.released.is_none());
+            populated.filter_map(|(_, cgroup)| cgroup.own_container().cloned()).collect()
+        })
     }
 
     /// Describes the state in one line, for `/readyz?verbose` and `doctor`.

@@ -3,6 +3,7 @@
 mod outage;
 mod quiet;
 mod reboot;
+mod rest;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

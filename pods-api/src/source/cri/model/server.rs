@@ -36,7 +36,7 @@ pub(super) struct ModelServer {
     has_events: bool,
     context: Arc<RuntimeLink>,
     store_hints: mpsc::Receiver<RuntimeHint>,
-    published: Arc<ArcCell<Snapshot>>,
+    pub(super) published: Arc<ArcCell<Snapshot>>,
     last_list: Now,
 }
 

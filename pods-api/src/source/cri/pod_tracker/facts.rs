@@ -44,6 +44,16 @@ impl PodTracker {
         pod.sandboxes().iter().any(|it| it.id == container.sandbox && it.is_on_host).then_some(container)
     }
 
+    /// Whether all pods are read, and the kernel will report the end of each container that has not exited.
+    pub(in crate::source::cri) fn is_watched(&self, has_processes: impl Fn(&ContainerId) -> bool) -> bool {
+        let is_watched = |it: &Container| {
+            it.state == RunState::Exited || (self.running_on_host(&it.id).is_some() && has_processes(&it.id))
+        };
+        self.pods
+            .values()
+            .all(|tracked| tracked.pod.as_ref().is_some_and(|pod| pod.containers().iter().all(is_watched)))
+    }
+
     pub(super) fn record_empty_cgroup(&mut self, id: &ContainerId, now: Instant, time: SystemTime) {
         if self.running_on_host(id).is_some()
             && let Some(facts) = self.facts_of(id, now)

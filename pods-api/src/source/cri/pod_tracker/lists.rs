@@ -50,7 +50,7 @@ impl PodTracker {
         }
         unchanged.sort_unstable();
         for (_, uid) in unchanged.into_iter().take(list.pods.len().div_ceil(REFRESH_SHARE)) {
-            self.request_read(uid, ChangedPart::Anything);
+            self.request_read(uid, ChangedPart::Settings);
         }
     }
 

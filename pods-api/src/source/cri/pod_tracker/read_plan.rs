@@ -18,6 +18,8 @@ use crate::source::cri::client::{KnownPod, ListedPod};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ChangedPart {
     Anything,
+    /// The limits or the image of a running container. For each read of a sandbox, cri-dockerd would start a process.
+    Settings,
     /// One container or sandbox.
     Id(ContainerId),
 }
