@@ -5,10 +5,11 @@
 
 use std::time::{Duration, Instant};
 
+use super::super::spec::UID;
 use super::ModelStep::{Call, Exit, List, Probe, Wait};
 use super::{Checked, ModelNode, Update, encode, entries, source_pod, v1};
-use crate::pod::SourceId;
 use crate::pod::outage::ProbeOutcome;
+use crate::pod::{RuntimeHint, SourceId};
 
 /// The default `failureThreshold`.
 const THRESHOLD: usize = 3;
@@ -88,6 +89,12 @@ impl ModelNode {
 
     /// Cuts a quiet node off, changes its pod, and connects the server before the kubelet.
     pub(super) fn live_through_partition(&mut self) -> Checked {
+        // Few random runs end with a healthy backend.
+        if self.random.u8(..4) > 0 {
+            self.kubelet.ready.extend(self.runtime.running());
+            self.report_current_state();
+            self.read_pod_again()?;
+        }
         let is_lasting =
             self.kubelet.ending.is_none() && self.kubelet.plan.is_empty() && self.runtime.has_sandbox();
         if !is_lasting || self.shown.phase() != "Running" || self.spec.has_newer_kubelet {
@@ -109,6 +116,7 @@ impl ModelNode {
         for seconds in [0, 5] {
             self.deliver_all()?;
             self.probe_for(seconds)?;
+            self.read_pod_again()?;
             if readiness(&self.shown) != before {
                 return Err("readiness changes at the end of the partition".into());
             }
@@ -120,6 +128,13 @@ impl ModelNode {
             return Err("the server probes although the kubelet agrees".into());
         }
         Ok(())
+    }
+
+    /// Delivers all reports, and makes the store decide the status anew.
+    fn read_pod_again(&mut self) -> Checked {
+        self.server.receive_hint(RuntimeHint::UnknownContainer(UID.into()), self.now);
+        self.take(Call)?;
+        self.deliver_all()
     }
 
     fn change_in_partition(&mut self) -> Checked {

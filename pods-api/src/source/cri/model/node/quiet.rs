@@ -31,7 +31,7 @@ impl ModelNode {
     }
 
     /// Lets the kubelet finish its plan, and report the result.
-    fn report_current_state(&mut self) {
+    pub(super) fn report_current_state(&mut self) {
         self.finish_kubelet_plan();
         if !self.boot.is_api_server_down {
             self.write_to_api_server();
