@@ -137,7 +137,7 @@ fn from_runtime(
     let probes = probes::started_and_ready(context, spec, newest, &state);
     let granted = resources::granted(context, spec);
     let has_user =
-        !context.follows_kubelet() || context.entries_of(spec.name).any(|entry| entry.user.is_some());
+        context.may_predict_settings() || context.entries_of(spec.name).any(|entry| entry.user.is_some());
     v1::ContainerStatus {
         name: Some(spec.name.to_owned()),
         last_state: Some(v1::ContainerState { terminated: last_state, ..Default::default() }),

@@ -17,7 +17,7 @@
 //! - Waiting reasons: the base, until a newer container has started; `ContainerCreating` or `PodInitializing`.
 //! - `lastState`: the runtime's second newest container; what was shown before.
 //! - The `message` of an exit: the base, if it is about this container; the kubelet's files; what was shown before.
-//! - Resources: the base, with the runtime's limits and CPU shares while the container runs; without a kubelet, the spec.
+//! - Resources: the base, with the runtime's limits and CPU shares while the container runs; the spec.
 //! - `podIPs`: the newest sandbox, if it is ready and has any; what was shown before. With `hostNetwork`: the base; the node's.
 //! - `hostIPs`, `qosClass` and `startTime`: the base; the Node, the spec and the sandboxes.
 
@@ -281,6 +281,12 @@ impl<'a> Context<'a> {
     /// Whether the fields that only some kubelets have must wait for this one's report. Otherwise they could vanish again.
     fn follows_kubelet(&self) -> bool {
         self.inputs.base.is_some() || self.inputs.expects_report
+    }
+
+    /// Whether the user and the resources of a container may be shown before a report. Each kubelet with the Pods API has
+    /// them, and its report of a short container can come after that has ended.
+    fn may_predict_settings(&self) -> bool {
+        !self.follows_kubelet() || self.inputs.origin == BaseOrigin::Kubelet
     }
 
     /// The kubelet's entry of a container, and then the one that was shown last.

@@ -5,7 +5,7 @@ use pods_api_proto::runtime::v1::LinuxContainerResources;
 use super::entry;
 use super::facts::{Role, SpecContainer};
 use super::view::Container;
-use super::{ApiQuantity, Context, ResourceList, v1};
+use super::{ApiQuantity, Context, ResourceList, conditions, v1};
 use crate::wire::Quantity;
 
 /// The smallest CPU limit that a cgroup can express, in thousandths of a CPU.
@@ -22,16 +22,21 @@ pub(super) struct Granted<'a> {
     pub(super) resources: Option<&'a v1::ResourceRequirements>,
 }
 
-/// Finds what the kubelet has granted. After a resize, the spec has only what the user wants, and a kubelet that cannot
-/// resize containers reports no resources at all. So the spec counts only without a kubelet.
+/// Finds what the kubelet has granted. After a resize, the spec has only what the user wants. So the spec counts only until
+/// the kubelet has reported the container.
 pub(super) fn granted<'a>(context: &Context<'a>, container: &SpecContainer<'a>) -> Granted<'a> {
-    if context.follows_kubelet() {
-        let mut entries = context.entries_of(container.name);
-        let entry = entries.find(|entry| entry.resources.is_some() || !entry.allocated_resources.is_empty());
-        return entry.map_or_else(Granted::default, |entry| Granted {
-            allocated: entry.allocated_resources.clone(),
-            resources: entry.resources.as_ref(),
-        });
+    let mut entries = context.entries_of(container.name).filter(|_| context.follows_kubelet());
+    if let Some(entry) =
+        entries.find(|entry| entry.resources.is_some() || !entry.allocated_resources.is_empty())
+    {
+        return Granted { allocated: entry.allocated_resources.clone(), resources: entry.resources.as_ref() };
+    }
+    let base = context.inputs.base;
+    let is_reported = entry::find(base, container.name).is_some_and(|entry| !entry.container_id().is_empty());
+    let is_resized =
+        base.is_some_and(|base| conditions::find(&base.conditions, "PodResizePending").is_some());
+    if is_reported || is_resized || !context.may_predict_settings() {
+        return Granted::default();
     }
     let requests =
         container.resources.filter(|_| container.role != Role::Ephemeral).map(|it| it.requests.clone());

@@ -28,7 +28,9 @@ fn fields_that_only_some_kubelets_have_wait_for_the_report() {
     };
     let alone = scene(spec, runtime);
     assert_eq!(shown(&alone), [true; 4]);
-    assert_eq!(shown(&alone.base(status("Pending").waiting("a", "", "ContainerCreating"))), [false; 4]);
+    let with_pods_api = alone.base(status("Pending").waiting("a", "", "ContainerCreating"));
+    assert_eq!(shown(&with_pods_api), [true, true, true, false]);
+    assert_eq!(shown(&Scene { origin: BaseOrigin::ApiServer, ..with_pods_api }), [false; 4]);
 }
 
 #[test]

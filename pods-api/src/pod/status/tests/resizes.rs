@@ -56,6 +56,7 @@ fn resize_is_shown_only_when_the_kubelet_has_granted_it() {
                 scene(wants_more(), started()).base(creating().condition("PodResizePending", "True", 5)),
                 "- - -",
             ),
+            ("there is no resize", scene(wants_more(), started()).base(creating()), "1Gi 1Gi 2Gi"),
             ("there is no kubelet", scene(wants_more(), started()), "1Gi 1Gi 2Gi"),
         ],
         memory,
