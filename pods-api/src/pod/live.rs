@@ -5,7 +5,7 @@
 //!
 //! The store's thread owns this state.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -48,9 +48,9 @@ pub(super) struct LivePods {
     /// The pods whose served status was derived from the one in `reported`, and from the current state of the runtime.
     derived: HashSet<PodUid>,
     /// The pods whose status is disputed, and when the wait for a newer report ends.
-    disputes: HashMap<PodUid, Instant>,
+    disputes: BTreeMap<PodUid, Instant>,
     /// Pods that have left their sources and whose containers still run.
-    leaving: HashMap<PodUid, SourcePod>,
+    leaving: BTreeMap<PodUid, SourcePod>,
     /// Pods that were terminating before a restart. The first list of the runtime shows whether they still run.
     pub(super) saved_terminating: Vec<SourcePod>,
     node_addresses: Vec<IpAddr>,

@@ -12,7 +12,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -49,7 +49,7 @@ pub(crate) struct OutageReport {
 pub(super) struct Outage {
     stage: OutageStage,
     /// All pods during an outage. Afterwards, those for which the kubelet's report does not agree yet.
-    pods: HashMap<PodUid, ProbedPod>,
+    pods: BTreeMap<PodUid, ProbedPod>,
     /// Whether `report` is out of date.
     has_changes: bool,
     /// The `readiness` thread, `doctor` and the metrics read this.
@@ -76,7 +76,7 @@ impl Outage {
         }
         self.has_changes = true;
         if next == OutageStage::Healthy {
-            self.pods = HashMap::new();
+            self.pods = BTreeMap::new();
         }
         matches!(next, OutageStage::Healthy | OutageStage::Active) || !self.pods.is_empty()
     }
