@@ -44,6 +44,16 @@ impl<T: Clone> MaskCache<T> {
         answer
     }
 
+    /// Like [`Self::get_or_make`], but an idle cache does not keep the answer. Most agents list once and then watch, and new
+    /// memory for all pods would cost a third of that list.
+    pub(crate) fn get_or_make_for_list(&self, mask: &Mask, make: impl FnOnce() -> T) -> T {
+        if self.idle.is_idle() {
+            self.idle.record_use();
+            return make();
+        }
+        self.get_or_make(mask, make)
+    }
+
     /// Evicts the answers if the cache has become idle. Returns whether it did.
     pub(crate) fn sweep(&self) -> bool {
         self.idle.count_sweep() == Some(0) && self.answers.swap(None).is_some()
@@ -73,6 +83,12 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
+
+    #[test]
+    fn only_the_second_list_fills_the_cache() {
+        let cache = MaskCache::default();
+        assert_eq!([1, 2, 3].map(|list| cache.get_or_make_for_list(&Mask::All, || list)), [1, 2, 2]);
+    }
 
     #[test]
     fn answer_is_made_once_for_each_mask_and_the_oldest_is_dropped() {

@@ -84,11 +84,11 @@ fn put_value(out: &mut Vec<u8>, number: u32, value: FieldValue<'_>) {
         FieldValue::Length(bytes) => put_length_field(out, number, bytes),
         FieldValue::Fixed64(bytes) => {
             put_varint(out, tag(1));
-            out.extend_from_slice(&bytes);
+            out.extend_from_slice(bytes);
         }
         FieldValue::Fixed32(bytes) => {
             put_varint(out, tag(5));
-            out.extend_from_slice(&bytes);
+            out.extend_from_slice(bytes);
         }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) fn put_pod_member(out: &mut Vec<u8>, pod: &[u8], number: u32) -> Opti
     let (field, start) = (schema::pod().by_number(number)?, out.len());
     let mut put = |pod: &[u8]| {
         let mut parts = values_of(pod, number);
-        put_name(out, field);
+        out.extend_from_slice(field.json_prefix.as_bytes());
         let value = FieldValue::Length(parts.next().unwrap_or_default());
         let written = put_value(out, field, value).filter(|()| parts.next().is_none());
         out.truncate(if written.is_some() { out.len() - 1 } else { start });
@@ -64,41 +64,40 @@ fn put_fields(
     let (mut last_number, mut last_key) = (0, None);
     // The bracket that ends the list or the map of the last field.
     let mut bracket = None;
-    for wire in Fields::new(bytes) {
-        let wire = wire.ok().filter(|wire| wire.number >= last_number)?;
-        let is_first = std::mem::replace(&mut last_number, wire.number) != wire.number;
-        let Some(field) = message.by_number(wire.number) else { continue };
+    let mut fields = Fields::new(bytes);
+    while fields.offset() < bytes.len() {
+        let (number, value) = next_field(&mut fields).filter(|(number, _)| *number >= last_number)?;
+        let is_first = std::mem::replace(&mut last_number, number) != number;
+        let Some(field) = message.by_number(number) else { continue };
         if is_first {
-            if is_omitted(field, wire.value) {
+            if is_omitted(field, value) {
                 continue;
             }
             if let Some(bracket) = bracket.take() {
                 close(out, bracket);
             }
-            while let Some((next, rest)) =
-                required.split_first().filter(|(next, _)| next.number <= wire.number)
-            {
-                if next.number < wire.number {
+            while let Some((next, rest)) = required.split_first().filter(|(next, _)| next.number <= number) {
+                if next.number < number {
                     put_missing(out, message, *next)?;
                 }
                 required = rest;
             }
-            put_name(out, field);
+            out.extend_from_slice(field.json_prefix.as_bytes());
         }
         match field.cardinality {
             Cardinality::Singular if !is_first => return None,
-            Cardinality::Singular => put_value(out, field, wire.value)?,
+            Cardinality::Singular => put_value(out, field, value)?,
             Cardinality::Repeated => {
                 if bracket.replace(b']').is_none() {
                     out.push(b'[');
                 }
-                put_value(out, field, wire.value)?;
+                put_value(out, field, value)?;
             }
             Cardinality::Map => {
                 if bracket.replace(b'}').is_none() {
                     out.push(b'{');
                 }
-                let key = put_entry(out, field, wire.bytes()?)?;
+                let key = put_entry(out, field, value)?;
                 if last_key.replace(key) >= Some(key) && !is_first {
                     return None;
                 }
@@ -111,6 +110,11 @@ fn put_fields(
     required.iter().try_for_each(|missing| put_missing(out, message, *missing))
 }
 
+#[inline(always)]
+fn next_field<'a>(fields: &mut Fields<'a>) -> Option<(u32, FieldValue<'a>)> {
+    fields.next_short().or_else(|| fields.next()?.ok().map(|field| (field.number, field.value)))
+}
+
 /// Whether a value means the same as a missing field.
 fn is_omitted(field: &FieldSchema, value: FieldValue<'_>) -> bool {
     matches!(value, FieldValue::Varint(0) | FieldValue::Length([]))
@@ -120,7 +124,7 @@ fn is_omitted(field: &FieldSchema, value: FieldValue<'_>) -> bool {
 
 fn put_missing(out: &mut Vec<u8>, message: &MessageSchema, missing: RequiredField) -> Option<()> {
     let field = message.by_number(missing.number)?;
-    put_name(out, field);
+    out.extend_from_slice(field.json_prefix.as_bytes());
     match (field.cardinality, field.field_type) {
         _ if missing.is_nullable => out.extend_from_slice(b"null,"),
         (Cardinality::Repeated, _) => out.extend_from_slice(b"[],"),
@@ -134,24 +138,20 @@ fn put_missing(out: &mut Vec<u8>, message: &MessageSchema, missing: RequiredFiel
 }
 
 /// Appends an entry of a map, and returns its key.
-fn put_entry<'a>(out: &mut Vec<u8>, field: &FieldSchema, entry: &'a [u8]) -> Option<&'a [u8]> {
+fn put_entry<'a>(out: &mut Vec<u8>, field: &FieldSchema, entry: FieldValue<'a>) -> Option<&'a [u8]> {
+    let FieldValue::Length(entry) = entry else { return None };
     let mut parts = Fields::new(entry);
-    let mut next = |number| parts.next()?.ok().filter(|part| part.number == number);
-    let (key, value) = (next(1)?.bytes()?, next(2)?.value);
+    let ((1, FieldValue::Length(key)), (2, value)) = (next_field(&mut parts)?, next_field(&mut parts)?)
+    else {
+        return None;
+    };
     put_text(out, key);
     out.push(b':');
     put_value(out, field, value)?;
     parts.next().is_none().then_some(key)
 }
 
-fn put_name(out: &mut Vec<u8>, field: &FieldSchema) {
-    if !field.is_inlined {
-        out.push(b'"');
-        out.extend_from_slice(field.name.as_bytes());
-        out.extend_from_slice(b"\":");
-    }
-}
-
+#[inline(always)]
 fn put_value(out: &mut Vec<u8>, field: &FieldSchema, value: FieldValue<'_>) -> Option<()> {
     match (field.field_type, value) {
         (FieldType::String | FieldType::Bytes, FieldValue::Length(text)) => put_text(out, text),
@@ -173,6 +173,7 @@ fn put_value(out: &mut Vec<u8>, field: &FieldSchema, value: FieldValue<'_>) -> O
     Some(())
 }
 
+#[inline(never)]
 fn put_leaf(out: &mut Vec<u8>, leaf: Leaf, bytes: &[u8]) -> Option<()> {
     let text = |number| values_of(bytes, number).last().filter(|text| !text.is_empty());
     let integer = |number| last_field(bytes, number).and_then(|field| field.varint()).unwrap_or_default();
@@ -189,18 +190,34 @@ fn put_leaf(out: &mut Vec<u8>, leaf: Leaf, bytes: &[u8]) -> Option<()> {
     Some(())
 }
 
+#[inline]
 fn put_text(out: &mut Vec<u8>, text: &[u8]) {
-    // Without an early exit, the compiler checks many bytes with each instruction.
-    let needs_care = |byte: u8| (byte.cast_signed() < 0x20) | (byte == b'"') | (byte == b'\\');
-    if text.iter().fold(false, |found, byte| found | needs_care(*byte)) {
-        return out.extend_from_slice(json_text(&repair_text(text).into()).as_bytes());
+    if may_need_escapes(text) {
+        return put_escaped(out, text);
     }
     out.push(b'"');
     out.extend_from_slice(text);
     out.push(b'"');
 }
 
+#[cold]
+fn put_escaped(out: &mut Vec<u8>, text: &[u8]) {
+    out.extend_from_slice(json_text(&repair_text(text).into()).as_bytes());
+}
+
+fn may_need_escapes(text: &[u8]) -> bool {
+    let needs_care = |byte: &u8| (byte.cast_signed() < 0x20) | (*byte == b'"') | (*byte == b'\\');
+    // With a fixed length and no early exit, the compiler checks all bytes at once. The last block overlaps the one before.
+    let in_block =
+        |block: &[u8; 16]| block.iter().fold(0, |found, byte| found | u8::from(needs_care(byte))) != 0;
+    match text.last_chunk() {
+        Some(last) => text.as_chunks().0.iter().any(in_block) || in_block(last),
+        None => text.iter().any(needs_care),
+    }
+}
+
 /// Ends an object or a list.
+#[inline]
 fn close(out: &mut Vec<u8>, bracket: u8) {
     out.pop_if(|last| *last == b',');
     out.extend_from_slice(&[bracket, b',']);
@@ -272,6 +289,10 @@ mod tests {
     #[test]
     fn every_byte_of_a_text_is_as_in_the_tree() {
         (0..=u8::MAX).for_each(|byte| assert_equals_tree(&[0x0a, 3, 0x0a, 1, byte]));
+        for (length, place) in (1..50).flat_map(|length| (0..length).map(move |place| (length, place))) {
+            let text: Vec<_> = (0..length).map(|index| if index == place { b'"' } else { b'a' }).collect();
+            assert!(may_need_escapes(&text), "byte {place} of {length}");
+        }
     }
 
     proptest! {

@@ -85,6 +85,8 @@ pub(crate) struct RequiredField {
 pub(crate) struct FieldSchema {
     /// The name in the `.proto` file, which is also the JSON name.
     pub(crate) name: Box<str>,
+    /// What precedes the value in JSON, such as `"nodeName":`. Empty for an inlined message.
+    pub(crate) json_prefix: Box<str>,
     /// The name with that of the message, such as `PodSpec.nodeName`, for error messages.
     pub(crate) qualified_name: Box<str>,
     pub(crate) number: u32,

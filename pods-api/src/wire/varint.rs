@@ -22,11 +22,11 @@ pub(crate) enum FieldValue<'a> {
     /// Wire type 0.
     Varint(u64),
     /// Wire type 1.
-    Fixed64([u8; 8]),
+    Fixed64(&'a [u8; 8]),
     /// Wire type 2: string, bytes, message or packed numbers.
     Length(&'a [u8]),
     /// Wire type 5.
-    Fixed32([u8; 4]),
+    Fixed32(&'a [u8; 4]),
 }
 
 /// One field of an encoded message. A message can contain several fields with the same number.
@@ -77,6 +77,18 @@ impl<'a> Fields<'a> {
     /// The offset of the next field in the message.
     pub(crate) fn offset(&self) -> usize {
         self.offset
+    }
+
+    /// Reads a length-delimited field whose tag and length take one byte each, as those of most fields do. Returns its number and
+    /// its value. Unlike `next`, this is small enough to be inlined.
+    #[inline]
+    pub(crate) fn next_short(&mut self) -> Option<(u32, FieldValue<'a>)> {
+        let [tag @ 8..0x80, length @ ..0x80, rest @ ..] = self.message.get(self.offset..)? else {
+            return None;
+        };
+        let value = rest.get(..usize::from(*length)).filter(|_| tag & 7 == 2)?;
+        self.offset += 2 + value.len();
+        Some((u32::from(tag >> 3), FieldValue::Length(value)))
     }
 
     #[cold]

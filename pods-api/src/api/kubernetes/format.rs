@@ -78,7 +78,7 @@ impl PodFormat {
         match self.form {
             Form::Pod | Form::KubeletPod => {
                 out.push(b'{');
-                out.extend_from_slice(self.json(pod).list_item());
+                out.extend_from_slice(pod.listed_json(&self.visible, self.dialect()).list_item());
             }
             Form::Metadata => self.put_metadata(pod, out),
             Form::Table => self.put_row(pod, out),
@@ -169,8 +169,11 @@ impl PodFormat {
     }
 
     fn json(&self, pod: &ServedPod) -> PodJson {
-        let dialect = if self.form == Form::KubeletPod { Dialect::Kubelet } else { Dialect::ApiServer };
-        pod.json(&self.visible, dialect)
+        pod.json(&self.visible, self.dialect())
+    }
+
+    fn dialect(&self) -> Dialect {
+        if self.form == Form::KubeletPod { Dialect::Kubelet } else { Dialect::ApiServer }
     }
 
     fn put_metadata(&self, pod: &ServedPod, out: &mut Vec<u8>) {

@@ -1,6 +1,6 @@
 //! The JSON text of a pod, as the API server and the kubelet write it.
 //!
-//! It is made once for each change and access rule. Lists, single pods, watches and metadata are parts of one buffer:
+//! It is cached for each change and access rule. Lists, single pods, watches and metadata are parts of one buffer:
 //!
 //! ```text
 //! {"kind":"Pod","apiVersion":"v1",  "metadata":{…}  ,"spec":{…},"status":{…}}

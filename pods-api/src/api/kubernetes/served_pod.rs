@@ -45,6 +45,12 @@ impl ServedPod {
         self.json[dialect as usize].get_or_make(visible, make)
     }
 
+    /// The same text as an item of a list.
+    pub(crate) fn listed_json(&self, visible: &Mask, dialect: Dialect) -> PodJson {
+        let make = || PodJson::new(&self.record, self.revision, visible, dialect, self.owner.as_ref());
+        self.json[dialect as usize].get_or_make_for_list(visible, make)
+    }
+
     /// Evicts the encodings that have become idle. Returns whether there were any.
     pub(crate) fn sweep(&self) -> bool {
         self.json.iter().fold(self.encoded_metadata.sweep(), |has_evicted, json| has_evicted | json.sweep())

@@ -53,8 +53,10 @@ fn read_field(
     found: &mut Vec<String>,
 ) -> FieldSchema {
     let (map_value, names) = (map_value(message, field), (message.name(), field.name()));
+    let is_inlined = INLINED.contains(&names);
     FieldSchema {
         name: field.name().into(),
+        json_prefix: if is_inlined { "".into() } else { format!("\"{}\":", field.name()).into() },
         qualified_name: format!("{}.{}", names.0, names.1).into(),
         number: field.number().cast_unsigned(),
         field_type: field_type(map_value.unwrap_or(field), found),
@@ -63,7 +65,7 @@ fn read_field(
             (None, Label::Repeated) => Cardinality::Repeated,
             (None, _) => Cardinality::Singular,
         },
-        is_inlined: INLINED.contains(&names),
+        is_inlined,
         keeps_zero: ZERO_IS_KEPT.contains(&names),
         is_in_struct: !NOT_IN_STRUCT.contains(&names),
     }
