@@ -17,6 +17,9 @@ pub(crate) struct Arguments {
     /// Chooses the faults and the changes, to repeat a run [default: a random one].
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
+    /// Turn the kubelet's Pods API off, so that the server probes pods in an outage.
+    #[arg(long)]
+    without_kubelet_api: bool,
 }
 
 /// Runs `cargo xtask soak`.
@@ -31,6 +34,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let mut soak = in_root(target().join("debug/pods-bench"));
     soak.args(["soak", &format!("--minutes={}", arguments.minutes)]);
     soak.args(arguments.seed.map(|seed| format!("--seed={seed}")));
+    soak.args(arguments.without_kubelet_api.then_some("--without-kubelet-api"));
     soak.arg("--ours").arg(program).arg("--results").arg(target().join("soak"));
     Ok(exit_code(status(&mut soak)?))
 }

@@ -214,7 +214,8 @@ impl Changer {
 
 fn pod(name: &str, restart_policy: &str, script: &str) -> Value {
     let container = json!({
-        "name": "main", "image": TEST_IMAGE, "command": ["sh", "-c", script],
+        "name": "main", "image": TEST_IMAGE, "command": ["sh", "-c", format!("httpd -h /state; {script}")],
+        "readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 1, "timeoutSeconds": 10},
         "volumeMounts": [{"name": "state", "mountPath": "/state"}]
     });
     let spec = json!({

@@ -34,7 +34,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use pods_api_testnode::{Component, TestNode};
+use pods_api_testnode::{Component, Options, TestNode};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::runtime::Runtime;
 
@@ -72,6 +72,9 @@ pub(crate) struct SoakOptions {
     /// Chooses the faults and the changes [default: a random one].
     #[arg(long)]
     seed: Option<u64>,
+    /// Turn the kubelet's Pods API off, so that the server probes pods in an outage.
+    #[arg(long)]
+    without_kubelet_api: bool,
     /// The directory for the plot and the logs.
     #[arg(long, value_name = "DIR")]
     results: PathBuf,
@@ -100,7 +103,8 @@ pub(crate) fn soak(options: &SoakOptions) -> anyhow::Result<()> {
     fs::create_dir_all(&results).with_context(|| format!("creating {}", results.display()))?;
 
     setup.step(&format!("starting a node for the seed {seed}"))?;
-    let node = TestNode::start()?;
+    let kubelet_pods_api = !options.without_kubelet_api;
+    let node = TestNode::start_with(Options { kubelet_pods_api, ..Options::default() })?;
     let etcd = node.pid(Component::Etcd).context("etcd does not run")?.as_raw_nonzero();
     let network = File::open(format!("/proc/{etcd}/ns/net"))?;
     move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))
