@@ -28,7 +28,7 @@ var (
 	kubeconfig = flag.String("kubeconfig", "", "the configuration of client-go")
 	socket     = flag.String("socket", "", "the UNIX socket of the server, without a kubeconfig")
 	node       = flag.String("node", "", "the node whose pods client-go reads; without it, the library runs")
-	callName   = flag.String("call", "", "ListPods, GetPod or WatchPods with grpc-go, or with client-go: protobuf or json for a list, or get; or trace")
+	callName   = flag.String("call", "", "ListPods, GetPod or WatchPods with grpc-go, or with client-go: protobuf or json for a list, or get; or trace or events")
 	podName    = flag.String("name", "", "the pod of a get")
 	token      = flag.String("token", "", "a token to show instead of the client certificate of the kubeconfig")
 	mask       = flag.String("mask", "", "the field mask of the library")
@@ -45,6 +45,10 @@ func main() {
 	flag.Parse()
 	if *callName == "trace" {
 		trace(context.Background())
+		return
+	}
+	if *callName == "events" {
+		recordEvents(context.Background())
 		return
 	}
 	if *callName != "" {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use pods_api_testnode::{Component, TestNode};
 
 use super::caches::caches;
@@ -110,8 +110,7 @@ pub(crate) fn informers(options: &InformerOptions, setup: &ExperimentSetup) -> a
 
 impl ApiEndpoint {
     fn new(node: &TestNode, name: &'static str, component: Component, socket: &str) -> anyhow::Result<Self> {
-        let pid = node.pid(component).with_context(|| format!("{component} does not run"))?;
-        Ok(Self { name, socket: node.path(socket), pid: pid.as_raw_nonzero().get().unsigned_abs() })
+        Ok(Self { name, socket: node.path(socket), pid: super::pid(node, component)? })
     }
 
     /// Labels pods while one informer watches, and again while all do.

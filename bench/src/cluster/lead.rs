@@ -1,19 +1,25 @@
-//! Measures how much earlier pods-api reports each kind of change than the kubelet's own stream.
+//! Measures how much earlier pods-api reports each kind of change than the kubelet's own stream. A second server,
+//! which does not use that stream, is compared with an informer of client-go at the API server.
 //!
 //! Pods with real containers start, become ready and exit, each at different times. One watch at each server records
-//! when the server shows each change. All times are those of this process's clock.
+//! when the server shows each change.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::ensure;
+use pods_api::wire::{encode_pod, parse_json};
 use pods_api_proto::k8s::io::api::core::v1::{ContainerStatus, Pod};
 use pods_api_proto::v1alpha1::EventType;
 use pods_api_testnode::{NODE_NAME, TEST_IMAGE, TestNode};
+use prost::Message as _;
 use serde_json::{Value, json};
 
+use super::go_client::{AT_API_SERVER, GoCaller, GoClient};
+use super::server;
 use crate::generate::Random;
 use crate::load::{EventWatch, Target};
+use crate::measure::Spread;
 use crate::report::{Figures, Unit};
 use crate::setup::ExperimentSetup;
 
@@ -78,25 +84,28 @@ impl FirstObservations {
 
 /// The number of pods for which both servers have shown the same change. Their containers restart, so one pod can show
 /// it several times.
-fn count_pods([ours, kubelet]: &[FirstObservations; 2], change: Change) -> usize {
+fn count_pods([ours, kubelet, _]: &[FirstObservations; 3], change: Change) -> usize {
     let shared = ours.0.keys().filter(|key| key.0 == change && kubelet.0.contains_key(key));
     shared.map(|(_, (uid, _))| uid).collect::<HashSet<_>>().len()
 }
 
-/// By how much `ours` was earlier, for every change that both servers have shown.
-fn leads(ours: &FirstObservations, kubelet: &FirstObservations) -> Figures {
+/// By how many microseconds `ours` was earlier, for every change that both have shown.
+fn leads(ours: &FirstObservations, theirs: &FirstObservations) -> BTreeMap<Change, Vec<f64>> {
     let mut micros = BTreeMap::<Change, Vec<f64>>::new();
-    for (key, ours) in &ours.0 {
-        let Some(kubelet) = kubelet.0.get(key) else { continue };
-        let lead = kubelet.saturating_duration_since(*ours).as_secs_f64()
-            - ours.saturating_duration_since(*kubelet).as_secs_f64();
+    for (key, &ours) in &ours.0 {
+        let Some(&theirs) = theirs.0.get(key) else { continue };
+        let lead = (theirs - ours).as_secs_f64() - (ours - theirs).as_secs_f64();
         micros.entry(key.0).or_default().push(lead * 1e6);
     }
-    let mut figures = Figures::new("Changes");
+    micros
+}
+
+fn table(title: &str, other: &str, micros: BTreeMap<Change, Vec<f64>>) -> Figures {
+    let mut figures = Figures::new(title);
     for (change, micros) in micros {
         figures.add(change.name(), "changes", Unit::Count, micros.len() as f64);
         for lead in micros {
-            figures.add(change.name(), "earlier than the kubelet by", Unit::Micros, lead);
+            figures.add(change.name(), &format!("earlier than {other} by"), Unit::Micros, lead);
         }
     }
     figures
@@ -140,11 +149,17 @@ fn changes_of(status: &ContainerStatus) -> Vec<Change> {
 pub(super) fn lead(
     node: &TestNode,
     [ours, kubelet]: &[Target; 2],
+    client: &GoClient,
     count: usize,
     setup: &ExperimentSetup,
-) -> anyhow::Result<Figures> {
-    let mut watches = [EventWatch::open(ours, read_event)?, EventWatch::open(kubelet, read_event)?];
-    let mut observations = [FirstObservations::default(), FirstObservations::default()];
+) -> anyhow::Result<[Figures; 3]> {
+    let mut second = server::start(node, "lead", &[server::WITHOUT_KUBELET], setup)?;
+    second.wait_for_pods(client.pods)?;
+    let mut informer = client.caller(node, "events", &AT_API_SERVER)?;
+    read_informer(&mut informer)?;
+    let open = |target| EventWatch::open(target, read_event);
+    let mut watches = [open(ours)?, open(kubelet)?, open(&second.target)?];
+    let mut observations = <[FirstObservations; 3]>::default();
     let mut wait_for = |change, count| {
         let deadline = Instant::now() + TIMEOUT;
         while count_pods(&observations, change) < count {
@@ -169,7 +184,28 @@ pub(super) fn lead(
     wait_for(Change::NotReady, count.min(MIN_CHANGES))?;
     node.kubectl(&["delete", "pods", "--selector=app=lead", "--wait=false"])?;
     wait_for(Change::PodRemoved, count)?;
-    Ok(leads(&observations[0], &observations[1]))
+    let [ours, kubelet, second] = &observations;
+    let (of_second, mut delay) = (leads(second, &read_informer(&mut informer)?), Figures::new("Readiness"));
+    let readiness = of_second.range(Change::Ready..=Change::NotReady).flat_map(|(_, micros)| micros);
+    if let Some(lead) = Spread::of(&readiness.copied().collect::<Vec<_>>()) {
+        delay.add("readiness, later than at an informer", "p50", Unit::Micros, -lead.median);
+    }
+    let without = table("Changes without the kubelet's Pods API", "an informer", of_second);
+    Ok([table("Changes", "the kubelet", leads(ours, kubelet)), without, delay])
+}
+
+/// Returns what the informer of `bench/caches/events.go` has seen since the last call.
+fn read_informer(informer: &mut GoCaller) -> anyhow::Result<FirstObservations> {
+    let events: Vec<(u64, bool, Value)> = informer.next_result()?;
+    let (mut observations, now, unix_now) =
+        (FirstObservations::default(), Instant::now(), UNIX_EPOCH.elapsed()?);
+    for (micros, is_deleted, pod) in events {
+        let pod = Pod::decode(encode_pod(&parse_json(pod.to_string().as_bytes())?)?)?;
+        let kind = if is_deleted { EventType::Deleted } else { EventType::Modified };
+        let at = now - unix_now.saturating_sub(Duration::from_micros(micros));
+        read_event(kind, pod, at).into_iter().for_each(|observed| observations.add(observed));
+    }
+    Ok(observations)
 }
 
 /// A pod whose container becomes ready, stops being ready, and exits.

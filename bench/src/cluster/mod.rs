@@ -17,7 +17,7 @@ mod tracer;
 
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Component, TestNode};
 
 use crate::load::{self, KUBELET_SOCKET, PODS_API_SOCKET as OUR_SOCKET, Target, Watchers};
@@ -107,7 +107,7 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     node.start_component(Component::PodsApi)?;
     let servers = targets(&node)?;
     setup.step(&format!("changes of {timed_pods} pods with containers"))?;
-    let result = lead::lead(&node, &servers, timed_pods, setup).map(|figures| leads = Some(figures));
+    let result = lead::lead(&node, &servers, &client, timed_pods, setup).map(|figures| leads = Some(figures));
     note("changes", result)?;
     setup.step(&format!("lookups of {timed_pods} new containers"))?;
     let result = first_sight::first_sight(&node, &servers, &client, timed_pods, setup);
@@ -120,7 +120,7 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     let mut experiment = Experiment::new("cluster", title);
     experiment.tables = [starts, rest]
         .into_iter()
-        .chain(leads)
+        .chain(leads.into_iter().flatten())
         .chain(sights.into_iter().flatten())
         .chain([single_calls])
         .collect();
@@ -165,6 +165,10 @@ fn targets(node: &TestNode) -> anyhow::Result<[Target; 2]> {
 
 fn target(node: &TestNode, socket: &str) -> anyhow::Result<Target> {
     Target::of_socket(&node.path(socket))
+}
+
+fn pid(node: &TestNode, component: Component) -> anyhow::Result<u32> {
+    Ok(node.pid(component).with_context(|| format!("{component} does not run"))?.as_raw_pid().cast_unsigned())
 }
 
 /// Measures a server while `clients` watch it. Returns its memory, and how much of a core it used.

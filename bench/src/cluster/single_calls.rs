@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Component, TestNode};
 
 use super::go_client::{AT_API_SERVER, CallCost, GoClient, output};
-use super::{KUBELET_SOCKET, server};
+use super::{KUBELET_SOCKET, pid, server};
 use crate::launch::RunningServer;
 use crate::load::list_pods;
 use crate::measure::{Cost, Spread, Usage};
@@ -18,6 +18,7 @@ use crate::setup::ExperimentSetup;
 
 const CHANGED_PODS: usize = 10;
 const PAUSE: Duration = Duration::from_millis(250);
+const KUBELET: &str = "kubelet";
 const SERVER: &str = "single-calls";
 
 /// Options of the experiments that measure single calls.
@@ -61,17 +62,17 @@ impl<'a> SingleCalls<'a> {
 
     /// Compares the gRPC API with the kubelet.
     pub(super) fn of_grpc(mut self, rounds: u16) -> anyhow::Result<Figures> {
-        let socket = server::socket(SERVER);
-        for _ in 0..rounds {
-            let server = self.start_server()?;
+        for name in (0..rounds).flat_map(|_| [SERVER, server::COPYING]) {
+            let (server, socket) = (self.start_server(name)?, server::socket(name));
+            let kubelet = pid(self.node, Component::Kubelet)?;
             let servers = [
                 CalledServer { name: PODS_API, address: &["--socket", &socket], pid: server.target.pid },
-                CalledServer {
-                    name: "kubelet",
-                    address: &["--socket", KUBELET_SOCKET],
-                    pid: self.pid(Component::Kubelet)?,
-                },
+                CalledServer { name: KUBELET, address: &["--socket", KUBELET_SOCKET], pid: kubelet },
             ];
+            if name == server::COPYING {
+                self.compare("copied ListPods", "ListPods", &servers)?;
+                continue;
+            }
             self.compare("ListPods", "ListPods", &servers)?;
             self.compare("initial sync", "WatchPods", &servers)?;
             self.compare_get_pod(&servers)?;
@@ -93,7 +94,7 @@ impl<'a> SingleCalls<'a> {
         ])?;
         let token = self.node.kubectl(&["create", "token", "default"])?;
         for round in 1..=rounds {
-            let server = self.start_server()?;
+            let server = self.start_server(SERVER)?;
             let servers = [
                 CalledServer {
                     name: PODS_API,
@@ -103,7 +104,7 @@ impl<'a> SingleCalls<'a> {
                 CalledServer {
                     name: "API server",
                     address: &AT_API_SERVER,
-                    pid: self.pid(Component::ApiServer)?,
+                    pid: pid(self.node, Component::ApiServer)?,
                 },
             ];
             self.compare("list in protobuf", "protobuf", &servers)?;
@@ -131,11 +132,11 @@ impl<'a> SingleCalls<'a> {
     }
 
     /// Starts pods-api, and waits until it has read its sources.
-    fn start_server(&self) -> anyhow::Result<RunningServer> {
+    fn start_server(&self, name: &'static str) -> anyhow::Result<RunningServer> {
         let arguments = ["--transport=epoll", "--kubernetes-listen=127.0.0.1:10270"];
-        let mut server = server::start(self.node, SERVER, &arguments, self.setup)?;
+        let mut server = server::start(self.node, name, &arguments, self.setup)?;
         // A list of all pods would fill a cache.
-        let probe = ["get", "pods", "--selector=no-such-label", "--socket", &server::socket(SERVER)];
+        let probe = ["get", "pods", "--selector=no-such-label", "--socket", &server::socket(name)];
         server.wait_until(|_| output(self.node.command("pods-api")?.args(probe)))?;
         self.setup.wait(PAUSE * u32::from(self.calls))?;
         Ok(server)
@@ -143,9 +144,13 @@ impl<'a> SingleCalls<'a> {
 
     /// Calls both servers in turn. Adds a row for the first call, which finds empty caches, and one for the median of the others.
     fn compare(&mut self, row: &str, call: &str, servers: &[CalledServer<'_>; 2]) -> anyhow::Result<()> {
-        let calls = self.call(row, call, servers, self.client.pods)?.map(|calls| calls.0);
-        self.add(&format!("first {row}"), servers, [calls[0][0], calls[1][0]]);
-        self.add(row, servers, calls.map(|micros| later_median(&micros)));
+        let [ours, theirs] = self.call(row, call, servers, self.client.pods)?.map(|calls| calls.0);
+        // One call of a busy server is mostly noise. The kubelet has no cache, so its first call counts like any other.
+        let theirs = Spread::of(&theirs[usize::from(servers[1].name != KUBELET)..])
+            .context("there was no call")?
+            .median;
+        self.add(&format!("first {row}"), servers, [ours[0], theirs]);
+        self.add(row, servers, [later_median(&ours), theirs]);
         Ok(())
     }
 
@@ -256,15 +261,6 @@ impl<'a> SingleCalls<'a> {
             self.figures.add(row, server.name, Unit::Micros, micros);
         }
         self.figures.add(row, "ratio", Unit::Factor, micros[0] / micros[1]);
-    }
-
-    fn pid(&self, component: Component) -> anyhow::Result<u32> {
-        Ok(self
-            .node
-            .pid(component)
-            .with_context(|| format!("{component} does not run"))?
-            .as_raw_pid()
-            .cast_unsigned())
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) struct ExperimentCommand<O: clap::Args> {
     /// The commit from which that program was built.
     #[arg(long)]
     commit: Option<String>,
-    /// The pods-api of the last release, with which `kernel` compares the memory.
+    /// The pods-api of the last release, with which `compare` compares CPU times, and `kernel` the memory.
     #[arg(long = "release", alias = "last-release", value_name = "PROGRAM")]
     releases: Vec<PathBuf>,
     /// Measure less, in a fraction of the time.

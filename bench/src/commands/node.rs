@@ -15,6 +15,7 @@ use tonic::{Code, Status};
 
 use super::load::TargetOptions;
 use crate::client::EncodedCall;
+use crate::generate::Random;
 use crate::load::{self, Channels, LoadOutcome, SingleCaller, Target};
 use crate::measure::{Cost, Spread};
 use crate::report::Unit;
@@ -67,12 +68,14 @@ pub(super) fn node(options: &NodeOptions) -> anyhow::Result<()> {
         )),
     }
     let (interrupted, start) = (catch_signals()?, Instant::now());
+    let mut order: Vec<_> = servers.iter_mut().flat_map(|(_, series)| series).collect();
+    let mut random = Random::new(1);
     while start.elapsed().as_secs() < options.seconds && !interrupted.load(Ordering::Relaxed) {
         progress(&format!("{} of {} s", start.elapsed().as_secs(), options.seconds));
         let round = Instant::now();
-        for call in 0..CALLS.len() {
-            servers.iter_mut().try_for_each(|(_, series)| series[call].measure())?;
-        }
+        // The first call after the pause finds cold CPU caches, so the order is random.
+        (1..order.len()).for_each(|last| order.swap(last, random.below(last + 1)));
+        order.iter_mut().try_for_each(|series| series.measure())?;
         std::thread::sleep(ROUND.saturating_sub(round.elapsed()));
     }
     progress_done();

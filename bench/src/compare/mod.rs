@@ -108,7 +108,9 @@ fn start_servers(setup: &ExperimentSetup, node: &SimulatedNode) -> anyhow::Resul
     let on_epoll = setup.program(ON_EPOLL, &["--transport=epoll"]).ok();
     let on_polled_ring = setup.program(ON_POLLED_RING, &[]).ok();
     let others = COMPARISON_SERVERS.map(|name| ServerProgram { name, pods_api: None });
-    let programs = on_io_uring.into_iter().chain(on_epoll).chain(on_polled_ring).chain(others);
+    let release =
+        setup.release.clone().map(|path| ServerProgram { name: "last-release", pods_api: Some((path, &[])) });
+    let programs = [on_io_uring, release, on_epoll, on_polled_ring].into_iter().flatten().chain(others);
     let is_wanted = |program: &ServerProgram| !setup.is_quick || BUDGETED.contains(&program.name);
     let mut servers = Vec::new();
     for program in programs.filter(is_wanted) {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use pods_api_testnode::programs::VERSION;
 use procfs::{CpuInfo, Current as _, CurrentSI as _, KernelStats, LoadAverage, Meminfo};
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,9 @@ pub(crate) struct Machine {
     pub(crate) is_virtual: bool,
     pub(crate) kernel: String,
     pub(crate) memory_bytes: u64,
+    /// The versions and settings on which figures depend.
+    #[serde(default)]
+    pub(crate) settings: String,
 }
 
 /// When an experiment ran, and what affects its figures.
@@ -41,12 +45,14 @@ impl Machine {
     /// Describes this machine.
     pub(crate) fn this() -> anyhow::Result<Self> {
         let cpu = CpuInfo::current()?;
+        let wmem_max = std::fs::read_to_string("/proc/sys/net/core/wmem_max").unwrap_or_else(|_| "?".into());
         Ok(Self {
             cpu: cpu.model_name(0).unwrap_or(std::env::consts::ARCH).to_owned(),
             cpus: std::thread::available_parallelism()?.get(),
             is_virtual: cpu.flags(0).is_some_and(|flags| flags.contains(&"hypervisor")),
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             memory_bytes: Meminfo::current()?.mem_total,
+            settings: format!("Kubernetes {VERSION} and a `net.core.wmem_max` of {}", wmem_max.trim()),
         })
     }
 

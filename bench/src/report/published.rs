@@ -54,7 +54,7 @@ impl RatioPlot {
         let length = |ratio: f64| format!("{:.1}%", ratio.max(0.0) / longest * 1e2);
         let percent = |ratio: f64| Unit::Percent.format_two_digits(ratio * 1e2);
         let bars = self.bars.iter().zip(ratios).map(|([work, alternative, _], ratio)| {
-            let value = upper_bound(&ratio, percent).unwrap_or_else(|| percent(ratio.median));
+            let value = upper_bound(Unit::Factor, &ratio, percent).unwrap_or_else(|| percent(ratio.median));
             json!({
                 "work": work, "alternative": alternative, "value": value,
                 "median": length(ratio.median), "min": length(ratio.min), "max": length(ratio.max),
@@ -75,7 +75,7 @@ pub(super) fn fill(text: &str, run: &Run) -> anyhow::Result<String> {
             describe(run)?
         } else if name.contains(';') {
             let (unit, spread) = figure(run, name)?;
-            upper_bound(&spread, |value| unit.format_two_digits(value))
+            upper_bound(unit, &spread, |value| unit.format_two_digits(value))
                 .unwrap_or_else(|| unit.format_rounded(&spread))
         } else {
             let Experiment { title, notes, .. } = experiment(run, name)?;
@@ -87,11 +87,12 @@ pub(super) fn fill(text: &str, run: &Run) -> anyhow::Result<String> {
 }
 
 /// Describes a cost that was negative in a round, because the load that is subtracted from it varies by more.
-fn upper_bound(cost: &Spread, format: impl Fn(f64) -> String) -> Option<String> {
+/// Noise also decides a ratio that is twice as high in one round as in another.
+fn upper_bound(unit: Unit, cost: &Spread, format: impl Fn(f64) -> String) -> Option<String> {
     let bound = || {
         if cost.max > 0.0 { format!("at most {}", format(cost.max)) } else { "too small to measure".into() }
     };
-    (cost.min < 0.0).then(bound)
+    (cost.min < 0.0 || (unit == Unit::Factor && cost.max > 2.0 * cost.min)).then(bound)
 }
 
 /// Names the commit and the machine. Fails unless the bench was a release build.
@@ -101,7 +102,7 @@ fn describe(run: &Run) -> anyhow::Result<String> {
     let commit = commit.filter(|_| conditions().all(|conditions| conditions.is_optimised));
     let commit = commit
         .context("the results are not of a release build of a known commit: use `cargo xtask bench`")?;
-    Ok(format!("a release build of commit {commit}, on {}", run.machine))
+    Ok(format!("a release build of commit {commit}, on {}, with {}", run.machine, run.machine.settings))
 }
 
 pub(super) fn experiment<'a>(run: &'a Run, name: &str) -> anyhow::Result<&'a Experiment> {
@@ -156,7 +157,9 @@ mod tests {
     }
 
     #[test]
-    fn negative_cost_is_not_printed() {
+    fn noisy_figure_is_an_upper_bound() {
+        let ratio = Spread::of(&[0.01, 0.04, 0.08]).unwrap();
+        assert_eq!(upper_bound(Unit::Factor, &ratio, |it| it.to_string()).unwrap(), "at most 0.08");
         let mut run = example();
         for (values, filled) in [([-0.1, 0.3], "at most 0.30%"), ([-0.2, -0.1], "too small to measure")] {
             run.experiments[1].tables[0].cells[0].values = values.into();

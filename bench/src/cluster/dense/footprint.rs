@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use pods_api::wire::PodView;
+use pods_api_testnode::Component;
 
 use super::DenseNode;
 use super::runtime_calls::{self, RuntimeCalls};
-use crate::cluster::{KUBELET_SOCKET, SETTLE, pods, target};
+use crate::cluster::{KUBELET_SOCKET, SETTLE, pid, pods, target};
 use crate::generate::PodPlan;
 use crate::launch::RunningServer;
 use crate::load::list_pods;
@@ -34,7 +35,8 @@ pub(super) fn measure(dense: &mut DenseNode<'_>, rejected: PodPlan, rounds: u16)
     dense.pods += rejected.pods;
     dense.wait_for_last_change(dense.period / 6)?;
     setup.step("starting the server")?;
-    let server = dense.start_server(PODS_API)?;
+    let server = dense.start_server(PODS_API, &[])?;
+    let without_events = dense.start_server("no-events", &["--runtime-events=off"])?;
     let pods_bytes: usize = list_pods(&server.target)?.iter().map(|pod| pod.len()).sum();
     dense.notes.push(format!("after the jobs, {} pods of {} in all", dense.pods, bytes(pods_bytes as f64)));
     let call_costs = runtime_calls::costs(&dense.node)?;
@@ -46,8 +48,9 @@ pub(super) fn measure(dense: &mut DenseNode<'_>, rejected: PodPlan, rounds: u16)
         Footprint { server, kubelet, at_rest: 0.0, pods_bytes, costs: Figures::new("Costs"), dense };
     for round in 1..=rounds {
         setup.step(&format!("at rest, round {round} of {rounds}"))?;
-        footprint.measure_rest(call_costs)?;
+        footprint.measure_rest(&without_events, call_costs)?;
     }
+    drop(without_events);
     for round in 1..=rounds {
         setup.step(&format!("changing labels, round {round} of {rounds}"))?;
         footprint.measure_changes(&round.to_string())?;
@@ -58,21 +61,36 @@ pub(super) fn measure(dense: &mut DenseNode<'_>, rejected: PodPlan, rounds: u16)
 }
 
 impl Footprint<'_, '_> {
-    fn measure_rest(&mut self, call_costs: [Duration; 2]) -> anyhow::Result<()> {
-        let calls = RuntimeCalls::of(&self.server)?;
-        let kubelet = Usage::of(self.kubelet)?;
+    fn measure_rest(
+        &mut self,
+        without_events: &RunningServer,
+        call_costs: [Duration; 2],
+    ) -> anyhow::Result<()> {
+        let calls = [RuntimeCalls::of(&self.server)?, RuntimeCalls::of(without_events)?];
+        let others = [self.kubelet, pid(&self.dense.node, Component::Containerd)?, without_events.target.pid];
+        let before = others.map(|pid| (pid, Usage::of(pid)));
         let cost = self.cost_of(|| self.dense.setup.wait(self.dense.period))?;
-        let kubelet = Usage::of(self.kubelet)?.since(&kubelet).utilisation();
-        let added = RuntimeCalls::of(&self.server)?.share_since(&calls, call_costs);
+        let [kubelet, runtime, cpu_without] =
+            before.map(|(pid, before)| anyhow::Ok(Usage::of(pid)?.since(&before?).utilisation()));
+        let (kubelet, runtime, cpu_without) = (kubelet?, runtime?, cpu_without?);
+        let added = RuntimeCalls::of(&self.server)?.share_since(&calls[0], call_costs);
+        let added_without = RuntimeCalls::of(without_events)?.share_since(&calls[1], call_costs);
         self.costs.add(PODS_API, "added to containerd at rest", Unit::Percent, added * 1e2);
         self.at_rest = cost.utilisation();
         let memory = self.server.memory()?;
         self.costs.add(PODS_API, "CPU at rest", Unit::Percent, self.at_rest * 1e2);
+        self.costs.add("without events", "CPU at rest", Unit::Percent, cpu_without * 1e2);
         self.costs.add(PODS_API, "heap", Unit::Bytes, memory.heap as f64);
         self.costs.add(PODS_API, "resident", Unit::Bytes, memory.resident as f64);
         self.costs.add("kubelet", "CPU at rest", Unit::Percent, kubelet * 1e2);
         let mut add = |row, ratio| self.dense.add_ratio(row, ratio);
         add("CPU at rest, over the kubelet", self.at_rest / kubelet);
+        add("CPU at rest without events, over the default", cpu_without / self.at_rest);
+        // containerd has answered both servers.
+        add(
+            "containerd at rest without events, over the default",
+            (runtime - added) / (runtime - added_without),
+        );
         add("heap, over the size of the pods", memory.heap as f64 / self.pods_bytes as f64);
         Ok(())
     }

@@ -9,7 +9,7 @@ use pods_api_testnode::Component;
 use super::DenseNode;
 use super::saved_age::{CreatedPod, longest_unsaved};
 use crate::cluster::server::state_directory;
-use crate::cluster::{KUBELET_SOCKET, metrics, pods, target};
+use crate::cluster::{KUBELET_SOCKET, metrics, pid, pods, target};
 use crate::measure::{Usage, stored_bytes};
 use crate::report::Unit;
 use crate::setup::STEP;
@@ -46,9 +46,8 @@ pub(super) fn measure(
     }
     let start = Instant::now();
     node.setup.step(&format!("{row}: at rest"))?;
-    let runtime = node.node.pid(Component::Containerd).context("containerd has ended")?;
-    let runtime = runtime.as_raw_pid().cast_unsigned();
-    let server = server.map(|name| node.start_server(name)).transpose()?;
+    let runtime = pid(&node.node, Component::Containerd)?;
+    let server = server.map(|name| node.start_server(name, &[])).transpose()?;
     // After its start, a server reads its sources more often. The wait counts from the garbage collection, so that the
     // server's start does not delay the series.
     node.setup.wait_until(start + node.period / 3 + node.period)?;

@@ -179,12 +179,12 @@ impl DenseNode<'_> {
 
     /// Starts a server without saved state. Each round uses the same job names, so [`saved_age`] would otherwise
     /// count a new job as already saved.
-    fn start_server(&self, name: &'static str) -> anyhow::Result<RunningServer> {
+    fn start_server(&self, name: &'static str, arguments: &[&str]) -> anyhow::Result<RunningServer> {
         let state = self.node.path(server::state_directory(name));
         if state.exists() {
             std::fs::remove_dir_all(&state).with_context(|| format!("removing {}", state.display()))?;
         }
-        let mut server = server::start(&self.node, name, &[], self.setup)?;
+        let mut server = server::start(&self.node, name, arguments, self.setup)?;
         server.wait_for_pods(self.pods)?;
         watch_containers(&server.target, WatchUntil::ServerEnds)?;
         Ok(server)

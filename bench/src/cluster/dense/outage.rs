@@ -47,7 +47,7 @@ pub(super) fn measure(dense: &mut DenseNode<'_>, running: usize, rounds: u16) ->
     let names: Vec<_> = (0..running).map(pods::running_name).collect();
     names.iter().try_for_each(|name| fs::write(files.join(name), ""))?;
     pods::create_running(&dense.node, 0..running, add_probe, setup)?;
-    let mut server = server::start(&dense.node, "outage", &["--sources=apiserver,manifest,cri"], setup)?;
+    let mut server = server::start(&dense.node, "outage", &[server::WITHOUT_KUBELET], setup)?;
     server.wait_for_pods(dense.pods)?;
     let mut watches = [EventWatch::open(&server.target, readiness)?, EventWatch::open(&kubelet, readiness)?];
     for watch in &mut watches {

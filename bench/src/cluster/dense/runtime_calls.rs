@@ -3,7 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use pods_api_proto::runtime::v1::runtime_service_client::RuntimeServiceClient;
 use pods_api_proto::runtime::v1::{
     ContainerStatusRequest, ListContainersRequest, ListPodSandboxRequest, PodSandboxStatusRequest,
@@ -11,6 +10,7 @@ use pods_api_proto::runtime::v1::{
 use pods_api_testnode::{Component, TestNode};
 use tonic::transport::Endpoint;
 
+use crate::cluster::pid;
 use crate::launch::RunningServer;
 use crate::measure::Usage;
 
@@ -38,8 +38,7 @@ impl RuntimeCalls {
 /// Makes the server's calls many times. Returns containerd's CPU time for a list, and for a read. Both include its other work
 /// meanwhile, so they are upper limits.
 pub(super) fn costs(node: &TestNode) -> anyhow::Result<[Duration; 2]> {
-    let containerd =
-        node.pid(Component::Containerd).context("containerd has ended")?.as_raw_pid().cast_unsigned();
+    let containerd = pid(node, Component::Containerd)?;
     let socket = format!("unix://{}", node.path("/run/containerd/containerd.sock").display());
     let since = |before| anyhow::Ok(Duration::from_nanos(Usage::of(containerd)?.since(&before).cpu_nanos));
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
