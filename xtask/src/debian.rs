@@ -43,6 +43,12 @@ impl<'a> Release<'a> {
         Ok(list.lines().filter(|line| !line.starts_with(' ')).map(str::to_owned).collect())
     }
 
+    pub(crate) fn version(&self, package: &str) -> Result<String> {
+        let fields = read_output(self.apt("apt-cache").args(["show", "--no-all-versions", package]))?;
+        let version = fields.lines().find_map(|line| line.strip_prefix("Version: "));
+        version.map(str::to_owned).with_context(|| format!("Debian has no {package}"))
+    }
+
     /// Downloads packages and unpacks them into one directory.
     pub(crate) fn unpack(&self, packages: &[impl AsRef<OsStr>], into: &Path) -> Result<()> {
         run(self.apt("apt-get").args(["-q", "download"]).args(packages))?;

@@ -61,29 +61,22 @@ impl Kernel {
         Ok(found.trim_end().into())
     }
 
-    /// Returns the directory with the unpacked packages of the kernel. Downloads them if they are missing.
+    /// Returns the directory with the unpacked packages of the kernel. Downloads them if they are missing or outdated.
     fn unpack(self, architecture: &str) -> Result<PathBuf> {
-        let kept = cache_directory().join("vm").join(format!("{}-{architecture}", self.suite()));
-        if !kept.is_dir() {
-            cache::keep(&kept, |scratch, files| {
-                let release = Release::fetch(self.suite(), architecture, scratch)?;
-                release.unpack(&packages(&release, architecture)?, files)
-            })?;
-        }
-        Ok(kept)
+        let link = cache_directory().join("vm").join(format!("{}-{architecture}", self.suite()));
+        let metapackage = format!("linux-image-cloud-{architecture}");
+        cache::keep_newest(&link, [self.suite(), architecture, &metapackage], |release, _, files| {
+            release.unpack(&packages(release, &metapackage)?, files)
+        })
     }
 }
 
 /// Returns the packages that contain the release's current kernel, on which its metapackage depends. In newer releases,
 /// the image is in a package of its own.
-fn packages(release: &Release<'_>, architecture: &str) -> Result<Vec<String>> {
+fn packages(release: &Release<'_>, metapackage: &str) -> Result<Vec<String>> {
     let is_kernel = |name: &String| {
         let version = name.strip_prefix("linux-image-").or_else(|| name.strip_prefix("linux-binary-"));
         version.is_some_and(|version| version.starts_with(|c: char| c.is_ascii_digit()))
     };
-    Ok(release
-        .dependencies(&format!("linux-image-cloud-{architecture}"))?
-        .into_iter()
-        .filter(is_kernel)
-        .collect())
+    Ok(release.dependencies(metapackage)?.into_iter().filter(is_kernel).collect())
 }

@@ -12,8 +12,8 @@ use std::process::{Command, Stdio};
 
 use crate::{NodeError, Options, Version};
 
-/// The version of Kubernetes. `kubernetes/go.mod` names the same one: change both, and its `replace` lines.
-pub const VERSION: &str = "1.37.2";
+/// The version of Kubernetes in `kubernetes/go.mod`.
+pub const VERSION: &str = env!("KUBERNETES_VERSION");
 
 /// The oldest version of Kubernetes that pods-api supports. The README, docs/platforms.md and the chart name it, too.
 pub const OLDEST_VERSION: &str = "1.29.4";
