@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::debian::create_system;
 use crate::setup::{self, Purpose};
-use crate::shell::{self, in_root, read_output, target};
+use crate::shell::{self, in_root, read_output, root, say, target};
 
 const BASE: &str = "localhost/debian:12";
 const IMAGE: &str = "localhost/pods-api:check";
@@ -38,7 +38,14 @@ pub(super) fn run() -> Result<()> {
     shell::run(buildah(&["config"]).args(variables).arg("base"))?;
     shell::run(&mut buildah(&["commit", "--quiet", "--rm", "base", BASE]))?;
     let base = format!("--build-arg=BASE={BASE}");
-    shell::run(&mut buildah(&["build", "--isolation=chroot", "--pull-never", &base, "--tag", IMAGE, "."]))?;
+    let build = ["build", "--layers", "--isolation=chroot", "--pull-never", &base, "--tag", IMAGE, "."];
+    shell::run(&mut buildah(&build))?;
+    let _edit = tempfile::NamedTempFile::new_in(root().join("pods-api/src"))?;
+    say("building again after an edit");
+    let again = buildah(&build).output()?;
+    let log = String::from_utf8_lossy(&again.stderr);
+    let is_cached = log.contains("Compiling pods-api ") && !log.contains("Compiling tokio ");
+    ensure!(again.status.success() && is_cached, "the second build must compile only our crates:\n{log}");
 
     let format = "--format={{.OCIv1.Config.Entrypoint}} {{.OCIv1.Config.Env}}";
     let configuration = read_output(&mut buildah(&["inspect", "--type=image", format, IMAGE]))?;
