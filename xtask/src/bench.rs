@@ -11,9 +11,10 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use clap::builder::PossibleValue;
 
+use crate::package::{DIST, Platform};
 use crate::release;
 use crate::setup::{self, Purpose};
-use crate::shell::{cargo, exit_code, in_root, read_output, run, say, status, target};
+use crate::shell::{exit_code, in_root, read_output, say, status, target};
 
 const DOCUMENT: &str = "docs/performance.md";
 
@@ -69,13 +70,14 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     if is_root && is_wanted("chart") {
         setup::ensure(Purpose::Chart)?;
     }
-    run(cargo().args(["build", "--release", "--package", "pods-api", "--package", "pods-bench"]))?;
+    let server = Platform::Native.build(DIST)?;
     // Sources without git can be measured, but not published.
     let commit =
         read_output(in_root("git").args(["describe", "--always", "--dirty", "--abbrev=8", "--exclude=*"]));
     let commit = if arguments.publish { Some(commit?) } else { commit.ok() };
-    let release = (is_root && is_wanted("kernel") && commit.is_some() && !arguments.quick)
-        .then(release::last_optimised);
+    let release =
+        ((is_wanted("compare") || is_root && is_wanted("kernel")) && commit.is_some() && !arguments.quick)
+            .then(release::last_optimised);
     let release = release.transpose()?;
     let (started, mut failed) = (SystemTime::now(), None);
     for (name, needs_root) in EXPERIMENTS.into_iter().filter(|(name, _)| is_wanted(name)) {
@@ -89,7 +91,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
             "quota" => command.args(["compare", "--cpu-quota", "0.2", "--rounds", "3"]),
             _ => command.arg(name),
         };
-        command.arg("--ours").arg(target().join("release/pods-api")).arg("--results").arg(results());
+        command.arg("--ours").arg(&server).arg("--results").arg(results());
         if let Some(commit) = &commit {
             command.args(["--commit", commit.trim()]);
         }
@@ -131,7 +133,7 @@ fn with_former_name(name: &'static str) -> PossibleValue {
 }
 
 fn bench() -> Command {
-    in_root(target().join("release/pods-bench"))
+    in_root(target().join(DIST).join("pods-bench"))
 }
 
 /// Returns the directory that has the results of all runs.

@@ -62,6 +62,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         status(in_root("shellcheck").arg(".ci/run"))?,
         status(in_root("shellcheck").arg("--shell=sh").args(scripts()?))?,
         status(in_root("ruff").args(["check", "--no-cache", "--extend-exclude", UNCHECKED_PYTHON]))?,
+        status(go().args(["run", "github.com/rhysd/actionlint/cmd/actionlint@v1.7.7"]))?,
     ];
     for module in GO_MODULES {
         stages.push(status(go().args(["vet", "./..."]).current_dir(root().join(module)))?);

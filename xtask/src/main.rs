@@ -71,8 +71,10 @@ enum Command {
     Image(package::Arguments),
     /// Creates a Debian package.
     Deb(package::Arguments),
-    /// Runs the checks that CI leaves out, and writes the files of a release.
+    /// Writes the files of a release, and tests them.
     Release(release::Arguments),
+    /// Pushes the image and the chart of a release to an OCI registry.
+    Publish(package::publish::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -83,7 +85,7 @@ fn main() -> ExitCode {
         Command::Run(arguments) => run::execute(&arguments),
         Command::Cluster(arguments) => cluster::execute(&arguments),
         Command::Test(arguments) => test::execute(&arguments),
-        Command::Upgrade => upgrade::run().map(|()| ExitCode::SUCCESS),
+        Command::Upgrade => upgrade::run(&release::RELEASES, None).map(|()| ExitCode::SUCCESS),
         Command::Soak(arguments) => soak::execute(&arguments),
         Command::Check(arguments) => check::execute(&arguments),
         Command::Schema(arguments) => schema::execute(&arguments).map(|()| ExitCode::SUCCESS),
@@ -94,6 +96,7 @@ fn main() -> ExitCode {
         Command::Image(arguments) => package::execute_image(&arguments),
         Command::Deb(arguments) => package::execute_deb(&arguments),
         Command::Release(arguments) => Ok(release::execute(&arguments)),
+        Command::Publish(arguments) => package::publish::execute(&arguments).map(|()| ExitCode::SUCCESS),
     };
     outcome.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");

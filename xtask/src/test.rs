@@ -27,6 +27,9 @@ const ALL_TESTS: [&str; 3] = ["--lib", "--bins", "--test=*"];
 /// Versions between the oldest and the newest one, whose kubelets have other rules and fields than both.
 const OTHER_KUBERNETES: [&str; 2] = ["1.31.4", "1.34.3"];
 
+/// The variable that gives the tests the image of a release.
+pub(crate) const IMAGE_VARIABLE: &str = "PODS_API_TEST_IMAGE";
+
 /// The arguments of `cargo xtask test`.
 #[derive(Args)]
 pub(crate) struct Arguments {

@@ -1,7 +1,7 @@
 # docs/platforms.md has the values that each kind of node needs.
 
 image:
-  # `cargo xtask image` creates an image with this name.
+  # In a checkout, the name that `cargo xtask image` uses. A published chart names the published image.
   repository: localhost/pods-api
   # The default is the chart's appVersion.
   tag: ""

@@ -5,9 +5,12 @@ mod image;
 mod licences;
 pub(crate) mod materials;
 mod platform;
+pub(crate) mod publish;
+mod shipped;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -17,12 +20,14 @@ use pods_api_testnode::architecture;
 use pods_api_testnode::programs::helm;
 use tempfile::NamedTempFile;
 
-pub(crate) use self::platform::{ARM64_TARGET, Platform};
+pub(crate) use self::platform::{ARM64_TARGET, DIST, Platform};
+pub(crate) use self::shipped::ReleaseFiles;
 use crate::setup::{self, Purpose};
 use crate::shell::{in_root, read_output, run, say, target};
 
 /// All packages of the workspace have the same version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+const SUMS: &str = "SHA256SUMS";
 
 /// The arguments of `cargo xtask image` and `cargo xtask deb`.
 #[derive(Args)]
@@ -48,6 +53,19 @@ struct Program {
 }
 
 impl Arguments {
+    fn directory(&self) -> PathBuf {
+        self.output.clone().unwrap_or_else(|| target().join("packages"))
+    }
+
+    /// Returns the files of the release. Creates them if they are missing, or older than the last commit.
+    pub(crate) fn files(&self) -> Result<ReleaseFiles> {
+        let committed = read_output(in_root("git").args(["log", "-1", "--format=%ct"]))?.trim().parse()?;
+        if !self.directory().join(SUMS).metadata().is_ok_and(|sums| sums.mtime() >= committed) {
+            create_all(self)?;
+        }
+        ReleaseFiles::read(&self.directory())
+    }
+
     /// Returns each architecture with its binary, sorted by name. Without a binary, the program must be built.
     fn targets(&self) -> Result<BTreeMap<&str, Option<&PathBuf>>> {
         let mut names: Vec<&str> = self.arch.iter().map(String::as_str).collect();
@@ -69,14 +87,14 @@ impl Arguments {
 
 /// Runs `cargo xtask image`.
 pub(crate) fn execute_image(arguments: &Arguments) -> Result<ExitCode> {
-    let (programs, output) = prepare(arguments)?;
+    let (programs, output) = prepare(arguments, "release")?;
     report(&image::create(&programs, &output)?)?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Runs `cargo xtask deb`.
 pub(crate) fn execute_deb(arguments: &Arguments) -> Result<ExitCode> {
-    let (programs, output) = prepare(arguments)?;
+    let (programs, output) = prepare(arguments, "release")?;
     for program in programs {
         report(&deb::create(&program.platform, &program.file, &output, "xz")?)?;
     }
@@ -86,7 +104,10 @@ pub(crate) fn execute_deb(arguments: &Arguments) -> Result<ExitCode> {
 /// Creates all files of a release, and `SHA256SUMS` for them.
 pub(crate) fn create_all(arguments: &Arguments) -> Result<()> {
     setup::ensure(Purpose::Release)?;
-    let (programs, output) = prepare(arguments)?;
+    let list = arguments.directory().join(SUMS);
+    // After a failure, older files must not pass for the new ones.
+    let _ = fs::remove_file(&list);
+    let (programs, output) = prepare(arguments, DIST)?;
     let mut files = vec![image::create(&programs, &output)?];
     for Program { platform, file } in &programs {
         files.push(deb::create(platform, file, &output, "xz")?);
@@ -103,14 +124,14 @@ pub(crate) fn create_all(arguments: &Arguments) -> Result<()> {
 
     let names = files.iter().filter_map(|file| file.file_name());
     let sums = read_output(in_root("sha256sum").current_dir(&output).args(names))?;
-    let list = output.join("SHA256SUMS");
     fs::write(&list, sums).with_context(|| format!("writing {}", list.display()))?;
     files.iter().chain([&list]).try_for_each(|file| report(file))
 }
 
 /// Creates an archive with pods-bench and its licences.
 fn create_bench(platform: &Platform, output: &Path) -> Result<PathBuf> {
-    let (directory, program) = (tempfile::tempdir()?, strip(platform, &platform.build_bench()?, None)?);
+    let directory = tempfile::tempdir()?;
+    let program = strip(platform, &platform.build(DIST)?.with_file_name("pods-bench"), None)?;
     run(in_root("install").arg(program.path()).arg(directory.path().join("pods-bench")))?;
     fs::write(directory.path().join("pods-bench.licences"), licences::collect("pods-bench")?)?;
     // This shows that it starts outside of the checkout.
@@ -126,19 +147,19 @@ fn create_bench(platform: &Platform, output: &Path) -> Result<PathBuf> {
 
 /// Builds the programs unless the arguments name them. Returns them and the directory for the files, into which it
 /// writes their debug symbols.
-fn prepare(arguments: &Arguments) -> Result<(Vec<Program>, PathBuf)> {
+fn prepare(arguments: &Arguments, profile: &str) -> Result<(Vec<Program>, PathBuf)> {
     // A missing tool must not be noticed only after the first build.
     let platforms =
         arguments.targets()?.into_iter().map(|(name, binary)| Ok((Platform::prepare(name)?, binary)));
     let platforms: Vec<_> = platforms.collect::<Result<_>>()?;
-    let output = arguments.output.clone().unwrap_or_else(|| target().join("packages"));
+    let output = arguments.directory();
     fs::create_dir_all(&output).with_context(|| format!("creating {}", output.display()))?;
     let output = output.canonicalize()?;
     let mut programs = Vec::new();
     for (platform, binary) in platforms {
         let binary = match binary {
             Some(path) => path.canonicalize().with_context(|| format!("finding {}", path.display()))?,
-            None => platform.build()?,
+            None => platform.build(profile)?,
         };
         let symbols = output.join(file_name(platform.name(), "debug"));
         run(platform.objcopy().arg("--only-keep-debug").arg(&binary).arg(&symbols))?;

@@ -12,6 +12,8 @@ use crate::debian::Release;
 use crate::setup::{self, Purpose};
 use crate::shell::{cargo, in_root, read_output, run, target};
 
+/// The profile for the files of a release, and for the bench.
+pub(crate) const DIST: &str = "dist";
 /// Rust's name for Linux on arm64.
 pub(crate) const ARM64_TARGET: &str = "aarch64-unknown-linux-gnu";
 /// The Debian release whose C library the image for arm64 contains. The cross compiler is from the same one.
@@ -55,23 +57,16 @@ impl Platform {
         }
     }
 
-    /// Builds the server with optimisation. Returns its path.
-    pub(crate) fn build(&self) -> Result<PathBuf> {
-        let (mut cargo, directory) = self.build_command("pods-api");
+    /// Builds the server with the profile `release`, or the server and pods-bench with [`DIST`]. Returns the path of the server.
+    pub(crate) fn build(&self, profile: &str) -> Result<PathBuf> {
+        let (mut cargo, directory) = self.build_command(profile);
         run(&mut cargo)?;
-        Ok(directory.join("release/pods-api"))
+        Ok(directory.join(profile).join("pods-api"))
     }
 
-    /// Builds pods-bench with optimisation. Returns its path.
-    pub(super) fn build_bench(&self) -> Result<PathBuf> {
-        let (mut cargo, directory) = self.build_command("pods-bench");
-        run(&mut cargo)?;
-        Ok(directory.join("release/pods-bench"))
-    }
-
-    /// Returns the path of the eBPF object that [`Platform::build`] has embedded.
+    /// Returns the path of the eBPF object in the program of a release.
     pub(super) fn ebpf_object(&self) -> Result<PathBuf> {
-        let messages = read_output(self.build_command("pods-api").0.arg("--message-format=json"))?;
+        let messages = read_output(self.build_command(DIST).0.arg("--message-format=json"))?;
         let messages =
             messages.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
         let mut objects = messages
@@ -80,14 +75,16 @@ impl Platform {
     }
 
     /// Also returns the directory of the profiles.
-    fn build_command(&self, program: &str) -> (Command, PathBuf) {
+    fn build_command(&self, profile: &str) -> (Command, PathBuf) {
         let mut cargo = cargo();
         // A package must contain the eBPF programs. Other builds leave the variable alone, because each change of it
         // compiles the server again.
         if std::env::var_os(BUILD_EBPF).is_none() {
             cargo.env(BUILD_EBPF, "require");
         }
-        cargo.args(["build", "--release", "--package", program, "--bin", program]);
+        cargo.args(["build", "--profile", profile, "--package=pods-api"]);
+        // Fat LTO uses one core, so one command links both programs in the time of one.
+        cargo.args((profile == DIST).then_some("--package=pods-bench"));
         let directory = self.select_target(&mut cargo);
         (cargo, directory)
     }

@@ -5,8 +5,10 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use pods_api_testnode::programs::cache_directory;
 
 use crate::cache;
+use crate::package::DIST;
 use crate::shell::{cargo, in_root, run, say, target};
 
 /// The commit of each release, the oldest first.
@@ -15,13 +17,13 @@ pub(crate) const RELEASES: [&str; 7] =
 
 /// Returns a directory with the program `pods-api` and the directory `deploy` of a release. Creates it if it is missing.
 pub(crate) fn files(commit: &str) -> Result<PathBuf> {
-    build(commit, &target().join("releases"), "dev", "debug")
+    build(commit, &cache_directory().join("releases"), "dev", "debug")
 }
 
 /// Returns the program of the last release, with optimisation.
 pub(crate) fn last_optimised() -> Result<PathBuf> {
     let commit = RELEASES[RELEASES.len() - 1];
-    Ok(build(commit, &target().join("releases/optimised"), "release", "release")?.join("pods-api"))
+    Ok(build(commit, &cache_directory().join("releases/optimised"), DIST, DIST)?.join("pods-api"))
 }
 
 fn build(commit: &str, parent: &Path, profile: &str, output: &str) -> Result<PathBuf> {
@@ -34,8 +36,11 @@ fn build(commit: &str, parent: &Path, profile: &str, output: &str) -> Result<Pat
             let mut build = cargo();
             build.current_dir(&source).env("CARGO_TARGET_DIR", &built).env("PODS_API_BUILD_EBPF", "require");
             // It shares the compiled dependencies with the version under test.
-            build.env("CARGO_BUILD_BUILD_DIR", target()).env("CARGO_INCREMENTAL", "0");
+            let shared = std::env::var_os("CARGO_BUILD_BUILD_DIR").map_or_else(target, PathBuf::from);
+            build.env("CARGO_BUILD_BUILD_DIR", shared).env("CARGO_INCREMENTAL", "0");
             build.args([
+                // Up to 0.6.0, `release` has the settings of this profile.
+                "--config=profile.dist.inherits='release'",
                 "--config=profile.dev.package.'*'.debug=false",
                 "--config=profile.dev.build-override.debug=false",
             ]);

@@ -1,4 +1,5 @@
-//! `cargo xtask release`: runs the checks that CI leaves out, and writes the files of a release.
+//! `cargo xtask release`: writes the files of a release, and tests them. With `--scheduled`, it runs the slow checks of the
+//! source instead.
 
 mod dockerfile;
 mod earlier;
@@ -9,11 +10,13 @@ mod newcomer;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
+use pods_api_testnode::architecture;
 
 pub(crate) use self::earlier::{RELEASES, files, last_optimised};
 pub(crate) use self::interfaces::install_semver_checks;
+use crate::debian::Release;
 use crate::setup::{self, Purpose};
 use crate::shell::{bold, say, status};
 use crate::vm::{Kernel, MachineTest};
@@ -22,32 +25,45 @@ use crate::{check, fuzz, package, test, upgrade, vm};
 /// The arguments of `cargo xtask release`.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Run only these steps, for example after a failure [default: all].
+    /// Run only these steps, for example after a failure. A step that cannot run then fails.
     #[arg(long, value_enum, value_delimiter = ',', value_name = "STEP")]
     only: Vec<Step>,
+    /// Run the slow checks of the source instead of the steps that write and test the files.
+    #[arg(long, conflicts_with = "only")]
+    scheduled: bool,
     #[command(flatten)]
     package: package::Arguments,
 }
 
 /// The steps, in their order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, ValueEnum)]
 enum Step {
+    /// Writes the image, the package, the chart, the bills of materials and their checksums.
+    Files,
     /// Looks for crates with known vulnerabilities, if their database can be fetched.
     Advisories,
     /// Looks for breaks of the Rust and Go interfaces since the last release, whatever the version number allows.
     Interfaces,
-    /// Tests upgrades from each earlier release, and rollbacks to it.
+    /// Publishes the image and the chart to a registry on a test node, and installs them from there.
+    Registry,
+    /// Tests the upgrade from the last release to the image, the rollback, and Helm 3.
     Upgrade,
-    /// Tests with containerd 1.7 and 2.x, and with CRI-O.
-    Runtimes,
-    /// Installs and upgrades the chart in a virtual machine with systemd and AppArmor, and reboots it. Fails on iowait,
-    /// denials or warnings.
+    /// Installs the package and the chart in virtual machines with systemd, upgrades and reboots. Fails on iowait, denials
+    /// of AppArmor or warnings.
     Node,
-    /// Runs the server on the largest supported node, in virtual machines with full preemption.
+    /// Runs the packaged program on the largest supported node, in virtual machines with full preemption.
     Dense,
+    /// Runs the packaged program on an emulated machine: that of the files if --arch has arm64, or else a debug build.
+    Arm64,
+    /// Adds the Go library to agents with the oldest and the newest client-go.
+    Libraries,
+    /// Tests upgrades from the releases before the last one, and rollbacks. This is the first step of --scheduled.
+    Older,
+    /// Tests with containerd 1.7 and 2.x, with CRI-O, and with more versions of Kubernetes.
+    Runtimes,
     /// Runs the example tracer on a busy node, and `annotate` with real tools. No other node may run.
     Tracer,
-    /// Runs the tests of the transport on Linux 6.1 and 6.12.
+    /// Runs the tests of the transport on Linux 6.1 and 6.12, and those of the eBPF programs on arm64.
     Kernels,
     /// Runs the tests of the unsafe code with AddressSanitizer.
     Sanitizer,
@@ -55,18 +71,12 @@ enum Step {
     Newcomer,
     /// Runs the commands of the manual that build with the release profile.
     Builds,
-    /// Builds the Dockerfile, and starts the server in its image.
+    /// Builds the Dockerfile twice, and starts the server in its image.
     Dockerfile,
     /// Runs a short form of each experiment of the bench that needs a Kubernetes node.
     Bench,
-    /// Adds the Go library to agents with the oldest and the newest client-go.
-    Libraries,
-    /// Tests the eBPF programs and the packaged program on an emulated machine.
-    Arm64,
     /// Runs each fuzz target for a minute.
     Fuzz,
-    /// Writes the image, the package, the chart, the bills of materials and their checksums.
-    Files,
 }
 
 /// How a step has ended, unless it failed.
@@ -77,25 +87,31 @@ enum Outcome {
 
 /// Runs `cargo xtask release`.
 pub(crate) fn execute(arguments: &Arguments) -> ExitCode {
-    let (summary, code) = run_steps(&arguments.only, |step| step.run(&arguments.package));
+    let (summary, code) =
+        run_steps(&arguments.only, arguments.scheduled, |step| step.run(&arguments.package));
     say(bold("results:"));
     summary.iter().for_each(say);
     code
 }
 
 /// Runs the steps, also after a failure. Returns one line for each, and the exit code.
-fn run_steps(only: &[Step], run: impl Fn(Step) -> Result<Outcome>) -> (Vec<String>, ExitCode) {
-    let steps = Step::value_variants();
+fn run_steps(
+    only: &[Step],
+    is_scheduled: bool,
+    run: impl Fn(Step) -> Result<Outcome>,
+) -> (Vec<String>, ExitCode) {
+    let mut steps = Step::value_variants().to_vec();
+    steps.retain(|step| only.contains(step) || only.is_empty() && (*step >= Step::Older) == is_scheduled);
     let (mut summary, mut code) = (Vec::new(), ExitCode::SUCCESS);
-    for (number, step) in (1..).zip(steps) {
+    for (number, step) in (1..).zip(&steps) {
         let name = format!("{step:?}").to_lowercase();
-        if !only.is_empty() && !only.contains(step) {
-            summary.push(format!("{name}: SKIPPED: --only does not name it"));
-            continue;
-        }
         say(bold(format_args!("step {number} of {}: {name}", steps.len())));
         let start = Instant::now();
-        let line = match run(*step) {
+        let outcome = run(*step).and_then(|outcome| match outcome {
+            Outcome::Skipped(reason) if only.contains(step) => bail!(reason),
+            outcome => Ok(outcome),
+        });
+        let line = match outcome {
             Ok(Outcome::Passed) => format!("{name}: passed"),
             Ok(Outcome::Skipped(reason)) => format!("{name}: SKIPPED: {reason}"),
             Err(error) => {
@@ -111,9 +127,12 @@ fn run_steps(only: &[Step], run: impl Fn(Step) -> Result<Outcome>) -> (Vec<Strin
 
 impl Step {
     fn run(self, package: &package::Arguments) -> Result<Outcome> {
+        let [older @ .., last] = RELEASES;
         match self {
             Self::Advisories => return check_advisories(),
             Self::Upgrade
+            | Self::Older
+            | Self::Registry
             | Self::Runtimes
             | Self::Node
             | Self::Tracer
@@ -126,27 +145,43 @@ impl Step {
                 return Ok(Outcome::Skipped("it needs root"));
             }
             Self::Interfaces => interfaces::run()?,
-            Self::Upgrade => upgrade::run()?,
+            Self::Upgrade => upgrade::run(&[last], Some(&package.files()?.find(".tar")?))?,
+            Self::Older => upgrade::run(&older, None)?,
+            Self::Registry => check_registry(&package.files()?)?,
             Self::Runtimes => test::run_with_other_runtimes()?,
-            Self::Node => vm::run(&[MachineTest::ChartNode])?,
-            Self::Dense => vm::run(&MachineTest::supported_nodes())?,
+            Self::Node => vm::run(&[MachineTest::ChartNode, MachineTest::Package], Some(package.files()?))?,
+            Self::Dense => vm::run(&MachineTest::supported_nodes(), Some(package.files()?))?,
             Self::Tracer => {
                 setup::ensure(Purpose::Tracer)?;
                 test::run_ignored("test(cluster::tracer::)")?;
             }
-            Self::Kernels => vm::run(&[Kernel::V6_1, Kernel::V6_12].map(MachineTest::Transport))?,
+            Self::Kernels => {
+                vm::run(&[Kernel::V6_1, Kernel::V6_12].map(MachineTest::Transport), None)
+                    .and(vm::run_on_arm64(None))?;
+            }
             Self::Sanitizer => test::run_with_sanitizer()?,
             Self::Newcomer => newcomer::run()?,
             Self::Builds => test::run_ignored("test(/^(checkout|cluster::printed)::/)")?,
             Self::Dockerfile => dockerfile::run()?,
             Self::Bench => test::run_ignored("package(pods-bench) & test(kubernetes_node)")?,
             Self::Libraries => libraries::run()?,
-            Self::Arm64 => vm::run_on_arm64()?,
+            Self::Arm64 => vm::run_on_arm64(package.files()?.find("arm64.deb").ok())?,
             Self::Fuzz => fuzz::run(&[], fuzz::SECONDS)?,
             Self::Files => package::create_all(package)?,
         }
         Ok(Outcome::Passed)
     }
+}
+
+fn check_registry(files: &package::ReleaseFiles) -> Result<()> {
+    [Purpose::Test, Purpose::Publish].into_iter().try_for_each(setup::ensure)?;
+    // An installation of the package would start a registry on this machine.
+    let scratch = tempfile::tempdir()?;
+    Release::fetch("bookworm", architecture(), scratch.path())?
+        .unpack(&["docker-registry"], scratch.path())?;
+    let mut test = test::system_tests("cluster::registry::");
+    test.env("PODS_API_TEST_REGISTRY", scratch.path().join("usr/bin/docker-registry"));
+    crate::shell::run(test.arg("--run-ignored=only").env(test::IMAGE_VARIABLE, files.find(".tar")?))
 }
 
 fn check_advisories() -> Result<Outcome> {
@@ -166,21 +201,18 @@ mod tests {
     fn steps_go_on_after_a_failure_and_each_has_its_reason() {
         let run = |step| match step {
             Step::Advisories => Ok(Outcome::Skipped("no database")),
-            Step::Upgrade => anyhow::bail!("no rollback"),
+            Step::Upgrade => bail!("no rollback"),
             _ => Ok(Outcome::Passed),
         };
-        let (summary, code) = run_steps(&[], run);
-        let first = [
-            "advisories: SKIPPED: no database",
-            "interfaces: passed",
-            "upgrade: FAILED: no rollback",
-            "runtimes: passed",
-        ];
-        assert_eq!(summary[..4], first);
-        assert_eq!(code, ExitCode::FAILURE);
+        let (summary, code) = run_steps(&[], false, run);
+        assert_eq!(summary[..2], ["files: passed", "advisories: SKIPPED: no database"]);
+        assert_eq!(summary[4..6], ["upgrade: FAILED: no rollback", "node: passed"]);
+        let (scheduled, scheduled_code) = run_steps(&[], true, run);
+        assert_eq!((code, scheduled_code), (ExitCode::FAILURE, ExitCode::SUCCESS));
+        assert_eq!(summary.len() + scheduled.len(), Step::value_variants().len());
 
-        let (summary, code) = run_steps(&[Step::Advisories, Step::Files], run);
-        assert_eq!(summary[summary.len() - 2..], ["fuzz: SKIPPED: --only does not name it", "files: passed"]);
-        assert_eq!(code, ExitCode::SUCCESS);
+        let (summary, code) = run_steps(&[Step::Fuzz, Step::Advisories], false, run);
+        assert_eq!(summary, ["advisories: FAILED: no database", "fuzz: passed"]);
+        assert_eq!(code, ExitCode::FAILURE);
     }
 }

@@ -64,6 +64,7 @@ pub(crate) enum Purpose {
     Arm64Vm,
     /// The chart and the bills of materials of `release`.
     Release,
+    Publish,
     /// The step `interfaces` of `release`.
     Interfaces,
     /// The step `tracer` of `release`.

@@ -234,14 +234,21 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Debian(&["buildah"]),
     },
     Prerequisite {
-        description: "conmon, skopeo, jq and the headers of libseccomp, for CRI-O",
+        description: "skopeo, which copies images",
+        purposes: &[Purpose::Crio, Purpose::Publish],
+        is_present: || has_program("skopeo"),
+        seconds: 5,
+        installation: Installation::Debian(&["skopeo"]),
+    },
+    Prerequisite {
+        description: "conmon, jq and the headers of libseccomp, for CRI-O",
         purposes: &[Purpose::Crio],
         is_present: || {
-            ["conmon", "skopeo", "jq"].iter().all(|program| has_program(program))
+            ["conmon", "jq"].iter().all(|program| has_program(program))
                 && succeeds(Command::new("pkg-config").arg("libseccomp"))
         },
         seconds: 10,
-        installation: Installation::Debian(&["conmon", "skopeo", "jq", "libseccomp-dev", "pkg-config"]),
+        installation: Installation::Debian(&["conmon", "jq", "libseccomp-dev", "pkg-config"]),
     },
     // These three come first, so that a machine without micromamba fails before the long builds.
     Prerequisite {
@@ -253,7 +260,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "Helm, to test and package the chart",
-        purposes: &[Purpose::Test, Purpose::Release, Purpose::Chart],
+        purposes: &[Purpose::Test, Purpose::Release, Purpose::Chart, Purpose::Publish],
         is_present: || programs::helm().is_file(),
         seconds: 10,
         installation: Installation::Other(|| conda::install_helm(programs::HELM_VERSION)),
@@ -268,7 +275,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         description: "containerd 2.x, for a real node",
         purposes: &[Purpose::Test, Purpose::Cluster],
-        is_present: programs::is_containerd_installed,
+        is_present: || crate::cache::is_recent(&programs::containerd_directory(programs::CONTAINERD_SUITE)),
         seconds: 15,
         installation: Installation::Other(|| containerd::programs(programs::CONTAINERD_SUITE).map(drop)),
     },

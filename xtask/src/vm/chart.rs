@@ -88,10 +88,17 @@ fn files(binaries: &Binaries, cluster: &TestNode, credentials: &Path) -> Result<
         credentials.join("etc"),
         files.path("/"),
     ]))?;
-    let mut image = in_root(binaries.server.with_file_name("xtask"));
-    shell::run(
-        image.args(["image", "--binary"]).arg(&binaries.server).arg("--output").arg(files.path("/images")),
-    )?;
+    if let Some(release) = &binaries.release {
+        files.copy(release.find(".tar")?, "/images/pods-api.tar", 0o644)?;
+        fs::remove_dir_all(files.path("/deploy/helm/pods-api"))?;
+        shell::run(
+            in_root("tar").arg("-xf").arg(release.find(".tgz")?).current_dir(files.path("/deploy/helm")),
+        )?;
+    } else {
+        let mut image = in_root(binaries.server.with_file_name("xtask"));
+        image.args(["image", "--binary"]).arg(&binaries.server);
+        shell::run(image.arg("--output").arg(files.path("/images")))?;
+    }
     let of_cluster =
         |path: &str| fs::read_to_string(cluster.path(path)).with_context(|| format!("reading {path}"));
     let kubelet = of_cluster("/var/lib/kubelet/config.yaml")?;

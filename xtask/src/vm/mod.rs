@@ -12,7 +12,7 @@ mod supported_node;
 mod system;
 mod unpacked;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread;
 
@@ -21,7 +21,7 @@ use clap::Args;
 use serde_json::Value;
 
 pub(crate) use self::kernel::Kernel;
-use crate::package::Platform;
+use crate::package::{Platform, ReleaseFiles, deb, strip};
 use crate::setup::{self, Purpose};
 use crate::shell::{cargo, lower_priority, read_output, say};
 
@@ -91,25 +91,26 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     Ok(if Machines::prepare(platform, &tests)?.run() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Does what `cargo xtask vm --arch arm64` does.
-pub(crate) fn run_on_arm64() -> Result<()> {
-    let arguments = Arguments {
-        kernels: Vec::new(),
-        node: false,
-        package: false,
-        supported_node: false,
-        arch: Some("arm64".into()),
+/// Runs the program of a package for arm64. Without one, does what `cargo xtask vm --arch arm64` does.
+pub(crate) fn run_on_arm64(package: Option<PathBuf>) -> Result<()> {
+    [Purpose::Vm, Purpose::Arm64Vm].into_iter().try_for_each(setup::ensure)?;
+    let (platform, kernel) = (Platform::prepare("arm64")?, system::KERNEL);
+    let has_passed = match package {
+        Some(file) => {
+            report(&machine::run(&platform, kernel, &unpacked::files(&platform, &file)?)?, "run the package")
+        }
+        None => Machines::prepare(platform, &[MachineTest::Programs(kernel), MachineTest::Unpacked(kernel)])?
+            .run(),
     };
-    ensure!(execute(&arguments)? == ExitCode::SUCCESS, "a virtual machine failed; its output is above");
+    ensure!(has_passed, "a virtual machine failed; its output is above");
     Ok(())
 }
 
-/// Runs tests for this machine's architecture.
-pub(crate) fn run(tests: &[MachineTest]) -> Result<()> {
-    ensure!(
-        Machines::prepare(Platform::Native, tests)?.run(),
-        "a virtual machine failed; its output is above"
-    );
+/// Runs tests for this machine's architecture. They install the files of `release`, or else the build of the tests.
+pub(crate) fn run(tests: &[MachineTest], release: Option<ReleaseFiles>) -> Result<()> {
+    let mut machines = Machines::prepare(Platform::Native, tests)?;
+    machines.binaries.release = release;
+    ensure!(machines.run(), "a virtual machine failed; its output is above");
     Ok(())
 }
 
@@ -187,8 +188,7 @@ impl MachineTest {
         matches!(self, Self::Node | Self::CrunNode | Self::ChartNode)
     }
 
-    /// Runs the test and prints the result. If the test failed, also prints the output of the machine. Returns whether
-    /// the test passed.
+    /// Runs the test and prints the result. Returns whether the test passed.
     fn run(self, binaries: &Binaries) -> Result<bool> {
         let boot = |kernel, files: Vec<u8>| machine::run(&binaries.platform, kernel, &files);
         let (run, purpose) = match self {
@@ -206,21 +206,30 @@ impl MachineTest {
             Self::SupportedNode(kernel) => {
                 (supported_node::run(binaries, kernel)?, "serve the supported node")
             }
-            Self::Unpacked(kernel) => (boot(kernel, unpacked::files(binaries)?)?, "run the packaged program"),
+            Self::Unpacked(kernel) => {
+                let directory = tempfile::tempdir()?;
+                let files = unpacked::files(&binaries.platform, &binaries.package(directory.path())?)?;
+                (boot(kernel, files)?, "run the packaged program")
+            }
             Self::Package => (
                 boot(system::KERNEL, package::files(binaries)?)?,
                 "install, use, upgrade and remove the Debian package",
             ),
         };
-        if !run.has_passed {
-            println!("{}", run.output);
-        }
-        let result = if run.has_passed { "passed" } else { "FAILED" };
-        let seconds = run.elapsed.as_secs_f64();
-        let summary = run.output.lines().find(|line| line.contains("test result:")).unwrap_or(purpose);
-        say(format_args!("Linux {}: {result} in {seconds:.1} s: {}", run.release(), summary.trim()));
-        Ok(run.has_passed)
+        Ok(report(&run, purpose))
     }
+}
+
+/// Prints the result, and after a failure the output of the machine. Returns whether the run has passed.
+fn report(run: &machine::MachineRun, purpose: &str) -> bool {
+    if !run.has_passed {
+        println!("{}", run.output);
+    }
+    let result = if run.has_passed { "passed" } else { "FAILED" };
+    let seconds = run.elapsed.as_secs_f64();
+    let summary = run.output.lines().find(|line| line.contains("test result:")).unwrap_or(purpose);
+    say(format_args!("Linux {}: {result} in {seconds:.1} s: {}", run.release(), summary.trim()));
+    run.has_passed
 }
 
 /// Paths of the programs that run in the machines.
@@ -231,9 +240,20 @@ struct Binaries {
     /// The unit tests of the server.
     unit_tests: PathBuf,
     server: PathBuf,
+    release: Option<ReleaseFiles>,
 }
 
 impl Binaries {
+    /// The Debian package of the release, or else a new one in `directory`.
+    fn package(&self, directory: &Path) -> Result<PathBuf> {
+        match &self.release {
+            Some(files) => files.find(&format!("{}.deb", self.platform.name())),
+            None => {
+                deb::create(&self.platform, &strip(&self.platform, &self.server, None)?, directory, "none")
+            }
+        }
+    }
+
     fn build(platform: Platform) -> Result<Self> {
         let mut build = cargo();
         // The same build as in `cargo xtask test`, so that cargo does not build twice. It includes the server.
@@ -262,6 +282,12 @@ impl Binaries {
             path.map(PathBuf::from).with_context(|| format!("cargo printed no path of the tests {name}"))
         };
         let server = directory.join("debug/pods-api");
-        Ok(Self { platform, tests: program("system")?, unit_tests: program("pods_api")?, server })
+        Ok(Self {
+            platform,
+            tests: program("system")?,
+            unit_tests: program("pods_api")?,
+            server,
+            release: None,
+        })
     }
 }

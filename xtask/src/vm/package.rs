@@ -6,14 +6,12 @@ use anyhow::{Context as _, Result};
 
 use super::{Binaries, system};
 use crate::files::FileTree;
-use crate::package::{self, Platform, deb};
 use crate::shell::root;
 
 /// Returns the files of the system, whose script installs, uses, upgrades and removes the package.
 pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
     let directory = tempfile::tempdir().context("creating a directory")?;
-    let program = package::strip(&Platform::Native, &binaries.server, None)?;
-    let package = deb::create(&Platform::Native, &program, directory.path(), "none")?;
+    let package = binaries.package(directory.path())?;
     // The path in a checkout, at which the command of the manual expects the package.
     let name = package.file_name().context("the package has no name")?;
     let package_path = format!("/target/packages/{}", name.display());

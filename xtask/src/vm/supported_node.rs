@@ -6,6 +6,7 @@ use anyhow::Result;
 
 use super::machine::{self, MachineRun};
 use super::{Binaries, Kernel};
+use crate::shell::{self, in_root};
 
 /// Only the first can preempt eBPF programs. Only the second accepts more possible CPUs than QEMU emulates.
 pub(super) const KERNELS: [Kernel; 2] = [Kernel::Newest, Kernel::V6_1];
@@ -21,8 +22,15 @@ pub(super) fn run(binaries: &Binaries, kernel: Kernel) -> Result<MachineRun> {
     let main = format!("CI=1 exec {} kernel::supported_node:: --ignored --nocapture\n", tests.display());
     let files = machine::files(platform, &format!("export PATH=/usr/bin:$PATH\n{main}"))?;
     files.add_built_program(platform, tests, tests)?;
+    let optimised = if let Some(release) = &binaries.release {
+        let package = release.find(&format!("{}.deb", platform.name()))?;
+        shell::run(in_root("dpkg-deb").arg("--extract").args([package, files.path("/")]))?;
+        files.path("/usr/bin/pods-api")
+    } else {
+        platform.build("release")?
+    };
     // The test expects the server at the path of the debug build.
-    files.add_built_program(platform, &platform.build()?, server)?;
+    files.add_built_program(platform, &optimised, server)?;
     for program in ["/usr/bin/nsenter", "/usr/bin/unshare", "/usr/bin/setpriv"] {
         files.add_program(program.as_ref(), program)?;
     }

@@ -14,9 +14,17 @@ use crate::harness::{BINARY, ChildGuard, eventually, root, succeed};
 /// Selects the pod of the DaemonSet.
 pub(super) const SELECTOR: &str = "--selector=app.kubernetes.io/name=pods-api";
 
-/// Creates the image with the binary under test, and loads it.
+/// The archive that `cargo xtask release` has written, if that command runs the test.
+pub(super) fn released_image() -> Option<PathBuf> {
+    std::env::var_os("PODS_API_TEST_IMAGE").map(PathBuf::from)
+}
+
+/// Loads the image of the release, or else one with the binary under test.
 pub(super) fn load_image(node: &TestNode) {
-    load_image_of(&[node], BINARY.as_ref());
+    match released_image() {
+        Some(archive) => node.import_image(&archive).unwrap(),
+        None => load_image_of(&[node], BINARY.as_ref()),
+    }
 }
 
 /// Creates the image with any version of the program, and loads it.

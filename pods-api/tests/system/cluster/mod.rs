@@ -24,6 +24,7 @@ mod outages;
 mod platforms;
 mod printed;
 mod reboots;
+mod registry;
 mod restarts;
 mod seccomp;
 mod second_server;
