@@ -1,0 +1,52 @@
+# Runs a command as root on Debian 12, for the other workflows. Keeps the files of a release if the command writes them.
+name: Run
+
+on:
+  workflow_call:
+    inputs:
+      command: {type: string, required: true}
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    # xtask installs packages of Debian 12. The tests create cgroups and containers, and load eBPF programs, which report
+    # the process IDs of the host.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --cgroupns=host --pid=host
+      # The containers of a test node cannot have their layers on an overlay.
+      volumes: [/tmp, /var/lib]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The tests of upgrades build the earlier releases from their commits.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      # Kubernetes, the tools and the compiled dependencies change seldom.
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/pods-api
+            ~/.cache/go-build
+            ~/go/pkg/mod
+            /usr/local/cargo/registry
+          key: tools-${{ hashFiles('**/Cargo.lock', '**/go.sum', 'xtask/src/tools.rs', 'xtask/testnode/src/programs.rs', 'pods-api/tests/clients/twins/**') }}
+          restore-keys: tools-
+      - name: Let root use the checkout
+        run: chown -R root .
+      - run: bash -ec "$COMMAND"
+        env:
+          COMMAND: ${{ inputs.command }}
+      - uses: actions/upload-artifact@v4
+        if: hashFiles('target/packages/SHA256SUMS') != ''
+        with:
+          name: pods-api
+          path: target/packages
