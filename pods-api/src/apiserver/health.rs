@@ -13,8 +13,8 @@ const MAX_CHECK_BYTES: usize = 64 << 10;
 /// If the API server refuses to say for this long whether it is ready, it counts as ready.
 const MAX_REFUSAL: Duration = Duration::from_secs(30);
 
-/// An outage begins when the API server has not been ready for the first time, and ends when it has been ready for the
-/// second. So one that comes and goes does not make agents list their pods again each time.
+/// An outage begins when the API server has not been ready for this long, and ends when it has been ready for
+/// [`RECOVERY_DELAY`]. So one that comes and goes does not make agents list their pods again each time.
 const OUTAGE_DELAY: Duration = Duration::from_secs(5);
 const RECOVERY_DELAY: Duration = Duration::from_secs(10);
 
