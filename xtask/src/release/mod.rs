@@ -18,7 +18,7 @@ pub(crate) use self::earlier::{RELEASES, files, last_optimised};
 pub(crate) use self::interfaces::install_semver_checks;
 use crate::debian::Release;
 use crate::setup::{self, Purpose};
-use crate::shell::{bold, say, status};
+use crate::shell::{bold, lower_priority, say, status};
 use crate::vm::{Kernel, MachineTest};
 use crate::{check, fuzz, package, test, upgrade, vm};
 
@@ -87,8 +87,13 @@ enum Outcome {
 
 /// Runs `cargo xtask release`.
 pub(crate) fn execute(arguments: &Arguments) -> ExitCode {
-    let (summary, code) =
-        run_steps(&arguments.only, arguments.scheduled, |step| step.run(&arguments.package));
+    let (summary, code) = std::thread::scope(|scope| {
+        // The optimised builds leave cores idle, so the tests compile beside them. A step repeats and reports what fails here.
+        if arguments.only.is_empty() && !arguments.scheduled && setup::ensure(Purpose::Vm).is_ok() {
+            scope.spawn(|| lower_priority().and_then(|()| vm::Binaries::build(package::Platform::Native)));
+        }
+        run_steps(&arguments.only, arguments.scheduled, |step| step.run(&arguments.package))
+    });
     say(bold("results:"));
     summary.iter().for_each(say);
     code

@@ -233,7 +233,7 @@ fn report(run: &machine::MachineRun, purpose: &str) -> bool {
 }
 
 /// Paths of the programs that run in the machines.
-struct Binaries {
+pub(crate) struct Binaries {
     platform: Platform,
     /// The tests in `pods-api/tests/system`.
     tests: PathBuf,
@@ -254,7 +254,7 @@ impl Binaries {
         }
     }
 
-    fn build(platform: Platform) -> Result<Self> {
+    pub(crate) fn build(platform: Platform) -> Result<Self> {
         let mut build = cargo();
         // The same build as in `cargo xtask test`, so that cargo does not build twice. It includes the server.
         build.args([
