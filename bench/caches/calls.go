@@ -33,7 +33,7 @@ func repeat(name string) {
 	var call caller
 	switch name {
 	case "ListPods":
-		call = listPods(dial())
+		call = listPods(dial(*socket))
 	case "GetPod":
 		call = getPods()
 	case "WatchPods":
@@ -57,8 +57,8 @@ func repeat(name string) {
 }
 
 // dial keeps the defaults of grpc-go, except for its limit of 4 MiB for a message.
-func dial() *grpc.ClientConn {
-	connection, err := grpc.NewClient("unix://"+*socket, grpc.WithTransportCredentials(insecure.NewCredentials()),
+func dial(socket string) *grpc.ClientConn {
+	connection, err := grpc.NewClient("unix://"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
 	check(err)
 	return connection
@@ -80,24 +80,28 @@ func encodedPods(ctx context.Context, connection *grpc.ClientConn) (pods [][]byt
 	return pods
 }
 
+func decodedPods(ctx context.Context, connection *grpc.ClientConn) (pods []corev1.Pod) {
+	for index, encoded := range encodedPods(ctx, connection) {
+		pods = append(pods, corev1.Pod{})
+		check(pods[index].Unmarshal(encoded))
+	}
+	return pods
+}
+
 // getPods calls GetPod for about a second. It pauses, because both servers accept at most 100 calls a second.
 func getPods() caller {
 	const calls = 80
 	// A list would widen the flow-control windows of the connection.
-	connection, lister := dial(), dial()
-	var uids []string
+	connection, lister := dial(*socket), dial(*socket)
+	var pods []corev1.Pod
 	return func(ctx context.Context) int {
-		if uids == nil {
-			for _, encoded := range encodedPods(ctx, lister) {
-				var pod corev1.Pod
-				check(pod.Unmarshal(encoded))
-				uids = append(uids, string(pod.UID))
-			}
+		if pods == nil {
+			pods = decodedPods(ctx, lister)
 		}
 		for range calls {
 			time.Sleep(11 * time.Millisecond)
 			// The first field of a GetPodRequest is the UID.
-			request := wrapperspb.String(uids[rand.IntN(len(uids))])
+			request := wrapperspb.String(string(pods[rand.IntN(len(pods))].UID))
 			check(connection.Invoke(ctx, "/v1alpha1.Pods/GetPod", request, &emptypb.Empty{}))
 		}
 		return calls
@@ -106,12 +110,9 @@ func getPods() caller {
 
 // watchPods opens a new connection, as an agent does for its watch. So the flow-control windows start small.
 func watchPods(ctx context.Context) int {
-	connection := dial()
+	connection := dial(*socket)
 	defer func() { check(connection.Close()) }()
-	stream, err := connection.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/v1alpha1.Pods/WatchPods")
-	check(err)
-	check(stream.SendMsg(&emptypb.Empty{}))
-	check(stream.CloseSend())
+	stream := watch(ctx, connection)
 	for pods := 0; ; pods++ {
 		// The first field of a WatchPodsEvent is its type.
 		var event wrapperspb.Int32Value
@@ -120,6 +121,14 @@ func watchPods(ctx context.Context) int {
 			return pods
 		}
 	}
+}
+
+func watch(ctx context.Context, connection *grpc.ClientConn) grpc.ClientStream {
+	stream, err := connection.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/v1alpha1.Pods/WatchPods")
+	check(err)
+	check(stream.SendMsg(&emptypb.Empty{}))
+	check(stream.CloseSend())
+	return stream
 }
 
 // get uses client-go, and closes the connection after each call.

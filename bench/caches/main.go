@@ -28,10 +28,13 @@ var (
 	kubeconfig = flag.String("kubeconfig", "", "the configuration of client-go")
 	socket     = flag.String("socket", "", "the UNIX socket of the server, without a kubeconfig")
 	node       = flag.String("node", "", "the node whose pods client-go reads; without it, the library runs")
-	callName   = flag.String("call", "", "ListPods, GetPod or WatchPods with grpc-go, or with client-go: protobuf or json for a list, or get; or trace or events")
+	callName   = flag.String("call", "", "ListPods, GetPod or WatchPods with grpc-go, or with client-go: protobuf or json for a list, or get; or trace, events or latencies")
 	podName    = flag.String("name", "", "the pod of a get")
 	token      = flag.String("token", "", "a token to show instead of the client certificate of the kubeconfig")
 	mask       = flag.String("mask", "", "the field mask of the library")
+	kubelet    = flag.String("kubelet", "", "the kubelet's socket, for latencies")
+	samples    = flag.Int("samples", 0, "the calls of each kind in a round of latencies, with a fifteenth as many exits")
+	cgroup     = flag.String("cgroup", "", "the directory of the cgroup that the client joins for latencies")
 )
 
 type cost struct {
@@ -49,6 +52,12 @@ func main() {
 	}
 	if *callName == "events" {
 		recordEvents(context.Background())
+		return
+	}
+	if *callName == "latencies" {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
+		defer cancel()
+		latencies(ctx)
 		return
 	}
 	if *callName != "" {

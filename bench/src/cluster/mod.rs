@@ -11,6 +11,7 @@ mod informers;
 mod lead;
 mod metrics;
 mod pods;
+mod saturated;
 mod server;
 mod single_calls;
 mod tracer;
@@ -27,6 +28,7 @@ use crate::setup::{ExperimentSetup, STEP};
 pub(crate) use dense::{DenseOptions, dense};
 use go_client::GoClient;
 pub(crate) use informers::{InformerOptions, informers};
+pub(crate) use saturated::saturate;
 use single_calls::{SingleCallOptions, SingleCalls};
 
 /// How long to wait after a start or after new connections, until the server is at rest.

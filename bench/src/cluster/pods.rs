@@ -144,7 +144,7 @@ fn create(
         let selector = format!("--field-selector=status.phase={phase}");
         // For a table, the API server sends only the metadata.
         let done = node.kubectl(&["get", "pods", &selector, "--no-headers"])?.lines().count();
-        if done == count {
+        if done >= count {
             return Ok(());
         }
         ensure!(Instant::now() < deadline, "{done} of {count} pods are {phase} after {TIMEOUT:?}");

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use pods_api_testnode::{Component, Image, TEST_IMAGE, TestNode, shared_libraries};
+use pods_api_testnode::{Image, TEST_IMAGE, TestNode, shared_libraries};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use serde_json::json;
 
+use crate::cluster::saturate;
 use crate::load::{API_SERVER, ClientKind, TlsEndpoint};
 use crate::measure::{Latency, Memory};
 use crate::report::{Experiment, Figures, PODS_API, Unit};
@@ -35,25 +35,25 @@ pub(crate) fn chart(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     setup.step("at rest")?;
     let mut at_rest = Figures::new("At rest, with the probes");
     let processes = [process(&node, "serve")?, process(&node, "standby")?];
-    sleep(setup, SETTLE_TIME)?;
+    setup.wait(SETTLE_TIME)?;
     let (before, start) = (processes.map(container_cpu_time), Instant::now());
-    sleep(setup, duration)?;
+    setup.wait(duration)?;
     for ((row, pid), before) in ["server", "standby"].into_iter().zip(processes).zip(before) {
         let share = container_cpu_time(pid)?.saturating_sub(before?).div_duration_f64(start.elapsed());
         at_rest.add(row, "CPU of the container", Unit::Percent, 100.0 * share);
         at_rest.add(row, "heap", Unit::Bytes, Memory::of(pid)?.heap as f64);
     }
 
-    setup.step("on a saturated node")?;
-    saturate(&node)?;
+    let latencies = saturate(&node, setup)?;
+    setup.step("gets of the agent")?;
     let [cached, direct] = super::block_on(gets(&node, setup, duration / 2))?;
-    let mut saturated = Figures::new("While a pod requests 85% of the CPUs, and uses all");
+    let mut saturated = Figures::new("While other pods request 80% of the CPUs, and use all");
     let row = "p90 of a get on a new connection";
     saturated.add(row, PODS_API, Unit::Micros, cached);
     saturated.add(row, "API server", Unit::Micros, direct);
     saturated.add(row, "pods-api over API server", Unit::Factor, cached / direct);
     let title = "The chart with its default requests and probes, and one moved agent".to_owned();
-    Ok(Experiment { tables: vec![at_rest, saturated], ..Experiment::new("chart", title) })
+    Ok(Experiment { tables: vec![at_rest, latencies, saturated], ..Experiment::new("chart", title) })
 }
 
 fn install(node: &TestNode, program: &Path) -> anyhow::Result<()> {
@@ -77,23 +77,9 @@ fn install(node: &TestNode, program: &Path) -> anyhow::Result<()> {
         "--clusterrole=agent",
         "--serviceaccount=default:default",
     ])?;
-    run_pod(node, "agent", "--labels=pods-api/view=node")
-}
-
-fn saturate(node: &TestNode) -> anyhow::Result<()> {
-    let cpus = std::thread::available_parallelism()?.get();
-    let script = format!("for _ in $(seq {cpus}); do timeout 300 sh -c 'while :; do :; done' & done; wait");
-    let resources = json!({"requests": {"cpu": format!("{}m", 850 * cpus)}});
-    let container =
-        json!({"name": "busy", "image": TEST_IMAGE, "command": ["sh", "-c", script], "resources": resources});
-    run_pod(node, "busy", &format!("--overrides={}", json!({"spec": {"containers": [container]}})))
-}
-
-fn run_pod(node: &TestNode, name: &str, flag: &str) -> anyhow::Result<()> {
-    node.kubectl(&["run", name, "--image", TEST_IMAGE, "--restart=Never", flag])?;
-    Ok(node
-        .kubectl(&["wait", "--for=condition=Ready", "--timeout=120s", "--all-namespaces", "pods", "--all"])
-        .map(drop)?)
+    node.kubectl(&["run", "agent", "--image", TEST_IMAGE, "--restart=Never", "--labels=pods-api/view=node"])?;
+    node.kubectl(&["wait", "--for=condition=Ready", "--timeout=120s", "--all-namespaces", "pods", "--all"])?;
+    Ok(())
 }
 
 /// Gets the agent's pod from pods-api and from the API server in turn. Returns the p90 of each in microseconds.
@@ -105,9 +91,8 @@ async fn gets(node: &TestNode, setup: &ExperimentSetup, duration: Duration) -> a
         "--bound-object-kind=Pod",
         "--bound-object-name=agent",
     ])?;
-    let kubelet = node.pid(Component::Kubelet).context("the kubelet does not run")?.as_raw_nonzero();
     move_into_link_name_space(
-        File::open(format!("/proc/{kubelet}/ns/net"))?.as_fd(),
+        File::open(format!("/proc/{}/ns/net", process(node, "serve")?))?.as_fd(),
         Some(LinkNameSpaceType::Network),
     )?;
     let direct = TlsEndpoint::new(API_SERVER, node.path("/var/lib/pods-api/serviceaccount/ca.crt"))?;
@@ -146,11 +131,4 @@ fn container_cpu_time(pid: u32) -> anyhow::Result<Duration> {
     let micros =
         usage.lines().find_map(|line| line.strip_prefix("usage_usec ")).context("cpu.stat has no usage")?;
     Ok(Duration::from_micros(micros.parse()?))
-}
-
-fn sleep(setup: &ExperimentSetup, duration: Duration) -> anyhow::Result<()> {
-    (0..duration.as_secs()).try_for_each(|_| {
-        std::thread::sleep(Duration::from_secs(1));
-        setup.check_for_signal()
-    })
 }
