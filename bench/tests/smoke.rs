@@ -271,6 +271,7 @@ fn load_at_the_rate_limit_prints_what_it_has_measured_when_it_is_interrupted() {
     assert_eq!(result["cpu_micros"], Value::Null, "it would include the rejected calls");
     assert!(String::from_utf8_lossy(&wrong_mask.stderr).contains("no call has succeeded"), "{wrong_mask:?}");
     assert!(stdout(&alone).contains("The kubelet is left out: pods-api itself serves"), "{alone:?}");
+    assert!(stdout(&alone).contains("A p99 needs 100 calls"), "{alone:?}");
 }
 
 #[test]

@@ -23,7 +23,8 @@ use crate::report::text::{TextTable, print, print_json, progress, progress_done}
 use crate::setup::catch_signals;
 
 const CALLS: [&str; 3] = ["GetPod", "ListPods", "initial sync"];
-/// A round has one call of each kind. The kubelet allows 100 calls a second to all its clients together.
+/// The calls of each kind in a round. The kubelet allows 100 calls a second to all its clients together.
+const CALLS_OF_ROUND: [usize; 3] = [10, 1, 1];
 const ROUND: Duration = Duration::from_secs(1);
 /// The time in which a server finishes its work after a response.
 const SETTLE: Duration = Duration::from_millis(10);
@@ -54,6 +55,8 @@ struct Series {
 struct Medians {
     calls: usize,
     latency_micros: Option<f64>,
+    /// `None` with fewer than 100 calls.
+    latency_p99_micros: Option<f64>,
     cpu_micros: Option<f64>,
 }
 
@@ -68,14 +71,16 @@ pub(super) fn node(options: &NodeOptions) -> anyhow::Result<()> {
         )),
     }
     let (interrupted, start) = (catch_signals()?, Instant::now());
-    let mut order: Vec<_> = servers.iter_mut().flat_map(|(_, series)| series).collect();
+    let mut all: Vec<_> = servers.iter_mut().flat_map(|(_, series)| series).collect();
+    let mut order: Vec<_> =
+        (0..all.len()).flat_map(|index| vec![index; CALLS_OF_ROUND[index % CALLS.len()]]).collect();
     let mut random = Random::new(1);
     while start.elapsed().as_secs() < options.seconds && !interrupted.load(Ordering::Relaxed) {
         progress(&format!("{} of {} s", start.elapsed().as_secs(), options.seconds));
         let round = Instant::now();
         // The first call after the pause finds cold CPU caches, so the order is random.
         (1..order.len()).for_each(|last| order.swap(last, random.below(last + 1)));
-        order.iter_mut().try_for_each(|series| series.measure())?;
+        order.iter().try_for_each(|index| all[*index].measure())?;
         std::thread::sleep(ROUND.saturating_sub(round.elapsed()));
     }
     progress_done();
@@ -89,10 +94,10 @@ pub(super) fn node(options: &NodeOptions) -> anyhow::Result<()> {
         );
     }
     let mut table =
-        TextTable::new("", &["call", "server", "calls", "latency", "CPU time", "share of the kubelet's"]);
+        TextTable::new("", &["call", "server", "calls", "p50", "p99", "CPU time", "share of the kubelet's"]);
     for (index, call) in CALLS.into_iter().enumerate() {
         for (name, medians) in &results {
-            let Medians { calls, latency_micros, cpu_micros } = medians[index];
+            let Medians { calls, latency_micros, latency_p99_micros, cpu_micros } = medians[index];
             let of_kubelet =
                 results.get(1).filter(|(other, _)| other != name).and_then(|(_, it)| it[index].cpu_micros);
             let share = cpu_micros
@@ -105,12 +110,22 @@ pub(super) fn node(options: &NodeOptions) -> anyhow::Result<()> {
                 (*name).to_owned(),
                 calls.to_string(),
                 latency,
+                latency_p99_micros.map_or("-".to_owned(), |it| Unit::Micros.format(it)),
                 cpu,
                 share.unwrap_or_default(),
             ]);
         }
     }
-    notes.push("The figures are medians, and the CPU time excludes the server's other work.".to_owned());
+    notes.push(
+        "p50 and p99 are latencies. The CPU time is a median, and excludes the server's other work."
+            .to_owned(),
+    );
+    if results.iter().flat_map(|(_, medians)| medians).any(|medians| medians.latency_p99_micros.is_none()) {
+        notes.push(format!(
+            "A p99 needs 100 calls. For a row with a -, run for longer than {} with --seconds.",
+            options.seconds.max(100)
+        ));
+    }
     if servers.iter().any(|(_, series)| series[0].target.pid == 0) {
         notes.push(
             "A server's process is hidden, so its CPU time is not known. In a pod, set hostPID.".to_owned(),
@@ -168,7 +183,7 @@ impl Series {
     }
 
     fn medians(&self) -> Medians {
-        let [latency, mut busy, mut idle] =
+        let [mut latency, mut busy, mut idle] =
             [0, 1, 2].map(|index| self.samples.iter().map(|it| it[index]).collect::<Vec<_>>());
         let median = |values: &[f64]| Some(Spread::of(values)?.median);
         // The difference counts if three quarters of the calls cost more than three quarters of the times without one.
@@ -177,6 +192,8 @@ impl Series {
         let is_clear = busy.get(busy.len() / 4) > idle.get(idle.len() / 4);
         let cpu_micros =
             median(&busy).zip(median(&idle)).filter(|_| is_clear).map(|(busy, idle)| busy - idle);
-        Medians { calls: latency.len(), latency_micros: median(&latency), cpu_micros }
+        latency.sort_by(|a, b| b.total_cmp(a));
+        let latency_p99_micros = (latency.len() >= 100).then(|| latency[latency.len() / 100]);
+        Medians { calls: latency.len(), latency_micros: median(&latency), latency_p99_micros, cpu_micros }
     }
 }

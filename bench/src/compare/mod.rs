@@ -70,7 +70,12 @@ pub(crate) fn compare(options: &CompareOptions, setup: &ExperimentSetup) -> anyh
         let mut servers = start_servers(setup, &node)?;
         pods_bytes =
             load::list_pods(&servers[0].target)?.iter().map(Bytes::len).sum::<usize>().max(pods_bytes);
-        for workload in wanted {
+        for mut workload in wanted {
+            if let Some((cpus, tonic)) =
+                options.cpu_quota.zip(servers.iter_mut().find(|it| it.name == "tonic"))
+            {
+                workload.exceed_quota(tonic, cpus, scale)?;
+            }
             workloads.push(measure(setup, workload, &mut servers, rounds, scale)?);
         }
         for server in &servers {

@@ -90,8 +90,11 @@ pub(crate) const ALL: &[Workload] = &[
 /// The workloads whose results depend on a CPU quota.
 pub(super) const UNDER_QUOTA: &[Workload] = &[
     GET_32X8,
-    // With a fifth of a CPU, a server can keep up only if a call costs it less than 80 µs.
-    workload("get-at-rate", "GetPod, 2500 a second", Load::GetAtRate { rate: 2_500.0 }),
+    workload(
+        "get-at-rate",
+        "GetPod, more a second than the quota allows tonic",
+        Load::GetAtRate { rate: 1_000.0 },
+    ),
     FANOUT_1000X1,
 ];
 
@@ -139,6 +142,22 @@ impl Workload {
             _ => false,
         };
         !needs_http2 || server.target.protocol == ServerProtocol::Http2
+    }
+
+    /// Raises a fixed rate until `tonic` needs a fifth more than its quota of `cpus`. A call costs less at a higher rate, so this
+    /// measures several times.
+    pub(super) fn exceed_quota(
+        &mut self,
+        tonic: &mut RunningServer,
+        cpus: f64,
+        scale: Scale,
+    ) -> anyhow::Result<()> {
+        if matches!(self.load, Load::GetAtRate { .. }) {
+            for share in [0.8, 0.8, 1.2] {
+                self.load = Load::GetAtRate { rate: share * cpus * 1e6 / self.run(tonic, scale)?.cpu_micros };
+            }
+        }
+        Ok(())
     }
 
     /// Measures a server once.
