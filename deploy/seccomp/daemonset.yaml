@@ -51,7 +51,7 @@ spec:
             seccompProfile:
               type: Localhost
               # The name has the first 16 digits of `sha256sum pods-api.json`. `cargo xtask seccomp` writes both.
-              localhostProfile: pods-api-3694f9034967bb19.json
+              localhostProfile: pods-api-1388f409b079c101.json
       volumes:
         - name: kubelet-seccomp
           hostPath: {path: /var/lib/kubelet/seccomp, type: DirectoryOrCreate}

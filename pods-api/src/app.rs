@@ -7,6 +7,7 @@ mod admin;
 mod api_server;
 mod check;
 mod clients;
+mod cpu_wait;
 mod decoding;
 mod descriptors;
 mod error;

@@ -12,6 +12,7 @@ pub(super) fn check(
     grpc: &RequestCounters,
     kubernetes: Option<&KubernetesRequestCounters>,
     store: &StoreStats,
+    advice: Option<String>,
 ) -> ReadinessCheck {
     let grpc = grpc.durations().map(|(method, durations)| line(&format!("gRPC {method}"), &durations));
     let kubernetes = kubernetes
@@ -20,8 +21,12 @@ pub(super) fn check(
         .map(|(kind, durations)| line(&format!("Kubernetes API {kind}"), &durations));
     let exits = line("exit to event", &store.exit_delays.read());
     let lines: String = grpc.chain(kubernetes).chain([exits]).flatten().collect();
-    let title = if lines.is_empty() { "no call or exit yet" } else { "since the start:" };
-    ReadinessCheck { name: "speed".to_owned(), state: CheckState::Ok, detail: format!("{title}{lines}") }
+    let detail = match advice {
+        _ if lines.is_empty() => "no call or exit yet".to_owned(),
+        None => format!("since the start:{lines}"),
+        Some(advice) => format!("since the start:{lines}\n    {advice}"),
+    };
+    ReadinessCheck { name: "speed".to_owned(), state: CheckState::Ok, detail }
 }
 
 fn line(name: &str, durations: &RecordedDurations) -> Option<String> {

@@ -97,6 +97,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
     let mut standby = Standby { config, tls, unknown, node, access, takeover: None, failure: None };
     let mut listeners = StandbyListeners::new(config, tls);
     let mut next_check = Instant::now();
+    crate::util::scheduling::ask_for_short_slice();
     loop {
         tokio::select! {
             _ = &mut signal => break,

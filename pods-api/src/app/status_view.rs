@@ -7,6 +7,7 @@ use std::time::Instant;
 use prometheus_client::registry::Registry;
 
 use super::clients::ClientServer;
+use super::cpu_wait::CpuWait;
 use super::decoding;
 use super::kubelet_socket::KubeletSocket;
 use super::kubernetes::KubernetesEndpoint;
@@ -37,6 +38,7 @@ pub(super) struct StatusView {
     kubelet_socket: Arc<KubeletSocket>,
     /// Weak, because the server stops when its last strong reference is dropped.
     kubernetes: Option<Weak<KubernetesEndpoint>>,
+    cpu_wait: CpuWait,
     log: LogOutput,
     stage: Arc<SharedStage>,
     started: Instant,
@@ -60,6 +62,9 @@ impl StatusView {
             main_socket: clients.main_socket.clone(),
             kubelet_socket: clients.kubelet_socket.clone(),
             kubernetes: clients.kubernetes.as_ref().map(Arc::downgrade),
+            cpu_wait: CpuWait::of_threads(
+                clients.serving_threads().into_iter().map(|thread| thread.name).collect(),
+            ),
             log,
             stage,
             started: Instant::now(),
@@ -200,6 +205,7 @@ impl StatusView {
 
     fn metrics(&self, scrape: &mut metrics::Scrape<'_>) -> std::fmt::Result {
         metrics::process(scrape, self.started)?;
+        self.cpu_wait.total().map_or(Ok(()), |wait| metrics::cpu_wait(scrape, wait))?;
         metrics::log(scrape, self.log.dropped_lines())?;
         let checks = self.checks();
         metrics::checks(scrape, checks.iter().map(|check| (&*check.name, check.state == CheckState::Ok)))?;
@@ -251,7 +257,12 @@ impl ReportStatus for StatusView {
         let kubernetes = self.kubernetes.as_ref().and_then(Weak::upgrade);
         let requests = kubernetes.as_ref().map(|kubernetes| kubernetes.server.requests());
         let mut checks = self.checks();
-        checks.push(speed::check(self.server.counters(), requests, self.service.store.stats()));
+        checks.push(speed::check(
+            self.server.counters(),
+            requests,
+            self.service.store.stats(),
+            self.cpu_wait.advice(),
+        ));
         ServerStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: commit().to_owned(),

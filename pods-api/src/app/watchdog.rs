@@ -38,7 +38,7 @@ pub(super) struct Watchdog {
 
 /// A thread that must answer.
 pub(super) struct WatchedThread {
-    name: String,
+    pub(super) name: String,
     /// Wakes the thread. Returns a number that grows with each of its answers.
     ping: Box<dyn FnMut() -> u64 + Send>,
     answers: Option<u64>,

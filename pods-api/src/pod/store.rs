@@ -189,6 +189,7 @@ impl StoreThread {
 }
 
 fn run<S: EventSink>(mut writer: StoreWriter<S>, queues: &StoreQueues, stopped: &Receiver<()>) {
+    crate::util::scheduling::ask_for_short_slice();
     let (updates, mut probe_runs) = (&queues.updates, queues.probe_runs.clone());
     loop {
         let due = writer.next_due().map_or_else(channel::never, channel::at);

@@ -238,6 +238,9 @@ fn metrics_and_doctor_show_the_durations_of_calls_but_not_of_watches() {
         let text = String::from_utf8(server.client(&["doctor"]).stdout).unwrap();
         assert!(text.contains(line) && !text.contains("watch: p50"), "{text}");
     }
+    let has_statistics =
+        std::fs::read_to_string("/proc/self/schedstat").is_ok_and(|text| !text.starts_with("0 0 0"));
+    assert_eq!(server.metric("pods_api_cpu_wait_seconds_total").is_some(), has_statistics);
 }
 
 #[test]

@@ -95,6 +95,7 @@ impl KubernetesServer {
         let statuses = addresses.iter().map(|address| address.status().clone()).collect();
         let handle = runtime.handle().clone();
         let thread = std::thread::Builder::new().name("http".into()).spawn(move || {
+            crate::util::scheduling::ask_for_short_slice();
             runtime.block_on(run(&api, addresses, sockets, guard));
             // Do not wait for blocking calls, such as a DNS lookup that hangs.
             runtime.shutdown_background();

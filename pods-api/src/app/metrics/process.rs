@@ -1,7 +1,7 @@
 //! Metrics of this process: its version, its age, and its resource usage from `/proc`.
 
 use std::fmt;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use procfs::ProcError;
 use procfs::process::{LimitValue, Process};
@@ -26,6 +26,12 @@ pub(crate) fn checks<'a>(
 pub(crate) fn log(scrape: &mut Scrape<'_>, dropped_lines: u64) -> fmt::Result {
     let help = "Lines of the log that were dropped because standard error did not take them";
     scrape.counter("pods_api_log_lines_dropped", help, dropped_lines)
+}
+
+/// How long the serving threads have waited for a CPU.
+pub(crate) fn cpu_wait(scrape: &mut Scrape<'_>, wait: Duration) -> fmt::Result {
+    let help = "Time that the threads which answer clients have waited for a CPU; the durations of calls omit most of it";
+    scrape.counter("pods_api_cpu_wait_seconds", help, wait.as_secs_f64())
 }
 
 /// Version, uptime and resource usage of this process.

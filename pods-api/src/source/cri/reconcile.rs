@@ -23,6 +23,7 @@ use super::source::{NodeView, RuntimeConfig};
 use crate::pod::status::RuntimeFacts;
 use crate::pod::{RuntimeHint, RuntimeLink, SourceId, Update};
 use crate::util::causes::with_causes;
+use crate::util::scheduling::ask_for_short_slice;
 
 /// Connects to the runtime, and sends the store every change of a pod.
 pub(super) struct Reconciler<S> {
@@ -74,6 +75,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
 
     /// Follows the runtime with the node's pods until the future is dropped.
     pub(super) async fn run(mut self) {
+        ask_for_short_slice();
         let (config, status) = (self.config.clone(), self.status.clone());
         loop {
             tokio::select! {

@@ -27,7 +27,6 @@ mod processes;
 mod resolve;
 mod ring;
 mod scan;
-mod scheduling;
 mod scope;
 mod seed;
 mod shared_maps;

@@ -22,12 +22,12 @@ use super::hierarchy::Hierarchy;
 use super::inotify::InotifyFeed;
 use super::processes::exists;
 use super::scan::{Directory, FoundCgroup, Scan, scan_with_pauses};
-use super::scheduling::avoid_preempting_programs;
 use super::scope::sees_pods;
 use super::sweep::ProcessSweeper;
 use super::tracker::Tracker;
 use super::view::KernelView;
 use crate::pod::{PodStore, RuntimeHint};
+use crate::util::scheduling::{ask_for_short_slice, avoid_preempting_programs};
 
 /// The shortest time between requested scans, and between requested sweeps.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
@@ -172,6 +172,7 @@ impl Schedule {
 
 impl KernelLoop {
     fn run(&mut self) {
+        ask_for_short_slice();
         if self.feed.is_some() {
             avoid_preempting_programs();
         }
