@@ -7,6 +7,7 @@ mod admin;
 mod api_server;
 mod check;
 mod clients;
+mod clock;
 mod cpu_wait;
 mod decoding;
 mod descriptors;
@@ -20,6 +21,7 @@ mod metrics;
 mod node;
 mod node_name;
 mod outage;
+mod overdue;
 mod own_socket;
 mod pipeline;
 mod privileges;
@@ -45,8 +47,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::AdminThread;
 use clients::ClientServer;
 use error::{AppError, EXIT_INTERNAL};
+use futures_util::FutureExt as _;
 use handover::incoming::{self, NewServer};
 use handover::outgoing;
 use node::LocalNode;
@@ -57,17 +61,20 @@ use sockets::Ports;
 use stage::SharedStage;
 use status_view::StatusView;
 use telemetry::LogOutput;
-use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
+use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
 use tracing::{info, warn};
+use watchdog::Watchdog;
 
 use crate::api::kubernetes::NetworkAddress;
 use crate::config::{self, Config, ConfigError, EXIT_USAGE, ServeArgs, StandbyArgs};
 use crate::net::transport::Listener;
 use crate::source::kernel;
+use crate::util::blocking::Blocking;
 use crate::util::causes::with_causes;
 use crate::util::lifecycle::StopSignals;
+use crate::util::supervisor;
 
-/// How often the server checks its sockets and threads.
+/// How often the server checks its sockets.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the server checks whether all required sources have been read.
@@ -76,6 +83,9 @@ const READINESS_INTERVAL: Duration = Duration::from_millis(20);
 /// How long clients wait after a restart under systemd, before their calls fail because the server is not ready. Longer
 /// than the server waits for a container runtime.
 const MAX_CLIENT_WAIT: Duration = Duration::from_secs(12);
+
+/// How long calls can go on after a task has ended.
+const MAX_STOP_TIME: Duration = Duration::from_secs(5);
 
 /// Serves until SIGTERM or SIGINT, and then lets calls end. Prints an error that ends the server.
 #[must_use]
@@ -107,7 +117,13 @@ fn execute(
     let mut log = telemetry::init(&config.log, config.log_json);
     let start = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(AppError::start("the control thread's runtime"))?.block_on(work(&config, &log))
+        runtime.map_err(AppError::start("the control thread's runtime"))?.block_on(async {
+            tokio::select! {
+                outcome = work(&config, &log) => outcome,
+                // The start or the stop can wait for the task that has ended.
+                failure = supervisor::failure().then(|it| sleep(MAX_STOP_TIME).map(|()| it)) => Err(failure.into()),
+            }
+        })
     };
     let code = match catch_unwind(AssertUnwindSafe(start)) {
         Ok(Ok(())) => ExitCode::SUCCESS,
@@ -188,6 +204,8 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     // Threads keep the capabilities with which they start, so no thread starts before this.
     drop_capabilities(config, programs.is_some())?;
     log.start().map_err(AppError::start("the log thread"))?;
+    start_threads(&[Blocking::Disk, Blocking::Credentials, Blocking::Dns, Blocking::Other])?;
+    config.state_directory.as_deref().inspect(|directory| clock::restore(directory));
     let stage = Arc::new(SharedStage::default());
     stage.clone().answer_probes().map_err(AppError::start("the probe thread"))?;
     let corrected_name = node.complete(config).await;
@@ -198,6 +216,13 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf, log.clone(), stage.clone()));
     clients.service.reporter.get_or_init(|| Arc::<StatusView>::downgrade(&view));
     stage.status.get_or_init(|| Arc::<StatusView>::downgrade(&view));
+    let admin =
+        ports.admin.clone().map(|port| AdminThread::spawn(port, view.clone().registry(), view.clone()));
+    let admin = admin.transpose().map_err(AppError::start("the admin thread"))?;
+    // systemd keeps the sockets for the next process.
+    let own_ports = ports.kubernetes.iter().filter(|_| store.is_none()).map(|(_, port)| port.clone());
+    // This is the last thread that starts.
+    let watchdog = Watchdog::start(clients.serving_threads(), own_ports.collect())?;
 
     let listeners = match bound {
         Some(listeners) if has_waiting_clients => {
@@ -214,12 +239,13 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
                 NewServer { config, pipeline: &mut pipeline, ports: &ports, view: &view, stage: &stage };
             tokio::select! {
                 listeners = server.take_over() => listeners?.without_unknown_clients(config, &pipeline),
+                failure = supervisor::failure() => return Err(failure.into()),
                 () = &mut signal => return Ok(()),
             }
         }
     };
-    let mut server = Server { config, pipeline, clients, ports, view, stage, store, admin: None };
-    let handover = server.accept(listeners).await?;
+    let mut server = Server { config, pipeline, clients, ports, view, stage, store, admin };
+    let handover = server.accept(listeners).await;
     info!(
         version = env!("CARGO_PKG_VERSION"),
         socket = %config.socket.display(),
@@ -230,7 +256,10 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     );
     server.clients.health.report_listening();
 
-    match server.supervise(signal.as_mut(), handover, &corrected_name).await {
+    let outcome = server.supervise(signal.as_mut(), handover, &corrected_name).await;
+    supervisor::expect_ends();
+    drop(watchdog);
+    match outcome {
         Ok(Some(successor)) => {
             server.hand_over(successor).await;
             tokio::select! {
@@ -243,6 +272,10 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
             outcome.map(drop)
         }
     }
+}
+
+fn start_threads(kinds: &[Blocking]) -> Result<(), AppError> {
+    kinds.iter().try_for_each(|kind| kind.start()).map_err(AppError::start("the threads for blocking calls"))
 }
 
 fn drop_capabilities(config: &Config, has_ebpf: bool) -> Result<(), AppError> {

@@ -27,6 +27,7 @@
 //! | 10 | [`util`] | Threads, connections to other servers, histograms, and texts for errors and durations |
 
 #![deny(unsafe_code)]
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 #![allow(rustdoc::private_intra_doc_links, reason = "the table has the private modules, too")]
 
 pub mod access;

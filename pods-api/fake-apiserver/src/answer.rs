@@ -51,6 +51,9 @@ impl FakeApiServer {
             let delay = Duration::from_secs(seconds.to_str().unwrap().parse().unwrap());
             self.lock().requests[index].retry_after = Some(Instant::now()..Instant::now() + delay);
         }
+        let date = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(self.lock().clock_offset);
+        let date = jiff::fmt::rfc2822::DateTimePrinter::new().timestamp_to_rfc9110_string(&date).unwrap();
+        response.headers_mut().insert(header::DATE, date.parse().unwrap());
         response.headers_mut().insert(TARGET_HEADER, request.target.parse().unwrap());
         response
     }

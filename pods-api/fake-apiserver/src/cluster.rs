@@ -34,6 +34,8 @@ pub struct Cluster {
     pub required_token: Option<&'static str>,
     /// This token gets 401.
     pub rejected_token: Option<String>,
+    /// By how many seconds the header `Date` is ahead of this machine's clock.
+    pub clock_offset: i64,
     /// The public key of service account tokens.
     pub key: Value,
 

@@ -3,6 +3,7 @@
 //! [`credentials`] creates the one client of the process, and [`Requests`] sends its requests. [`Reflector`] lists and
 //! watches a collection. [`Verdict`] and [`Health`] classify the answers, and [`HealthMonitor`] knows the current health.
 
+pub(crate) mod clock;
 mod collection;
 pub(crate) mod credentials;
 mod error;

@@ -26,6 +26,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use crate::service::{CheckState, ReadinessCheck, ReportStatus};
+use crate::util::supervisor::spawn_thread;
 
 /// The most connections at the same time. The clients are probes, Prometheus and people, so there are only a few.
 pub(crate) const MAX_CONNECTIONS: usize = 128;
@@ -50,9 +51,11 @@ struct Admin {
     status: Arc<dyn ReportStatus>,
 }
 
-/// The thread that serves the admin listener. It ends with the process, or after [`AdminThread::stop_accepting`].
+/// The thread that serves the admin listener from [`AdminThread::accept`] on. It ends with the process, or after
+/// [`AdminThread::stop_accepting`].
 #[derive(Debug)]
 pub(super) struct AdminThread {
+    start: Arc<Notify>,
     stop: Arc<Notify>,
     thread: JoinHandle<()>,
 }
@@ -64,9 +67,10 @@ impl AdminThread {
         status: Arc<dyn ReportStatus>,
     ) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let stop = Arc::new(Notify::new());
-        let stopped = stop.clone();
+        let (start, stop) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let (started, stopped) = (start.clone(), stop.clone());
         let work = async move {
+            started.notified().await;
             tokio::select! {
                 () = serve(&port, metrics, status) => {}
                 () = stopped.notified() => port.0.close(),
@@ -77,8 +81,11 @@ impl AdminThread {
                 tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
             }
         };
-        let thread = std::thread::Builder::new().name("pods-admin".into());
-        Ok(Self { stop, thread: thread.spawn(move || runtime.block_on(work))? })
+        Ok(Self { start, stop, thread: spawn_thread("pods-admin", move || runtime.block_on(work))? })
+    }
+
+    pub(super) fn accept(&self) {
+        self.start.notify_one();
     }
 
     pub(super) fn stop_accepting(&self) {

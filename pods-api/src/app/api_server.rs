@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use kube_client::Client;
 use tokio::runtime::Handle;
-use tokio::task::spawn_blocking;
 use tracing::info;
 
 use super::AppError;
@@ -15,8 +14,12 @@ use crate::apiserver::{Connect, ConnectError, HealthMonitor};
 use crate::config::Config;
 use crate::pod::{ArcCell, NodeName, SourceId};
 use crate::state::SavedPods;
+use crate::util::blocking::Blocking;
 use crate::util::causes::with_causes;
 use crate::util::lock;
+
+/// Longer than a credential plugin may run.
+const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(70);
 
 /// The address of the API server in the current credentials. `None` without credentials. It is written with each new
 /// client, and the admin listener reads it.
@@ -65,7 +68,7 @@ impl ApiServerAccess {
 
     /// Returns a client with the current credentials, and the node that they name.
     pub(super) async fn client_and_node(self: Arc<Self>) -> Result<(Client, Option<NodeName>), ConnectError> {
-        spawn_blocking(move || self.with(|it| Ok((it.client()?, it.node_name().cloned())))).await?
+        self.with_soon(|it| Ok((it.client()?, it.node_name().cloned()))).await
     }
 
     pub(super) fn client(self: Arc<Self>) -> Connect<Client> {
@@ -91,10 +94,21 @@ impl ApiServerAccess {
         self: Arc<Self>,
         create: fn(&mut Credentials) -> Result<T, CredentialsError>,
     ) -> Connect<T> {
-        Arc::new(move || {
-            let access = self.clone();
-            Box::pin(async move { spawn_blocking(move || access.with(create)).await? })
-        })
+        Arc::new(move || Box::pin(self.clone().with_soon(create)))
+    }
+
+    /// Calls [`Self::with`] on the thread for credentials.
+    async fn with_soon<T: Send + 'static>(
+        self: Arc<Self>,
+        create: impl FnOnce(&mut Credentials) -> Result<T, CredentialsError> + Send + 'static,
+    ) -> Result<T, ConnectError> {
+        let runtime = Handle::current();
+        let call = Blocking::Credentials.run(move || {
+            let _runtime = runtime.enter();
+            self.with(create)
+        });
+        let late = |_| format!("they were not read within {READ_TIMEOUT:?}; check the disk of their files");
+        tokio::time::timeout(READ_TIMEOUT, call).await.map_err(late)?
     }
 
     /// Blocks, because it reads files and can run a credential plugin.

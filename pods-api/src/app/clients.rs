@@ -22,6 +22,7 @@ use crate::config::Config;
 use crate::net::transport::{Listener, Reactor, ReactorConfig, ReactorResources, ShutdownOutcome};
 use crate::service::{RefusalLog, Service};
 use crate::source::kernel::{ContainerThread, Locator};
+use crate::util::blocking::Blocking;
 use crate::watch::Hub;
 
 /// How long calls may take to end after a stop signal.
@@ -44,7 +45,7 @@ pub(super) struct ClientServer {
     pub(super) kubernetes: Option<Arc<KubernetesEndpoint>>,
     pub(super) health: Health,
     pub(super) reactor: Reactor,
-    containers: ContainerThread,
+    _containers: ContainerThread,
 }
 
 impl ClientServer {
@@ -110,7 +111,7 @@ impl ClientServer {
             kubernetes: kubernetes.transpose()?,
             health,
             reactor,
-            containers,
+            _containers: containers,
         })
     }
 
@@ -215,34 +216,21 @@ impl ClientServer {
             .collect()
     }
 
-    /// The name of a thread that has panicked.
-    pub(super) fn panicked_thread(&self) -> Option<&'static str> {
-        let is_http_running =
-            self.kubernetes.as_ref().is_none_or(|kubernetes| kubernetes.server.is_running());
-        let has_worker_panicked =
-            self.reactor.monitor().status().workers.iter().any(|worker| !worker.is_running);
-        has_worker_panicked
-            .then_some("worker")
-            .or((!is_http_running).then_some("http"))
-            .or(self.containers.has_panicked().then_some("containers"))
-    }
-
     /// Ends the watches, and waits for other calls to end. Call this after [`ClientServer::stop_accepting`], so that
     /// clients open their next watch on a new connection.
     pub(super) async fn finish(self, hub: &Hub) -> ShutdownOutcome {
         hub.close();
-        let mut drained = tokio::task::spawn_blocking(move || {
+        let mut drained = std::pin::pin!(Blocking::Other.run(move || {
             drop(self.kubernetes);
             self.reactor.shutdown(DRAIN_TIMEOUT)
-        });
-        let outcome = match tokio::time::timeout(LOOKUP_DRAIN_TIMEOUT, &mut drained).await {
+        }));
+        match tokio::time::timeout(LOOKUP_DRAIN_TIMEOUT, &mut drained).await {
             Ok(outcome) => outcome,
             Err(_) => {
                 self.server.end_waiting_lookups();
                 drained.await
             }
-        };
-        outcome.unwrap_or(ShutdownOutcome { in_time: false, has_panicked: true })
+        }
     }
 }
 

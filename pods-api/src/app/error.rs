@@ -27,9 +27,9 @@ pub(super) enum AppError {
     /// The admin listener cannot use its address.
     #[error("--admin {address}: cannot listen there; give another address, or none")]
     Admin { address: SocketAddr, source: io::Error },
-    /// A thread panicked without which the server would show outdated pods or not answer.
-    #[error("internal failure: the {0} thread panicked; the log shows where")]
-    Panicked(&'static str),
+    /// A task has ended without which the server would show outdated pods or not answer.
+    #[error("internal failure; please report this with the log")]
+    Task(#[from] crate::util::supervisor::TaskFailure),
     /// The eBPF programs are required and cannot be loaded.
     #[error("--ebpf require: {0}")]
     Ebpf(EbpfUnavailable),
@@ -88,7 +88,7 @@ impl AppError {
     /// The exit code of the program.
     pub(super) fn exit_code(&self) -> u8 {
         match self {
-            Self::Panicked(_) => EXIT_INTERNAL,
+            Self::Task(_) => EXIT_INTERNAL,
             // The configuration is the cause, so another start would fail, too.
             Self::Bind(error) if error.is_of_configuration() => EXIT_USAGE,
             Self::NodeName(_) | Self::Config(_) | Self::StandbyAddress => EXIT_USAGE,

@@ -27,6 +27,8 @@ pub(super) struct LocalNode {
     pub(super) saved_pods: Option<SavedPods>,
     /// Where the manifests of its static pods are.
     pub(super) manifests: PathBuf,
+    /// Why that path is only the default.
+    pub(super) manifests_problem: Option<String>,
     /// `None` if the user left out the API server.
     pub(super) api_server: Option<Arc<ApiServerAccess>>,
     /// `None` if the user has named the node, or the credentials did at the start.
@@ -60,12 +62,14 @@ impl LocalNode {
             !Listener::is_locked(socket)
                 && matches!(OtherServer::find(socket), Ok(OtherServer::Running(_) | OtherServer::Stopped))
         });
-        let manifests = config.manifests.clone().unwrap_or_else(|| find_manifests(Path::new("/")));
+        let (manifests, manifests_problem) =
+            config.manifests.clone().map_or_else(|| find_manifests(Path::new("/")), |path| (path, None));
         Ok(Self {
             name,
             is_host_name,
             saved_pods: None,
             manifests,
+            manifests_problem,
             api_server,
             name_check: None,
             facts: watch::Sender::default(),

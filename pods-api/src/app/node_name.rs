@@ -16,6 +16,7 @@ use crate::apiserver::credentials::{ask_node_name, host_name};
 use crate::config::Config;
 use crate::pod::NodeName;
 use crate::state::{load_node_name, save_node_name};
+use crate::util::blocking::Blocking;
 
 /// The node's real name, once the server should end so that systemd starts it again. Set by the source of the API
 /// server, and read by the control thread.
@@ -81,7 +82,8 @@ impl NameCheck {
         let real = if named.is_some() { named } else { self.ask(client).await };
         let Some(real) = real.filter(|real| *real != self.assumed) else { return Ok(()) };
         // Without the saved name, the next start could be wrong again. Without systemd, there might be none.
-        if self.saved.save(&real) && super::health::is_service_of_systemd() {
+        let (saved, name) = (self.saved.clone(), real.clone());
+        if Blocking::Disk.run(move || saved.save(&name)).await && super::health::is_service_of_systemd() {
             self.corrected.get_or_init(|| real.clone());
         }
         let assumed = &self.assumed;

@@ -1,6 +1,6 @@
 //! The threads between the sources and the served pods: the sources, the `kernel` thread and the store.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use super::AppError;
@@ -11,6 +11,7 @@ use crate::config::Config;
 use crate::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, StoreThread};
 use crate::source::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView};
 use crate::state::{RevisionMark, SaverWaker};
+use crate::util::lock;
 use crate::watch::Hub;
 
 /// How long a new static pod waits until another source shows the UID that the kubelet gave it.
@@ -26,7 +27,8 @@ pub(super) struct Pipeline {
     pub(super) kernel: KernelThread,
     pub(super) sources: RunningSources,
     store_thread: StoreThread,
-    revisions: RevisionMark,
+    /// Locked by the control thread during the start, and then by the thread `disk`.
+    revisions: Arc<Mutex<RevisionMark>>,
 }
 
 impl Pipeline {
@@ -80,7 +82,15 @@ impl Pipeline {
             store: store.clone(),
         });
         let kernel = kernel.map_err(AppError::start("the kernel thread"))?;
-        Ok(Self { store, hub, timeline, kernel, sources, store_thread, revisions })
+        Ok(Self {
+            store,
+            hub,
+            timeline,
+            kernel,
+            sources,
+            store_thread,
+            revisions: Arc::new(revisions.into()),
+        })
     }
 
     /// Waits until the required sources have been read.
@@ -90,18 +100,23 @@ impl Pipeline {
         }
     }
 
-    /// Keeps the saved revision ahead of the newest one. Call this every few seconds.
-    pub(super) fn save_revision(&mut self) {
-        self.revisions.keep_ahead_of(self.store.load().revision());
+    /// Returns a call that keeps the saved revision ahead of the newest one. Run it every few seconds. It can wait for the disk.
+    pub(super) fn revision_saver(&self) -> impl Fn() + Clone + Send + use<> {
+        let (revisions, store) = (self.revisions.clone(), self.store.clone());
+        move || {
+            let newest = store.load().revision();
+            lock(&revisions).keep_ahead_of(newest);
+        }
     }
 
     /// Saves the revision for a server that replaces another one. `previous` is the newest revision of that one, if it is
     /// known. Fails if revisions would go back.
     pub(super) fn continue_revisions(&mut self, previous: Option<Revision>) -> Result<(), AppError> {
-        if self.revisions.is_overtaken() || previous.is_some_and(|newest| newest >= self.revisions.first()) {
+        let mut revisions = lock(&self.revisions);
+        if revisions.is_overtaken() || previous.is_some_and(|newest| newest >= revisions.first()) {
             return Err(AppError::Overtaken);
         }
-        self.save_revision();
+        revisions.keep_ahead_of(self.store.load().revision());
         Ok(())
     }
 
@@ -109,11 +124,6 @@ impl Pipeline {
     pub(super) fn sweep_caches(&self) -> bool {
         self.store.load_full().sweep();
         self.timeline.as_ref().is_some_and(PodTimeline::sweep)
-    }
-
-    /// The name of a thread that has panicked.
-    pub(super) fn panicked_thread(&self) -> Option<&'static str> {
-        if self.store_thread.is_running() { self.sources.panicked_thread() } else { Some("store") }
     }
 
     /// Stops all threads. Returns whether the store had not panicked.

@@ -14,7 +14,11 @@ pub(super) fn check(pods: &Snapshot) -> Option<ReadinessCheck> {
         labelled.filter(|pod| pod.view().host_network && pod.view().deletion_timestamp.is_none()).collect();
     let newest =
         servers.iter().max_by_key(|pod| pod.view().creation_timestamp()).filter(|_| servers.len() > 1)?;
-    let (state, detail) = match stall(&pod_to_json(newest.pod_bytes()).ok()?, true, jiff::Timestamp::now()) {
+    let (state, detail) = match stall(
+        &pod_to_json(newest.pod_bytes()).ok()?,
+        true,
+        [std::time::SystemTime::now(), crate::apiserver::clock::cluster_time()],
+    ) {
         Some(reason) => (CheckState::Degraded, format!("stalled: {reason}")),
         None => (CheckState::Ok, format!("the pod {} replaces an older server", newest.name())),
     };

@@ -3,6 +3,7 @@
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
+use futures_util::future::join;
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
@@ -16,12 +17,13 @@ use super::socket_store::SocketStore;
 use super::sockets::{Listeners, Ports};
 use super::stage::{SharedStage, Stage};
 use super::status_view::StatusView;
-use super::watchdog::Watchdog;
-use super::{AppError, CHECK_INTERVAL, READINESS_INTERVAL, every, saved_rules};
+use super::{AppError, CHECK_INTERVAL, READINESS_INTERVAL, clock, every, saved_rules};
 use crate::config::Config;
 use crate::net::transport::Listener;
 use crate::pod::idle::SWEEP_INTERVAL;
 use crate::state;
+use crate::util::blocking::Blocking;
+use crate::util::supervisor::{self, supervised};
 
 /// All running parts.
 pub(super) struct Server<'a> {
@@ -33,14 +35,14 @@ pub(super) struct Server<'a> {
     pub(super) stage: Arc<SharedStage>,
     /// `None` without systemd.
     pub(super) store: Option<SocketStore>,
-    /// `None` before [`Server::accept`], and without an admin listener.
+    /// `None` without an admin listener.
     pub(super) admin: Option<AdminThread>,
 }
 
 impl Server<'_> {
     /// Starts to accept connections, and to save. Returns the socket at which the next server can ask.
-    pub(super) async fn accept(&mut self, listeners: Listeners) -> Result<HandoverSocket, AppError> {
-        self.pipeline.save_revision();
+    pub(super) async fn accept(&mut self, listeners: Listeners) -> HandoverSocket {
+        self.pipeline.revision_saver()();
         // Clients that have waited for this server must not find it unhealthy.
         if self.pipeline.store.readiness().is_ready() {
             self.clients.health.set_serving().await;
@@ -56,15 +58,12 @@ impl Server<'_> {
         saved_rules::save(self.config);
         // A request for /readyz may be waiting already.
         self.clients.until_addresses_started().await;
-        let admin = self.ports.admin.clone();
-        let admin =
-            admin.map(|port| AdminThread::spawn(port, self.view.clone().registry(), self.view.clone()));
-        self.admin = admin.transpose().map_err(AppError::start("the admin thread"))?;
-        Ok(handover)
+        self.admin.iter().for_each(AdminThread::accept);
+        handover
     }
 
-    /// Reports when the server is ready, and checks sockets and threads. Returns after a stop signal, with a new server
-    /// that takes over, or with an error when a thread has panicked or systemd must start the server again.
+    /// Reports when the server is ready, and checks the sockets. Returns after a stop signal, with a new server
+    /// that takes over, or with an error when a task has ended or systemd must start the server again.
     pub(super) async fn supervise(
         &mut self,
         mut signal: Pin<&mut impl Future<Output = ()>>,
@@ -73,20 +72,26 @@ impl Server<'_> {
     ) -> Result<Option<Successor>, AppError> {
         let Self { config, clients, pipeline, ports, view, store, .. } = self;
         let server = OfferingServer { config, clients, ports, view, saver: pipeline.sources.save_trigger() };
-        // systemd keeps the sockets for the next process.
-        let own_ports = ports.kubernetes.iter().filter(|_| store.is_none()).map(|(_, port)| port.clone());
-        let _watchdog = Watchdog::start(clients.serving_threads(), own_ports.collect())?;
+        let mut background = pin!(join(
+            supervised("state directory", maintain_state_directory(pipeline.revision_saver())),
+            supervised("saved clock", clock::keep_saved(config.state_directory.as_deref())),
+        ));
+        let mut failure = pin!(supervisor::failure());
         let handover_checks = Notify::new();
         let mut successor = pin!(handover.successor(server, &handover_checks));
         let (mut checks, mut readiness) = (every(CHECK_INTERVAL), every(READINESS_INTERVAL));
         let mut sweeps = every(SWEEP_INTERVAL);
         let mut is_ready = false;
         let mut free_memory = FreeMemory::default();
-        let mut removals = state::RemovalCheck::default();
         loop {
             tokio::select! {
                 () = &mut signal => return Ok(None),
                 successor = &mut successor => return Ok(Some(successor)),
+                failure = &mut failure => {
+                    error!(%failure, "stopping");
+                    return Err(failure.into());
+                }
+                _ = &mut background => {}
                 _ = readiness.tick(), if !is_ready => {
                     is_ready = pipeline.store.readiness().is_ready();
                     if is_ready {
@@ -103,9 +108,7 @@ impl Server<'_> {
                     clients.check_sockets();
                     handover_checks.notify_one();
                     free_memory.check();
-                    removals.tick();
                     store_sockets(store, clients, ports);
-                    pipeline.save_revision();
                     if let Ok(ebpf) = &view.ebpf {
                         ebpf.check_pins();
                         ebpf.check_skips(&pipeline.kernel.view);
@@ -116,12 +119,6 @@ impl Server<'_> {
                     if clients.kubelet_socket.has_become_read_only() && super::health::is_service_of_systemd() {
                         return Err(AppError::NewKubeletDirectory);
                     }
-                    let panicked = pipeline.panicked_thread().or(clients.panicked_thread());
-                    if let Some(thread) = panicked {
-                        let error = AppError::Panicked(thread);
-                        error!(%error, "stopping");
-                        return Err(error);
-                    }
                 }
             }
         }
@@ -131,7 +128,7 @@ impl Server<'_> {
     pub(super) async fn hand_over(mut self, successor: Successor) {
         // This can wait for the disk, and clients are still served meanwhile.
         self.clients.finish_saving().await;
-        let _ = tokio::task::spawn_blocking(state::stop_writing).await;
+        Blocking::Disk.run(state::stop_writing).await;
         self.stage.set(Stage::Replaced);
         let admin = self.admin.take().inspect(AdminThread::stop_accepting);
         self.clients.stop_accepting(&successor.names);
@@ -173,6 +170,16 @@ impl Server<'_> {
         } else {
             warn!(?drained, has_store_ended, "stopped, but some connections or threads did not end in time");
         }
+    }
+}
+
+/// Restores removed files, and keeps the saved revision current. Never returns.
+async fn maintain_state_directory(save_revision: impl Fn() + Clone + Send + 'static) {
+    let mut checks = every(3 * CHECK_INTERVAL);
+    loop {
+        checks.tick().await;
+        let save_revision = save_revision.clone();
+        Blocking::Disk.run(move || (state::restore_removed_files(), save_revision())).await;
     }
 }
 

@@ -29,6 +29,7 @@ pub(super) struct RunningSources {
     /// Whether the state directory belongs to this server yet. The control thread sets it, and the saver reads it.
     may_save: Arc<AtomicBool>,
     manifests: Option<ManifestSource>,
+    manifests_problem: Option<String>,
     pub(super) container_runtime: Option<RuntimeSource>,
     api_server: Option<SourceHandle<ApiServerReport>>,
     api_server_address: ApiServerAddress,
@@ -43,6 +44,7 @@ pub(super) struct SourceReports {
     pub(super) api_server: Option<Arc<ArcCell<ApiServerReport>>>,
     pub(super) api_server_address: ApiServerAddress,
     pub(super) upstream: Option<Arc<ArcCell<UpstreamReport>>>,
+    pub(super) manifests_problem: Option<String>,
     pub(super) has_prober: bool,
     /// The last attempt to save the pods.
     pub(super) save: Option<Arc<ArcCell<SaveReport>>>,
@@ -91,6 +93,7 @@ impl RunningSources {
         let upstream = upstream.transpose().map_err(AppError::start("the upstream thread"))?;
 
         let manifests = config.sources.contains(&SourceId::Manifest).then(|| {
+            node.manifests_problem.iter().for_each(|problem| tracing::warn!("{problem}"));
             let manifest_config = ManifestConfig {
                 extensions: config.manifest_extensions.clone(),
                 must_exist: config.manifests.is_some(),
@@ -152,6 +155,7 @@ impl RunningSources {
             saver,
             may_save,
             manifests,
+            manifests_problem: node.manifests_problem,
             container_runtime,
             api_server,
             api_server_address,
@@ -169,19 +173,6 @@ impl RunningSources {
         self.saver.as_ref().map(|saver| saver.trigger.clone())
     }
 
-    /// The name of a thread that has panicked.
-    pub(super) fn panicked_thread(&self) -> Option<&'static str> {
-        let threads = [
-            self.api_server.as_ref().map(|source| &source.thread),
-            self.upstream.as_ref().map(|source| &source.thread),
-            self.container_runtime.as_ref().map(|source| &source.thread),
-            self.prober.as_ref(),
-        ];
-        let panicked = threads.into_iter().flatten().find(|thread| !thread.is_running());
-        let manifests = self.manifests.as_ref().filter(|source| !source.is_running());
-        panicked.map(|thread| thread.name).or(manifests.map(|_| "manifest"))
-    }
-
     pub(super) fn reports(&self) -> SourceReports {
         SourceReports {
             manifests: self.manifests.as_ref().map(|source| source.status.clone()),
@@ -189,6 +180,7 @@ impl RunningSources {
             api_server: self.api_server.as_ref().map(|source| source.status.clone()),
             api_server_address: self.api_server_address.clone(),
             upstream: self.upstream.as_ref().map(|source| source.status.clone()),
+            manifests_problem: self.manifests_problem.clone(),
             has_prober: self.prober.is_some(),
             save: self.saver.as_ref().map(StateSaver::report),
         }

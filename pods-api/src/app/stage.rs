@@ -12,6 +12,7 @@ use crossbeam::atomic::AtomicCell;
 
 use crate::service::{CheckState, ReportStatus};
 use crate::util::probe;
+use crate::util::supervisor::spawn_thread;
 
 /// The pause after a failed accept, for example because there are too many open files.
 const RETRY: Duration = Duration::from_millis(100);
@@ -70,7 +71,7 @@ impl SharedStage {
                 }
             }
         };
-        std::thread::Builder::new().name("probe".into()).spawn(answer).map(drop)
+        spawn_thread("probe", answer).map(drop)
     }
 
     fn answer(&self) -> String {

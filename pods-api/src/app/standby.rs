@@ -2,7 +2,7 @@
 //!
 //! The kernel decides who gets a connection (see `net/tcp_port`), so no check delays a takeover. With its first
 //! connection, the standby reads the CA, the access rules and the views from the state directory. It drops them when the
-//! server is back. One thread does all this, and it writes no file. At rest, it only checks its [`contact`] with the API
+//! server is back. One thread serves, and the standby writes no file. At rest, it only checks its [`contact`] with the API
 //! server.
 
 mod contact;
@@ -36,14 +36,19 @@ use crate::config::{Config, KubernetesTls};
 use crate::proxy::AgentProxy;
 use crate::service::ReportStatus;
 use crate::state::{self, AUTHORITY_DIRECTORY};
+use crate::util::blocking::Blocking;
 use crate::util::causes::with_causes;
 use crate::util::lifecycle::StopSignals;
+use crate::util::supervisor::{self, supervised};
 
 /// How often the standby looks for the server while that serves.
 const REST_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How long watches stay after the server is back. If it crashes again by then, they resume here without a new list.
 const RETURN_DELAY: Duration = Duration::from_secs(10);
+
+/// New connections wait while the standby reads its files.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long responses can take after a stop signal.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -75,6 +80,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
     let access = node.access(config)?;
     privileges::drop_all_except(PrivilegedWork { socket_group: false, ebpf: false })?;
     log.start().map_err(AppError::start("the log thread"))?;
+    super::start_threads(&[Blocking::Disk, Blocking::Credentials, Blocking::Dns])?;
     if !unknown.is_empty() {
         tracing::warn!(arguments = ?unknown, "ignored unknown arguments; the server does not start with them");
     }
@@ -83,7 +89,9 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
         port.bind_as_standby()?;
         let status = status.clone();
         // On this thread, so that the liveness probe fails if it hangs.
-        tokio::spawn(async move { admin::serve(&port, status.clone().registry(), status).await });
+        tokio::spawn(supervised("admin listener", async move {
+            admin::serve(&port, status.clone().registry(), status).await
+        }));
     }
     // During an upgrade, the previous standby has the admin port, so the startup probe asks this thread.
     let stage = Arc::new(SharedStage::default());
@@ -96,20 +104,25 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
     let mut contact = contact::watch(access.clone().client(), &node.name);
     let mut standby = Standby { config, tls, unknown, node, access, takeover: None, failure: None };
     let mut listeners = StandbyListeners::new(config, tls);
-    let mut next_check = Instant::now();
+    let (mut next_check, mut accept_error) = (Instant::now(), None);
     crate::util::scheduling::ask_for_short_slice();
     loop {
         tokio::select! {
             _ = &mut signal => break,
-            connection = listeners.accept() => {
-                standby.serve(connection);
+            failure = supervisor::failure() => return Err(failure.into()),
+            accepted = listeners.accept() => {
+                accept_error = accepted.map(|connection| standby.serve(connection)).err();
                 next_check = next_check.min(Instant::now() + CHECK_INTERVAL);
                 tokio::task::yield_now().await;
             }
             Ok(()) = contact.changed() => next_check = Instant::now(),
             () = sleep_until(next_check) => {
                 let Contact { has_reached, mut problem } = contact.borrow().clone();
-                let state = match standby.check(listeners.check(has_reached).await) {
+                let mut state = listeners.check(has_reached).await;
+                if let Some(error) = accept_error.take() {
+                    state = StandbyState::Unable(format!("cannot accept connections: {error}"));
+                }
+                let state = match standby.check(state).await {
                     unable @ StandbyState::Unable(_) => unable,
                     state => problem.take_if(|_| !has_reached).map_or(state, StandbyState::Unable),
                 };
@@ -119,6 +132,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
             }
         }
     }
+    supervisor::expect_ends();
     drop(listeners);
     if let Some((connections, _)) = standby.takeover {
         let _ = timeout(DRAIN_TIMEOUT, connections.finish(Duration::ZERO)).await;
@@ -138,7 +152,8 @@ impl Standby<'_> {
     }
 
     fn take_over(&self) -> Result<(StandbyConnections, ServerFiles), String> {
-        let files = self.read_files()?;
+        let files = self.files_reader()()?;
+        super::clock::restore(&self.tls.state_directory);
         Ok((self.start_proxy(files.policy.clone()).map_err(|error| with_causes(&error))?, files))
     }
 
@@ -154,8 +169,13 @@ impl Standby<'_> {
     }
 
     /// Ends the takeover if the server is back, or has changed its files. Returns the state to report.
-    fn check(&mut self, of_listeners: StandbyState) -> StandbyState {
-        let files = self.read_files();
+    async fn check(&mut self, of_listeners: StandbyState) -> StandbyState {
+        let files = match timeout(READ_TIMEOUT, Blocking::Disk.run(self.files_reader())).await {
+            Ok(files) => files,
+            // A takeover has read all that it needs.
+            Err(_) if self.takeover.is_some() => return of_listeners,
+            Err(_) => Err(format!("reads of {} hang; check its disk", self.tls.state_directory.display())),
+        };
         let is_outdated = self.takeover.as_ref().is_some_and(|(_, used)| Ok(used) != files.as_ref());
         let is_server_back =
             matches!(of_listeners, StandbyState::Waiting | StandbyState::BesideEarlierServer);
@@ -166,22 +186,22 @@ impl Standby<'_> {
         files.err().or_else(|| self.failure.clone()).map_or(of_listeners, StandbyState::Unable)
     }
 
-    fn read_files(&self) -> Result<ServerFiles, String> {
-        // Otherwise, the rules of the last server that ran still apply.
-        if !self.unknown.is_empty() && saved_rules::saved_at(&self.tls.state_directory).is_none() {
-            return Err(format!(
-                "no server has saved its access rules, and the unknown arguments {:?} can be misspelt rules; correct them",
-                self.unknown
-            ));
+    /// Returns a call that reads the files, and blocks meanwhile.
+    fn files_reader(&self) -> impl FnOnce() -> Result<ServerFiles, String> + Send + use<> {
+        let (directory, path) = (self.tls.state_directory.clone(), self.authority().join("tls.crt"));
+        let (unknown, policy) = (self.unknown.to_vec(), self.config.policy.clone());
+        move || {
+            // Otherwise, the rules of the last server that ran still apply.
+            if !unknown.is_empty() && saved_rules::saved_at(&directory).is_none() {
+                return Err(format!(
+                    "no server has saved its access rules, and the unknown arguments {unknown:?} can be misspelt rules; correct them"
+                ));
+            }
+            let certificate = std::fs::read(&path).map_err(|error| {
+                format!("cannot read {}: {error}; the server creates it at its first start", path.display())
+            })?;
+            Ok(ServerFiles { policy: saved_rules::load(&directory, &policy)?, certificate })
         }
-        let path = self.authority().join("tls.crt");
-        let certificate = std::fs::read(&path).map_err(|error| {
-            format!("cannot read {}: {error}; the server creates it at its first start", path.display())
-        })?;
-        Ok(ServerFiles {
-            policy: saved_rules::load(&self.tls.state_directory, &self.config.policy)?,
-            certificate,
-        })
     }
 
     fn authority(&self) -> PathBuf {

@@ -11,6 +11,7 @@ use super::cpu_wait::CpuWait;
 use super::decoding;
 use super::kubelet_socket::KubeletSocket;
 use super::kubernetes::KubernetesEndpoint;
+use super::overdue;
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
 use super::sources::SourceReports;
@@ -24,6 +25,7 @@ use crate::pod::{SourceId, shows_running_container};
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
 use crate::source::kernel::{EbpfState, KernelView};
 use crate::source::kubelet::UpstreamLink;
+use crate::state::oldest_write;
 use crate::util::commit::commit;
 
 /// The reports of all modules.
@@ -83,11 +85,8 @@ impl StatusView {
     /// fallback that works is `ok`, and its text names the cost and the setting that would avoid it.
     fn checks(&self) -> Vec<ReadinessCheck> {
         let status = self.reactor.status();
-        let kernel = match self.kernel.report() {
-            report if report.has_failed => CheckState::Failed,
-            report if report.is_degraded() => CheckState::Degraded,
-            _ => CheckState::Ok,
-        };
+        let (report, now) = (self.kernel.report(), Instant::now());
+        let kernel = if report.is_degraded() { CheckState::Degraded } else { CheckState::Ok };
         let runtime = self.sources.container_runtime.as_ref().filter(|_| self.kernel.can_watch_exits());
         let ebpf = match (&self.ebpf, runtime) {
             (Ok(status), Some(runtime)) => format!(
@@ -109,10 +108,13 @@ impl StatusView {
         checks.extend(self.sources.save.as_ref().map(|report| {
             let report = report.load();
             let state = if report.problem.is_none() { CheckState::Ok } else { CheckState::Degraded };
-            check("state", state, report.summary(Instant::now()))
+            with_problems(check("state", state, report.summary(now)), overdue::write(oldest_write(), now))
         }));
         checks.extend([
-            check("kernel", kernel, self.kernel.summary(Instant::now())),
+            with_problems(
+                check("kernel", kernel, self.kernel.summary(now)),
+                overdue::scan(report.last_scan, now),
+            ),
             // Without eBPF, the server works, but notices changes later.
             check("ebpf", if is_degraded { CheckState::Degraded } else { CheckState::Ok }, ebpf),
             self.listener(status.accepting),
@@ -122,6 +124,7 @@ impl StatusView {
             checks.push(kubernetes.status());
             checks.extend(kubernetes.agents.as_ref().map(|agents| agents.check(&self.service.store.load())));
         }
+        checks.extend(super::clock::check());
         checks.extend(super::rollout::check(&self.service.store.load()));
         checks.extend(self.log.problem().map(|problem| check("log", CheckState::Ok, problem)));
         checks
@@ -130,6 +133,7 @@ impl StatusView {
     /// One check for each source in use.
     fn sources(&self) -> Vec<ReadinessCheck> {
         let waiting = self.service.store.readiness().waiting_for();
+        let (now, successes) = (Instant::now(), self.last_successes());
         let source = |source: SourceId, works: bool, detail: String| {
             // Once a source has been read, its problems do not make the server unready.
             let state = match (waiting.contains(&source.as_str()), works) {
@@ -137,9 +141,14 @@ impl StatusView {
                 (false, true) => CheckState::Ok,
                 (false, false) => CheckState::Degraded,
             };
-            check(&format!("source/{}", source.as_str()), state, detail)
+            // A source that fails names the cause itself, and a kubelet may have lost its Pods API.
+            let is_read = works && (source != SourceId::Upstream || self.is_kubelet_connected());
+            let last = successes.iter().find(|(id, _)| is_read && *id == source).and_then(|(_, last)| *last);
+            with_problems(
+                check(&format!("source/{}", source.as_str()), state, detail),
+                overdue::source(source, last, now),
+            )
         };
-        let now = Instant::now();
         let mut checks = Vec::new();
         if let Some(report) = self.sources.api_server.as_ref().map(|source| source.load()) {
             let address = self.sources.api_server_address.load_full();
@@ -168,10 +177,13 @@ impl StatusView {
                     );
                 }
             }
-            checks.push(source(SourceId::Manifest, works, detail));
+            checks.push(with_problems(
+                source(SourceId::Manifest, works, detail),
+                self.sources.manifests_problem.clone(),
+            ));
         }
-        if let Some(report) = self.sources.container_runtime.as_ref().map(|source| source.report()) {
-            let store = &self.service.store;
+        if let Some(runtime) = &self.sources.container_runtime {
+            let (report, store) = (runtime.report(), &self.service.store);
             let lacks_pods = report.is_answering()
                 && !waiting.contains(&SourceId::Cri.as_str())
                 && !store.stats().is_runtime_confirmed()
@@ -182,9 +194,28 @@ impl StatusView {
                            kubelet's: give the socket of the kubelet's runtime with ";
                 detail += crate::source::cri::socket_setting();
             }
-            checks.push(source(SourceId::Cri, report.is_answering() && !lacks_pods, detail));
+            let check = source(SourceId::Cri, report.is_answering() && !lacks_pods, detail);
+            checks.push(with_problems(check, runtime.hanging_pods(&store.load(), now)));
         }
         checks
+    }
+
+    /// When each source has last been known to be current.
+    fn last_successes(&self) -> [(SourceId, Option<Instant>); 4] {
+        let SourceReports { api_server, upstream, manifests, container_runtime, .. } = &self.sources;
+        [
+            (SourceId::ApiServer, api_server.as_ref().and_then(|it| it.load().last_response)),
+            (SourceId::Upstream, upstream.as_ref().and_then(|it| it.load().current_at)),
+            (SourceId::Manifest, manifests.as_ref().and_then(|it| it.load().last_scan)),
+            (SourceId::Cri, container_runtime.as_ref().and_then(|it| it.report().last_list)),
+        ]
+    }
+
+    fn is_kubelet_connected(&self) -> bool {
+        self.sources
+            .upstream
+            .as_ref()
+            .is_some_and(|source| matches!(source.load().link, UpstreamLink::Connected(_)))
     }
 
     fn listener(&self, is_accepting: bool) -> ReadinessCheck {
@@ -225,15 +256,10 @@ impl StatusView {
             decoding::total(store.stats(), self.sources.container_runtime.as_deref()),
         )?;
         let SourceReports { api_server, upstream, manifests, container_runtime, .. } = &self.sources;
-        let ages = [
-            (SourceId::ApiServer, api_server.as_ref().and_then(|it| it.load().last_response)),
-            (SourceId::Upstream, upstream.as_ref().and_then(|it| it.load().current_at)),
-            (SourceId::Manifest, manifests.as_ref().and_then(|it| it.load().last_scan)),
-            (SourceId::Cri, container_runtime.as_ref().and_then(|it| it.report().last_list)),
-        ];
-        metrics::source_ages(scrape, ages)?;
+        metrics::source_ages(scrape, self.last_successes())?;
         if let Some(status) = api_server {
             metrics::api_server(scrape, &status.load())?;
+            metrics::clock(scrape)?;
             metrics::outage(scrape, store)?;
         }
         if let Some(status) = upstream {
@@ -253,7 +279,6 @@ impl StatusView {
 
 impl ReportStatus for StatusView {
     fn status(&self) -> ServerStatus {
-        let link = self.sources.upstream.as_ref().map(|source| source.load().link);
         let kubernetes = self.kubernetes.as_ref().and_then(Weak::upgrade);
         let requests = kubernetes.as_ref().map(|kubernetes| kubernetes.server.requests());
         let mut checks = self.checks();
@@ -267,7 +292,7 @@ impl ReportStatus for StatusView {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: commit().to_owned(),
             checks,
-            is_kubelet_connected: matches!(link, Some(UpstreamLink::Connected(_))),
+            is_kubelet_connected: self.is_kubelet_connected(),
         }
     }
 }
@@ -289,4 +314,15 @@ fn transport(status: &ReactorStatus, copy_reason: Option<String>, stage: Stage) 
 
 fn check(name: &str, state: CheckState, detail: String) -> ReadinessCheck {
     ReadinessCheck { name: name.to_owned(), state, detail }
+}
+
+/// Adds a line for each problem, and makes the check at least degraded then.
+fn with_problems(mut check: ReadinessCheck, problems: impl IntoIterator<Item = String>) -> ReadinessCheck {
+    for problem in problems {
+        check.detail += &format!("\n    {problem}");
+        if check.state == CheckState::Ok {
+            check.state = CheckState::Degraded;
+        }
+    }
+    check
 }

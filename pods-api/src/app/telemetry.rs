@@ -50,8 +50,7 @@ fn subscriber(
     tracing_subscriber::registry().with(filter).with(layer)
 }
 
-/// Replaces the default hook, which waits for standard error. A thread that waits there does not end, so the server
-/// would not notice its panic.
+/// Replaces the default hook, which waits for standard error. This one also notifies the supervisor.
 fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
@@ -62,6 +61,7 @@ fn log_panics() {
                 tracing::error!(target: "panic", "{frame}");
             }
         }
+        crate::util::supervisor::report_panic();
     }));
 }
 

@@ -15,6 +15,8 @@ use tokio::runtime::Handle;
 
 use super::error::{AppError, EXIT_INTERNAL};
 use crate::net::tcp_port::TcpPort;
+use crate::util::blocking::Blocking;
+use crate::util::supervisor::spawn_thread;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -78,10 +80,7 @@ impl Watchdog {
                 }
             }
         };
-        std::thread::Builder::new()
-            .name("watchdog".into())
-            .spawn(watch)
-            .map_err(AppError::start("the watchdog thread"))?;
+        spawn_thread("watchdog", watch).map_err(AppError::start("the watchdog thread"))?;
         Ok(Self { _stop: stop })
     }
 }
@@ -159,7 +158,7 @@ fn exit(hung: &WatchedThread) -> ! {
     let log = move || {
         tracing::error!(thread, "a thread hangs, so the watchdog ends the server; {advice}");
     };
-    drop(std::thread::Builder::new().spawn(log));
+    Blocking::Other.submit(log);
     std::thread::sleep(LOG_TIME);
     std::process::exit(EXIT_INTERNAL.into())
 }

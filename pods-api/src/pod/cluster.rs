@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::{Namespace, NodeUid};
@@ -10,9 +9,7 @@ use super::{Namespace, NodeUid};
 /// The Node, the namespaces, and the state of the source. The thread `apiserver` sends this on a watch channel, and the thread `http` reads it.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterFacts {
-    /// `None` until the API server has answered.
-    pub(crate) identity: Option<ClusterIdentity>,
-    /// `None` until the source has read the Node.
+    /// `None` until the source has read the Node. After `kubeadm reset`, it changes with the cluster.
     pub(crate) node_uid: Option<NodeUid>,
     /// The namespaces in which the API server has pods of this node, mirrors included. `None` before the first list.
     pub(crate) namespaces: Option<BTreeSet<Namespace>>,
@@ -25,36 +22,13 @@ pub(crate) struct ClusterFacts {
     pub(crate) has_only_saved_pods: bool,
 }
 
-/// What distinguishes a cluster from the one before `kubeadm reset`. Resource versions and tokens belong to one cluster.
-///
-/// A restart of the API server and a new client certificate change nothing here, so they cause no list.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClusterIdentity {
-    /// A checksum of the CA certificates in the credentials.
-    pub(crate) authorities: u32,
-    /// The UID of the Node. Empty if the cluster lacks the Node, and `None` if this server has never been able to ask.
-    pub(crate) node_uid: Option<String>,
-}
-
-impl ClusterIdentity {
-    /// Whether the two can be different clusters.
-    pub(crate) fn contradicts(&self, other: &Self) -> bool {
-        let uids = self.node_uid.as_ref().zip(other.node_uid.as_ref());
-        self.authorities != other.authorities || uids.is_some_and(|(one, other)| one != other)
-    }
-
-    /// Waits until the source has another identity than `known`, and stores it there. Returns whether the cluster can be
-    /// another one. It is cancel safe.
-    pub(crate) async fn changed(facts: &mut watch::Receiver<ClusterFacts>, known: &mut Option<Self>) -> bool {
-        let is_news = |new: &Self| {
-            known
-                .as_ref()
-                .is_none_or(|old| old.contradicts(new) || (old.node_uid.is_none() && new.node_uid.is_some()))
-        };
-        let changed = facts.wait_for(|facts| facts.identity.as_ref().is_some_and(is_news));
-        let new = changed.await.ok().and_then(|facts| facts.identity.clone());
+impl ClusterFacts {
+    /// Waits until the source has read another Node than `known`, and returns its UID. It is cancel safe.
+    pub(crate) async fn other_node(facts: &mut watch::Receiver<Self>, known: Option<&NodeUid>) -> NodeUid {
+        let changed = facts.wait_for(|facts| facts.node_uid.is_some() && facts.node_uid.as_ref() != known);
+        let new = changed.await.ok().and_then(|facts| facts.node_uid.clone());
         let Some(new) = new else { return std::future::pending().await };
-        known.replace(new.clone()).is_some_and(|old| old.contradicts(&new))
+        new
     }
 }
 

@@ -69,7 +69,7 @@ pub use writer::{EventSink, Now, StoreWriter};
 
 pub(crate) use activity::ApiServerActivity;
 pub(crate) use chunk_pages::PageLayout;
-pub(crate) use cluster::{ClusterFacts, ClusterIdentity, PodFeed};
+pub(crate) use cluster::{ClusterFacts, PodFeed};
 pub(crate) use mask_cache::MaskCache;
 pub(crate) use record::put_message_prefix;
 pub(crate) use reported::{has_kubelet_status, shows_running_container, status_of};

@@ -1,5 +1,7 @@
 //! Finds out whether a pod of the DaemonSet of pods-api holds up a rollout.
 
+use std::time::{Duration, SystemTime};
+
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -7,16 +9,26 @@ use serde_json::Value;
 pub(crate) const SERVER_LABEL: (&str, &str) = ("app.kubernetes.io/name", "pods-api");
 
 /// How long a server can take to become ready, with the pull of its image.
-const START_SECONDS: i64 = 120;
+const START_TIME: Duration = Duration::from_secs(120);
 
 /// Says why the pod of a server does not become available. `is_surge` says that an older server runs on its node.
-pub(crate) fn stall(pod: &Value, is_surge: bool, now: Timestamp) -> Option<String> {
+///
+/// The start of its container is compared with `node_time`, and its creation with `cluster_time`, that of the API server.
+pub(crate) fn stall(
+    pod: &Value,
+    is_surge: bool,
+    [node_time, cluster_time]: [SystemTime; 2],
+) -> Option<String> {
     let (metadata, container) = (&pod["metadata"], &pod["status"]["containerStatuses"][0]);
-    let since =
-        container["state"]["running"]["startedAt"].as_str().or(metadata["creationTimestamp"].as_str());
-    let is_late = since
-        .and_then(|time| time.parse::<Timestamp>().ok())
-        .is_some_and(|time| now.as_second() - time.as_second() > START_SECONDS);
+    let age = |since: &Value, now: SystemTime| {
+        let since = u64::try_from(since.as_str()?.parse::<Timestamp>().ok()?.as_second()).ok()?;
+        now.duration_since(SystemTime::UNIX_EPOCH + Duration::from_secs(since)).ok()
+    };
+    let age = match &container["state"]["running"]["startedAt"] {
+        Value::Null => age(&metadata["creationTimestamp"], cluster_time),
+        started => age(started, node_time),
+    };
+    let is_late = age > Some(START_TIME);
     let reason = match container["state"]["waiting"]["reason"].as_str() {
         _ if metadata["deletionTimestamp"].is_string() => return None,
         Some(reason) if reason != "ContainerCreating" => format!("is in {}", reason.escape_debug()),
@@ -53,7 +65,7 @@ mod tests {
             (json!({"ready": true, "restartCount": 1}), false, 999, None),
         ] {
             let pod = json!({"metadata": {"creationTimestamp": "1970-01-01T00:00:00Z"}, "status": {"containerStatuses": [container]}});
-            let found = stall(&pod, is_surge, Timestamp::from_second(age).unwrap());
+            let found = stall(&pod, is_surge, [SystemTime::UNIX_EPOCH + Duration::from_secs(age); 2]);
             assert_eq!(
                 found.as_deref().and_then(|text| text.split_once("/ ")?.1.split(';').next()),
                 expected,

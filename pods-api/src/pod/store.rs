@@ -21,6 +21,7 @@ use super::snapshot::Snapshot;
 use super::stats::StoreStats;
 use super::update::{SourceId, Update};
 use super::writer::{EventSink, Now, StoreWriter};
+use crate::util::supervisor::spawn_thread;
 
 /// The maximum number of updates in a publication, so that the first one does not wait long.
 const MAX_BATCH: usize = 64;
@@ -87,8 +88,7 @@ impl PodStore {
     ) -> io::Result<(Self, StoreThread)> {
         let (store, writer, queue) = Self::without_thread(config, snapshot, meter, sink);
         let (stop, stopped) = channel::bounded(0);
-        let thread =
-            thread::Builder::new().name("store".into()).spawn(move || run(writer, &queue, &stopped))?;
+        let thread = spawn_thread("store", move || run(writer, &queue, &stopped))?;
         Ok((store, StoreThread { stop, thread }))
     }
 

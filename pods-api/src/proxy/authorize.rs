@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use http::StatusCode;
 use tokio::time::{Instant, sleep_until};
@@ -14,6 +14,7 @@ use super::permissions::LIFETIME;
 use super::review::{RETRY_DELAY, REVIEW_TIMEOUT, ReviewError};
 use super::{AgentProxy, lock};
 use crate::api::kubernetes::status::KubernetesStatus;
+use crate::apiserver::clock::cluster_time;
 use crate::apiserver::{Health, SLOW_RESPONSE};
 
 /// When open watches check their permissions. With [`REVIEW_TIMEOUT`], this is less than five minutes.
@@ -97,7 +98,7 @@ impl AgentProxy {
                 () = self.api_server.pause(RETRY_DELAY), if last == Authorization::Kept => {}
             }
             // The API server would reject the old token, which says nothing about the account.
-            if agent.token_expires <= SystemTime::now() {
+            if agent.token_expires <= cluster_time() {
                 return;
             }
             let _turn = tokio::time::timeout(SLOW_RESPONSE, reviews.renewing.lock()).await;

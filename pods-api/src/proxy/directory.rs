@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::file_names::FileNames;
@@ -24,6 +23,7 @@ use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::network::update_file;
 use crate::apiserver::HealthMonitor;
 use crate::state::unless_replaced;
+use crate::util::blocking::Blocking;
 
 const NAME: &str = "serviceaccount";
 const AUTHORITIES: &str = "ca.crt";
@@ -95,12 +95,12 @@ impl AccountDirectory {
                 }
                 io::Result::Ok(selinux::share_with_containers(&path).err())
             };
-            let written = spawn_blocking(update).await;
-            if let Ok(Ok(failure)) = written {
+            let written = Blocking::Disk.run(update).await;
+            if let Ok(failure) = written {
                 *lock(&self.label_failure) = failure;
             }
             let problem = match written {
-                Ok(Err(error)) => Some(format!(
+                Err(error) => Some(format!(
                     "agents cannot start: cannot write {}: {error}; retrying",
                     self.path.display()
                 )),
@@ -125,17 +125,23 @@ impl AccountDirectory {
     ) {
         let start = Instant::now();
         let mut publications = api.notifier.subscribe();
-        // The kernel answers this from its cache, which costs less than a wake-up of a thread for blocking calls.
-        let exists = |name: &&str| self.path.join(name).symlink_metadata().is_ok();
+        let path = self.path.clone();
+        let is_complete = move || {
+            STANDARD_LINKS.iter().chain([&AUTHORITIES]).all(|name| path.join(name).symlink_metadata().is_ok())
+        };
+        let mut checked = start;
         loop {
             sleep(BATCH_DELAY).await;
-            if start.elapsed() >= CHECK_INTERVAL
-                || !STANDARD_LINKS.iter().chain([&AUTHORITIES]).all(exists)
-                || !names.of(&api.service.store.load()).is_subset(linked)
-            {
+            if start.elapsed() >= CHECK_INTERVAL || !names.of(&api.service.store.load()).is_subset(linked) {
                 return;
             }
-            let _ = timeout(REPAIR_INTERVAL, publications.next()).await;
+            if checked.elapsed() >= REPAIR_INTERVAL {
+                if !Blocking::Disk.run(is_complete.clone()).await {
+                    return;
+                }
+                checked = Instant::now();
+            }
+            let _ = timeout(REPAIR_INTERVAL.saturating_sub(checked.elapsed()), publications.next()).await;
         }
     }
 }

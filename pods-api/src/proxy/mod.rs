@@ -69,6 +69,7 @@ use crate::apiserver::{Availability, Health, HealthMonitor};
 use crate::pod::injection::VIEW_LABEL;
 use crate::pod::{ClusterFacts, NodeName};
 use crate::util::lock;
+use crate::util::supervisor::supervised;
 
 /// What requests of agents are answered from.
 pub(crate) struct AgentProxy {
@@ -123,13 +124,13 @@ impl AgentProxy {
         let follow = async {
             tokio::select! {
                 () = stop => {}
-                () = self.api_server.run() => {}
-                () = self.follow_freshness() => {}
-                () = self.check_with_source() => {}
-                () = self.node.follow(&self.api_server, self.facts.clone()) => {}
-                () = self.namespaces.follow(&self.api_server, self.facts.clone()) => {}
-                () = self.directory.keep_current(&self.api_server, &api) => {}
-                () = self.host_aliases.keep_checked(&api.service.store) => {}
+                () = supervised("health of the API server", self.api_server.run()) => {}
+                () = supervised("freshness of the cache", self.follow_freshness()) => {}
+                () = supervised("checks after a lost watch", self.check_with_source()) => {}
+                () = supervised("Node", self.node.follow(&self.api_server, self.facts.clone())) => {}
+                () = supervised("namespaces", self.namespaces.follow(&self.api_server, self.facts.clone())) => {}
+                () = supervised("directory of agents", self.directory.keep_current(&self.api_server, &api)) => {}
+                () = supervised("host aliases", self.host_aliases.keep_checked(&api.service.store)) => {}
             }
             self.stopped.cancel();
             self.is_saving_over.send_replace(true);
@@ -206,7 +207,7 @@ impl ServeAgents for AgentProxy {
         self.accounts.restore();
         if self.is_standby() {
             return Box::pin(async move {
-                select(stop, pin!(self.api_server.run())).await;
+                select(stop, pin!(supervised("health of the API server", self.api_server.run()))).await;
                 self.stopped.cancel();
             });
         }

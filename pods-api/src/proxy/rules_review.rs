@@ -4,7 +4,7 @@
 //! permissions from other authorizers and in other namespaces. Such an agent changes its mode when it first acts.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -16,6 +16,7 @@ use super::attributes::review_request;
 use super::freshness::until;
 use super::review::{RETRY_DELAY, ReviewError};
 use crate::apiserver::Health;
+use crate::apiserver::clock::cluster_time;
 
 /// The verbs and the resources with which an agent acts on pods.
 const ACTIONS: [(&str, &str); 5] = [
@@ -96,7 +97,7 @@ impl AgentProxy {
                     self.accounts.file.mark_changed();
                     break;
                 }
-                _ if agent.token_expires <= SystemTime::now() => break,
+                _ if agent.token_expires <= cluster_time() => break,
                 _ => mode.send_modify(|mode| mode.reviewing.extend([(namespace.clone(), Instant::now())])),
             }
             self.api_server.pause(RETRY_DELAY).await;

@@ -25,8 +25,7 @@ pub(crate) struct BootRecord {
 impl BootRecord {
     /// Describes the current boot, without a runtime.
     pub(crate) fn current() -> Self {
-        let id = std::fs::read_to_string(BOOT_ID).unwrap_or_default();
-        Self { id: non_empty(id.trim()), runtime_socket: None }
+        Self { id: boot_id(), runtime_socket: None }
     }
 
     /// Whether the two are known to describe different boots.
@@ -52,6 +51,11 @@ impl BootRecord {
         let socket = self.runtime_socket.as_deref().and_then(Path::to_str).unwrap_or_default();
         replace_file(directory, FILE, |file| writeln!(file, "{FORMAT}\n{}\n{id}\n{socket}", line_of(pods)))
     }
+}
+
+/// The kernel's ID of this boot.
+pub(crate) fn boot_id() -> Option<String> {
+    non_empty(std::fs::read_to_string(BOOT_ID).unwrap_or_default().trim())
 }
 
 fn line_of(pods: PodsFileId) -> String {

@@ -9,8 +9,9 @@
 //! - A revision that is greater than all that were used ([`RevisionMark`]).
 //!
 //! Other modules save their own files here with [`replace_file`], and read them with [`load_file`].
-//! [`RemovalCheck`] restores files that someone removes. After [`stop_writing`], nothing is saved.
+//! [`restore_removed_files`] restores files that someone removes. After [`stop_writing`], nothing is saved.
 
+mod background_file;
 mod boot;
 mod directory;
 mod file;
@@ -24,14 +25,21 @@ mod saver;
 mod unsaved;
 mod write_gate;
 
+pub(crate) use background_file::BackgroundFile;
+pub(crate) use boot::boot_id;
 pub(crate) use directory::{load_file, remove_unfinished_files, replace_file};
 pub(crate) use file::SavedPods;
 #[cfg(test)]
 pub(crate) use file::save;
 pub(crate) use node_name::{load_node_name, save_node_name};
 pub(crate) use owner::SecretsOwner;
-pub(crate) use restore::{AUTHORITY_DIRECTORY, RemovalCheck, keep_file, keep_files_of, restore_files};
+pub(crate) use restore::{
+    AUTHORITY_DIRECTORY, keep_file, keep_files_of, restore_files, restore_removed_files,
+};
 pub(crate) use revision::RevisionMark;
 pub(crate) use saver::{SaveReport, SaveTrigger, StateSaver};
 pub(crate) use unsaved::{SaverWaker, UnsavedPods};
-pub(crate) use write_gate::{stop_writing, unless_replaced};
+pub(crate) use write_gate::{oldest_write, stop_writing, unless_replaced};
+
+/// How long the start of a listener, or its end, waits for a write.
+pub(crate) const MAX_DISK_WAIT: std::time::Duration = std::time::Duration::from_secs(5);

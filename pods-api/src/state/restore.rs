@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use tokio::task::{JoinHandle, spawn_blocking};
 use tracing::warn;
 
 use super::directory::write_and_rename;
 use super::revision;
 use super::write_gate::alone_unless_replaced;
+use crate::util::blocking::Blocking;
 use crate::util::lock;
 
 /// The subdirectory with the server's own certificate authority.
@@ -24,13 +24,10 @@ pub(crate) const AUTHORITY_DIRECTORY: &str = "ca";
 /// Users withdraw this token by removing its file. So it is only restored together with the revision.
 pub(super) const HOST_TOKEN: &str = "token";
 
-/// [`RemovalCheck::tick`] looks at the files in one of this many calls.
-const TICKS_PER_CHECK: u8 = 3;
-
 /// The time that `rm -r` gets to finish. It would fail if files came back meanwhile.
 const DELAY: Duration = Duration::from_millis(500);
 
-/// Locked for a moment by each thread that reads or writes a file, and by the control thread.
+/// Locked for a moment by each thread that reads or writes a file.
 static KEPT: Mutex<KeptFiles> =
     Mutex::new(KeptFiles { directories: Vec::new(), files: BTreeMap::new(), has_failed: false });
 
@@ -42,24 +39,11 @@ struct KeptFiles {
     has_failed: bool,
 }
 
-/// Notices removed files, and restores them on a blocking thread.
-#[derive(Debug, Default)]
-pub(crate) struct RemovalCheck {
-    ticks: u8,
-    task: Option<JoinHandle<()>>,
-}
-
-impl RemovalCheck {
-    /// Call this every second. A timer of its own would wake the thread once more.
-    pub(crate) fn tick(&mut self) {
-        self.ticks = (self.ticks + 1) % TICKS_PER_CHECK;
-        if self.ticks == 0 && self.task.as_ref().is_none_or(JoinHandle::is_finished) && !removed().is_empty()
-        {
-            self.task = Some(spawn_blocking(|| {
-                std::thread::sleep(DELAY);
-                restore_and_log();
-            }));
-        }
+/// Restores the files that were removed. Call this every few seconds, on the thread `disk`.
+pub(crate) fn restore_removed_files() {
+    if !super::write_gate::timed(removed).is_empty() {
+        std::thread::sleep(DELAY);
+        restore_and_log();
     }
 }
 
@@ -81,11 +65,10 @@ pub(crate) fn keep_file(directory: &Path, name: &str) {
     };
 }
 
-/// Restores the removed files at once, because another server is about to read them.
+/// Restores the removed files at once, because another server is about to read them. Also waits for the queued writes.
 pub(crate) async fn restore_files() {
-    if !removed().is_empty() {
-        let _ = spawn_blocking(restore_and_log).await;
-    }
+    let restore = Blocking::Disk.run(|| (!removed().is_empty()).then(restore_and_log));
+    let _ = tokio::time::timeout(super::MAX_DISK_WAIT, restore).await;
 }
 
 fn restore_and_log() {

@@ -8,10 +8,10 @@ use futures_util::FutureExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::{load_file, replace_file};
+use crate::util::blocking::Blocking;
 
 /// The shortest time between two saves.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ impl SavedFile {
             replace_file(&directory, name, |file| Ok(serde_json::to_writer(file, &value)?))?;
             io::Result::Ok(directory.join(name).metadata().map_or(0, |file| file.len()))
         };
-        let error = match spawn_blocking(write).await.ok()? {
+        let error = match Blocking::Disk.run(write).await {
             Ok(bytes) => return Some(bytes),
             Err(error) => error,
         };

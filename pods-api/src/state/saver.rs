@@ -19,6 +19,7 @@ use super::journal::JournalWriter;
 use super::unsaved::UnsavedPods;
 use crate::pod::{ArcCell, NodeName, Snapshot};
 use crate::util::durations::format_age;
+use crate::util::supervisor::spawn_thread;
 
 /// How long the saver waits for further changes before it saves.
 const DELAY: Duration = Duration::from_secs(1);
@@ -98,7 +99,7 @@ impl StateSaver {
         let report = Arc::clone(&saver.report);
         let (stop, stopped) = channel::bounded::<()>(0);
         let (trigger, requests) = channel::bounded(1);
-        let thread = std::thread::Builder::new().name("state".to_owned()).spawn(move || {
+        let thread = spawn_thread("state", move || {
             let mut next_save = Instant::now() + DELAY;
             let mut publications = saver.unsaved.publications.clone();
             let mut is_stopping = false;
@@ -142,11 +143,8 @@ impl StateSaver {
 impl Drop for StateSaver {
     fn drop(&mut self) {
         drop(self.stop.take());
-        if let Some(thread) = self.thread.take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the state thread panicked");
-        }
+        // The panic hook has reported a panic.
+        drop(self.thread.take().map(JoinHandle::join));
     }
 }
 

@@ -7,9 +7,7 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
-/// The most threads for blocking calls of an [`AsyncThread`]. A call that hangs, such as a DNS lookup or a read of a
-/// container's file, keeps one of them.
-const MAX_BLOCKING_CALLS: usize = 8;
+use super::supervisor::spawn_thread;
 
 /// Receives SIGTERM and SIGINT from its creation on.
 #[derive(Debug)]
@@ -38,7 +36,6 @@ impl StopSignals {
 /// Dropping this drops the future, and waits for the end of the thread.
 #[derive(Debug)]
 pub(crate) struct AsyncThread {
-    pub(crate) name: &'static str,
     pub(crate) runtime: Handle,
     /// Dropped to stop the thread.
     stop: Option<oneshot::Sender<()>>,
@@ -52,35 +49,26 @@ impl AsyncThread {
         work: impl FnOnce() -> F + Send + 'static,
     ) -> io::Result<Self> {
         let (stop, stopped) = oneshot::channel::<()>();
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_all().max_blocking_threads(MAX_BLOCKING_CALLS).build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        let thread = spawn_thread(name, move || {
             runtime.block_on(async {
                 tokio::select! {
                     () = work() => {}
                     _ = stopped => {}
                 }
             });
-            // Do not wait for a blocking call that hangs.
+            // Outside a server, blocking calls run on threads of this runtime, and can hang.
             runtime.shutdown_background();
         })?;
-        Ok(Self { name, runtime: handle, stop: Some(stop), thread: Some(thread) })
-    }
-
-    /// Whether the thread runs. It does until it is stopped, unless it panics.
-    pub(crate) fn is_running(&self) -> bool {
-        self.thread.as_ref().is_some_and(|thread| !thread.is_finished())
+        Ok(Self { runtime: handle, stop: Some(stop), thread: Some(thread) })
     }
 }
 
 impl Drop for AsyncThread {
     fn drop(&mut self) {
         drop(self.stop.take());
-        if let Some(thread) = self.thread.take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the {} thread panicked", self.name);
-        }
+        // The panic hook has reported a panic.
+        drop(self.thread.take().map(JoinHandle::join));
     }
 }

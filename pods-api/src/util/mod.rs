@@ -1,5 +1,6 @@
 //! Small parts that several modules use, and that know nothing of pods.
 
+pub(crate) mod blocking;
 pub(crate) mod causes;
 pub(crate) mod commit;
 pub(crate) mod connector;
@@ -12,6 +13,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod probe;
 pub(crate) mod scheduling;
 pub(crate) mod small_file;
+pub(crate) mod supervisor;
 pub(crate) mod supported_node;
 pub(crate) mod tls;
 

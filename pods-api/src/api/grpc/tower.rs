@@ -27,6 +27,7 @@ use super::message::MessageReader;
 use super::status::Status;
 use crate::access::Taken;
 use crate::service::{CallKind, Caller, Service};
+use crate::util::supervisor::isolated;
 
 /// How many request messages can wait for a service. The services take one small message, or answer each before they
 /// read the next. The call of a client that sends more ahead fails.
@@ -103,7 +104,7 @@ impl Tower {
         let respond = async move {
             // A task of its own, so that the client gets an error if the service panics.
             let mut service = JoinSet::new();
-            service.spawn(async move { routes.call(request_with_body).await });
+            service.spawn(isolated(async move { routes.call(request_with_body).await }));
             match service.join_next().await {
                 Some(Ok(Ok(response))) => forward(response, &parts, &waker).await,
                 // The panic hook has logged the cause.

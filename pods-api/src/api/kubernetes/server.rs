@@ -21,6 +21,7 @@ use super::timeline::PodTimeline;
 use crate::net::transport::{BindError, Listener, Rebound};
 use crate::service::Service;
 use crate::util::lock;
+use crate::util::supervisor::{isolated, spawn_thread, supervised};
 
 /// The pause after a failed accept, for example because there are too many open files.
 pub(super) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -94,10 +95,10 @@ impl KubernetesServer {
         let api = Arc::new(KubernetesApi { service, timeline, notifier, requests: requests.clone() });
         let statuses = addresses.iter().map(|address| address.status().clone()).collect();
         let handle = runtime.handle().clone();
-        let thread = std::thread::Builder::new().name("http".into()).spawn(move || {
+        let thread = spawn_thread("http", move || {
             crate::util::scheduling::ask_for_short_slice();
             runtime.block_on(run(&api, addresses, sockets, guard));
-            // Do not wait for blocking calls, such as a DNS lookup that hangs.
+            // Outside a server, blocking calls run on threads of this runtime, and can hang.
             runtime.shutdown_background();
         })?;
         Ok(Self {
@@ -194,7 +195,7 @@ async fn run(
     guard: AcceptGuard,
 ) {
     let relay = api.clone();
-    tokio::spawn(async move { relay.notifier.relay(&relay.timeline).await });
+    tokio::spawn(supervised("watch notifier", async move { relay.notifier.relay(&relay.timeline).await }));
     let mut connections = JoinSet::new();
     for address in addresses {
         connections.spawn(address.serve(api.clone(), sockets.clone(), guard.clone()));
@@ -229,7 +230,7 @@ async fn accept(
     loop {
         let (socket, _) = listener.accept().await?;
         let caller = Arc::new(api.service.caller_of(socket.as_fd()));
-        connections.spawn(connection::serve(api.clone(), socket, caller, sockets.clone()));
+        connections.spawn(isolated(connection::serve(api.clone(), socket, caller, sockets.clone())));
         while connections.try_join_next().is_some() {}
         // Let the new task answer a request that has already arrived, before the next connection is accepted.
         tokio::task::yield_now().await;

@@ -3,6 +3,7 @@
 
 use std::error::Error;
 use std::io;
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use http::header::{AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder, MaybeHttpsStream};
+use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
 use hyper_util::client::legacy::connect::{Connection as _, HttpConnector};
 use hyper_util::rt::TokioIo;
@@ -32,6 +34,7 @@ use super::connections::ServerConnection;
 use super::proxy::Proxy;
 use super::tls::{self, ClientIdentity, ServerTrust};
 use crate::pod::ArcCell;
+use crate::util::blocking::Blocking;
 use crate::util::causes;
 use crate::util::connector::{AnonymousConnector, Connecting, HttpVersion, ServerStream};
 
@@ -149,7 +152,7 @@ fn connector(
 
 /// Returns the connector for a stream to the API server, over which TLS then runs.
 fn transport(proxy: Option<&Proxy>, tls: &ClientConfig) -> Result<Connector<TcpIo>, BoxError> {
-    let mut tcp = HttpConnector::new();
+    let mut tcp = HttpConnector::new_with_resolver(tower::service_fn(resolve));
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
     tcp.set_keepalive(Some(KEEPALIVE));
@@ -174,12 +177,17 @@ fn transport(proxy: Option<&Proxy>, tls: &ClientConfig) -> Result<Connector<TcpI
     Ok(Connector::new(tunnel.map_err(BoxError::from)))
 }
 
+/// Looks up a host name. hyper's own resolver would start a thread.
+async fn resolve(name: Name) -> io::Result<std::vec::IntoIter<SocketAddr>> {
+    Blocking::Dns.run(move || (name.as_str(), 0).to_socket_addrs()).await
+}
+
 impl RequestSender {
     async fn send(self: Arc<Self>, mut request: Request<Body>) -> Result<Response<Incoming>, BoxError> {
         let token = if self.configuration.plugin.is_some() {
             // The token can expire while a watch is open.
             let configuration = self.configuration.clone();
-            tokio::task::spawn_blocking(move || configuration.current()).await??.0
+            Blocking::Credentials.run(move || configuration.current()).await?.0
         } else {
             self.configuration.token.clone()
         };
@@ -189,8 +197,9 @@ impl RequestSender {
             value.set_sensitive(true);
             request.headers_mut().insert(AUTHORIZATION, value);
         }
-        let response = self.http.send(request).await;
+        let (sent, response) = (std::time::Instant::now(), self.http.send(request).await);
         let mut response = response.map_err(|error| self.explain(&error))?;
+        crate::apiserver::clock::observe(&response, sent.elapsed());
         if response.status() == StatusCode::UNAUTHORIZED {
             response.extensions_mut().insert(RejectedCredentials(self.reject_credentials()));
         }

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::Credentials;
 use crate::pod::NodeName;
+use crate::util::blocking::Blocking;
 use crate::util::causes::with_causes;
 use crate::wire::names::is_dns_subdomain;
 
@@ -70,19 +71,16 @@ pub(crate) async fn ask_node_name(client: &Client) -> Result<Option<NodeName>, S
 }
 
 impl Credentials {
-    /// As [`ask_node_name`], for the start of the server. Also limits the time for a plugin. Starts threads.
+    /// As [`ask_node_name`], for the start of the server. Also limits the time for a plugin.
     pub(crate) async fn ask_node_name(&self) -> Result<Option<NodeName>, String> {
         let mut credentials = self.without_client();
-        let (created, client) = tokio::sync::oneshot::channel();
         let runtime = tokio::runtime::Handle::current();
-        // Not a blocking task, because the runtime would wait for its end.
-        let thread = std::thread::Builder::new().name("credentials".to_owned()).spawn(move || {
+        let client = Blocking::Credentials.run(move || {
             let _runtime = runtime.enter();
-            drop(created.send(credentials.client()));
+            credentials.client()
         });
-        thread.map_err(|error| error.to_string())?;
         let ask = async {
-            let client = client.await.map_err(|error| error.to_string())?;
+            let client = client.await;
             ask_node_name(&client.map_err(|error| error.to_string())?).await
         };
         tokio::time::timeout(ANSWER_TIMEOUT, ask).await.map_err(|_| "no answer in time")?

@@ -40,7 +40,7 @@ pub(super) async fn serve(listener: TcpListener, router: Router, max_connections
             oldest.abort();
         }
         let answer = tokio::time::timeout(lifetime, answer(socket, router.clone()));
-        open.push_back(tokio::spawn(answer).abort_handle());
+        open.push_back(tokio::spawn(crate::util::supervisor::isolated(answer)).abort_handle());
         // Let the new task answer a request that has already arrived, before the next connection is accepted.
         tokio::task::yield_now().await;
     }

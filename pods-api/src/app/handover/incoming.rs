@@ -95,9 +95,6 @@ impl NewServer<'_> {
     pub(in crate::app) async fn take_over(mut self) -> Result<Listeners, AppError> {
         let mut last_reason = String::new();
         loop {
-            if let Some(thread) = self.pipeline.panicked_thread() {
-                return Err(AppError::Panicked(thread));
-            }
             if let Some(listeners) = self.bind_if_free()? {
                 info!("the other server has ended");
                 return Ok(listeners);

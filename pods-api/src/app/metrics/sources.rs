@@ -156,3 +156,11 @@ pub(crate) fn manifests(scrape: &mut Scrape<'_>, report: &ManifestReport, served
         report.overflows_total,
     )
 }
+
+/// The offset of the node's clock, once the API server has answered.
+pub(crate) fn clock(scrape: &mut Scrape<'_>) -> fmt::Result {
+    let help =
+        "How far the node's clock is ahead of the API server's, to about 2 s; negative if it is behind";
+    let offset = crate::apiserver::clock::offset_seconds();
+    offset.map_or(Ok(()), |offset| scrape.gauge("pods_api_clock_offset_seconds", help, offset))
+}

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::apiserver::{ApiServerError, Backoff, Connect, Requests, encode};
 use crate::pod::NodeName;
+use crate::util::supervisor::supervised;
 
 /// The time between checks that pass. It is shorter than the idle timeout of the connection.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -34,7 +35,7 @@ pub(super) fn watch(connect: Connect<Client>, node: &NodeName) -> watch::Receive
         format!("/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D{node},metadata.name%3D-");
     let problem = Some("waiting for the first answer of the API server".to_owned());
     let (sender, receiver) = watch::channel(Contact { has_reached: false, problem });
-    tokio::spawn(repeat(sender, move || ask(connect.clone(), target.clone())));
+    tokio::spawn(supervised("contact", repeat(sender, move || ask(connect.clone(), target.clone()))));
     receiver
 }
 

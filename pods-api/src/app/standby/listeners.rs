@@ -58,7 +58,7 @@ impl StandbyListeners {
     }
 
     /// Waits for a connection to one of the server's addresses. Closes those to other addresses of the machine.
-    pub(super) async fn accept(&self) -> (TcpStream, SocketAddr) {
+    pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let is_for_server =
             |local: SocketAddr| self.addresses.iter().any(|(address, _)| address.ip() == local.ip());
         loop {
@@ -70,9 +70,15 @@ impl StandbyListeners {
                     .unwrap_or(Poll::Pending)
             });
             match next.await {
-                Ok(connection) if connection.0.local_addr().is_ok_and(is_for_server) => return connection,
+                Ok(connection) if connection.0.local_addr().is_ok_and(is_for_server) => {
+                    return Ok(connection);
+                }
                 Ok(_) => {}
-                Err(_) => sleep(ACCEPT_RETRY_DELAY).await,
+                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+                Err(error) => {
+                    sleep(ACCEPT_RETRY_DELAY).await;
+                    return Err(error);
+                }
             }
         }
     }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use rustix::fs::{FileType, fstat};
 
 use crate::util::lock;
+use crate::util::supervisor::spawn_thread;
 
 /// The size of the queue: some thousand lines.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
@@ -60,7 +61,7 @@ impl LogOutput {
         let mut queue = self.0.queue();
         if self.0.can_block && !queue.has_thread {
             let shared = Arc::clone(&self.0);
-            std::thread::Builder::new().name("log".to_owned()).spawn(move || shared.write_queued_lines())?;
+            spawn_thread("log", move || shared.write_queued_lines())?;
             queue.has_thread = true;
         }
         Ok(())

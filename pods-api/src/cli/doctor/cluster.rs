@@ -66,7 +66,7 @@ pub(super) async fn refuse_moved_pods(
 async fn problems() -> Result<Vec<String>, String> {
     let (client, mut problems, mut served) = (client()?, Vec::new(), BTreeSet::new());
     visit_pods(&client, &format!("{}={}", SERVER_LABEL.0, SERVER_LABEL.1), |pod| {
-        problems.extend(stall(pod, false, jiff::Timestamp::now()));
+        problems.extend(stall(pod, false, [crate::apiserver::clock::cluster_time(); 2]));
         served.insert(text(&pod["spec"]["nodeName"]));
     })
     .await?;

@@ -19,6 +19,7 @@ use super::resources::ReactorResources;
 use super::start::{StartError, WorkerThread};
 use super::state::{ReactorPhase, ReactorState};
 use crate::util::lock;
+use crate::util::supervisor::spawn_thread;
 
 /// How often the owner looks whether the accepting worker has stopped. That takes one round of its loop.
 const STOP_POLL_INTERVAL: Duration = Duration::from_micros(200);
@@ -174,8 +175,8 @@ impl Reactor {
                 started: Some(started.clone()),
                 _end: end.clone(),
             };
-            let thread = std::thread::Builder::new().name(thread_name(index));
-            reactor.workers.push(thread.spawn(move || worker.run(resources)).map_err(StartError::Worker)?);
+            let thread = spawn_thread(&thread_name(index), move || worker.run(resources));
+            reactor.workers.push(thread.map_err(StartError::Worker)?);
         }
         // Now only the workers have senders. So `starts` closes when all workers have started, and `ends` when all have
         // ended.

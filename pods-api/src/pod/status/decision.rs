@@ -23,8 +23,8 @@ pub(crate) struct RuntimeFacts {
     pub name: String,
     /// Whether the runtime at this socket had the node's pods when they were saved.
     pub had_pods: bool,
-    /// When the node has booted, in seconds since 1970.
-    pub booted_at: Option<i64>,
+    /// When the node has booted, on the monotonic clock, because the other one can be set.
+    pub booted: Option<std::time::Instant>,
 }
 
 /// Everything that is known of one pod.
@@ -124,7 +124,9 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
         runtime_name: &facts.name,
         has_runtime: true,
         is_base_newer: received > Some(runtime.listed_at()),
-        booted_at: facts.booted_at,
+        booted_at: facts
+            .booted
+            .map(|at| now.unix_seconds - now.instant.duration_since(at).as_secs().cast_signed()),
         expects_report: evidence.expects_report,
         probe_results,
         ..unread

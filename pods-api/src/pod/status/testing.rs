@@ -109,3 +109,8 @@ pub(crate) fn check(cases: &[StatusCase], text: impl Fn(&v1::PodStatus) -> Strin
         .collect();
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
+
+/// Converts seconds since 1970 to the monotonic clock.
+pub(crate) fn instant_of(unix_seconds: i64, now: crate::pod::Now) -> Option<std::time::Instant> {
+    now.instant.checked_sub(std::time::Duration::from_secs((now.unix_seconds - unix_seconds).unsigned_abs()))
+}

@@ -12,7 +12,7 @@ use crate::apiserver::{
     ApiServerError, Collection, Event, Health, HealthMonitor, MalformedResponse, Object, Reflector,
     ResourceVersion, RestartReason,
 };
-use crate::pod::{ClusterFacts, ClusterIdentity, Revision};
+use crate::pod::{ClusterFacts, Revision};
 
 impl ObjectCache {
     /// Follows the API server from the first request on. Never returns.
@@ -29,11 +29,19 @@ impl ObjectCache {
         let mut reflector = Reflector::new(api_server.client.clone(), collection);
         // An API server that starts turns everyone away, so only a failure after a good health check counts.
         let mut was_ready = false;
-        let mut cluster = facts.borrow().identity.clone();
+        let mut node = facts.borrow().node_uid.clone();
         loop {
             let next = tokio::select! {
                 next = reflector.next() => next,
-                () = async { while !ClusterIdentity::changed(&mut facts, &mut cluster).await {} } => {
+                // Resource versions belong to one cluster.
+                () = async {
+                    loop {
+                        let uid = ClusterFacts::other_node(&mut facts, node.as_ref()).await;
+                        if node.replace(uid).is_some() {
+                            break;
+                        }
+                    }
+                } => {
                     reflector.list_again();
                     continue;
                 }

@@ -12,7 +12,7 @@ use super::api_pod::{ApiPod, pods_of_node};
 use super::sent::SentApiPods;
 use super::{ApiServerConfig, ApiServerReport, node};
 use crate::apiserver::{ApiServerError, Connect, Event, Reflector, Requests, RestartReason};
-use crate::pod::{ArcCell, ClusterIdentity, PodFeed, SourceId, Update};
+use crate::pod::{ArcCell, PodFeed, SourceId, Update};
 use crate::state::SavedPods;
 
 /// How long the source waits for the first list before it sends the saved pods.
@@ -32,6 +32,9 @@ struct PodSource<S> {
     addresses: Vec<IpAddr>,
     /// Whether the last request for the Node has returned it.
     has_node: bool,
+    /// The checksum of the CA certificates, and the UID of the Node, at the last connection. The UID is empty if the cluster lacks
+    /// the Node. Resource versions belong to one cluster, so a change of either causes a list.
+    cluster: (Option<u32>, Option<String>),
 }
 
 /// Returns the report of a source, and the future that runs it. See [`spawn`](super::spawn).
@@ -52,6 +55,7 @@ pub(crate) fn follow(
         sent,
         addresses: Vec::new(),
         has_node: false,
+        cluster: (None, None),
     };
     source.send_feed(PodFeed::Connecting);
     (status, async move {
@@ -158,8 +162,7 @@ impl<S: FnMut(Update)> PodSource<S> {
     /// Returns whether the cluster may be another one than before.
     async fn read_node(&mut self, api: &Requests) -> Result<bool, ApiServerError> {
         (self.report.restriction, self.has_node) = (None, false);
-        let known = self.config.facts.borrow().identity.clone();
-        let mut node_uid = known.as_ref().and_then(|known| known.node_uid.clone());
+        let mut node_uid = self.cluster.1.clone();
         let name = self.config.node_name.clone();
         // Pods were listed for this name before, so an empty list would not mean that it is wrong.
         let is_name_known = self.report.is_synced() || self.config.saved_pods.is_some();
@@ -189,12 +192,12 @@ impl<S: FnMut(Update)> PodSource<S> {
             }
             Err(error) => return Err(error),
         }
-        let identity = ClusterIdentity { authorities: *self.config.authorities.load_full(), node_uid };
-        let is_other_cluster = known.is_some_and(|known| known.contradicts(&identity));
+        let new = (Some(*self.config.authorities.load_full()), node_uid);
+        let old = std::mem::replace(&mut self.cluster, new.clone());
+        let is_other_cluster = (old.0.is_some() && old.0 != new.0) || (old.1.is_some() && old.1 != new.1);
         if is_other_cluster {
             tracing::info!("the CA or the Node has changed, so this may be another cluster; listing again");
         }
-        self.config.facts.send_if_modified(|facts| facts.identity.replace(identity) != facts.identity);
         Ok(is_other_cluster)
     }
 

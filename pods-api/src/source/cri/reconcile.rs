@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::mpsc;
@@ -18,7 +18,7 @@ use super::hints::RuntimeHints;
 use super::pod_tracker::{ChangedPod, PodTracker};
 use super::relist::Relist;
 use super::report::RuntimeStatus;
-use super::session::{MAX_RETRY_DELAY, RuntimeSession, TaskResult, retry_delays};
+use super::session::{MAX_RETRY_DELAY, RuntimeSession, STABLE_STREAM, TaskResult, retry_delays};
 use super::source::{NodeView, RuntimeConfig};
 use crate::pod::status::RuntimeFacts;
 use crate::pod::{RuntimeHint, RuntimeLink, SourceId, Update};
@@ -92,9 +92,11 @@ impl<S: FnMut(Update)> Reconciler<S> {
             let RuntimeConfig { sockets, call_timeout, .. } = self.config.clone();
             let error = match self.wait_disconnected(choice::connect(&sockets, call_timeout)).await {
                 Ok(client) => {
-                    delays = retry_delays();
                     self.report_connected(&client);
-                    let error = self.follow(client).await;
+                    let (since, error) = (Instant::now(), self.follow(client).await);
+                    if since.elapsed() >= STABLE_STREAM {
+                        delays = retry_delays();
+                    }
                     tracing::warn!(
                         error = with_causes(&error),
                         "lost the container runtime; until it is back, only the ends of containers are noticed"
@@ -174,9 +176,9 @@ impl<S: FnMut(Update)> Reconciler<S> {
         let facts = RuntimeFacts {
             name: client.version.name.clone(),
             had_pods: self.former_socket.as_ref() == Some(&client.socket),
-            booted_at: Some(
-                clock_gettime(ClockId::Realtime).tv_sec - clock_gettime(ClockId::Boottime).tv_sec,
-            ),
+            booted: Duration::try_from(clock_gettime(ClockId::Boottime))
+                .ok()
+                .and_then(|uptime| Instant::now().checked_sub(uptime)),
         };
         self.live = Arc::new(RuntimeLink { facts, decisions: self.live.decisions.clone() });
         let mut session = RuntimeSession::new(client, &self.config);

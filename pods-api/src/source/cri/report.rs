@@ -6,10 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use super::choice::RuntimeUse;
+use super::client::CriError;
 use super::client::RuntimeVersion;
 use super::events::EventSource;
 use super::session::TaskResult;
 use crate::pod::Undecodable;
+use crate::pod::{PodUid, Snapshot};
 use crate::util::causes::with_causes;
 use crate::util::durations::{describe_next_attempt, format_age};
 use crate::util::lock;
@@ -126,6 +128,8 @@ pub struct RuntimeStatus {
     report: Mutex<RuntimeReport>,
     /// The most that any chosen runtime has shown. Only the `runtime` thread uses it.
     usage: Mutex<RuntimeUse>,
+    /// The pods whose last read has timed out, each with the time of the first such read. The `runtime` thread writes it.
+    hanging_reads: Mutex<BTreeMap<PodUid, Instant>>,
     /// The responses that the `runtime` thread cannot decode.
     pub(crate) undecodable_responses: Undecodable,
     /// The pods whose status the store's thread cannot derive, because it cannot decode them.
@@ -142,12 +146,38 @@ impl RuntimeStatus {
         update(&mut lock(&self.report))
     }
 
+    /// Describes the pods that the runtime does not answer about, although it lists them.
+    pub(crate) fn hanging_pods(&self, served: &Snapshot, now: Instant) -> Vec<String> {
+        const MAX_NAMED: usize = 10;
+        let describe = |(uid, since): (&PodUid, &Instant)| {
+            let pod = served
+                .get(uid.as_str())
+                .map_or(uid.to_string(), |pod| format!("{}/{}", pod.namespace(), pod.name()));
+            format!(
+                "{}: its reads at the runtime have timed out for {}, so its status can be outdated; check its shim",
+                pod.escape_debug(),
+                format_age(*since, now)
+            )
+        };
+        lock(&self.hanging_reads).iter().take(MAX_NAMED).map(describe).collect()
+    }
+
     pub(super) fn usage(&self) -> MutexGuard<'_, RuntimeUse> {
         lock(&self.usage)
     }
 
     /// Records what the result of a call shows of the runtime's use, and whether it could be decoded.
     pub(super) fn record_result(&self, result: &TaskResult) {
+        match result {
+            TaskResult::Read(uid, Err(CriError::Timeout { .. })) => {
+                lock(&self.hanging_reads).entry(uid.clone()).or_insert_with(Instant::now);
+            }
+            TaskResult::Read(uid, Ok(_)) => drop(lock(&self.hanging_reads).remove(uid)),
+            TaskResult::List(Ok(list)) => {
+                lock(&self.hanging_reads).retain(|uid, _| list.pods.contains_key(uid))
+            }
+            _ => {}
+        }
         let responses = &self.undecodable_responses;
         match result {
             TaskResult::List(Ok(list)) => {

@@ -25,8 +25,8 @@ const FAILED_LIST_RETRY: Duration = Duration::from_secs(1);
 /// The minimum time between a failed list and the next one, even if an event or a hint requests it. Without this pause,
 /// they would put more load on a runtime that is in trouble.
 const FAILED_LIST_PAUSE: Duration = Duration::from_millis(200);
-/// An event stream that was open for this long works, so the delay before the next attempt starts at its minimum again.
-const STABLE_STREAM: Duration = Duration::from_secs(10);
+/// A connection or an event stream that was open for this long works, so the delay before the next attempt starts at its minimum again.
+pub(super) const STABLE_STREAM: Duration = Duration::from_secs(10);
 pub(super) const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How often each pod is read even if no change is known.
 const REFRESH: Duration = Duration::from_secs(60);
@@ -103,6 +103,11 @@ impl RuntimeSession {
         }
     }
 
+    /// Starts a call. If it panics, the reconciler connects again.
+    fn spawn(&mut self, call: impl Future<Output = TaskResult> + Send + 'static) {
+        self.tasks.spawn(crate::util::supervisor::isolated(call));
+    }
+
     /// When the next list or the next attempt to subscribe is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let list = (!self.is_listing).then(|| self.next_list_start());
@@ -141,7 +146,7 @@ impl RuntimeSession {
         self.last_list = now;
         self.no_list_before = now + MIN_LIST_INTERVAL;
         let client = self.client.clone();
-        self.tasks.spawn(async move { TaskResult::List(client.list().await) });
+        self.spawn(async move { TaskResult::List(client.list().await) });
     }
 
     fn list_interval(&self, now: Instant) -> Duration {
@@ -168,7 +173,7 @@ impl RuntimeSession {
     /// Starts a read of one pod. See [`CriClient::read`].
     pub(super) fn start_read(&mut self, uid: PodUid, known: Option<KnownPod>) {
         let client = self.client.clone();
-        self.tasks.spawn(async move {
+        self.spawn(async move {
             let result = client.read(&uid, known).await;
             TaskResult::Read(uid, result)
         });
@@ -177,7 +182,7 @@ impl RuntimeSession {
     /// Starts a lookup of the pod of a container or sandbox.
     pub(super) fn start_lookup(&mut self, lookup: Lookup) {
         let client = self.client.clone();
-        self.tasks.spawn(async move {
+        self.spawn(async move {
             let owner = client.find_pod_of(&lookup).await;
             TaskResult::Lookup(lookup, owner)
         });
@@ -186,7 +191,7 @@ impl RuntimeSession {
     /// Asks for the first process of a container.
     pub(super) fn ask_for_first_process(&mut self, id: ContainerId) {
         let client = self.client.clone();
-        self.tasks.spawn(async move {
+        self.spawn(async move {
             let first = client.first_process(&id).await;
             TaskResult::FirstProcess(id, first)
         });
@@ -229,7 +234,7 @@ impl RuntimeSession {
         };
         self.stream = StreamState::Active { source, subscribed_at: None };
         let stream = events::follow(self.client.clone(), source, self.stream_sender.clone());
-        self.tasks.spawn(async move { TaskResult::Stream(source, stream.await) });
+        self.spawn(async move { TaskResult::Stream(source, stream.await) });
     }
 
     /// Records that the stream is open, and requests a list, which finds the earlier changes.

@@ -65,7 +65,7 @@ pub struct RuntimeSource {
     pub status: Arc<RuntimeStatus>,
     /// The queue for hints from other threads.
     pub hints: RuntimeHints,
-    pub(crate) thread: AsyncThread,
+    _thread: AsyncThread,
 }
 
 impl RuntimeSource {
@@ -90,6 +90,6 @@ impl RuntimeSource {
         let reconciler =
             Reconciler::new(config, status.clone(), hint_queue, hints.clone(), former_socket, node, sink);
         let thread = AsyncThread::spawn("runtime", || reconciler.run())?;
-        Ok(Self { status, hints, thread })
+        Ok(Self { status, hints, _thread: thread })
     }
 }

@@ -9,7 +9,7 @@ mod tracker;
 
 use std::io;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Instant;
 
 pub(crate) use self::first_process::FirstProcess;
@@ -18,12 +18,12 @@ use super::cgroups::PodCgroup;
 use super::locator::Locator;
 use super::view::KernelView;
 use crate::pod::{PodStore, PodUid, Snapshot};
+use crate::util::supervisor::spawn_thread;
 use crate::watch::ContainerHub;
 
 /// The running thread. Dropping this stops it.
 pub(crate) struct ContainerThread {
     hub: Arc<ContainerHub>,
-    thread: JoinHandle<()>,
 }
 
 impl ContainerThread {
@@ -35,14 +35,9 @@ impl ContainerThread {
     ) -> io::Result<Self> {
         view.add_waker(&hub.clone().into());
         let shared = hub.clone();
-        let thread = thread::Builder::new().name("containers".to_owned());
-        let thread = thread.spawn(move || run(&shared, &locator, &view, &store))?;
+        let thread = spawn_thread("containers", move || run(&shared, &locator, &view, &store))?;
         hub.set_thread(thread.thread().clone());
-        Ok(Self { hub, thread })
-    }
-
-    pub(crate) fn has_panicked(&self) -> bool {
-        self.thread.is_finished() && !self.hub.is_closed()
+        Ok(Self { hub })
     }
 }
 

@@ -1,15 +1,14 @@
 //! The `kernel` thread: passes events and scans of the cgroup hierarchy to the tracker.
 //!
-//! A failure does not stop the server. Without events, the thread scans more often. Without a hierarchy, the server
+//! Without events, the thread scans more often. Without a hierarchy, the server
 //! detects the end of containers later, from the container runtime. The report shows each problem.
 //!
 //! Scans and sweeps take long on a dense node, so they pause to pass on the events that have arrived meanwhile.
 
 use std::io;
 use std::os::fd::AsFd as _;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use pods_api_common::CgroupCount;
@@ -28,6 +27,7 @@ use super::tracker::Tracker;
 use super::view::KernelView;
 use crate::pod::{PodStore, RuntimeHint};
 use crate::util::scheduling::{ask_for_short_slice, avoid_preempting_programs};
+use crate::util::supervisor::spawn_thread;
 
 /// The shortest time between requested scans, and between requested sweeps.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
@@ -106,13 +106,7 @@ impl KernelThread {
             sweeps: Schedule::due_now(),
             next_pause: Instant::now(),
         };
-        let thread = thread::Builder::new().name("kernel".to_owned()).spawn(move || {
-            // Unwind safety: the thread shares only the view, whose parts are replaced as a whole.
-            if catch_unwind(AssertUnwindSafe(|| state.run())).is_err() {
-                tracing::error!("the kernel thread panicked; cgroups are no longer watched");
-                state.view.edit_report(|report| report.has_failed = true);
-            }
-        })?;
+        let thread = spawn_thread("kernel", move || state.run())?;
         Ok(Self { view, thread: Some(thread) })
     }
 }
@@ -422,8 +416,10 @@ impl KernelLoop {
         fds.extend(self.feed.iter().map(|feed| PollFd::from_borrowed_fd(feed.fd(), PollFlags::IN)));
         fds.extend(self.inotify.iter().map(|inotify| PollFd::from_borrowed_fd(inotify.fd(), PollFlags::IN)));
         let timeout = Timespec::try_from(time).ok();
-        // Ignore the results, because the loop checks everything after each wait.
-        let _ = poll(&mut fds, timeout.as_ref());
+        // The loop checks everything after each wait. The call fails at once if the kernel has no memory.
+        if poll(&mut fds, timeout.as_ref()).is_err_and(|error| error != rustix::io::Errno::INTR) {
+            std::thread::sleep(time.min(MIN_SCAN_INTERVAL));
+        }
         let _ = rustix::io::read(self.view.wakeup.as_fd(), &mut [0; 8]);
     }
 }

@@ -52,8 +52,6 @@ pub(crate) struct KernelReport {
     pub is_table_full: bool,
     /// When the whole hierarchy was last scanned.
     pub last_scan: Option<Instant>,
-    /// Whether the thread has panicked.
-    pub has_failed: bool,
     /// The running containers whose exit the kernel will report with its code.
     pub first_processes: usize,
     /// The events since the start.
@@ -126,7 +124,7 @@ impl KernelView {
     /// The containers whose cgroup has processes. `None` unless the kernel reports each cgroup that appears or becomes empty.
     pub(crate) fn watched_containers(&self) -> Option<HashSet<ContainerId>> {
         let (report, tables) = (self.report(), self.tables());
-        let has_problem = report.problem.is_some() || report.has_failed || report.is_degraded();
+        let has_problem = report.problem.is_some() || report.is_degraded();
         (tables.is_v2 && report.events.is_some() && !has_problem).then(|| {
             let populated = tables.cgroups.iter().filter(|(_, it)| it.is_populated && it.released.is_none());
             populated.filter_map(|(_, cgroup)| cgroup.own_container().cloned()).collect()
@@ -136,10 +134,6 @@ impl KernelView {
     /// Describes the state in one line, for `/readyz?verbose` and `doctor`.
     pub(crate) fn summary(&self, now: Instant) -> String {
         let report = self.report();
-        if report.has_failed {
-            return "the kernel thread has failed, so the end of containers is detected later; restart pods-api"
-                .to_owned();
-        }
         let mut text = match &report.hierarchy {
             Some(mount) => format!(
                 "{} cgroups of pods and containers below {mount}, events: {}",

@@ -1,8 +1,11 @@
 //! Finds the directory from which the kubelet of this node reads static pods.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+
+use crate::util::small_file::check_size;
 
 /// The directory of most distributions.
 const DEFAULT: &str = "/etc/kubernetes/manifests";
@@ -27,18 +30,35 @@ struct KubeletConfiguration {
 }
 
 /// Returns the `staticPodPath` in the kubelet's configuration. If there is none, returns the default path of the
-/// distribution. Searches below `root` instead of `/`.
-pub(crate) fn find_manifests(root: &Path) -> PathBuf {
+/// distribution. Searches below `root` instead of `/`. Also returns why a configuration that exists was refused.
+pub(crate) fn find_manifests(root: &Path) -> (PathBuf, Option<String>) {
     let below_root = |path: &str| root.join(path.trim_start_matches('/'));
-    let configured = KUBELET_CONFIGURATIONS.iter().find_map(|path| {
-        let text = std::fs::read_to_string(below_root(path)).ok()?;
-        let configuration: KubeletConfiguration = serde_saphyr::from_str(&text).ok()?;
-        configuration.static_pod_path.filter(|path| path.is_absolute())
+    let mut problem = None;
+    let configured = KUBELET_CONFIGURATIONS.iter().find_map(|path| match static_pod_path(&below_root(path)) {
+        Ok(found) => found.filter(|found| found.is_absolute()),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => None,
+        Err(error) => {
+            problem = Some(format!("cannot use the kubelet's configuration {path}: {error}; correct it and restart, or set --manifests"));
+            None
+        }
     });
-    configured.unwrap_or_else(|| {
+    let problem = problem.filter(|_| configured.is_none());
+    let path = configured.unwrap_or_else(|| {
         let agent = RANCHER_AGENTS.iter().find(|path| below_root(path).is_dir());
         agent.map_or_else(|| DEFAULT.into(), |path| Path::new(path).join("pod-manifests"))
-    })
+    });
+    (path, problem)
+}
+
+fn static_pod_path(configuration: &Path) -> io::Result<Option<PathBuf>> {
+    check_size(configuration)?;
+    // A runtime creates a directory if a pod mounts the file while it is missing.
+    if !configuration.metadata()?.is_file() {
+        return Ok(None);
+    }
+    let parsed =
+        serde_saphyr::from_str::<Option<KubeletConfiguration>>(&std::fs::read_to_string(configuration)?);
+    Ok(parsed.map_err(|_| io::Error::other("it is not valid YAML"))?.and_then(|it| it.static_pod_path))
 }
 
 #[cfg(test)]
@@ -50,7 +70,7 @@ mod tests {
     #[test]
     fn configured_path_comes_before_the_default_of_the_distribution() {
         let root = tempfile::TempDir::new().unwrap();
-        let found = || find_manifests(root.path()).to_str().unwrap().to_owned();
+        let found = || find_manifests(root.path()).0.to_str().unwrap().to_owned();
         assert_eq!(found(), "/etc/kubernetes/manifests");
 
         fs::create_dir_all(root.path().join("var/lib/rancher/rke2/agent")).unwrap();
@@ -63,10 +83,16 @@ mod tests {
         for unusable in ["kind: KubeletConfiguration\n", "staticPodPath: ''\n", "{", ""] {
             configure(unusable);
             assert_eq!(found(), "/var/lib/rancher/rke2/agent/pod-manifests", "{unusable}");
+            assert_eq!(find_manifests(root.path()).1.is_some(), unusable == "{", "{unusable}");
         }
         configure("kind: KubeletConfiguration\nfeatureGates: {PodsAPI: true}\nstaticPodPath: /srv/pods/\n");
         assert_eq!(found(), "/srv/pods/");
         configure("{\n\t\"kind\": \"KubeletConfiguration\",\n\t\"staticPodPath\": \"/srv/json\"\n}\n");
         assert_eq!(found(), "/srv/json");
+        fs::File::create(root.path().join("var/lib/kubelet/config.yaml"))
+            .unwrap()
+            .set_len(150 << 20)
+            .unwrap();
+        assert!(find_manifests(root.path()).1.is_some_and(|problem| problem.contains("larger than 32 MiB")));
     }
 }

@@ -35,6 +35,7 @@ use std::thread::JoinHandle;
 use rustix::event::EventfdFlags;
 
 use crate::pod::{ArcCell, NodeName, Update};
+use crate::util::supervisor::spawn_thread;
 
 /// The running source. Dropping it stops it.
 #[derive(Debug)]
@@ -76,16 +77,11 @@ impl ManifestSource {
             Arc::new(ArcCell::new(ManifestReport { path: config.path.clone(), ..ManifestReport::default() }));
         let stop = Arc::new(rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
         let worker = worker::ManifestWorker::new(config, Arc::clone(&status), watch::inotify, sink);
-        let thread = std::thread::Builder::new().name("manifest".to_owned()).spawn({
+        let thread = spawn_thread("manifest", {
             let stop = Arc::clone(&stop);
             move || worker.run(&stop)
         })?;
         Ok(Self { status, stop, thread: Some(thread) })
-    }
-
-    /// Whether the thread runs. Only a panic ends it before the source is dropped.
-    pub(crate) fn is_running(&self) -> bool {
-        self.thread.as_ref().is_some_and(|thread| !thread.is_finished())
     }
 }
 
@@ -93,11 +89,8 @@ impl Drop for ManifestSource {
     fn drop(&mut self) {
         // This fails only if the counter is full. Then the thread has been woken already.
         let _ = rustix::io::write(&self.stop, &1_u64.to_ne_bytes());
-        if let Some(thread) = self.thread.take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the manifest thread panicked");
-        }
+        // The panic hook has reported a panic.
+        drop(self.thread.take().map(JoinHandle::join));
     }
 }
 

@@ -161,3 +161,17 @@ fn runtime_without_the_kubelets_pods_changes_no_status_and_is_shown() {
     node.server.wait_for_report("source/cri ok");
     assert_eq!(node.row(), "1/1 Running 1");
 }
+
+#[test]
+fn pod_whose_reads_time_out_is_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = FakeNode::start(directory.path(), vec![ready_pod("failed")], |state| {
+        run_pod(state);
+        state.set_fault("ContainerStatus", crate::support::runtime::fake::Fault::Hang);
+    });
+    node.server.wait_for_report("its reads at the runtime have timed out");
+    let text = node.doctor();
+    assert!(text.contains("degraded  source/cri") && text.contains("\n    default/"), "{text}");
+    node.state.lock().unwrap().clear_faults();
+    eventually("the recovery", 3 * TIMEOUT, || (!node.doctor().contains("have timed out")).then_some(()));
+}

@@ -24,6 +24,7 @@ use crate::api::kubernetes::server::{
 };
 use crate::api::kubernetes::tokens::Authenticator;
 use crate::net::tcp_port::TcpPort;
+use crate::util::supervisor::{isolated, supervised};
 
 /// The pause after the address could not be bound.
 const BIND_INTERVAL: Duration = Duration::from_secs(1);
@@ -114,7 +115,7 @@ impl NetworkAddress {
         let mut connections = JoinSet::new();
         tokio::select! {
             () = stopped(sockets.clone()) => {}
-            () = self.accept(&api, &sockets, &mut connections) => {}
+            () = supervised("TCP listener", self.accept(&api, &sockets, &mut connections)) => {}
             () = self.keep_authenticator_current() => {}
         }
         self.port.close();
@@ -127,10 +128,15 @@ impl NetworkAddress {
         match self.tls_if_first() {
             Some(tls) => {
                 let tokens = &tls.authenticator;
-                let cluster = OptionFuture::from(
-                    self.agents.as_ref().map(|agents| tokens.follow_cluster(agents.facts())),
+                let cluster = self
+                    .agents
+                    .as_ref()
+                    .map(|agents| supervised("cluster of tokens", tokens.follow_cluster(agents.facts())));
+                tokio::join!(
+                    supervised("token keys", tokens.keep_keys_current()),
+                    supervised("permission to review tokens", tokens.keep_rights_current()),
+                    OptionFuture::from(cluster)
                 );
-                tokio::join!(tokens.keep_keys_current(), tokens.keep_rights_current(), cluster);
             }
             None => std::future::pending().await,
         }
@@ -169,12 +175,12 @@ impl NetworkAddress {
                 None => {
                     let caller =
                         Arc::new(api.service.caller(Peer { address: Some(client), ..Peer::anonymous() }));
-                    connections.spawn(connection::serve(
+                    connections.spawn(isolated(connection::serve(
                         api.clone(),
                         ClientSocket::new(socket),
                         caller,
                         sockets.clone(),
-                    ));
+                    )));
                 }
             }
             while connections.try_join_next().is_some() {}
@@ -186,7 +192,7 @@ impl NetworkAddress {
     /// Listens at the address. Retries while another process has the port, or the node does not have the address yet.
     async fn bind(&self) -> TcpListener {
         loop {
-            match self.try_bind() {
+            match self.try_bind().await {
                 Ok(listener) => {
                     self.status.set_problem(None);
                     return listener;
@@ -197,11 +203,11 @@ impl NetworkAddress {
         }
     }
 
-    fn try_bind(&self) -> io::Result<TcpListener> {
+    async fn try_bind(&self) -> io::Result<TcpListener> {
         let listener = self.port.listener()?;
         if let (Some(tls), Some(files)) = (&self.tls, &self.files) {
             let (address, token) = (listener.local_addr()?, tls.authenticator.host_token());
-            self.status.files.write_until_done(files, address, &tls.authority, token);
+            self.status.files.write_until_done(files, address, &tls.authority, token).await;
         }
         Ok(listener)
     }

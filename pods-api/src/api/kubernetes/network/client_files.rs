@@ -16,7 +16,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::pod::ArcCell;
+use crate::state::MAX_DISK_WAIT;
 use crate::state::{keep_file, remove_unfinished_files, replace_file};
+use crate::util::blocking::Blocking;
 
 const KUBECONFIG: &str = "kubeconfig";
 const AUTHORITY: &str = "ca.crt";
@@ -88,31 +90,34 @@ impl FilesProblem {
         Option::clone(&self.0.load_full())
     }
 
-    /// Writes the files. If that fails, a task retries until it succeeds.
-    pub(super) fn write_until_done(
+    /// Writes the files in a task, which retries until it succeeds. Waits for its first attempt, but not for a stalled disk.
+    pub(super) async fn write_until_done(
         &self,
         files: &ClientFiles,
         server: SocketAddr,
         authority: &str,
         host_token: &str,
     ) {
-        remove_unfinished_files(&files.agents);
         let (shared, files) = (self.clone(), files.clone());
         let (authority, host_token) = (authority.to_owned(), host_token.to_owned());
         let attempt = move || {
+            remove_unfinished_files(&files.agents);
             let problem =
                 files.write(server, &authority, &host_token).err().map(|error| format!("{error}; retrying"));
             shared.0.store(Arc::new(problem.clone().or_else(|| files.caveat.clone())));
             problem
         };
-        let Some(problem) = attempt() else { return };
-        tracing::warn!(problem, "the files with which clients connect over TLS are missing or outdated");
+        let (attempted, first_attempt) = tokio::sync::oneshot::channel::<()>();
         tokio::spawn(async move {
-            while attempt().is_some() {
+            let Some(problem) = Blocking::Disk.run(attempt.clone()).await else { return };
+            tracing::warn!(problem, "the files with which clients connect over TLS are missing or outdated");
+            drop(attempted);
+            while Blocking::Disk.run(attempt.clone()).await.is_some() {
                 tokio::time::sleep(WRITE_INTERVAL).await;
             }
             tracing::info!("wrote the files with which clients connect over TLS");
         });
+        let _ = tokio::time::timeout(MAX_DISK_WAIT, first_attempt).await;
     }
 }
 

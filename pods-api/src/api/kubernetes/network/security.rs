@@ -23,6 +23,7 @@ use crate::api::kubernetes::connection;
 use crate::api::kubernetes::server::Sockets;
 use crate::api::kubernetes::tokens::Authenticator;
 use crate::util::lock;
+use crate::util::supervisor::isolated;
 use crate::util::tls::Acceptor;
 
 /// How long a client can take to identify itself. Includes the TLS handshake, and questions to the API server.
@@ -64,9 +65,11 @@ impl TlsSecurity {
         let serve =
             self.clone().serve((api.clone(), agents.cloned()), socket, client, identified.clone(), sockets);
         let create = || NewConnections::new(max_new_connections(getrlimit(Resource::Nofile).current));
-        if let Some(evicted) =
-            lock(&self.new).get_or_insert_with(create).add(connections.spawn(serve), client.ip(), identified)
-        {
+        if let Some(evicted) = lock(&self.new).get_or_insert_with(create).add(
+            connections.spawn(isolated(serve)),
+            client.ip(),
+            identified,
+        ) {
             api.service.refusals.report_evicted(evicted);
         }
     }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
@@ -18,6 +18,7 @@ use crate::api::kubernetes::connection::closing;
 use crate::api::kubernetes::counters::RequestKind;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::{Authenticator, ServiceAccountToken, TokenError};
+use crate::apiserver::clock::cluster_time;
 use crate::pod::PodUid;
 use crate::pod::injection::VIEW_LABEL;
 use crate::service::{Caller, ConnectionShare, Refusal, Service};
@@ -203,7 +204,7 @@ impl<'a> TlsSession<'a> {
             let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
             return Ok((Peer::on_host(user.as_raw(), group.as_raw()), None));
         }
-        let token = ServiceAccountToken::read(token, SystemTime::now());
+        let token = self.authenticator.read(token).await;
         let token = token.map_err(|error| without_pod(error.into()))?;
         match self.verify(&token).await {
             Ok(()) => Ok((Peer::of_pod(token.pod.clone()), Some(token))),
@@ -263,7 +264,7 @@ impl<'a> TlsSession<'a> {
             Some(pod) => pod.labels().contains_key(VIEW_LABEL),
             None => {
                 pods.tombstones().get(uid).is_none()
-                    && token.may_be_new_on(agents.node_name(), SystemTime::now())
+                    && token.may_be_new_on(agents.node_name(), cluster_time())
             }
         })
     }

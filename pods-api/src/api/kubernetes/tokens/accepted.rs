@@ -4,18 +4,16 @@
 //! A pod gets a new token every hour, but each one is valid for a year. So new tokens evict old ones.
 
 use std::collections::VecDeque;
-use std::io::Write as _;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::path::Path;
+use std::sync::Mutex;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
 
 use super::token::digest_of;
-use crate::pod::{ArcCell, PodUid};
-use crate::state::{load_file, replace_file};
+use crate::pod::PodUid;
+use crate::state::BackgroundFile;
 use crate::util::lock;
 
 /// The file in the state directory.
@@ -29,10 +27,9 @@ const MAX_TOKENS_PER_POD: usize = 8;
 
 /// The newest tokens that the API server has accepted.
 pub(super) struct AcceptedTokens {
-    /// The oldest token is first.
-    tokens: ArcCell<VecDeque<AcceptedToken>>,
-    /// Locked by the blocking task that adds a token and writes the file, so that there is only one writer.
-    state_directory: Mutex<PathBuf>,
+    /// The oldest token is first. Only the thread `http` locks it.
+    tokens: Mutex<VecDeque<AcceptedToken>>,
+    file: BackgroundFile,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,48 +41,35 @@ struct AcceptedToken {
 
 impl AcceptedTokens {
     /// Reads the tokens that an earlier process has saved. If the file is damaged, each token is verified again.
-    pub(super) fn read(state_directory: PathBuf) -> Arc<Self> {
-        let accepted = Self { tokens: ArcCell::default(), state_directory: Mutex::new(state_directory) };
+    pub(super) fn read(state_directory: &Path) -> Self {
+        let accepted = Self { tokens: Mutex::default(), file: BackgroundFile::new(state_directory, FILE) };
         accepted.restore();
-        Arc::new(accepted)
+        accepted
     }
 
     /// Reads the file again.
     pub(super) fn restore(&self) {
-        let directory = lock(&self.state_directory);
-        let tokens = load_file(&directory, FILE, |text| serde_json::from_slice::<VecDeque<_>>(&text));
-        self.tokens.store(Arc::new(tokens.unwrap_or_default()));
+        *lock(&self.tokens) = self.file.load().unwrap_or_default();
     }
 
-    /// Drops all tokens. Blocks while it writes the file.
-    pub(super) fn clear(&self) -> std::io::Result<()> {
-        let directory = lock(&self.state_directory);
-        self.tokens.store(Arc::default());
-        replace_file(&directory, FILE, |file| file.write_all(b"[]"))
+    pub(super) fn clear(&self) {
+        let mut tokens = lock(&self.tokens);
+        tokens.clear();
+        self.file.save(&*tokens);
     }
 
     /// Whether the API server has accepted this token. It may have expired since then.
     pub(super) fn contains(&self, token: &str, pod: &PodUid) -> bool {
-        self.tokens.load().contains(&AcceptedToken::new(token, pod))
+        lock(&self.tokens).contains(&AcceptedToken::new(token, pod))
     }
 
-    /// Adds a token, and saves all tokens.
-    pub(super) async fn insert(self: Arc<Self>, token: &str, pod: &PodUid) {
-        let token = AcceptedToken::new(token, pod);
-        let save = move || {
-            let directory = lock(&self.state_directory);
-            // Several requests can send a new token at the same time.
-            if self.tokens.load().contains(&token) {
-                return Ok(());
-            }
-            let mut tokens = VecDeque::clone(&self.tokens.load());
+    /// Adds a token, and saves all tokens in the background.
+    pub(super) fn insert(&self, token: &str, pod: &PodUid) {
+        let (token, mut tokens) = (AcceptedToken::new(token, pod), lock(&self.tokens));
+        // Several requests can send a new token at the same time.
+        if !tokens.contains(&token) {
             push_evicting(&mut tokens, token);
-            let text = serde_json::to_vec(&tokens)?;
-            self.tokens.store(Arc::new(tokens));
-            replace_file(&directory, FILE, |file| file.write_all(&text))
-        };
-        if let Ok(Err(error)) = spawn_blocking(save).await {
-            tracing::warn!(%error, "cannot save which tokens the API server has accepted");
+            self.file.save(&*tokens);
         }
     }
 }
@@ -109,23 +93,20 @@ fn push_evicting(tokens: &mut VecDeque<AcceptedToken>, new: AcceptedToken) {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::future::join_all;
-
     use super::*;
 
     fn token(number: usize, pod: &str) -> AcceptedToken {
         AcceptedToken::new(&format!("token {number}"), &PodUid::from(pod))
     }
 
-    #[tokio::test]
-    async fn tokens_that_are_accepted_at_the_same_time_are_all_saved() {
+    #[test]
+    fn each_token_is_saved_once() {
         let directory = tempfile::tempdir().unwrap();
-        let accepted = AcceptedTokens::read(directory.path().to_owned());
+        let accepted = AcceptedTokens::read(directory.path());
         let pods: Vec<_> = (0..50).map(|number| PodUid::from(&*format!("u-{number}"))).collect();
-        join_all(pods.iter().map(|pod| accepted.clone().insert("secret", pod))).await;
-        join_all(pods.iter().map(|pod| accepted.clone().insert("secret", pod))).await;
-        assert_eq!(accepted.tokens.load().len(), pods.len(), "each is saved once");
-        let restarted = AcceptedTokens::read(directory.path().to_owned());
+        pods.iter().chain(&pods).for_each(|pod| accepted.insert("secret", pod));
+        assert_eq!(lock(&accepted.tokens).len(), pods.len());
+        let restarted = AcceptedTokens::read(directory.path());
         assert!(pods.iter().all(|pod| restarted.contains("secret", pod)));
         assert!(!restarted.contains("another token", &pods[0]));
         assert!(!std::fs::read_to_string(directory.path().join(FILE)).unwrap().contains("secret"));

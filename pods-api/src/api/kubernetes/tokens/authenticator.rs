@@ -20,7 +20,6 @@ use kube_client::core::params::PostParams;
 use kube_client::{Api, Client};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::accepted::AcceptedTokens;
@@ -28,14 +27,18 @@ use super::cluster_keys::{ClusterKeys, KeySet};
 use super::reviews::Reviews;
 use super::rights::{MissingRights, Right};
 use super::token::{ServiceAccountToken, TokenError, TokenOrigin, digest_of};
-use crate::pod::{ArcCell, ClusterFacts, ClusterIdentity};
-use crate::state::{load_file, replace_file};
+use crate::apiserver::clock::cluster_time;
+use crate::pod::{ArcCell, ClusterFacts};
+use crate::state::{BackgroundFile, load_file, replace_file};
+use crate::util::blocking::Blocking;
 use crate::util::causes::with_causes;
 use crate::util::lock;
 
 /// The files in the state directory.
 const KEYS: &str = "token-keys";
-const CLUSTER: &str = "token-cluster";
+const NODE: &str = "token-node";
+/// Release 0.7.0 has the Node's UID in this file.
+const FORMER_NODE: &str = "token-cluster";
 const HOST_TOKEN: &str = "token";
 
 /// The shortest time between two requests for the keys.
@@ -43,6 +46,9 @@ const KEYS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long a key is used after the cluster has withdrawn it.
 const KEYS_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// The shortest pause between two requests for the time, which any caller can cause.
+const TIME_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long the API server may take for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -67,7 +73,10 @@ pub struct Authenticator {
     keys: ArcCell<ClusterKeys>,
     /// When the keys were requested last. Locked during the request, so that there is only one.
     pub(super) keys_requested: tokio::sync::Mutex<Option<Instant>>,
-    accepted: Arc<AcceptedTokens>,
+    keys_file: BackgroundFile,
+    /// When the last request for the time has ended. Locked during the request.
+    time_requested: tokio::sync::Mutex<Option<Instant>>,
+    accepted: AcceptedTokens,
     reviews: Reviews,
     missing_rights: Arc<MissingRights>,
 }
@@ -79,14 +88,15 @@ impl Authenticator {
     /// The kernel has no random numbers for the host token.
     pub fn new(state_directory: PathBuf, connect: ConnectApiServer) -> io::Result<Self> {
         // Damaged keys are read again from the API server.
-        let keys = load_file(&state_directory, KEYS, |text| serde_json::from_slice::<ClusterKeys>(&text));
-        let keys = keys.unwrap_or_default();
+        let keys_file = BackgroundFile::new(&state_directory, KEYS);
         Ok(Self {
             connect: Arc::new(Mutex::new(connect)),
             host_token: read_or_create_host_token(&state_directory)?,
-            accepted: AcceptedTokens::read(state_directory.clone()),
+            accepted: AcceptedTokens::read(&state_directory),
             state_directory,
-            keys: ArcCell::new(keys),
+            keys: ArcCell::new(keys_file.load().unwrap_or_default()),
+            keys_file,
+            time_requested: tokio::sync::Mutex::default(),
             keys_requested: tokio::sync::Mutex::default(),
             reviews: Reviews::default(),
             missing_rights: Arc::default(),
@@ -107,6 +117,26 @@ impl Authenticator {
     pub fn is_host_token(&self, text: &str) -> bool {
         // The time that it takes to compare digests says nothing about the token.
         digest_of(text) == digest_of(&self.host_token)
+    }
+
+    /// Reads a token, and checks its times by the API server's clock.
+    ///
+    /// The estimate of that clock is wrong after a pause of the machine. So this asks the API server before it rejects a token.
+    pub(crate) async fn read<'t>(&self, text: &'t str) -> Result<ServiceAccountToken<'t>, TokenError> {
+        let token = ServiceAccountToken::read_at_any_time(text)?;
+        if token.check_times(cluster_time()).is_err() {
+            let mut requested = self.time_requested.lock().await;
+            if requested.is_none_or(|requested| requested.elapsed() >= TIME_INTERVAL) {
+                // Set twice, because the caller can cancel this.
+                *requested = Some(Instant::now());
+                // The client updates the estimate with each response.
+                let ask = async { self.connect().await.ok()?.client.apiserver_version().await.ok() };
+                let _ = timeout(ANSWER_TIMEOUT, ask).await;
+                *requested = Some(Instant::now());
+            }
+            token.check_times(cluster_time())?;
+        }
+        Ok(token)
     }
 
     /// Verifies that the cluster has issued this token. `address` is the address of the sender.
@@ -134,7 +164,7 @@ impl Authenticator {
         let pod = is_pod_on_node.then_some(&token.pod);
         self.reviews.decide(token.text, (address, pod), self.review(token, &doubt), limited).await?;
         if is_pod_on_node {
-            self.accepted.clone().insert(token.text, &token.pod).await;
+            self.accepted.insert(token.text, &token.pod);
         }
         Ok(())
     }
@@ -147,32 +177,33 @@ impl Authenticator {
         }
     }
 
-    /// Drops the keys and the accepted tokens whenever the node may have joined another cluster, also while no server
-    /// ran. Never returns.
+    /// Replaces the keys and drops the accepted tokens whenever the node has another Node object, also since the last server ran.
+    /// After `kubeadm reset`, that belongs to another cluster. Never returns.
     pub(crate) async fn follow_cluster(&self, mut facts: watch::Receiver<ClusterFacts>) {
-        let mut cluster = load_file(&self.state_directory, CLUSTER, |text| serde_json::from_slice(&text));
+        let file = BackgroundFile::new(&self.state_directory, NODE);
+        let former = || BackgroundFile::new(&self.state_directory, FORMER_NODE).load::<serde_json::Value>();
+        let mut known = file
+            .load::<String>()
+            .or_else(|| Some(former()?["node_uid"].as_str()?.to_owned()))
+            .map(|uid| (&*uid).into());
         loop {
-            let is_other = ClusterIdentity::changed(&mut facts, &mut cluster).await;
-            if is_other {
-                let mut requested = self.keys_requested.lock().await;
-                self.keys.store(Arc::default());
-                self.save_keys(ClusterKeys::default()).await;
-                *requested = None;
-            }
-            let (directory, accepted, cluster) =
-                (self.state_directory.clone(), self.accepted.clone(), cluster.clone());
-            let save = move || {
-                if is_other {
-                    accepted.clear()?;
+            let uid = ClusterFacts::other_node(&mut facts, known.as_ref()).await;
+            if known.is_some() {
+                match self.request_keys().await {
+                    Ok(keys) => self.set_keys(keys.unwrap_or_default()),
+                    Err(_) if self.missing_rights.lacks(Right::ReadKeys) => {
+                        self.set_keys(ClusterKeys::default())
+                    }
+                    // Without an answer, the old keys and tokens are all that agents have.
+                    Err(_) => {
+                        sleep(KEYS_INTERVAL).await;
+                        continue;
+                    }
                 }
-                replace_file(&directory, CLUSTER, |file| Ok(serde_json::to_writer(file, &cluster)?))
-            };
-            if let Ok(Err(error)) = spawn_blocking(save).await {
-                tracing::warn!(%error, "cannot save which cluster the keys of tokens belong to");
+                self.accepted.clear();
             }
-            if is_other {
-                self.refresh_keys().await;
-            }
+            file.save(&uid.as_str());
+            known = Some(uid);
         }
     }
 
@@ -217,8 +248,7 @@ impl Authenticator {
         *requested = Some(Instant::now());
         match self.request_keys().await {
             Ok(Some(keys)) if keys != *self.keys.load_full() => {
-                self.save_keys(keys.clone()).await;
-                self.keys.store(Arc::new(keys));
+                self.set_keys(keys);
                 true
             }
             Ok(_) => true,
@@ -240,15 +270,9 @@ impl Authenticator {
         Ok(Some(ClusterKeys { origin, keys }))
     }
 
-    async fn save_keys(&self, keys: ClusterKeys) {
-        let directory = self.state_directory.clone();
-        let save = move || {
-            let text = serde_json::to_vec(&keys)?;
-            replace_file(&directory, KEYS, |file| file.write_all(&text))
-        };
-        if let Ok(Err(error)) = spawn_blocking(save).await {
-            tracing::warn!(%error, "cannot save the keys of service account tokens");
-        }
+    fn set_keys(&self, keys: ClusterKeys) {
+        self.keys_file.save(&keys);
+        self.keys.store(Arc::new(keys));
     }
 
     /// Asks the API server about a token that the keys cannot verify. `doubt` says why they cannot.
@@ -301,12 +325,14 @@ impl Authenticator {
     }
 
     async fn connect(&self) -> Result<ApiServerConnection, String> {
-        let connect = self.connect.clone();
-        let connected = spawn_blocking(move || {
-            let mut connect = lock(&connect);
-            connect()
+        let (connect, runtime) = (self.connect.clone(), tokio::runtime::Handle::current());
+        let connected = Blocking::Credentials.run(move || {
+            let _runtime = runtime.enter();
+            lock(&connect)()
         });
-        connected.await.unwrap_or_else(|error| Err(error.to_string()))
+        timeout(ANSWER_TIMEOUT, connected)
+            .await
+            .map_err(|_| "the credentials of pods-api cannot be read in time")?
     }
 }
 

@@ -45,7 +45,10 @@ impl MissingRights {
 
     /// Describes each missing right.
     pub(crate) fn descriptions(&self) -> impl Iterator<Item = &'static str> {
-        let is_missing = |right: &Right| self.0[*right as usize].load(Ordering::Relaxed);
-        Right::ALL.into_iter().filter(is_missing).map(Right::description)
+        Right::ALL.into_iter().filter(|right| self.lacks(*right)).map(Right::description)
+    }
+
+    pub(super) fn lacks(&self, right: Right) -> bool {
+        self.0[right as usize].load(Ordering::Relaxed)
     }
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::testing::{AUDIENCE, ISSUER, TokenApiServer, TokenIssuer};
 use super::*;
-use crate::pod::{ClusterFacts, ClusterIdentity};
+use crate::pod::ClusterFacts;
 
 const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -286,22 +286,30 @@ async fn tokens_of_the_cluster_before_a_reset_are_not_trusted_after_a_restart() 
     for token in &tokens {
         verify(&first, token).await.unwrap();
     }
-    // A release has not saved its cluster, so the first one counts as the same.
-    for (node_uid, is_trusted) in [("first", true), ("second", false)] {
-        let identity = Some(ClusterIdentity { authorities: 1, node_uid: Some(node_uid.into()) });
-        let (_source, facts) = tokio::sync::watch::channel(ClusterFacts { identity, ..Default::default() });
-        let (running, file) = (without_api_server(directory.path()), directory.path().join("token-cluster"));
-        let is_saved = move || std::fs::read_to_string(&file).is_ok_and(|text| text.contains(node_uid));
-        let saved =
-            tokio::task::spawn_blocking(|| crate::testing::eventually("the cluster is saved", is_saved));
-        tokio::select! {
-            () = running.follow_cluster(facts) => unreachable!(),
-            saved = saved => saved.unwrap(),
-        }
-        for authenticator in [running, without_api_server(directory.path())] {
-            for token in &tokens {
-                assert_eq!(verify(&authenticator, token).await.is_ok(), is_trusted, "{node_uid}");
+    std::fs::write(directory.path().join("token-cluster"), r#"{"authorities":1,"node_uid":"first"}"#)
+        .unwrap();
+    let restart = |has_api_server| match has_api_server {
+        true => authenticator(directory.path(), &server, None),
+        false => without_api_server(directory.path()),
+    };
+    for (node_uid, has_api_server, is_trusted) in
+        [("first", true, true), ("second", false, true), ("second", true, false)]
+    {
+        let facts = ClusterFacts { node_uid: Some(node_uid.into()), ..Default::default() };
+        let ((_source, facts), running) = (tokio::sync::watch::channel(facts), restart(has_api_server));
+        let is_saved = || directory.path().join("token-node").exists();
+        let mut follow = std::pin::pin!(running.follow_cluster(facts));
+        for _ in 0..if is_trusted { 3 } else { 600 } {
+            if !is_saved() {
+                tokio::time::timeout(Duration::from_millis(50), &mut follow).await.unwrap_err();
             }
+        }
+        for token in &tokens {
+            assert_eq!(
+                verify(&restart(false), token).await.is_ok(),
+                is_trusted,
+                "{node_uid}, {has_api_server}"
+            );
         }
     }
 }

@@ -77,27 +77,35 @@ impl<'a> ServiceAccountToken<'a> {
     /// # Errors
     /// It is not the token of a pod, has expired, or is not valid yet.
     pub fn read(text: &'a str, now: SystemTime) -> Result<Self, TokenError> {
-        let token = Self::parse(text).ok_or_else(|| {
+        let token = Self::read_at_any_time(text)?;
+        token.check_times(now).map(|()| token)
+    }
+
+    pub(super) fn read_at_any_time(text: &'a str) -> Result<Self, TokenError> {
+        Self::parse(text).ok_or_else(|| {
             TokenError::invalid(
                 "the bearer token is not that of a pod; use the one that Kubernetes mounts into each pod, in \
                  /var/run/secrets/kubernetes.io/serviceaccount/token, or create one with kubectl create token \
                  ACCOUNT --bound-object-kind Pod --bound-object-name POD",
             )
-        })?;
+        })
+    }
+
+    pub(super) fn check_times(&self, now: SystemTime) -> Result<(), TokenError> {
         let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-        if token.expires.saturating_add(CLOCK_SKEW.as_secs()) <= now {
+        if self.expires.saturating_add(CLOCK_SKEW.as_secs()) <= now {
             return Err(TokenError::invalid(format!(
                 "the token expired {} s ago; read its file again, which Kubernetes keeps up to date",
-                now - token.expires
+                now - self.expires
             )));
         }
-        if token.begins > now.saturating_add(CLOCK_SKEW.as_secs()) {
+        if self.begins > now.saturating_add(CLOCK_SKEW.as_secs()) {
             return Err(TokenError::invalid(format!(
-                "the token is valid only in {} s; check the clock of this node",
-                token.begins - now
+                "the token is valid only in {} s; check the clocks of the control plane and of this node",
+                self.begins - now
             )));
         }
-        Ok(token)
+        Ok(())
     }
 
     /// The value of the header `Authorization` for this token.

@@ -18,6 +18,10 @@ fn containerd() -> RuntimeFacts {
     RuntimeFacts { name: "containerd".into(), ..Default::default() }
 }
 
+fn booted(at: i64) -> Option<std::time::Instant> {
+    instant_of(at, Now::read())
+}
+
 fn encoded(status: &v1::PodStatus) -> Bytes {
     let mut pod = Vec::new();
     put_length_field(&mut pod, POD_STATUS, &[&status.encode_to_vec(), UNKNOWN].concat());
@@ -145,9 +149,9 @@ fn empty_runtime_counts_if_it_had_the_pods_or_the_node_has_booted_since() {
     for (facts, counts) in [
         (containerd(), false),
         (RuntimeFacts { had_pods: true, ..containerd() }, true),
-        (RuntimeFacts { had_pods: true, name: "cri-o".into(), booted_at: Some(2_000) }, false),
-        (RuntimeFacts { booted_at: Some(2_000), ..containerd() }, true),
-        (RuntimeFacts { booted_at: Some(900), ..containerd() }, false),
+        (RuntimeFacts { had_pods: true, name: "cri-o".into(), booted: booted(2_000) }, false),
+        (RuntimeFacts { booted: booted(2_000), ..containerd() }, true),
+        (RuntimeFacts { booted: booted(900), ..containerd() }, false),
     ] {
         let shown =
             text(decide_with(&one(view()).base(ready()), &facts, |it| it.is_runtime_confirmed = false));
@@ -203,7 +207,7 @@ fn late_report_of_the_api_server_takes_back_no_removed_container_of_this_boot() 
     });
     let removed = scene(pod().regular("a").policy("Never"), view()).base(creating).previous(failed);
     for (booted_at, expected) in [(900, "Failed"), (2_000, "Pending")] {
-        let facts = RuntimeFacts { booted_at: Some(booted_at), ..containerd() };
+        let facts = RuntimeFacts { booted: booted(booted_at), ..containerd() };
         let shown = text(decide_with(&removed, &facts, |it| it.is_dispute_over = true));
         assert!(shown.starts_with(expected), "boot at {booted_at}: {shown}");
     }
@@ -230,7 +234,7 @@ fn only_a_saved_static_pod_begins_again_with_a_later_start() {
 
 #[test]
 fn unconfirmed_runtime_counts_before_the_first_container_and_after_a_boot() {
-    let facts = RuntimeFacts { booted_at: Some(2_000), ..containerd() };
+    let facts = RuntimeFacts { booted: booted(2_000), ..containerd() };
     let creating = begun("Pending").waiting("a", "", "ContainerCreating");
     let created = begun("Pending").waiting("a", "a0", "ContainerCreating");
     for scene in [one(running()).base(creating), one(view()).base(created).previous(ready())] {

@@ -13,6 +13,7 @@ use std::time::Duration;
 use pods_api_proto::runtime::v1 as cri;
 use rustix::fs::OFlags;
 
+use crate::util::blocking::Blocking;
 use crate::wire::repair_text;
 
 const PATH_ANNOTATION: &str = "io.kubernetes.container.terminationMessagePath";
@@ -37,7 +38,7 @@ pub(super) async fn termination_message(status: &cri::ContainerStatus, timeout: 
     if file.is_none() && log.is_none() {
         return runtime;
     }
-    let reading = tokio::task::spawn_blocking(move || {
+    let reading = Blocking::Other.run(move || {
         let message = file.and_then(|file| tail(&file, MAX_MESSAGE_BYTES).ok()).unwrap_or_default();
         if !message.is_empty() {
             return repair_text(&message).into_owned();
@@ -45,7 +46,7 @@ pub(super) async fn termination_message(status: &cri::ContainerStatus, timeout: 
         let log = log.and_then(|log| tail(&log, MAX_RAW_LOG_BYTES).ok()).unwrap_or_default();
         last_lines(&log)
     });
-    let own = tokio::time::timeout(timeout, reading).await.ok().and_then(Result::ok).unwrap_or_default();
+    let own = tokio::time::timeout(timeout, reading).await.unwrap_or_default();
     let messages: Vec<_> = [runtime, own].into_iter().filter(|message| !message.is_empty()).collect();
     messages.join(": ")
 }

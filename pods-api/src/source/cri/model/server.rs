@@ -44,7 +44,11 @@ impl ModelServer {
     pub(super) fn new(has_events: bool, has_ebpf: bool, booted_at: i64, now: Now) -> Self {
         let (status, published) = (Arc::<RuntimeStatus>::default(), Arc::<ArcCell<Snapshot>>::default());
         let (hints, store_hints) = RuntimeHints::new(status);
-        let facts = RuntimeFacts { name: "containerd".into(), had_pods: false, booted_at: Some(booted_at) };
+        let facts = RuntimeFacts {
+            name: "containerd".into(),
+            had_pods: false,
+            booted: crate::pod::status::testing::instant_of(booted_at, now),
+        };
         let config =
             StoreConfig { required: vec![SourceId::ApiServer, SourceId::Cri], ..StoreConfig::default() };
         Self {

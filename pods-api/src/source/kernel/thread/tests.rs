@@ -285,26 +285,4 @@ fn missing_hierarchy_is_reported() {
     let fixture = Fixture::over(tempfile::tempdir().unwrap(), None, || Ok(Vec::new()));
     eventually("the first scan", || fixture.is_scanned());
     assert!(fixture.summary().contains("mount the node's /sys/fs/cgroup"), "{}", fixture.summary());
-    assert!(!fixture.thread.view.report().has_failed);
-}
-
-/// A feed with a bug.
-struct PanickingFeed(OwnedFd);
-
-impl Feed for PanickingFeed {
-    fn fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
-    }
-
-    fn drain(&mut self, _: &mut dyn FnMut(KernelEvent)) -> bool {
-        panic!("a bug in a feed, which the test expects");
-    }
-}
-
-#[test]
-fn panic_of_the_thread_is_reported() {
-    let feed = Box::new(PanickingFeed(eventfd(0, EventfdFlags::CLOEXEC).unwrap()));
-    let fixture = Fixture::new(Some(feed));
-    eventually("the thread has panicked", || fixture.thread.view.report().has_failed);
-    assert!(fixture.summary().contains("has failed"));
 }

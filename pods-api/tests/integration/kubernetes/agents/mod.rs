@@ -6,6 +6,7 @@ mod forwarding;
 mod outages;
 mod rights;
 mod shares;
+mod sick_node;
 mod standby;
 
 use std::fs;

@@ -21,7 +21,7 @@ impl Node {
 
     /// The standby has outdated rules, as after an upgrade, and arguments that would stop a server.
     /// The API server has the view `node` for the agent.
-    fn start_standby(&mut self) {
+    pub(super) fn start_standby(&mut self) {
         for (uid, labels) in [(WEB, json!({"pods-api/view": "node"})), (OTHER, json!({}))] {
             let mut pod = pod("shop", &uid.replace('-', ""));
             (pod["metadata"]["uid"], pod["metadata"]["labels"]) = (uid.into(), labels);
@@ -45,7 +45,7 @@ impl Node {
         format!("--kubernetes-listen={}", self.tls.address())
     }
 
-    fn standby(&self) -> &Server {
+    pub(super) fn standby(&self) -> &Server {
         self.standby.as_ref().unwrap()
     }
 

@@ -1,0 +1,86 @@
+//! Estimates the API server's clock from the header `Date` of its responses. Any thread can read the estimate.
+//!
+//! Tokens and creation times are by that clock, and the node's clock can be wrong or be set at any time. So the estimate is the time of
+//! the node's boot by the API server's clock, to which [`cluster_time`] adds the time since the boot. It is global, because a
+//! process has one cluster, and each of its clients contributes.
+
+use std::sync::LazyLock;
+use std::time::{Duration, SystemTime};
+
+use http::Response;
+use jiff::fmt::rfc2822::DateTimeParser;
+use rustix::time::{ClockId, clock_gettime};
+use tokio::sync::watch;
+
+/// The time of a slower response is too uncertain.
+const MAX_ROUND_TRIP: Duration = Duration::from_secs(5);
+/// `Date` has whole seconds, so smaller differences between estimates are noise.
+const PRECISION_SECONDS: u64 = 2;
+
+/// In seconds since 1970. `None` before the first response.
+static BOOTED_AT: LazyLock<watch::Sender<Option<u64>>> = LazyLock::new(watch::Sender::default);
+
+/// The time at the API server. Without an estimate, the node's time.
+pub(crate) fn cluster_time() -> SystemTime {
+    let booted_at =
+        BOOTED_AT.borrow().and_then(|at| SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(at)));
+    booted_at.and_then(|at| at.checked_add(since_boot())).unwrap_or_else(SystemTime::now)
+}
+
+/// By how many seconds the node's clock is ahead of the API server's. `None` without an estimate.
+pub(crate) fn offset_seconds() -> Option<i64> {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let own = now.saturating_sub(since_boot()).as_secs();
+    BOOTED_AT.borrow().map(|booted_at| own.cast_signed().saturating_sub_unsigned(booted_at))
+}
+
+/// The estimate, which notifies of each change.
+pub(crate) fn estimates() -> watch::Receiver<Option<u64>> {
+    BOOTED_AT.subscribe()
+}
+
+/// Uses the estimate of an earlier process of this boot, until the API server answers.
+pub(crate) fn restore(booted_at: u64) {
+    BOOTED_AT.send_if_modified(|known| known.is_none() && known.replace(booted_at).is_none());
+}
+
+/// Updates the estimate with a response that has just arrived.
+pub(super) fn observe<B>(response: &Response<B>, round_trip: Duration) {
+    if let Some(new) = booted_at(response, round_trip, since_boot()) {
+        BOOTED_AT.send_if_modified(|known| {
+            known.is_none_or(|known| known.abs_diff(new) >= PRECISION_SECONDS)
+                && known.replace(new) != Some(new)
+        });
+    }
+}
+
+/// An error can come from a load balancer, which has a clock of its own.
+fn booted_at<B>(response: &Response<B>, round_trip: Duration, since_boot: Duration) -> Option<u64> {
+    let date = response.headers().get(http::header::DATE)?;
+    let date = DateTimeParser::new().parse_timestamp(date.as_bytes()).ok()?;
+    let is_usable = response.status().is_success() && round_trip <= MAX_ROUND_TRIP;
+    u64::try_from(date.as_second()).ok().filter(|_| is_usable)?.checked_sub(since_boot.as_secs())
+}
+
+fn since_boot() -> Duration {
+    clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_prompt_success_gives_an_estimate() {
+        let date = "Thu, 01 Jan 1970 00:16:40 GMT";
+        for (status, date, seconds, expected) in
+            [(200, date, 1, Some(900)), (503, date, 1, None), (200, date, 6, None), (200, "soon", 1, None)]
+        {
+            let response = Response::builder().status(status).header("date", date).body(()).unwrap();
+            assert_eq!(
+                booted_at(&response, Duration::from_secs(seconds), Duration::from_secs(100)),
+                expected
+            );
+        }
+    }
+}

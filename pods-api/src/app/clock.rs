@@ -1,0 +1,52 @@
+//! Reports a wrong clock of the node, and saves the estimate of the API server's clock for a restart in an outage.
+
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::apiserver::clock;
+use crate::service::{CheckState, ReadinessCheck};
+use crate::state::{BackgroundFile, boot_id};
+
+const FILE: &str = "cluster-clock";
+/// Half of what the API server tolerates in a token.
+const MAX_OFFSET_SECONDS: u64 = 30;
+
+/// The estimate holds only for its boot.
+#[derive(Serialize, Deserialize)]
+struct SavedClock {
+    boot_id: Option<String>,
+    booted_at: u64,
+}
+
+/// Returns the check `clock` while the node's clock is wrong.
+pub(super) fn check() -> Option<ReadinessCheck> {
+    let offset = clock::offset_seconds().filter(|offset| offset.unsigned_abs() > MAX_OFFSET_SECONDS)?;
+    let detail = format!(
+        "the node's clock is {} s {} the API server's, and so are the times of its containers; tokens are checked by the API \
+         server's clock; repair the time synchronisation",
+        offset.unsigned_abs(),
+        if offset > 0 { "ahead of" } else { "behind" }
+    );
+    Some(ReadinessCheck { name: "clock".to_owned(), state: CheckState::Degraded, detail })
+}
+
+/// Reads the saved estimate.
+pub(super) fn restore(directory: &Path) {
+    let saved = BackgroundFile::new(directory, FILE).load::<SavedClock>();
+    if let Some(saved) = saved.filter(|saved| saved.boot_id.is_some() && saved.boot_id == boot_id()) {
+        clock::restore(saved.booted_at);
+    }
+}
+
+/// Saves each new estimate. Never returns.
+pub(super) async fn keep_saved(directory: Option<&Path>) {
+    let (file, mut estimates) = (directory.map(|it| BackgroundFile::new(it, FILE)), clock::estimates());
+    loop {
+        let estimate = *estimates.borrow_and_update();
+        if let Some((file, booted_at)) = file.as_ref().zip(estimate) {
+            file.save(&SavedClock { boot_id: boot_id(), booted_at });
+        }
+        estimates.changed().await.expect("the sender is static");
+    }
+}

@@ -1,0 +1,55 @@
+//! Finds the parts of the server that hang. A hang has no error, so these checks look at the age of the last success.
+
+use std::time::{Duration, Instant};
+
+use crate::pod::SourceId;
+use crate::util::durations::format_age;
+
+/// A stall of a disk that is shorter harms nobody.
+const MAX_WRITE_TIME: Duration = Duration::from_secs(10);
+/// The `kernel` thread scans every five minutes.
+const MAX_SCAN_AGE: Duration = Duration::from_secs(420);
+
+/// Describes a source whose last success is clearly older than its longest interval.
+pub(super) fn source(source: SourceId, last: Option<Instant>, now: Instant) -> Option<String> {
+    let (seconds, advice) = match source {
+        // A watch without events is renewed after at most ten minutes.
+        SourceId::ApiServer => (720, "check the API server"),
+        SourceId::Upstream => (720, "check the kubelet"),
+        SourceId::Manifest => (60, "check the disk of the manifests"),
+        SourceId::Cri => (90, "check the container runtime"),
+    };
+    let age = age_beyond(last, Duration::from_secs(seconds), now)?;
+    Some(format!("overdue: nothing has been read for {age}; {advice}"))
+}
+
+/// Describes a write to the state directory that has not ended.
+pub(super) fn write(begun: Option<Instant>, now: Instant) -> Option<String> {
+    let age = age_beyond(begun, MAX_WRITE_TIME, now)?;
+    Some(format!(
+        "overdue: a write has waited for {age}, so nothing is saved; check the disk, and whether its file system is frozen"
+    ))
+}
+
+pub(super) fn scan(last: Option<Instant>, now: Instant) -> Option<String> {
+    let age = age_beyond(last, MAX_SCAN_AGE, now)?;
+    Some(format!("overdue: the thread hangs, and has not scanned the cgroups for {age}; restart pods-api"))
+}
+
+fn age_beyond(since: Option<Instant>, limit: Duration, now: Instant) -> Option<String> {
+    since.filter(|since| now.duration_since(*since) > limit).map(|since| format_age(since, now))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_old_success_is_overdue() {
+        let last = Instant::now();
+        let after = |seconds| source(SourceId::Manifest, Some(last), last + Duration::from_secs(seconds));
+        assert_eq!(after(25), None);
+        assert!(after(61).is_some_and(|text| text.contains("the disk of the manifests")));
+        assert_eq!(write(None, last + MAX_SCAN_AGE), None, "nothing is being written");
+    }
+}
