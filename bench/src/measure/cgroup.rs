@@ -20,9 +20,9 @@ pub(crate) struct ServerCgroups {
     cpu: Option<Cgroup>,
 }
 
-/// A cgroup that measures memory or limits CPU time.
+/// A cgroup that measures memory, or limits CPU time or PIDs.
 #[derive(Debug)]
-struct Cgroup {
+pub(crate) struct Cgroup {
     directory: PathBuf,
     /// The file with the memory peak or the CPU quota.
     file: &'static str,
@@ -89,7 +89,7 @@ fn create_with_quota(cores: f64) -> anyhow::Result<Cgroup> {
 impl Cgroup {
     /// Creates a cgroup that has one of `files`, the names in cgroup v1 and v2. Tries the cgroup of this process first,
     /// then those above it, because with cgroup v2 a cgroup with processes has no controllers for its children.
-    fn create(controller: &str, [v1, v2]: [&'static str; 2]) -> Option<Self> {
+    pub(crate) fn create(controller: &str, [v1, v2]: [&'static str; 2]) -> Option<Self> {
         let mount = Path::new("/sys/fs/cgroup");
         let is_v2 = mount.join("cgroup.controllers").exists();
         let (root, file) = if is_v2 { (mount.to_owned(), v2) } else { (mount.join(controller), v1) };
@@ -107,7 +107,7 @@ impl Cgroup {
         })
     }
 
-    fn write(&self, file: &str, value: &str) -> anyhow::Result<()> {
+    pub(crate) fn write(&self, file: &str, value: &str) -> anyhow::Result<()> {
         let path = self.directory.join(file);
         std::fs::write(&path, value).with_context(|| format!("writing {value} to {}", path.display()))
     }

@@ -6,7 +6,7 @@ mod latency;
 mod meter;
 mod statistics;
 
-pub(crate) use cgroup::ServerCgroups;
+pub(crate) use cgroup::{Cgroup, ServerCgroups};
 pub(crate) use cost::{Cost, Memory, Usage, stored_bytes, written_bytes};
 pub(crate) use latency::{Latency, LatencySummary};
 pub(crate) use meter::{Costs, Meter};

@@ -121,6 +121,16 @@ impl ApiFaults {
         retry(TIMEOUT, start).context("an agent cannot start")
     }
 
+    /// Fails if an agent could not start with a token that the server has not seen.
+    pub(super) fn check_new_token(&mut self, node: &TestNode) -> anyhow::Result<()> {
+        let create =
+            ["create", "token", "agent", "--bound-object-kind=Pod", "--bound-object-name", LASTING[0]];
+        let old = std::mem::replace(&mut self.tokens.writer, node.kubectl(&create)?.trim().to_owned());
+        let checked = self.check_agent().context("with a new token");
+        self.tokens.writer = old;
+        checked
+    }
+
     /// Fails unless the read-only agent gets its pods from the cache, at the first attempt.
     pub(super) fn check_reader(&self) -> anyhow::Result<()> {
         let list = async {

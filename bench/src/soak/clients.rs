@@ -131,6 +131,17 @@ impl Clients {
         of_watcher.or_else(|| self.tracer.check(expected).err().map(|error| format!("the tracer: {error:#}")))
     }
 
+    /// Describes the first client that lacks a pod or its labels. Statuses and deletions can also differ because the kubelet is late.
+    pub(super) fn outdated(&self, expected: &PodStates) -> Option<String> {
+        self.watchers.iter().find_map(|client| {
+            let view = lock(&client.view);
+            let is_outdated =
+                |pod: &&PodState| view.pods.get(&pod.uid).is_none_or(|own| own.labels() != pod.labels());
+            let pod = expected.values().filter(|pod| !pod.is_static).find(is_outdated)?;
+            Some(format!("{} lacks the pod {} or its labels", client.name, pod.name))
+        })
+    }
+
     pub(super) fn events(&self) -> u64 {
         self.shared.events.load(Ordering::Relaxed)
     }

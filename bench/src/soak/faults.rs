@@ -17,6 +17,10 @@ const OF_SERVER: [Fault; 4] = [Fault::Handover, Fault::KilledInSave, Fault::Kill
 const OF_CONNECTIONS: [Fault; 2] = [Fault::SilentConnections, Fault::ClosedConnections];
 const OTHERS: [Fault; 4] =
     [Fault::FullDisk, Fault::Overload, Fault::NotReady, Fault::Frozen(Component::Etcd)];
+const OF_SICK_NODE: [Fault; 4] =
+    [Fault::NoPids, Fault::FrozenDisk, Fault::ShiftedClock(-2), Fault::ShiftedClock(2)];
+/// One in this many rounds has a sick node. No server starts in it.
+const ROUNDS_PER_SICKNESS: usize = 3;
 /// One in this many rounds is a reboot, while servers may be replaced.
 const ROUNDS_PER_REBOOT: u64 = 8;
 
@@ -46,6 +50,12 @@ pub(super) enum Fault {
     Handover,
     /// The node loses power, and boots. pods-api starts before the kubelet.
     Reboot,
+    /// The server and the standby cannot start a thread.
+    NoPids,
+    /// Writes to the state directory hang.
+    FrozenDisk,
+    /// The clock of the server and the standby steps by so many hours, and later back.
+    ShiftedClock(i8),
 }
 
 /// Chooses faults. Apart from reboots, each comes once before any comes again.
@@ -54,6 +64,7 @@ pub(super) struct FaultPlan {
     of_node: Vec<Fault>,
     of_server: Vec<Fault>,
     rounds_until_reboot: u64,
+    rounds: usize,
 }
 
 impl Fault {
@@ -86,6 +97,9 @@ impl Fault {
             Self::Gone => server.kill(),
             Self::Handover => server.start_beside(node),
             Self::Reboot => server.reboot(node),
+            Self::NoPids => server.exhaust_pids(),
+            Self::FrozenDisk => server.freeze_disk(),
+            Self::ShiftedClock(hours) => server.sickness.shift_clock(i32::from(hours) * 3600),
         }
     }
 
@@ -97,6 +111,9 @@ impl Fault {
     ) -> anyhow::Result<()> {
         match self {
             Self::FullDisk => server.free_disk(),
+            Self::NoPids => server.sickness.exhaust_pids(&[]),
+            Self::FrozenDisk => server.sickness.thaw(),
+            Self::ShiftedClock(_) => server.sickness.shift_clock(0),
             Self::Gone => server.restart(node),
             Self::Stopped(component) => Ok(node.start_component(component)?),
             Self::Frozen(component) => signal(node, component, Signal::CONT),
@@ -119,6 +136,10 @@ impl Fault {
         self.place() == Self::Stopped(Component::ApiServer).place()
     }
 
+    pub(super) fn is_sickness(self) -> bool {
+        OF_SICK_NODE.contains(&self)
+    }
+
     /// The place among the faults of a round. Two with the same place do not go together.
     fn place(self) -> usize {
         match self {
@@ -133,7 +154,13 @@ impl Fault {
             Self::Stopped(component) | Self::Frozen(component) | Self::Restarted(component) => {
                 2 + COMPONENTS.iter().take_while(|other| **other != component).count()
             }
-            Self::Killed | Self::Gone | Self::Handover | Self::Reboot => 2 + COMPONENTS.len(),
+            Self::Killed
+            | Self::Gone
+            | Self::Handover
+            | Self::Reboot
+            | Self::NoPids
+            | Self::FrozenDisk
+            | Self::ShiftedClock(_) => 2 + COMPONENTS.len(),
         }
     }
 }
@@ -154,6 +181,9 @@ impl fmt::Display for Fault {
             Self::Gone => write!(formatter, "only the standby"),
             Self::Handover => write!(formatter, "handover"),
             Self::Reboot => write!(formatter, "reboot"),
+            Self::NoPids => write!(formatter, "no PIDs"),
+            Self::FrozenDisk => write!(formatter, "frozen state directory"),
+            Self::ShiftedClock(hours) => write!(formatter, "clock shifted by {hours:+} h"),
         }
     }
 }
@@ -165,6 +195,7 @@ impl FaultPlan {
             of_node: Vec::new(),
             of_server: Vec::new(),
             rounds_until_reboot: !seed % ROUNDS_PER_REBOOT,
+            rounds: 0,
         }
     }
 
@@ -195,8 +226,11 @@ impl FaultPlan {
         if self.of_node.get(second).is_some_and(|fault| fault.place() != faults[0].place()) {
             faults.push(self.of_node.swap_remove(second));
         }
+        self.rounds += 1;
+        if self.rounds.is_multiple_of(ROUNDS_PER_SICKNESS) {
+            faults.push(OF_SICK_NODE[(self.rounds / ROUNDS_PER_SICKNESS - 1) % OF_SICK_NODE.len()]);
         // A new server would not have the connections that fail.
-        if may_replace_server && !faults.iter().any(|fault| OF_CONNECTIONS.contains(fault)) {
+        } else if may_replace_server && !faults.iter().any(|fault| OF_CONNECTIONS.contains(fault)) {
             faults.push(self.of_server.swap_remove(self.random.below(self.of_server.len())));
         }
         faults.sort_by_key(|fault| fault.place());
@@ -234,7 +268,7 @@ mod tests {
                 assert!(faults.is_sorted_by(|first, second| first.place() < second.place()), "{faults:?}");
                 seen.extend(faults.iter().map(Fault::to_string));
             }
-            assert_eq!(seen.len(), 20);
+            assert_eq!(seen.len(), 24);
             let mut last = (0..15).flat_map(|_| plan.next_round(false, SILENCE_TIMEOUT).0);
             assert!(last.all(|fault| !OF_SERVER.contains(&fault)
                 && ![Fault::SilentConnections, Fault::Reboot].contains(&fault)));

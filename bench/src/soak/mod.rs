@@ -15,6 +15,8 @@
 //! - In an overload, a read-only agent does not get its pods from the cache of a running server.
 //! - The server waits on a silent connection for more than 65 s, or a forwarded get fails because its connection
 //!   closed.
+//! - On a sick node, an agent cannot start with a new token, or `doctor` is silent about the disk or the clock.
+//! - A client lacks a pod or a label for a minute while `doctor` says that all is ok.
 //! - The server exits, a saved file is damaged, or an unfinished one stays.
 //! - Resident memory or descriptors grow by more than 10% in the second half of a run of 20 minutes or more.
 
@@ -26,6 +28,7 @@ mod gauges;
 mod pods;
 mod relay;
 mod server;
+mod sickness;
 mod summary;
 
 use std::fs::{self, File};
@@ -57,6 +60,10 @@ const WITH_NEW_SERVERS: f64 = 0.4;
 const QUIET_TIMEOUT: Duration = Duration::from_secs(240);
 /// After this time, a moment also counts as quiet if a pod still starts or stops.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(45);
+/// How long a client may be wrong while `doctor` reports nothing.
+const SILENT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a node is sick at least. The server's periodic work runs meanwhile, and a stalled write becomes overdue.
+const SICKNESS: Duration = Duration::from_secs(25);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(500);
 
@@ -181,6 +188,17 @@ impl Soak<'_> {
         if faults.contains(&Fault::Overload) && !leave_port_to_standby(faults) {
             self.api.check_reader()?;
         }
+        if faults.iter().any(|fault| fault.is_sickness()) {
+            self.setup.wait(SICKNESS)?;
+            self.server.check_running()?;
+            if !faults.iter().any(|fault| fault.is_of_api_server()) {
+                self.api.check_new_token(&self.node)?;
+                ensure!(
+                    faults.contains(&Fault::NoPids) || !self.is_doctor_content(),
+                    "doctor says that all is ok"
+                );
+            }
+        }
         for fault in faults.iter().rev() {
             fault.end(&mut self.node, &mut self.server, &mut self.api)?;
         }
@@ -194,10 +212,22 @@ impl Soak<'_> {
     /// Waits until the node is at rest, and every client has the pods of the API server.
     fn quiet_moment(&mut self) -> anyhow::Result<QuietMoment> {
         let (start, mut next_progress) = (Instant::now(), PROGRESS_INTERVAL);
+        let mut silent_since = start;
         while let Some(problem) = self.problem(start.elapsed() < SETTLE_TIMEOUT) {
             self.setup.check_for_signal()?;
             self.server.check_running()?;
             ensure!(start.elapsed() < QUIET_TIMEOUT, "{problem}");
+            let listed = self.runtime.block_on(self.churn.list()).ok();
+            match listed
+                .and_then(|expected| self.clients.outdated(&expected))
+                .filter(|_| self.is_doctor_content())
+            {
+                Some(wrong) => ensure!(
+                    silent_since.elapsed() < SILENT_TIMEOUT,
+                    "{wrong}, while doctor says that all is ok"
+                ),
+                None => silent_since = Instant::now(),
+            }
             if start.elapsed() > next_progress {
                 progress(&format!(
                     "  not quiet after {} s: {:.400}",
@@ -214,6 +244,12 @@ impl Soak<'_> {
             waited: start.elapsed(),
             gauges: Gauges::read(&self.server)?,
         })
+    }
+
+    fn is_doctor_content(&self) -> bool {
+        let output =
+            self.node.command("timeout").map(|mut it| it.args(["20", "pods-api", "doctor"]).output());
+        matches!(output, Ok(Ok(output)) if output.status.success())
     }
 
     /// Why this is no quiet moment.

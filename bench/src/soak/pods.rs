@@ -81,6 +81,10 @@ impl PodState {
         pods.map(|pod| (pod.uid.clone(), pod)).collect()
     }
 
+    pub(super) fn labels(&self) -> Option<&Value> {
+        self.fields.get("labels")
+    }
+
     pub(super) fn has_container(&self) -> bool {
         self.fields.contains_key("containerID")
     }

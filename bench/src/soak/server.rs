@@ -12,6 +12,7 @@ use pods_api_testnode::{Component, TestNode, stop_child};
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 
 use super::relay::RELAY_ADDRESS;
+use super::sickness::Sickness;
 use crate::load::API_SERVER;
 
 /// The address of the Kubernetes API over TLS.
@@ -34,6 +35,8 @@ pub(super) struct SoakServer {
     current: ServerProcess,
     replaced: Option<ServerProcess>,
     standby: ServerProcess,
+    /// Dropped last, because its cgroup must be empty.
+    pub(super) sickness: Sickness,
 }
 
 /// Dropping it kills the process.
@@ -45,17 +48,22 @@ struct ServerProcess {
 impl SoakServer {
     /// Gives the state directory a small file system of its own, and starts the first server.
     pub(super) fn start(node: &TestNode, root: PathBuf, logs: PathBuf) -> anyhow::Result<Self> {
-        let options = format!("size={DISK_BYTES},mode=0700");
+        let script = format!(
+            r#"mke2fs -q -t ext4 -m 0 "$0" {}k && mount -o loop "$0" /{STATE} && chmod 700 /{STATE}"#,
+            DISK_BYTES >> 10
+        );
         let mounted = node
-            .command("mount")?
-            .args(["-t", "tmpfs", "-o", &options, "tmpfs", &format!("/{STATE}")])
+            .command("sh")?
+            .args(["-c", &script, "/run/pods-api/state.ext4"])
+            .stdout(Stdio::null())
             .status()?;
         ensure!(mounted.success(), "cannot mount a file system for the state directory");
         let direct = fs::read_to_string(node.path("/etc/kubernetes/kubelet.conf"))?;
         fs::write(node.path(KUBECONFIG), direct.replace(&API_SERVER.ip().to_string(), RELAY_ADDRESS))?;
+        let sickness = Sickness::new(node)?;
         let current = ServerProcess::spawn(node, "serve", logs.join("pods-api-1.log"))?;
         let standby = ServerProcess::spawn(node, "standby", logs.join("standby.log"))?;
-        let mut server = Self { root, logs, started: 1, current, replaced: None, standby };
+        let mut server = Self { root, logs, started: 1, current, replaced: None, standby, sickness };
         let authority = server.authority();
         wait_for("the first server to start", || server.check_running().map(|()| authority.exists()))?;
         Ok(server)
@@ -133,6 +141,16 @@ impl SoakServer {
         Ok(fs::remove_file(self.state("filler"))?)
     }
 
+    pub(super) fn exhaust_pids(&self) -> anyhow::Result<()> {
+        self.sickness.exhaust_pids(&[self.current.child.id(), self.standby.child.id()])
+    }
+
+    pub(super) fn freeze_disk(&mut self) -> anyhow::Result<()> {
+        // A child cannot use this process's descriptor of the root by the name `self`.
+        let state = self.state("").to_string_lossy().replace("/self/", &format!("/{}/", std::process::id()));
+        self.sickness.freeze(state.as_ref())
+    }
+
     /// Fails if the newest server or the standby has ended.
     pub(super) fn check_running(&mut self) -> anyhow::Result<()> {
         ensure!(
@@ -175,16 +193,24 @@ impl SoakServer {
     }
 }
 
+impl Drop for SoakServer {
+    /// A server that waits for a frozen file system cannot be killed.
+    fn drop(&mut self) {
+        let _ = self.sickness.thaw();
+    }
+}
+
 impl ServerProcess {
     fn spawn(node: &TestNode, role: &str, log: PathBuf) -> anyhow::Result<Self> {
-        let mut command = node.command("pods-api")?;
+        let mut command = node.command("env")?;
+        Sickness::prepare(&mut command)?;
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("PODS_API_"))
         {
             command.env_remove(name);
         }
         // With the small buffer, a burst of changes is too much for slow clients.
-        command.args([role, "--watch-buffer=32", "--kubernetes-listen", TLS_ADDRESS]);
+        command.args(["pods-api", role, "--watch-buffer=32", "--kubernetes-listen", TLS_ADDRESS]);
         command.args(["--kubeconfig", KUBECONFIG, "--cgroup-root"]).arg(node.cgroup_root());
         let mut file = File::create(&log).with_context(|| format!("creating {}", log.display()))?;
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;

@@ -184,6 +184,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Debian(&["rustc-web", "cargo-web", "libstd-rust-web-dev-bpf"]),
     },
     Prerequisite {
+        description: "libfaketime and mke2fs, for the faults of the soak",
+        purposes: &[Purpose::Test, Purpose::Cluster],
+        is_present: || has_program("faketime") && has_program("mke2fs"),
+        seconds: 5,
+        installation: Installation::Debian(&["faketime", "e2fsprogs"]),
+    },
+    Prerequisite {
         description: "binutils and dpkg-dev, to create packages",
         purposes: &[Purpose::Test, Purpose::Vm, Purpose::Package],
         is_present: || has_program("objcopy") && has_program("dpkg-shlibdeps"),
