@@ -64,12 +64,8 @@ pub(crate) fn saturate(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Resu
                     figures.add(&row, "kubelet", Unit::Micros, kubelet);
                     figures.add(&row, "ratio", Unit::Factor, ours / kubelet);
                     if (kind.as_str(), name) == ("exit", "p50") {
-                        figures.add(
-                            &row,
-                            "over that at rest",
-                            Unit::Factor,
-                            ours / *exit_at_rest.get_or_insert(ours),
-                        );
+                        let at_rest = *exit_at_rest.get_or_insert(ours);
+                        figures.add(&row, "over that at rest", Unit::Factor, ours / at_rest);
                     }
                 }
             }

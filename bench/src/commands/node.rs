@@ -116,15 +116,10 @@ pub(super) fn node(options: &NodeOptions) -> anyhow::Result<()> {
             ]);
         }
     }
-    notes.push(
-        "p50 and p99 are latencies. The CPU time is a median, and excludes the server's other work."
-            .to_owned(),
-    );
+    notes.push("The CPU time is a median, and excludes the server's other work.".to_owned());
     if results.iter().flat_map(|(_, medians)| medians).any(|medians| medians.latency_p99_micros.is_none()) {
-        notes.push(format!(
-            "A p99 needs 100 calls. For a row with a -, run for longer than {} with --seconds.",
-            options.seconds.max(100)
-        ));
+        let seconds = options.seconds.max(100);
+        notes.push(format!("A p99 needs 100 calls. For a row with a -, set --seconds above {seconds}."));
     }
     if servers.iter().any(|(_, series)| series[0].target.pid == 0) {
         notes.push(

@@ -71,11 +71,8 @@ pub(crate) fn compare(options: &CompareOptions, setup: &ExperimentSetup) -> anyh
         pods_bytes =
             load::list_pods(&servers[0].target)?.iter().map(Bytes::len).sum::<usize>().max(pods_bytes);
         for mut workload in wanted {
-            if let Some((cpus, tonic)) =
-                options.cpu_quota.zip(servers.iter_mut().find(|it| it.name == "tonic"))
-            {
-                workload.exceed_quota(tonic, cpus, scale)?;
-            }
+            let quota = options.cpu_quota.zip(servers.iter_mut().find(|server| server.name == "tonic"));
+            quota.map_or(Ok(()), |(cpus, tonic)| workload.exceed(cpus, tonic, scale))?;
             workloads.push(measure(setup, workload, &mut servers, rounds, scale)?);
         }
         for server in &servers {

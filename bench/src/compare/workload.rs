@@ -90,11 +90,7 @@ pub(crate) const ALL: &[Workload] = &[
 /// The workloads whose results depend on a CPU quota.
 pub(super) const UNDER_QUOTA: &[Workload] = &[
     GET_32X8,
-    workload(
-        "get-at-rate",
-        "GetPod, more a second than the quota allows tonic",
-        Load::GetAtRate { rate: 1_000.0 },
-    ),
+    workload("get-at-rate", "GetPod, at a rate that throttles tonic", Load::GetAtRate { rate: 1_000.0 }),
     FANOUT_1000X1,
 ];
 
@@ -146,10 +142,10 @@ impl Workload {
 
     /// Raises a fixed rate until `tonic` needs a fifth more than its quota of `cpus`. A call costs less at a higher rate, so this
     /// measures several times.
-    pub(super) fn exceed_quota(
+    pub(super) fn exceed(
         &mut self,
-        tonic: &mut RunningServer,
         cpus: f64,
+        tonic: &mut RunningServer,
         scale: Scale,
     ) -> anyhow::Result<()> {
         if matches!(self.load, Load::GetAtRate { .. }) {
