@@ -90,7 +90,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
         let status = status.clone();
         // On this thread, so that the liveness probe fails if it hangs.
         tokio::spawn(supervised("admin listener", async move {
-            admin::serve(&port, status.clone().registry(), status).await
+            admin::serve(&port, status.clone().registry(), status).await;
         }));
     }
     // During an upgrade, the previous standby has the admin port, so the startup probe asks this thread.

@@ -64,7 +64,7 @@ pub(crate) async fn supervised<T>(name: &str, work: impl Future<Output = T>) {
         work.await;
     }
     report(TaskFailure::Ended(name.to_owned()));
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 /// Runs a future whose panic ends only its own task.

@@ -157,10 +157,11 @@ pub(crate) fn manifests(scrape: &mut Scrape<'_>, report: &ManifestReport, served
     )
 }
 
-/// The offset of the node's clock, once the API server has answered.
+/// The offset of the node's clock.
 pub(crate) fn clock(scrape: &mut Scrape<'_>) -> fmt::Result {
-    let help =
-        "How far the node's clock is ahead of the API server's, to about 2 s; negative if it is behind";
-    let offset = crate::apiserver::clock::offset_seconds();
-    offset.map_or(Ok(()), |offset| scrape.gauge("pods_api_clock_offset_seconds", help, offset))
+    scrape.gauge(
+        "pods_api_clock_offset_seconds",
+        "How far the node's clock is ahead of the API server's, to about 2 s; 0 until that has answered",
+        crate::apiserver::clock::offset_seconds().unwrap_or_default(),
+    )
 }

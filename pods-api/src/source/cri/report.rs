@@ -174,7 +174,7 @@ impl RuntimeStatus {
             }
             TaskResult::Read(uid, Ok(_)) => drop(lock(&self.hanging_reads).remove(uid)),
             TaskResult::List(Ok(list)) => {
-                lock(&self.hanging_reads).retain(|uid, _| list.pods.contains_key(uid))
+                lock(&self.hanging_reads).retain(|uid, _| list.pods.contains_key(uid));
             }
             _ => {}
         }

@@ -192,7 +192,7 @@ impl Authenticator {
                 match self.request_keys().await {
                     Ok(keys) => self.set_keys(keys.unwrap_or_default()),
                     Err(_) if self.missing_rights.lacks(Right::ReadKeys) => {
-                        self.set_keys(ClusterKeys::default())
+                        self.set_keys(ClusterKeys::default());
                     }
                     // Without an answer, the old keys and tokens are all that agents have.
                     Err(_) => {
