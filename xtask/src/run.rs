@@ -168,6 +168,8 @@ impl Demo {
         // Use no other source, even on a machine that belongs to a cluster.
         // There are no containers to observe. Without a runtime, the server probes no pod IP of the recording.
         server.args(["--node-name", NODE_NAME, "--sources", "apiserver,manifest", "--ebpf", "off"]);
+        // The pod IPs of the recording belong to no pod of this machine.
+        server.args(["--outage-probes", "off"]);
         server.arg("--kubeconfig").arg(self.kubeconfig()).env("NO_PROXY", "127.0.0.1").env_remove("no_proxy");
         server.arg("--admin").arg(self.admin.to_string());
         // The terminal shows only what is wrong with a manifest.

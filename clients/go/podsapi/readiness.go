@@ -5,9 +5,10 @@ import "context"
 // checkOK is the state OK of a check in the answer of Status.
 const checkOK = 1
 
-// ReadinessCanBeOutdated reports whether the kubelet's probe results do not reach pods-api, as in an outage of the API
-// server on a node whose kubelet has no Pods API. pods-api then runs HTTP, TCP and gRPC probes itself, but other
-// containers keep their last readiness. A [Cache] is not stale for that reason.
+// ReadinessCanBeOutdated reports whether the kubelet's probe results for some pod do not reach pods-api. If the kubelet
+// has no Pods API, that happens in an outage of the API server, if the kubelet is dead or cut off, and for a static pod
+// without a mirror pod. pods-api then runs HTTP, TCP and gRPC probes itself, but other containers keep their last
+// readiness. A [Cache] is not stale for that reason.
 func (c *Client) ReadinessCanBeOutdated(ctx context.Context) (bool, error) {
 	var checks [][]byte
 	var hasReports bool

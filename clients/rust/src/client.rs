@@ -137,8 +137,8 @@ impl Client {
         }
     }
 
-    /// Returns whether the kubelet's probe results do not reach pods-api, as in an outage of the API server on a node
-    /// whose kubelet has no Pods API.
+    /// Returns whether the kubelet's probe results for some pod do not reach pods-api. If the kubelet has no Pods API, that
+    /// happens in an outage of the API server, if the kubelet is dead or cut off, and for a static pod without a mirror pod.
     ///
     /// pods-api then runs HTTP, TCP and gRPC probes itself, but other containers keep their last readiness. A
     /// [`Cache`](crate::Cache) is not stale for that reason.

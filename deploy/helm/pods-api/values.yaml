@@ -92,8 +92,8 @@ kubelet:
 terminationMessages:
   enabled: false
 
-# Runs the pods' readiness and startup probes while neither the API server nor the kubelet's Pods API answers
-# (docs/pod-status.md). With false, pods-api never connects to a pod, and readiness is frozen in such an outage.
+# Runs a pod's readiness and startup probes while the kubelet's reports of it cannot arrive, as in an outage of the API
+# server (docs/pod-status.md). With false, pods-api never connects to a pod, and readiness is then frozen.
 outageProbes:
   enabled: true
 

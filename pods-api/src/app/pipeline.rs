@@ -54,8 +54,9 @@ impl Pipeline {
         let (timeline, recorder) = timeline.unzip();
         let (saver, unsaved) = SaverWaker::new();
         let sinks = (publisher, (recorder, saver));
-        let (store, store_thread) = PodStore::spawn(&store_config, snapshots, meter, sinks)
-            .map_err(AppError::start("the store thread"))?;
+        let (store, store_thread) =
+            PodStore::spawn_with(&store_config, snapshots, meter, sinks, config.outage_probes)
+                .map_err(AppError::start("the store thread"))?;
         let view = KernelView::new(programs.as_ref().map(|programs| programs.processes.clone()))
             .map_err(AppError::start("the kernel thread"))?;
         let sources = RunningSources::start(config, node, &store, unsaved, &view)?;

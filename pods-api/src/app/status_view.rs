@@ -101,7 +101,11 @@ impl StatusView {
         let is_degraded = self.ebpf.as_ref().is_ok_and(|status| status.is_degraded(Instant::now()));
         let mut checks = self.sources();
         if self.sources.api_server.is_some() {
-            checks.push(super::outage::check(&self.service.store.outage().borrow(), self.sources.has_prober));
+            checks.push(super::outage::check(
+                &self.service.store.outage().borrow(),
+                &self.service.store.load(),
+                self.sources.has_prober,
+            ));
         }
         checks.extend(decoding::check(self.service.store.stats(), self.sources.container_runtime.as_deref()));
         checks.extend(decoding::check_schema(self.service.store.stats()));

@@ -105,8 +105,8 @@ pub struct ServeArgs {
           action = ArgAction::Set,
           value_parser = clap::builder::PossibleValuesParser::new(["auto", "off"]).map(|mode| mode == "auto"))]
     pub(super) runtime_events: bool,
-    /// Whether to run the pods' readiness and startup probes while neither the API server nor the kubelet's Pods API
-    /// answers. With `off`, the server never connects to a pod, and readiness is frozen in such an outage
+    /// Whether to run a pod's readiness and startup probes while the kubelet's reports of it cannot arrive, as in an
+    /// outage of the API server. With `off`, the server never connects to a pod, and readiness is then frozen
     #[arg(long, env = "PODS_API_OUTAGE_PROBES", default_value = "auto", value_name = "MODE", help_heading = SOURCES,
           action = ArgAction::Set,
           value_parser = clap::builder::PossibleValuesParser::new(["auto", "off"]).map(|mode| mode == "auto"))]

@@ -5,7 +5,7 @@
 //!
 //! The store's thread owns this state.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::container::ContainerRef;
 use super::id::{ContainerId, PodUid};
 use super::live_status::{LiveStatus, foreign_status};
-use super::outage::{Outage, ProbeRun};
+use super::outage::{Outage, Probing};
 use super::record::Record;
 use super::reported::{Base, BaseOrigin, status_of};
 use super::status::{PodEvidence, decide};
@@ -45,16 +45,37 @@ pub(super) struct LivePods {
     /// The encoded pods that clients got before a restart. `None` once the server is ready: until then, no client gets
     /// the served ones.
     pub(super) saved: Option<HashMap<PodUid, Bytes>>,
-    /// The pods whose served status was derived from the one in `reported`, and from the current state of the runtime.
-    derived: HashSet<PodUid>,
+    /// What each served status was decided from, beside the pod and its report in `reported`.
+    decided: HashMap<PodUid, DecisionInputs>,
     /// The pods whose status is disputed, and when the wait for a newer report ends.
     disputes: BTreeMap<PodUid, Instant>,
     /// Pods that have left their sources and whose containers still run.
     leaving: BTreeMap<PodUid, SourcePod>,
     /// Pods that were terminating before a restart. The first list of the runtime shows whether they still run.
     pub(super) saved_terminating: Vec<SourcePod>,
-    node_addresses: Vec<IpAddr>,
+    pub(super) node_addresses: Arc<[IpAddr]>,
     pub(super) outage: Outage,
+}
+
+/// The inputs of a decision that this module keeps. [`decide`] gets them only from here, so a status stays valid while they are equal.
+#[derive(Debug, PartialEq)]
+struct DecisionInputs {
+    live: Option<SameAllocation>,
+    is_runtime_confirmed: bool,
+    is_dispute_over: bool,
+    expects_report: bool,
+    probing: Option<Box<Probing>>,
+    node_addresses: Arc<[IpAddr]>,
+}
+
+/// Each update of the runtime is a new allocation.
+#[derive(Debug)]
+struct SameAllocation(Arc<dyn LiveStatus>);
+
+impl PartialEq for SameAllocation {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
 }
 
 impl LivePods {
@@ -72,10 +93,7 @@ impl LivePods {
         let is_present = |live: &Arc<dyn LiveStatus>| live.is_running() || !live.containers().is_empty();
         let is_first =
             !self.is_confirmed && pods.any(|pod| self.statuses.get(&pod.uid).is_some_and(is_present));
-        if is_first {
-            self.is_confirmed = true;
-            self.derived.clear();
-        }
+        self.is_confirmed |= is_first;
         is_first
     }
 
@@ -83,9 +101,6 @@ impl LivePods {
     pub(super) fn update(&mut self, pods: Vec<(PodUid, Arc<dyn LiveStatus>)>) -> Vec<PodUid> {
         let uids: Vec<_> = pods.iter().map(|(uid, _)| uid.clone()).collect();
         self.statuses.extend(pods);
-        for uid in &uids {
-            self.derived.remove(uid);
-        }
         uids
     }
 
@@ -93,30 +108,8 @@ impl LivePods {
     pub(super) fn replace(&mut self, pods: Vec<(PodUid, Arc<dyn LiveStatus>)>, absent: Arc<dyn LiveStatus>) {
         self.statuses = pods.into_iter().collect();
         self.absent = Some(absent);
-        self.derived.clear();
         self.is_awaited = false;
         self.leaving.extend(self.saved_terminating.drain(..).map(|pod| (pod.uid.clone(), pod)));
-    }
-
-    pub(super) fn set_node_addresses(&mut self, addresses: Vec<IpAddr>) {
-        self.node_addresses = addresses;
-        self.derived.clear();
-    }
-
-    /// See [`Outage::advance`].
-    pub(super) fn advance_outage(&mut self, has_reports: bool, now: Instant) -> bool {
-        let affects_pods = self.outage.advance(has_reports, now);
-        if affects_pods {
-            self.derived.clear();
-        }
-        affects_pods
-    }
-
-    /// Counts a run of a probe. Returns its pod if that must be decided again.
-    pub(super) fn record_probe(&mut self, run: &ProbeRun) -> Option<PodUid> {
-        let uid = self.outage.record(run).then(|| run.0.pod.clone())?;
-        self.derived.remove(&uid);
-        Some(uid)
     }
 
     /// Replaces a copy of `pod` with this one, so that each pod is in memory once.
@@ -144,7 +137,6 @@ impl LivePods {
             self.leaving.remove(uid);
             return pod;
         }
-        self.derived.remove(uid);
         let may_run = self.status(uid).is_some_and(|live| {
             // On a busy node, the kubelet can report a new container before this server has read it.
             live.is_running()
@@ -153,6 +145,7 @@ impl LivePods {
         if !may_run {
             self.leaving.remove(uid);
             self.reported.remove(uid);
+            self.decided.remove(uid);
             if self.containers(uid).is_empty() {
                 self.statuses.remove(uid);
             }
@@ -198,36 +191,42 @@ impl LivePods {
         });
         let origin = base.as_ref().map_or(BaseOrigin::LastKnown, |base| base.origin);
         self.reported.extend(base.map(|base| (pod.uid.clone(), base)));
+        let (base, live) = (self.reported.get(&pod.uid), self.status(&pod.uid).cloned());
+        let state = live.as_ref().and_then(|live| live.runtime_state());
+        let runtime = state.and_then(|state| state.evidence());
+        let inputs = DecisionInputs {
+            probing: self.outage.probing(&pod, base, runtime.map(|(pod, _)| pod), now.instant).map(Box::new),
+            live: live.clone().map(SameAllocation),
+            is_runtime_confirmed: self.is_confirmed,
+            is_dispute_over: self.disputes.get(&pod.uid).is_some_and(|end| *end <= now.instant),
+            expects_report,
+            node_addresses: self.node_addresses.clone(),
+        };
         if has_same_base
-            && self.derived.contains(&pod.uid)
+            && state.is_some()
+            && self.decided.get(&pod.uid) == Some(&inputs)
             && let Some(status) = served.and_then(|served| status_if_relabelled(served, &pod.pod))
         {
             return pod.with_status(status);
         }
-        self.derived.remove(&pod.uid);
-        let base = self.reported.get(&pod.uid).map(|base| &base.status);
-        let live = self.status(&pod.uid);
-        let state = live.and_then(|live| live.runtime_state());
-        let probe_results = self.outage.results(&pod.uid);
         let evidence = PodEvidence {
             pod: &pod.pod,
-            base,
+            base: base.map(|base| &base.status),
             origin,
             shown: match &self.saved {
                 Some(saved) => saved.get(&pod.uid).map(|saved| &**saved),
                 None => served.map(Record::pod_bytes),
             },
             is_shown_saved: self.saved.is_some(),
-            runtime: state.and_then(|state| state.evidence()),
-            is_runtime_confirmed: self.is_confirmed,
-            is_dispute_over: self.disputes.get(&pod.uid).is_some_and(|end| *end <= now.instant),
-            expects_report,
-            is_outage_recent: self.outage.is_recent(),
-            probe_results: probe_results.as_deref(),
-            node_addresses: &self.node_addresses,
+            runtime,
+            is_runtime_confirmed: inputs.is_runtime_confirmed,
+            is_dispute_over: inputs.is_dispute_over,
+            expects_report: inputs.expects_report,
+            probing: inputs.probing.as_deref(),
+            node_addresses: &inputs.node_addresses,
             now,
         };
-        if let Some(status) = live.and_then(|live| foreign_status(&**live, &evidence)) {
+        if let Some(status) = live.as_ref().and_then(|live| foreign_status(&**live, &evidence)) {
             return pod.with_status(&status);
         }
         let decision = decide(&evidence);
@@ -237,15 +236,10 @@ impl LivePods {
         if decision.is_disputed {
             self.disputes.entry(pod.uid.clone()).or_insert(now.instant + MAX_REPORT_DELAY);
         } else {
-            if state.is_some() && base.is_some() {
-                self.derived.insert(pod.uid.clone());
-            }
             self.disputes.remove(&pod.uid);
         }
-        match decision.probes {
-            Some(plan) => self.outage.follow(&pod.uid, plan),
-            None => self.outage.remove(&pod.uid),
-        }
+        self.outage.follow(&pod.uid, decision.probes.zip(inputs.probing.as_deref()));
+        self.decided.insert(pod.uid.clone(), inputs);
         match decision.status {
             Some(status) => pod.with_status(&status),
             None => pod,

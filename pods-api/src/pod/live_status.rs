@@ -90,8 +90,7 @@ impl LiveStatus for RuntimeState {
             is_runtime_confirmed: true,
             is_dispute_over: false,
             expects_report: false,
-            is_outage_recent: false,
-            probe_results: None,
+            probing: None,
             node_addresses,
             now,
         });

@@ -257,6 +257,11 @@ impl SourcePods {
         self.has_cluster && is_down && !self.kubelet_reports_all_pods()
     }
 
+    /// Whether only the API server brings the kubelet's reports.
+    pub(super) fn relies_on_api_server(&self) -> bool {
+        self.api_server == SourceConnection::Connected && self.kubelet != SourceConnection::Connected
+    }
+
     /// Replaces copies of `pod` with this one, so that each pod is in memory once.
     pub(super) fn share(&mut self, uid: &PodUid, pod: &Bytes) {
         let is_copy = |bytes: &Bytes| bytes.as_ptr() != pod.as_ptr() && bytes == pod;

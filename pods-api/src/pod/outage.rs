@@ -1,7 +1,7 @@
-//! Keeps readiness current in an *outage*: a time in which neither the API server nor the kubelet's Pods API brings the
-//! kubelet's reports.
+//! Keeps the readiness of a pod current while the kubelet's report of it cannot arrive.
 //!
-//! [`stage`] says when an outage begins and ends. Meanwhile, each decision about a pod also plans its probes. The
+//! [`Outage::probing`] decides that for each pod. The main case is an *outage*, in which neither the API server nor the kubelet's Pods
+//! API answers; [`stage`] says when one begins and ends. Each decision about such a pod also plans its probes. The
 //! `readiness` thread gets them in an [`OutageReport`], runs them, and sends back each outcome. [`tally`] turns the
 //! outcomes into results, which are evidence for the next decision.
 //!
@@ -14,15 +14,41 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
 use super::id::PodUid;
-use super::status::{ContainerProbe, ProbePlan, ProbeResult};
+use super::reported::{Base, BaseOrigin, start_time};
+use super::status::{ContainerProbe, ProbePlan, ProbeResult, RuntimePod, is_marked};
+use super::update::SourcePod;
+use crate::wire::PodView;
 pub(crate) use stage::OutageStage;
 pub(crate) use tally::ProbeOutcome;
 use tally::ProbeTally;
+
+/// How long the kubelet may take to create the mirror of a static pod, and to report there.
+const MIRROR_TIME: Duration = Duration::from_secs(30);
+
+/// Why the kubelet's report of one pod cannot arrive, even if the API server answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MissingReport {
+    /// The pod has the node controller's mark: the kubelet is dead or cut off.
+    Marked,
+    /// It is a static pod whose mirror is missing or has no status.
+    NoMirror { has_sandbox: bool },
+}
+
+/// How a pod is probed.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Probing {
+    pub(crate) results: Vec<ProbeResult>,
+    /// Whether the report has the node controller's mark, and that does not count.
+    pub(crate) ignores_mark: bool,
+    cause: Option<MissingReport>,
+    /// Whether the probes end as soon as the kubelet's report agrees with them.
+    is_recovering: bool,
+}
 
 /// A probe to run, until a report no longer has this very allocation.
 #[derive(Debug)]
@@ -43,13 +69,19 @@ pub(crate) struct OutageReport {
     pub(crate) probed: usize,
     /// The containers that keep their last readiness, because this server has no result for them.
     pub(crate) frozen: usize,
+    pub(crate) unreported: Vec<(PodUid, MissingReport)>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Outage {
     stage: OutageStage,
-    /// All pods during an outage. Afterwards, those for which the kubelet's report does not agree yet.
+    /// Whether a thread runs the probes.
+    pub(super) has_prober: bool,
+    /// Whether the API server answers, and the kubelet's Pods API does not.
+    relies_on_api_server: bool,
     pods: BTreeMap<PodUid, ProbedPod>,
+    /// The static pods without a report. Each has the end of its [`MIRROR_TIME`], or `None` after that.
+    mirrorless: BTreeMap<PodUid, Option<Instant>>,
     /// Whether `report` is out of date.
     has_changes: bool,
     /// The `readiness` thread, `doctor` and the metrics read this.
@@ -60,6 +92,7 @@ pub(super) struct Outage {
 struct ProbedPod {
     probes: Vec<ProbeTally>,
     unsupported: usize,
+    cause: Option<MissingReport>,
 }
 
 impl Outage {
@@ -68,41 +101,59 @@ impl Outage {
         self.stage = OutageStage::Recovering(now);
     }
 
-    /// Moves to the next stage, if it is due. Returns whether all pods must be decided again.
-    pub(super) fn advance(&mut self, has_reports: bool, now: Instant) -> bool {
-        let next = self.stage.next(has_reports, now);
-        if std::mem::replace(&mut self.stage, next) == next {
-            return false;
-        }
-        self.has_changes = true;
-        if next == OutageStage::Healthy {
-            self.pods = BTreeMap::new();
-        }
-        matches!(next, OutageStage::Healthy | OutageStage::Active) || !self.pods.is_empty()
+    /// Follows the sources and the time. Returns whether all pods must be decided again.
+    pub(super) fn advance(&mut self, has_reports: bool, relies_on_api_server: bool, now: Instant) -> bool {
+        let before = (self.stage, self.relies_on_api_server);
+        (self.stage, self.relies_on_api_server) = (self.stage.next(has_reports, now), relies_on_api_server);
+        self.has_changes |= self.stage != before.0;
+        let ended_waits = self.mirrorless.values_mut().filter_map(|end| end.take_if(|end| *end <= now));
+        ended_waits.count() > 0 || before != (self.stage, relies_on_api_server)
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
-        self.stage.end()
+        self.mirrorless.values().flatten().copied().chain(self.stage.end()).min()
     }
 
-    /// Whether the node controller may have missed the kubelet only because the node was cut off.
-    pub(super) fn is_recent(&self) -> bool {
-        self.stage != OutageStage::Healthy
-    }
-
-    /// The results of a pod's probes. `None` if this server does not probe the pod.
-    pub(super) fn results(&self, uid: &PodUid) -> Option<Vec<ProbeResult>> {
-        match self.pods.get(uid) {
-            Some(pod) => Some(pod.probes.iter().filter_map(ProbeTally::result).collect()),
-            None => self.stage.probes_all_pods().then(Vec::new),
-        }
+    /// Decides whether a report of a pod can arrive. Returns `None` if so, and else what the probes have found.
+    pub(super) fn probing(
+        &mut self,
+        pod: &SourcePod,
+        base: Option<&Base>,
+        runtime: Option<&RuntimePod>,
+        now: Instant,
+    ) -> Option<Probing> {
+        let known = self.pods.get(&pod.uid);
+        let origin = base.map_or(BaseOrigin::LastKnown, |base| base.origin);
+        let report = base.map_or(&[][..], |base| &base.status.pod);
+        let has_mark = origin != BaseOrigin::Kubelet && is_marked(report);
+        // What held before a short interruption of the API server still holds.
+        let is_interrupted = known.is_some() && matches!(self.stage, OutageStage::Interrupted(_));
+        let applies = self.relies_on_api_server || is_interrupted;
+        let is_unreported = applies && (origin == BaseOrigin::LastKnown || start_time(report).is_empty());
+        let mirrorless = runtime.filter(|_| is_unreported && PodView::of_metadata(&pod.pod).is_static());
+        let cause = if let Some(runtime) = mirrorless {
+            let wait = self.mirrorless.entry(pod.uid.clone()).or_insert(Some(now + MIRROR_TIME));
+            wait.is_none().then_some(MissingReport::NoMirror { has_sandbox: !runtime.is_absent() })
+        } else {
+            self.mirrorless.remove(&pod.uid);
+            has_mark.then_some(MissingReport::Marked)
+        };
+        let follows_outage = self.stage != OutageStage::Healthy;
+        let is_recovering = cause.is_none() && !self.stage.probes_all_pods();
+        (!is_recovering || (follows_outage && known.is_some())).then(|| Probing {
+            results: known.iter().flat_map(|pod| &pod.probes).filter_map(ProbeTally::result).collect(),
+            ignores_mark: has_mark && (self.has_prober || follows_outage),
+            cause,
+            is_recovering,
+        })
     }
 
     /// Replaces the probes of a pod. Those that stay the same keep their results.
-    pub(super) fn follow(&mut self, uid: &PodUid, plan: ProbePlan) {
-        if plan.is_confirmed && !self.stage.probes_all_pods() {
-            return self.remove(uid);
-        }
+    pub(super) fn follow(&mut self, uid: &PodUid, planned: Option<(ProbePlan, &Probing)>) {
+        let Some((plan, probing)) = planned.filter(|(plan, it)| !(plan.is_confirmed && it.is_recovering))
+        else {
+            return self.has_changes |= self.pods.remove(uid).is_some();
+        };
         let pod = self.pods.entry(uid.clone()).or_default();
         let mut old = std::mem::take(&mut pod.probes);
         for (probe, is_shown_passed) in plan.probes {
@@ -113,12 +164,13 @@ impl Outage {
             tally.is_shown_passed = is_shown_passed;
             pod.probes.push(tally);
         }
-        pod.unsupported = plan.unsupported;
+        (pod.unsupported, pod.cause) = (plan.unsupported, probing.cause);
         self.has_changes = true;
     }
 
     pub(super) fn remove(&mut self, uid: &PodUid) {
-        self.has_changes |= self.pods.remove(uid).is_some();
+        self.mirrorless.remove(uid);
+        self.follow(uid, None);
     }
 
     /// Counts a run, unless its probe has been stopped. Returns whether the pod must be decided again.
@@ -136,6 +188,7 @@ impl Outage {
         let targets: Vec<_> = probes.clone().map(|tally| tally.target.clone()).collect();
         let probed = probes.filter_map(ProbeTally::result).count();
         let frozen = targets.len() - probed + self.pods.values().map(|pod| pod.unsupported).sum::<usize>();
-        self.report.send_replace(OutageReport { stage: self.stage, targets, probed, frozen });
+        let unreported = self.pods.iter().filter_map(|(uid, pod)| Some((uid.clone(), pod.cause?))).collect();
+        self.report.send_replace(OutageReport { stage: self.stage, targets, probed, frozen, unreported });
     }
 }

@@ -86,7 +86,19 @@ impl PodStore {
         meter: ByteMeter,
         sink: impl EventSink,
     ) -> io::Result<(Self, StoreThread)> {
-        let (store, writer, queue) = Self::without_thread(config, snapshot, meter, sink);
+        Self::spawn_with(config, snapshot, meter, sink, false)
+    }
+
+    /// The same for a server that can have a thread for probes.
+    pub(crate) fn spawn_with(
+        config: &StoreConfig,
+        snapshot: Arc<ArcCell<Snapshot>>,
+        meter: ByteMeter,
+        sink: impl EventSink,
+        has_prober: bool,
+    ) -> io::Result<(Self, StoreThread)> {
+        let (store, mut writer, queue) = Self::without_thread(config, snapshot, meter, sink);
+        has_prober.then(|| writer.expect_probes());
         let (stop, stopped) = channel::bounded(0);
         let thread = spawn_thread("store", move || run(writer, &queue, &stopped))?;
         Ok((store, StoreThread { stop, thread }))

@@ -173,10 +173,15 @@ impl<S: EventSink> StoreWriter<S> {
     pub(crate) fn apply_probes(&mut self, runs: impl IntoIterator<Item = ProbeRun>, now: Now) {
         for run in runs {
             self.stats.count_probe(run.1);
-            let changed = self.live.record_probe(&run);
+            let changed = self.live.outage.record(&run).then(|| run.0.pod.clone());
             self.update_table(self.sources.affected(changed), now);
         }
         self.apply([], now);
+    }
+
+    /// Says that a thread runs the probes. Only then can they replace the node controller's mark.
+    pub(crate) fn expect_probes(&mut self) {
+        self.live.outage.has_prober = true;
     }
 
     /// The probes to run, and what they achieve.
@@ -185,7 +190,11 @@ impl<S: EventSink> StoreWriter<S> {
     }
 
     fn advance_outage(&mut self, now: Now) {
-        if self.live.advance_outage(!self.sources.lacks_reports(), now.instant) {
+        if self.live.outage.advance(
+            !self.sources.lacks_reports(),
+            self.sources.relies_on_api_server(),
+            now.instant,
+        ) {
             self.update_table(self.all_pods(), now);
         }
     }

@@ -40,7 +40,7 @@ pub(crate) fn watch(scrape: &mut Scrape<'_>, hub: &Hub) -> fmt::Result {
     )
 }
 
-/// The probes that this server runs in an outage.
+/// The probes that this server runs.
 pub(crate) fn outage(scrape: &mut Scrape<'_>, store: &PodStore) -> fmt::Result {
     let (probed, frozen) = {
         let report = store.outage().borrow();
@@ -48,12 +48,12 @@ pub(crate) fn outage(scrape: &mut Scrape<'_>, store: &PodStore) -> fmt::Result {
     };
     scrape.gauge(
         "pods_api_readiness_probed_containers",
-        "Containers whose readiness follows the probes of pods-api, in an outage",
+        "Containers whose readiness follows the probes of pods-api",
         probed,
     )?;
     scrape.gauge(
         "pods_api_readiness_frozen_containers",
-        "Containers that keep their last readiness, in an outage",
+        "Containers that keep their last readiness, because the kubelet's reports do not arrive",
         frozen,
     )?;
     scrape.counters(

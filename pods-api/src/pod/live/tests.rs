@@ -284,12 +284,12 @@ fn containers_are_found_by_the_status_and_by_the_runtime() {
 fn status_is_derived_again_after_every_change_except_that_of_labels() {
     let mut fixture = Fixture::new();
     let decisions = Arc::new(AtomicUsize::new(0));
-    let live = link(decisions.clone()).wrap(Some(view().ready("s").build()));
+    let live = || link(decisions.clone()).wrap(Some(view().ready("s").build()));
     let mut decisions_after = |update| {
         fixture.apply(update);
         decisions.load(Ordering::Relaxed)
     };
-    let runtime = || vec![(PodUid::from("a"), live.clone())];
+    let runtime = || vec![(PodUid::from("a"), live())];
     let source = |pod: &PodSketch| Update::Set { source: SourceId::ApiServer, pods: vec![pod.source_pod()] };
     decisions_after(Update::Live { pods: runtime() });
     let pod = PodSketch::new("a");
@@ -302,6 +302,6 @@ fn status_is_derived_again_after_every_change_except_that_of_labels() {
     assert_eq!(decisions_after(source(&pod)), 3);
     assert_eq!(decisions_after(source(&pod.ip("10.0.0.1"))), 4);
     assert_eq!(decisions_after(Update::Live { pods: runtime() }), 5);
-    assert_eq!(decisions_after(Update::NodeAddresses(Vec::new())), 6);
-    assert_eq!(decisions_after(Update::LiveSet { pods: runtime(), absent: live.clone() }), 7);
+    assert_eq!(decisions_after(Update::NodeAddresses(vec![[10, 0, 0, 2].into()])), 6);
+    assert_eq!(decisions_after(Update::LiveSet { pods: runtime(), absent: live() }), 7);
 }

@@ -12,7 +12,7 @@ const MAX_RECOVERY: Duration = Duration::from_secs(120);
 /// The stages in their usual order. Some have the time at which they began.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum OutageStage {
-    /// The kubelet's reports arrive, and this server sends nothing to pods.
+    /// A source brings the kubelet's reports.
     #[default]
     Healthy,
     /// No reports arrive, but the interruption can still be a short one.
@@ -32,7 +32,6 @@ impl OutageStage {
             (Self::Healthy | Self::Recovering(_), false) => Self::Interrupted(now),
             (Self::Interrupted(_), false) if is_over => Self::Active,
             (Self::CatchingUp(_), false) => Self::Active,
-            // Noticing a partition takes so long that the node controller can have acted before a short interruption.
             (Self::Interrupted(_), true) => Self::Recovering(now),
             (Self::Active, true) => Self::CatchingUp(now),
             (Self::CatchingUp(since), true) if is_over => Self::Recovering(since),

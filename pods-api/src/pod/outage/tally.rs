@@ -12,9 +12,10 @@ use crate::pod::status::ProbeResult;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ProbeOutcome {
     Success,
-    /// The container's own answer: a refused connection, an HTTP error other than 401 and 403, or `NOT_SERVING`.
+    /// The container's own answer: a refused connection, or after an accepted one, silence, a close or an error.
     Failure,
-    /// Any other failure, such as a timeout. Something between this server and the container can have caused it.
+    /// A connection that is not accepted in time, 401, 403, or an answer that cannot be parsed. Something between this server
+    /// and the container can have caused it.
     Inconclusive,
     /// A local error, a run that this server has delayed, or a response that the kubelet would discard. It never counts.
     Discarded,

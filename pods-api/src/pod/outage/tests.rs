@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::ProbeOutcome::{Discarded, Failure, Inconclusive, Success};
 use super::*;
-use crate::pod::SourceId::{ApiServer, Upstream};
+use crate::pod::SourceId::{self, ApiServer, Upstream};
 use crate::pod::status::testing::{RuntimeView, StatusBuilder, condition, status, view};
 use crate::pod::{ArcCell, ByteMeter, Now, Snapshot, SourcePod, StoreConfig, StoreWriter, Update};
 use crate::wire::{encode_pod, parse_json};
@@ -40,11 +40,16 @@ fn report(ready: &str) -> StatusBuilder {
 }
 
 impl OutageNode {
-    fn new(mut container: Value) -> Self {
+    fn new(container: Value) -> Self {
+        Self::with_prober(container, true)
+    }
+
+    fn with_prober(mut container: Value, has_prober: bool) -> Self {
         (container["name"], container["ports"]) = ("a".into(), json!([{"name": "web", "containerPort": 81}]));
         let published = Arc::<ArcCell<Snapshot>>::default();
         let config = StoreConfig { required: vec![ApiServer], ..StoreConfig::default() };
-        let store = StoreWriter::new(published.clone(), ByteMeter::default(), &config, ());
+        let mut store = StoreWriter::new(published.clone(), ByteMeter::default(), &config, ());
+        has_prober.then(|| store.expect_probes());
         let pod = json!({"metadata": {"uid": "p"}, "spec": {"containers": [container]}});
         let mut node = Self { store, published, pod, now: Now::read() };
         node.connect(report("True"));
@@ -113,7 +118,8 @@ fn probe_goes_only_to_the_pods_own_address() {
         (json!({"grpc": {"port": 82}}), true, "10.0.0.1:82"),
         (get("127.0.0.1"), false, ""),
         (get("10.0.0.2"), true, ""),
-        (get("localhost"), true, ""),
+        (get("localhost"), true, "127.0.0.1:81"),
+        (get("localhost"), false, ""),
         (json!({"tcpSocket": {"host": "10.0.0.2", "port": 80}}), false, ""),
         (json!({"tcpSocket": {"port": "unknown"}}), false, ""),
         (json!({"httpGet": {"port": 80, "protocol": "HTTP3"}}), false, ""),
@@ -220,13 +226,49 @@ fn replayed_reports_cause_no_flap() {
 }
 
 #[test]
-fn node_controllers_mark_is_ignored_only_for_two_minutes_after_an_interruption() {
-    let mut node = OutageNode::new(json!({}));
+fn marked_pod_is_probed_for_as_long_as_it_has_the_mark() {
+    let mut node = OutageNode::new(json!({"readinessProbe": tcp(80)}));
     node.connect(report("False"));
-    node.disconnect_for(5);
-    assert!(!node.is_ready(), "the kubelet has stopped before the outage");
-    node.connect(report("True"));
+    node.wait(3_600);
+    assert!(node.is_ready() && !node.probe(&[Failure; 3]) && node.probe(&[Success]));
+    assert_eq!(node.store.outage_reports().borrow().unreported, [("p".into(), MissingReport::Marked)]);
+    node.disconnect_for(1);
+    assert!(!node.probe(&[Failure; 3]), "a short interruption changes nothing");
+    node.connect(report("False"));
     node.wait(120);
+    node.connect(report("True"));
+    assert!(node.is_ready() && node.target().is_none());
+
+    let mut without_probes = OutageNode::new(json!({}));
+    without_probes.connect(report("False"));
+    assert!(without_probes.is_ready());
+}
+
+#[test]
+fn static_pod_is_probed_after_thirty_seconds_without_a_mirror() {
+    let mut node = OutageNode::new(json!({"readinessProbe": tcp(80)}));
+    node.pod["metadata"]["annotations"] = json!({"kubernetes.io/config.source": "file"});
+    let [manifest, mirrors] =
+        [(SourceId::Manifest, node.encoded(status("Pending"))), (ApiServer, Vec::new())];
+    node.store.apply([manifest, mirrors].map(|(source, pods)| Update::Set { source, pods }), node.now);
+    let cause = |node: &OutageNode| node.store.outage_reports().borrow().unreported.first().map(|it| it.1);
+    node.wait(29);
+    assert_eq!((node.address(), cause(&node)), (String::new(), None));
+    node.wait(1);
+    assert!(node.probe(&[Success]) && !node.probe(&[Failure; 3]));
+    assert_eq!(cause(&node), Some(MissingReport::NoMirror { has_sandbox: true }));
+    node.run(view());
+    assert_eq!(cause(&node), Some(MissingReport::NoMirror { has_sandbox: false }));
+    node.store.apply([Update::Connected(Upstream)], node.now);
+    assert_eq!(cause(&node), None);
+}
+
+#[test]
+fn without_a_prober_the_mark_is_ignored_only_for_two_minutes_after_an_interruption() {
+    let mut node = OutageNode::with_prober(json!({}), false);
+    node.connect(report("False"));
+    assert!(!node.is_ready());
+    node.connect(report("True"));
     node.disconnect_for(1);
     let revision = node.published.load().revision();
     node.connect(report("False"));

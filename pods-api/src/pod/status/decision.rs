@@ -10,9 +10,9 @@ use super::divergence::{ComparedField, divergence};
 use super::forgotten::begins_again;
 use super::view::RuntimePod;
 use super::{
-    ProbePlan, ProbeResult, StatusInputs, agreement, convert, derive, entry, needs_list, node_controller,
-    probe_plan, reboot, v1,
+    ProbePlan, StatusInputs, agreement, derive, entry, needs_list, node_controller, probe_plan, reboot, v1,
 };
+use crate::pod::outage::Probing;
 use crate::pod::{BaseOrigin, Now, ReportedStatus, status_of};
 use crate::wire::{PodView, with_future_fields};
 
@@ -47,10 +47,8 @@ pub(crate) struct PodEvidence<'a> {
     pub is_dispute_over: bool,
     /// Whether the kubelet will report the pod, even if there is no `base` yet.
     pub expects_report: bool,
-    /// Whether an outage lasts, or has ended so recently that the kubelet may not have reported since.
-    pub is_outage_recent: bool,
-    /// The results of this server's own probes. `None` unless it probes the pod.
-    pub probe_results: Option<&'a [ProbeResult]>,
+    /// `None` unless this server probes the pod.
+    pub probing: Option<&'a Probing>,
     /// The node's own addresses. Empty until a source reports them.
     pub node_addresses: &'a [IpAddr],
     pub now: Now,
@@ -85,7 +83,8 @@ fn as_reported(evidence: &PodEvidence<'_>) -> StatusDecision {
 }
 
 fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError> {
-    let PodEvidence { runtime, origin, node_addresses, probe_results, now, .. } = *evidence;
+    let PodEvidence { runtime, origin, node_addresses, probing, now, .. } = *evidence;
+    let probe_results = probing.map(|probing| &*probing.results);
     let report = evidence.base.map(|base| &*base.pod).or(runtime.is_none().then_some(evidence.pod));
     let report = report.and_then(status_of);
     let shown = evidence.shown.filter(|_| runtime.is_some() || report.is_some()).and_then(status_of);
@@ -96,24 +95,13 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
     let previous = shown.and_then(|shown| v1::PodStatus::decode(shown).ok());
     let previous = previous.filter(|previous| !is_of_removed_manifest(evidence, base.as_ref(), previous));
     let (reported, previous) = (base.as_ref(), previous.as_ref());
-    let marked =
-        reported.filter(|reported| evidence.is_outage_recent && node_controller::is_marked(reported));
     // Decoding the spec costs the most, and the rules need it only to compose a status.
     let needs_spec = runtime.is_some()
-        || marked.is_some()
         || probe_results.is_some()
         || reported.zip(previous).is_some_and(|(base, previous)| is_behind(base, previous));
     let pod = v1::Pod::decode(if needs_spec { evidence.pod } else { &[] })?;
-    let unmarked = marked.zip(previous).and_then(|(marked, previous)| {
-        let is_probed = probe_results.is_some_and(|results| !results.is_empty());
-        node_controller::without_mark(
-            &pod,
-            marked,
-            previous,
-            is_probed,
-            convert::time_from_seconds(now.unix_seconds),
-        )
-    });
+    let mut unmarked = reported.filter(|_| probing.is_some_and(|probing| probing.ignores_mark)).cloned();
+    unmarked.iter_mut().for_each(|marked| node_controller::remove_mark(&pod, marked, previous));
     let base = unmarked.as_ref().or(reported);
 
     let unread =
@@ -129,6 +117,7 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
             .map(|at| now.unix_seconds - now.instant.duration_since(at).as_secs().cast_signed()),
         expects_report: evidence.expects_report,
         probe_results,
+        is_marked: unmarked.is_some(),
         ..unread
     });
     let inputs = read.filter(|read| is_kubelets_runtime(evidence, read)).unwrap_or(unread);

@@ -60,6 +60,7 @@ use pods_api_proto::k8s::io::apimachinery::pkg::api::resource::Quantity as ApiQu
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 
 pub(crate) use decision::{PodEvidence, RuntimeFacts, StatusDecision, decide};
+pub(crate) use node_controller::is_marked;
 pub(crate) use phase::awaits_start;
 pub(crate) use probe_plan::{ContainerProbe, ProbeAction, ProbeKind, ProbePlan};
 pub(crate) use probes::ProbeResult;
@@ -99,6 +100,8 @@ pub(crate) struct StatusInputs<'a> {
     pub expects_report: bool,
     /// The results of this server's own probes. `None` unless it probes the pod.
     pub probe_results: Option<&'a [ProbeResult]>,
+    /// Whether `base` had the node controller's mark, and so is older than this server's probes.
+    pub is_marked: bool,
     /// When the node has booted, in seconds since the epoch. `None` without a runtime.
     pub booted_at: Option<i64>,
     /// The time, in seconds since the epoch.
@@ -122,6 +125,7 @@ impl<'a> StatusInputs<'a> {
             node_addresses: &[],
             expects_report: false,
             probe_results: None,
+            is_marked: false,
             booted_at: None,
             now: now.unix_seconds,
         }

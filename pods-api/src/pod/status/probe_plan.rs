@@ -1,4 +1,4 @@
-//! Decides which probes this server runs for a pod in an outage, and where it may send them.
+//! Decides which probes this server runs for a pod, and where it may send them.
 //!
 //! A container has one probe at a time: its startup probe until that has succeeded, and then its readiness probe. A
 //! probe goes only to a container that the runtime shows as running, at an address of its sandbox or of the node.
@@ -10,7 +10,7 @@ use pods_api_proto::k8s::io::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::facts::PodFacts;
 use super::view::{Container, RunState, SandboxNetwork};
-use super::{StatusInputs, entry, node_controller, v1};
+use super::{StatusInputs, entry, v1};
 use crate::pod::{BaseOrigin, ContainerId};
 
 /// The probes of one pod.
@@ -31,6 +31,8 @@ pub(crate) struct ContainerProbe {
     pub(crate) kind: ProbeKind,
     pub(crate) action: ProbeAction,
     pub(crate) address: SocketAddr,
+    /// Whether the spec names `localhost`, which is also `::1`.
+    pub(crate) is_localhost: bool,
     /// The node IP, if the pod has `hostNetwork`. It can come from a saved status, so the prober checks that the node
     /// still has it.
     pub(crate) node_ip: Option<IpAddr>,
@@ -63,9 +65,7 @@ pub(super) fn plan(
     status: &v1::PodStatus,
 ) -> ProbePlan {
     let facts = PodFacts::new(inputs.pod);
-    let is_current =
-        inputs.origin != BaseOrigin::LastKnown && !report.is_some_and(node_controller::is_marked);
-    let mut plan = ProbePlan { is_confirmed: is_current, ..ProbePlan::default() };
+    let mut plan = ProbePlan { is_confirmed: inputs.origin != BaseOrigin::LastKnown, ..ProbePlan::default() };
     // Of the init containers, only sidecars can have probes and hooks.
     for spec in facts.spec.init_containers.iter().chain(&facts.spec.containers) {
         let Some(served) = entry::find(Some(status), spec.name()) else { continue };
@@ -144,6 +144,8 @@ impl<'a> RunningContainer<'a> {
         };
         let pod_ip = *self.ips.first()?;
         let is_own = |ip: &IpAddr| self.ips.contains(ip) || (self.is_host_network && ip.is_loopback());
+        let is_localhost = host.eq_ignore_ascii_case("localhost");
+        let host = if is_localhost { "127.0.0.1" } else { host };
         let ip = if host.is_empty() { pod_ip } else { host.parse().ok().filter(is_own)? };
         let positive_or = |value: i32, default| if value > 0 { value.unsigned_abs() } else { default };
         let seconds = |value, default| Duration::from_secs(positive_or(value, default).into());
@@ -152,6 +154,7 @@ impl<'a> RunningContainer<'a> {
             kind,
             action,
             address: SocketAddr::new(ip, port.try_into().ok().filter(|port| *port > 0)?),
+            is_localhost,
             node_ip: self.is_host_network.then_some(if ip.is_loopback() { pod_ip } else { ip }),
             started_at: self.container.started_at?.to_system(),
             initial_delay: seconds(probe.initial_delay_seconds(), 0),

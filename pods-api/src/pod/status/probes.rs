@@ -10,7 +10,7 @@ use super::{Context, ProbeKind, v1};
 use crate::pod::ContainerId;
 
 /// The result of a probe that this server runs.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ProbeResult {
     pub(crate) container: ContainerId,
     pub(crate) kind: ProbeKind,
@@ -53,6 +53,8 @@ pub(super) fn started_and_ready(
     let reported = match entry::find(context.inputs.base, container.name) {
         // After its outage, the API server can have a status from before this container. Keep the last results.
         Some(old) if !entry::is_about(old, newest) => previous,
+        // A static pod without a mirror has only what the probes have found, also before a restart.
+        None if context.inputs.expects_report => previous,
         reported => reported.filter(is_same_container),
     };
     // A started container stays started until it exits.
@@ -76,13 +78,17 @@ pub(super) fn apply_own_result(
         results.iter().find(|result| result.container.as_str() == entry::bare_id(status.container_id()));
     let has_passed = |kind| own.filter(|own| own.kind == kind).map(|own| own.has_passed);
     // A startup probe ends with its first success. From then on, only the served status has that result.
-    let was_started = entry::find(context.inputs.previous, container.name)
-        .is_some_and(|shown| shown.started() && shown.container_id == status.container_id);
+    let shown = entry::find(context.inputs.previous, container.name)
+        .filter(|shown| shown.container_id == status.container_id);
+    let was_started = shown.is_some_and(|shown| shown.started());
     if !status.started() && (was_started || has_passed(ProbeKind::Startup) == Some(true)) {
         status.started = Some(true);
         status.ready = Some(container.role != Role::Init && !container.has_readiness_probe);
     }
-    if let Some(is_ready) = has_passed(ProbeKind::Readiness) {
+    // After a restart of this server, a marked report must not undo what the probes have found.
+    let earlier =
+        shown.filter(|it| context.inputs.is_marked && container.has_readiness_probe && it.started());
+    if let Some(is_ready) = has_passed(ProbeKind::Readiness).or(earlier.map(|shown| shown.ready())) {
         (status.started, status.ready) = (Some(true), Some(is_ready));
     }
 }

@@ -81,6 +81,7 @@ impl Scene {
             node_addresses: &self.node_addresses,
             expects_report: false,
             probe_results: None,
+            is_marked: false,
             booted_at: None,
             now: NOW,
         }

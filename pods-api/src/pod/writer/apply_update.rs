@@ -88,7 +88,7 @@ impl<S: EventSink> StoreWriter<S> {
                 self.all_pods()
             }
             Update::NodeAddresses(addresses) => {
-                self.live.set_node_addresses(addresses);
+                self.live.node_addresses = addresses.into();
                 self.sources.affected(self.sources.uids())
             }
         }

@@ -1,22 +1,25 @@
 //! One connection to a pod, with one request. It spawns no task, so dropping its future closes it.
 
+use std::error::Error as _;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv6Addr, UdpSocket};
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use http::header::{CONNECTION, HOST};
+use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, Request, StatusCode, Version};
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::{self, client::Resumption};
+use tokio_util::either::Either;
 use tower::BoxError;
 
+use super::url::ProbeUrl;
 use crate::apiserver::credentials::unverified_tls;
-use crate::pod::outage::ProbeOutcome;
+use crate::pod::outage::ProbeOutcome::{self, Discarded, Failure, Inconclusive};
 
 /// The most bytes that one connection reads, with those of TLS and of all headers.
 const MAX_BYTES: u32 = 96 << 10;
@@ -36,6 +39,8 @@ static TLS: LazyLock<Option<TlsConnector>> = LazyLock::new(|| {
 /// What has arrived of a response so far.
 #[derive(Debug, Default)]
 pub(super) struct ProbeResponse {
+    /// Whether the connection was accepted.
+    pub(super) is_accepted: bool,
     pub(super) status: Option<StatusCode>,
     /// Includes the trailers of HTTP/2.
     pub(super) headers: HeaderMap,
@@ -48,52 +53,62 @@ pub(super) fn is_local(ip: IpAddr) -> bool {
     UdpSocket::bind((ip, 0)).and_then(|socket| socket.connect(socket.local_addr()?)).is_ok()
 }
 
-pub(super) async fn connect(address: SocketAddr) -> Result<TcpStream, ProbeOutcome> {
+pub(super) async fn connect(url: &ProbeUrl) -> Result<TcpStream, ProbeOutcome> {
     let outcome = |error: io::Error| match error.kind() {
-        ErrorKind::ConnectionRefused => ProbeOutcome::Failure,
-        ErrorKind::ConnectionReset | ErrorKind::HostUnreachable | ErrorKind::TimedOut => {
-            ProbeOutcome::Inconclusive
-        }
-        _ => ProbeOutcome::Discarded,
+        ErrorKind::ConnectionRefused => Failure,
+        ErrorKind::ConnectionReset | ErrorKind::HostUnreachable | ErrorKind::TimedOut => Inconclusive,
+        _ => Discarded,
     };
-    let stream = TcpStream::connect(address).await.map_err(outcome)?;
+    let ipv6 = (url.name == "localhost").then(|| (Ipv6Addr::LOCALHOST, url.address.port()).into());
+    let addresses: Vec<_> = ipv6.into_iter().chain([url.address]).collect();
+    let stream = TcpStream::connect(&*addresses).await.map_err(outcome)?;
     stream.set_nodelay(true).map_err(outcome)?;
     Ok(stream)
 }
 
-/// Sends a request to `address`, whatever the host of its URI is.
+/// Sends a request to the address of `url`, whatever the host of its URI is.
 pub(super) async fn exchange(
-    address: SocketAddr,
+    url: &ProbeUrl,
     request: Request<Bytes>,
     response: &mut ProbeResponse,
 ) -> Result<(), ProbeOutcome> {
-    let mut stream = connect(address).await?;
+    let mut stream = connect(url).await?;
+    response.is_accepted = true;
     let (reader, writer) = stream.split();
-    let mut stream = tokio::io::join(reader.take(MAX_BYTES.into()), writer);
-    let mut is_http2 = request.version() == Version::HTTP_2;
-    let mut encrypted;
-    let stream: &mut dyn PodStream = if request.uri().scheme_str() == Some("https") {
-        let handshake = TLS.as_ref().ok_or(ProbeOutcome::Discarded)?.connect(address.ip().into(), stream);
-        encrypted = handshake.await.map_err(|_| ProbeOutcome::Inconclusive)?;
-        is_http2 |= encrypted.get_ref().1.alpn_protocol() == Some(b"h2");
-        &mut encrypted
-    } else {
-        &mut stream
+    let mut limited = reader.take(MAX_BYTES.into());
+    let Err(error) = converse(url, tokio::io::join(&mut limited, writer), request, response).await else {
+        return Ok(());
     };
-    let result = if is_http2 {
-        http2(stream, request, response).await
-    } else {
-        http1(stream, request, response).await
-    };
-    result.map_err(|_| ProbeOutcome::Inconclusive)
+    // The kubelet has higher limits, more ciphers and a more tolerant parser. A server without any TLS fails its probe, too.
+    let of_handshake = error.downcast_ref::<io::Error>().and_then(|error| error.get_ref()?.downcast_ref());
+    Err(match of_handshake {
+        None if error.downcast_ref().is_some_and(hyper::Error::is_parse) || limited.limit() == 0 => {
+            Inconclusive
+        }
+        None | Some(rustls::Error::InvalidMessage(_)) => Failure,
+        Some(_) => Discarded,
+    })
 }
 
-trait PodStream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> PodStream for T {}
+async fn converse(
+    url: &ProbeUrl,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Bytes>,
+    response: &mut ProbeResponse,
+) -> Result<(), BoxError> {
+    let mut is_http2 = request.version() == Version::HTTP_2;
+    let stream = if request.uri().scheme_str() == Some("https") {
+        let encrypted = TLS.as_ref().ok_or("no TLS")?.connect(url.name.clone().try_into()?, stream).await?;
+        is_http2 |= encrypted.get_ref().1.alpn_protocol() == Some(b"h2");
+        Either::Left(encrypted)
+    } else {
+        Either::Right(stream)
+    };
+    if is_http2 { http2(stream, request, response).await } else { http1(stream, request, response).await }
+}
 
 async fn http1(
-    stream: &mut dyn PodStream,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
     mut request: Request<Bytes>,
     response: &mut ProbeResponse,
 ) -> Result<(), BoxError> {
@@ -104,18 +119,24 @@ async fn http1(
     let mut client = hyper::client::conn::http1::Builder::new();
     client.title_case_headers(true).max_headers(MAX_HEADERS);
     // Go accepts both.
-    client
-        .allow_obsolete_multiline_headers_in_responses(true)
-        .allow_spaces_after_header_name_in_responses(true);
+    client.allow_obsolete_multiline_headers_in_responses(true);
+    client.allow_spaces_after_header_name_in_responses(true);
     let (mut sender, connection) = client.handshake(TokioIo::new(stream)).await?;
     let answer = sender.send_request(request.map(Full::new));
     drive(connection, async {
         let (head, mut body) = answer.await?.into_parts();
+        let has_length =
+            head.headers.contains_key(CONTENT_LENGTH) || head.headers.contains_key(TRANSFER_ENCODING);
         (response.status, response.headers) = (Some(head.status), head.headers);
+        let kind = |error: &hyper::Error| error.source()?.downcast_ref().map(io::Error::kind);
         while response.body.len() < MAX_BODY_BYTES
             && let Some(frame) = body.frame().await
         {
-            response.body.extend_from_slice(&frame?.into_data().unwrap_or_default());
+            match frame {
+                // Go does not miss the `close_notify` of TLS.
+                Err(error) if !has_length && kind(&error) == Some(ErrorKind::UnexpectedEof) => break,
+                frame => response.body.extend_from_slice(&frame?.into_data().unwrap_or_default()),
+            }
         }
         Ok(())
     })
@@ -123,7 +144,7 @@ async fn http1(
 }
 
 async fn http2(
-    stream: &mut dyn PodStream,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<Bytes>,
     response: &mut ProbeResponse,
 ) -> Result<(), BoxError> {
@@ -155,8 +176,7 @@ async fn http2(
 async fn drive<T>(connection: impl Future, read: impl Future<Output = T>) -> T {
     let mut read = std::pin::pin!(read);
     tokio::select! {
-        result = &mut read => return result,
-        () = async { drop(connection.await) } => {}
+        result = &mut read => result,
+        () = async { drop(connection.await) } => read.await,
     }
-    read.await
 }

@@ -1,13 +1,13 @@
-//! The `readiness` thread: runs the probes that the store asks for in an outage, and sends it each outcome.
+//! The `readiness` thread: runs the probes that the store asks for, and sends it each outcome.
 //!
 //! [`pod::outage`](crate::pod::outage) decides what to probe, and what an outcome means. A pod is untrusted: each probe
 //! is a task of its own, with limits on its time and bytes, and nothing of a response is logged.
 
 mod connection;
 mod protocols;
-mod redirect;
 #[cfg(test)]
 mod tests;
+mod url;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,8 +25,10 @@ use crate::pod::status::ContainerProbe;
 const MAX_POD_CONNECTIONS: usize = 4;
 /// The first runs are spread over this time, because all probes of the node begin together.
 const FIRST_RUN_SPREAD: Duration = Duration::from_secs(1);
-/// A timeout elapses in this many sleeps. If the thread stalls, the pod so gets most of that time back.
-const TIMEOUT_STEPS: u32 = 10;
+/// A timeout elapses in sleeps of this length. If the thread stalls, the pod so gets that time back.
+const TIMEOUT_STEP: Duration = Duration::from_millis(100);
+/// A step that takes longer shows that the thread has stalled.
+const MAX_STEP: Duration = Duration::from_millis(300);
 
 /// Runs the probes of the newest report, until the store stops.
 pub(crate) async fn run(
@@ -41,7 +43,7 @@ pub(crate) async fn run(
         let targets = reports.borrow_and_update().targets.clone();
         match (running.len(), targets.len()) {
             (0, containers @ 1..) => {
-                tracing::info!(containers, "probing pods until the kubelet's reports arrive again");
+                tracing::info!(containers, "probing pods whose reports of the kubelet do not arrive");
             }
             (1.., 0) => tracing::info!("stopped probing pods"),
             _ => {}
@@ -84,14 +86,16 @@ async fn repeat(target: Arc<ProbeTarget>, connections: Arc<Semaphore>, sink: imp
     }
 }
 
+/// Discards a failure if this server has not run for a while, because the pod may have given up on it.
 async fn run_once(probe: &ContainerProbe) -> ProbeOutcome {
-    let start = Instant::now();
+    let (mut last_step, mut has_stalled) = (Instant::now(), false);
     let timeout = async {
-        for _ in 0..TIMEOUT_STEPS {
-            sleep(probe.timeout / TIMEOUT_STEPS).await;
+        for _ in 0..probe.timeout.as_millis().div_ceil(TIMEOUT_STEP.as_millis()) {
+            sleep(TIMEOUT_STEP).await;
+            has_stalled |= std::mem::replace(&mut last_step, Instant::now()).elapsed() > MAX_STEP;
         }
     };
     let outcome = protocols::send(probe, timeout).await;
-    let has_stalled = start.elapsed() > probe.timeout + probe.timeout / 4;
-    if outcome == ProbeOutcome::Inconclusive && has_stalled { ProbeOutcome::Discarded } else { outcome }
+    has_stalled |= last_step.elapsed() > MAX_STEP;
+    if outcome != ProbeOutcome::Success && has_stalled { ProbeOutcome::Discarded } else { outcome }
 }

@@ -9,7 +9,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::connection::{ProbeResponse, connect, exchange, is_local};
-use super::redirect::ProbeUrl;
+use super::url::ProbeUrl;
 use crate::pod::outage::ProbeOutcome::{self, Discarded, Failure, Inconclusive, Success};
 use crate::pod::status::{ContainerProbe, ProbeAction};
 
@@ -17,6 +17,7 @@ use crate::pod::status::{ContainerProbe, ProbeAction};
 const AGENT: &str = "kube-probe/1.37 (pods-api)";
 /// The kubelet fails a probe that has been redirected this many times.
 const MAX_REDIRECTS: usize = 10;
+const CHECK: &str = "/grpc.health.v1.Health/Check";
 /// The flag and the length before a gRPC message.
 const PREFIX_BYTES: usize = 5;
 
@@ -26,25 +27,32 @@ pub(super) async fn send(probe: &ContainerProbe, timeout: impl Future<Output = (
         return Discarded;
     }
     let mut response = ProbeResponse::default();
+    let url = |has_tls: &bool, path| ProbeUrl::new(probe, *has_tls, path);
     let answer = async {
         match &probe.action {
-            ProbeAction::Tcp => connect(probe.address).await.map(|_| Success),
+            ProbeAction::Tcp => connect(&url(&false, "")).await.map(|_| Success),
             ProbeAction::Http { path, headers, has_tls, is_http2 } => {
                 let version = if *is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
-                get(ProbeUrl::new(probe.address, *has_tls, path), headers, version, &mut response).await
+                get(url(has_tls, path), headers, version, &mut response).await
             }
             ProbeAction::Grpc { service, has_tls } => {
-                check(&ProbeUrl::new(probe.address, *has_tls, "/grpc.health.v1.Health/Check"), service).await
+                check(&url(has_tls, CHECK), service, &mut response).await
             }
         }
     };
     let answer = tokio::select! {
         biased;
-        answer = answer => answer,
-        () = timeout => Err(Inconclusive),
+        answer = answer => Some(answer),
+        () = timeout => None,
     };
-    // The kubelet discards an HTTP probe whose body it cannot read.
-    answer.unwrap_or_else(|outcome| if response.status.is_some() { Discarded } else { outcome })
+    match answer {
+        Some(Ok(outcome)) => outcome,
+        // The kubelet discards an HTTP probe whose body it cannot read.
+        _ if response.status.is_some() && matches!(probe.action, ProbeAction::Http { .. }) => Discarded,
+        Some(Err(outcome)) => outcome,
+        None if response.is_accepted => Failure,
+        None => Inconclusive,
+    }
 }
 
 /// Runs an HTTP probe. Returns an error without a complete response.
@@ -58,10 +66,9 @@ async fn get(
     url.host = headers.remove(HOST).and_then(|host| host.as_bytes().try_into().ok());
     for _ in 0..MAX_REDIRECTS {
         *response = ProbeResponse::default();
-        let mut request =
-            Request::get(url.to_string()).version(version).body(Bytes::new()).or(Err(Discarded))?;
+        let mut request = Request::get(url.text()).version(version).body(Bytes::new()).or(Err(Discarded))?;
         *request.headers_mut() = headers.clone();
-        exchange(url.address, request, response).await?;
+        exchange(&url, request, response).await?;
         let location = response.headers.get(LOCATION).filter(|location| !location.is_empty());
         let next = location.and_then(|location| url.follow(&String::from_utf8_lossy(location.as_bytes())));
         match (response.status.ok_or(Inconclusive)?.as_u16(), next) {
@@ -72,16 +79,15 @@ async fn get(
             _ => return Ok(Failure),
         }
     }
-    Ok(Inconclusive)
+    Ok(Failure)
 }
 
 /// Adds the kubelet's headers to those of the spec, where an empty value removes them. `None` if one is invalid.
 fn with_defaults(of_spec: &[HttpHeader]) -> Option<HeaderMap> {
     let mut headers = HeaderMap::<HeaderValue>::new();
     for header in of_spec {
-        headers
-            .try_append(HeaderName::try_from(header.name()).ok()?, header.value().trim().parse().ok()?)
-            .ok()?;
+        let (name, value) = (HeaderName::try_from(header.name()).ok()?, header.value().trim().parse().ok()?);
+        headers.try_append(name, value).ok()?;
     }
     // A map that is full panics at the next insertion.
     headers.try_reserve(8).ok()?;
@@ -94,21 +100,21 @@ fn with_defaults(of_spec: &[HttpHeader]) -> Option<HeaderMap> {
 }
 
 /// Runs a gRPC probe. Returns an error without a complete response.
-async fn check(url: &ProbeUrl, service: &str) -> Result<ProbeOutcome, ProbeOutcome> {
+async fn check(
+    url: &ProbeUrl,
+    service: &str,
+    response: &mut ProbeResponse,
+) -> Result<ProbeOutcome, ProbeOutcome> {
     let message = HealthCheckRequest { service: service.to_owned() }.encode_to_vec();
     let mut body = vec![0];
     body.put_u32(message.len().try_into().or(Err(Discarded))?);
     body.extend(message);
-    let request = Request::post(url.to_string()).version(Version::HTTP_2).header(USER_AGENT, AGENT);
+    let request = Request::post(url.text()).version(Version::HTTP_2).header(USER_AGENT, AGENT);
     let request = request.header(CONTENT_TYPE, "application/grpc").header(TE, "trailers");
-    let mut response = ProbeResponse::default();
-    exchange(url.address, request.body(body.into()).or(Err(Discarded))?, &mut response).await?;
+    exchange(url, request.body(body.into()).or(Err(Discarded))?, response).await?;
     let is_ok = response.status == Some(StatusCode::OK)
         && response.headers.get("grpc-status").is_some_and(|code| code == "0");
-    let message = response.body.get(PREFIX_BYTES..).filter(|_| is_ok).ok_or(Inconclusive)?;
-    Ok(match HealthCheckResponse::decode(message).or(Err(Inconclusive))?.status() {
-        ServingStatus::Serving => Success,
-        ServingStatus::NotServing => Failure,
-        ServingStatus::Unknown | ServingStatus::ServiceUnknown => Inconclusive,
-    })
+    let message = response.body.get(PREFIX_BYTES..).filter(|_| is_ok);
+    let answer = message.and_then(|message| HealthCheckResponse::decode(message).ok());
+    Ok(if answer.is_some_and(|it| it.status() == ServingStatus::Serving) { Success } else { Failure })
 }

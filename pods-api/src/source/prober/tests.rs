@@ -13,8 +13,9 @@ use super::*;
 use crate::pod::status::{ProbeAction, ProbeKind};
 
 const HOUR: Duration = Duration::from_secs(3_600);
+const MINUTE: Duration = Duration::from_secs(60);
 
-fn probe(address: SocketAddr, headers: &[(&str, &str)]) -> ContainerProbe {
+pub(super) fn probe(address: SocketAddr, headers: &[(&str, &str)]) -> ContainerProbe {
     let header = |(name, value): &(&str, &str)| HttpHeader {
         name: Some((*name).into()),
         value: Some((*value).into()),
@@ -25,6 +26,7 @@ fn probe(address: SocketAddr, headers: &[(&str, &str)]) -> ContainerProbe {
         kind: ProbeKind::Readiness,
         action: ProbeAction::Http { path: "/ready".into(), headers, has_tls: false, is_http2: false },
         address,
+        is_localhost: false,
         node_ip: None,
         started_at: SystemTime::now(),
         initial_delay: Duration::ZERO,
@@ -72,6 +74,11 @@ fn start(
     (report, runs)
 }
 
+/// Runs a probe once, however long this machine stalls.
+async fn send(probe: &ContainerProbe) -> ProbeOutcome {
+    protocols::send(probe, std::future::pending()).await
+}
+
 fn has_connection(listener: TcpListener) -> bool {
     listener.into_std().unwrap().accept().is_ok()
 }
@@ -87,19 +94,19 @@ async fn only_the_containers_own_answer_is_a_failure() {
         ("404 Not Found\r\n\r\n", "", Failure),
         ("401 Unauthorized\r\n\r\n", "", Inconclusive),
         ("403 Forbidden\r\n\r\n", "", Inconclusive),
-        ("302 Found\r\nLocation: /again\r\n\r\n", "", Inconclusive),
+        ("302 Found\r\nLocation: /again\r\n\r\n", "", Failure),
         ("200 OK\r\n", "Endless: headers\r\n", Inconclusive),
         ("200 OK\r\nEndless: ", "value", Inconclusive),
         ("100 Continue\r\n\r\n", "HTTP/1.1 100 Continue\r\n\r\n", Inconclusive),
-        ("", "", Inconclusive),
+        ("", "", Failure),
         ("200 OK\r\nContent-Length: 9\r\n\r\ncut", "", Discarded),
     ] {
-        assert_eq!(run_once(&probe(serve(start, rest).await, &[])).await, expected, "{start:?} {rest:?}");
+        assert_eq!(send(&probe(serve(start, rest).await, &[])).await, expected, "{start:?} {rest:?}");
     }
     assert!(!has_connection(other_host));
     let closed = TcpSocket::new_v4().unwrap();
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    assert_eq!(run_once(&probe(closed.local_addr().unwrap(), &[])).await, Failure);
+    assert_eq!(send(&probe(closed.local_addr().unwrap(), &[])).await, Failure);
 }
 
 #[tokio::test]
@@ -158,13 +165,64 @@ async fn hostile_pods_have_few_connections_and_delay_no_other_pod() {
 #[tokio::test(start_paused = true)]
 async fn probe_has_the_timing_of_its_spec_and_does_not_count_after_a_stall() {
     let ((_silent, address), begin) = (listen("127.0.0.1").await, Instant::now());
-    let timed = ContainerProbe { initial_delay: 2 * HOUR, period: 10 * HOUR, ..probe(address, &[]) };
+    let timed = ContainerProbe {
+        initial_delay: 2 * MINUTE,
+        period: 10 * MINUTE,
+        timeout: MINUTE,
+        ..probe(address, &[])
+    };
     let (_report, mut runs) = start(vec![("silent", timed)]);
-    for hours in [3.0, 13.0] {
-        assert_eq!(runs.recv().await.unwrap().1, Inconclusive);
-        assert_eq!(begin.elapsed().div_duration_f32(HOUR).round(), hours);
+    for minutes in [3.0, 13.0] {
+        assert_eq!(runs.recv().await.unwrap().1, Failure, "the kernel has accepted the connection");
+        assert_eq!(begin.elapsed().div_duration_f32(MINUTE).round(), minutes);
     }
-    sleep(9 * HOUR + HOUR / 2).await;
-    tokio::time::advance(HOUR).await;
+    sleep(9 * MINUTE + MINUTE / 2).await;
+    tokio::time::advance(Duration::from_secs(10)).await;
     assert_eq!(runs.recv().await.unwrap().1, Discarded);
+}
+
+#[tokio::test]
+async fn localhost_is_both_loopback_addresses_and_the_name_in_the_request() {
+    let Ok(listener) = TcpListener::bind("[::1]:0").await else {
+        return pods_api_testnode::cannot_run("no IPv6");
+    };
+    let port = listener.local_addr().unwrap().port();
+    let probe = ContainerProbe { is_localhost: true, ..probe(([127, 0, 0, 1], port).into(), &[]) };
+    let (_, request) = tokio::join!(send(&probe), async { accept(&listener).await.1 });
+    assert!(request.contains(&format!("Host: localhost:{port}\r\n")), "{request}");
+}
+
+#[tokio::test]
+async fn tls_may_end_without_close_notify_and_a_missing_cipher_never_counts() {
+    let rcgen::CertifiedKey { cert, signing_key } = rcgen::generate_simple_self_signed([]).unwrap();
+    let config = tokio_rustls::rustls::ServerConfig::builder_with_provider(crate::util::tls::provider());
+    let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(
+        config.with_single_cert(vec![cert.into()], signing_key.into()).unwrap(),
+    ));
+    const HANDSHAKE_FAILURE: &str = "\x15\x03\x03\x00\x02\x02\x28";
+    for (is_encrypted, answer, expected) in [
+        (true, "HTTP/1.0 200 OK\r\n\r\nok", Success),
+        (true, "HTTP/1.0 503 Unavailable\r\n\r\n", Failure),
+        (true, "HTTP/1.0 200 OK\r\nContent-Length: 9\r\n\r\ncut", Discarded),
+        (false, "HTTP/1.0 400 Bad Request\r\n\r\n", Failure),
+        (false, HANDSHAKE_FAILURE, Discarded),
+    ] {
+        let (listener, address) = listen("127.0.0.1").await;
+        let action =
+            ProbeAction::Http { path: "/".into(), headers: Vec::new(), has_tls: true, is_http2: false };
+        let probe = ContainerProbe { action, ..probe(address, &[]) };
+        let serve = async {
+            let (mut stream, mut request) = (listener.accept().await.unwrap().0, [0; 4096]);
+            if is_encrypted {
+                let mut stream = acceptor.accept(stream).await.unwrap();
+                assert!(stream.read(&mut request).await.unwrap() > 0);
+                stream.write_all(answer.as_bytes()).await.unwrap();
+            } else {
+                assert!(stream.read(&mut request).await.unwrap() > 0);
+                stream.write_all(answer.as_bytes()).await.unwrap();
+            }
+        };
+        assert_eq!(tokio::join!(send(&probe), serve).0, expected, "{answer:?}");
+    }
 }

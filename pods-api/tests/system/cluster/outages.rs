@@ -47,10 +47,13 @@ fn outages_delete_nothing_and_end_with_the_differences_only() {
     }
 
     // In a long outage, the controller manager would report the pods as not ready.
+    let (_, controller) =
+        find_process(&served.node, |arguments| arguments[0].ends_with("kube-controller-manager"));
     served.node.stop_component(Component::ControllerManager);
     restart_kubelet(&mut served);
     let mut probed = readiness::ProbedPods::start(&served);
     let (_, api_server) = find_process(&served.node, |arguments| arguments[0].ends_with("kube-apiserver"));
+    readiness::ProbedPods::hang(&served.node);
     let static_uid = stop_api_server(&mut served);
     probed.change(&served.node);
     let position = served.events.position();
@@ -71,6 +74,7 @@ fn outages_delete_nothing_and_end_with_the_differences_only() {
     probed.check_end();
     let proxy = format!("kube-system/proxy-{NODE_NAME}");
     served.events.check(&BTreeMap::from([(proxy, BTreeSet::from([static_uid]))]));
+    probed.cut_off_kubelet(&served.node, &controller);
 }
 
 fn changes_of(served: &ServedNode, position: usize, name: &str) -> Vec<String> {

@@ -38,6 +38,16 @@ impl SecondServer {
         Self { process, events: EventLog::watch(&socket), socket }
     }
 
+    /// Stops the process for a while.
+    pub(super) fn pause(&self, duration: std::time::Duration) {
+        let signal = |signal| {
+            rustix::process::kill_process(rustix::process::Pid::from_child(&self.process.0), signal).unwrap()
+        };
+        signal(rustix::process::Signal::STOP);
+        std::thread::sleep(duration);
+        signal(rustix::process::Signal::CONT);
+    }
+
     /// Returns the watch of the old process.
     pub(super) fn restart(&mut self, node: &TestNode) -> EventLog {
         stop_child(&mut self.process.0, TIMEOUT);

@@ -50,8 +50,7 @@ fn decide_with(
         is_runtime_confirmed: true,
         is_dispute_over: false,
         expects_report: false,
-        is_outage_recent: false,
-        probe_results: None,
+        probing: None,
         node_addresses: &[],
         now: Now::read(),
     };

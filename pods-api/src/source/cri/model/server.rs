@@ -51,8 +51,10 @@ impl ModelServer {
         };
         let config =
             StoreConfig { required: vec![SourceId::ApiServer, SourceId::Cri], ..StoreConfig::default() };
+        let mut store = StoreWriter::new(published.clone(), ByteMeter::default(), &config, ());
+        store.expect_probes();
         Self {
-            store: StoreWriter::new(published.clone(), ByteMeter::default(), &config, ()),
+            store,
             updates: VecDeque::new(),
             answers: Vec::new(),
             watched: BTreeSet::new(),

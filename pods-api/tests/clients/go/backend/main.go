@@ -1,4 +1,4 @@
-// A pod's server for one kind of probe: http, https, tcp or grpc. It listens on port 8080, and is healthy while the file
+// A pod's server for one kind of probe: http, https, hanging, tcp or grpc. It listens on port 8080, and is healthy while the file
 // in its second argument exists.
 package main
 
@@ -38,7 +38,9 @@ func main() {
 	default:
 		http.Handle("/old", http.RedirectHandler("/ready", http.StatusFound))
 		http.HandleFunc("shop.example/ready", func(response http.ResponseWriter, _ *http.Request) {
-			if !isHealthy() {
+			if kind == "hanging" {
+				waitUntil(true)
+			} else if !isHealthy() {
 				response.WriteHeader(http.StatusServiceUnavailable)
 			}
 		})

@@ -1,8 +1,9 @@
-//! Pods fail, recover and restart in an outage. A server without the kubelet's socket follows their readiness with its
+//! Pods fail, recover and restart in an outage, and while only the kubelet is cut off. A server without the kubelet's socket follows their readiness with its
 //! own probes, and makes the same transitions as the kubelet's watch.
 
 use std::fs;
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use pods_api_client::{Client, Options};
 use pods_api_testnode::{Image, NODE_NAME, TestNode};
@@ -13,7 +14,7 @@ use super::super::events::{EventLog, WatchedEvent};
 use super::super::second_server::{GROUP, SecondServer};
 use super::super::served::{KUBELET_SOCKET, SOCKET, ServedNode, TIMEOUT};
 use super::find_process;
-use crate::harness::{eventually, root, succeed};
+use crate::harness::{ChildGuard, eventually, root, succeed};
 use crate::support::runtime::node::executor;
 
 const IMAGE: &str = "localhost/backend:1";
@@ -23,6 +24,8 @@ const FILES: &str = "/var/lib/kubelet/healthy";
 const KINDS: [&str; 4] = ["http", "https", "tcp", "grpc"];
 /// A firewall drops our probes of this pod, but not the kubelet's.
 const FIREWALLED: &str = "firewalled";
+/// Its handler accepts each request, and hangs from the start of the outage.
+const HANGING: &str = "hanging";
 
 pub(super) struct ProbedPods {
     server: SecondServer,
@@ -38,8 +41,12 @@ impl ProbedPods {
         load_image(node);
         fs::create_dir(node.path(FILES)).unwrap();
         set_health(node, &KINDS, true);
-        set_health(node, &[FIREWALLED], true);
-        let pods: Vec<_> = KINDS.iter().map(|kind| pod(kind, kind)).chain([pod(FIREWALLED, "tcp")]).collect();
+        set_health(node, &[FIREWALLED, HANGING], true);
+        let pods: Vec<_> = KINDS
+            .iter()
+            .map(|kind| pod(kind, kind))
+            .chain([pod(FIREWALLED, "tcp"), pod(HANGING, HANGING)])
+            .collect();
         served.apply(&json!({"apiVersion": "v1", "kind": "List", "items": pods}).to_string());
         served.kubectl(&[
             "wait",
@@ -57,9 +64,19 @@ impl ProbedPods {
         pods
     }
 
+    /// Call this just before the API server stops.
+    pub(super) fn hang(node: &TestNode) {
+        set_health(node, &[HANGING], false);
+    }
+
     /// Changes the pods while the API server is stopped. In the end, its status of each is outdated.
     pub(super) fn change(&mut self, node: &TestNode) {
-        self.server.wait_for_readiness_check("outage; containers probed: 4, frozen: 1");
+        self.server.wait_for_readiness_check("outage; containers probed: ");
+        self.server.pause(Duration::from_secs(10));
+        self.both_show(&[HANGING], "+-");
+        self.server.wait_for_readiness_check("outage; containers probed: 5, frozen: 1");
+        self.both_show(&KINDS, "+");
+        set_health(node, &[HANGING], true);
         assert!(can_be_outdated(&self.server.socket) && !can_be_outdated(&node.path(SOCKET)));
         set_health(node, &KINDS, false);
         self.both_show(&KINDS, "+-");
@@ -83,6 +100,27 @@ impl ProbedPods {
         self.both_show(&KINDS[..1], "+-+-+-");
         self.both_show(&KINDS[1..], "+-+-+");
         self.both_show(&[FIREWALLED], "+");
+        self.both_show(&[HANGING], "+-+");
+    }
+
+    /// Lets only the second server and the node controller reach the API server. `controller` is the command line of the stopped
+    /// controller manager.
+    pub(super) fn cut_off_kubelet(&self, node: &TestNode, controller: &[String]) {
+        let rule =
+            "-A OUTPUT -p tcp --dport 443 -m owner ! --gid-owner GROUP -j REJECT --reject-with tcp-reset";
+        succeed(node.command("iptables").unwrap().args(rule.replace("GROUP", GROUP).split(' ')));
+        let mut command = node.command("setpriv").unwrap();
+        command.args(["--regid", GROUP, "--keep-groups"]).args(controller).stderr(Stdio::null());
+        command.args(["--leader-elect=false", "--node-monitor-period=1s", "--node-monitor-grace-period=3s"]);
+        let _controller = ChildGuard(command.spawn().unwrap());
+        self.server.wait_for_readiness_check("does not report all pods; containers probed: 4, frozen: 1");
+        assert!(can_be_outdated(&self.server.socket));
+        set_health(node, &KINDS[1..], false);
+        self.both_show(&KINDS[1..], "+-+-+-");
+        set_health(node, &KINDS[1..], true);
+        self.both_show(&KINDS[1..], "+-+-+-+");
+        self.both_show(&[FIREWALLED], "+");
+        self.both_show(&[HANGING], "+-+");
     }
 
     /// Waits until both watches have shown these values of `Ready`. Fails at once after any other.
@@ -138,11 +176,16 @@ fn pod(name: &str, kind: &str) -> Value {
         "tcp" => json!({"tcpSocket": {"port": "web"}}),
         "grpc" => json!({"grpc": {"port": 8080, "service": "shop"}}),
         _ => {
-            json!({"httpGet": {"scheme": kind.to_uppercase(), "port": "web", "path": "/old", "httpHeaders": headers}})
+            json!({"httpGet": {"scheme": if kind == "https" { "HTTPS" } else { "HTTP" }, "port": "web", "path": "/old", "httpHeaders": headers}})
         }
     };
     // The kernel answers a TCP probe, so it is in time on a busy machine, too.
-    probe["timeoutSeconds"] = if kind == "tcp" { 2 } else { 30 }.into();
+    probe["timeoutSeconds"] = match kind {
+        "tcp" => 2,
+        HANGING => 5,
+        _ => 30,
+    }
+    .into();
     (probe["periodSeconds"], probe["failureThreshold"]) = (1.into(), 2.into());
     json!({
         "apiVersion": "v1",

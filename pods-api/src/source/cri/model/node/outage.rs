@@ -1,18 +1,32 @@
-//! The server's own probes, and a partition in which the node controller marks the pod.
+//! The server's own probes, and the times in which no report of the kubelet arrives.
 //!
-//! Probes run whenever the server asks for them, so the other checks cover them. Each run also ends with a partition in
+//! Probes run whenever the server asks for them, so the other checks cover them. Each run also ends with each [`Cut`], in
 //! which no report is late, because only then is the right readiness known.
 
 use std::time::{Duration, Instant};
+
+use prost::Message as _;
 
 use super::super::spec::UID;
 use super::ModelStep::{Call, Exit, List, Probe, Wait};
 use super::{Checked, ModelNode, Update, encode, entries, source_pod, v1};
 use crate::pod::outage::ProbeOutcome;
-use crate::pod::{RuntimeHint, SourceId};
+use crate::pod::status::is_marked;
+use crate::pod::{RuntimeHint, SourceId, SourcePod};
 
 /// The default `failureThreshold`.
 const THRESHOLD: usize = 3;
+
+/// Why the kubelet's reports stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cut {
+    /// The whole node is cut off, and the node controller marks the pod.
+    Node,
+    /// Only the kubelet is.
+    Kubelet,
+    /// The mirror is deleted, and admission refuses a new one.
+    Mirror,
+}
 
 pub(super) struct ProbeState {
     /// Another generator, so that probes leave the steps of the rare seeds as they are.
@@ -21,41 +35,61 @@ pub(super) struct ProbeState {
     has_firewall: bool,
     /// Since when the store knows that the API server is down.
     down_since: Option<Instant>,
-    /// Whether that has lasted for five seconds, since the server has started.
-    had_outage: bool,
+    /// The last time at which that had lasted for five seconds since the server has started.
+    outage_at: Option<Instant>,
+    /// Whether the last pod that the store got from the API server has a report without the mark.
+    has_report: bool,
 }
 
 impl ProbeState {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(!seed);
-        Self { has_firewall: random.u8(..4) == 0, random, down_since: None, had_outage: false }
+        Self {
+            has_firewall: random.u8(..4) == 0,
+            random,
+            down_since: None,
+            outage_at: None,
+            has_report: false,
+        }
     }
 
     pub(super) fn observe(&mut self, update: &Update, now: Instant) {
+        self.advance(now);
         match update {
             Update::Disconnected(SourceId::ApiServer) | Update::Saved { .. } => {
                 self.down_since.get_or_insert(now);
             }
             Update::Connected(SourceId::ApiServer) => self.down_since = None,
+            Update::Set { source: SourceId::ApiServer, pods }
+            | Update::Changes { source: SourceId::ApiServer, pods, .. } => {
+                let status = |pod: &SourcePod| v1::Pod::decode(&*pod.pod).unwrap().status.unwrap_or_default();
+                self.has_report =
+                    pods.iter().any(|pod| status(pod).start_time.is_some() && !is_marked(&pod.pod));
+            }
             _ => {}
         }
     }
 
     pub(super) fn restart_server(&mut self) {
-        (self.down_since, self.had_outage) = (None, false);
+        (self.down_since, self.outage_at, self.has_report) = (None, None, false);
+    }
+
+    fn advance(&mut self, now: Instant) {
+        if self.down_since.is_some_and(|since| (now - since).as_secs() >= 5) {
+            self.outage_at = Some(now);
+        }
     }
 }
 
 impl ModelNode {
-    /// Checks that the server probes only after an outage has begun, and runs the probes at random.
+    /// Checks that the server probes only a pod whose reports do not arrive, and runs the probes at random.
     pub(super) fn advance_probes(&mut self) -> Checked {
-        let probes = &mut self.probes;
-        probes.had_outage |= probes.down_since.is_some_and(|since| (self.now.instant - since).as_secs() >= 5);
+        self.probes.advance(self.now.instant);
         if !self.is_probing() || !self.can_take(Wait) {
             return Ok(());
         }
-        if !self.probes.had_outage {
-            return Err("the server probes on a healthy node".into());
+        if self.probes.has_report && self.probes.outage_at.is_none() {
+            return Err("the server probes a pod whose reports arrive".into());
         }
         if self.probes.random.u8(..8) == 0 { self.run_probes() } else { Ok(()) }
     }
@@ -87,8 +121,13 @@ impl ModelNode {
         (0..=THRESHOLD).try_for_each(|_| self.run_probes())
     }
 
-    /// Cuts a quiet node off, changes its pod, and connects the server before the kubelet.
-    pub(super) fn live_through_partition(&mut self) -> Checked {
+    /// Stops the reports of a quiet node in each way, and changes its pod meanwhile.
+    pub(super) fn live_without_reports(&mut self) -> Checked {
+        let cuts = [Cut::Node, Cut::Kubelet, Cut::Mirror];
+        cuts.into_iter().take(2 + usize::from(self.spec.is_static)).try_for_each(|cut| self.live_through(cut))
+    }
+
+    fn live_through(&mut self, cut: Cut) -> Checked {
         // Few random runs end with a healthy backend.
         if self.random.u8(..4) > 0 {
             self.kubelet.ready.extend(self.runtime.running());
@@ -100,17 +139,28 @@ impl ModelNode {
         if !is_lasting || self.shown.phase() != "Running" || self.spec.has_newer_kubelet {
             return Ok(());
         }
-        self.trace.push(format!("a partition begins, firewall: {}", self.probes.has_firewall));
-        self.socket.disconnect();
-        self.api_server.disconnect();
-        let mut marked = self.written.clone();
+        self.trace.push(format!("{cut:?} is cut off, firewall: {}", self.probes.has_firewall));
+        let (mut marked, before) = (self.written.clone(), readiness(&self.shown));
         marked.conditions[2].status = Some("False".into());
-        self.api_server.report(Some(encode(&self.pod, &marked)));
-        for _ in 0..self.random.u8(1..5) {
-            self.change_in_partition()?;
+        if cut == Cut::Node {
+            self.socket.disconnect();
+            self.api_server.disconnect();
+        }
+        self.api_server.report((cut != Cut::Mirror).then(|| encode(&self.pod, &marked)));
+        self.deliver_all()?;
+        if readiness(&self.shown) != before {
+            return Err("readiness changes although the pod has not".into());
+        }
+        // The node controller marks only a ready pod.
+        let is_probed = cut == Cut::Node || (!self.has_socket && (cut == Cut::Mirror || before.0));
+        if !is_probed && self.is_probing() {
+            return Err("the server probes a pod whose reports arrive".into());
+        }
+        for _ in 0..if is_probed { self.random.u8(1..5) } else { 0 } {
+            self.change_without_reports(cut)?;
         }
 
-        self.trace.push("the partition ends".into());
+        self.trace.push("the server is connected, but not yet the kubelet".into());
         let before = readiness(&self.shown);
         self.api_server.connect();
         for seconds in [0, 5] {
@@ -127,6 +177,9 @@ impl ModelNode {
         if self.is_probing() {
             return Err("the server probes although the kubelet agrees".into());
         }
+        // From here on, the outage is no reason for a probe.
+        self.probe_for(125)?;
+        self.probes.outage_at = None;
         Ok(())
     }
 
@@ -137,7 +190,7 @@ impl ModelNode {
         self.deliver_all()
     }
 
-    fn change_in_partition(&mut self) -> Checked {
+    fn change_without_reports(&mut self, cut: Cut) -> Checked {
         let (_, before) = readiness(&self.shown);
         match self.random.u8(..6) {
             0 => {
@@ -146,6 +199,9 @@ impl ModelNode {
                 self.server.connect();
                 let pods = self.served.iter().map(|pod| source_pod(pod)).collect();
                 self.api_server.updates.push_front(Update::Saved { pods });
+                if cut != Cut::Node {
+                    self.api_server.connect();
+                }
             }
             1 => self.take(Exit)?,
             _ => self.take(Probe)?,
@@ -154,7 +210,7 @@ impl ModelNode {
         for _ in 0..2 {
             [List, Call].into_iter().try_for_each(|step| self.take(step))?;
             self.deliver_all()?;
-            self.probe_for(5)?;
+            self.probe_for(if cut == Cut::Mirror { 30 } else { 5 })?;
         }
         let ((_, shown), (_, healthy)) = (readiness(&self.shown), readiness(&self.kubelet.status));
         if before.iter().any(|id| healthy.contains(id) && !shown.contains(id)) {

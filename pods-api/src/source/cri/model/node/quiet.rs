@@ -26,7 +26,7 @@ impl ModelNode {
         self.read_all_sources()?;
         compare(&shown, &self.shown, "that of a server without saved state")?;
         compare(&shown, &self.kubelet.status, "the kubelet's")?;
-        self.live_through_partition()?;
+        self.live_without_reports()?;
         if self.has_events { Ok(()) } else { self.rest_without_events() }
     }
 
