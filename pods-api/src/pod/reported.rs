@@ -55,10 +55,10 @@ pub enum BaseOrigin {
 }
 
 impl ReportedStatus {
-    /// Returns this status with the conditions that other programs have set in the API server. They are newer there,
-    /// because the kubelet reports a change of them only together with a change of its own.
-    pub(super) fn with_conditions_from(&self, api_server_pod: &Bytes) -> Self {
-        let pod = merge_conditions(&self.pod, api_server_pod).unwrap_or_else(|| self.pod.clone());
+    /// Returns this status with what other programs have written to the API server. The kubelet's Pods API omits their fields, and
+    /// has a change of their conditions only together with a change of its own.
+    pub(super) fn with_writes_of_others(&self, api_server_pod: &Bytes) -> Self {
+        let pod = merge(&self.pod, api_server_pod).unwrap_or_else(|| self.pod.clone());
         Self { pod, ..*self }
     }
 }
@@ -94,11 +94,12 @@ pub(super) fn names_container(pod: &[u8]) -> bool {
         .any(|container| !text_of(container, number::CONTAINER_ID).is_empty())
 }
 
-/// Returns the kubelet's pod with the conditions that other programs have set in the API server. `None` if it has them
+/// Returns the kubelet's pod with the conditions and fields that other programs have set in the API server. `None` if it has them
 /// already.
-fn merge_conditions(kubelet_pod: &Bytes, api_server_pod: &Bytes) -> Option<Bytes> {
+fn merge(kubelet_pod: &Bytes, api_server_pod: &Bytes) -> Option<Bytes> {
     let status = status_of(kubelet_pod).unwrap_or_default();
-    if status_of(api_server_pod) == Some(status) {
+    let written = status_of(api_server_pod).unwrap_or_default();
+    if written == status {
         return None;
     }
     let own: SmallVec<[Condition<'_>; 8]> = conditions(status).filter(Condition::is_set_by_kubelet).collect();
@@ -106,24 +107,22 @@ fn merge_conditions(kubelet_pod: &Bytes, api_server_pod: &Bytes) -> Option<Bytes
     let is_from_others = |condition: &Condition<'_>| {
         !condition.is_set_by_kubelet() && own.iter().all(|own| own.kind != condition.kind)
     };
-    let newer: SmallVec<[Condition<'_>; 4]> =
-        conditions(status_of(api_server_pod).unwrap_or_default()).filter(is_from_others).collect();
-    if conditions(status)
-        .filter(|old| !old.is_set_by_kubelet())
-        .map(|old| old.raw)
-        .eq(newer.iter().map(|new| new.raw))
+    let newer: SmallVec<[Condition<'_>; 4]> = conditions(written).filter(is_from_others).collect();
+    let claims = |status| valid_fields(status).filter(|field| number::STATUS_CLAIMS.contains(&field.number));
+    let old = conditions(status).filter(|old| !old.is_set_by_kubelet());
+    if old.map(|old| old.raw).eq(newer.iter().map(|new| new.raw))
+        && claims(status).map(|old| old.raw).eq(claims(written).map(|new| new.raw))
     {
         return None;
     }
-    // The fields are sorted by number. Like the kubelet, put the conditions of other programs before its own.
-    let before = valid_fields(status).take_while(|field| field.number < number::STATUS_CONDITIONS);
-    let after = valid_fields(status).skip_while(|field| field.number <= number::STATUS_CONDITIONS);
-    let merged = before
-        .map(|field| field.raw)
-        .chain(newer.iter().map(|condition| condition.raw))
-        .chain(own.iter().map(|condition| condition.raw))
-        .chain(after.map(|field| field.raw));
-    PodEdit::new(kubelet_pod).status(&merged.collect::<Vec<_>>().concat()).finish().ok()
+    let is_kept = |number| number != number::STATUS_CONDITIONS && !number::STATUS_CLAIMS.contains(&number);
+    let fields = valid_fields(status).filter(|field| is_kept(field.number)).chain(claims(written));
+    let mut fields: Vec<_> = fields.map(|field| (field.number, field.raw)).collect();
+    // Like the kubelet, put the conditions of other programs before its own.
+    fields.extend(newer.iter().chain(&own).map(|condition| (number::STATUS_CONDITIONS, condition.raw)));
+    fields.sort_by_key(|(number, _)| *number);
+    let merged: Vec<_> = fields.into_iter().map(|(_, raw)| raw).collect();
+    PodEdit::new(kubelet_pod).status(&merged.concat()).finish().ok()
 }
 
 /// The fields of a condition that show who set it.
@@ -172,7 +171,7 @@ mod tests {
 
     /// The merged conditions as `TYPE=STATUS`, or `unchanged`.
     fn merged(kubelet: &Value, api_server: &Value) -> String {
-        let Some(merged) = merge_conditions(&pod(kubelet), &pod(api_server)) else {
+        let Some(merged) = merge(&pod(kubelet), &pod(api_server)) else {
             return "unchanged".into();
         };
         let json = pod_to_json(&merged).unwrap();
@@ -206,6 +205,21 @@ mod tests {
         let disrupted = condition("DisruptionTarget", "False", "PreemptionByScheduler");
         assert_eq!(merged(&json!([evicted]), &json!([disrupted])), "unchanged");
         assert_eq!(merged(&json!([]), &json!([disrupted])), "DisruptionTarget=False");
+    }
+
+    #[test]
+    fn resource_claims_come_from_the_api_server() {
+        let encode = |status: &Value| {
+            let pod = json!({"metadata": {"name": "a"}, "status": status});
+            encode_pod(&parse_json(pod.to_string().as_bytes()).unwrap()).unwrap()
+        };
+        let reported = json!({"phase": "Running", "observedGeneration": 1});
+        let mut written = json!({"phase": "Pending", "resourceClaimStatuses": [{"name": "gpu"}],
+            "extendedResourceClaimStatus": {"resourceClaimName": "b"}});
+        let merged = merge(&encode(&reported), &encode(&written)).unwrap();
+        assert_eq!(merge(&merged, &encode(&written)), None);
+        (written["phase"], written["observedGeneration"]) = ("Running".into(), 1.into());
+        assert_eq!(merged, encode(&written));
     }
 
     #[test]

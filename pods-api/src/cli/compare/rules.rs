@@ -18,7 +18,7 @@ pub struct ExpectedDifference {
     covers: fn(&Difference) -> bool,
 }
 
-static RULES: [ExpectedDifference; 8] = [
+static RULES: [ExpectedDifference; 9] = [
     ExpectedDifference {
         name: "first-sight",
         reason: "The kubelet notes in the annotation `kubernetes.io/config.seen` when it first saw a pod. For a \
@@ -50,6 +50,15 @@ static RULES: [ExpectedDifference; 8] = [
                  itself.",
         covers: |difference| {
             difference.condition().is_some_and(|condition| !KUBELET_CONDITIONS.contains(&condition))
+        },
+    },
+    ExpectedDifference {
+        name: "resource-claims",
+        reason: "The kubelet leaves out the resource claims that the control plane has written to the status.",
+        covers: |difference| {
+            let field = difference.field.strip_prefix("status.").unwrap_or_default();
+            difference.kubelet.is_none()
+                && (field.ends_with("ClaimStatus") || field.ends_with("ClaimStatuses"))
         },
     },
     ExpectedDifference {
@@ -109,8 +118,8 @@ static RULES_FOR_STATES: [StateRule; 4] = [
     StateRule {
         rule: ExpectedDifference {
             name: "busy-kubelet",
-            reason: "While the kubelet pulls an image, runs a `postStart` hook or waits for a container to end, it does \
-                     not report what other containers of the pod do. pods-api reports that at once.",
+            reason: "pods-api reports the start and the exit of a container at once. The kubelet can be late with them, for \
+                     example while it pulls an image, runs a `postStart` hook, or waits for a slow runtime.",
             covers: |difference| {
                 // These fields do not depend on containers.
                 let fixed = ["status.qosClass", "status.hostIP", "status.startTime"];
@@ -182,15 +191,13 @@ pub fn has_early_phase(pod: &Value) -> bool {
 fn has_unreported_change(kubelet: &Value, ours: &Value) -> bool {
     let has_id = |container: &Value| container["containerID"].as_str().is_some_and(|id| !id.is_empty());
     let restarts = |container: &Value| container["restartCount"].as_i64();
-    // The kubelet reports an exit within a second, unless it is busy with another container.
-    let may_be_busy = containers(ours).any(|container| !container["state"]["terminated"].is_object());
     let is_unreported = |new: &Value| {
         let old = containers(kubelet).find(|old| old["name"] == new["name"]);
         let is_replaced =
             |old: &Value| old["containerID"] != new["containerID"] && restarts(old) < restarts(new);
         let has_ended =
             |old: &Value| old["state"]["running"].is_object() && new["state"]["terminated"].is_object();
-        old.is_none_or(|old| !has_id(old) || is_replaced(old) || (may_be_busy && has_ended(old)))
+        old.is_none_or(|old| !has_id(old) || is_replaced(old) || has_ended(old))
     };
     containers(ours).filter(|container| has_id(container)).any(is_unreported)
 }
@@ -230,6 +237,8 @@ mod tests {
         check("status.conditions[Ready].status", &yes, &no, None);
         check("status.conditions[example.com/gate].status", &yes, &no, Some("conditions-of-others"));
         check("status.conditions[example.com/gate]", &Value::Null, &json!({}), Some("conditions-of-others"));
+        check("status.resourceClaimStatuses", &Value::Null, &json!([]), Some("resource-claims"));
+        check("status.resourceClaimStatuses", &json!([]), &Value::Null, None);
         check("status.conditions (order)", &json!(["a"]), &json!(["b"]), None);
     }
 
@@ -248,9 +257,7 @@ mod tests {
         assert_eq!(rule(&pod("Failed", Some("a"), "running"), &running), Some("early-phase"));
         assert_eq!(rule(&pod("Failed", Some("a"), "terminated"), &running), None);
         assert_eq!(rule(&pod("Pending", None, "waiting"), &running), Some("busy-kubelet"));
-        let mut ended = pod("Running", Some("a"), "terminated");
-        assert_eq!(rule(&running, &ended), None, "the pod has no other container");
-        ended["status"]["initContainerStatuses"] = json!([{"name": "proxy", "state": {"waiting": {}}}]);
+        let ended = pod("Running", Some("a"), "terminated");
         assert_eq!(rule(&running, &ended), Some("busy-kubelet"));
         let class = Difference { field: "status.qosClass".to_owned(), kubelet: None, ours: None };
         assert!(find_rule_for_pods(&class, &running, &ended).is_none());

@@ -30,7 +30,7 @@ impl SourcePods {
         let (origin, mut status) = match (of(SourceId::Upstream), relayed) {
             (Some((_, own)), None) => (kubelet, own.clone()),
             (Some((_, own)), Some((known, relayed))) if !self.is_replaced(own, relayed) => {
-                (kubelet, own.with_conditions_from(&known.pod.pod))
+                (kubelet, own.with_writes_of_others(&known.pod.pod))
             }
             (_, Some((_, relayed))) => {
                 (while_connected(self.api_server, BaseOrigin::ApiServer), relayed.clone())

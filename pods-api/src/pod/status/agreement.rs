@@ -54,7 +54,7 @@ fn is_ending(inputs: &StatusInputs<'_>, base: &v1::PodStatus) -> bool {
     }
     let context = Context { inputs: *inputs, facts: &PodFacts::new(inputs.pod) };
     inputs.origin == BaseOrigin::ApiServer
-        && phase::have_all_ended(&context, &containers::derive(&context, |name| choose(inputs, name)))
+        && phase::final_phase(&containers::derive(&context, |name| choose(inputs, name))).is_some()
 }
 
 fn has_same_states(one: &v1::PodStatus, other: &v1::PodStatus) -> bool {

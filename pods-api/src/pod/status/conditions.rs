@@ -1,10 +1,9 @@
-//! The pod's conditions.
+//! The pod's conditions. One whose status stays keeps the kubelet's reason and message.
 
 use super::containers::DerivedContainer;
 use super::facts::{PodFacts, Role};
 use super::view::SandboxNetwork;
 use super::{Context, StatusInputs, Time, convert, entry, phase, runs_unknown_container, v1};
-use crate::pod::KUBELET_CONDITIONS;
 
 const READY_TO_START: &str = "PodReadyToStartContainers";
 const INITIALIZED: &str = "Initialized";
@@ -13,9 +12,8 @@ pub(super) const CONTAINERS_READY: &str = "ContainersReady";
 const SCHEDULED: &str = "PodScheduled";
 /// The conditions that this server derives, in the kubelet's order.
 pub(super) const DERIVED: [&str; 5] = [READY_TO_START, INITIALIZED, READY, CONTAINERS_READY, SCHEDULED];
-/// Conditions of the kubelet that do not depend on the runtime. They are copied, in the kubelet's order.
-const RESIZE: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
-const ALL_RESTARTING: &str = "AllContainersRestarting";
+const COMPLETED: &str = "PodCompleted";
+const FAILED: &str = "PodFailed";
 
 /// A condition before it has its times.
 #[derive(Debug, Clone, Default)]
@@ -26,8 +24,8 @@ struct ConditionValue {
 }
 
 impl ConditionValue {
-    fn yes() -> Self {
-        Self { is_true: true, ..Self::default() }
+    fn of(is_true: bool) -> Self {
+        Self { is_true, ..Self::default() }
     }
 
     fn no(reason: &'static str, message: String) -> Self {
@@ -35,33 +33,51 @@ impl ConditionValue {
     }
 }
 
-/// Every condition of the pod, one per type, in the kubelet's order.
-pub(super) fn conditions(
+/// Changes the reported conditions that these containers and the sandbox contradict, and adds the missing ones.
+pub(super) fn edit(
+    conditions: &mut Vec<v1::PodCondition>,
     context: &Context<'_>,
     containers: &[DerivedContainer<'_>],
     phase: &str,
-) -> Vec<v1::PodCondition> {
-    let is_foreign = |condition: &&v1::PodCondition| !KUBELET_CONDITIONS.contains(&condition.r#type());
-    let reported = context.inputs.base.map_or(&[][..], |base| &base.conditions);
-    let mut conditions: Vec<_> = reported.iter().filter(is_foreign).cloned().collect();
-    conditions.extend(RESIZE.iter().filter_map(|kind| find(reported, kind)).cloned());
-
+) {
+    let base = context.inputs.base;
+    // The reasons for a final phase wait for the kubelet, because a late report would take them back.
+    let phase = base.map_or(phase, v1::PodStatus::phase);
     let containers_ready = containers_ready(containers, phase);
     let derived = [
-        ready_to_start(context),
-        initialized(context, containers, phase),
-        ready(context.facts, &containers_ready, &conditions),
-        containers_ready,
-        ConditionValue::yes(),
+        ready_to_start(context).map(ConditionValue::of),
+        Some(initialized(context, containers, phase)),
+        Some(ready(context.facts, &containers_ready, conditions)),
+        Some(containers_ready),
+        Some(ConditionValue::of(true)),
     ];
-    conditions.extend(DERIVED.into_iter().zip(derived).filter_map(|(kind, value)| {
-        if kind == READY_TO_START && !context.inputs.has_runtime {
-            return find(&context.inputs.previous.or(context.inputs.base)?.conditions, kind).cloned();
+    // The kubelet has more reasons against readiness, such as an eviction.
+    let was_ready = |name| entry::find(base, name).is_some_and(v1::ContainerStatus::ready);
+    let has_become_ready = containers.iter().any(|it| it.status.ready() && !was_ready(it.spec.name));
+    for (index, (kind, value)) in DERIVED.into_iter().zip(derived).enumerate() {
+        let Some(value) = value else { continue };
+        let position = conditions.iter().position(|it| it.r#type() == kind).unwrap_or_else(|| {
+            let next = conditions.iter().position(|it| DERIVED[index..].contains(&it.r#type()));
+            let position = next.unwrap_or(conditions.len());
+            conditions.insert(position, v1::PodCondition { r#type: Some(kind.into()), ..Default::default() });
+            position
+        });
+        let condition = &mut conditions[position];
+        let status = if value.is_true { "True" } else { "False" };
+        let lacks_cause = value.is_true && [READY, CONTAINERS_READY].contains(&kind) && !has_become_ready;
+        if condition.status() != status && !(lacks_cause && condition.status.is_some()) {
+            condition.status = Some(status.to_owned());
+            condition.reason = convert::non_empty(value.reason);
+            condition.message = convert::non_empty(&value.message);
+            condition.observed_generation = context.observed_generation();
         }
-        Some(condition(context, kind, &value))
-    }));
-    conditions.extend(find(reported, ALL_RESTARTING).cloned());
-    conditions
+        condition.last_transition_time = Some(transition_time(context, kind, condition.status()));
+    }
+}
+
+/// Whether a condition has its reason from a final phase.
+pub(super) fn is_final(condition: &v1::PodCondition) -> bool {
+    [COMPLETED, FAILED].contains(&condition.reason())
 }
 
 /// The condition of one type.
@@ -69,31 +85,18 @@ pub(super) fn find<'a>(conditions: &'a [v1::PodCondition], kind: &str) -> Option
     conditions.iter().find(|condition| condition.r#type() == kind)
 }
 
-/// The newest sandbox is the only ready one, and its network is what the spec asks for.
-fn ready_to_start(context: &Context<'_>) -> ConditionValue {
-    let StatusInputs { runtime, base, previous, .. } = context.inputs;
-    let is_host_network = context.facts.spec.host_network();
-    let ready = runtime.sandboxes().iter().filter(|sandbox| sandbox.is_ready).count();
-    let expected = if is_host_network { SandboxNetwork::Node } else { SandboxNetwork::Pod };
-    let problem = match runtime.active_sandbox() {
-        _ if runtime.sandboxes().is_empty() => "no pod sandbox exists",
-        _ if ready > 1 => "multiple pod sandboxes are ready and need to be reconciled",
-        None => "pod sandbox is not ready",
-        Some(active) if active.network.is_some_and(|network| network != expected) => {
-            "network namespace mode changed and sandbox needs to be recreated"
-        }
-        Some(active) if active.lacks_ips() && previous.or(base).and_then(is_sandbox_ready) != Some(true) => {
-            "pod sandbox has no IP address"
-        }
-        Some(_) => return ConditionValue::yes(),
-    };
-    let mut earlier =
-        [base, previous].into_iter().flatten().filter_map(|it| find(&it.conditions, READY_TO_START));
-    // Older kubelets give this condition no reason.
-    if context.follows_kubelet() && earlier.all(|condition| condition.reason().is_empty()) {
-        return ConditionValue::no("", String::new());
-    }
-    ConditionValue::no("PodSandboxNotReady", problem.to_owned())
+/// Whether the newest sandbox is the only ready one, and its network is what the spec asks for. Without a runtime, the last answer
+/// stays. Only some kubelets give this condition a reason, so this server gives none.
+fn ready_to_start(context: &Context<'_>) -> Option<bool> {
+    let StatusInputs { runtime, base, previous, has_runtime, .. } = context.inputs;
+    let was_ready = previous.or(base).and_then(is_sandbox_ready);
+    let expected = if context.facts.spec.host_network() { SandboxNetwork::Node } else { SandboxNetwork::Pod };
+    let is_ready = runtime.active_sandbox().is_some_and(|active| {
+        runtime.sandboxes().iter().filter(|sandbox| sandbox.is_ready).count() == 1
+            && active.network.is_none_or(|network| network == expected)
+            && (!active.lacks_ips() || was_ready == Some(true))
+    });
+    if has_runtime { Some(is_ready) } else { was_ready }
 }
 
 /// What a status says about its sandbox. `None` if it lacks that condition.
@@ -112,7 +115,7 @@ pub(super) fn shows_sandbox(context: &Context<'_>, base: &v1::PodStatus) -> bool
             let mut its_containers = runtime.containers().iter().filter(|it| it.sandbox == active.id);
             is_final
                 || its_containers.any(|it| entry::all(base).any(|entry| entry::is_about(entry, it)))
-                || !ready_to_start(context).is_true
+                || ready_to_start(context) != Some(true)
         }
         // A late report must not take back the end of the sandbox.
         (Some(true), None) if is_final => previous.and_then(is_sandbox_ready) != Some(false),
@@ -126,7 +129,7 @@ pub(super) fn shows_sandbox(context: &Context<'_>, base: &v1::PodStatus) -> bool
 /// The condition `ContainersReady`. Its message names sidecars first, as in the spec.
 fn containers_ready(containers: &[DerivedContainer<'_>], phase: &str) -> ConditionValue {
     if phase::is_terminal(phase) {
-        let reason = if phase == phase::SUCCEEDED { "PodCompleted" } else { "PodFailed" };
+        let reason = if phase == phase::SUCCEEDED { COMPLETED } else { FAILED };
         return ConditionValue::no(reason, String::new());
     }
     let unready = |role| {
@@ -135,7 +138,7 @@ fn containers_ready(containers: &[DerivedContainer<'_>], phase: &str) -> Conditi
     };
     let unready: Vec<_> = unready(Role::Sidecar).chain(unready(Role::Regular)).collect();
     if unready.is_empty() {
-        return ConditionValue::yes();
+        return ConditionValue::of(true);
     }
     let message = format!("containers with unready status: [{}]", unready.join(" "));
     ConditionValue::no("ContainersNotReady", message)
@@ -161,7 +164,7 @@ fn ready(
     };
     let unready: Vec<_> = facts.spec.readiness_gates.iter().filter_map(problem).collect();
     if unready.is_empty() {
-        ConditionValue::yes()
+        ConditionValue::of(true)
     } else {
         ConditionValue::no("ReadinessGatesNotReady", unready.join(", "))
     }
@@ -169,7 +172,7 @@ fn ready(
 
 fn initialized(context: &Context<'_>, containers: &[DerivedContainer<'_>], phase: &str) -> ConditionValue {
     if phase == phase::SUCCEEDED {
-        return ConditionValue { is_true: true, reason: "PodCompleted", message: String::new() };
+        return ConditionValue { is_true: true, reason: COMPLETED, message: String::new() };
     }
     let is_incomplete = |DerivedContainer { spec, status, .. }: &&DerivedContainer<'_>| match spec.role {
         Role::Init => !status.ready(),
@@ -185,24 +188,10 @@ fn initialized(context: &Context<'_>, containers: &[DerivedContainer<'_>], phase
     let was_initialized =
         earlier.any(|it| find(&it.conditions, INITIALIZED).is_some_and(|it| it.status() == "True"));
     if was_initialized || incomplete.is_empty() || containers.iter().any(has_begun) {
-        return ConditionValue::yes();
+        return ConditionValue::of(true);
     }
     let message = format!("containers with incomplete status: [{}]", incomplete.join(" "));
     ConditionValue::no("ContainersNotInitialized", message)
-}
-
-/// Adds the time of the last transition to a condition.
-fn condition(context: &Context<'_>, kind: &str, value: &ConditionValue) -> v1::PodCondition {
-    let status = if value.is_true { "True" } else { "False" };
-    v1::PodCondition {
-        r#type: Some(kind.to_owned()),
-        status: Some(status.to_owned()),
-        last_probe_time: None,
-        last_transition_time: Some(transition_time(context, kind, status)),
-        reason: convert::non_empty(value.reason),
-        message: convert::non_empty(&value.message),
-        observed_generation: context.observed_generation(),
-    }
 }
 
 /// The time at which the condition's status last changed: that of the old condition if the status is equal, or else

@@ -48,7 +48,7 @@ pub(super) struct PodFacts<'a> {
     pub(super) containers: Vec<SpecContainer<'a>>,
     pub(super) is_static: bool,
     pub(super) is_deleted: bool,
-    /// `metadata.generation`; 0 for static pods.
+    /// `metadata.generation`; 0 if the pod has none.
     pub(super) generation: i64,
 }
 
@@ -78,6 +78,11 @@ impl<'a> PodFacts<'a> {
             is_deleted: metadata.is_some_and(|metadata| metadata.deletion_timestamp.is_some()),
             generation: metadata.map_or(0, |metadata| metadata.generation()),
         }
+    }
+
+    /// Whether the spec is known to be that of the pod's creation. Before Kubernetes 1.33, pods have no generation to show that.
+    pub(super) fn is_unedited(&self) -> bool {
+        self.is_static || (1..=1 + i64::from(self.is_deleted)).contains(&self.generation)
     }
 
     /// Whether the exit of one container can restart all of them.

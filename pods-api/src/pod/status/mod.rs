@@ -1,25 +1,12 @@
-//! Derives the status of a pod from its spec, the status that the kubelet reported, the status that was served last,
-//! and the state in the container runtime.
+//! Edits the status that the kubelet reported for a pod, where the runtime or the kernel knows a newer fact.
 //!
-//! [`decide`] is the entry. [`choice`] says for each container whose word counts. [`reboot`] and [`agreement`] say when
-//! an earlier status no longer does. The other modules are the kubelet's rules. If the kubelet's word counts
-//! everywhere, its status (`base`) is served as it is. Nothing here does I/O or reads a clock.
+//! For example, the kubelet has reported a pod as ready, and the kernel now reports that its only container has exited. The served
+//! status is then the report (`base`), with that container terminated and with `Ready` false. All else stays as the kubelet wrote it.
+//! If the next report is older than that exit, the exit stays, because the status that was served last (`previous`) counts, too.
 //!
-//! The guarantees in `docs/pod-status.md` have three rare limits. Without the kubelet's Pods API, a pod that has lost both its
-//! sandbox and a container that ran since the boot waits indefinitely for a newer report. And one whose containers have ended
-//! for good keeps its final phase, because the kubelet reports that to the API server only after it has stopped the sandbox. A
-//! static pod that the kubelet has never reported gets a final phase if it loses its sandbox and no exit calls for a restart.
-//!
-//! The fields come from these places, the first choice first:
-//!
-//! - `ready` and `started`, with probes or a `postStart` hook: this server's own probe in an outage; the base, or the
-//!   last there was, if it is about this very container and that runs; false.
-//! - Waiting reasons: the base, until a newer container has started; `ContainerCreating` or `PodInitializing`.
-//! - `lastState`: the runtime's second newest container; what was shown before.
-//! - The `message` of an exit: the base, if it is about this container; the kubelet's files; what was shown before.
-//! - Resources: the base, with the runtime's limits and CPU shares while the container runs; the spec.
-//! - `podIPs`: the newest sandbox, if it is ready and has any; what was shown before. With `hostNetwork`: the base; the node's.
-//! - `hostIPs`, `qosClass` and `startTime`: the base; the Node, the spec and the sandboxes.
+//! [`decide`] is the entry. [`choice`] says for each container whose word counts. [`reboot`] and [`agreement`] say when an earlier status
+//! no longer does. `README.md` beside this file has each rule with the kubelet's function that it follows. Nothing here does I/O or
+//! reads a clock.
 
 mod agreement;
 mod choice;
@@ -240,7 +227,7 @@ impl<'a> Context<'a> {
         !has_runtime || (is_idle && runtime.is_absent()) || (is_rejected && !runtime.is_running())
     }
 
-    /// Makes a status with these containers.
+    /// Edits the kubelet's status, or an empty one, so that it has these containers and what follows from them.
     fn compose(&self, containers: Vec<DerivedContainer<'_>>) -> v1::PodStatus {
         let phase = phase::phase(self, &containers);
         let mut status = self.inputs.base.cloned().unwrap_or_default();
@@ -250,7 +237,7 @@ impl<'a> Context<'a> {
             status.message = None;
             status.phase = Some(phase.to_owned());
         }
-        status.conditions = conditions::conditions(self, &containers, phase);
+        conditions::edit(&mut status.conditions, self, &containers, phase);
         status.start_time = self.start_time();
         status.observed_generation = self.observed_generation();
         if status.qos_class().is_empty() {
@@ -278,7 +265,7 @@ impl<'a> Context<'a> {
         !containers.iter().any(|container| container.differs_from_base)
             && shows_ips
             && conditions::shows_sandbox(self, base)
-            && !phase::is_withheld(self, base, containers)
+            && !phase::is_withheld(self, base)
             && (self.is_base_terminal() || !was_terminal)
     }
 

@@ -12,15 +12,13 @@ pub(super) fn pod_ips(context: &Context<'_>) -> Option<Vec<IpAddr>> {
     }
     // Without an active sandbox the pod keeps its addresses: it has ended, or its next sandbox is being created.
     let active = context.inputs.runtime.active_sandbox()?;
-    if active.ips.is_empty() {
-        // That is no news, so it contradicts neither the kubelet nor what was shown.
-        return [context.inputs.base, context.inputs.previous]
-            .into_iter()
-            .flatten()
-            .map(ips_in)
-            .find(|ips| !ips.is_empty());
-    }
-    Some(one_per_family(&active.ips, host_ips.first()))
+    // The kubelet's choice and order depend on its flags. And a sandbox without addresses contradicts nothing.
+    let is_current = |ips: &Vec<IpAddr>| {
+        !ips.is_empty() && (active.ips.is_empty() || ips.iter().all(|ip| active.ips.contains(ip)))
+    };
+    let mut known = [context.inputs.base, context.inputs.previous].into_iter().flatten().map(ips_in);
+    let guess = || (!active.ips.is_empty()).then(|| one_per_family(&active.ips, host_ips.first()));
+    known.find(is_current).or_else(guess)
 }
 
 /// The addresses of a pod on the node's network: those of the node.

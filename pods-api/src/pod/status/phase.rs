@@ -1,9 +1,13 @@
 //! The pod's phase.
+//!
+//! Kubelets differ in when a pod is pending again, so only a report moves the phase back. This server moves it forward, and only
+//! with proof: to `Running` with the start of a regular container, and to a final phase if nothing more can run.
 
 use prost::Message as _;
 
 use super::containers::DerivedContainer;
-use super::facts::{Role, SpecContainer};
+use super::entry::ContainerProgress;
+use super::facts::Role;
 use super::view::RunState;
 use super::{Context, StatusInputs, entry, exit, v1};
 use crate::pod::{BaseOrigin, status_of};
@@ -18,43 +22,44 @@ pub(super) fn is_terminal(phase: &str) -> bool {
     matches!(phase, SUCCEEDED | FAILED)
 }
 
-/// Derives the phase from the container statuses and the phase that was shown last.
+/// Returns the furthest phase that was reported or shown, or the next one if the containers prove it.
 pub(super) fn phase(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> &'static str {
-    if let Some(phase) = reported_terminal_phase(context) {
-        return phase;
-    }
-    let shown = context.inputs.previous.or(context.inputs.base).map_or("", |status| status.phase());
-    let counts = ContainerCounts::new(context, containers);
-    let computed = counts.phase();
-    if is_terminal(computed) && !is_end_certain(context, containers, computed) {
-        return if counts.has_failed_init && shown != RUNNING { PENDING } else { RUNNING };
-    }
-    // Only some kubelets make a pod pending when it starts over, as after a reboot. So that waits for the report.
-    if computed == PENDING && shown == RUNNING {
-        return RUNNING;
-    }
-    // A pod that starts over does not run in the pause between two init containers.
-    let has_sandbox = context.inputs.runtime.sandboxes().iter().any(|sandbox| sandbox.is_ready);
-    let was_pending = context.inputs.previous.is_some_and(|previous| previous.phase() == PENDING);
-    if computed == RUNNING && was_pending && has_sandbox && counts.running == 0 && !counts.has_initialized {
-        return PENDING;
-    }
-    computed
+    let known = [context.inputs.base, context.inputs.previous].map(|it| it.map_or("", v1::PodStatus::phase));
+    let known_end = known.iter().find_map(|phase| [SUCCEEDED, FAILED].into_iter().find(|end| end == phase));
+    let proven_end = || final_phase(containers).filter(|end| is_end_certain(context, containers, end));
+    let runs = || known.contains(&RUNNING) || has_started(context, containers);
+    known_end.or_else(proven_end).unwrap_or_else(|| if runs() { RUNNING } else { PENDING })
+}
+
+/// Whether all regular containers have run, and one of them in the newest sandbox. One whose end the kubelet has reported proves
+/// nothing, because the kubelet can have set the pod back since.
+fn has_started(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> bool {
+    let StatusInputs { base, runtime, .. } = context.inputs;
+    let is_proof = |it: &DerivedContainer<'_>| {
+        let newest =
+            it.newest.filter(|it| runtime.sandboxes().first().is_some_and(|new| new.id == it.sandbox));
+        let progress = |entry: Option<_>| ContainerProgress::of_container_in(entry?, newest?);
+        progress(Some(&it.status)) > Some(ContainerProgress::Waiting)
+            && progress(entry::find(base, it.spec.name)) < Some(ContainerProgress::Exited)
+    };
+    let mut regular = containers.iter().filter(|it| it.spec.role == Role::Regular);
+    regular.clone().all(|it| has_run(&it.status)) && regular.any(is_proof)
+}
+
+fn has_run(entry: &v1::ContainerStatus) -> bool {
+    ContainerProgress::of_entry(entry) > ContainerProgress::Waiting || entry::last_terminated(entry).is_some()
 }
 
 /// Whether the kubelet reports a pod as pending only because it withholds the final phase.
 ///
 /// Until it has stopped the sandbox, it leaves the phase in the API server as it is. For a job that it has never seen
 /// running, that is `Pending`.
-pub(super) fn is_withheld(
-    context: &Context<'_>,
-    base: &v1::PodStatus,
-    containers: &[DerivedContainer<'_>],
-) -> bool {
+pub(super) fn is_withheld(context: &Context<'_>, base: &v1::PodStatus) -> bool {
     base.phase() == PENDING
         && context.inputs.origin != BaseOrigin::Kubelet
         && context.inputs.previous.is_some_and(|previous| previous.phase() == RUNNING)
-        && ContainerCounts::new(context, containers).phase() != PENDING
+        && base.container_statuses.iter().all(has_run)
+        && (base.container_statuses.iter().any(entry::is_running) || !entry::all(base).any(entry::is_running))
 }
 
 /// Whether the kubelet may start a container of this encoded Pod without any other change before.
@@ -68,19 +73,30 @@ pub(crate) fn awaits_start(pod: &[u8]) -> bool {
             || !status.container_statuses.iter().all(entry::is_running))
 }
 
-/// Whether these containers give the pod a final phase.
-pub(super) fn have_all_ended(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> bool {
-    is_terminal(ContainerCounts::new(context, containers).phase())
+/// The final phase that these containers give the pod, unless the kubelet starts one of them again.
+pub(super) fn final_phase(containers: &[DerivedContainer<'_>]) -> Option<&'static str> {
+    let last_code = |DerivedContainer { spec, status, .. }: &DerivedContainer<'_>| {
+        let is_left_waiting = spec.role == Role::Init || spec.restart_policy == "Never";
+        let before_wait =
+            entry::waiting(status).and(entry::last_terminated(status)).filter(|_| is_left_waiting);
+        let exit = entry::terminated(status).or(before_wait)?;
+        (!spec.restarts_after(exit)).then(|| exit.exit_code())
+    };
+    let codes = |role| containers.iter().filter(move |it| it.spec.role == role).map(last_code);
+    if codes(Role::Init).flatten().any(|code| code != 0) {
+        return Some(FAILED);
+    }
+    let codes: Vec<_> = codes(Role::Regular).collect::<Option<_>>()?;
+    let runs = containers.iter().any(|it| it.spec.role != Role::Ephemeral && entry::is_running(&it.status));
+    let phase = if codes.iter().all(|code| *code == 0) { SUCCEEDED } else { FAILED };
+    (!runs && !codes.is_empty()).then_some(phase)
 }
 
 /// Whether the pod will end in the final phase that its containers give it now. If not, the kubelet's report decides.
 fn is_end_certain(context: &Context<'_>, containers: &[DerivedContainer<'_>], phase: &str) -> bool {
     let (StatusInputs { runtime, base, origin, .. }, facts) = (context.inputs, context.facts);
-    if !context.inputs.has_runtime {
-        return false;
-    }
     // The runtime can still correct an exit that only an event has reported.
-    if runtime.containers().iter().any(|container| container.state != RunState::Exited) {
+    if !context.inputs.has_runtime || runtime.containers().iter().any(|it| it.state != RunState::Exited) {
         return false;
     }
     // The kubelet acts on a state that can be a second old, and restarts what it has stopped itself, whatever the code.
@@ -91,11 +107,10 @@ fn is_end_certain(context: &Context<'_>, containers: &[DerivedContainer<'_>], ph
             (spec.has_liveness_probe || spec.has_startup_probe) && spec.restart_policy != "Never"
         }
     };
-    let is_edited = facts.generation > 1 + i64::from(facts.is_deleted);
     let is_in_old_sandbox = |it: &DerivedContainer<'_>| {
         it.newest.zip(runtime.active_sandbox()).is_some_and(|(it, active)| it.sandbox != active.id)
     };
-    let may_continue = is_edited
+    let may_continue = !facts.is_unedited()
         || containers.iter().any(is_in_old_sandbox)
         || facts.can_restart_all()
         || containers.iter().any(may_start);
@@ -118,17 +133,6 @@ fn is_end_certain(context: &Context<'_>, containers: &[DerivedContainer<'_>], ph
         || containers.iter().any(is_unconfirmed))
 }
 
-/// The final phase that the kubelet reported, or that was shown last.
-fn reported_terminal_phase(context: &Context<'_>) -> Option<&'static str> {
-    [context.inputs.base, context.inputs.previous].into_iter().flatten().find_map(|status| {
-        match status.phase() {
-            SUCCEEDED => Some(SUCCEEDED),
-            FAILED => Some(FAILED),
-            _ => None,
-        }
-    })
-}
-
 /// Replaces a final phase by the one before, with its reason and message, because a container still runs.
 ///
 /// When the kubelet evicts a pod, or ends it after its deadline, it shows the final phase at once to callers on the
@@ -144,112 +148,4 @@ pub(super) fn set_unfinished(status: &mut v1::PodStatus) {
     let has_begun = status.container_statuses.iter().all(|entry| !entry.container_id().is_empty());
     status.phase = Some(if has_begun { RUNNING } else { PENDING }.to_owned());
     status.reason.iter_mut().chain(&mut status.message).for_each(String::clear);
-}
-
-/// The number of containers in each state.
-#[derive(Debug, Default)]
-struct ContainerCounts {
-    /// Whether an init container failed and is not restarted.
-    has_failed_init: bool,
-    pending_init: usize,
-    pending_sidecars: usize,
-    /// Whether a regular container exists in the active sandbox. Those of older sandboxes do not count.
-    has_initialized: bool,
-    running: usize,
-    waiting: usize,
-    unknown: usize,
-    stopped: usize,
-    succeeded: usize,
-    /// Stopped containers that the kubelet restarts.
-    restarting: usize,
-}
-
-impl ContainerCounts {
-    fn new(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> Self {
-        let runtime = context.inputs.runtime;
-        let mut counts = Self::default();
-        for DerivedContainer { spec, status, .. } in containers {
-            match spec.role {
-                Role::Init => counts.add_init(spec, status),
-                Role::Sidecar => counts.add_sidecar(status),
-                Role::Regular => {
-                    counts.add_regular(spec, status);
-                    counts.has_initialized |= runtime.active_sandbox().is_some_and(|active| {
-                        runtime.named(spec.name).any(|container| container.sandbox == active.id)
-                    });
-                }
-                Role::Ephemeral => {}
-            }
-        }
-        counts
-    }
-
-    /// Counts an init container as pending until it exits.
-    fn add_init(&mut self, spec: &SpecContainer<'_>, status: &v1::ContainerStatus) {
-        let waiting_after = || entry::waiting(status).and_then(|_| entry::last_terminated(status));
-        match entry::terminated(status).or_else(waiting_after) {
-            Some(exit) => self.has_failed_init |= exit.exit_code() != 0 && !spec.restarts_after(exit),
-            None => self.pending_init += 1,
-        }
-    }
-
-    /// Counts a sidecar as pending until it has started once. The kubelet notices that one sync later.
-    fn add_sidecar(&mut self, status: &v1::ContainerStatus) {
-        if entry::is_running(status) {
-            self.running += 1;
-            self.pending_sidecars += usize::from(!status.started());
-        } else if entry::waiting(status).is_some() {
-            if entry::last_terminated(status).is_none() {
-                self.pending_sidecars += 1;
-                self.waiting += 1;
-            }
-        } else if entry::terminated(status).is_none() {
-            self.pending_sidecars += 1;
-            self.unknown += 1;
-        }
-    }
-
-    /// Counts a regular container that waits for a restart as stopped, and one that never ran as waiting.
-    fn add_regular(&mut self, spec: &SpecContainer<'_>, status: &v1::ContainerStatus) {
-        if entry::is_running(status) {
-            self.running += 1;
-        } else if let Some(terminated) = entry::terminated(status) {
-            self.stopped += 1;
-            self.succeeded += usize::from(terminated.exit_code() == 0);
-            self.restarting += usize::from(spec.restarts_after(terminated));
-        } else if entry::waiting(status).is_some() {
-            match entry::last_terminated(status) {
-                Some(last) => {
-                    self.stopped += 1;
-                    let restarts = spec.restarts_after(last) || spec.restart_policy != "Never";
-                    self.restarting += usize::from(restarts);
-                }
-                None => self.waiting += 1,
-            }
-        } else {
-            self.unknown += 1;
-        }
-    }
-
-    fn is_uninitialized(&self) -> bool {
-        self.pending_init > 0 || (self.pending_sidecars > 0 && !self.has_initialized)
-    }
-
-    fn phase(&self) -> &'static str {
-        if self.has_failed_init {
-            FAILED
-        } else if self.is_uninitialized() || self.waiting > 0 || self.unknown > 0 {
-            PENDING
-        } else if self.running > 0 {
-            RUNNING
-        } else if self.stopped == 0 {
-            PENDING
-        } else if self.restarting > 0 {
-            RUNNING
-        } else if self.succeeded == self.stopped {
-            SUCCEEDED
-        } else {
-            FAILED
-        }
-    }
 }

@@ -8,7 +8,9 @@ use prost::Message as _;
 use super::choice::{choose, is_ahead};
 use super::facts::PodFacts;
 use super::forgotten::is_later;
-use super::{Container, Context, RunState, RuntimePod, StatusInputs, containers, convert, entry, phase, v1};
+use super::{
+    Container, Context, RunState, RuntimePod, StatusInputs, conditions, containers, convert, entry, phase, v1,
+};
 use crate::pod::reported::KUBELET_DISRUPTION_REASON;
 use crate::pod::{BaseOrigin, Now, SourcePod, shows_running_container, status_of};
 use crate::wire::{PodView, with_future_fields};
@@ -89,6 +91,8 @@ fn has_ended_with(status: &v1::PodStatus, container: &Container, runtime: &Runti
 pub(super) fn reopened(status: &v1::PodStatus) -> v1::PodStatus {
     let mut status = status.clone();
     phase::set_unfinished(&mut status);
-    status.conditions.retain(|condition| condition.reason() != KUBELET_DISRUPTION_REASON);
+    status.conditions.retain(|it| {
+        it.reason() != KUBELET_DISRUPTION_REASON && !(it.status() == "False" && conditions::is_final(it))
+    });
     status
 }

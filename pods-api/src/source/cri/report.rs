@@ -118,7 +118,9 @@ impl KernelExitReport {
     /// Describes the answers in one line.
     pub fn summary(&self) -> String {
         let Self { confirmed, other_code, still_running, .. } = self;
-        format!("exits: the runtime confirmed {confirmed}, contradicted {}", other_code + still_running)
+        format!(
+            "exits: the runtime confirmed {confirmed}, contradicted {other_code}, was late with {still_running}"
+        )
     }
 }
 

@@ -12,7 +12,7 @@ pub(crate) struct PodBuilder {
 pub(crate) fn pod() -> PodBuilder {
     let mut builder = PodBuilder::default();
     builder.spec().restart_policy = Some("Always".to_owned());
-    builder
+    builder.generation(1)
 }
 
 impl PodBuilder {

@@ -58,6 +58,39 @@ fn containers_ready_and_ready() {
 }
 
 #[test]
+fn condition_changes_only_if_a_newer_fact_forces_it() {
+    let unready = |status: StatusBuilder, reason: &'static str| {
+        let status = status.condition("PodReadyToStartContainers", "True", 1).condition("Ready", "False", 1);
+        status.change(|status| status.conditions[1].reason = Some(reason.to_owned()))
+    };
+    let job = || pod().regular("a").policy("Never");
+    let ready = || status("Running").running("a", "a0").started().ready();
+    let completed = status("Running").terminated("a", "a0", 0, "Completed");
+    check(
+        &[
+            (
+                "the sandbox of a completed job has stopped",
+                scene(job().generation(0), view().stopped("s").exited("a", "a0", 0))
+                    .base(unready(completed, "PodCompleted")),
+                "False PodCompleted",
+            ),
+            (
+                "the sandbox of an evicted pod has stopped, and its container is still ready",
+                scene(job(), view().stopped("s").running("a", "a0")).base(unready(ready(), "PodFailed")),
+                "False PodFailed",
+            ),
+            (
+                "the final phase is not reported yet",
+                scene(job(), view().ready("s").exited("a", "a0", 1))
+                    .base(ready().condition("Ready", "True", 1)),
+                "False ContainersNotReady containers with unready status: [a]",
+            ),
+        ],
+        |status| condition(status, "Ready"),
+    );
+}
+
+#[test]
 fn pod_is_not_ready_until_its_readiness_gates_are_true() {
     let gated = || pod().regular("a").gate("example.com/one").gate("example.com/two");
     let s = || view().ready("s").running("a", "a0");
@@ -155,24 +188,12 @@ fn sandbox_is_ready_to_start_containers() {
     check(
         &[
             ("one ready sandbox", scene(a(), view().ready("s")), "True"),
-            ("no sandbox", scene(a(), view()), "False PodSandboxNotReady no pod sandbox exists"),
-            ("stopped", scene(a(), view().stopped("s")), "False PodSandboxNotReady pod sandbox is not ready"),
-            (
-                "two ready sandboxes",
-                scene(a(), view().ready("s0").ready("s1")),
-                "False PodSandboxNotReady multiple pod sandboxes are ready and need to be reconciled",
-            ),
+            ("no sandbox", scene(a(), view()), "False"),
+            ("stopped", scene(a(), view().stopped("s")), "False"),
+            ("two ready sandboxes", scene(a(), view().ready("s0").ready("s1")), "False"),
             ("the older one is stopped", scene(a(), view().stopped("s0").ready("s1")), "True"),
-            (
-                "the newest one is stopped",
-                scene(a(), view().ready("s0").stopped("s1")),
-                "False PodSandboxNotReady pod sandbox is not ready",
-            ),
-            (
-                "no address",
-                scene(a(), view().ready("s").ips(&[])),
-                "False PodSandboxNotReady pod sandbox has no IP address",
-            ),
+            ("the newest one is stopped", scene(a(), view().ready("s0").stopped("s1")), "False"),
+            ("no address", scene(a(), view().ready("s").ips(&[])), "False"),
             (
                 "no network status",
                 scene(a(), view().ready("s").ips(&[]).sandbox(|s| s.has_network_status = false)),
@@ -189,7 +210,7 @@ fn sandbox_is_ready_to_start_containers() {
             (
                 "the sandbox has another network than the spec",
                 scene(a().host_network(), view().ready("s")),
-                "False PodSandboxNotReady network namespace mode changed and sandbox needs to be recreated",
+                "False",
             ),
             ("unknown network", scene(a(), view().ready("s").sandbox(|s| s.network = None)), "True"),
         ],
@@ -232,7 +253,7 @@ fn transition_time_changes_only_with_the_status() {
 }
 
 #[test]
-fn conditions_are_unique_and_in_the_kubelets_order() {
+fn reported_conditions_keep_their_order_and_missing_ones_get_the_kubelets() {
     // The server copies the conditions that other programs set.
     let base = status("Running")
         .condition("Ready", "True", 1)
@@ -243,18 +264,10 @@ fn conditions_are_unique_and_in_the_kubelets_order() {
     let status =
         scene(pod().regular("a").generation(7), view().ready("s").running("a", "a0")).base(base).derive();
     let kinds: Vec<_> = status.conditions.iter().map(|condition| condition.r#type()).collect();
+    let others = "DisruptionTarget example.com/gate PodResizePending";
     assert_eq!(
-        kinds,
-        [
-            "DisruptionTarget",
-            "example.com/gate",
-            "PodResizePending",
-            "PodReadyToStartContainers",
-            "Initialized",
-            "Ready",
-            "ContainersReady",
-            "PodScheduled",
-        ]
+        kinds.join(" "),
+        format!("PodReadyToStartContainers Initialized Ready {others} ContainersReady PodScheduled")
     );
     assert_eq!(transition(&status, "DisruptionTarget"), Some(2));
     // PodScheduled keeps the scheduler's time.
@@ -271,7 +284,7 @@ fn conditions_have_the_observed_generation() {
     assert_eq!(status.observed_generation, Some(7));
     assert!(status.conditions.iter().all(|condition| condition.observed_generation == Some(7)));
     // Static pods have no generation.
-    let status = scene(pod().regular("a").static_pod(), running()).derive();
+    let status = scene(pod().regular("a").static_pod().generation(0), running()).derive();
     assert_eq!((status.observed_generation(), status.conditions[0].observed_generation()), (0, 0));
     // The kubelet writes an empty time.
     assert!(status.conditions.iter().all(|condition| condition.last_probe_time == Some(Default::default())));

@@ -189,7 +189,7 @@ fn termination_messages_share_a_limit() {
 #[test]
 fn empty_fields_are_present_as_in_the_kubelets_status() {
     let view = view().ready("s").exited("a", "a0", 1).running("a", "a1");
-    let status = scene(pod().regular("a").mount("/data", false), view).derive();
+    let status = scene(pod().generation(0).regular("a").mount("/data", false), view).derive();
     let empty = Some(String::new());
     let ready = status.conditions.iter().find(|condition| condition.r#type() == "Ready").unwrap();
     assert_eq!(ready.last_probe_time, Some(Time::default()));

@@ -22,6 +22,12 @@ fn addresses_come_from_the_active_sandbox() {
                     .node_ips(&["fd00::1", "192.0.2.1"]),
                 "fd00::2 10.0.0.9",
             ),
+            (
+                "the kubelet has another order",
+                scene(a(), view().ready("s").ips(&["10.0.0.9", "fd00::2"]))
+                    .base(status("Running").host_ips(&["fd00::1"]).pod_ips(&["10.0.0.9", "fd00::2"])),
+                "10.0.0.9 fd00::2",
+            ),
             ("one per family", scene(a(), view().ready("s").ips(&["10.0.0.8", "10.0.0.9"])), "10.0.0.8"),
             ("canonical notation", scene(a(), view().ready("s").ips(&["fd00:0:0::0:0002"])), "fd00::2"),
             (

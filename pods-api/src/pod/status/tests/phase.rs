@@ -341,6 +341,15 @@ fn pod_that_starts_over_stays_pending_between_its_init_containers() {
     let old = view().stopped("old").exited("s", "s0", 137).exited("a", "a0", 137);
     let paused = scene(pod().init("i").sidecar("s").regular("a"), old.ready("new").exited("i", "i1", 0));
     assert_eq!(paused.previous(status("Pending")).derive().phase(), "Pending");
+
+    let old = view().stopped("old").exited("i", "i0", 0).exited("a", "a0", 137);
+    let meshed = |runtime| {
+        let report = status("Pending").terminated("a", "a0", 137, "Error");
+        scene(pod().sidecar("s").init("i").regular("a"), runtime).base(report).derive()
+    };
+    let with_sidecar = || old.clone().ready("new").running("s", "s1");
+    assert_eq!(meshed(with_sidecar()).phase(), "Pending");
+    assert_eq!(meshed(with_sidecar().exited("i", "i1", 0).running("a", "a1")).phase(), "Running");
 }
 
 #[test]
@@ -355,6 +364,7 @@ fn final_phase_waits_for_the_kubelet_if_the_pod_may_end_otherwise() {
             ("so is an ephemeral container", ended(job().ephemeral("e"), s()), "Running"),
             ("stopped for a probe", ended(job().startup_probe(), s()), "Running"),
             ("stopped for a new image", ended(job().generation(2), s()), "Running"),
+            ("no generation shows an edit", ended(job().generation(0), s()), "Running"),
             ("stopped for a new sandbox", ended(job(), view().stopped("s")), "Running"),
             ("evicted", Scene { origin: BaseOrigin::ApiServer, ..ended(job(), s()) }, "Running"),
             ("nobody reports", Scene { origin: BaseOrigin::LastKnown, ..ended(job(), s()) }, "Succeeded"),
