@@ -8,7 +8,7 @@ use std::thread;
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
-use pods_api_testnode::programs::VERSION_VARIABLE;
+use pods_api_testnode::programs::{self, VERSION_VARIABLE};
 
 pub(crate) use self::quick::PACKAGES as QUICK_PACKAGES;
 use crate::containerd;
@@ -121,6 +121,25 @@ pub(crate) fn run_with_other_runtimes() -> Result<()> {
         }
     }
     ensure!(failed.is_empty(), "tests failed with {}", failed.join(" and "));
+    Ok(())
+}
+
+/// Lets each Kubernetes judge the status of 500 generated pods, and runs 100,000 seeds of the model.
+pub(crate) fn run_generated_pods() -> Result<()> {
+    setup::ensure(Purpose::Test)?;
+    OTHER_KUBERNETES.into_iter().try_for_each(setup::install_kubernetes)?;
+    let mut failed = Vec::new();
+    for version in [programs::OLDEST_VERSION].into_iter().chain(OTHER_KUBERNETES).chain([programs::VERSION]) {
+        let mut tests = system_tests("many_generated_pods");
+        tests
+            .arg("--run-ignored=only")
+            .envs((version != programs::VERSION).then_some((VERSION_VARIABLE, version)));
+        failed.extend((!status(&mut tests)?.success()).then_some(version));
+    }
+    let mut model = nextest();
+    model.args(["--lib", "status_advances"]).env("MODEL_SEEDS", "0..100000");
+    failed.extend((!status(&mut model)?.success()).then_some("the model"));
+    ensure!(failed.is_empty(), "a status is wrong with {}", failed.join(" and "));
     Ok(())
 }
 

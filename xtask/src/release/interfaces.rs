@@ -7,11 +7,11 @@ use std::path::Path;
 use anyhow::{Context as _, Result, ensure};
 
 use super::earlier::{RELEASES, unpack};
+use super::libraries::go_module;
 use crate::setup::{self, Purpose};
 use crate::shell::{self, cargo, in_root, read_output, root, say, status, target};
 
 const CRATES: [&str; 4] = ["pods_api", "pods_api_client", "pods_api_common", "pods_api_proto"];
-const GO_MODULE: &str = "pods-api/clients/go";
 const APIDIFF: &str = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261009195045-ca0d7ba23607";
 
 /// Only rustdoc gets the variable that its JSON needs. If cargo had it, all dependencies would be checked again.
@@ -33,7 +33,7 @@ pub(super) fn run() -> Result<()> {
     setup::ensure(Purpose::Interfaces)?;
     let ([.., last], scratch) = (RELEASES, tempfile::tempdir().context("creating a scratch directory")?);
     let released = unpack(last, scratch.path())?;
-    let mut broken = Vec::from_iter(breaks_go(&released, scratch.path())?.then_some(GO_MODULE));
+    let mut broken = Vec::from_iter(breaks_go(&released, scratch.path())?.then_some("the Go library"));
     let [old, new] = ["old", "new"].map(|name| scratch.path().join(name));
     describe_crates(&released, &old)?;
     describe_crates(root(), &new)?;
@@ -79,7 +79,7 @@ fn breaks_go(released: &Path, scratch: &Path) -> Result<bool> {
     let apidiff = |workspace: &Path, flag: &str| {
         let mut go = in_root("go");
         go.current_dir(workspace.join("clients/go")).args(["run", APIDIFF, "-m", flag]);
-        read_output(go.arg(scratch.join("go.api")).arg(GO_MODULE))
+        read_output(go.arg(scratch.join("go.api")).arg(go_module(workspace)?))
     };
     say("comparing the Go library with apidiff");
     apidiff(released, "-w")?;

@@ -10,7 +10,6 @@ use crate::shell::{self, in_root, read_output, root};
 
 /// The versions of Go and client-go in the `go.mod` of each agent.
 const AGENTS: [(&str, &str); 2] = [("1.23", "v0.29.0"), ("1.26.0", "v0.37.2")];
-const LIBRARY: &str = "pods-api/clients/go";
 
 const CLIENT_GO: &str = "package main\nimport _ \"k8s.io/client-go/kubernetes\"\n";
 const MAIN: &str = r#"package main
@@ -20,7 +19,7 @@ import (
 	"fmt"
 	"time"
 
-	"pods-api/clients/go/podsapi"
+	"MODULE/podsapi"
 )
 
 func main() {
@@ -59,9 +58,10 @@ fn build_agent(project: &Path, go_version: &str, client_go: &str) -> Result<()> 
     fs::write(project.join("client.go"), CLIENT_GO)?;
     let before = versions()?;
 
-    let replace = format!("-replace={LIBRARY}={}", root().join("clients/go").display());
-    go(&["mod", "edit", &format!("-require={LIBRARY}@v0.0.0"), &replace])?;
-    fs::write(project.join("main.go"), MAIN)?;
+    let library = go_module(root())?;
+    let replace = format!("-replace={library}={}", root().join("clients/go").display());
+    go(&["mod", "edit", &format!("-require={library}@v0.0.0"), &replace])?;
+    fs::write(project.join("main.go"), MAIN.replace("MODULE", &library))?;
     let after = versions()?;
     let changed: Vec<_> = before.lines().filter(|old| !after.lines().any(|new| new == *old)).collect();
     ensure!(changed.is_empty(), "the library has changed {changed:?}; the versions are now:\n{after}");
@@ -79,4 +79,12 @@ fn run_agent(project: &Path, server: &Path) -> Result<()> {
     let names = names?;
     ensure!(names.lines().any(|name| name == "etcd-node"), "etcd-node is not among its pods: {names:?}");
     Ok(())
+}
+
+/// Returns the path of the Go library's module in a checkout. The owner of a repository changes it.
+pub(super) fn go_module(workspace: &Path) -> Result<String> {
+    let file = workspace.join("clients/go/go.mod");
+    let text = fs::read_to_string(&file).with_context(|| format!("reading {}", file.display()))?;
+    let path = text.lines().find_map(|line| line.strip_prefix("module "));
+    path.map(|path| path.trim().to_owned()).with_context(|| format!("{} names no module", file.display()))
 }

@@ -51,16 +51,18 @@ enum Step {
     /// Installs the package and the chart in virtual machines with systemd, upgrades and reboots. Fails on iowait, denials
     /// of AppArmor or warnings.
     Node,
-    /// Runs the packaged program on the largest supported node, in virtual machines with full preemption.
-    Dense,
     /// Runs the packaged program on an emulated machine: that of the files if --arch has arm64, or else a debug build.
     Arm64,
     /// Adds the Go library to agents with the oldest and the newest client-go.
     Libraries,
     /// Tests upgrades from the releases before the last one, and rollbacks. This is the first step of --scheduled.
     Older,
+    /// Runs the packaged program on the largest supported node, in virtual machines with full preemption. They need 14 GiB.
+    Dense,
     /// Tests with containerd 1.7 and 2.x, with CRI-O, and with more versions of Kubernetes.
     Runtimes,
+    /// Compares the status of generated pods with that of each Kubernetes, and runs many seeds of the model.
+    Status,
     /// Runs the example tracer on a busy node, and `annotate` with real tools. No other node may run.
     Tracer,
     /// Runs the tests of the transport on Linux 6.1 and 6.12, and those of the eBPF programs on arm64.
@@ -139,6 +141,7 @@ impl Step {
             | Self::Older
             | Self::Registry
             | Self::Runtimes
+            | Self::Status
             | Self::Node
             | Self::Tracer
             | Self::Newcomer
@@ -154,6 +157,7 @@ impl Step {
             Self::Older => upgrade::run(&older, None)?,
             Self::Registry => check_registry(&package.files()?)?,
             Self::Runtimes => test::run_with_other_runtimes()?,
+            Self::Status => test::run_generated_pods()?,
             Self::Node => vm::run(&[MachineTest::ChartNode, MachineTest::Package], Some(package.files()?))?,
             Self::Dense => vm::run(&MachineTest::supported_nodes(), Some(package.files()?))?,
             Self::Tracer => {

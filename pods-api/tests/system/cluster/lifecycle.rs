@@ -1,14 +1,14 @@
 //! Follows pods from their start to their end: pods-api shows the same as kubectl, and its watch reports each step in
 //! order.
 
-mod steps_back;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
 use pods_api_testnode::{NODE_NAME, Options, TEST_IMAGE, Version};
 
+use super::oracle::Oracle;
 use super::served::{KUBELET_SOCKET, ServedNode, TIMEOUT};
 use crate::harness::{ChildGuard, eventually, succeed};
 
@@ -40,33 +40,8 @@ spec:
       containers: [{name: agent, image: localhost/test:1}]
 "#;
 
-/// Pods that end, fail, wait, or start in steps.
-const UNUSUAL: &str = r#"
-apiVersion: batch/v1
-kind: Job
-metadata: {name: completes}
-spec:
-  template:
-    spec:
-      restartPolicy: Never
-      containers: [{name: main, image: localhost/test:1, command: ["true"]}]
----
-apiVersion: batch/v1
-kind: Job
-metadata: {name: fails}
-spec:
-  backoffLimit: 1
-  template:
-    spec:
-      restartPolicy: Never
-      containers: [{name: main, image: localhost/test:1, command: ["false"]}]
----
-apiVersion: v1
-kind: Pod
-metadata: {name: crashes}
-spec:
-  containers: [{name: main, image: localhost/test:1, command: ["false"]}]
----
+/// Pods whose containers cannot start. The oracle generates the other lives of a pod.
+const WITHOUT_IMAGE: &str = r#"
 apiVersion: v1
 kind: Pod
 metadata: {name: no-image}
@@ -78,24 +53,6 @@ kind: Pod
 metadata: {name: pull-fails}
 spec:
   containers: [{name: main, image: localhost/absent:1}]
----
-apiVersion: v1
-kind: Pod
-metadata: {name: init-fails}
-spec:
-  restartPolicy: Never
-  initContainers: [{name: first, image: localhost/test:1, command: ["false"]}]
-  containers: [{name: main, image: localhost/test:1}]
----
-apiVersion: v1
-kind: Pod
-metadata: {name: steps}
-spec:
-  initContainers:
-  - {name: first, image: localhost/test:1, command: ["true"]}
-  - {name: sidecar, image: localhost/test:1, restartPolicy: Always}
-  - {name: waits, image: localhost/test:1, command: [sh, -c, "until [ -e /tmp/go ]; do sleep 0.1; done"]}
-  containers: [{name: main, image: localhost/test:1}]
 "#;
 
 /// Two pods that ignore SIGTERM. The kubelet waits for the whole grace period, even if a user forces the deletion.
@@ -114,27 +71,6 @@ spec:
   containers: [{name: main, image: localhost/test:1, command: [sh, -c, "trap '' TERM; while :; do sleep 1; done"]}]
 "#;
 
-/// Jobs that can end before the kubelet has seen them run, and a pod that will lose its sandbox.
-const BRIEF: &str = r#"
-apiVersion: batch/v1
-kind: Job
-metadata: {name: brief}
-spec:
-  completions: 6
-  parallelism: 2
-  template:
-    spec:
-      restartPolicy: Never
-      containers: [{name: main, image: localhost/test:1, command: [sleep, "0.1"], resources: {requests: {cpu: 10m}}}]
----
-apiVersion: v1
-kind: Pod
-metadata: {name: starts-over}
-spec:
-  initContainers: [{name: first, image: localhost/test:1, command: [sleep, "3"]}]
-  containers: [{name: main, image: localhost/test:1}]
-"#;
-
 /// A static pod that needs its whole grace period to stop, as the API server can in `kubeadm upgrade`.
 const SLOW: &str = "---
 {apiVersion: v1, kind: Pod, metadata: {name: slow}, spec: {terminationGracePeriodSeconds: 22,
@@ -142,24 +78,23 @@ const SLOW: &str = "---
 
 #[test]
 fn pods_look_the_same_as_in_kubectl_all_their_lives() {
-    compare_lives(Version::Newest);
+    compare_lives(Version::Newest, 0..15);
 }
 
 #[test]
 fn pods_look_the_same_as_in_kubectl_on_the_oldest_kubernetes() {
-    compare_lives(Version::Oldest);
+    compare_lives(Version::Oldest, 15..30);
 }
 
-fn compare_lives(version: Version) {
-    let Some(served) = ServedNode::start(Options { version, ..Options::default() }) else { return };
-    let watches = steps_back::ComparedWatches::start(&served, version);
+fn compare_lives(version: Version, seeds: Range<u64>) {
+    let Some(mut served) = ServedNode::start(Options { version, ..Options::default() }) else { return };
+    let mut oracle = Oracle::start(&served, version);
 
     served.write_manifest("slow.yaml", SLOW);
     served.apply(CONTROLLERS);
     served.both_show("deployment created", "web-", &["1/1 Running"]);
     served.both_show("daemon set created", "agent-", &["1/1 Running"]);
-    served.apply(UNUSUAL);
-    served.apply(BRIEF);
+    served.apply(WITHOUT_IMAGE);
     served.kubectl(&["scale", "deployment/web", "--replicas=3"]);
     served.both_show("deployment scaled up", "web-", &["1/1 Running"; 3]);
     served.kubectl(&["scale", "deployment/web", "--replicas=1"]);
@@ -175,22 +110,13 @@ fn compare_lives(version: Version) {
     served.kubectl(&["rollout", "undo", "deployment/web"]);
     served.both_show("deployment rolled back", "web-", &["1/1 Running"]);
 
-    served.both_show("job that completes", "completes-", &["0/1 Completed"]);
-    served.both_show("job that fails twice", "fails-", &["0/1 Error"; 2]);
-    // The kubelet 1.37 reports CrashLoopBackOff from its next sync on, which it plans for the end of that wait.
-    let crashes = if version == Version::Oldest { "0/1 CrashLoopBackOff" } else { "0/1 Error" };
-    served.both_show("container that always fails", "crashes", &[crashes]);
     served.both_show("image that must not be pulled", "no-image", &["0/1 ErrImageNeverPull"]);
     served.both_show("image that cannot be pulled", "pull-fails", &["0/1 ImagePullBackOff"]);
-    served.both_show("init container that fails", "init-fails", &["0/1 Init:Error"]);
-    served.both_show("init container that runs after a sidecar", "steps", &["1/2 Init:2/3"]);
-    served.kubectl(&["exec", "steps", "--container=waits", "--", "touch", "/tmp/go"]);
-    served.both_show("init containers done", "steps", &["2/2 Running"]);
 
-    served.kubectl(&["label", "pod/steps", "color=green"]);
+    served.kubectl(&["label", "pod/no-image", "color=green"]);
     eventually("the new label in `get pods -o json`", TIMEOUT, || {
         let mut command = served.command("pods-api");
-        let pod = succeed(command.args(["get", "pods", "steps", "--output=json"]));
+        let pod = succeed(command.args(["get", "pods", "no-image", "--output=json"]));
         let pod: serde_json::Value = serde_json::from_str(&pod).unwrap();
         (pod["metadata"]["labels"]["color"] == "green").then_some(())
     });
@@ -198,22 +124,18 @@ fn compare_lives(version: Version) {
     served.apply(STUBBORN);
     served.both_show("pod that ignores SIGTERM", "lingers", &["1/1 Running"]);
     served.both_show("pod that ignores SIGTERM", "forced", &["1/1 Running"]);
-    served.both_show("pod with an init container", "starts-over", &["1/1 Running"]);
     served.kubectl(&["delete", "pod/lingers", "--wait=false"]);
     served.both_show("pod in its grace period", "lingers", &["1/1 Terminating"]);
-    // Both happen during the grace periods.
+    // This happens during the grace period.
     served.write_manifest("slow.yaml", &SLOW.replace("10000", "20000"));
-    succeed(served.command("sh").args(["-c", "crictl stopp $(crictl pods --quiet --name starts-over)"]));
     for pod in ["pod/lingers", "pod/forced"] {
         served.kubectl(&["delete", pod, "--force", "--grace-period=0"]);
     }
     served.both_show("deletion forced in the grace period", "lingers", &[]);
     served.both_show("deletion forced", "forced", &[]);
-    served.both_show("short jobs", "brief-", &["0/1 Completed"; 6]);
-    served.both_show("sandbox replaced", "starts-over", &["1/1 Running"]);
     served.both_show("manifest edited", "slow-", &["1/1 Running"]);
 
-    served.events.check(&watches.check());
+    oracle.run(&mut served, seeds);
 }
 
 #[test]
@@ -312,29 +234,4 @@ fn pod_is_found_by_its_network_namespace() {
     // The kubelet has no stream of containers.
     let pid = "pods-api get containers web -o jsonpath={..pid}";
     assert_eq!(run(&format!("{pid} --socket /var/lib/kubelet/pods-api/pods-api.sock")), run(pid));
-}
-
-/// A pod whose first container fails twice. Each time, the kubelet removes all containers and starts them again.
-const RESTARTS_ALL: &str = "
-apiVersion: v1
-kind: Pod
-metadata: {name: restarts-all}
-spec:
-  restartPolicy: Never
-  initContainers: [{name: count, image: localhost/test:1, command: [sh, -c, 'echo >> /dev/shm/runs']}]
-  containers:
-  - name: fails
-    image: localhost/test:1
-    command: [sh, -c, 'test $(wc -l < /dev/shm/runs) -gt 2 && touch /tmp/ready && sleep 10000; sleep 3; exit 42']
-    readinessProbe: {exec: {command: [test, -e, /tmp/ready]}, periodSeconds: 1, timeoutSeconds: 60}
-    restartPolicy: Never
-    restartPolicyRules: [{action: RestartAllContainers, exitCodes: {operator: In, values: [42]}}]
-  - {name: other, image: localhost/test:1}
-";
-
-#[test]
-fn pod_runs_again_after_all_its_containers_were_restarted() {
-    let Some(served) = ServedNode::start(Options::default()) else { return };
-    served.apply(RESTARTS_ALL);
-    served.both_show("after two restarts", "restarts-all", &["2/2 Running"]);
 }

@@ -20,6 +20,7 @@ mod lifecycle;
 mod moved;
 mod neighbours;
 mod node;
+mod oracle;
 mod outages;
 mod platforms;
 mod printed;

@@ -41,7 +41,7 @@ impl SecondServer {
     /// Stops the process for a while.
     pub(super) fn pause(&self, duration: std::time::Duration) {
         let signal = |signal| {
-            rustix::process::kill_process(rustix::process::Pid::from_child(&self.process.0), signal).unwrap()
+            rustix::process::kill_process(rustix::process::Pid::from_child(&self.process.0), signal).unwrap();
         };
         signal(rustix::process::Signal::STOP);
         std::thread::sleep(duration);

@@ -1,0 +1,219 @@
+//! Checks the guarantees of `docs/pod-status.md` against the kubelet's own reports. No I/O.
+//!
+//! Our watches may skip states, and be early. But they go back only as often as the kubelet does, have no UID, field, exit code or
+//! final phase that the kubelet does not report, and end with its status.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pods_api::cli::compare::compare_lists;
+use serde_json::{Value, json};
+
+const SERVERS: [&str; 2] = ["the default server", "the server without the kubelet's socket"];
+const SANDBOX: &str = "PodReadyToStartContainers";
+
+/// `NAMESPACE/NAME`, and the UID that the kubelet uses.
+type PodKey = (String, String);
+pub(super) type Problem = (PodKey, String);
+type PodStates = BTreeMap<PodKey, PodHistory>;
+
+#[derive(Default)]
+pub(super) struct PodHistory {
+    statuses: Vec<Value>,
+    /// Its end can then be missing in any of the watches.
+    is_deleted: bool,
+}
+
+pub(super) struct PodHistories {
+    /// In the order of [`SERVERS`].
+    pub(super) ours: [PodStates; 2],
+    pub(super) api_server: PodStates,
+    pub(super) kubelet: PodStates,
+}
+
+pub(super) fn by_pod(pods: impl Iterator<Item = Value>) -> PodStates {
+    let mut states = PodStates::new();
+    for mut pod in pods {
+        let text = |field: &str| pod["metadata"][field].as_str().unwrap();
+        let uid =
+            pod["metadata"]["annotations"]["kubernetes.io/config.mirror"].as_str().unwrap_or(text("uid"));
+        let history =
+            states.entry((format!("{}/{}", text("namespace"), text("name")), uid.to_owned())).or_default();
+        history.is_deleted |= pod["metadata"]["deletionTimestamp"].is_string();
+        // The kubelet sends some pods without a status.
+        history.statuses.extend(pod["status"]["phase"].is_string().then(|| pod["status"].take()));
+    }
+    states
+}
+
+impl PodHistories {
+    /// `kills_sandbox` says by a pod's name whether the test has killed its sandbox, which the kubelet can miss.
+    pub(super) fn problems(&self, kills_sandbox: impl Fn(&str) -> bool) -> BTreeSet<Problem> {
+        let theirs = [&self.api_server, &self.kubelet];
+        let statuses = theirs.into_iter().flat_map(BTreeMap::values).flat_map(|it| &it.statuses);
+        let known_fields: BTreeSet<_> = statuses.flat_map(fields).collect();
+        let mut problems = BTreeSet::new();
+        for (server, pods) in SERVERS.into_iter().zip(&self.ours) {
+            for (pod, ours) in pods {
+                let reports: Vec<_> = theirs.iter().filter_map(|it| Some(&*it.get(pod)?.statuses)).collect();
+                let mut wrong = contradictions(&ours.statuses, &reports);
+                let unknown = ours.statuses.iter().flat_map(fields).filter(|it| !known_fields.contains(it));
+                wrong.extend(unknown.map(|field| format!("a field that the kubelet lacks: {field}")));
+                wrong.extend(reports.is_empty().then(|| "a UID that the kubelet lacks".to_owned()));
+                for (part, count) in steps_back(&ours.statuses) {
+                    let reported = reports.iter().filter_map(|it| steps_back(it).remove(part)).max();
+                    let is_caused = kills_sandbox(&pod.0) && [SANDBOX, "podIPs"].contains(&part);
+                    let is_allowed = count <= reported.unwrap_or_default().max(is_caused.into());
+                    wrong.extend((!is_allowed).then(|| format!("a step back of {part}")));
+                }
+                let written = self.api_server.get(pod).filter(|it| !it.is_deleted && !ours.is_deleted);
+                if let Some((written, ours)) =
+                    written.and_then(|it| it.statuses.last()).zip(ours.statuses.last())
+                {
+                    let [written, ours] = [written, ours].map(|status| [json!({"status": status})]);
+                    let mut unexpected = compare_lists(&written, &ours);
+                    // The API server writes an unknown time as null.
+                    unexpected.retain(|it| {
+                        it.rule.is_none()
+                            && (it.difference.ours.is_some() || it.difference.kubelet != Some(Value::Null))
+                    });
+                    wrong.extend(unexpected.iter().map(|it| format!("in the end {}", it.difference)));
+                }
+                problems
+                    .extend(wrong.into_iter().map(|wrong| (pod.clone(), format!("{server} has {wrong}"))));
+            }
+        }
+        problems
+    }
+
+    /// The kubelet's UIDs by the name of the pod.
+    pub(super) fn reported_uids(&self) -> BTreeMap<String, BTreeSet<String>> {
+        let mut uids = BTreeMap::<_, BTreeSet<_>>::new();
+        for (name, uid) in self.api_server.keys().chain(self.kubelet.keys()).cloned() {
+            uids.entry(name).or_default().insert(uid);
+        }
+        uids
+    }
+
+    /// The states of a pod in each watch, one in a line.
+    pub(super) fn describe(&self, pod: &PodKey) -> String {
+        let names = ["the API server", "the kubelet"].into_iter().chain(SERVERS);
+        let watches = names.zip([&self.api_server, &self.kubelet].into_iter().chain(&self.ours));
+        let lines = watches.filter_map(|(name, pods)| {
+            let mut lines: Vec<_> = pods.get(pod)?.statuses.iter().map(summary).collect();
+            lines.dedup();
+            Some(format!("  {name}:\n    {}\n", lines.join("\n    ")))
+        });
+        lines.collect()
+    }
+}
+
+fn summary(status: &Value) -> String {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let mut words = vec![text(&status["phase"]), text(&status["podIP"])];
+    words.extend(
+        items(status, "conditions").map(|it| format!("{:.1}{}", text(&it["status"]), text(&it["reason"]))),
+    );
+    for it in containers(status) {
+        let (state, details) = it["state"].as_object().and_then(|state| state.iter().next()).unzip();
+        let (id, details) = (text(&it["containerID"]), details.unwrap_or(&Value::Null));
+        let (name, id) = (text(&it["name"]), id.rsplit('/').next().unwrap_or_default());
+        let (state, reason) = (state.map_or("", String::as_str), text(&details["reason"]));
+        words
+            .push(format!("| {name} {id:.4} #{} {state} {reason} ready={}", it["restartCount"], it["ready"]));
+    }
+    words.join(" ")
+}
+
+/// What our states of a pod say against each other, or against the kubelet's reports.
+fn contradictions(ours: &[Value], reports: &[&[Value]]) -> BTreeSet<String> {
+    let reports = || reports.iter().copied().flatten();
+    let is_final = |status: &&Value| ["Succeeded", "Failed"].iter().any(|it| status["phase"] == *it);
+    let (mut wrong, mut ended) = (BTreeSet::new(), BTreeMap::new());
+    for status in ours {
+        ended.extend(exits(status));
+        for id in running(status) {
+            wrong.extend(ended.contains_key(id).then(|| format!("{id} running after its end")));
+            wrong.extend(is_final(&status).then(|| format!("{id} running in a final phase")));
+        }
+        if is_final(&status) && reports().rfind(is_final).is_some_and(|it| it["phase"] != status["phase"]) {
+            wrong.insert(format!("another final phase: {}", status["phase"]));
+        }
+    }
+    let reported: BTreeMap<_, _> = reports().flat_map(exits).collect();
+    let differing = ended.iter().filter(|(id, code)| reported.get(*id).is_some_and(|it| it != *code));
+    wrong.extend(differing.map(|(id, code)| format!("another exit code of {id}: {code}")));
+    wrong
+}
+
+/// The exit codes by container ID, without those that were made up for a lost container.
+fn exits(status: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    let exits =
+        containers(status).flat_map(|it| [&it["lastState"]["terminated"], &it["state"]["terminated"]]);
+    let real = exits.filter(|it| it["reason"] != "ContainerStatusUnknown");
+    real.filter_map(|it| Some((it["containerID"].as_str()?, &it["exitCode"])))
+}
+
+fn running(status: &Value) -> Vec<&str> {
+    let running = containers(status).filter(|it| it["state"]["running"].is_object());
+    running.filter_map(|it| it["containerID"].as_str()).collect()
+}
+
+/// How often each part of a status goes back.
+fn steps_back(states: &[Value]) -> BTreeMap<&'static str, usize> {
+    let phase =
+        |status: &Value| ["Pending", "Running"].iter().position(|it| status["phase"] == *it).unwrap_or(2);
+    let holds = |status: &Value, kind| {
+        items(status, "conditions").any(|it| it["type"] == kind && it["status"] == "True")
+    };
+    let has_end_reason = |status: &Value| {
+        let mut ready = items(status, "conditions").filter(|it| it["type"] == "Ready");
+        ready.any(|it| it["reason"] == "PodCompleted" || it["reason"] == "PodFailed")
+    };
+    let (mut counts, mut had_sandbox) = (BTreeMap::new(), false);
+    for [old, new] in states.array_windows() {
+        let falls = |kind| holds(old, kind) && !holds(new, kind);
+        // The end of a container or a sandbox is a step forward, which the kubelet can miss.
+        let is_same_run = running(old) == running(new);
+        let has_more_restarts = |old: &Value| {
+            containers(new).any(|new| {
+                new["name"] == old["name"] && new["restartCount"].as_i64() < old["restartCount"].as_i64()
+            })
+        };
+        had_sandbox |= holds(old, SANDBOX);
+        for (part, goes_back) in [
+            ("phase", phase(new) < phase(old)),
+            ("podIPs", old["podIPs"].is_array() && old["podIPs"] != new["podIPs"]),
+            ("PodScheduled", falls("PodScheduled")),
+            ("Initialized", falls("Initialized")),
+            ("Ready", falls("Ready") && is_same_run),
+            ("ContainersReady", falls("ContainersReady") && is_same_run),
+            (SANDBOX, had_sandbox && !holds(old, SANDBOX) && holds(new, SANDBOX)),
+            ("the reason of Ready", has_end_reason(old) && !has_end_reason(new)),
+            ("a restart count", containers(old).any(has_more_restarts)),
+        ] {
+            if goes_back {
+                *counts.entry(part).or_default() += 1;
+            }
+        }
+    }
+    counts
+}
+
+/// The names of the fields of a status, of its conditions, and of its containers.
+fn fields(status: &Value) -> Vec<String> {
+    let conditions = items(status, "conditions").map(|it| (it["type"].as_str().unwrap(), it));
+    let objects =
+        containers(status).map(|it| ("container", it)).chain(conditions).chain([("status", status)]);
+    objects
+        .flat_map(|(name, it)| it.as_object().unwrap().keys().map(move |key| format!("{name}.{key}")))
+        .collect()
+}
+
+fn containers(status: &Value) -> impl Iterator<Item = &Value> {
+    let lists = ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"];
+    lists.into_iter().flat_map(|list| items(status, list))
+}
+
+fn items<'a>(status: &'a Value, list: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    status[list].as_array().into_iter().flatten()
+}

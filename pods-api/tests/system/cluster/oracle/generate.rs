@@ -1,0 +1,138 @@
+//! Makes a pod, and what happens to it, from a seed. No I/O.
+//!
+//! Each container follows a script in its first run, and in every later run does what lets its pod come to rest.
+
+use fastrand::Rng;
+use pods_api_testnode::{NODE_NAME, TEST_IMAGE};
+use serde_json::{Value, json};
+
+/// The actions come within this many milliseconds after the pod's first container has started.
+const ACTION_MILLIS: u64 = 12_000;
+/// The exit code that restart rules are about.
+const RULE_CODE: u8 = 42;
+
+#[derive(Debug)]
+pub(super) struct GeneratedPod {
+    pub(super) name: String,
+    pub(super) manifest: Value,
+    /// Each with its delay in milliseconds.
+    pub(super) actions: Vec<(u64, PodAction)>,
+}
+
+impl GeneratedPod {
+    pub(super) fn kills_sandbox(&self) -> bool {
+        self.actions.iter().any(|(_, action)| *action == PodAction::KillSandbox)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PodAction {
+    EditImage,
+    Resize,
+    AddEphemeralContainer,
+    KillSandbox,
+    Delete,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ContainerKind {
+    Init,
+    Sidecar,
+    Regular,
+}
+
+/// Uses only the features that Kubernetes 1.`minor` has by default.
+pub(super) fn pod(seed: u64, minor: u32) -> GeneratedPod {
+    use ContainerKind::{Init, Regular, Sidecar};
+    use PodAction::*;
+    let random = &mut Rng::with_seed(seed);
+    let policy = pick(random, &["Always", "OnFailure", "Never"]);
+    let (mut init, mut regular) = (Vec::new(), Vec::new());
+    let kinds = [("i", Init, 3), ("s", Sidecar, 2), ("j", Init, 3), ("a", Regular, 1), ("b", Regular, 4)];
+    for (port, (name, kind, one_in)) in (8000..).zip(kinds) {
+        if random.u8(..one_in) == 0 {
+            let container = container(random, name, kind, port, policy, minor);
+            if kind == Regular { &mut regular } else { &mut init }.push(container);
+        }
+    }
+    let name = format!("seed-{seed}");
+    let spec = json!({
+        "nodeName": NODE_NAME,
+        "restartPolicy": policy,
+        "terminationGracePeriodSeconds": 2,
+        "initContainers": init,
+        "containers": regular,
+        "volumes": [{"name": "runs", "emptyDir": {}}],
+    });
+    let manifest = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
+    let mut actions = Vec::new();
+    for (action, one_in) in
+        [(EditImage, 3), (Resize, 5), (AddEphemeralContainer, 6), (KillSandbox, 3), (Delete, 5)]
+    {
+        let (delay, is_chosen) = (random.u64(..ACTION_MILLIS), random.u8(..one_in) == 0);
+        actions.extend((is_chosen && (action != Resize || minor >= 33)).then_some((delay, action)));
+    }
+    GeneratedPod { name, manifest, actions }
+}
+
+fn container(
+    random: &mut Rng,
+    name: &str,
+    kind: ContainerKind,
+    port: u16,
+    policy: &str,
+    minor: u32,
+) -> Value {
+    let (seconds, code) = (pick(random, &["0", "0.3", "2", "5"]), pick(random, &[0, 0, 1, RULE_CODE]));
+    let ends = format!("sleep {seconds} & wait $!; exit");
+    let later = match kind {
+        ContainerKind::Init => format!("{ends} 0"),
+        ContainerKind::Regular if policy != "Always" && random.bool() => format!("{ends} 0"),
+        _ => "sleep infinity & wait $!".to_owned(),
+    };
+    let first = match random.u8(..if kind == ContainerKind::Regular { 3 } else { 4 }) {
+        0 => format!("{ends} {code}"),
+        1 if kind != ContainerKind::Init => "sleep infinity & wait $!".to_owned(),
+        _ => later.clone(),
+    };
+    let mut container = json!({
+        "name": name,
+        "image": TEST_IMAGE,
+        "resources": {"requests": {"cpu": "5m"}},
+        "volumeMounts": [{"name": "runs", "mountPath": "/runs"}],
+    });
+    let (mut first_server, mut server) = (String::new(), String::new());
+    if kind != ContainerKind::Init {
+        if let Some(probe) = pick(random, &[None, None, Some("readiness"), Some("startup"), Some("liveness")])
+        {
+            let failures = if probe == "startup" { 1_000 } else { 3 };
+            container[format!("{probe}Probe")] = json!({
+                "tcpSocket": {"port": port}, "periodSeconds": 1, "timeoutSeconds": 60, "failureThreshold": failures,
+            });
+            server = format!("(sleep {}; httpd -p {port}) & ", random.u8(..2));
+            first_server =
+                if random.bool() { format!("timeout 4 httpd -f -p {port} & ") } else { server.clone() };
+        }
+        if let Some(hook) = pick(random, &[None, None, None, Some("postStart"), Some("preStop")]) {
+            container["lifecycle"][hook] = json!({"exec": {"command": ["sleep", "1"]}});
+        }
+    }
+    let rule = pick(random, &[None, None, None, Some("Restart"), Some("RestartAllContainers")]);
+    if kind == ContainerKind::Sidecar {
+        container["restartPolicy"] = "Always".into();
+    } else if let Some(action) = rule.filter(|_| minor >= 36) {
+        container["restartPolicy"] = "Never".into();
+        container["restartPolicyRules"] =
+            json!([{"action": action, "exitCodes": {"operator": "In", "values": [RULE_CODE]}}]);
+    }
+    let on_stop = pick(random, &["exit 0", "exit 143", ""]);
+    let script = format!(
+        "trap '{on_stop}' TERM; if mkdir /runs/{name}; then {first_server}{first}; else {server}{later}; fi"
+    );
+    container["command"] = json!(["sh", "-c", script]);
+    container
+}
+
+fn pick<T: Copy>(random: &mut Rng, choices: &[T]) -> T {
+    choices[random.usize(..choices.len())]
+}
