@@ -1,7 +1,7 @@
 //! The library behind the program `pods-api`, which serves the pods of one Kubernetes node. `docs/architecture.md` shows
 //! how a change and a request go through it.
 //!
-//! Items are `pub` if the program, its benchmarks, fuzz targets or integration tests use them.
+//! The program calls only [`run`]. Other items are `pub` if benchmarks, fuzz targets or integration tests use them, or if a release has them.
 //!
 //! # Modules
 //!
@@ -9,6 +9,7 @@
 //!
 //! | | Module | |
 //! |---|---|---|
+//! | 0 | [`program`] | Parses the command line |
 //! | 1 | [`app`] | Starts and stops the server, and reports its health, metrics and log |
 //! | 1 | [`cli`] | The commands that ask a server: `get`, `lookup`, `doctor` and others |
 //! | 2 | [`config`] | Turns flags into the configuration of the other modules |
@@ -39,6 +40,7 @@ mod columns;
 pub mod config;
 pub mod net;
 pub mod pod;
+mod program;
 mod proxy;
 pub mod service;
 pub mod source;
@@ -49,6 +51,7 @@ mod util;
 pub mod watch;
 pub mod wire;
 
+pub use program::run;
 pub use util::commit::set_commit;
 
 // The paths that these modules have in release 0.1.0.

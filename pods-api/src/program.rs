@@ -1,0 +1,92 @@
+//! Parses the command line, runs the command, and returns an exit code.
+//!
+//! The codes are 0 for success, 1 for other failures, 64 for an invalid command line or configuration, and 70 for an
+//! internal failure.
+
+use std::process::ExitCode;
+
+use clap::error::{ContextKind, ContextValue};
+use clap::{CommandFactory as _, Parser, Subcommand};
+
+use crate::config::{EXIT_USAGE, ServeArgs, StandbyArgs};
+use crate::{app, cli};
+
+const EXAMPLES: &str = "\
+On a Kubernetes node, as root:
+  pods-api serve
+  pods-api get pods -A
+
+With static pods from a directory, on any machine:
+  pods-api serve --sources manifest --manifests examples/manifests --ebpf off --socket /tmp/pods/pods.sock
+  pods-api get pods -A --socket /tmp/pods/pods.sock";
+
+/// Serves the pods of this Kubernetes node to local programs, and shows them.
+#[derive(Debug, Parser)]
+#[command(
+    name = "pods-api",
+    version,
+    propagate_version = true,
+    after_help = EXAMPLES,
+    // clap would wrap the commands in `after_help`, and then they could not be copied.
+    help_template = format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{{all-args}}\n\n{EXAMPLES}")
+)]
+struct Program {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Serve the pods of this node on a UNIX socket
+    Serve(Box<ServeArgs>),
+    /// Forward the requests of moved agents while the server is down. Give it the flags of the server
+    Standby(Box<StandbyArgs>),
+    /// Write a seccomp profile to the node, for the init container of the DaemonSet
+    #[command(hide = true)]
+    InstallSeccompProfile(cli::InstallSeccompProfile),
+    #[command(flatten)]
+    Client(Box<cli::Command>),
+    /// Copy the input, and add the pod and the container to each line that has a PID, a cgroup, an ID or a pod IP
+    Annotate(cli::Annotate),
+}
+
+/// Runs the program with the arguments of this process. `commit` is the one that it reports.
+pub fn run(commit: &'static str) -> ExitCode {
+    crate::set_commit(commit);
+    if cli::complete(Program::command) {
+        return ExitCode::SUCCESS;
+    }
+    let mut arguments = cli::arrange_arguments(std::env::args_os());
+    let unknown = StandbyArgs::remove_unused(&mut arguments);
+    let program = match Program::try_parse_from(&arguments) {
+        Ok(program) => program,
+        Err(mut error) => {
+            // For an unknown flag, clap suggests to pass it as the name of a pod. No pod has such a name.
+            let tip = error.get(ContextKind::Suggested).map(ToString::to_string);
+            if tip.is_some_and(|tip| tip.contains("as a value")) {
+                error.remove(ContextKind::Suggested);
+            }
+            let advice = match error.get(ContextKind::InvalidSubcommand) {
+                Some(ContextValue::String(command)) => cli::advice_for_kubectl_command(command),
+                _ => cli::advice_for_several_processes(&arguments),
+            };
+            if let Some(advice) = advice {
+                error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice.into()]));
+            }
+            let code = if error.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS };
+            // This fails if the pipe is closed.
+            let _ = error.print();
+            return code;
+        }
+    };
+    match program.command {
+        Command::Serve(args) => app::serve(*args),
+        Command::Standby(mut args) => {
+            args.unknown = unknown;
+            app::standby(*args)
+        }
+        Command::InstallSeccompProfile(command) => command.run(),
+        Command::Annotate(command) => command.run(),
+        Command::Client(command) => cli::run(*command, Program::command),
+    }
+}
