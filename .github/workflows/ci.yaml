@@ -1,4 +1,4 @@
-# Runs .ci/run for each change. Started by hand, it also runs `cargo xtask release`, and keeps its files.
+# Runs .ci/run for each change.
 name: CI
 
 on:
@@ -18,7 +18,3 @@ jobs:
   test:
     uses: ./.github/workflows/run.yaml
     with: {command: bash .ci/run}
-  release:
-    if: github.event_name == 'workflow_dispatch'
-    uses: ./.github/workflows/run.yaml
-    with: {command: "cargo xtask release --arch amd64,arm64"}

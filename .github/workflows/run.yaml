@@ -5,13 +5,15 @@ on:
   workflow_call:
     inputs:
       command: {type: string, required: true}
+      # Files that are published must not depend on what an earlier run has left.
+      cache: {type: boolean, default: true}
 
 permissions:
   contents: read
 
 jobs:
   run:
-    runs-on: ubuntu-24.04
+    runs-on: ${{ vars.RUNNER || 'ubuntu-24.04' }}
     timeout-minutes: 360
     # xtask installs packages of Debian 12. The tests create cgroups and containers, and load eBPF programs, which report
     # the process IDs of the host.
@@ -19,8 +21,11 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --cgroupns=host --pid=host
       # The containers of a test node cannot have their layers on an overlay.
-      volumes: [/tmp, /var/lib]
+      volumes: [/tmp, /var/lib, "/usr/local/lib:/runner/lib", "/usr/share:/runner/share"]
     steps:
+      - name: Make room on a runner of GitHub
+        if: runner.environment == 'github-hosted'
+        run: rm -rf /runner/lib/android /runner/share/dotnet /runner/share/swift && df -h .
       - uses: actions/checkout@v5
         with:
           # The tests of upgrades build the earlier releases from their commits.
@@ -32,6 +37,7 @@ jobs:
           init-shell: none
       # Kubernetes, the tools and the compiled dependencies change seldom.
       - uses: actions/cache@v4
+        if: inputs.cache
         with:
           path: |
             ~/.cache/pods-api

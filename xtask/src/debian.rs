@@ -43,8 +43,13 @@ impl<'a> Release<'a> {
         Ok(list.lines().filter(|line| !line.starts_with(' ')).map(str::to_owned).collect())
     }
 
+    /// Returns the fields of a package, as dpkg has them.
+    pub(crate) fn record(&self, package: &str) -> Result<String> {
+        read_output(self.apt("apt-cache").args(["show", "--no-all-versions", package]))
+    }
+
     pub(crate) fn version(&self, package: &str) -> Result<String> {
-        let fields = read_output(self.apt("apt-cache").args(["show", "--no-all-versions", package]))?;
+        let fields = self.record(package)?;
         let version = fields.lines().find_map(|line| line.strip_prefix("Version: "));
         version.map(str::to_owned).with_context(|| format!("Debian has no {package}"))
     }

@@ -5,7 +5,7 @@ image:
   repository: localhost/pods-api
   # The default is the chart's appVersion.
   tag: ""
-  # For example, sha256:0123…. If set, it decides which image runs.
+  # For example, sha256:0123…. If set, it decides which image runs. A published chart knows the digest of its own image.
   digest: ""
   # Always, IfNotPresent or Never. Without a value, Kubernetes chooses.
   pullPolicy: ""

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use pods_api_testnode::Image;
 
-use super::{Program, VERSION, file_name, licences};
+use super::{Program, VERSION, file_name, licences, records};
+use crate::shell::{in_root, read_output};
 
 /// The path of the program in the image.
 const PROGRAM: &str = "/usr/local/bin/pods-api";
@@ -28,7 +29,15 @@ fn image(Program { platform, file }: &Program, licences: &str) -> Result<Image> 
         .for_architecture(platform.name())
         // Probes need the admin listener, also with another socket. If the DaemonSet set this variable, `kubectl apply`
         // would undo `kubectl set env`.
-        .with_variable("PODS_API_ADMIN", "127.0.0.1:9477");
+        .with_variable("PODS_API_ADMIN", "127.0.0.1:9477")
+        .with_label("org.opencontainers.image.version", VERSION)
+        .with_label("org.opencontainers.image.licenses", "Apache-2.0");
+    // A copy of the sources may lack git.
+    let describe = ["describe", "--always", "--dirty", "--abbrev=40", "--exclude=*"];
+    if let Ok(revision) = read_output(in_root("git").args(describe)) {
+        image = image.with_label("org.opencontainers.image.revision", revision.trim());
+    }
+    records::add_libraries(platform, &mut image)?;
     let program = file.path();
     for (path, source) in platform.libraries(program)?.into_iter().chain([(PROGRAM.into(), program.into())]) {
         let contents = fs::read(&source).with_context(|| format!("reading {}", source.display()))?;

@@ -15,11 +15,10 @@ pub(super) const PATH: &str = "/usr/share/doc/pods-api/copyright";
 /// How the names of licence files begin, in lower case.
 const FILES: [&str; 6] = ["copying", "copyright", "licence", "license", "notice", "unlicense"];
 
-/// Returns the licences of a program and of the crates that it is built from. The eBPF programs are a separate
-/// workspace.
+/// Returns the licences of a program and of the crates that it is built from.
 pub(super) fn collect(program: &str) -> Result<String> {
     let mut crates_by_text = BTreeMap::<String, BTreeSet<String>>::new();
-    for (manifest, package) in [("Cargo.toml", program), ("pods-api-ebpf/Cargo.toml", "pods-api-ebpf")] {
+    for (manifest, package) in workspaces(program) {
         for (name, text) in dependencies(manifest, package)? {
             crates_by_text.entry(text).or_default().insert(name);
         }
@@ -34,17 +33,24 @@ pub(super) fn collect(program: &str) -> Result<String> {
     Ok(all + "\n- pods-api\n\n" + &own)
 }
 
-/// Returns the name and the licence texts of each crate that `package` links to.
-fn dependencies(manifest: &str, package: &str) -> Result<Vec<(String, String)>> {
+/// The manifests and packages that a program is built from. The eBPF programs are a separate workspace.
+pub(super) fn workspaces(program: &str) -> [(&str, &str); 2] {
+    [("Cargo.toml", program), ("pods-api-ebpf/Cargo.toml", "pods-api-ebpf")]
+}
+
+/// Returns the name and the version of each crate that `package` links to.
+pub(super) fn linked_crates(manifest: &str, package: &str) -> Result<BTreeSet<(String, String)>> {
     let mut tree = cargo();
     tree.args(["tree", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}"]);
     let tree = read_output(tree.args(["--manifest-path", manifest, "--package", package]))?;
     // Each line begins with the name and the version.
-    let linked: BTreeSet<(&str, &str)> = tree
-        .lines()
-        .filter_map(|line| line.split_once(" v"))
-        .map(|(name, rest)| (name, rest.split(' ').next().unwrap_or_default()))
-        .collect();
+    let lines = tree.lines().filter_map(|line| line.split_once(" v"));
+    Ok(lines.map(|(name, rest)| (name.into(), rest.split(' ').next().unwrap_or_default().into())).collect())
+}
+
+/// Returns the name and the licence texts of each crate that `package` links to.
+fn dependencies(manifest: &str, package: &str) -> Result<Vec<(String, String)>> {
+    let linked = linked_crates(manifest, package)?;
     let metadata =
         read_output(cargo().args(["metadata", "--format-version=1", "--manifest-path", manifest]))?;
     let metadata: Value = serde_json::from_str(&metadata).context("reading the output of cargo metadata")?;
@@ -53,7 +59,7 @@ fn dependencies(manifest: &str, package: &str) -> Result<Vec<(String, String)>> 
     for package in metadata["packages"].as_array().into_iter().flatten() {
         let (name, version) = (field(package, "name"), field(package, "version"));
         // The packages of this repository have no source.
-        if package["source"].is_null() || !linked.contains(&(name.as_str(), version.as_str())) {
+        if package["source"].is_null() || !linked.contains(&(name.clone(), version.clone())) {
             continue;
         }
         let manifest = field(package, "manifest_path");

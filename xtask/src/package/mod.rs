@@ -6,6 +6,7 @@ mod licences;
 pub(crate) mod materials;
 mod platform;
 pub(crate) mod publish;
+mod records;
 mod shipped;
 
 use std::collections::BTreeMap;
@@ -163,7 +164,9 @@ fn prepare(arguments: &Arguments, profile: &str) -> Result<(Vec<Program>, PathBu
         };
         let symbols = output.join(file_name(platform.name(), "debug"));
         run(platform.objcopy().arg("--only-keep-debug").arg(&binary).arg(&symbols))?;
-        programs.push(Program { file: strip(&platform, &binary, Some(&symbols))?, platform });
+        let file = strip(&platform, &binary, Some(&symbols))?;
+        records::add_crates(&platform, file.path())?;
+        programs.push(Program { platform, file });
     }
     Ok((programs, output))
 }

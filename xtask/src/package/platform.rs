@@ -18,6 +18,8 @@ pub(crate) const DIST: &str = "dist";
 pub(crate) const ARM64_TARGET: &str = "aarch64-unknown-linux-gnu";
 /// The Debian release whose C library the image for arm64 contains. The cross compiler is from the same one.
 const SUITE: &str = "bookworm";
+/// Debian's packages with the shared libraries of the program.
+pub(super) const LIBRARY_PACKAGES: [&str; 2] = ["libc6", "libgcc-s1"];
 /// The variable that `pods-api/build.rs` reads.
 const BUILD_EBPF: &str = "PODS_API_BUILD_EBPF";
 
@@ -25,7 +27,8 @@ const BUILD_EBPF: &str = "PODS_API_BUILD_EBPF";
 pub(crate) enum Platform {
     /// That of this machine.
     Native,
-    /// arm64, on another machine. The directory contains the libraries and the busybox that Debian has for it.
+    /// arm64, on another machine. The directory contains the libraries and the busybox that Debian has for it, and the
+    /// record of each library's package.
     Arm64(TempDir),
 }
 
@@ -40,7 +43,10 @@ impl Platform {
                 let root = TempDir::new().context("creating a directory for the libraries")?;
                 let lists = TempDir::new().context("creating a directory for the package lists")?;
                 let release = Release::fetch(SUITE, "arm64", lists.path())?;
-                release.unpack(&["libc6", "libgcc-s1", "busybox-static"], root.path())?;
+                release.unpack(&[&LIBRARY_PACKAGES[..], &["busybox-static"]].concat(), root.path())?;
+                for package in LIBRARY_PACKAGES {
+                    std::fs::write(root.path().join(package), release.record(package)?)?;
+                }
                 Ok(Self::Arm64(root))
             }
             _ => {
@@ -82,7 +88,7 @@ impl Platform {
         if std::env::var_os(BUILD_EBPF).is_none() {
             cargo.env(BUILD_EBPF, "require");
         }
-        cargo.args(["build", "--profile", profile, "--package=pods-api"]);
+        cargo.args(["build", "--locked", "--profile", profile, "--package=pods-api"]);
         // Fat LTO uses one core, so one command links both programs in the time of one.
         cargo.args((profile == DIST).then_some("--package=pods-bench"));
         let directory = self.select_target(&mut cargo);
@@ -134,6 +140,16 @@ impl Platform {
         };
         let source = |path: &PathBuf| root.join(path.strip_prefix("/").unwrap_or(path));
         Ok(libraries.into_iter().map(|path| (path.clone(), source(&path))).collect())
+    }
+
+    /// Returns dpkg's record of one of the [`LIBRARY_PACKAGES`].
+    pub(super) fn package_record(&self, package: &str) -> Result<String> {
+        match self {
+            Self::Native => {
+                read_output(in_root("dpkg-query").args(["--status", &format!("{package}:{}", self.name())]))
+            }
+            Self::Arm64(root) => Ok(std::fs::read_to_string(root.path().join(package))?),
+        }
     }
 
     /// The program that strips programs of this platform.

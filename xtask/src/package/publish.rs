@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use pods_api_testnode::programs::helm;
 
@@ -59,8 +59,15 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<()> {
     fs::write(&path, fs::read_to_string(&path)?.replace("repository: localhost/", &repository))?;
     let archive = format!("oci-archive:{}", files.find(".tar")?.display());
     let [image, chart] = ["", "charts/"].map(|path| format!("docker://{registry}/{path}pods-api:{VERSION}"));
+    let packed = manifest(&archive)?.context("the archive has no image")?;
+    fs::write(scratch.path().join("manifest"), &packed)?;
+    let digest = read_output(&mut skopeo(&["manifest-digest", "manifest"]))?;
+    let pinned = format!("{registry}/pods-api:{VERSION}@{}", digest.trim());
+    // As a value, the digest would outlast `--reuse-values`, and override a user's own tag.
+    let path = scratch.path().join("pods-api/Chart.yaml");
+    fs::write(&path, format!("annotations:\n  pods-api/image: {pinned}\n{}", fs::read_to_string(&path)?))?;
     let (published, has_chart) = (manifest(&image)?, manifest(&chart)?.is_some());
-    let is_same = published.is_none() || published == manifest(&archive)?;
+    let is_same = published.as_ref().is_none_or(|published| *published == packed);
     ensure!(is_same, "{image} has other bytes; raise the version");
     if has_chart {
         // Helm's archives contain the time of their creation, so this compares their files.
@@ -79,7 +86,8 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<()> {
         run(&mut command(&helm, &["push", &format!("pods-api-{VERSION}.tgz"), &charts, &plain]))?;
     }
     let plain = if arguments.plain_http { " --plain-http" } else { "" };
-    say("the registry has the image and the chart; install them with:");
+    say("the registry has this image, and its chart; install them with the command below it");
+    println!("{pinned}");
     println!("helm install pods-api {charts}/pods-api --version {VERSION} --namespace kube-system{plain}");
     Ok(())
 }

@@ -26,6 +26,7 @@ pub struct Image {
     command: Vec<String>,
     /// The environment of its containers, as NAME=VALUE.
     variables: Vec<String>,
+    labels: serde_json::Map<String, Value>,
     layer: Builder<Vec<u8>>,
 }
 
@@ -39,6 +40,7 @@ impl Image {
             entrypoint,
             command: Vec::new(),
             variables: vec!["PATH=/usr/local/bin:/bin".to_owned()],
+            labels: serde_json::Map::new(),
             layer: Builder::new(Vec::new()),
         };
         for directory in DIRECTORIES {
@@ -59,6 +61,13 @@ impl Image {
     #[must_use]
     pub fn with_variable(mut self, name: &str, value: &str) -> Self {
         self.variables.push(format!("{name}={value}"));
+        self
+    }
+
+    /// Sets a label of the image's configuration.
+    #[must_use]
+    pub fn with_label(mut self, name: &str, value: &str) -> Self {
+        self.labels.insert(name.to_owned(), value.into());
         self
     }
 
@@ -131,7 +140,7 @@ impl Image {
         let configuration = json!({
             "architecture": platform["architecture"],
             "os": platform["os"],
-            "config": {"Entrypoint": self.entrypoint, "Cmd": self.command, "Env": self.variables},
+            "config": {"Entrypoint": self.entrypoint, "Cmd": self.command, "Env": self.variables, "Labels": self.labels},
             "rootfs": {"type": "layers", "diff_ids": [digest(&layer)]},
         });
         let manifest = json!({

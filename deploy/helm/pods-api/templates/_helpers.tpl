@@ -14,9 +14,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | quote }}
 {{- end }}
 
+{{- /* A published chart has the digest of its image in an annotation. That counts unless the values name another image. */}}
 {{- define "pods-api.image" -}}
-{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
-{{- with .Values.image.digest }}@{{ . }}{{ end }}
+{{- $name := printf "%s:%v" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
+{{- $published := index .Chart.Annotations "pods-api/image" }}
+{{- if .Values.image.digest }}{{ $name }}@{{ .Values.image.digest }}
+{{- else if hasPrefix (print $name "@") $published }}{{ $published }}
+{{- else }}{{ $name }}{{ end }}
 {{- end }}
 
 {{- /* Not empty if a new server starts beside the old one. With --reuse-values, newer values can be missing. */}}

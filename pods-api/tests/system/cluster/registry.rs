@@ -60,7 +60,24 @@ fn published_chart_installs_the_published_image() {
     expect_checks(&node, &["ebpf ok: attached", "transport ok: io_uring"]);
     let list = "exec --namespace=kube-system daemonset/pods-api -- pods-api get pods -A --output=json";
     let pods = node.kubectl(&list.split(' ').collect::<Vec<_>>()).unwrap();
-    assert!(pods.contains(&format!("{ADDRESS}/team/pods-api@sha256:")), "{pods}");
+    let pinned = printed.lines().rev().nth(1).unwrap();
+    assert!(pinned.starts_with(&format!("{ADDRESS}/team/pods-api:{VERSION}@sha256:")), "{printed}");
+    assert!(pods.contains(&format!(r#""image": "{pinned}""#)), "{pods}");
+    expect_package_data(&image, scratch);
+}
+
+/// Reads the image as a scanner does.
+fn expect_package_data(image: &Path, scratch: &Path) {
+    let script = r#"skopeo --insecure-policy copy --quiet "oci-archive:$0" dir:image
+        skopeo inspect dir:image
+        tar -xf "$(ls -S image/* | head -n 1)" var/lib/dpkg/status usr/local/bin/pods-api
+        cat var/lib/dpkg/status
+        objcopy --dump-section .dep-v0=crates usr/local/bin/pods-api
+        python3 -c 'import zlib; print(zlib.decompress(open("crates", "rb").read()).decode())'"#;
+    let found = succeed(Command::new("sh").args(["-ec", script]).arg(image).current_dir(scratch));
+    for expected in ["org.opencontainers.image.revision", "Source: glibc", r#""name":"tokio""#] {
+        assert!(found.contains(expected), "{expected} is missing in {found}");
+    }
 }
 
 fn start_registry(node: &TestNode, directory: &Path) -> ChildGuard {
