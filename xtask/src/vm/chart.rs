@@ -8,24 +8,16 @@ use anyhow::{Context as _, Result};
 use pods_api_testnode::{Component, NODE_NAME, TestNode, programs};
 
 use super::machine::{self, MachineRun};
-use super::{Binaries, node, system};
+use super::{Binaries, Kernel, node, system};
 use crate::files::FileTree;
 use crate::setup::{self, Purpose};
 use crate::shell::{self, in_root, root};
 
 const PACKAGES: &[&str] = &["apparmor", "bpftool", "curl", "dbus", "runc"];
+/// The oldest kernel that grants a short time slice.
+const KERNEL: Kernel = Kernel::V6_12;
 /// Modules for the disk and the network. Each comes after its dependencies.
-const MODULES: [&str; 9] = [
-    "virtio",
-    "virtio_ring",
-    "virtio_pci_modern_dev",
-    "virtio_pci_legacy_dev",
-    "virtio_pci",
-    "virtio_blk",
-    "failover",
-    "net_failover",
-    "virtio_net",
-];
+const MODULES: [&str; 4] = ["virtio_blk", "failover", "net_failover", "virtio_net"];
 /// The time limit for each boot. The script gives up earlier.
 const SECONDS: &str = "1500";
 
@@ -56,7 +48,7 @@ pub(super) fn run(binaries: &Binaries) -> Result<MachineRun> {
             &devices,
             "",
             &binaries.platform,
-            system::KERNEL,
+            KERNEL,
             &files,
         )
     };
@@ -80,7 +72,7 @@ fn files(binaries: &Binaries, cluster: &TestNode, credentials: &Path) -> Result<
         files.copy(tool, Path::new("/usr/bin").join(tool.file_name().unwrap_or_default()), 0o755)?;
     }
     for (number, module) in MODULES.into_iter().chain(node::MODULES).enumerate() {
-        files.copy(system::KERNEL.module(module)?, format!("/modules/{number:02}.ko"), 0o644)?;
+        files.copy(KERNEL.module(module)?, format!("/modules/{number:02}.ko.xz"), 0o644)?;
     }
     let agent = root().join("pods-api/tests/clients/agents/watcher.yaml");
     shell::run(in_root("cp").args(["-r", "deploy", "README.md"]).args([

@@ -46,9 +46,9 @@ impl Kernel {
         self.find(architecture, "vmlinuz*")
     }
 
-    /// Finds a kernel module, such as `overlay`.
+    /// Finds a kernel module, such as `overlay`. Those of newer kernels are compressed with xz.
     pub(super) fn module(self, name: &str) -> Result<PathBuf> {
-        self.find(architecture(), &format!("{name}.ko"))
+        self.find(architecture(), &format!("{name}.ko*"))
     }
 
     /// Finds a file of the kernel's packages by a pattern for its name.

@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Joins a cluster, runs the README's commands, upgrades the chart, and reboots. Follows system/start.sh.
+# Joins a cluster, runs the README's commands, saturates the CPUs, upgrades the chart, and reboots. Follows system/start.sh.
 
 export DEADLINE=1300 KUBECONFIG=/etc/kubernetes/admin.conf HOME=/root
 
@@ -35,7 +35,25 @@ expect_no_trace() {
     grep -E ' (WARN|ERROR) ' /tmp/logs | grep -Ev 'no list within 1s|without the cache|API server is unreachable' | note
 }
 
-for module in /modules/*; do busybox insmod "$module"; done
+server() { grep -lzx serve /proc/[0-9]*/cmdline 2>/dev/null | head -n 1 | xargs dirname; }
+# Makes calls, and prints whether doctor advises a higher CPU request.
+advice() {
+    for _ in 1 2 3 4 5 6 7 8 9 10; do "$program" get pods --all-namespaces >/dev/null; done
+    "$program" doctor | grep resources.requests.cpu || echo 'no advice'
+}
+expect_saturation() {
+    program=$(server)/root/usr/local/bin/pods-api
+    grep -lE 'se.slice +: +100000$' "$(server)"/task/*/sched | sed 's/sched$/comm/' | xargs cat >/tmp/sliced
+    for thread in pods-io-0 http store runtime; do grep "$thread" /tmp/sliced || echo "$thread has no short slice" | note; done
+    eventually shows 'no advice' advice
+    kubectl run busy --image localhost/busybox:1 --override-type strategic \
+        --overrides '{"spec": {"containers": [{"name": "busy", "resources": {"requests": {"cpu": "1600m"}}}]}}' \
+        --command -- /bin/sh -c 'for _ in 1 2 3 4 5 6 7 8; do while :; do :; done & done; wait'
+    eventually shows resources.requests.cpu advice
+    kubectl delete pod busy --now
+}
+
+for module in /modules/*; do busybox xzcat "$module" >/tmp/module.ko && busybox insmod /tmp/module.ko; done
 mount /dev/vda /var/lib
 busybox ip link set eth0 up
 busybox ip address add 192.0.2.2/24 dev eth0
@@ -71,6 +89,7 @@ as_printed 'helm upgrade'
 as_printed 'kubectl rollout'
 as_printed 'kubectl patch'
 expect_service
+expect_saturation
 
 kubectl run hungry --image localhost/busybox:1 --restart Never --override-type strategic \
     --overrides '{"spec": {"containers": [{"name": "hungry", "resources": {"limits": {"memory": "32Mi"}}}]}}' \
