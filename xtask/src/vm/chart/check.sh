@@ -35,7 +35,7 @@ expect_no_trace() {
     grep -E ' (WARN|ERROR) ' /tmp/logs | grep -Ev 'no list within 1s|without the cache|API server is unreachable' | note
 }
 
-server() { grep -lzx serve /proc/[0-9]*/cmdline 2>/dev/null | head -n 1 | xargs dirname; }
+server() { for pid in $(pidof pods-api); do ! grep -qzx serve "/proc/$pid/cmdline" || echo "/proc/$pid"; done; }
 # Makes calls, and prints whether doctor advises a higher CPU request.
 advice() {
     for _ in 1 2 3 4 5 6 7 8 9 10; do "$program" get pods --all-namespaces >/dev/null; done
