@@ -173,20 +173,29 @@ fn steps_back(states: &[Value]) -> BTreeMap<&'static str, usize> {
     for [old, new] in states.array_windows() {
         let falls = |kind| holds(old, kind) && !holds(new, kind);
         // The end of a container or a sandbox is a step forward, which the kubelet can miss.
-        let is_same_run = running(old) == running(new);
+        let is_ready = |it: &&Value| it["ready"] == true;
+        let unready: Vec<_> = containers(old)
+            .filter(is_ready)
+            .filter(|old| {
+                !containers(new).filter(is_ready).any(|new| new["containerID"] == old["containerID"])
+            })
+            .collect();
+        let still_runs = |it: &&Value| running(new).iter().any(|id| it["containerID"] == *id);
         let has_more_restarts = |old: &Value| {
             containers(new).any(|new| {
                 new["name"] == old["name"] && new["restartCount"].as_i64() < old["restartCount"].as_i64()
             })
         };
         had_sandbox |= holds(old, SANDBOX);
+        *counts.entry("a container's readiness").or_default() +=
+            unready.iter().copied().filter(still_runs).count();
         for (part, goes_back) in [
             ("phase", phase(new) < phase(old)),
             ("podIPs", old["podIPs"].is_array() && old["podIPs"] != new["podIPs"]),
             ("PodScheduled", falls("PodScheduled")),
             ("Initialized", falls("Initialized")),
-            ("Ready", falls("Ready") && is_same_run),
-            ("ContainersReady", falls("ContainersReady") && is_same_run),
+            ("Ready", falls("Ready") && unready.is_empty()),
+            ("ContainersReady", falls("ContainersReady") && unready.is_empty()),
             (SANDBOX, had_sandbox && !holds(old, SANDBOX) && holds(new, SANDBOX)),
             ("the reason of Ready", has_end_reason(old) && !has_end_reason(new)),
             ("a restart count", containers(old).any(has_more_restarts)),

@@ -6,8 +6,8 @@ use fastrand::Rng;
 use pods_api_testnode::{NODE_NAME, TEST_IMAGE};
 use serde_json::{Value, json};
 
-/// The actions come within this many milliseconds after the pod's first container has started.
-const ACTION_MILLIS: u64 = 12_000;
+/// The actions come within this many milliseconds after the start of a container.
+const ACTION_MILLIS: u64 = 6_000;
 /// The exit code that restart rules are about.
 const RULE_CODE: u8 = 42;
 
@@ -15,6 +15,8 @@ const RULE_CODE: u8 = 42;
 pub(super) struct GeneratedPod {
     pub(super) name: String,
     pub(super) manifest: Value,
+    /// Whether the actions wait for a regular container, and not only for the first one.
+    pub(super) is_initialized_first: bool,
     /// Each with its delay in milliseconds.
     pub(super) actions: Vec<(u64, PodAction)>,
 }
@@ -48,7 +50,7 @@ pub(super) fn pod(seed: u64, minor: u32) -> GeneratedPod {
     let random = &mut Rng::with_seed(seed);
     let policy = pick(random, &["Always", "OnFailure", "Never"]);
     let (mut init, mut regular) = (Vec::new(), Vec::new());
-    let kinds = [("i", Init, 3), ("s", Sidecar, 2), ("j", Init, 3), ("a", Regular, 1), ("b", Regular, 4)];
+    let kinds = [("i", Init, 4), ("s", Sidecar, 2), ("j", Init, 2), ("a", Regular, 1), ("b", Regular, 4)];
     for (port, (name, kind, one_in)) in (8000..).zip(kinds) {
         if random.u8(..one_in) == 0 {
             let container = container(random, name, kind, port, policy, minor);
@@ -67,12 +69,12 @@ pub(super) fn pod(seed: u64, minor: u32) -> GeneratedPod {
     let manifest = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
     let mut actions = Vec::new();
     for (action, one_in) in
-        [(EditImage, 3), (Resize, 5), (AddEphemeralContainer, 6), (KillSandbox, 3), (Delete, 5)]
+        [(EditImage, 2), (Resize, 5), (AddEphemeralContainer, 6), (KillSandbox, 3), (Delete, 5)]
     {
         let (delay, is_chosen) = (random.u64(..ACTION_MILLIS), random.u8(..one_in) == 0);
         actions.extend((is_chosen && (action != Resize || minor >= 33)).then_some((delay, action)));
     }
-    GeneratedPod { name, manifest, actions }
+    GeneratedPod { name, manifest, is_initialized_first: random.u8(..4) > 0, actions }
 }
 
 fn container(
@@ -110,8 +112,9 @@ fn container(
                 "tcpSocket": {"port": port}, "periodSeconds": 1, "timeoutSeconds": 60, "failureThreshold": failures,
             });
             server = format!("(sleep {}; httpd -p {port}) & ", random.u8(..2));
+            let stops_serving = random.bool() && probe != "startup";
             first_server =
-                if random.bool() { format!("timeout 4 httpd -f -p {port} & ") } else { server.clone() };
+                if stops_serving { format!("timeout 4 httpd -f -p {port} & ") } else { server.clone() };
         }
         if let Some(hook) = pick(random, &[None, None, None, Some("postStart"), Some("preStop")]) {
             container["lifecycle"][hook] = json!({"exec": {"command": ["sleep", "1"]}});

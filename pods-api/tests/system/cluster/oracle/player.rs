@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use pods_api_proto::k8s::io::api::core::v1::{ContainerStatus, Pod};
+use pods_api_proto::k8s::io::api::core::v1::Pod;
 use serde_json::json;
 
 use super::super::served::{ServedNode, TIMEOUT};
@@ -28,8 +28,9 @@ pub(super) fn play(
         assert!(waiting.is_empty() || start.elapsed() < TIMEOUT * 2, "these pods do not start: {waiting:?}");
         let events = served.events.since(position);
         position += events.len();
-        for event in events.iter().filter(|event| has_container(&event.pod.content)) {
-            for pod in waiting.extract_if(.., |pod| event.pod.name == format!("default/{}", pod.name)) {
+        for event in events {
+            let is_named = |pod: &GeneratedPod| event.pod.name == format!("default/{}", pod.name);
+            for pod in waiting.extract_if(.., |pod| is_named(pod) && has_begun(pod, &event.pod.content)) {
                 let at = |millis| Instant::now() + Duration::from_millis(millis);
                 due.extend(pod.actions.iter().map(|(delay, action)| (at(*delay), &pod.name, *action)));
             }
@@ -45,10 +46,11 @@ pub(super) fn play(
     }
 }
 
-fn has_container(pod: &Pod) -> bool {
-    let mut entries =
-        pod.status.iter().flat_map(|it| it.init_container_statuses.iter().chain(&it.container_statuses));
-    entries.any(|entry: &ContainerStatus| !entry.container_id().is_empty())
+fn has_begun(generated: &GeneratedPod, pod: &Pod) -> bool {
+    let Some(status) = &pod.status else { return false };
+    let init = status.init_container_statuses.iter().filter(|_| !generated.is_initialized_first);
+    status.phase() == "Failed"
+        || init.chain(&status.container_statuses).any(|it| !it.container_id().is_empty())
 }
 
 fn act(served: &ServedNode, pod: &str, action: PodAction) {
