@@ -8,8 +8,10 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, Parser, Subcommand};
 
+use crate::app;
+use crate::cli;
 use crate::config::{EXIT_USAGE, ServeArgs, StandbyArgs};
-use crate::{app, cli};
+use crate::util::commit::set_commit;
 
 const EXAMPLES: &str = "\
 On a Kubernetes node, as root:
@@ -52,7 +54,7 @@ enum Command {
 
 /// Runs the program with the arguments of this process. `commit` is the one that it reports.
 pub fn run(commit: &'static str) -> ExitCode {
-    crate::set_commit(commit);
+    set_commit(commit);
     if cli::complete(Program::command) {
         return ExitCode::SUCCESS;
     }
