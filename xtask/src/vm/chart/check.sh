@@ -49,7 +49,7 @@ expect_saturation() {
     kubectl run busy --image localhost/busybox:1 --override-type strategic \
         --overrides '{"spec": {"containers": [{"name": "busy", "resources": {"requests": {"cpu": "1600m"}}}]}}' \
         --command -- /bin/sh -c 'for _ in 1 2 3 4 5 6 7 8; do while :; do :; done & done; wait'
-    eventually shows resources.requests.cpu advice
+    eventually shows 'clients wait longer' advice
     kubectl delete pod busy --now
 }
 
