@@ -18,6 +18,8 @@ pub(super) struct DerivedContainer<'a> {
     pub(super) status: v1::ContainerStatus,
     /// Whether `status` differs from the kubelet's entry.
     pub(super) differs_from_base: bool,
+    /// Whether the status has an entry for it. The kubelet never starts or lists an ephemeral container that comes too late.
+    is_listed: bool,
 }
 
 /// Derives the status of every container of the spec. Keeps the order of the spec.
@@ -42,7 +44,7 @@ pub(super) fn derive<'a>(
 /// Writes the derived statuses into the pod's status. The kubelet sorts them by name, except those of init containers.
 pub(super) fn set(status: &mut v1::PodStatus, containers: Vec<DerivedContainer<'_>>) {
     let (mut init, mut regular, mut ephemeral) = (Vec::new(), Vec::new(), Vec::new());
-    for container in containers {
+    for container in containers.into_iter().filter(|container| container.is_listed) {
         match container.spec.role {
             Role::Init | Role::Sidecar => init.push(container.status),
             Role::Regular => regular.push(container.status),
@@ -73,7 +75,17 @@ fn derive_one<'a>(
         status.restart_count = shown.restart_count;
     }
     probes::apply_own_result(context, spec, &mut status);
-    DerivedContainer { spec, newest, differs_from_base: reported != Some(&status), status }
+    let is_listed = spec.role != Role::Ephemeral
+        || context.inputs.base.is_none()
+        || reported.is_some()
+        || !status.container_id().is_empty();
+    DerivedContainer {
+        spec,
+        newest,
+        differs_from_base: is_listed && reported != Some(&status),
+        is_listed,
+        status,
+    }
 }
 
 /// Returns an entry with a reason that was not known when it was made: the container ran out of memory, or it was removed

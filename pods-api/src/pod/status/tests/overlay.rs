@@ -149,6 +149,12 @@ fn newer_container_replaces_the_kubelets_entry() {
                 "a 7/Error a0 r0",
             ),
             (
+                "an ephemeral container was added after the end",
+                scene(a().policy("Never").ephemeral("e"), view().stopped("s").exited("a", "a0", 0))
+                    .base(status("Succeeded").terminated("a", "a0", 0, "Completed")),
+                "a 0/Completed a0 r0",
+            ),
+            (
                 "only one of two containers has changed",
                 scene(a().regular("b"), view().ready("s").exited("a", "a0", 1).running("b", "b0"))
                     .base(base_running().running("b", "b0").started()),
