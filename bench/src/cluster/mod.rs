@@ -28,7 +28,7 @@ use crate::setup::{ExperimentSetup, STEP};
 pub(crate) use dense::{DenseOptions, dense};
 use go_client::GoClient;
 pub(crate) use informers::{InformerOptions, informers};
-pub(crate) use saturated::saturate;
+pub(crate) use saturated::{compare_latencies, saturate};
 use single_calls::{SingleCallOptions, SingleCalls};
 
 /// How long to wait after a start or after new connections, until the server is at rest.

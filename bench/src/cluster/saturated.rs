@@ -27,10 +27,8 @@ const CONDITIONS: [(&str, Signal, &str); 3] = [
     ("saturated", Signal::CONT, "50m"),
 ];
 
-/// Adds pods to a node that has the chart, and measures. Leaves the node saturated.
-pub(crate) fn saturate(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Result<Figures> {
-    let (rounds, samples) = if setup.is_quick { (1, "150") } else { (3, "300") };
-    let client = GoClient::build(0, setup)?;
+/// Fills a node that has the chart with pods, of which some use all CPUs.
+pub(crate) fn saturate(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Result<()> {
     pods::create_rejected(node, PodPlan { pods: 200, pod_bytes: 7_400 }, setup)?;
     pods::create_running(node, 0..65, |_| {}, setup)?;
     for number in 0..4 * std::thread::available_parallelism()?.get() {
@@ -40,7 +38,14 @@ pub(crate) fn saturate(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Resu
         let overrides = format!("--overrides={}", json!({"spec": {"containers": [container]}}));
         node.kubectl(&["run", &format!("busy-{number}"), "--image", TEST_IMAGE, &overrides])?;
     }
-    node.kubectl(&["wait", "--for=condition=Ready", "--timeout=120s", "pods", "--selector=run"])?;
+    Ok(node
+        .kubectl(&["wait", "--for=condition=Ready", "--timeout=120s", "pods", "--selector=run"])
+        .map(drop)?)
+}
+
+pub(crate) fn compare_latencies(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Result<Figures> {
+    let (rounds, samples) = if setup.is_quick { (1, "150") } else { (3, "300") };
+    let client = GoClient::build(0, setup)?;
     let cgroup = place_processes(node)?;
     let flags = ["--socket", OUR_SOCKET, "--kubelet", KUBELET_SOCKET, "--samples", samples, "--cgroup"];
     let mut caller =

@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Image, TEST_IMAGE, TestNode, shared_libraries};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::cluster::saturate;
+use crate::cluster::{compare_latencies, saturate};
 use crate::load::{API_SERVER, ClientKind, TlsEndpoint};
 use crate::measure::{Latency, Memory};
 use crate::report::{Experiment, Figures, PODS_API, Unit};
@@ -44,16 +44,22 @@ pub(crate) fn chart(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
         at_rest.add(row, "heap", Unit::Bytes, Memory::of(pid)?.heap as f64);
     }
 
-    let latencies = saturate(&node, setup)?;
+    saturate(&node, setup)?;
     setup.step("gets of the agent")?;
-    let [cached, direct] = super::block_on(gets(&node, setup, duration / 2))?;
+    // Its thread enters the node's network.
+    let gets =
+        std::thread::scope(|scope| scope.spawn(|| super::block_on(gets(&node, setup, duration / 2))).join());
+    let [cached, direct] = gets.expect("the gets do not panic")?;
     let mut saturated = Figures::new("While other pods request 80% of the CPUs, and use all");
     let row = "p90 of a get on a new connection";
     saturated.add(row, PODS_API, Unit::Micros, cached);
     saturated.add(row, "API server", Unit::Micros, direct);
     saturated.add(row, "pods-api over API server", Unit::Factor, cached / direct);
     let title = "The chart with its default requests and probes, and one moved agent".to_owned();
-    Ok(Experiment { tables: vec![at_rest, latencies, saturated], ..Experiment::new("chart", title) })
+    Ok(Experiment {
+        tables: vec![at_rest, saturated, compare_latencies(&node, setup)?],
+        ..Experiment::new("chart", title)
+    })
 }
 
 fn install(node: &TestNode, program: &Path) -> anyhow::Result<()> {
