@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use minijinja::Environment;
 use minijinja::value::Serde;
 use serde::Deserialize;
@@ -18,20 +18,26 @@ use crate::measure::Spread;
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Published {
-    pub(crate) plot: Option<RatioPlot>,
+    pub(crate) plot: Option<BarPlot>,
     /// Texts by name, with the names of figures in braces.
     pub(super) blocks: BTreeMap<String, String>,
 }
 
-/// Ratios as bars.
+/// Panels of bars. Each panel has its own scale.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RatioPlot {
+pub(crate) struct BarPlot {
     /// The name of the SVG file, which is beside the document.
     pub(crate) file: PathBuf,
+    panels: Vec<BarPanel>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BarPanel {
     title: String,
-    /// The work, the alternative, and the name of the ratio.
-    bars: Vec<[String; 3]>,
+    /// The label of each bar, and the name of its figure.
+    bars: Vec<[String; 2]>,
 }
 
 impl Published {
@@ -41,27 +47,23 @@ impl Published {
     }
 }
 
-impl RatioPlot {
+impl BarPlot {
     /// Returns the plot as SVG.
     pub(crate) fn draw(&self, run: &Run) -> anyhow::Result<String> {
-        let mut ratios = Vec::new();
-        for [.., name] in &self.bars {
-            let (unit, ratio) = figure(run, name)?;
-            ensure!(unit == Unit::Factor, "{name:?} is not a ratio");
-            ratios.push(ratio);
+        let mut panels = Vec::new();
+        for BarPanel { title, bars } in &self.panels {
+            let figures =
+                bars.iter().map(|[_, name]| figure(run, name)).collect::<anyhow::Result<Vec<_>>>()?;
+            let longest = figures.iter().map(|(_, spread)| spread.median).fold(f64::MIN_POSITIVE, f64::max);
+            let bars = bars.iter().zip(figures).map(|([label, _], (unit, Spread { median, .. }))| {
+                // The shortest bar is still visible.
+                let length = format!("{:.1}%", (median / longest * 1e2).max(0.5));
+                json!({"label": label, "value": unit.format_two_digits(median), "length": length})
+            });
+            panels.push(json!({"title": title, "bars": bars.collect::<Vec<_>>()}));
         }
-        let longest = ratios.iter().map(|ratio| ratio.max).fold(1.0, f64::max);
-        let length = |ratio: f64| format!("{:.1}%", ratio.max(0.0) / longest * 1e2);
-        let percent = |ratio: f64| Unit::Percent.format_two_digits(ratio * 1e2);
-        let bars = self.bars.iter().zip(ratios).map(|([work, alternative, _], ratio)| {
-            let value = upper_bound(Unit::Factor, &ratio, percent).unwrap_or_else(|| percent(ratio.median));
-            json!({
-                "work": work, "alternative": alternative, "value": value,
-                "median": length(ratio.median), "min": length(ratio.min), "max": length(ratio.max),
-            })
-        });
-        let plot = json!({"title": self.title, "whole": length(1.0), "bars": bars.collect::<Vec<_>>()});
-        Ok(Environment::new().render_named_str("ratios.xml", include_str!("ratios.xml"), Serde(plot))? + "\n")
+        let plot = Serde(json!({"panels": panels}));
+        Ok(Environment::new().render_named_str("bars.xml", include_str!("bars.xml"), plot)? + "\n")
     }
 }
 
@@ -123,12 +125,13 @@ fn figure(run: &Run, name: &str) -> anyhow::Result<(Unit, Spread)> {
 
 fn figure_of_workload(workload: &WorkloadResult, column: &str) -> Option<(Unit, Spread)> {
     let (name, rest) = column.split_once(' ')?;
+    let of = |server| workload.servers.iter().find(|result| result.server == server);
+    if name == "rate" {
+        return Some((Unit::Count, of(rest.strip_prefix("of ")?)?.spread(|sample| sample.per_second)?));
+    }
     let compared = ComparedFigure::ALL.into_iter().find(|compared| compared.name() == name)?;
     match rest.split_once(' ')? {
-        ("of", server) => {
-            let result = workload.servers.iter().find(|result| result.server == server)?;
-            Some((Unit::Micros, result.spread(|sample| compared.micros(sample))?))
-        }
+        ("of", server) => Some((Unit::Micros, of(server)?.spread(|sample| compared.micros(sample))?)),
         ("over", server) => Some((Unit::Factor, workload.ratio(PODS_API, server, compared)?.spread)),
         _ => None,
     }
@@ -181,15 +184,12 @@ mod tests {
     }
 
     #[test]
-    fn bar_is_as_long_as_its_ratio() {
-        let draw = |name: &str| {
-            let bars = vec![["a < b", "tonic", name].map(str::to_owned)];
-            RatioPlot { file: PathBuf::new(), title: String::new(), bars }.draw(&example())
-        };
-        let svg = draw("compare; get; CPU over tonic").unwrap();
-        for part in ["a &lt; b", r#"width="50.0%""#, r#"x1="40.0%" x2="60.0%""#, ">50%<"] {
+    fn bar_is_as_long_as_its_figure() {
+        let bars = ["pods-api", "tonic"].map(|it| [format!("<{it}"), format!("compare; get; CPU of {it}")]);
+        let panels = vec![BarPanel { title: String::new(), bars: bars.into() }];
+        let svg = BarPlot { file: PathBuf::new(), panels }.draw(&example()).unwrap();
+        for part in ["&lt;tonic", r#"width="50.0%""#, r#"width="100.0%""#, ">20 µs<"] {
             assert!(svg.contains(part), "{part} is missing in\n{svg}");
         }
-        assert!(draw("compare; get; CPU of tonic").is_err());
     }
 }
