@@ -32,24 +32,21 @@ pub(crate) fn saturate(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Resu
     pods::create_rejected(node, PodPlan { pods: 200, pod_bytes: 7_400 }, setup)?;
     pods::create_running(node, 0..65, |_| {}, setup)?;
     for number in 0..4 * std::thread::available_parallelism()?.get() {
-        let resources = json!({"requests": {"cpu": "200m"}});
-        let container =
-            json!({"name": "a", "image": TEST_IMAGE, "command": ["sh", "-c", SPIN], "resources": resources});
+        let mut container = json!({"name": "a", "image": TEST_IMAGE, "command": ["sh", "-c", SPIN]});
+        container["resources"] = json!({"requests": {"cpu": "200m"}});
         let overrides = format!("--overrides={}", json!({"spec": {"containers": [container]}}));
         node.kubectl(&["run", &format!("busy-{number}"), "--image", TEST_IMAGE, &overrides])?;
     }
-    Ok(node
-        .kubectl(&["wait", "--for=condition=Ready", "--timeout=120s", "pods", "--selector=run"])
-        .map(drop)?)
+    node.kubectl(&["wait", "--for=condition=Ready", "--timeout=120s", "pods", "--selector=run"])?;
+    Ok(())
 }
 
 pub(crate) fn compare_latencies(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Result<Figures> {
     let (rounds, samples) = if setup.is_quick { (1, "150") } else { (3, "300") };
     let client = GoClient::build(0, setup)?;
-    let cgroup = place_processes(node)?;
+    let cgroup = place_processes(node)?.display().to_string();
     let flags = ["--socket", OUR_SOCKET, "--kubelet", KUBELET_SOCKET, "--samples", samples, "--cgroup"];
-    let mut caller =
-        client.caller(node, "latencies", &[&flags[..], &[&cgroup.to_string_lossy()]].concat())?;
+    let mut caller = client.caller(node, "latencies", &[&flags[..], &[&cgroup]].concat())?;
     let mut figures = Figures::new("Latency with grpc-go");
     for round in 1..=rounds {
         let mut exit_at_rest = None;
@@ -85,28 +82,24 @@ fn percentiles(micros: Vec<u64>) -> Vec<(&'static str, f64)> {
     micros.into_iter().for_each(|micros| latency.record(Duration::from_micros(micros)));
     let summary = latency.summary();
     let all = [("p50", summary.p50, 2), ("p90", summary.p90, 10), ("p99", summary.p99, 100)];
-    all.into_iter()
-        .filter(|it| it.2 <= summary.count)
-        .map(|(name, nanos, _)| (name, nanos as f64 / 1e3))
-        .collect()
+    all.iter().filter(|it| it.2 <= summary.count).map(|it| (it.0, it.1 as f64 / 1e3)).collect()
 }
 
 /// Creates the two cgroups, and moves the processes there. Returns the directory of that for the client.
 fn place_processes(node: &TestNode) -> anyhow::Result<PathBuf> {
     let is_v1 = Path::new("/sys/fs/cgroup/cpu/cpu.shares").exists();
-    let (mount, file, weight) =
+    let (mount, file, high) =
         if is_v1 { ("cpu", "cpu.shares", "102400") } else { ("", "cpu.weight", "10000") };
     let root = Path::new("/sys/fs/cgroup").join(mount).join(node.cgroup_root().strip_prefix("/")?);
     let [system, client] = ["system.slice", "client"].map(|name| root.join(name));
     [&system, &client].into_iter().try_for_each(fs::create_dir)?;
-    fs::write(client.join(file), weight)?;
+    fs::write(client.join(file), high)?;
     for pid in node.processes() {
         let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
         if !read("cgroup").contains("/kubepods") {
             let is_system = ["kubelet", "containerd"].iter().any(|name| read("comm").starts_with(name));
-            // This fails if the process has ended.
-            let _ =
-                fs::write(if is_system { &system } else { &client }.join("cgroup.procs"), pid.to_string());
+            let cgroup = if is_system { &system } else { &client };
+            let _ = fs::write(cgroup.join("cgroup.procs"), pid.to_string()); // The process may have ended.
         }
     }
     Ok(client)
@@ -115,10 +108,8 @@ fn place_processes(node: &TestNode) -> anyhow::Result<PathBuf> {
 fn resize_server(node: &TestNode, request: &str) -> anyhow::Result<()> {
     let kubectl = |arguments: &[&str]| node.kubectl(&[arguments, &["--namespace=kube-system"]].concat());
     let pod = kubectl(&["get", "pods", "--selector=app.kubernetes.io/name=pods-api", "--output=name"])?;
-    let patch =
-        json!({"spec": {"containers": [{"name": "pods-api", "resources": {"requests": {"cpu": request}}}]}});
-    kubectl(&["patch", pod.trim(), "--subresource=resize", "--patch", &patch.to_string()])?;
-    let is_resized =
-        format!("--for=jsonpath={{.status.containerStatuses[0].resources.requests.cpu}}={request}");
-    Ok(kubectl(&["wait", pod.trim(), &is_resized, "--timeout=120s"]).map(drop)?)
+    let spec = json!({"containers": [{"name": "pods-api", "resources": {"requests": {"cpu": request}}}]});
+    kubectl(&["patch", pod.trim(), "--subresource=resize", "--patch", &json!({"spec": spec}).to_string()])?;
+    let resized = format!("--for=jsonpath={{.status.containerStatuses[0].resources.requests.cpu}}={request}");
+    Ok(kubectl(&["wait", pod.trim(), &resized, "--timeout=120s"]).map(drop)?)
 }

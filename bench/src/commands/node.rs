@@ -72,8 +72,7 @@ pub(super) fn node(options: &NodeOptions) -> anyhow::Result<()> {
     }
     let (interrupted, start) = (catch_signals()?, Instant::now());
     let mut all: Vec<_> = servers.iter_mut().flat_map(|(_, series)| series).collect();
-    let mut order: Vec<_> =
-        (0..all.len()).flat_map(|index| vec![index; CALLS_OF_ROUND[index % CALLS.len()]]).collect();
+    let mut order = Vec::from_iter((0..all.len()).flat_map(|it| vec![it; CALLS_OF_ROUND[it % CALLS.len()]]));
     let mut random = Random::new(1);
     while start.elapsed().as_secs() < options.seconds && !interrupted.load(Ordering::Relaxed) {
         progress(&format!("{} of {} s", start.elapsed().as_secs(), options.seconds));

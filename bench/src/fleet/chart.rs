@@ -47,9 +47,8 @@ pub(crate) fn chart(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     saturate(&node, setup)?;
     setup.step("gets of the agent")?;
     // Its thread enters the node's network.
-    let gets =
-        std::thread::scope(|scope| scope.spawn(|| super::block_on(gets(&node, setup, duration / 2))).join());
-    let [cached, direct] = gets.expect("the gets do not panic")?;
+    let gets = || super::block_on(gets(&node, setup, duration / 2));
+    let [cached, direct] = std::thread::scope(|it| it.spawn(gets).join()).expect("the gets do not panic")?;
     let mut saturated = Figures::new("While other pods request 80% of the CPUs, and use all");
     let row = "p90 of a get on a new connection";
     saturated.add(row, PODS_API, Unit::Micros, cached);
