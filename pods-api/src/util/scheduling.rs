@@ -42,15 +42,17 @@ fn set_slice() -> io::Result<()> {
     }
 }
 
+/// Whether a thread can preempt a task in one of our eBPF programs.
+pub(crate) fn can_preempt_programs() -> bool {
+    KernelVersion::current().is_ok_and(|version| version.major >= 7)
+}
+
 /// Keeps the calling thread, which the eBPF programs wake, from making the kernel skip them.
 ///
 /// From Linux 7.0 on, the thread could preempt an exiting task in `pods_exit`. If many containers end at once on one CPU, the kernel
 /// would skip the program for about half of them. With `SCHED_BATCH`, the thread waits after a wake-up until the running task sleeps
-/// or has had its time slice.
+/// or has had its time slice. The thread must not ask for a short slice, because that shortens the slice of the running task, too.
 pub(crate) fn avoid_preempting_programs() {
-    if KernelVersion::current().is_ok_and(|version| version.major < 7) {
-        return;
-    }
     let parameters = libc::sched_param { sched_priority: 0 };
     // SAFETY: the kernel only reads `parameters`, which outlives the call.
     if unsafe { libc::sched_setscheduler(0, libc::SCHED_BATCH, &raw const parameters) } != 0 {

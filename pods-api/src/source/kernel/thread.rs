@@ -26,7 +26,7 @@ use super::sweep::ProcessSweeper;
 use super::tracker::Tracker;
 use super::view::KernelView;
 use crate::pod::{PodStore, RuntimeHint};
-use crate::util::scheduling::{ask_for_short_slice, avoid_preempting_programs};
+use crate::util::scheduling::{ask_for_short_slice, avoid_preempting_programs, can_preempt_programs};
 use crate::util::supervisor::spawn_thread;
 
 /// The shortest time between requested scans, and between requested sweeps.
@@ -166,9 +166,10 @@ impl Schedule {
 
 impl KernelLoop {
     fn run(&mut self) {
-        ask_for_short_slice();
-        if self.feed.is_some() {
+        if self.feed.is_some() && can_preempt_programs() {
             avoid_preempting_programs();
+        } else {
+            ask_for_short_slice();
         }
         self.scan();
         while !self.view.is_stopping() {
