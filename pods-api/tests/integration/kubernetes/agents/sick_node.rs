@@ -5,22 +5,23 @@ use std::process::{Command, Stdio};
 use std::time::SystemTime;
 
 use super::*;
-use crate::harness::{ChildGuard, Server};
+use crate::harness::{ChildGuard, Need, Server, can_run};
 
 const LOG: &str = "--log=info,pods_api::util::supervisor=debug";
 
-/// The tasks that a process has logged.
+/// The tasks that a process has logged. Only one process in a mount namespace has the thread `probe`, so that needs a new namespace.
 fn tasks(process: &Server) -> BTreeSet<String> {
     let log = process.log();
-    log.lines()
-        .filter_map(|line| Some(line.split_once("supervising task=\"")?.1.split('"').next()?.to_owned()))
-        .collect()
+    let tasks = log.lines().filter_map(|line| line.split_once("supervising task=\"")?.1.split('"').next());
+    let probe = can_run(&[Need::Namespaces]).then_some("probe");
+    tasks.filter(|task| *task != "probe").chain(probe).map(str::to_owned).collect()
 }
 
 /// Returns a command with the program and the arguments of a running process.
 fn command_of(process: &Server) -> Command {
     let line = fs::read_to_string(format!("/proc/{}/cmdline", process.pid())).unwrap();
-    let mut words = line.split_terminator('\0');
+    let unshare = can_run(&[Need::Namespaces]).then_some(["unshare", "--mount"]);
+    let mut words = unshare.into_iter().flatten().chain(line.split_terminator('\0'));
     let mut command = Command::new(words.next().unwrap());
     let variables = fs::read_to_string(format!("/proc/{}/environ", process.pid())).unwrap();
     command.env_clear().envs(variables.split('\0').filter_map(|variable| variable.split_once('=')));
