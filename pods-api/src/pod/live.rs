@@ -17,7 +17,7 @@ use super::id::{ContainerId, PodUid};
 use super::live_status::{LiveStatus, foreign_status};
 use super::outage::{Outage, Probing};
 use super::record::Record;
-use super::reported::{Base, BaseOrigin, status_of};
+use super::reported::{Base, BaseOrigin, is_running, status_of};
 use super::status::{PodEvidence, decide};
 use super::update::SourcePod;
 use super::writer::Now;
@@ -64,6 +64,7 @@ struct DecisionInputs {
     is_runtime_confirmed: bool,
     is_dispute_over: bool,
     expects_report: bool,
+    is_running_reported: bool,
     probing: Option<Box<Probing>>,
     node_addresses: Arc<[IpAddr]>,
 }
@@ -194,7 +195,14 @@ impl LivePods {
         let (base, live) = (self.reported.get(&pod.uid), self.status(&pod.uid).cloned());
         let state = live.as_ref().and_then(|live| live.runtime_state());
         let runtime = state.and_then(|state| state.evidence());
+        let shown = match &self.saved {
+            Some(saved) => saved.get(&pod.uid).map(|saved| &**saved),
+            None => served.map(Record::pod_bytes),
+        };
+        let decided = self.decided.get(&pod.uid);
         let inputs = DecisionInputs {
+            is_running_reported: base.is_some_and(|base| is_running(&base.status.pod))
+                || (decided.is_none_or(|it| it.is_running_reported) && shown.is_some_and(is_running)),
             probing: self.outage.probing(&pod, base, runtime.map(|(pod, _)| pod), now.instant).map(Box::new),
             live: live.clone().map(SameAllocation),
             is_runtime_confirmed: self.is_confirmed,
@@ -204,7 +212,7 @@ impl LivePods {
         };
         if has_same_base
             && state.is_some()
-            && self.decided.get(&pod.uid) == Some(&inputs)
+            && decided == Some(&inputs)
             && let Some(status) = served.and_then(|served| status_if_relabelled(served, &pod.pod))
         {
             return pod.with_status(status);
@@ -213,15 +221,13 @@ impl LivePods {
             pod: &pod.pod,
             base: base.map(|base| &base.status),
             origin,
-            shown: match &self.saved {
-                Some(saved) => saved.get(&pod.uid).map(|saved| &**saved),
-                None => served.map(Record::pod_bytes),
-            },
+            shown,
             is_shown_saved: self.saved.is_some(),
             runtime,
             is_runtime_confirmed: inputs.is_runtime_confirmed,
             is_dispute_over: inputs.is_dispute_over,
             expects_report: inputs.expects_report,
+            is_running_reported: inputs.is_running_reported,
             probing: inputs.probing.as_deref(),
             node_addresses: &inputs.node_addresses,
             now,

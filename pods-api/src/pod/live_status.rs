@@ -90,6 +90,7 @@ impl LiveStatus for RuntimeState {
             is_runtime_confirmed: true,
             is_dispute_over: false,
             expects_report: false,
+            is_running_reported: true,
             probing: None,
             node_addresses,
             now,

@@ -81,6 +81,11 @@ pub(super) fn start_time(pod: &[u8]) -> &[u8] {
     values_of(status_of(pod).unwrap_or_default(), number::STATUS_START_TIME).last().unwrap_or_default()
 }
 
+/// Whether the pod's phase is `Running`. That is the first field of a status.
+pub(super) fn is_running(pod: &[u8]) -> bool {
+    values_of(status_of(pod).unwrap_or_default(), number::STATUS_PHASE).next() == Some(b"Running")
+}
+
 /// Whether the pod's status has a running container.
 pub(crate) fn shows_running_container(pod: &[u8]) -> bool {
     container_statuses(status_of(pod).unwrap_or_default())

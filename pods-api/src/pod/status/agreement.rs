@@ -5,7 +5,7 @@
 //! look the same, so the store waits for a newer report, and follows the kubelet if none comes.
 
 use super::choice::{Witness, choose, is_ahead};
-use super::conditions::is_sandbox_ready;
+use super::conditions::{is_initialized, is_sandbox_ready};
 use super::facts::PodFacts;
 use super::{Context, StatusInputs, containers, derive, entry, phase, v1};
 use crate::pod::BaseOrigin;
@@ -61,6 +61,7 @@ fn has_same_states(one: &v1::PodStatus, other: &v1::PodStatus) -> bool {
     fn state(entry: &v1::ContainerStatus) -> impl PartialEq {
         (entry.container_id(), entry.restart_count(), &entry.state)
     }
-    (one.phase(), is_sandbox_ready(one)) == (other.phase(), is_sandbox_ready(other))
+    (one.phase(), is_sandbox_ready(one), is_initialized(one))
+        == (other.phase(), is_sandbox_ready(other), is_initialized(other))
         && entry::all(one).map(state).eq(entry::all(other).map(state))
 }

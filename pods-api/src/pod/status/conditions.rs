@@ -41,11 +41,16 @@ pub(super) fn edit(
     phase: &str,
 ) {
     let base = context.inputs.base;
-    // The reasons for a final phase wait for the kubelet, because a late report would take them back.
+    // The reasons for a final phase wait for the kubelet, and then last as long as that phase. A restarted kubelet forgets both.
+    let ended = context.inputs.previous.filter(|_| phase::is_terminal(phase) && !context.is_base_terminal());
     let phase = base.map_or(phase, v1::PodStatus::phase);
     let containers_ready = containers_ready(containers, phase);
+    let reported_sandbox = base.filter(|base| shows_sandbox(context, base)).and_then(is_sandbox_ready);
     let derived = [
-        ready_to_start(context).map(ConditionValue::of),
+        reported_sandbox
+            .filter(|_| context.inputs.has_runtime)
+            .or_else(|| ready_to_start(context))
+            .map(ConditionValue::of),
         Some(initialized(context, containers, phase)),
         Some(ready(context.facts, &containers_ready, conditions)),
         Some(containers_ready),
@@ -59,16 +64,19 @@ pub(super) fn edit(
         let position = conditions.iter().position(|it| it.r#type() == kind).unwrap_or_else(|| {
             let next = conditions.iter().position(|it| DERIVED[index..].contains(&it.r#type()));
             let position = next.unwrap_or(conditions.len());
-            conditions.insert(position, v1::PodCondition { r#type: Some(kind.into()), ..Default::default() });
+            let (r#type, last_probe_time) = (convert::text(kind), Some(Time::default()));
+            conditions.insert(position, v1::PodCondition { r#type, last_probe_time, ..Default::default() });
             position
         });
         let condition = &mut conditions[position];
         let status = if value.is_true { "True" } else { "False" };
         let lacks_cause = value.is_true && [READY, CONTAINERS_READY].contains(&kind) && !has_become_ready;
-        if condition.status() != status && !(lacks_cause && condition.status.is_some()) {
+        if let Some(shown) = ended.and_then(|it| find(&it.conditions, kind)).filter(|it| is_final(it)) {
+            condition.clone_from(shown);
+        } else if condition.status() != status && !(lacks_cause && condition.status.is_some()) {
             condition.status = Some(status.to_owned());
-            condition.reason = convert::non_empty(value.reason);
-            condition.message = convert::non_empty(&value.message);
+            condition.reason = convert::text(value.reason);
+            condition.message = convert::text(&value.message);
             condition.observed_generation = context.observed_generation();
         }
         condition.last_transition_time = Some(transition_time(context, kind, condition.status()));
@@ -185,13 +193,15 @@ fn initialized(context: &Context<'_>, containers: &[DerivedContainer<'_>], phase
     };
     let incomplete: Vec<_> = containers.iter().filter(is_incomplete).map(|it| it.spec.name).collect();
     let mut earlier = [context.inputs.base, context.inputs.previous].into_iter().flatten();
-    let was_initialized =
-        earlier.any(|it| find(&it.conditions, INITIALIZED).is_some_and(|it| it.status() == "True"));
-    if was_initialized || incomplete.is_empty() || containers.iter().any(has_begun) {
+    if earlier.any(is_initialized) || incomplete.is_empty() || containers.iter().any(has_begun) {
         return ConditionValue::of(true);
     }
     let message = format!("containers with incomplete status: [{}]", incomplete.join(" "));
     ConditionValue::no("ContainersNotInitialized", message)
+}
+
+pub(super) fn is_initialized(status: &v1::PodStatus) -> bool {
+    find(&status.conditions, INITIALIZED).is_some_and(|it| it.status() == "True")
 }
 
 /// The time at which the condition's status last changed: that of the old condition if the status is equal, or else

@@ -1,7 +1,7 @@
 //! Derives the container statuses of a pod, each from the witness that was chosen for it.
 
 use super::choice::{Choice, Witness};
-use super::convert::{self, UNKNOWN, UNKNOWN_EXIT_CODE};
+use super::convert::{self, UNKNOWN, UNKNOWN_EXIT_CODE, terminated_state};
 use super::entry::{self, ContainerProgress, bare_id};
 use super::exit::{INIT_REMOVED, LOST};
 use super::facts::{Role, SpecContainer};
@@ -121,14 +121,13 @@ fn from_runtime(
     let runtime_name = context.inputs.runtime_name;
     let mut restart_count = newest.restart_count.max(last.map_or(0, |last| last.restart_count()));
     let mut last_state = last_terminated(context, spec, newest, last);
-    let ended = |exit| v1::ContainerState { terminated: Some(exit), ..Default::default() };
     let state = match (newest.state, newest.unconfirmed_exit) {
-        (RunState::Exited, _) => ended(messages::terminated(context, newest)),
-        (_, Some(exit)) => ended(exit::unconfirmed(newest, exit, runtime_name)),
+        (RunState::Exited, _) => terminated_state(messages::terminated(context, newest)),
+        (_, Some(exit)) => terminated_state(exit::unconfirmed(newest, exit, runtime_name)),
         (RunState::Running, None) => convert::running_state(newest),
         (RunState::Unknown, None) if last.is_some_and(entry::is_running) => {
             restart_count += 1;
-            convert::terminated_state(UNKNOWN_EXIT_CODE, UNKNOWN, LOST)
+            terminated_state(convert::exit(UNKNOWN_EXIT_CODE, UNKNOWN, LOST))
         }
         (RunState::Created | RunState::Unknown, None) => not_started_state(last),
     };
@@ -156,8 +155,8 @@ fn from_runtime(
         state: Some(state),
         ready: Some(probes.is_ready),
         restart_count: Some(restart_count),
-        image: convert::non_empty(if newest.image.is_empty() { spec.image } else { &newest.image }),
-        image_id: convert::non_empty(&newest.image_ref),
+        image: convert::text(if newest.image.is_empty() { spec.image } else { &newest.image }),
+        image_id: convert::text(&newest.image_ref),
         container_id: Some(convert::container_id(runtime_name, newest)),
         started: probes.is_started,
         resources: resources::effective(&granted, newest, is_running, last),
@@ -205,15 +204,17 @@ fn last_terminated(
 fn not_started_state(last: Option<&v1::ContainerStatus>) -> v1::ContainerState {
     let waiting = last.filter(|last| !entry::is_reset(last)).and_then(entry::waiting);
     let waiting = waiting.filter(|waiting| waiting.reason() != "CrashLoopBackOff");
-    v1::ContainerState { waiting: Some(waiting.cloned().unwrap_or_default()), ..Default::default() }
+    let (reason, message) = waiting.map(|it| (it.reason(), it.message())).unwrap_or_default();
+    convert::waiting_state(reason, message)
 }
 
 /// Derives the status of a container that ran, and is missing from the runtime. The kubelet may know how it has ended.
 fn lost(last: &v1::ContainerStatus) -> v1::ContainerStatus {
-    let mut state = convert::terminated_state(UNKNOWN_EXIT_CODE, UNKNOWN, LOST);
-    if let Some(exit) = &mut state.terminated {
-        (exit.container_id, exit.started_at) = (last.container_id.clone(), entry::started_at(last));
-    }
+    let state = terminated_state(v1::ContainerStateTerminated {
+        container_id: convert::text(last.container_id()),
+        started_at: Some(entry::started_at(last).unwrap_or_default()),
+        ..convert::exit(UNKNOWN_EXIT_CODE, UNKNOWN, LOST)
+    });
     let started = last.started.and(Some(false));
     v1::ContainerStatus { state: Some(state), ready: Some(false), started, ..last.clone() }
 }
@@ -224,7 +225,12 @@ fn not_created(context: &Context<'_>, spec: &SpecContainer<'_>) -> v1::Container
     v1::ContainerStatus {
         name: Some(spec.name.to_owned()),
         state: Some(convert::waiting_state(reason, "")),
-        image: convert::non_empty(spec.image),
+        last_state: Some(v1::ContainerState::default()),
+        ready: Some(false),
+        restart_count: Some(0),
+        image: convert::text(spec.image),
+        image_id: convert::text(""),
+        container_id: convert::text(""),
         started: (spec.role != Role::Ephemeral).then_some(false),
         volume_mounts: convert::volume_mounts(context, spec, &[]),
         ..Default::default()
@@ -240,7 +246,8 @@ fn complete_removed_init_containers(containers: &mut [DerivedContainer<'_>]) {
         let is_removed =
             container.newest.is_none() && (is_made_up || entry::waiting(&container.status).is_some());
         if container.spec.role == Role::Init && is_removed {
-            container.status.state = Some(convert::terminated_state(0, convert::COMPLETED, INIT_REMOVED));
+            container.status.state =
+                Some(terminated_state(convert::exit(0, convert::COMPLETED, INIT_REMOVED)));
             container.status.ready = Some(true);
             container.differs_from_base = true;
         }

@@ -1,4 +1,7 @@
 //! Converts the runtime's values to the types of a pod status.
+//!
+//! Go encodes each field that is not a pointer, even if it is empty, and so do these values. Otherwise the kubelet's next report would
+//! differ from an equal status of ours, and watchers would get a second event for the same change.
 
 use pods_api_proto::runtime::v1::LinuxContainerUser;
 
@@ -14,9 +17,13 @@ pub(super) const UNKNOWN: &str = "ContainerStatusUnknown";
 /// The kubelet's exit code with the reason [`UNKNOWN`].
 pub(super) const UNKNOWN_EXIT_CODE: i32 = 137;
 
-/// Returns a text field. It is absent if the text is empty.
-pub(super) fn non_empty(text: &str) -> Option<String> {
-    (!text.is_empty()).then(|| text.to_owned())
+pub(super) fn text(text: &str) -> Option<String> {
+    Some(text.to_owned())
+}
+
+/// The status that is edited if the kubelet has reported none.
+pub(super) fn empty_status() -> v1::PodStatus {
+    v1::PodStatus { host_ip: text(""), nominated_node_name: text(""), resize: text(""), ..Default::default() }
 }
 
 pub(super) fn time(at: Option<UnixNanos>) -> Option<Time> {
@@ -29,7 +36,7 @@ fn time_or_epoch(at: Option<UnixNanos>) -> Time {
 }
 
 pub(super) fn time_from_seconds(seconds: i64) -> Time {
-    Time { seconds: Some(seconds), nanos: None }
+    Time { seconds: Some(seconds), nanos: Some(0) }
 }
 
 /// `containerID`: the runtime's name and the container's ID.
@@ -37,18 +44,27 @@ pub(super) fn container_id(runtime_name: &str, container: &Container) -> String 
     format!("{runtime_name}://{}", container.id)
 }
 
+/// Returns an exit of an unknown container at an unknown time.
+pub(super) fn exit(exit_code: i32, reason: &str, message: &str) -> v1::ContainerStateTerminated {
+    v1::ContainerStateTerminated {
+        exit_code: Some(exit_code),
+        signal: Some(0),
+        reason: text(reason),
+        message: text(message),
+        started_at: Some(Time::default()),
+        finished_at: Some(Time::default()),
+        container_id: text(""),
+    }
+}
+
 /// Returns how a container ended. Exit code 137 means that it was killed. Only the runtime's reason says whether it was
 /// out of memory.
 pub(super) fn terminated(container: &Container, runtime_name: &str) -> v1::ContainerStateTerminated {
-    let reason = reason(&container.reason, container.exit_code);
     v1::ContainerStateTerminated {
-        exit_code: Some(container.exit_code),
-        signal: None,
-        reason: non_empty(reason),
-        message: non_empty(&container.message),
         started_at: Some(time_or_epoch(container.started_at)),
         finished_at: Some(time_or_epoch(container.finished_at)),
         container_id: Some(container_id(runtime_name, container)),
+        ..exit(container.exit_code, reason(&container.reason, container.exit_code), &container.message)
     }
 }
 
@@ -63,30 +79,22 @@ pub(super) fn reason(reported: &str, exit_code: i32) -> &str {
 
 /// Sets the missing reason of an exit that only an event reported, after the runtime has removed the container.
 pub(super) fn set_missing_reason(terminated: &mut v1::ContainerStateTerminated) {
-    terminated.reason = non_empty(reason(terminated.reason(), terminated.exit_code()));
+    terminated.reason = text(reason(terminated.reason(), terminated.exit_code()));
 }
 
 pub(super) fn running_state(container: &Container) -> v1::ContainerState {
-    let running = v1::ContainerStateRunning { started_at: time(container.started_at) };
+    let running =
+        v1::ContainerStateRunning { started_at: Some(time(container.started_at).unwrap_or_default()) };
     v1::ContainerState { running: Some(running), ..Default::default() }
 }
 
-/// Returns the state of a container that ended at an unknown time.
-pub(super) fn terminated_state(exit_code: i32, reason: &str, message: &str) -> v1::ContainerState {
-    v1::ContainerState {
-        terminated: Some(v1::ContainerStateTerminated {
-            exit_code: Some(exit_code),
-            reason: non_empty(reason),
-            message: non_empty(message),
-            ..Default::default()
-        }),
-        ..Default::default()
-    }
+pub(super) fn terminated_state(exit: v1::ContainerStateTerminated) -> v1::ContainerState {
+    v1::ContainerState { terminated: Some(exit), ..Default::default() }
 }
 
 pub(super) fn waiting_state(reason: &str, message: &str) -> v1::ContainerState {
     v1::ContainerState {
-        waiting: Some(v1::ContainerStateWaiting { reason: non_empty(reason), message: non_empty(message) }),
+        waiting: Some(v1::ContainerStateWaiting { reason: text(reason), message: text(message) }),
         ..Default::default()
     }
 }
@@ -118,7 +126,7 @@ pub(super) fn volume_mounts(
         v1::VolumeMountStatus {
             name: mount.name.clone(),
             mount_path: mount.mount_path.clone(),
-            read_only: mount.read_only,
+            read_only: Some(mount.read_only()),
             recursive_read_only: mount.read_only().then(|| recursive.to_owned()),
             volume_status: None,
         }

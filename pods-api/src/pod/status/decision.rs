@@ -47,6 +47,8 @@ pub(crate) struct PodEvidence<'a> {
     pub is_dispute_over: bool,
     /// Whether the kubelet will report the pod, even if there is no `base` yet.
     pub expects_report: bool,
+    /// Whether the kubelet has reported the phase `Running` since the pod was last shown as pending.
+    pub is_running_reported: bool,
     /// `None` unless this server probes the pod.
     pub probing: Option<&'a Probing>,
     /// The node's own addresses. Empty until a source reports them.
@@ -116,6 +118,7 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
             .booted
             .map(|at| now.unix_seconds - now.instant.duration_since(at).as_secs().cast_signed()),
         expects_report: evidence.expects_report,
+        is_running_reported: evidence.is_running_reported,
         probe_results,
         is_marked: unmarked.is_some(),
         ..unread

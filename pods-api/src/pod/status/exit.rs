@@ -27,13 +27,10 @@ pub(super) fn unconfirmed(
         None => (convert::UNKNOWN_EXIT_CODE, convert::UNKNOWN, UNKNOWN_EXIT_MESSAGE),
     };
     v1::ContainerStateTerminated {
-        exit_code: Some(code),
-        reason: convert::non_empty(reason),
-        message: convert::non_empty(message),
-        started_at: convert::time(container.started_at),
-        finished_at: convert::time(exit.at),
+        started_at: Some(convert::time(container.started_at).unwrap_or_default()),
+        finished_at: Some(convert::time(exit.at).unwrap_or_default()),
         container_id: Some(convert::container_id(runtime_name, container)),
-        signal: None,
+        ..convert::exit(code, reason, message)
     }
 }
 

@@ -24,7 +24,6 @@ mod network;
 mod node_controller;
 mod phase;
 mod pod_resources;
-mod presence;
 mod probe_plan;
 mod probes;
 mod qos;
@@ -85,6 +84,8 @@ pub(crate) struct StatusInputs<'a> {
     pub node_addresses: &'a [IpAddr],
     /// Whether the kubelet will report the pod, even if there is no `base` yet.
     pub expects_report: bool,
+    /// Whether the kubelet has reported the phase `Running` since the pod was last shown as pending.
+    pub is_running_reported: bool,
     /// The results of this server's own probes. `None` unless it probes the pod.
     pub probe_results: Option<&'a [ProbeResult]>,
     /// Whether `base` had the node controller's mark, and so is older than this server's probes.
@@ -111,6 +112,7 @@ impl<'a> StatusInputs<'a> {
             runtime_name: "",
             node_addresses: &[],
             expects_report: false,
+            is_running_reported: true,
             probe_results: None,
             is_marked: false,
             booted_at: None,
@@ -230,12 +232,10 @@ impl<'a> Context<'a> {
     /// Edits the kubelet's status, or an empty one, so that it has these containers and what follows from them.
     fn compose(&self, containers: Vec<DerivedContainer<'_>>) -> v1::PodStatus {
         let phase = phase::phase(self, &containers);
-        let mut status = self.inputs.base.cloned().unwrap_or_default();
+        let mut status = self.inputs.base.cloned().unwrap_or_else(convert::empty_status);
         if status.phase() != phase {
             // Reason and message belong to the previous phase.
-            status.reason = None;
-            status.message = None;
-            status.phase = Some(phase.to_owned());
+            [status.phase, status.reason, status.message] = [phase, "", ""].map(convert::text);
         }
         conditions::edit(&mut status.conditions, self, &containers, phase);
         status.start_time = self.start_time();
@@ -252,7 +252,6 @@ impl<'a> Context<'a> {
         network::set(&mut status, self, network::pod_ips(self));
         containers::set(&mut status, containers);
         messages::limit(&mut status);
-        presence::complete(&mut status, self.inputs.base);
         status
     }
 
@@ -261,12 +260,10 @@ impl<'a> Context<'a> {
         // A finished pod keeps its addresses, whatever its sandboxes have now.
         let shows_ips =
             self.is_base_terminal() || network::pod_ips(self).is_none_or(|ips| network::shows(base, &ips));
-        let was_terminal = self.inputs.previous.is_some_and(|previous| phase::is_terminal(previous.phase()));
         !containers.iter().any(|container| container.differs_from_base)
             && shows_ips
             && conditions::shows_sandbox(self, base)
-            && !phase::is_withheld(self, base)
-            && (self.is_base_terminal() || !was_terminal)
+            && !phase::is_taken_back(&self.inputs, base)
     }
 
     /// Whether the fields that only some kubelets have must wait for this one's report. Otherwise they could vanish again.
@@ -299,14 +296,14 @@ impl<'a> Context<'a> {
             .or_else(|| sandbox_time(self.inputs.runtime, self.facts))
     }
 
-    /// The generation of the spec that the kubelet has processed. Never decreases.
+    /// The generation of the spec that the kubelet has processed. Never decreases. Kubernetes has this field from 1.33 on.
     fn observed_generation(&self) -> Option<i64> {
         let reported = match self.inputs.base {
             Some(base) => base.observed_generation,
             None => Some(self.facts.generation),
         };
         let shown = self.inputs.previous.and_then(|previous| previous.observed_generation);
-        reported.max(shown).filter(|generation| *generation > 0)
+        reported.max(shown.filter(|generation| *generation > 0))
     }
 
     fn now(&self) -> Time {

@@ -69,7 +69,7 @@ pub(super) fn shows(status: &v1::PodStatus, ips: &[IpAddr]) -> bool {
 /// Writes the addresses into a status.
 pub(super) fn set(status: &mut v1::PodStatus, context: &Context<'_>, ips: Option<Vec<IpAddr>>) {
     let ips = ips.unwrap_or_else(|| last_ips(context));
-    status.pod_ip = ips.first().map(IpAddr::to_string);
+    status.pod_ip = Some(ips.first().map(IpAddr::to_string).unwrap_or_default());
     status.pod_i_ps = ips.iter().map(|ip| v1::PodIp { ip: Some(ip.to_string()) }).collect();
     let node = context.inputs.node_addresses;
     if status.host_i_ps.is_empty() && !node.is_empty() {

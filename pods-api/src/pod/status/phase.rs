@@ -1,10 +1,11 @@
 //! The pod's phase.
 //!
-//! Kubelets differ in when a pod is pending again, so only a report moves the phase back. This server moves it forward, and only
-//! with proof: to `Running` with the start of a regular container, and to a final phase if nothing more can run.
+//! Kubelets differ in when a pod is pending again, so the phase goes back only if that of the reports does. This server moves it
+//! forward, and only with proof: to `Running` with the start of a regular container, and to a final phase if nothing more can run.
 
 use prost::Message as _;
 
+use super::conditions::is_initialized;
 use super::containers::DerivedContainer;
 use super::entry::ContainerProgress;
 use super::facts::Role;
@@ -50,16 +51,13 @@ fn has_run(entry: &v1::ContainerStatus) -> bool {
     ContainerProgress::of_entry(entry) > ContainerProgress::Waiting || entry::last_terminated(entry).is_some()
 }
 
-/// Whether the kubelet reports a pod as pending only because it withholds the final phase.
-///
-/// Until it has stopped the sandbox, it leaves the phase in the API server as it is. For a job that it has never seen
-/// running, that is `Pending`.
-pub(super) fn is_withheld(context: &Context<'_>, base: &v1::PodStatus) -> bool {
-    base.phase() == PENDING
-        && context.inputs.origin != BaseOrigin::Kubelet
-        && context.inputs.previous.is_some_and(|previous| previous.phase() == RUNNING)
-        && base.container_statuses.iter().all(has_run)
-        && (base.container_statuses.iter().any(entry::is_running) || !entry::all(base).any(entry::is_running))
+/// Whether a report lacks progress of the pod that was shown. A kubelet that has not left `Pending` takes no step back itself. For
+/// example, it can miss the whole run of a short job, and leaves its phase in the API server as it is until the sandbox has stopped.
+pub(super) fn is_taken_back(inputs: &StatusInputs<'_>, base: &v1::PodStatus) -> bool {
+    let Some(shown) = inputs.previous.filter(|_| !is_terminal(base.phase())) else { return false };
+    is_terminal(shown.phase())
+        || (shown.phase() == RUNNING && base.phase() == PENDING && !inputs.is_running_reported)
+        || (is_initialized(shown) && !is_initialized(base))
 }
 
 /// Whether the kubelet may start a container of this encoded Pod without any other change before.

@@ -61,11 +61,12 @@ pub(super) fn runs_again(
     shown: Option<&v1::PodStatus>,
 ) -> bool {
     let is_replaced = |last: &v1::ContainerStatus| {
-        let newest = runtime.named(last.name()).next().filter(|it| {
-            entry::ContainerProgress::of_container_in(last, it).is_none()
-                && !has_ended_with(status, it, runtime)
-        });
-        let shown = entry::find(shown.filter(|shown| !phase::is_terminal(shown.phase())), last.name());
+        let newest = runtime.named(last.name()).next();
+        let ended = newest.filter(|it| has_ended_with(status, it, runtime));
+        let newest = newest
+            .filter(|it| ended.is_none() && entry::ContainerProgress::of_container_in(last, it).is_none());
+        let shown = entry::find(shown.filter(|shown| !phase::is_terminal(shown.phase())), last.name())
+            .filter(|shown| !ended.is_some_and(|it| entry::is_about(shown, it)));
         let is_first = last.container_id().is_empty()
             && entry::waiting(last).is_some()
             && entry::last_terminated(last).is_none();
@@ -78,13 +79,14 @@ pub(super) fn runs_again(
     phase::is_terminal(status.phase()) && entry::all(status).any(is_replaced)
 }
 
-/// Whether a container has ended in the same run of the pod as those of a status. A read can miss a container that starts
-/// just before the sandbox stops, and the kubelet never uses a stopped sandbox again.
+/// Whether a container has ended no later than those of a status. The kubelet can omit a sidecar of an older sandbox. A read can also
+/// miss a container that starts just before the sandbox stops, and the kubelet never uses a stopped sandbox again.
 fn has_ended_with(status: &v1::PodStatus, container: &Container, runtime: &RuntimePod) -> bool {
+    let is_named = |it: &Container| entry::all(status).any(|entry| entry::is_about(entry, it));
+    let mut newer = runtime.containers().iter().take_while(|it| it.sandbox != container.sandbox);
     let mut siblings = runtime.containers().iter().filter(|it| it.sandbox == container.sandbox);
     container.state == RunState::Exited
-        && runtime.active_sandbox().is_none()
-        && siblings.any(|it| entry::all(status).any(|entry| entry::is_about(entry, it)))
+        && (newer.any(is_named) || (runtime.active_sandbox().is_none() && siblings.any(is_named)))
 }
 
 /// Returns a status without its final phase, and without the reasons for it.

@@ -80,6 +80,7 @@ impl Scene {
             runtime_name: "containerd",
             node_addresses: &self.node_addresses,
             expects_report: false,
+            is_running_reported: true,
             probe_results: None,
             is_marked: false,
             booted_at: None,

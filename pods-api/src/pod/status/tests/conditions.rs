@@ -80,6 +80,13 @@ fn condition_changes_only_if_a_newer_fact_forces_it() {
                 "False PodFailed",
             ),
             (
+                "a restarted kubelet has forgotten the final phase",
+                scene(job(), view().stopped("s").exited("a", "a0", 1))
+                    .base(unready(status("Running").terminated("a", "a0", 1, "Error"), "ContainersNotReady"))
+                    .previous(unready(status("Failed").terminated("a", "a0", 1, "Error"), "PodFailed")),
+                "False PodFailed",
+            ),
+            (
                 "the final phase is not reported yet",
                 scene(job(), view().ready("s").exited("a", "a0", 1))
                     .base(ready().condition("Ready", "True", 1)),

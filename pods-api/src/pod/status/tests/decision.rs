@@ -50,6 +50,7 @@ fn decide_with(
         is_runtime_confirmed: true,
         is_dispute_over: false,
         expects_report: false,
+        is_running_reported: true,
         probing: None,
         node_addresses: &[],
         now: Now::read(),

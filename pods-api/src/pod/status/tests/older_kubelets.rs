@@ -1,16 +1,20 @@
 //! Being early costs no step back, also if the kubelet has no Pods API, or the runtime is cri-dockerd.
 
 use super::super::testing::*;
+use super::super::{StatusInputs, derive};
 use crate::pod::BaseOrigin;
 
 #[test]
-fn job_that_the_kubelet_never_saw_running_does_not_become_pending_again() {
+fn pod_that_the_kubelet_never_saw_running_does_not_become_pending_again() {
     let ended = |phase| status(phase).terminated("a", "a0", 0, "Completed");
     let job =
         scene(pod().regular("a").policy("Never"), view().ready("s").ips(&["10.0.0.7"]).exited("a", "a0", 0))
             .newer_base(ended("Pending").pod_ips(&["10.0.0.7"]))
             .previous(ended("Running"));
-    assert_eq!(Scene { origin: BaseOrigin::ApiServer, ..job }.derive().phase(), "Running");
+    let origin = BaseOrigin::ApiServer;
+    let phase =
+        |is_running_reported| derive(&StatusInputs { is_running_reported, origin, ..job.inputs() }).phase;
+    assert_eq!([false, true].map(|it| phase(it).unwrap()), ["Running", "Pending"]);
 }
 
 #[test]
@@ -41,4 +45,24 @@ fn ready_sandbox_without_addresses_takes_nothing_back() {
     let runtime = view().ready("s").ips(&[]).exited("a", "a0", 0);
     let shown = scene(pod().regular("a"), runtime).base(running()).previous(running()).derive();
     assert_eq!((ips(&shown), &*condition(&shown, SANDBOX)), (vec!["10.0.0.7"], "True"));
+}
+
+/// containerd 1.6 has no event for the end of a sandbox.
+#[test]
+fn exit_does_not_take_back_the_reported_end_of_its_sandbox() {
+    const SANDBOX: &str = "PodReadyToStartContainers";
+    let reported = || status("Running").running("a", "a0").condition(SANDBOX, "False", 1);
+    let runtime = view().ready("s").exited("a", "a0", 0);
+    let shown = scene(pod().regular("a"), runtime).base(reported()).previous(reported()).derive();
+    assert_eq!(condition(&shown, SANDBOX), "False");
+}
+
+/// Kubernetes 1.29 does not count a container whose start has failed.
+#[test]
+fn pod_stays_initialized_if_the_kubelet_has_never_seen_that() {
+    let with =
+        |value| status("Running").terminated("a", "a0", 128, "StartError").condition("Initialized", value, 1);
+    let runtime = view().ready("s").exited("a", "a0", 128);
+    let shown = scene(pod().regular("a"), runtime).base(with("False")).previous(with("True")).derive();
+    assert_eq!(condition(&shown, "Initialized"), "True");
 }

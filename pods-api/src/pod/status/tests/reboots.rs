@@ -47,13 +47,26 @@ fn final_phase_ends_when_the_pod_runs_again() {
 }
 
 #[test]
+fn sidecar_of_an_older_sandbox_is_no_later_run() {
+    let runtime =
+        view().stopped("s0").exited("s", "s0", 143).exited("a", "a0", 1).ready("s1").exited("i", "i1", 0);
+    let init = |phase| {
+        status(phase).terminated("i", "i1", 0, "Completed").of_init().terminated("a", "a0", 1, "Error")
+    };
+    let failed = scene(pod().init("i").sidecar("s").regular("a").policy("Never"), runtime)
+        .base(init("Failed").waiting("s", "", "PodInitializing").of_init())
+        .previous(init("Running").terminated("s", "s0", 143, "Error").of_init());
+    assert_eq!(failed.derive().phase(), "Failed");
+}
+
+#[test]
 fn kubelets_reason_is_shown_if_the_pod_cannot_start_again() {
     let web = |view| scene(pod().init("i").regular("a"), view);
     let blocked =
         || status("Pending").waiting("i", "", "ErrImagePull").of_init().terminated("a", "a0", 137, "Error");
     let guessed = blocked().change(|it| {
         it.init_container_statuses[0].state =
-            Some(convert::terminated_state(0, "Completed", exit::INIT_REMOVED));
+            Some(convert::terminated_state(convert::exit(0, "Completed", exit::INIT_REMOVED)));
     });
     let rejected = status("Failed").change(|it| it.reason = Some("NodeAffinity".into()));
     let waiting = "Pending() i waiting(ErrImagePull) r0 | a 137/Error a0 r0";
