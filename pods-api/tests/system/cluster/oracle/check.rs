@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 const SERVERS: [&str; 2] = ["the default server", "the server without the kubelet's socket"];
 const SANDBOX: &str = "PodReadyToStartContainers";
+const NEW_IPS: &str = "podIPs to new addresses";
 
 /// `NAMESPACE/NAME`, and the UID that the kubelet uses.
 type PodKey = (String, String);
@@ -61,7 +62,7 @@ impl PodHistories {
                 wrong.extend(reports.is_empty().then(|| "a UID that the kubelet lacks".to_owned()));
                 for (part, count) in steps_back(&ours.statuses) {
                     let reported = reports.iter().filter_map(|it| steps_back(it).remove(part)).max();
-                    let is_caused = kills_sandbox(&pod.0) && [SANDBOX, "podIPs"].contains(&part);
+                    let is_caused = kills_sandbox(&pod.0) && [SANDBOX, NEW_IPS].contains(&part);
                     let is_allowed = count <= reported.unwrap_or_default().max(is_caused.into());
                     wrong.extend((!is_allowed).then(|| format!("a step back of {part}")));
                 }
@@ -169,7 +170,7 @@ fn steps_back(states: &[Value]) -> BTreeMap<&'static str, usize> {
         let mut ready = items(status, "conditions").filter(|it| it["type"] == "Ready");
         ready.any(|it| it["reason"] == "PodCompleted" || it["reason"] == "PodFailed")
     };
-    let (mut counts, mut had_sandbox) = (BTreeMap::new(), false);
+    let (mut counts, mut had_sandbox, mut ips) = (BTreeMap::new(), false, Vec::new());
     for [old, new] in states.array_windows() {
         let falls = |kind| holds(old, kind) && !holds(new, kind);
         // The end of a container or a sandbox is a step forward, which the kubelet can miss.
@@ -187,11 +188,14 @@ fn steps_back(states: &[Value]) -> BTreeMap<&'static str, usize> {
             })
         };
         had_sandbox |= holds(old, SANDBOX);
+        ips.extend(old["podIPs"].as_array());
+        let has_new_ips = !ips.is_empty() && new["podIPs"].as_array().is_some_and(|new| !ips.contains(&new));
         *counts.entry("a container's readiness").or_default() +=
             unready.iter().copied().filter(still_runs).count();
         for (part, goes_back) in [
             ("phase", phase(new) < phase(old)),
-            ("podIPs", old["podIPs"].is_array() && old["podIPs"] != new["podIPs"]),
+            ("podIPs", old["podIPs"].is_array() && old["podIPs"] != new["podIPs"] && !has_new_ips),
+            (NEW_IPS, has_new_ips),
             ("PodScheduled", falls("PodScheduled")),
             ("Initialized", falls("Initialized")),
             ("Ready", falls("Ready") && unready.is_empty()),

@@ -50,9 +50,12 @@ pub(super) fn pod(seed: u64, minor: u32) -> GeneratedPod {
     let random = &mut Rng::with_seed(seed);
     let policy = pick(random, &["Always", "OnFailure", "Never"]);
     let (mut init, mut regular) = (Vec::new(), Vec::new());
-    let kinds = [("i", Init, 4), ("s", Sidecar, 2), ("j", Init, 2), ("a", Regular, 1), ("b", Regular, 4)];
-    for (port, (name, kind, one_in)) in (8000..).zip(kinds) {
-        if random.u8(..one_in) == 0 {
+    // With the same odds for all pods, those without init containers and those with all of them would both be rare.
+    let odds = pick(random, &[0, 50, 100]);
+    let kinds =
+        [("i", Init, odds), ("s", Sidecar, odds), ("j", Init, odds), ("a", Regular, 100), ("b", Regular, 25)];
+    for (port, (name, kind, percent)) in (8000..).zip(kinds) {
+        if random.u8(..100) < percent {
             let container = container(random, name, kind, port, policy, minor);
             if kind == Regular { &mut regular } else { &mut init }.push(container);
         }
@@ -69,7 +72,7 @@ pub(super) fn pod(seed: u64, minor: u32) -> GeneratedPod {
     let manifest = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
     let mut actions = Vec::new();
     for (action, one_in) in
-        [(EditImage, 2), (Resize, 5), (AddEphemeralContainer, 6), (KillSandbox, 3), (Delete, 5)]
+        [(EditImage, 2), (Resize, 5), (AddEphemeralContainer, 6), (KillSandbox, 2), (Delete, 5)]
     {
         let (delay, is_chosen) = (random.u64(..ACTION_MILLIS), random.u8(..one_in) == 0);
         actions.extend((is_chosen && (action != Resize || minor >= 33)).then_some((delay, action)));
@@ -85,7 +88,7 @@ fn container(
     policy: &str,
     minor: u32,
 ) -> Value {
-    let (seconds, code) = (pick(random, &["0", "0.3", "2", "5"]), pick(random, &[0, 0, 1, RULE_CODE]));
+    let (seconds, code) = (pick(random, &["0", "0.3", "2", "3", "5"]), pick(random, &[0, 0, 1, RULE_CODE]));
     let ends = format!("sleep {seconds} & wait $!; exit");
     let later = match kind {
         ContainerKind::Init => format!("{ends} 0"),

@@ -27,6 +27,8 @@ use generate::GeneratedPod;
 
 /// The most generated pods on the node at a time.
 const BATCH: usize = 25;
+/// Each check reads all that a node has recorded, so a new node follows after this many pods.
+const NODE_PODS: u8 = 100;
 /// Without a report for this time, the pods are at rest.
 const QUIET: Duration = Duration::from_secs(4);
 
@@ -37,9 +39,11 @@ fn many_generated_pods_have_the_kubelets_status() {
         if std::env::var_os(VERSION_VARIABLE).is_some() { Version::Oldest } else { Version::Newest };
     let seeds = std::env::var("ORACLE_SEEDS").unwrap_or_else(|_| "0..500".into());
     let (first, end) = seeds.split_once("..").expect("ORACLE_SEEDS is a range, such as 0..500");
-    let Some(mut served) = ServedNode::start(Options { version, ..Options::default() }) else { return };
-    let mut oracle = Oracle::start(&served, version);
-    oracle.run(&mut served, first.parse().unwrap()..end.parse().unwrap());
+    let end: u64 = end.parse().unwrap();
+    for first in (first.parse().unwrap()..end).step_by(NODE_PODS.into()) {
+        let Some(mut served) = ServedNode::start(Options { version, ..Options::default() }) else { return };
+        Oracle::start(&served, version).run(&mut served, first..end.min(first + u64::from(NODE_PODS)));
+    }
 }
 
 /// The recordings of one node.
