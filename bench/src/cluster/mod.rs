@@ -8,6 +8,7 @@ mod dense;
 mod first_sight;
 mod go_client;
 mod informers;
+mod latencies;
 mod lead;
 mod metrics;
 mod pods;

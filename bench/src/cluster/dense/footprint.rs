@@ -1,4 +1,4 @@
-//! Measures the memory of pods-api, its CPU time at rest, and that of a changed label.
+//! Measures the memory of pods-api, its CPU time at rest and for a changed label, and its latencies.
 
 use std::time::Duration;
 
@@ -8,11 +8,12 @@ use pods_api_testnode::Component;
 
 use super::DenseNode;
 use super::runtime_calls::{self, RuntimeCalls};
-use crate::cluster::{KUBELET_SOCKET, SETTLE, pid, pods, target};
+use crate::cluster::latencies::{AT_REST, Latencies};
+use crate::cluster::{KUBELET_SOCKET, SETTLE, pid, pods, server, target};
 use crate::generate::PodPlan;
 use crate::launch::RunningServer;
 use crate::load::list_pods;
-use crate::measure::{Cost, Usage};
+use crate::measure::{Cost, Memory, Usage};
 use crate::report::{Figures, PODS_API, Unit, bytes};
 
 const LABEL: &str = "bench";
@@ -28,9 +29,14 @@ struct Footprint<'a, 'b> {
     dense: &'a mut DenseNode<'b>,
 }
 
-/// Adds pods that run no containers, and measures. Returns the costs of the server.
-pub(super) fn measure(dense: &mut DenseNode<'_>, rejected: PodPlan, rounds: u16) -> anyhow::Result<Figures> {
-    let setup = dense.setup;
+/// Adds pods that run no containers, and measures. Returns the costs of the server, and the latencies.
+pub(super) fn measure(
+    dense: &mut DenseNode<'_>,
+    rejected: PodPlan,
+    rounds: u16,
+) -> anyhow::Result<[Figures; 2]> {
+    // No container is killed twice, because the kubelet would delay its restart.
+    let (setup, samples) = (dense.setup, 15 * (dense.pods / usize::from(rounds)).clamp(1, 7));
     pods::create_rejected(&dense.node, rejected, setup)?;
     dense.pods += rejected.pods;
     dense.wait_for_last_change(dense.period / 6)?;
@@ -51,13 +57,18 @@ pub(super) fn measure(dense: &mut DenseNode<'_>, rejected: PodPlan, rounds: u16)
         footprint.measure_rest(&without_events, call_costs)?;
     }
     drop(without_events);
+    let mut latencies = Latencies::start(&footprint.dense.node, &server::socket(PODS_API), samples, setup)?;
+    for round in 1..=rounds {
+        setup.step(&format!("latencies, round {round} of {rounds}"))?;
+        latencies.measure(AT_REST)?;
+    }
+    let latencies = latencies.finish();
     for round in 1..=rounds {
         setup.step(&format!("changing labels, round {round} of {rounds}"))?;
         footprint.measure_changes(&round.to_string())?;
     }
-    let resident = footprint.server.memory()?.resident as f64;
-    footprint.costs.add(PODS_API, "resident after the changes", Unit::Bytes, resident);
-    Ok(footprint.costs)
+    footprint.measure_memory()?;
+    Ok([footprint.costs, latencies])
 }
 
 impl Footprint<'_, '_> {
@@ -114,6 +125,16 @@ impl Footprint<'_, '_> {
         }
         let extra = (cost.utilisation() - self.at_rest) * cost.elapsed().as_secs_f64();
         self.costs.add(PODS_API, "CPU of a changed pod", Unit::Micros, extra * 1e6 / pods.len() as f64);
+        Ok(())
+    }
+
+    /// The server returns free memory only every ten seconds, so an earlier look would get a random part of it.
+    fn measure_memory(&mut self) -> anyhow::Result<()> {
+        self.dense.setup.wait(self.dense.period)?;
+        let Memory { resident, heap, peak } = self.server.memory()?;
+        self.costs.add(PODS_API, "resident after the changes", Unit::Bytes, resident as f64);
+        self.costs.add(PODS_API, "heap after the changes", Unit::Bytes, heap as f64);
+        self.costs.add(PODS_API, "peak resident", Unit::Bytes, peak as f64);
         Ok(())
     }
 

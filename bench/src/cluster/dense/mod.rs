@@ -40,7 +40,7 @@ pub(crate) struct DenseOptions {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
     jobs: Option<u16>,
     /// Further pods after the jobs, which run no containers.
-    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=5_000))]
+    #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u16).range(1..=5_000))]
     pods: u16,
     /// Rounds of each measurement with all pods [default: 4, with --quick 1].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
@@ -97,8 +97,12 @@ pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::
 
     let title = format!("A Kubernetes node with {running} running pods and {jobs} short jobs");
     let mut experiment = Experiment::new("dense", title);
-    experiment.tables =
-        [node.job_costs, node.ratios].into_iter().chain(calls).chain(costs).chain(outage).collect();
+    experiment.tables = [node.job_costs, node.ratios]
+        .into_iter()
+        .chain(calls)
+        .chain(costs.into_iter().flatten())
+        .chain(outage)
+        .collect();
     Ok(Experiment { notes: node.notes, is_incomplete: node.is_incomplete, ..experiment })
 }
 

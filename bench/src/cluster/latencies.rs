@@ -1,0 +1,100 @@
+//! The latency of pods-api and of the kubelet with grpc-go: of single calls, and from an exit to its event.
+//!
+//! The kubelet and containerd are in a cgroup beside `kubepods`, as on a node with systemd. The client and the control plane are
+//! in a third one, with so much weight that they never wait.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use pods_api_testnode::TestNode;
+
+use super::KUBELET_SOCKET;
+use super::go_client::{GoCaller, GoClient};
+use crate::measure::Latency;
+use crate::report::{Figures, PODS_API, Unit};
+use crate::setup::ExperimentSetup;
+
+/// The condition with which the exits of the others are compared.
+pub(super) const AT_REST: &str = "at rest";
+
+/// The client, and what it has measured.
+pub(super) struct Latencies {
+    caller: GoCaller,
+    exit_at_rest: Option<f64>,
+    figures: Figures,
+}
+
+impl Latencies {
+    /// Starts the client. Each measurement makes `samples` calls of each kind, and kills one container for every 15 of them.
+    pub(super) fn start(
+        node: &TestNode,
+        socket: &str,
+        samples: usize,
+        setup: &ExperimentSetup,
+    ) -> anyhow::Result<Self> {
+        let client = GoClient::build(0, setup)?;
+        let (samples, cgroup) = (samples.to_string(), place_processes(node)?.display().to_string());
+        let flags =
+            ["--socket", socket, "--kubelet", KUBELET_SOCKET, "--samples", &samples, "--cgroup", &cgroup];
+        let caller = client.caller(node, "latencies", &flags)?;
+        Ok(Self { caller, exit_at_rest: None, figures: Figures::new("Latency with grpc-go") })
+    }
+
+    /// Adds one round to the rows of this condition.
+    pub(super) fn measure(&mut self, condition: &str) -> anyhow::Result<()> {
+        for (kind, micros) in self.caller.next_result::<BTreeMap<String, [Vec<u64>; 2]>>()? {
+            let [ours, kubelet] = micros.map(percentiles);
+            for ((name, ours), (_, kubelet)) in ours.into_iter().zip(kubelet) {
+                let row = format!("{kind} {condition}, {name}");
+                self.figures.add(&row, PODS_API, Unit::Micros, ours);
+                self.figures.add(&row, "kubelet", Unit::Micros, kubelet);
+                self.figures.add(&row, "ratio", Unit::Factor, ours / kubelet);
+                if (kind.as_str(), name) != ("exit", "p50") {
+                    continue;
+                }
+                if condition == AT_REST {
+                    self.exit_at_rest = Some(ours);
+                } else if let Some(at_rest) = self.exit_at_rest {
+                    self.figures.add(&row, "over that at rest", Unit::Factor, ours / at_rest);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the client.
+    pub(super) fn finish(self) -> Figures {
+        self.figures
+    }
+}
+
+/// Returns the percentiles for which there are enough samples.
+fn percentiles(micros: Vec<u64>) -> Vec<(&'static str, f64)> {
+    let mut latency = Latency::new();
+    micros.into_iter().for_each(|micros| latency.record(Duration::from_micros(micros)));
+    let summary = latency.summary();
+    let all = [("p50", summary.p50, 2), ("p90", summary.p90, 10), ("p99", summary.p99, 100)];
+    all.iter().filter(|it| it.2 <= summary.count).map(|it| (it.0, it.1 as f64 / 1e3)).collect()
+}
+
+/// Creates the two cgroups, and moves the processes there. Returns the directory of that for the client.
+fn place_processes(node: &TestNode) -> anyhow::Result<PathBuf> {
+    let is_v1 = Path::new("/sys/fs/cgroup/cpu/cpu.shares").exists();
+    let (mount, file, high) =
+        if is_v1 { ("cpu", "cpu.shares", "102400") } else { ("", "cpu.weight", "10000") };
+    let root = Path::new("/sys/fs/cgroup").join(mount).join(node.cgroup_root().strip_prefix("/")?);
+    let [system, client] = ["system.slice", "client"].map(|name| root.join(name));
+    [&system, &client].into_iter().try_for_each(fs::create_dir)?;
+    fs::write(client.join(file), high)?;
+    for pid in node.processes() {
+        let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+        if !read("cgroup").contains("/kubepods") {
+            let is_system = ["kubelet", "containerd"].iter().any(|name| read("comm").starts_with(name));
+            let cgroup = if is_system { &system } else { &client };
+            let _ = fs::write(cgroup.join("cgroup.procs"), pid.to_string()); // The process may have ended.
+        }
+    }
+    Ok(client)
+}
