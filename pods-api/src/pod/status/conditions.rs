@@ -45,12 +45,11 @@ pub(super) fn edit(
     let ended = context.inputs.previous.filter(|_| phase::is_terminal(phase) && !context.is_base_terminal());
     let phase = base.map_or(phase, v1::PodStatus::phase);
     let containers_ready = containers_ready(containers, phase);
-    let reported_sandbox = base.filter(|base| shows_sandbox(context, base)).and_then(is_sandbox_ready);
+    // The kubelet can learn of a sandbox's end before this server does.
+    let stays_unready = context.inputs.has_runtime
+        && base.is_some_and(|it| is_sandbox_ready(it) == Some(false) && shows_sandbox(context, it));
     let derived = [
-        reported_sandbox
-            .filter(|_| context.inputs.has_runtime)
-            .or_else(|| ready_to_start(context))
-            .map(ConditionValue::of),
+        ready_to_start(context).map(|is_ready| ConditionValue::of(is_ready && !stays_unready)),
         Some(initialized(context, containers, phase)),
         Some(ready(context.facts, &containers_ready, conditions)),
         Some(containers_ready),

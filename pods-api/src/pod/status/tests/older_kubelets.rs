@@ -55,6 +55,11 @@ fn exit_does_not_take_back_the_reported_end_of_its_sandbox() {
     let runtime = view().ready("s").exited("a", "a0", 0);
     let shown = scene(pod().regular("a"), runtime).base(reported()).previous(reported()).derive();
     assert_eq!(condition(&shown, SANDBOX), "False");
+
+    let late = status("Running").running("a", "a0").condition(SANDBOX, "True", 1);
+    let ended = status("Running").terminated("a", "a0", 0, "Completed").condition(SANDBOX, "False", 2);
+    let removed = scene(pod().regular("a"), view().stopped("s")).newer_base(late).previous(ended).derive();
+    assert_eq!(condition(&removed, SANDBOX), "False");
 }
 
 /// Kubernetes 1.29 does not count a container whose start has failed.
