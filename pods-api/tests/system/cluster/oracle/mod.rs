@@ -122,7 +122,8 @@ impl Oracle {
             let kills = |name: &str| self.generated.get(name).is_some_and(GeneratedPod::kills_sandbox);
             self.histories(served).problems(kills)
         };
-        let (start, mut lasting) = (Instant::now(), &find() - known);
+        // On a busy machine, one search can take longer than the whole wait.
+        let (mut lasting, start) = (&find() - known, Instant::now());
         while !lasting.is_empty() && start.elapsed() < TIMEOUT / 2 {
             std::thread::sleep(QUIET / 2);
             lasting = &lasting & &find();
@@ -131,13 +132,15 @@ impl Oracle {
     }
 
     fn histories(&self, served: &ServedNode) -> PodHistories {
-        let pods = |log: &EventLog| log.since(0).into_iter().map(|event| event.pod.to_json());
+        // Copies all watches before it converts any, so that they end at the same moment.
+        let ours = [&served.events, &self.server.events].map(|log| log.since(0));
+        let kubelet: Vec<_> = self.kubelet.iter().flat_map(|log| log.since(0)).collect();
         let text = fs::read_to_string(&self.api_server).unwrap();
         let events = text.lines().flat_map(serde_json::from_str::<Value>);
         PodHistories {
-            ours: [&served.events, &self.server.events].map(|log| check::by_pod(pods(log))),
+            ours: ours.map(|events| check::by_pod(events.iter().map(|event| event.pod.to_json()))),
             api_server: check::by_pod(events.map(|mut event| event["object"].take())),
-            kubelet: check::by_pod(self.kubelet.iter().flat_map(pods)),
+            kubelet: check::by_pod(kubelet.iter().map(|event| event.pod.to_json())),
         }
     }
 }
