@@ -3,9 +3,7 @@
 //! [`Outage::probing`] decides that for each pod. The main case is an *outage*, in which neither the API server nor the kubelet's Pods
 //! API answers; [`stage`] says when one begins and ends. Each decision about such a pod also plans its probes. The
 //! `readiness` thread gets them in an [`OutageReport`], runs them, and sends back each outcome. [`tally`] turns the
-//! outcomes into results, which are evidence for the next decision.
-//!
-//! The store's thread owns this state. No I/O and no clock.
+//! outcomes into results, which are evidence for the next decision. The store's thread owns this state. No I/O and no clock.
 
 mod stage;
 mod tally;
@@ -93,6 +91,8 @@ struct ProbedPod {
     probes: Vec<ProbeTally>,
     unsupported: usize,
     cause: Option<MissingReport>,
+    /// Whether it was probed in an outage. Otherwise, its probes end with the first report.
+    was_in_outage: bool,
 }
 
 impl Outage {
@@ -140,7 +140,7 @@ impl Outage {
         };
         let follows_outage = self.stage != OutageStage::Healthy;
         let is_recovering = cause.is_none() && !self.stage.probes_all_pods();
-        (!is_recovering || (follows_outage && known.is_some())).then(|| Probing {
+        (!is_recovering || (follows_outage && known.is_some_and(|pod| pod.was_in_outage))).then(|| Probing {
             results: known.iter().flat_map(|pod| &pod.probes).filter_map(ProbeTally::result).collect(),
             ignores_mark: has_mark && (self.has_prober || follows_outage),
             cause,
@@ -165,6 +165,7 @@ impl Outage {
             pod.probes.push(tally);
         }
         (pod.unsupported, pod.cause) = (plan.unsupported, probing.cause);
+        pod.was_in_outage |= self.stage.probes_all_pods();
         self.has_changes = true;
     }
 
