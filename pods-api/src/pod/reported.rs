@@ -81,7 +81,7 @@ pub(super) fn start_time(pod: &[u8]) -> &[u8] {
     values_of(status_of(pod).unwrap_or_default(), number::STATUS_START_TIME).last().unwrap_or_default()
 }
 
-/// Whether the pod's phase is `Running`. That is the first field of a status.
+/// Whether the pod's phase is `Running`. The phase is the first field, so the rest of the status is not read.
 pub(super) fn is_running(pod: &[u8]) -> bool {
     values_of(status_of(pod).unwrap_or_default(), number::STATUS_PHASE).next() == Some(b"Running")
 }

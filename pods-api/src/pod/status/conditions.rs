@@ -41,7 +41,7 @@ pub(super) fn edit(
     phase: &str,
 ) {
     let base = context.inputs.base;
-    // The reasons for a final phase wait for the kubelet, and then last as long as that phase. A restarted kubelet forgets both.
+    // `PodCompleted` and `PodFailed` come from the kubelet. Once shown, they stay, even if a restarted kubelet reports an earlier phase.
     let ended = context.inputs.previous.filter(|_| phase::is_terminal(phase) && !context.is_base_terminal());
     let phase = base.map_or(phase, v1::PodStatus::phase);
     let containers_ready = containers_ready(containers, phase);

@@ -1,7 +1,7 @@
 //! The pod's phase.
 //!
-//! Kubelets differ in when a pod is pending again, so the phase goes back only if that of the reports does. This server moves it
-//! forward, and only with proof: to `Running` with the start of a regular container, and to a final phase if nothing more can run.
+//! Kubelets differ in when a pod is pending again, so the phase goes back only if the kubelet's does. This server moves it forward,
+//! and only with proof: to `Running` with the start of a regular container, and to a final phase if nothing more can run.
 
 use prost::Message as _;
 
@@ -51,8 +51,8 @@ fn has_run(entry: &v1::ContainerStatus) -> bool {
     ContainerProgress::of_entry(entry) > ContainerProgress::Waiting || entry::last_terminated(entry).is_some()
 }
 
-/// Whether a report lacks progress of the pod that was shown. A kubelet that has not left `Pending` takes no step back itself. For
-/// example, it can miss the whole run of a short job, and leaves its phase in the API server as it is until the sandbox has stopped.
+/// Whether serving `base` would undo a final phase, `Running` or `Initialized`. For example, the kubelet can miss the whole run of a
+/// short job, and still report `Pending`. The pod only returns to that phase if the kubelet has reported `Running` before.
 pub(super) fn is_taken_back(inputs: &StatusInputs<'_>, base: &v1::PodStatus) -> bool {
     let Some(shown) = inputs.previous.filter(|_| !is_terminal(base.phase())) else { return false };
     is_terminal(shown.phase())
