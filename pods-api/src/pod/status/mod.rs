@@ -263,7 +263,7 @@ impl<'a> Context<'a> {
         !containers.iter().any(|container| container.differs_from_base)
             && shows_ips
             && conditions::shows_sandbox(self, base)
-            && !phase::is_taken_back(&self.inputs, base)
+            && !phase::is_taken_back(self, base, containers)
     }
 
     /// Whether the fields that only some kubelets have must wait for this one's report. Otherwise they could vanish again.

@@ -53,10 +53,17 @@ fn has_run(entry: &v1::ContainerStatus) -> bool {
 
 /// Whether serving `base` would undo a final phase, `Running` or `Initialized`. For example, the kubelet can miss the whole run of a
 /// short job, and still report `Pending`. The pod only returns to that phase if the kubelet has reported `Running` before.
-pub(super) fn is_taken_back(inputs: &StatusInputs<'_>, base: &v1::PodStatus) -> bool {
-    let Some(shown) = inputs.previous.filter(|_| !is_terminal(base.phase())) else { return false };
+pub(super) fn is_taken_back(
+    context: &Context<'_>,
+    base: &v1::PodStatus,
+    containers: &[DerivedContainer<'_>],
+) -> bool {
+    let Some(shown) = context.inputs.previous.filter(|_| !is_terminal(base.phase())) else { return false };
+    // While the kubelet holds back a final phase, it leaves the API server's phase as it is. That of a new mirror pod is `Pending`.
+    let is_held_back = || context.facts.is_static && final_phase(containers).is_some();
+    let may_return = || context.inputs.is_running_reported && !is_held_back();
     is_terminal(shown.phase())
-        || (shown.phase() == RUNNING && base.phase() == PENDING && !inputs.is_running_reported)
+        || (shown.phase() == RUNNING && base.phase() == PENDING && !may_return())
         || (is_initialized(shown) && !is_initialized(base))
 }
 

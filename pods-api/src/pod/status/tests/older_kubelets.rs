@@ -18,6 +18,16 @@ fn pod_that_the_kubelet_never_saw_running_does_not_become_pending_again() {
 }
 
 #[test]
+fn static_pod_that_ends_is_not_pending_because_its_mirror_is_new() {
+    let ended = |phase| status(phase).terminated("a", "a0", 0, "Completed").pod_ips(&["10.0.0.7"]);
+    let runtime = view().ready("s").ips(&["10.0.0.7"]).exited("a", "a0", 0);
+    let job = scene(pod().regular("a").policy("Never").static_pod(), runtime)
+        .newer_base(ended("Pending"))
+        .previous(ended("Running"));
+    assert_eq!(derive(&StatusInputs { origin: BaseOrigin::ApiServer, ..job.inputs() }).phase(), "Running");
+}
+
+#[test]
 fn fields_that_only_some_kubelets_have_wait_for_the_report() {
     let spec = pod().regular("a").resources(&[("requests.cpu", "1")]).mount("/data", true);
     let runtime = view().ready("s").running("a", "a0").with(|it| it.user = Some(Default::default()));

@@ -97,12 +97,14 @@ fn status_advances_and_ends_as_the_kubelets() {
     const UNFINISHED_RESTARTS: [u64; 3] = [15_743, 22_359, 90_753];
     /// The first report of a probed static pod comes soon after a short interruption of the API server.
     const LATE_MIRROR: u64 = 8_724;
+    /// A static pod ends just after its mirror was replaced.
+    const NEW_MIRROR: u64 = 52_037;
     let seeds = std::env::var("MODEL_SEEDS").unwrap_or_else(|_| "0..1000".into());
     let (first, end) = seeds.split_once("..").expect("MODEL_SEEDS is a range, such as 0..100000");
     let mut failures = BTreeMap::<String, Vec<_>>::new();
     let seeds = (first.parse::<u64>().unwrap()..end.parse().unwrap())
         .chain(MIXED_BOOTS)
-        .chain([RECOUNTED_ATTEMPTS, LATE_SIDECAR, LATE_MIRROR])
+        .chain([RECOUNTED_ATTEMPTS, LATE_SIDECAR, LATE_MIRROR, NEW_MIRROR])
         .chain(UNFINISHED_RESTARTS)
         .map(|seed| (seed, seed % 2 == 1));
     for (seed, has_reboots) in seeds.chain([(MISSED_SIDECAR, false), (DEAD_SANDBOX, false)]) {
