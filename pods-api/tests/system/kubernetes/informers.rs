@@ -187,7 +187,7 @@ pub(crate) fn go_program(modules: &str) -> Option<PathBuf> {
     succeed(
         Command::new("go")
             .current_dir(root().join("pods-api/tests/clients/kubernetes"))
-            .args(["build", "-buildvcs=false", &format!("-modfile={modules}"), "-o"])
+            .args(["build", "-buildvcs=false", "-ldflags=-s -w", &format!("-modfile={modules}"), "-o"])
             .arg(&program)
             .arg("."),
     );

@@ -251,7 +251,12 @@ fn find_programs(version: Version) -> Option<[(&'static Agent, PathBuf); 5]> {
     chart::has_helm().then_some(())?;
     let manager = go.join("manager");
     let mut build = Command::new("go");
-    build.current_dir(clients.join("kubernetes/manager")).args(["build", "-buildvcs=false", "-o"]);
+    build.current_dir(clients.join("kubernetes/manager")).args([
+        "build",
+        "-buildvcs=false",
+        "-ldflags=-s -w",
+        "-o",
+    ]);
     succeed(build.arg(&manager));
     let kubernetes = match version {
         Version::Newest => programs::directory(),
