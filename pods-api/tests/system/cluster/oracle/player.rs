@@ -31,6 +31,9 @@ pub(super) fn play(
         position += events.len();
         // After its restart, an old kubelet can leave a pod with a sidecar pending for ever. That pod is checked, too.
         let is_stuck = waiting.len() <= MAX_STUCK && start.elapsed() > TIMEOUT / 2;
+        if is_stuck {
+            waiting.iter().for_each(|pod| eprintln!("{} has not started", pod.name));
+        }
         let is_due = |pod: &mut &GeneratedPod| {
             let mut own = events.iter().filter(|event| event.pod.name == format!("default/{}", pod.name));
             is_stuck || own.any(|event| has_begun(pod, &event.pod.content))
