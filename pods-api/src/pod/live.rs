@@ -27,9 +27,6 @@ use crate::wire::{DecodeError, PodEdit, PodView, number};
 /// The default of `terminationGracePeriodSeconds`.
 const DEFAULT_GRACE_PERIOD_SECONDS: i64 = 30;
 
-/// How long the store waits for a newer report before it follows a kubelet that contradicts what was shown.
-const MAX_REPORT_DELAY: Duration = Duration::from_secs(10);
-
 /// The state of all pods in the container runtime.
 #[derive(Debug, Default)]
 pub(super) struct LivePods {
@@ -47,14 +44,21 @@ pub(super) struct LivePods {
     pub(super) saved: Option<HashMap<PodUid, Bytes>>,
     /// What each served status was decided from, beside the pod and its report in `reported`.
     decided: HashMap<PodUid, DecisionInputs>,
-    /// The pods whose status is disputed, and when the wait for a newer report ends.
-    disputes: BTreeMap<PodUid, Instant>,
+    /// The pods whose status is disputed.
+    disputes: BTreeMap<PodUid, Dispute>,
     /// Pods that have left their sources and whose containers still run.
     leaving: BTreeMap<PodUid, SourcePod>,
     /// Pods that were terminating before a restart. The first list of the runtime shows whether they still run.
     pub(super) saved_terminating: Vec<SourcePod>,
     pub(super) node_addresses: Arc<[IpAddr]>,
     pub(super) outage: Outage,
+}
+
+/// A wait for a newer report.
+#[derive(Debug)]
+struct Dispute {
+    length: Duration,
+    end: Instant,
 }
 
 /// The inputs of a decision that this module keeps. [`decide`] gets them only from here, so a status stays valid while they are equal.
@@ -206,7 +210,7 @@ impl LivePods {
             probing: self.outage.probing(&pod, base, runtime.map(|(pod, _)| pod), now.instant).map(Box::new),
             live: live.clone().map(SameAllocation),
             is_runtime_confirmed: self.is_confirmed,
-            is_dispute_over: self.disputes.get(&pod.uid).is_some_and(|end| *end <= now.instant),
+            is_dispute_over: self.disputes.get(&pod.uid).is_some_and(|it| it.end <= now.instant),
             expects_report,
             node_addresses: self.node_addresses.clone(),
         };
@@ -239,10 +243,10 @@ impl LivePods {
         if let Some(state) = state {
             state.notify(&pod.pod, &decision);
         }
-        if decision.is_disputed {
-            self.disputes.entry(pod.uid.clone()).or_insert(now.instant + MAX_REPORT_DELAY);
-        } else {
-            self.disputes.remove(&pod.uid);
+        let ongoing = self.disputes.remove(&pod.uid).filter(|it| Some(it.length) == decision.dispute);
+        if let Some(length) = decision.dispute {
+            self.disputes
+                .insert(pod.uid.clone(), ongoing.unwrap_or(Dispute { length, end: now.instant + length }));
         }
         self.outage.follow(&pod.uid, decision.probes.zip(inputs.probing.as_deref()));
         self.decided.insert(pod.uid.clone(), inputs);
@@ -254,17 +258,17 @@ impl LivePods {
 
     /// When the next wait for a newer report ends.
     pub(super) fn next_due(&self) -> Option<Instant> {
-        self.disputes.values().min().copied()
+        self.disputes.values().map(|it| it.end).min()
     }
 
     /// The pods that have waited long enough for a newer report. Decide them again, and call [`Self::end_disputes`].
     pub(super) fn overdue(&self, now: Instant) -> impl Iterator<Item = PodUid> {
-        self.disputes.iter().filter(move |(_, end)| **end <= now).map(|(uid, _)| uid.clone())
+        self.disputes.iter().filter(move |(_, it)| it.end <= now).map(|(uid, _)| uid.clone())
     }
 
     /// Drops the waits that have ended, also those of pods that are gone.
     pub(super) fn end_disputes(&mut self, now: Instant) {
-        self.disputes.retain(|_, end| *end > now);
+        self.disputes.retain(|_, it| it.end > now);
     }
 
     /// The containers and sandboxes of a pod in the runtime.

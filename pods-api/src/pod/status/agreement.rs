@@ -4,11 +4,17 @@
 //! for a container that had ended, or count restarts from zero. And a newer kubelet can have other rules. The cases can
 //! look the same, so the store waits for a newer report, and follows the kubelet if none comes.
 
+use std::time::Duration;
+
 use super::choice::{Witness, choose, is_ahead};
 use super::conditions::{is_initialized, is_sandbox_ready};
 use super::facts::PodFacts;
 use super::{Context, StatusInputs, containers, derive, entry, phase, v1};
 use crate::pod::BaseOrigin;
+
+const MAX_REPORT_DELAY: Duration = Duration::from_secs(10);
+/// Long enough for a restart of the kubelet on a busy node.
+const MAX_SANDBOX_REPORT_DELAY: Duration = Duration::from_secs(120);
 
 /// Returns the status of a server that has shown nothing yet, if kubelet and runtime agree and `status` differs from it.
 pub(super) fn other_status(inputs: &StatusInputs<'_>, status: &v1::PodStatus) -> Option<v1::PodStatus> {
@@ -31,6 +37,19 @@ pub(super) fn other_status(inputs: &StatusInputs<'_>, status: &v1::PodStatus) ->
         return None;
     }
     Some(derive(&inputs)).filter(|agreed| !has_same_states(agreed, status))
+}
+
+/// How long to wait for a newer report before `agreed` replaces `status`.
+///
+/// The kubelet writes a final phase to the API server first, and the end of the sandbox in a second report. If the runtime has shown
+/// that end, the report is almost surely on its way.
+pub(super) fn wait(origin: BaseOrigin, status: &v1::PodStatus, agreed: &v1::PodStatus) -> Duration {
+    let revives_sandbox = [status, agreed].map(is_sandbox_ready) == [Some(false), Some(true)];
+    if origin == BaseOrigin::ApiServer && revives_sandbox && phase::is_terminal(agreed.phase()) {
+        MAX_SANDBOX_REPORT_DELAY
+    } else {
+        MAX_REPORT_DELAY
+    }
 }
 
 /// Whether the kubelet may have ended the pod and removed its containers, while its reports wait for the API server. That

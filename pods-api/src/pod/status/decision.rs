@@ -1,6 +1,7 @@
 //! Decides the status of a pod from everything that is known of it. The store asks only [`decide`].
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
 use prost::{DecodeError, Message as _};
@@ -43,7 +44,7 @@ pub(crate) struct PodEvidence<'a> {
     pub runtime: Option<(&'a RuntimePod, &'a RuntimeFacts)>,
     /// Whether the runtime has had one of the sources' pods.
     pub is_runtime_confirmed: bool,
-    /// Whether the status [is disputed](StatusDecision::is_disputed) for longer than a report can be late.
+    /// Whether the status [is disputed](StatusDecision::dispute) for longer than a report can be late.
     pub is_dispute_over: bool,
     /// Whether the kubelet will report the pod, even if there is no `base` yet.
     pub expects_report: bool,
@@ -63,8 +64,8 @@ pub(crate) struct StatusDecision {
     pub status: Option<Bytes>,
     /// Whether the runtime must be read again, because the kubelet may know a container that the last read lacks.
     pub needs_read: bool,
-    /// Whether kubelet and runtime agree, and only what was shown before makes the status differ from theirs.
-    pub is_disputed: bool,
+    /// How long to wait for a newer report, if kubelet and runtime agree, and only what was shown before makes the status differ.
+    pub dispute: Option<Duration>,
     /// The probes to run from now on. `None` unless this server probes the pod.
     pub probes: Option<ProbePlan>,
     /// A comparison of the rules with a status of the kubelet that has just arrived.
@@ -126,9 +127,12 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
     let inputs = read.filter(|read| is_kubelets_runtime(evidence, read)).unwrap_or(unread);
 
     let status = derive(&inputs);
-    let (status, is_disputed) = match agreement::other_status(&inputs, &status) {
-        Some(agreed) if evidence.is_dispute_over => (agreed, false),
-        agreed => (status, agreed.is_some()),
+    let (status, dispute) = match agreement::other_status(&inputs, &status) {
+        Some(agreed) if evidence.is_dispute_over => (agreed, None),
+        agreed => {
+            let wait = agreed.map(|agreed| agreement::wait(origin, &status, &agreed));
+            (status, wait)
+        }
     };
     let encoded = match reported.zip(report) {
         Some((base, _)) if *base == status => as_reported(evidence).status,
@@ -141,7 +145,7 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
     Ok(StatusDecision {
         status: encoded,
         needs_read: read.is_some_and(|read| needs_list(&read, &status)),
-        is_disputed,
+        dispute,
         probes: probe_results.map(|_| probe_plan::plan(&inputs, reported, &status)),
         comparison: read
             .filter(|read| received > Some(read.runtime.requested_at()))

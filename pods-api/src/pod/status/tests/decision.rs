@@ -183,10 +183,22 @@ fn kubelet_wins_a_dispute_unless_it_still_has_an_end_to_report() {
         (job.base(ended("Running")).previous(ended("Failed")), false, "Failed a 1/Error a0 r0"),
         (one(running()).base(ready()).previous(ended("Running")), false, "Running a 1/Error a0 r0"),
     ] {
-        assert_eq!(decision(&scene).is_disputed, is_disputed, "{scene:?}");
+        assert_eq!(decision(&scene).dispute.is_some(), is_disputed, "{scene:?}");
         let settled = decide_with(&scene, &containerd(), |it| it.is_dispute_over = true);
-        assert_eq!((settled.is_disputed, &*text(settled)), (false, expected));
+        assert_eq!((settled.dispute, &*text(settled)), (None, expected));
     }
+}
+
+#[test]
+fn end_of_a_sandbox_waits_longer_for_its_report() {
+    let failed = |sandbox| {
+        begun("Failed").terminated("a", "a0", 1, "Error").condition("PodReadyToStartContainers", sandbox, 7)
+    };
+    let runtime = view().stopped("s").exited("a", "a0", 1);
+    let job =
+        scene(pod().regular("a").policy("Never"), runtime).base(failed("True")).previous(failed("False"));
+    let wait = |origin| decide_with(&job, &containerd(), |it| it.origin = origin).dispute.unwrap().as_secs();
+    assert_eq!([BaseOrigin::ApiServer, BaseOrigin::Kubelet].map(wait), [120, 10]);
 }
 
 #[test]
