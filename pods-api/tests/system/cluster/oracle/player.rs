@@ -29,7 +29,7 @@ pub(super) fn play(
         assert!(waiting.is_empty() || start.elapsed() < TIMEOUT * 2, "these pods do not start: {waiting:?}");
         let events = served.events.since(position);
         position += events.len();
-        // After its restart, an old kubelet can leave a pod with a sidecar pending for ever. That pod is checked, too.
+        // A busy node starts some pods late, and a restarted old kubelet can leave one with a sidecar pending. They are checked, too.
         let is_stuck = waiting.len() <= MAX_STUCK && start.elapsed() > TIMEOUT / 2;
         if is_stuck {
             waiting.iter().for_each(|pod| eprintln!("{} has not started", pod.name));
