@@ -12,8 +12,9 @@ use super::facts::PodFacts;
 use super::{Context, StatusInputs, containers, derive, entry, phase, v1};
 use crate::pod::BaseOrigin;
 
+/// How long the store waits for a newer report before it follows a kubelet that contradicts what was shown.
 const MAX_REPORT_DELAY: Duration = Duration::from_secs(10);
-/// Long enough for a restart of the kubelet on a busy node.
+/// The same wait for the report that the sandbox of a finished pod has stopped.
 const MAX_SANDBOX_REPORT_DELAY: Duration = Duration::from_secs(120);
 
 /// Returns the status of a server that has shown nothing yet, if kubelet and runtime agree and `status` differs from it.
@@ -41,8 +42,8 @@ pub(super) fn other_status(inputs: &StatusInputs<'_>, status: &v1::PodStatus) ->
 
 /// How long to wait for a newer report before `agreed` replaces `status`.
 ///
-/// The kubelet writes a final phase to the API server first, and the end of the sandbox in a second report. If the runtime has shown
-/// that end, the report is almost surely on its way.
+/// The kubelet writes a final phase to the API server first, and the end of the sandbox in a second report. On a busy node, the
+/// second report can come over 10 seconds later, so it gets a longer wait.
 pub(super) fn wait(origin: BaseOrigin, status: &v1::PodStatus, agreed: &v1::PodStatus) -> Duration {
     let revives_sandbox = [status, agreed].map(is_sandbox_ready) == [Some(false), Some(true)];
     if origin == BaseOrigin::ApiServer && revives_sandbox && phase::is_terminal(agreed.phase()) {

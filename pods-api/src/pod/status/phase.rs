@@ -59,7 +59,7 @@ pub(super) fn is_taken_back(
     containers: &[DerivedContainer<'_>],
 ) -> bool {
     let Some(shown) = context.inputs.previous.filter(|_| !is_terminal(base.phase())) else { return false };
-    // While the kubelet holds back a final phase, it leaves the API server's phase as it is. That of a new mirror pod is `Pending`.
+    // While the kubelet holds back a final phase, it leaves the API server's phase as it is. A new mirror pod stays `Pending`.
     let is_held_back = || context.facts.is_static && final_phase(containers).is_some();
     let may_return = || context.inputs.is_running_reported && !is_held_back();
     is_terminal(shown.phase())
