@@ -53,6 +53,16 @@ expect_saturation() {
     kubectl delete pod busy --now
 }
 
+# Lets a new pod exceed its memory limit, and succeeds if containerd reports the reason `OOMKilled`.
+runtime_reports_oom_kill() {
+    kubectl delete pod hungry --ignore-not-found
+    kubectl run hungry --image localhost/busybox:1 --restart Never --override-type strategic \
+        --overrides '{"spec": {"containers": [{"name": "hungry", "resources": {"limits": {"memory": "32Mi"}}}]}}' \
+        --command -- /bin/sh -c 'sleep 10; dd if=/dev/zero of=/dev/null bs=100M count=1'
+    kubectl wait --for 'jsonpath={.status.phase}=Failed' --timeout 180s pod/hungry
+    crictl inspect "$(crictl ps --all --quiet --latest --name hungry)" | grep '"reason"' | tee /dev/console | grep -q OOMKilled
+}
+
 for module in /modules/*; do busybox xzcat "$module" >/tmp/module.ko && busybox insmod /tmp/module.ko; done
 mount /dev/vda /var/lib
 busybox ip link set eth0 up
@@ -91,9 +101,8 @@ as_printed 'kubectl patch'
 expect_service
 expect_saturation
 
-kubectl run hungry --image localhost/busybox:1 --restart Never --override-type strategic \
-    --overrides '{"spec": {"containers": [{"name": "hungry", "resources": {"limits": {"memory": "32Mi"}}}]}}' \
-    --command -- /bin/sh -c 'sleep 10; dd if=/dev/zero of=/dev/null bs=100M count=1'
+# systemd can remove the container's cgroup before containerd has read the OOM kill from it. The reason then stays `Error`.
+eventually runtime_reports_oom_kill
 eventually shows 'events_read_total.kind="oom_killed". [1-9]' admin metrics
 eventually shows 'hungry .*OOMKilled' cli get pods
 expect_no_trace
