@@ -33,7 +33,7 @@ kube-state-metrics:
     containers:
       - command: [/opt/kube-state-metrics, --resources=pods, --node=$(NODE_NAME)]
         args: ['--metric-labels-allowlist=pods=[*]', '--metric-annotations-allowlist=pods=[owner]']
-        # As in its chart. The program passes /livez on to its API server.
+        # As in its chart. The program passes /livez on to its API server. Only the moved pod gets this probe.
         livenessProbe: {httpGet: {path: /livez, port: 8080}, initialDelaySeconds: 5, timeoutSeconds: 5}
         readinessProbe: {httpGet: {path: /readyz, port: 8081}, initialDelaySeconds: 5, timeoutSeconds: 5}
 

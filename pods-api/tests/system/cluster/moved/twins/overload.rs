@@ -42,9 +42,10 @@ impl Twins {
                     let reviews = rejected(cluster, &moved.name).saturating_sub(sent);
                     let holds =
                         of_twin > 0 && sent <= of_twin && reviews <= 8 + start.elapsed().as_secs() / 30;
-                    holds
-                        .then_some(())
-                        .ok_or(format!("{sent} requests and {reviews} reviews, and {of_twin} of the twin"))
+                    holds.then_some(()).ok_or_else(|| {
+                        let state = succeed(&mut cluster.crictl(&["ps", "--all", "--name", &unmoved.name]));
+                        format!("{sent} requests and {reviews} reviews, and {of_twin} of the twin\n{state}")
+                    })
                 });
             }
         });

@@ -32,9 +32,11 @@ pub(super) fn start<const N: usize>(cluster: &Cluster, programs: [&'static str; 
     let mut items = Vec::new();
     for program in programs {
         let view = descriptions[program]["view"].as_str().unwrap_or("node");
-        for (name, labels) in names(program).iter().zip([json!({"pods-api/view": view}), json!({})]) {
-            items.extend(objects(name, &labels, &descriptions[program]));
-        }
+        let ([moved, unmoved], mut description) = (names(program), descriptions[program].clone());
+        items.extend(objects(&moved, &json!({"pods-api/view": view}), &description));
+        // In the outage, this probe would start a crash loop. Its backoff then delays a later restart by minutes.
+        description["spec"]["containers"][0].as_object_mut().unwrap().remove("livenessProbe");
+        items.extend(objects(&unmoved, &json!({}), &description));
     }
     cluster.create(&json!({"apiVersion": "v1", "kind": "List", "items": items}));
     cluster.kubectl(&["wait", "--for=condition=Ready", "pods", "--all", KUBECTL_TIMEOUT]);
