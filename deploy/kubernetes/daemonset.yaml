@@ -96,7 +96,7 @@ spec:
               port: admin
             timeoutSeconds: 5
             failureThreshold: 18
-          # On a busy node, the CPU request decides how long agents wait. The memory request is enough for 600 pods.
+          # On a busy node, the CPU request decides how long agents wait. The memory request is enough for 1,000 pods.
           # Slow clients can use twice --max-pinned-bytes, by default 2 x 256 MiB. The rest of the limit is for the server
           # and its pods. Lower that flag before you lower the limit.
           resources:

@@ -12,7 +12,7 @@ image:
 # For example, [{name: registry}].
 imagePullSecrets: []
 
-# On a busy node, the CPU request decides how long agents wait. The memory request is enough for 600 pods.
+# On a busy node, the CPU request decides how long agents wait. The memory request is enough for 1,000 pods.
 # Slow clients can hold twice --max-pinned-bytes, which is 2 x 256 MiB by default. The rest of the limit is for pods-api
 # and its cache. Lower that flag before you lower the limit.
 resources:
