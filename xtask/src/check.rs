@@ -5,7 +5,6 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use pods_api_testnode::twins;
 
 use crate::package::ARM64_TARGET;
 use crate::setup::{self, Purpose};
@@ -17,12 +16,12 @@ const UNCHECKED_SCRIPTS: [&str; 2] = ["xtask/src/vm/node/main.sh", "xtask/testno
 const UNCHECKED_PYTHON: &str = "pods-api/tests/clients/python/client.py";
 /// They use the same versions of their dependencies, so that Go reads these once.
 const GO_MODULES: [&str; 6] = [
-    twins::MODULE,
     "bench/caches",
     "examples/clients/go",
     "examples/tracer",
     "pods-api/tests/clients/go",
     "pods-api/tests/clients/kubernetes",
+    "pods-api/tests/clients/twins",
 ];
 
 /// Separate workspaces, because they are built for another target, or with other flags.

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use pods_api_proto::v1alpha1::ListPodsRequest;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
+use pods_api_testnode::Clients;
 pub(crate) use pods_api_testnode::programs::clients_directory as installed;
 use serde_json::json;
 use tonic::transport::Endpoint;
@@ -93,20 +94,8 @@ fn node_grpc_js_is_served_with_its_default_options() {
 
 #[test]
 fn grpc_go_is_served_with_its_default_options() {
-    let directory = installed().join("go");
-    let has_go = Command::new("go").arg("version").output().is_ok();
-    if !has_go || !directory.join("installed-go.sum").exists() {
-        return cannot_run("Go or its gRPC packages are missing");
-    }
-    let client = directory.join("client");
-    succeed(
-        Command::new("go")
-            .current_dir(program("go"))
-            .args(["build", "-o"])
-            .arg(&client)
-            // Git refuses to work in the directory of another user.
-            .args(["-buildvcs=false", "."]),
-    );
+    let Some(programs) = Clients::GrpcGo.find() else { return };
+    let client = programs.join("go");
     // In parallel, because the client waits for three keepalives of ten seconds.
     std::thread::scope(|scope| {
         for transport in transports() {

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use pods_api_testnode::Clients;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -21,10 +22,6 @@ use crate::support::lookup::{C1, UID, pid, serve, start_process_in};
 
 /// The page with the commands.
 const PAGE: &str = "examples/clients/README.md";
-
-/// The module in which the tests compile the Go library. It has the versions of the other Go programs, and the library's
-/// own module has the oldest ones.
-pub(crate) const GO_MODULE: &str = "examples/clients/go";
 
 /// The time limit for commands that install packages and compile, on a busy machine.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(800);
@@ -145,17 +142,9 @@ fn check_lookup(heading: &str, repository: &Path) {
     assert_eq!(succeed(&mut shell), format!("pod shop/web-node-1, container {C1}\n"));
 }
 
-pub(crate) fn has_go() -> bool {
-    let is_installed = installed().join("go/installed-example-go.sum").exists();
-    if !is_installed {
-        cannot_run("Go or the packages of its example are missing");
-    }
-    is_installed
-}
-
 #[test]
 fn go_examples_follow_the_pods_over_a_restart_and_find_the_pod_of_a_process() {
-    if has_go() {
+    if Clients::GoLibrary.find().is_some() {
         check("Go", root());
         check_lookup("### Lookup in Go", root());
     }
@@ -163,19 +152,28 @@ fn go_examples_follow_the_pods_over_a_restart_and_find_the_pod_of_a_process() {
 
 #[test]
 fn go_library_and_examples_pass_their_tests_under_the_race_detector() {
-    if has_go() {
-        // `cargo xtask check` runs go vet. Here it would read all dependencies once more.
-        let test = ["test", "-race", "-vet=off", "-count=1", "pods-api/clients/go/podsapi", "./..."];
-        let output = succeed(
-            Command::new("go").args(test).env("CGO_ENABLED", "1").current_dir(root().join(GO_MODULE)),
-        );
-        assert!(!output.contains("no test"), "{output}");
+    let Some(programs) = Clients::GoLibrary.find() else { return };
+    let mut packages = vec!["podsapi".into(), "pods-client".into()];
+    for entry in fs::read_dir(Clients::GoLibrary.sources()).unwrap().map(Result::unwrap) {
+        if entry.path().is_dir() {
+            packages.push(entry.file_name());
+        }
+    }
+    for package in packages {
+        let tests = programs.join(&package).with_extension("test");
+        assert!(tests.exists(), "{package:?} has no tests");
+        let output = succeed(Command::new(tests).arg("-test.v"));
+        assert!(output.contains("--- PASS"), "{package:?}: {output}");
     }
 }
 
-/// Adds the library to an agent that uses client-go, and builds the program `agent`, with the commands of the
-/// documentation. The agent has the versions of the bench, whose packages are compiled already.
-pub(crate) fn new_go_project() -> TempDir {
+/// The commands of the documentation add the library to an agent that uses client-go, and build that agent. It
+/// has the versions of the other Go programs, whose packages are compiled already.
+#[test]
+fn go_library_is_added_to_an_agent_without_changing_its_versions() {
+    if Clients::GoLibrary.find().is_none() {
+        return;
+    }
     let project = tempfile::Builder::new().prefix("pods-api-test-").tempdir().unwrap();
     let run = |script: &str| {
         succeed(Command::new("bash").args(["-e", "-c", script]).current_dir(&project).env("CLONE", root()))
@@ -187,7 +185,7 @@ pub(crate) fn new_go_project() -> TempDir {
     let before = versions();
     run(&commands("docs/libraries.md", "### Go"));
     assert_eq!(versions(), before);
-    project
+    assert!(project.path().join("agent").is_file());
 }
 
 #[test]

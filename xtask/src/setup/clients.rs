@@ -1,20 +1,19 @@
-//! Installs the packages that the client programs of the tests import, in the user's cache.
+//! Installs the finished client programs of the tests, and the packages that their scripts import.
 //!
 //! After an installation, the list of packages is copied. When the list and its copy differ, the packages are installed
 //! again.
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
 use anyhow::{Context as _, Result};
+use pods_api_testnode::architecture;
 use pods_api_testnode::programs::clients_directory;
-use pods_api_testnode::{architecture, twins};
 
 use crate::cache;
 use crate::debian::Release;
 use crate::setup::conda;
-use crate::shell::{cargo, go, has_program, in_root, root, run};
+use crate::shell::{go, has_program, in_root, root, run};
 
 /// The packages of one client program.
 pub(super) struct Packages {
@@ -42,60 +41,6 @@ pub(super) const NODE: Packages = Packages {
     client: "pods-api/tests/clients/node",
     list: "package-lock.json",
     installed: || NODE.client().join("node_modules/installed-package-lock.json"),
-};
-
-/// The library's tests run in this module under the race detector, for which Go compiles all packages again.
-const GO_EXAMPLES: &str = "examples/clients/go";
-
-/// The last two are the same program with two versions of the packages.
-pub(super) const GO: [Packages; 7] = [
-    Packages {
-        client: "examples/tracer",
-        list: "go.sum",
-        installed: || clients_directory().join("go/installed-tracer-go.sum"),
-    },
-    Packages {
-        client: "bench/caches",
-        list: "go.sum",
-        installed: || clients_directory().join("go/installed-caches-go.sum"),
-    },
-    Packages {
-        client: "pods-api/tests/clients/go",
-        list: "go.sum",
-        installed: || clients_directory().join("go/installed-go.sum"),
-    },
-    Packages {
-        client: GO_EXAMPLES,
-        list: "go.sum",
-        installed: || clients_directory().join("go/installed-example-go.sum"),
-    },
-    Packages {
-        client: "pods-api/tests/clients/kubernetes/manager",
-        list: "../go.sum",
-        installed: || clients_directory().join("go/installed-manager-go.sum"),
-    },
-    Packages {
-        client: "pods-api/tests/clients/kubernetes",
-        list: "go.sum",
-        installed: || clients_directory().join("go/installed-kubernetes-go.sum"),
-    },
-    Packages {
-        client: "pods-api/tests/clients/kubernetes",
-        list: "go-0.34.sum",
-        installed: || clients_directory().join("go/installed-kubernetes-go-0.34.sum"),
-    },
-];
-
-pub(super) const KUBE_RS: Packages = Packages {
-    client: "pods-api/tests/clients/kube-rs",
-    list: "Cargo.lock",
-    installed: || clients_directory().join("kube-rs/installed-Cargo.lock"),
-};
-
-pub(super) const JAVA: Packages = Packages {
-    client: "pods-api/tests/clients/java",
-    list: "pom.xml",
-    installed: || clients_directory().join("java/installed-pom.xml"),
 };
 
 impl Packages {
@@ -167,54 +112,6 @@ pub(super) fn install_node_packages() -> Result<()> {
         .args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"])
         .current_dir(NODE.client()))?;
     NODE.record()
-}
-
-/// Compiles the Go programs, so that their tests find the packages in Go's build cache.
-pub(super) fn install_go_packages() -> Result<()> {
-    GO.iter().filter(|packages| !packages.are_installed()).try_for_each(|packages| {
-        let modules = packages.list.replace(".sum", ".mod");
-        let compile = |go: &mut Command| {
-            let arguments = [&format!("-modfile={modules}"), "-o", "/dev/null", "."];
-            run(go.args(arguments).current_dir(packages.client()))
-        };
-        compile(go().arg("build"))?;
-        if packages.client == GO_EXAMPLES {
-            compile(go().args(["test", "-c", "-race", "-vet=off"]).env("CGO_ENABLED", "1"))?;
-        }
-        packages.record()
-    })
-}
-
-/// Compiles the real agents and kube-proxy. They share most packages with the build of Kubernetes.
-pub(super) fn install_twins() -> Result<()> {
-    cache::keep(&twins::directory(root()), |_, programs| {
-        let mut go = go();
-        go.args(["build", "-buildvcs=false", "-ldflags=-s -w", "-o"]).arg(programs).args(["./...", "tool"]);
-        run(go.current_dir(root().join(twins::MODULE)))
-    })
-}
-
-/// Compiles the programs in Rust, so that their tests find the packages compiled.
-pub(super) fn install_kube_rs() -> Result<()> {
-    run(cargo()
-        .args(["build", "--quiet", "--locked", "--target-dir"])
-        .arg(clients_directory().join("kube-rs"))
-        .env_remove("CARGO_BUILD_BUILD_DIR")
-        .current_dir(KUBE_RS.client()))?;
-    KUBE_RS.record()
-}
-
-/// Copies the packages into a directory, which the test adds to the class path.
-pub(super) fn install_java_packages() -> Result<()> {
-    let packages = clients_directory().join("java/packages");
-    if packages.exists() {
-        fs::remove_dir_all(&packages).with_context(|| format!("removing {}", packages.display()))?;
-    }
-    run(in_root("mvn")
-        .args(["--batch-mode", "--quiet", "dependency:copy-dependencies"])
-        .arg(format!("-DoutputDirectory={}", packages.display()))
-        .current_dir(JAVA.client()))?;
-    JAVA.record()
 }
 
 /// The path at which `cargo xtask cluster` and the tests expect grpcurl.

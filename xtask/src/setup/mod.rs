@@ -5,6 +5,7 @@
 
 mod apt;
 mod bpf_linker;
+mod client_builds;
 mod clients;
 mod conda;
 mod crio;

@@ -4,13 +4,12 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use pods_api_testnode::{programs, twins};
+use pods_api_testnode::{Clients, programs};
 
 use crate::containerd;
 use crate::package::{ARM64_TARGET, materials};
-use crate::setup::clients::Packages;
-use crate::setup::{Purpose, bpf_linker, clients, conda, crio};
-use crate::shell::{cargo, has_program, in_root, read_output, root, say, succeeds};
+use crate::setup::{Purpose, bpf_linker, client_builds, clients, conda, crio};
+use crate::shell::{cargo, has_program, in_root, read_output, say, succeeds};
 use crate::tools::{self, Tool};
 
 /// A program or package that commands need, and how to install it.
@@ -410,23 +409,51 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         description: "real agents and kube-proxy, for the tests of moved agents",
         purposes: &[Purpose::Test],
-        is_present: || twins::directory(root()).is_dir(),
+        is_present: || Clients::Twins.directory().is_dir(),
         seconds: 180,
-        installation: Installation::Other(clients::install_twins),
+        installation: Installation::Other(|| client_builds::build(Clients::Twins)),
     },
     Prerequisite {
-        description: "the packages of the Go clients",
+        description: "the client with grpc-go",
         purposes: &[Purpose::Test],
-        is_present: || clients::GO.iter().all(Packages::are_installed),
-        seconds: 170,
-        installation: Installation::Other(clients::install_go_packages),
+        is_present: || Clients::GrpcGo.directory().is_dir(),
+        seconds: 10,
+        installation: Installation::Other(|| client_builds::build(Clients::GrpcGo)),
     },
     Prerequisite {
-        description: "the packages of kube-rs",
+        description: "the clients with client-go",
         purposes: &[Purpose::Test],
-        is_present: || clients::KUBE_RS.are_installed(),
+        is_present: || Clients::ClientGo.directory().is_dir(),
+        seconds: 30,
+        installation: Installation::Other(|| client_builds::build(Clients::ClientGo)),
+    },
+    Prerequisite {
+        description: "the client with an older client-go",
+        purposes: &[Purpose::Test],
+        is_present: || Clients::OlderClientGo.directory().is_dir(),
+        seconds: 70,
+        installation: Installation::Other(|| client_builds::build(Clients::OlderClientGo)),
+    },
+    Prerequisite {
+        description: "the tests of the Go library",
+        purposes: &[Purpose::Test],
+        is_present: || Clients::GoLibrary.directory().is_dir(),
         seconds: 60,
-        installation: Installation::Other(clients::install_kube_rs),
+        installation: Installation::Other(|| client_builds::build(Clients::GoLibrary)),
+    },
+    Prerequisite {
+        description: "the example tracer",
+        purposes: &[Purpose::Test],
+        is_present: || Clients::Tracer.directory().is_dir(),
+        seconds: 10,
+        installation: Installation::Other(|| client_builds::build(Clients::Tracer)),
+    },
+    Prerequisite {
+        description: "the clients with kube-rs",
+        purposes: &[Purpose::Test],
+        is_present: || Clients::KubeRs.directory().is_dir(),
+        seconds: 60,
+        installation: Installation::Other(|| client_builds::build(Clients::KubeRs)),
     },
     Prerequisite {
         description: "grpcurl, for the commands in the documentation",
@@ -457,11 +484,11 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Other(clients::install_stern),
     },
     Prerequisite {
-        description: "the packages of the Java client",
+        description: "the clients in Java",
         purposes: &[Purpose::Test],
-        is_present: || clients::JAVA.are_installed(),
+        is_present: || Clients::Java.directory().is_dir(),
         seconds: 25,
-        installation: Installation::Other(clients::install_java_packages),
+        installation: Installation::Other(|| client_builds::build(Clients::Java)),
     },
     Prerequisite {
         description: "the Node.js gRPC packages",

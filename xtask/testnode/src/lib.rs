@@ -18,6 +18,7 @@
 
 pub mod cgroups;
 mod child;
+mod clients;
 mod component;
 mod configuration;
 mod control;
@@ -36,10 +37,10 @@ mod reboot;
 mod requirements;
 mod skip;
 mod slot;
-pub mod twins;
 mod worker;
 
 pub use child::stop_child;
+pub use clients::Clients;
 pub use component::Component;
 pub use error::NodeError;
 pub use image::{Image, architecture, library_paths, shared_libraries};

@@ -44,13 +44,12 @@ fabric8:
     /lib64: /lib64
     /usr: /usr
     /opt/java: $JAVA_HOME
-    /opt/packages: $JAVA_PACKAGES
-    /opt/Agent.java: $CLIENTS/java/Agent.java
+    /opt/agent: $JAVA_CLASSES
     # Debian's Java has links to this directory.
     $JAVA_SETTINGS: $JAVA_SETTINGS
   spec:
     containers:
-      - command: [/opt/java/bin/java, -XX:TieredStopAtLevel=1, -XX:+UseSerialGC, -cp, /opt/packages/*, /opt/Agent.java]
+      - command: [/opt/java/bin/java, -XX:TieredStopAtLevel=1, -XX:+UseSerialGC, -cp, '/opt/agent:/opt/agent/packages/*', Agent]
 
 # Like Fluent Bit, it ignores the two variables, and gets each pod from kubernetes.default.svc. The test runs curl in it.
 by-name:

@@ -5,11 +5,11 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use pods_api_testnode::{Component, Image, NODE_NAME, Options, TestNode, programs};
+use pods_api_testnode::{Clients, Component, Image, NODE_NAME, Options, TestNode, programs};
 
 use super::served::TIMEOUT;
 use crate::harness::{BINARY, eventually, succeed};
-use crate::kubernetes::informers::{Informer, go_program};
+use crate::kubernetes::informers::Informer;
 use crate::support::documents::{code_blocks, commands};
 
 const IMAGE: &str = "localhost/agent:1";
@@ -127,7 +127,8 @@ fn create(node: &TestNode, objects: &str) {
 
 #[test]
 fn agents_in_pods_read_pods_with_their_own_tokens() {
-    let Some(informer) = go_program("go.mod") else { return };
+    let Some(clients) = Clients::ClientGo.find() else { return };
+    let informer = clients.join("kubernetes");
     let Some(mut node) = super::start(Options::default()) else { return };
     let mut image = Image::new(IMAGE, &["/bin/busybox", "sleep", "1000000"]);
     let kubectl = programs::directory().join("kubectl");

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use pods_api_testnode::{TestNode, twins};
+use pods_api_testnode::{Clients, TestNode};
 use serde_json::json;
 
 use super::agent::KUBECTL_TIMEOUT;
@@ -125,7 +125,7 @@ pub(super) fn expect_checks(node: &TestNode, expected: &[&str]) {
 pub(super) fn start_kube_proxy(node: &TestNode, name: &str) -> ChildGuard {
     // The API server has the address of this Service itself. kube-proxy would block it, because it has no endpoints.
     node.kubectl(&["label", "service/kubernetes", "service.kubernetes.io/service-proxy-name=none"]).unwrap();
-    let mut proxy = node.command(twins::directory(root()).join("kube-proxy")).unwrap();
+    let mut proxy = node.command(Clients::Twins.directory().join("kube-proxy")).unwrap();
     proxy.args([
         "--kubeconfig=/etc/kubernetes/admin.conf",
         "--proxy-mode=iptables",

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use pods_api_testnode::{NODE_NAME, Options, TEST_IMAGE, TestNode, WORKER_NAME, twins};
+use pods_api_testnode::{Clients, NODE_NAME, Options, TEST_IMAGE, TestNode, WORKER_NAME};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -16,8 +16,7 @@ use super::deployed;
 use super::helm::{WAIT, helm_and_wait, run_printed_command};
 use super::moved::agents::{output, retry};
 use crate::chart;
-use crate::clients::installed;
-use crate::harness::{BINARY, cannot_run, root, succeed};
+use crate::harness::{BINARY, succeed};
 
 const BY_NAME: &str = "kubernetes.default.svc:443";
 
@@ -82,18 +81,9 @@ fn agents_keep_their_api_while_the_server_fails() {
 
 impl Fleet {
     fn start() -> Option<Self> {
-        if !twins::directory(root()).is_dir() || !installed().join("go/installed-manager-go.sum").exists() {
-            cannot_run("kube-proxy or client-go is missing");
-            return None;
-        }
-        let program = installed().join("go/leader");
-        let source = root().join("pods-api/tests/clients/kubernetes/leader");
-        succeed(
-            Command::new("go")
-                .current_dir(source)
-                .args(["build", "-buildvcs=false", "-ldflags=-s -w", "-o"])
-                .arg(&program),
-        );
+        // The node needs kube-proxy.
+        Clients::Twins.find()?;
+        let program = Clients::ClientGo.find()?.join("leader");
         let control_plane = super::start(Options::default()).filter(|_| chart::has_helm())?;
         let worker = control_plane.start_worker().unwrap();
         deployed::load_image_of(&[&control_plane, &worker], BINARY.as_ref());

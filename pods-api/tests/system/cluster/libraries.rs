@@ -13,7 +13,7 @@ use std::process::Stdio;
 use agents::LibraryAgent;
 use pods_api_proto::v1alpha1::WatchPodsRequest;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
-use pods_api_testnode::{Component, TEST_IMAGE};
+use pods_api_testnode::{Clients, Component, TEST_IMAGE};
 use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::net::{UnixListener, UnixStream};
@@ -22,17 +22,16 @@ use tokio::task::JoinSet;
 use tonic::{Code, Request};
 
 use super::served::{KUBELET_SOCKET, SOCKET, ServedNode, TIMEOUT};
-use crate::examples::new_go_project;
 use crate::harness::{ChildGuard, eventually, succeed};
 use crate::support::runtime::node::connect;
 
 /// Runs on a node that has the running pod `web`, and leaves that pod and a server there.
 pub(super) fn check_libraries(served: &mut ServedNode) {
+    let Some(program) = agents::go_agent() else { return };
     let (runtime, directory) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
     let _context = runtime.enter();
     let (socket, relayed) = (served.node.path(SOCKET), directory.path().join("relay.sock"));
     let relay = start_relay(&relayed, socket.clone());
-    let program = agents::build_go_agent(directory.path());
     let mask = "metadata.labels";
     let mut agents = [(&socket, "*"), (&relayed, mask), (&served.node.path(KUBELET_SOCKET), mask)]
         .map(|(socket, mask)| LibraryAgent::both(&program, socket, mask, ["", ""]));
@@ -110,8 +109,8 @@ fn check_reads(served: &ServedNode, agents: &mut [[LibraryAgent; 2]; 3]) {
         assert!(error.contains("install pods-api on the node"), "{error}");
     }
     // On the node, the program of the documentation needs no setting.
-    let project = new_go_project();
-    assert_eq!(succeed(served.node.command(project.path().join("agent")).unwrap().arg(ip)), "default/web\n");
+    let example = Clients::GoLibrary.directory().join("address");
+    assert_eq!(succeed(served.node.command(example).unwrap().arg(ip)), "default/web\n");
 }
 
 fn check_selectors(served: &ServedNode, program: &Path) {

@@ -4,10 +4,9 @@
 //! Each pod executes a link that has the pod's name, so each line of the tracer shows whether its pod is right.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use pods_api_testnode::{Image, Options, TEST_IMAGE, TestNode};
+use pods_api_testnode::{Clients, Image, Options, TEST_IMAGE, TestNode};
 use serde_json::json;
 
 use super::agent::KUBECTL_TIMEOUT;
@@ -15,7 +14,7 @@ use super::helm::helm_and_wait;
 use super::served::TIMEOUT;
 use super::{deployed, start};
 use crate::chart;
-use crate::harness::{eventually, root, succeed};
+use crate::harness::{eventually, succeed};
 
 const NESTED_CGROUPS: usize = 50;
 const FROZEN: Duration = Duration::from_secs(30);
@@ -212,12 +211,10 @@ fn expect_lookups_in_the_servers_pod(node: &TestNode) {
 }
 
 fn start_tracer(node: &TestNode) {
-    let (example, files) = (root().join("examples/tracer"), tempfile::tempdir().unwrap());
-    succeed(
-        Command::new("go").args(["build", "-buildvcs=false", "-o"]).arg(files.path()).current_dir(&example),
-    );
+    let example = Clients::Tracer.sources();
+    let programs = Clients::Tracer.find().expect("`cargo xtask setup` has built the tracer");
     let mut image = Image::new("localhost/tracer:1", &["/tracer"]);
-    image.program("/tracer".as_ref(), &files.path().join("tracer")).unwrap();
+    image.program("/tracer".as_ref(), &programs.join("tracer")).unwrap();
     node.load_image(image).unwrap();
     node.kubectl(&["apply", "--filename", example.join("daemonset.yaml").to_str().unwrap()]).unwrap();
     eventually("the tracer to start", TIMEOUT, || {

@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, HashSet};
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
+use pods_api_testnode::Clients;
 use tempfile::NamedTempFile;
 
 use super::client::forward;
 use super::{OTHER, WEB, manifest, setup};
 use crate::clients::installed;
-use crate::harness::{ChildGuard, cannot_run, root, succeed};
+use crate::harness::{ChildGuard, root};
 
 /// How long an event may take. The kubelet gives a deleted pod 30 s to stop.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -90,11 +91,13 @@ impl Informer {
 }
 
 impl Informers {
-    /// Starts an informer of each library for the pods of a node. `None` if packages are missing.
+    /// Starts an informer of each library for the pods of a node. `None` if a program is not built.
     pub(crate) fn start(socket: &Path, node: &str) -> Option<Self> {
-        let (newest, older) = (go_program("go.mod")?, go_program("go-0.34.mod")?);
-        let (kube_rs, python) = (kube_rs_program()?, installed().join("python/bin/python"));
-        let mut of_java = java_program()?;
+        let newest = Clients::ClientGo.find()?.join("kubernetes");
+        let older = Clients::OlderClientGo.find()?.join("kubernetes");
+        let kube_rs = Clients::KubeRs.find()?.join("kube-rs-informer");
+        let python = installed().join("python/bin/python");
+        let mut of_java = java_informer()?;
         let kubeconfig = kubeconfig(forward(socket.to_owned()));
         let of_go = |name: &str, program: &Path, has_watch_list: bool, kind: &str| {
             let mut command = Command::new(program);
@@ -176,53 +179,13 @@ pub(super) fn kubeconfig(server: SocketAddr) -> NamedTempFile {
     file
 }
 
-/// Builds the Go program with the versions in `modules`. `None` if its packages are missing.
-pub(crate) fn go_program(modules: &str) -> Option<PathBuf> {
-    let (directory, version) = (installed().join("go"), modules.trim_end_matches(".mod"));
-    if !directory.join(format!("installed-kubernetes-{version}.sum")).exists() {
-        cannot_run("the Go packages of Kubernetes clients are missing");
-        return None;
-    }
-    let program = directory.join(format!("informer-{version}"));
-    succeed(
-        Command::new("go")
-            .current_dir(root().join("pods-api/tests/clients/kubernetes"))
-            .args(["build", "-buildvcs=false", "-ldflags=-s -w", &format!("-modfile={modules}"), "-o"])
-            .arg(&program)
-            .arg("."),
-    );
-    Some(program)
-}
-
-/// Builds the program in Rust. `None` if its packages are missing.
-pub(crate) fn kube_rs_program() -> Option<PathBuf> {
-    let directory = installed().join("kube-rs");
-    if !directory.join("installed-Cargo.lock").exists() {
-        cannot_run("the packages of kube-rs are missing");
-        return None;
-    }
-    succeed(
-        Command::new("cargo")
-            .args(["build", "--quiet", "--locked", "--offline", "--target-dir"])
-            .arg(&directory)
-            .env_remove("CARGO_BUILD_BUILD_DIR")
-            .current_dir(root().join("pods-api/tests/clients/kube-rs")),
-    );
-    Some(directory.join("debug/kube-rs-informer"))
-}
-
-/// A command that compiles and runs the program in Java. `None` if its packages are missing.
-fn java_program() -> Option<Command> {
-    let directory = installed().join("java");
-    if !directory.join("installed-pom.xml").exists() {
-        cannot_run("the packages of the Java client are missing");
-        return None;
-    }
+/// A command that runs the informer in Java. `None` if it is not built.
+fn java_informer() -> Option<Command> {
+    let classes = Clients::Java.find()?;
     let mut command = Command::new("java");
     // Halves the processor time of the start.
     command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]);
-    command.arg("--class-path").arg(directory.join("packages/*"));
-    command.arg(root().join("pods-api/tests/clients/java/Informer.java"));
+    command.arg("--class-path").arg(format!("{0}:{0}/packages/*", classes.display())).arg("Informer");
     Some(command)
 }
 

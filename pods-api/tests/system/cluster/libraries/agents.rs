@@ -6,11 +6,11 @@ use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use pods_api_client::{Cache, Client, ContainerCache, Error, Index, Key, Options, PodExt as _};
+use pods_api_testnode::Clients;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
-use crate::examples::GO_MODULE;
-use crate::harness::{ChildGuard, root, succeed};
+use crate::harness::ChildGuard;
 
 pub(super) enum LibraryAgent {
     Go(ChildGuard, BufReader<ChildStdout>),
@@ -51,11 +51,9 @@ impl LibraryAgent {
     }
 }
 
-pub(super) fn build_go_agent(directory: &Path) -> PathBuf {
-    let (mut go, program) = (Command::new("go"), directory.join("testagent"));
-    go.args(["build", "-race", "-buildvcs=false", "-ldflags=-w", "-o"]).arg(&program).env("CGO_ENABLED", "1");
-    succeed(go.arg("pods-api/clients/go/internal/testagent").current_dir(root().join(GO_MODULE)));
-    program
+/// The agent in Go. `None` if it is not built.
+pub(super) fn go_agent() -> Option<PathBuf> {
+    Some(Clients::GoLibrary.find()?.join("testagent"))
 }
 
 async fn answer(cache: &Cache, client: &Client, question: &str, key: &str) -> Result<Value, Error> {

@@ -5,18 +5,14 @@ use std::thread;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use super::agents::{LibraryAgent, build_go_agent};
-use crate::examples::has_go;
+use super::agents::{LibraryAgent, go_agent};
 use crate::harness::{Server, Setup, TIMEOUT, eventually, pod_manifest};
 
 #[test]
 fn waiting_lookups_survive_a_handover_and_a_kill_and_caches_notice_the_new_rule() {
-    if !has_go() {
-        return;
-    }
+    let Some(program) = go_agent() else { return };
     let (runtime, directory) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
     let _context = runtime.enter();
-    let program = build_go_agent(directory.path());
     let old = Setup::new().argument(&format!("--state-dir={}/state", directory.path().display())).start();
     let rule = format!("--allow=uid={},fields=metadata+status.podIPs", rustix::process::geteuid().as_raw());
     let waiting = LibraryAgent::both(&program, &old.socket(), "*", ["", ""]).map(|mut agent| {

@@ -5,8 +5,7 @@ use std::process::Stdio;
 
 use tokio::runtime::Runtime;
 
-use super::agents::{LibraryAgent, build_go_agent};
-use crate::examples::has_go;
+use super::agents::{LibraryAgent, go_agent};
 use crate::harness::{ChildGuard, Setup, TIMEOUT, eventually};
 use crate::support::documents::read;
 
@@ -28,12 +27,10 @@ const COMMANDS: [(&str, &str); 12] = [
 
 #[test]
 fn commands_and_libraries_cause_no_alert_under_the_rules_of_the_manual() {
-    if !has_go() {
-        return;
-    }
-    let (runtime, directory) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let Some(program) = go_agent() else { return };
+    let runtime = Runtime::new().unwrap();
     let _context = runtime.enter();
-    let (program, page) = (build_go_agent(directory.path()), read("docs/access.md"));
+    let page = read("docs/access.md");
     let examples = page.lines().filter_map(|line| line.trim().strip_prefix("--allow ")?.split(' ').next());
     let options: Vec<_> = examples
         .map(|rule| rule.trim_matches('\''))

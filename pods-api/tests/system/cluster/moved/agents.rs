@@ -7,7 +7,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use pods_api_testnode::{Options, TestNode, Version, programs};
+use pods_api_testnode::{Clients, Options, TestNode, Version, programs};
 use serde_json::Value;
 
 use crate::chart;
@@ -16,7 +16,6 @@ use crate::cluster::agent::KUBECTL_TIMEOUT;
 use crate::cluster::deployed;
 use crate::cluster::served::TIMEOUT;
 use crate::harness::{BINARY, cannot_run, root, succeed};
-use crate::kubernetes::informers::kube_rs_program;
 
 /// Selects the namespace of the agents.
 pub(super) const NAMESPACE: &str = "--namespace=agents";
@@ -233,15 +232,14 @@ pub(in crate::cluster) fn retry<T>(what: &str, mut attempt: impl FnMut() -> Resu
     }
 }
 
-/// Builds or finds the program of each agent. `None` if one is missing.
+/// Finds the program of each agent. `None` if one is missing.
 fn find_programs(version: Version) -> Option<[(&'static Agent, PathBuf); 5]> {
-    let (go, clients) = (installed().join("go"), root().join("pods-api/tests/clients"));
+    let clients = root().join("pods-api/tests/clients");
     let prometheus = installed().join("prometheus/bin/prometheus");
     let has_ruby = Command::new("/usr/bin/ruby").args(["-e", "gem 'kubeclient'"]).output();
     for (name, is_installed) in [
         ("Prometheus", prometheus.exists()),
         ("Ruby with kubeclient", has_ruby.is_ok_and(|output| output.status.success())),
-        ("controller-runtime", go.join("installed-manager-go.sum").exists()),
     ] {
         if !is_installed {
             cannot_run(&format!("{name} is missing"));
@@ -249,15 +247,6 @@ fn find_programs(version: Version) -> Option<[(&'static Agent, PathBuf); 5]> {
         }
     }
     chart::has_helm().then_some(())?;
-    let manager = go.join("manager");
-    let mut build = Command::new("go");
-    build.current_dir(clients.join("kubernetes/manager")).args([
-        "build",
-        "-buildvcs=false",
-        "-ldflags=-s -w",
-        "-o",
-    ]);
-    succeed(build.arg(&manager));
     let kubernetes = match version {
         Version::Newest => programs::directory(),
         Version::Oldest => programs::oldest_directory(),
@@ -265,8 +254,8 @@ fn find_programs(version: Version) -> Option<[(&'static Agent, PathBuf); 5]> {
     Some([
         (&PROMETHEUS, prometheus),
         (&FLUENTD, clients.join("ruby/fluentd.rb")),
-        (&VECTOR, kube_rs_program()?.with_file_name("vector")),
-        (&MANAGER, manager),
+        (&VECTOR, Clients::KubeRs.find()?.join("vector")),
+        (&MANAGER, Clients::ClientGo.find()?.join("manager")),
         (&KUBECTL, kubernetes.join("kubectl")),
     ])
 }

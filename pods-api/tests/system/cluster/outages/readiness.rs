@@ -2,11 +2,11 @@
 //! own probes, and makes the same transitions as the kubelet's watch.
 
 use std::fs;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use pods_api_client::{Client, Options};
-use pods_api_testnode::{Image, NODE_NAME, TestNode};
+use pods_api_testnode::{Clients, Image, NODE_NAME, TestNode};
 use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ use super::super::events::{EventLog, WatchedEvent};
 use super::super::second_server::{GROUP, SecondServer};
 use super::super::served::{KUBELET_SOCKET, SOCKET, ServedNode, TIMEOUT};
 use super::find_process;
-use crate::harness::{ChildGuard, eventually, root, succeed};
+use crate::harness::{ChildGuard, eventually, succeed};
 use crate::support::runtime::node::executor;
 
 const IMAGE: &str = "localhost/backend:1";
@@ -162,11 +162,9 @@ fn set_health(node: &TestNode, pods: &[&str], is_healthy: bool) {
 }
 
 fn load_image(node: &TestNode) {
-    let (files, mut go) = (tempfile::tempdir().unwrap(), Command::new("go"));
-    go.args(["build", "-buildvcs=false", "-ldflags=-s", "-o"]).arg(files.path()).arg("./backend");
-    succeed(go.current_dir(root().join("pods-api/tests/clients/go")));
+    let programs = Clients::GrpcGo.find().expect("`cargo xtask setup` has built the backend");
     let mut image = Image::new(IMAGE, &["/backend"]);
-    image.program("/backend".as_ref(), &files.path().join("backend")).unwrap();
+    image.program("/backend".as_ref(), &programs.join("backend")).unwrap();
     node.load_image(image).unwrap();
 }
 

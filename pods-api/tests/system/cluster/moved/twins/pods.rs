@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use pods_api_testnode::{NODE_NAME, TEST_IMAGE, twins};
+use pods_api_testnode::{Clients, NODE_NAME, TEST_IMAGE};
 use serde_json::{Value, json};
 
 use super::Twin;
@@ -17,12 +17,11 @@ const RBAC: &str = "rbac.authorization.k8s.io/v1";
 
 /// Whether the programs are installed. If not, reports that the test cannot run.
 pub(crate) fn are_installed() -> bool {
-    let are_installed = twins::directory(root()).is_dir()
-        && ["java/installed-pom.xml", "kopf", "stern"].iter().all(|name| installed().join(name).exists());
-    if !are_installed {
-        cannot_run("the real agents or the packages of the Java client are missing");
+    if !["kopf", "stern"].iter().all(|name| installed().join(name).exists()) {
+        cannot_run("kopf or stern is missing");
+        return false;
     }
-    are_installed
+    Clients::Twins.find().is_some() && Clients::Java.find().is_some()
 }
 
 /// Creates both pods of each program, and waits until they are ready.
@@ -54,13 +53,13 @@ fn descriptions() -> Value {
         stderr(&Command::new("java").args(["-XshowSettings:properties", "-version"]).output().unwrap());
     let home = Path::new(java.lines().find_map(|line| line.trim().strip_prefix("java.home = ")).unwrap());
     let setting = home.join("conf/net.properties").canonicalize().unwrap();
-    let mut text = fs::read_to_string(root().join(twins::MODULE).join("pods.yaml")).unwrap();
+    let mut text = fs::read_to_string(Clients::Twins.sources().join("pods.yaml")).unwrap();
     for (name, path) in [
         ("$JAVA_HOME", home),
         ("$JAVA_SETTINGS", setting.parent().unwrap()),
-        ("$JAVA_PACKAGES", &installed().join("java/packages")),
+        ("$JAVA_CLASSES", &Clients::Java.directory()),
         ("$INSTALLED", &installed()),
-        ("$PROGRAMS", &twins::directory(root())),
+        ("$PROGRAMS", &Clients::Twins.directory()),
         ("$CLIENTS", &root().join("pods-api/tests/clients")),
     ] {
         text = text.replace(name, path.canonicalize().unwrap().to_str().unwrap());
