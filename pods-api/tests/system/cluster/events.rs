@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Instant;
 
-use jiff::Timestamp;
 use pods_api::cli::compare::differences;
 use pods_api::wire::pod_to_json;
 use pods_api_proto::k8s::io::api::core::v1::Pod;
@@ -24,10 +23,6 @@ pub(super) const NO_MEMORY_LIMIT: &str = "9007199254740988Ki";
 /// An event of a watch.
 #[derive(Debug, Clone)]
 pub(super) struct WatchedEvent {
-    /// When it was received.
-    pub(super) at: Timestamp,
-    /// Whether the event belongs to the initial sync.
-    pub(super) is_initial: bool,
     pub(super) kind: EventType,
     pub(super) pod: NamedPod,
 }
@@ -204,11 +199,12 @@ impl EventLog {
     /// Checks the rules that apply to every watch, whatever happens on the node:
     /// - the first event of a UID is ADDED, the last one can be DELETED, and all others are MODIFIED and change the
     ///   pod;
+    /// - the last events are the pods that the server lists;
     /// - a pod of the API server has only one UID;
     /// - a static pod has only UIDs that the kubelet gave it. `kubelet_uids` contains them by the pod's name.
     #[track_caller]
     pub(super) fn check(&self, kubelet_uids: &BTreeMap<String, BTreeSet<String>>) {
-        self.check_is_open();
+        self.catch_up();
         let mut events_by_uid = BTreeMap::<String, Vec<WatchedEvent>>::new();
         for event in self.since(0) {
             events_by_uid.entry(event.pod.uid.clone()).or_default().push(event);
@@ -253,11 +249,7 @@ async fn record(socket: &Path, into: &EventRecorder) -> Result<(), Box<dyn std::
         let mut recording = into.recording.lock().unwrap();
         match event.r#type() {
             EventType::InitialSyncComplete => recording.is_synced = true,
-            kind => {
-                let (at, pod) = (Timestamp::now(), NamedPod::decode(&event.pod));
-                let is_initial = !recording.is_synced;
-                recording.events.push(WatchedEvent { at, is_initial, kind, pod });
-            }
+            kind => recording.events.push(WatchedEvent { kind, pod: NamedPod::decode(&event.pod) }),
         }
         into.is_longer.notify_all();
     }

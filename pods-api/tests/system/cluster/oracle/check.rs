@@ -1,14 +1,14 @@
 //! Checks the guarantees of `docs/pod-status.md` against the kubelet's own reports. No I/O.
 //!
-//! Our watches may skip states, and be early. But they go back only as often as the kubelet does, have no UID, field, exit code or
-//! final phase that the kubelet does not report, and end with its status.
+//! Our watches may skip states, and be early. But they go back only as often as the kubelet does, have no
+//! UID, field, exit code or final phase that the kubelet does not report, and end with its pods and their
+//! status.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use pods_api::cli::compare::compare_lists;
 use serde_json::{Value, json};
 
-const SERVERS: [&str; 2] = ["the default server", "the server without the kubelet's socket"];
 const SANDBOX: &str = "PodReadyToStartContainers";
 const NEW_IPS: &str = "podIPs to new addresses";
 
@@ -22,38 +22,56 @@ pub(super) struct PodHistory {
     statuses: Vec<Value>,
     /// Its end can then be missing in any of the watches.
     is_deleted: bool,
+    /// Whether its last event is `DELETED`.
+    is_removed: bool,
+}
+
+/// An event of any of the watches.
+pub(super) struct PodEvent {
+    pub(super) is_removal: bool,
+    pub(super) pod: Value,
 }
 
 pub(super) struct PodHistories {
-    /// In the order of [`SERVERS`].
-    pub(super) ours: [PodStates; 2],
+    /// Each with the name of its server.
+    pub(super) ours: Vec<(&'static str, PodStates)>,
     pub(super) api_server: PodStates,
     pub(super) kubelet: PodStates,
 }
 
-pub(super) fn by_pod(pods: impl Iterator<Item = Value>) -> PodStates {
+pub(super) fn by_pod(events: impl Iterator<Item = PodEvent>) -> PodStates {
     let mut states = PodStates::new();
-    for mut pod in pods {
+    for PodEvent { is_removal, mut pod } in events {
         let text = |field: &str| pod["metadata"][field].as_str().unwrap();
         let uid =
             pod["metadata"]["annotations"]["kubernetes.io/config.mirror"].as_str().unwrap_or(text("uid"));
         let history =
             states.entry((format!("{}/{}", text("namespace"), text("name")), uid.to_owned())).or_default();
         history.is_deleted |= pod["metadata"]["deletionTimestamp"].is_string();
+        history.is_removed = is_removal;
         // The kubelet sends some pods without a status.
         history.statuses.extend(pod["status"]["phase"].is_string().then(|| pod["status"].take()));
     }
     states
 }
 
+impl PodHistory {
+    fn is_alive(&self) -> bool {
+        !self.is_deleted && !self.is_removed
+    }
+}
+
 impl PodHistories {
-    /// `kills_sandbox` says by a pod's name whether the test has killed its sandbox, which the kubelet can miss.
-    pub(super) fn problems(&self, kills_sandbox: impl Fn(&str) -> bool) -> BTreeSet<Problem> {
+    /// `killed_sandboxes` has the names of the pods whose sandbox the test has killed.
+    pub(super) fn problems(&self, killed_sandboxes: &BTreeSet<String>) -> BTreeSet<Problem> {
         let theirs = [&self.api_server, &self.kubelet];
         let statuses = theirs.into_iter().flat_map(BTreeMap::values).flat_map(|it| &it.statuses);
         let known_fields: BTreeSet<_> = statuses.flat_map(fields).collect();
         let mut problems = BTreeSet::new();
-        for (server, pods) in SERVERS.into_iter().zip(&self.ours) {
+        for (server, pods) in &self.ours {
+            for pod in self.lost_pods(pods) {
+                problems.insert((pod.clone(), format!("{server} lacks the pod")));
+            }
             for (pod, ours) in pods {
                 let reports: Vec<_> = theirs.iter().filter_map(|it| Some(&*it.get(pod)?.statuses)).collect();
                 let mut wrong = contradictions(&ours.statuses, &reports);
@@ -62,11 +80,11 @@ impl PodHistories {
                 wrong.extend(reports.is_empty().then(|| "a UID that the kubelet lacks".to_owned()));
                 for (part, count) in steps_back(&ours.statuses) {
                     let reported = reports.iter().filter_map(|it| steps_back(it).remove(part)).max();
-                    let is_caused = kills_sandbox(&pod.0) && [SANDBOX, NEW_IPS].contains(&part);
+                    let is_caused = killed_sandboxes.contains(&pod.0) && [SANDBOX, NEW_IPS].contains(&part);
                     let is_allowed = count <= reported.unwrap_or_default().max(is_caused.into());
                     wrong.extend((!is_allowed).then(|| format!("a step back of {part}")));
                 }
-                let written = self.api_server.get(pod).filter(|it| !it.is_deleted && !ours.is_deleted);
+                let written = self.api_server.get(pod).filter(|it| it.is_alive() && ours.is_alive());
                 if let Some((written, ours)) =
                     written.and_then(|it| it.statuses.last()).zip(ours.statuses.last())
                 {
@@ -86,6 +104,13 @@ impl PodHistories {
         problems
     }
 
+    /// The pods that the API server has, and one of our watches has not.
+    fn lost_pods(&self, ours: &PodStates) -> Vec<&PodKey> {
+        let is_lost = |pod| ours.get(pod).is_none_or(|history| history.is_removed);
+        let alive = self.api_server.iter().filter(|(_, history)| history.is_alive());
+        alive.map(|(pod, _)| pod).filter(|pod| is_lost(*pod)).collect()
+    }
+
     /// The kubelet's UIDs by the name of the pod.
     pub(super) fn reported_uids(&self) -> BTreeMap<String, BTreeSet<String>> {
         let mut uids = BTreeMap::<_, BTreeSet<_>>::new();
@@ -97,8 +122,8 @@ impl PodHistories {
 
     /// The states of a pod in each watch, one in a line.
     pub(super) fn describe(&self, pod: &PodKey) -> String {
-        let names = ["the API server", "the kubelet"].into_iter().chain(SERVERS);
-        let watches = names.zip([&self.api_server, &self.kubelet].into_iter().chain(&self.ours));
+        let theirs = [("the API server", &self.api_server), ("the kubelet", &self.kubelet)];
+        let watches = theirs.into_iter().chain(self.ours.iter().map(|(server, pods)| (*server, pods)));
         let lines = watches.filter_map(|(name, pods)| {
             let mut lines: Vec<_> = pods.get(pod)?.statuses.iter().map(summary).collect();
             lines.dedup();
@@ -222,7 +247,7 @@ fn fields(status: &Value) -> Vec<String> {
         .collect()
 }
 
-fn containers(status: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn containers(status: &Value) -> impl Iterator<Item = &Value> {
     let lists = ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"];
     lists.into_iter().flat_map(|list| items(status, list))
 }
@@ -230,3 +255,6 @@ fn containers(status: &Value) -> impl Iterator<Item = &Value> {
 fn items<'a>(status: &'a Value, list: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
     status[list].as_array().into_iter().flatten()
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,8 +8,10 @@ use serde_json::{Value, json};
 
 /// The actions come within this many milliseconds after the start of a container.
 const ACTION_MILLIS: u64 = 6_000;
+/// Runs until the container is stopped.
+const LASTS: &str = "sleep infinity & wait $!";
 /// The exit code that restart rules are about.
-const RULE_CODE: u8 = 42;
+pub(super) const RULE_CODE: u8 = 42;
 
 #[derive(Debug)]
 pub(super) struct GeneratedPod {
@@ -19,6 +21,19 @@ pub(super) struct GeneratedPod {
     pub(super) is_initialized_first: bool,
     /// Each with its delay in milliseconds.
     pub(super) actions: Vec<(u64, PodAction)>,
+    pub(super) scripts: Vec<Script>,
+}
+
+/// What a container does unless the test acts on its pod.
+#[derive(Debug)]
+pub(super) struct Script {
+    pub(super) name: &'static str,
+    /// Whether the run neither exits nor fails its liveness probe.
+    pub(super) first_run_lasts: bool,
+    pub(super) later_runs_last: bool,
+    /// The policy that applies to this container.
+    pub(super) restart_policy: &'static str,
+    pub(super) has_restart_rule: bool,
 }
 
 impl GeneratedPod {
@@ -50,13 +65,15 @@ pub(super) fn pod(seed: u64, minor: u32) -> GeneratedPod {
     let random = &mut Rng::with_seed(seed);
     let policy = pick(random, &["Always", "OnFailure", "Never"]);
     let (mut init, mut regular) = (Vec::new(), Vec::new());
+    let mut scripts = Vec::new();
     // With the same odds for all pods, those without init containers and those with all of them would both be rare.
     let odds = pick(random, &[0, 50, 100]);
     let kinds =
         [("i", Init, odds), ("s", Sidecar, odds), ("j", Init, odds), ("a", Regular, 100), ("b", Regular, 25)];
     for (port, (name, kind, percent)) in (8000..).zip(kinds) {
         if random.u8(..100) < percent {
-            let container = container(random, name, kind, port, policy, minor);
+            let (container, script) = container(random, name, kind, port, policy, minor);
+            scripts.push(script);
             if kind == Regular { &mut regular } else { &mut init }.push(container);
         }
     }
@@ -77,28 +94,36 @@ pub(super) fn pod(seed: u64, minor: u32) -> GeneratedPod {
         let (delay, is_chosen) = (random.u64(..ACTION_MILLIS), random.u8(..one_in) == 0);
         actions.extend((is_chosen && (action != Resize || minor >= 33)).then_some((delay, action)));
     }
-    GeneratedPod { name, manifest, is_initialized_first: random.u8(..4) > 0, actions }
+    GeneratedPod { name, manifest, is_initialized_first: random.u8(..4) > 0, actions, scripts }
 }
 
 fn container(
     random: &mut Rng,
-    name: &str,
+    name: &'static str,
     kind: ContainerKind,
     port: u16,
-    policy: &str,
+    policy: &'static str,
     minor: u32,
-) -> Value {
+) -> (Value, Script) {
     let (seconds, code) = (pick(random, &["0", "0.3", "2", "3", "5"]), pick(random, &[0, 0, 1, RULE_CODE]));
     let ends = format!("sleep {seconds} & wait $!; exit");
     let later = match kind {
         ContainerKind::Init => format!("{ends} 0"),
         ContainerKind::Regular if policy != "Always" && random.bool() => format!("{ends} 0"),
-        _ => "sleep infinity & wait $!".to_owned(),
+        _ => LASTS.to_owned(),
     };
     let first = match random.u8(..if kind == ContainerKind::Regular { 3 } else { 4 }) {
         0 => format!("{ends} {code}"),
-        1 if kind != ContainerKind::Init => "sleep infinity & wait $!".to_owned(),
+        1 if kind != ContainerKind::Init => LASTS.to_owned(),
         _ => later.clone(),
+    };
+    let mut script = Script {
+        name,
+        first_run_lasts: first == LASTS,
+        later_runs_last: later == LASTS,
+        // The kubelet repeats an init container only until it succeeds.
+        restart_policy: if kind == ContainerKind::Init && policy == "Always" { "OnFailure" } else { policy },
+        has_restart_rule: false,
     };
     let mut container = json!({
         "name": name,
@@ -116,6 +141,9 @@ fn container(
             });
             server = format!("(sleep {}; httpd -p {port}) & ", random.u8(..2));
             let stops_serving = random.bool() && probe != "startup";
+            if stops_serving && probe == "liveness" {
+                script.first_run_lasts = false;
+            }
             first_server =
                 if stops_serving { format!("timeout 4 httpd -f -p {port} & ") } else { server.clone() };
         }
@@ -126,17 +154,20 @@ fn container(
     let rule = pick(random, &[None, None, None, Some("Restart"), Some("RestartAllContainers")]);
     if kind == ContainerKind::Sidecar {
         container["restartPolicy"] = "Always".into();
+        script.restart_policy = "Always";
     } else if let Some(action) = rule.filter(|_| minor >= 36) {
         container["restartPolicy"] = "Never".into();
+        script.restart_policy = "Never";
+        script.has_restart_rule = true;
         container["restartPolicyRules"] =
             json!([{"action": action, "exitCodes": {"operator": "In", "values": [RULE_CODE]}}]);
     }
     let on_stop = pick(random, &["exit 0", "exit 143", ""]);
-    let script = format!(
+    let command = format!(
         "trap '{on_stop}' TERM; if mkdir /runs/{name}; then {first_server}{first}; else {server}{later}; fi"
     );
-    container["command"] = json!(["sh", "-c", script]);
-    container
+    container["command"] = json!(["sh", "-c", command]);
+    (container, script)
 }
 
 fn pick<T: Copy>(random: &mut Rng, choices: &[T]) -> T {

@@ -11,8 +11,9 @@ use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::super::events::{EventLog, WatchedEvent};
+use super::super::oracle::Judge;
 use super::super::outages::find_process;
-use super::super::served::{KUBELET_SOCKET, ServedNode, TIMEOUT};
+use super::super::served::{ServedNode, TIMEOUT};
 use crate::harness::eventually;
 
 /// Commands of containers that are killed, each in one pod.
@@ -56,29 +57,25 @@ pub(super) fn play(served: &ServedNode, kubelet: &EventLog, scenarios: &[Scenari
     });
 }
 
-/// Restarts the kubelet. Meanwhile, kills a container of a pod that still runs after [`play`]. Returns a watch on the
-/// new kubelet.
-///
-/// The new kubelet reports some states for milliseconds only. pods-api is connected before the watch begins, so it
-/// receives every state that the watch receives.
-pub(super) fn restart_kubelet(served: &mut ServedNode) -> EventLog {
+/// Restarts the kubelet. Meanwhile, kills a container of a pod that still runs after [`play`].
+pub(super) fn restart_kubelet(served: &mut ServedNode, judge: &mut Judge) {
     served.node.stop_component(Component::Kubelet);
     eventually("pods-api to report the lost connection", TIMEOUT, || {
         (!served.is_connected_to_kubelet()).then_some(())
     });
     kill(served, KILLED_WITHOUT_KUBELET);
     served.node.start_component(Component::Kubelet).unwrap();
+    judge.watch_kubelet(served);
     eventually("pods-api to connect to the new kubelet", TIMEOUT, || {
         served.is_connected_to_kubelet().then_some(())
     });
-    let kubelet = EventLog::watch(&served.node.path(KUBELET_SOCKET));
-    let mut killed = Player { served, kubelet: &kubelet, name: "kubelet-away", position: 0 };
-    killed.sees("Running 1/1, 1 restarts");
-    kubelet
+    let kubelet = judge.kubelet().unwrap();
+    Player { served, kubelet, name: "kubelet-away", position: 0 }.sees("Running 1/1, 1 restarts");
 }
 
 /// Restarts the API server. Meanwhile, changes pods that still run after [`play`].
-pub(super) fn restart_api_server(served: &mut ServedNode, kubelet: &EventLog) {
+pub(super) fn restart_api_server(served: &mut ServedNode, judge: &mut Judge) {
+    let kubelet = judge.kubelet().unwrap();
     let position = kubelet.since(0).len();
     served.node.stop_component(Component::ApiServer);
     let mut probed = Player { served, kubelet, name: "readiness", position };
@@ -87,6 +84,7 @@ pub(super) fn restart_api_server(served: &mut ServedNode, kubelet: &EventLog) {
     kill(served, KILLED_WITHOUT_API_SERVER);
     Player { served, kubelet, name: "api-server-away", position }.sees("Running 1/1, 1 restarts");
     served.node.start_component(Component::ApiServer).unwrap();
+    judge.watch_api_server(served);
 }
 
 /// Kills the process with this command line, which begins with the program.
