@@ -5,6 +5,7 @@
 
 mod agent;
 mod agent_tokens;
+mod calls;
 mod daemonset;
 mod deployed;
 mod differential;

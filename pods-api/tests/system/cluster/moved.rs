@@ -12,17 +12,59 @@ mod twins;
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::process::Command;
 
-use pods_api_testnode::{Component, Version};
+use pods_api_testnode::{Component, NODE_NAME, Version};
 use serde_json::json;
 
 use self::agents::{
     ACCOUNT, Agent, Cluster, KUBECTL, MANAGER, NAMESPACE, VECTOR, WATCHER, manifest, output, retry,
 };
 use self::twins::Twins;
+use super::agent::lines;
 use super::{deployed, surge};
 use crate::chart;
 use crate::harness::{binary, succeed};
+
+const GET_PODS: [&str; 4] = ["get", "pods", "--all-namespaces", "--output=name"];
+
+/// The short form of the other tests of the chart and of moved agents. Its only agent is kubectl.
+#[test]
+fn chart_serves_the_node_and_a_moved_agent() {
+    let Some(mut cluster) = Cluster::start(Version::Newest) else { return };
+    helm(&cluster, "install", &["--set", "agents.enabled=true,ioUring.enabled=true"]);
+    let sources =
+        ["source/apiserver ok: ", "source/upstream ok: ", "source/manifest ok: ", "source/cri ok: "];
+    for check in sources.into_iter().chain(["ebpf ok: ", "transport ok: io_uring;"]) {
+        retry(check, || {
+            let checks = cluster.fetch("http://127.0.0.1:9477/readyz?verbose")?;
+            if checks.contains(&format!("[+]{check}")) { Ok(()) } else { Err(checks) }
+        });
+    }
+
+    wait_for_policy(&cluster);
+    cluster.apply(&manifest(KUBECTL.name));
+    label(&cluster, &KUBECTL);
+    cluster.wait_for_rollout(&KUBECTL);
+    let selector = format!("--field-selector=spec.nodeName={NODE_NAME}");
+    let pods = retry("the pods of the node at the socket", || {
+        let pods = lines(&cluster.kubectl(&[&GET_PODS[..], &[&selector]].concat()));
+        expect_pods(cluster.node.command("pods-api").unwrap().args(GET_PODS), &pods)?;
+        Ok(pods)
+    });
+    // The cluster also has a pod of another node, which the agent's view leaves out.
+    let as_agent = [&["/opt/kubectl"][..], &GET_PODS].concat();
+    retry("the agent to get them", || expect_pods(&mut cluster.exec(KUBECTL.name, &as_agent), &pods));
+
+    cluster.node.stop_component(Component::ApiServer);
+    retry("the same in an outage", || expect_pods(&mut cluster.exec(KUBECTL.name, &as_agent), &pods));
+    assert!(cluster.requests(&KUBECTL, "here") > 0);
+}
+
+fn expect_pods(command: &mut Command, expected: &BTreeSet<String>) -> Result<(), String> {
+    let printed = lines(&output(command)?);
+    if printed == *expected { Ok(()) } else { Err(format!("{printed:?} instead of {expected:?}")) }
+}
 
 #[test]
 fn policy_moves_agents_by_their_label() {
