@@ -194,12 +194,22 @@ fn simulate(history: History) -> Result<(), String> {
     })
 }
 
+/// The quick tests run this many seeds.
+const QUICK_SEEDS: u64 = 20;
+
 #[test]
 fn moved_clients_are_never_worse_off_than_their_twins() {
-    let seeds = std::env::var("SIMULATION_SEEDS").unwrap_or_else(|_| "0..200".to_owned());
-    let (first, end) = seeds.split_once("..").expect("SIMULATION_SEEDS is a range, such as 0..100");
+    check_seeds(0..QUICK_SEEDS);
+}
+
+#[test]
+fn moved_clients_are_never_worse_off_with_more_seeds() {
+    check_seeds(crate::testing::seeds("SIMULATION_SEEDS", QUICK_SEEDS..200));
+}
+
+fn check_seeds(seeds: std::ops::Range<u64>) {
     let mut failures = Vec::new();
-    for seed in first.parse().unwrap()..end.parse().unwrap() {
+    for seed in seeds {
         if let Err(log) = simulate(History::random(seed)) {
             println!(
                 "seed {seed}: {}",

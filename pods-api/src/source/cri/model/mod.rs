@@ -81,6 +81,9 @@ fn run(node: &mut ModelNode, has_reboots: bool) -> Result<(), String> {
     node.settle()
 }
 
+/// The quick tests run this many seeds, and those that have found a fault.
+const QUICK_SEEDS: u64 = 100;
+
 #[test]
 fn status_advances_and_ends_as_the_kubelets() {
     /// A rare run: a sidecar starts between the list and the read of a pod that has no report yet.
@@ -99,15 +102,27 @@ fn status_advances_and_ends_as_the_kubelets() {
     const LATE_MIRROR: u64 = 8_724;
     /// A static pod ends just after its mirror was replaced.
     const NEW_MIRROR: u64 = 52_037;
-    let seeds = std::env::var("MODEL_SEEDS").unwrap_or_else(|_| "0..1000".into());
-    let (first, end) = seeds.split_once("..").expect("MODEL_SEEDS is a range, such as 0..100000");
-    let mut failures = BTreeMap::<String, Vec<_>>::new();
-    let seeds = (first.parse::<u64>().unwrap()..end.parse().unwrap())
+    let seeds = (0..QUICK_SEEDS)
         .chain(MIXED_BOOTS)
         .chain([RECOUNTED_ATTEMPTS, LATE_SIDECAR, LATE_MIRROR, NEW_MIRROR])
-        .chain(UNFINISHED_RESTARTS)
-        .map(|seed| (seed, seed % 2 == 1));
-    for (seed, has_reboots) in seeds.chain([(MISSED_SIDECAR, false), (DEAD_SANDBOX, false)]) {
+        .chain(UNFINISHED_RESTARTS);
+    check_seeds(seeds.map(with_reboots_if_odd).chain([(MISSED_SIDECAR, false), (DEAD_SANDBOX, false)]));
+}
+
+#[test]
+fn status_advances_and_ends_as_the_kubelets_with_more_seeds() {
+    let seeds = crate::testing::seeds("MODEL_SEEDS", QUICK_SEEDS..1_000);
+    check_seeds(seeds.map(with_reboots_if_odd));
+}
+
+fn with_reboots_if_odd(seed: u64) -> (u64, bool) {
+    (seed, seed % 2 == 1)
+}
+
+/// Runs each seed, with or without reboots. Prints the shortest run of each kind of failure.
+fn check_seeds(seeds: impl Iterator<Item = (u64, bool)>) {
+    let mut failures = BTreeMap::<String, Vec<_>>::new();
+    for (seed, has_reboots) in seeds {
         let mut node = ModelNode::new(seed);
         if let Err(broken) = run(&mut node, has_reboots) {
             // Without the names of containers, equal failures have equal texts.
