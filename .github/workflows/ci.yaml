@@ -1,4 +1,4 @@
-# Runs .ci/run for each change.
+# Runs .ci/run for each change: the checks, and the blocking tier of the tests.
 name: CI
 
 on:

@@ -41,13 +41,18 @@ jobs:
     uses: ./.github/workflows/run.yaml
     with: {command: bash .ci/run}
 
+  slow:
+    needs: version
+    uses: ./.github/workflows/run.yaml
+    with: {command: CI=true cargo xtask test --tier slow}
+
   files:
     needs: version
     uses: ./.github/workflows/run.yaml
     with: {command: "cargo xtask release --arch amd64,arm64", cache: false}
 
   registry:
-    needs: [test, files]
+    needs: [test, slow, files]
     runs-on: ubuntu-24.04
     permissions: {contents: read, packages: write, id-token: write, attestations: write}
     steps:

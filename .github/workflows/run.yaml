@@ -44,7 +44,7 @@ jobs:
             ~/.cache/go-build
             ~/go/pkg/mod
             /usr/local/cargo/registry
-          key: tools-${{ hashFiles('**/Cargo.lock', '**/go.sum', 'xtask/src/tools.rs', 'xtask/testnode/src/programs.rs', 'pods-api/tests/clients/twins/**') }}
+          key: tools-${{ hashFiles('**/Cargo.lock', '**/go.sum', 'xtask/src/tools.rs', 'xtask/testnode/src/programs.rs', 'pods-api/tests/clients/**', 'clients/go/**', 'examples/**/*.go') }}
           restore-keys: tools-
       - name: Let root use the checkout
         run: chown -R root .

@@ -1,7 +1,11 @@
-//! `cargo xtask test`: runs every test. nextest runs last, so that its summary is at the end of the output.
+//! `cargo xtask test`: runs the tests of both [`tiers`], or of one.
+//!
+//! The stages run one after the other, so that no compiler slows down a node or a virtual machine. nextest runs
+//! last, so that its summary is at the end of the output.
 
 mod quick;
 mod skipped;
+mod tiers;
 
 use std::process::{Command, ExitCode};
 use std::thread;
@@ -11,11 +15,12 @@ use clap::{Args, ValueEnum};
 use pods_api_testnode::programs::{self, VERSION_VARIABLE};
 
 pub(crate) use self::quick::PACKAGES as QUICK_PACKAGES;
+use self::tiers::Tier;
 use crate::containerd;
 use crate::package::Platform;
 use crate::setup::{self, Purpose};
-use crate::shell::{cargo, exit_code, lower_priority, say, status, target};
-use crate::vm::{self, Kernel, MachineTest};
+use crate::shell::{cargo, exit_code, read_output, say, status, target};
+use crate::vm;
 
 /// How many more tests run at a time than there are cores. `.config/nextest.toml` gives the reason.
 const WAITING_TESTS: usize = 2;
@@ -39,6 +44,9 @@ pub(crate) struct Arguments {
     /// Run only the tests that --quick leaves out.
     #[arg(long, conflicts_with = "quick")]
     remaining: bool,
+    /// Run only the tests of this tier.
+    #[arg(long, value_enum, conflicts_with = "quick")]
+    tier: Option<Tier>,
     /// The container runtimes to test with.
     #[arg(long, value_enum, default_value_t = Runtimes::Installed)]
     runtimes: Runtimes,
@@ -60,16 +68,25 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     if arguments.quick {
         return quick::run(&arguments.nextest);
     }
-    if arguments.nextest.is_empty() && !arguments.remaining {
+    let tiers = match &arguments.tier {
+        Some(tier) => std::slice::from_ref(tier),
+        None => Tier::value_variants(),
+    };
+    let runs_whole_tiers = arguments.nextest.is_empty();
+    if runs_whole_tiers && tiers.contains(&Tier::Slow) {
         say(
-            "all tests can take over an hour on two cores; `cargo xtask test --quick` runs most of them in minutes",
+            "the slow tier can take an hour on two cores; `cargo xtask test --tier blocking` runs what CI runs",
         );
     }
     setup::ensure(Purpose::Test)?;
+    check_named_tests()?;
+
     // Run all stages even if one fails, so that one run shows every failure.
     let mut all_passed = true;
-    if arguments.nextest.is_empty() {
-        all_passed &= run_other_tests()?;
+    if runs_whole_tiers {
+        for tier in tiers {
+            all_passed &= run_without_nextest(*tier)?;
+        }
     }
     if arguments.runtimes == Runtimes::All {
         all_passed &= run_with_other_runtimes().inspect_err(|error| say(format_args!("{error:#}"))).is_ok();
@@ -78,24 +95,35 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         // Printed before nextest, whose summary should be the last output.
         say("a stage above failed; the exit status will be a failure even if all tests below pass");
     }
-    require_system_tests()?;
+
+    let mut filters = Vec::new();
+    if let Some(tier) = arguments.tier {
+        filters.push(format!("({})", tier.filter()));
+    }
+    if arguments.remaining {
+        filters.push(format!("not ({})", quick::filter()));
+    }
     let mut nextest = nextest();
     nextest.args(ALL_TESTS);
-    if arguments.remaining {
-        nextest.args(["--filterset", &format!("not ({})", quick::filter())]);
+    if !filters.is_empty() {
+        nextest.args(["--filterset", &filters.join(" & ")]);
     }
     let last = skipped::run_and_report(nextest.args(&arguments.nextest))?;
     Ok(if last.success() && !all_passed { ExitCode::FAILURE } else { exit_code(last) })
 }
 
-/// Fails if cargo does not select the tests on nodes. A run without them would pass, and report none as skipped.
-fn require_system_tests() -> Result<()> {
-    let list = ["nextest", "list", "--workspace", "--list-type=binaries-only"];
-    let programs = crate::shell::read_output(cargo().args(list).args(ALL_TESTS))?;
-    ensure!(
-        programs.contains("pods-api::system"),
-        "cargo leaves out the test program `system`; correct ALL_TESTS, which selects only these:\n{programs}"
-    );
+/// Builds the tests, and fails if one that the blocking tier names is missing. Without this check, a renamed test
+/// would silently move to the slow tier. And if cargo left out the program `system`, a run would still pass.
+fn check_named_tests() -> Result<()> {
+    let mut list = cargo();
+    list.args(["nextest", "list", "--workspace", "--message-format=oneline"]).args(ALL_TESTS);
+    let tests = read_output(&mut list)?;
+    for name in tiers::BLOCKING_SYSTEM_TESTS {
+        ensure!(
+            tests.contains(&format!("pods-api::system {name}")),
+            "no test of pods-api/tests/system begins with {name}; correct xtask/src/test/tiers.rs"
+        );
+    }
     Ok(())
 }
 
@@ -110,7 +138,7 @@ pub(crate) fn run_with_other_runtimes() -> Result<()> {
             failed.push(format!("the containerd of Debian {suite}"));
         }
     }
-    if !status(system_tests("our_stream_contains_every_state").env("PODS_API_TEST_CRIO", "1"))?.success() {
+    if !status(system_tests("scenarios_have_the_kubelets_status").env("PODS_API_TEST_CRIO", "1"))?.success() {
         failed.push("CRI-O".to_owned());
     }
     for version in OTHER_KUBERNETES {
@@ -181,41 +209,18 @@ pub(crate) fn run_with_sanitizer() -> Result<()> {
     crate::shell::run(&mut tests)
 }
 
-/// Runs the tests that nextest cannot run. Returns whether all passed.
-fn run_other_tests() -> Result<bool> {
-    let kernels = Kernel::ALL.map(MachineTest::Programs);
-    let tests = [&kernels[..], &[MachineTest::Node, MachineTest::CrunNode, MachineTest::Package]].concat();
-    let machines = vm::Machines::prepare(Platform::Native, &tests);
-    // A virtual machine leaves a core idle most of the time.
-    thread::scope(|scope| {
-        let on_host = scope.spawn(run_doc_tests_and_models);
-        let in_machines = match machines {
-            Ok(machines) => machines.run(),
-            Err(error) => {
-                say(format_args!("cannot run the tests in virtual machines: {error:#}"));
-                false
-            }
-        };
-        Ok(on_host.join().expect("the thread does not panic")? && in_machines)
-    })
-}
-
-/// Runs the doc tests and the loom models, and builds the tests of nextest. Returns whether all succeeded.
-///
-/// Lowers the priority of the calling thread, because the tests in virtual machines have time limits.
-fn run_doc_tests_and_models() -> Result<bool> {
-    lower_priority()?;
-    let mut all_passed = true;
-    for arguments in [
-        &["--doc"][..],
-        // The loom models need a separate build, because a feature replaces the atomics.
-        &["--features", "pods-api/loom", "--lib", "loom"],
-        &[&ALL_TESTS[..], &["--no-run"]].concat(),
-    ] {
-        // `--workspace` selects the same features of the dependencies each time, so that cargo builds these once.
-        all_passed &= status(cargo().args(["test", "--workspace"]).args(arguments))?.success();
-    }
-    Ok(all_passed)
+/// Runs the tests of a tier that nextest cannot run. Returns whether all passed.
+fn run_without_nextest(tier: Tier) -> Result<bool> {
+    // `--workspace` selects the same features of the dependencies each time, so that cargo builds these once.
+    let on_host = status(cargo().args(["test", "--workspace"]).args(tier.cargo_tests()))?.success();
+    let in_machines = match vm::Machines::prepare(Platform::Native, tier.machines()) {
+        Ok(machines) => machines.run(),
+        Err(error) => {
+            say(format_args!("cannot run the tests in virtual machines: {error:#}"));
+            false
+        }
+    };
+    Ok(on_host && in_machines)
 }
 
 fn nextest() -> Command {

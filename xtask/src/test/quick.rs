@@ -1,6 +1,6 @@
 //! `cargo xtask test --quick`: runs the tests that need no other tools than the README names, and compiles no others.
 //!
-//! A test program that this file does not name belongs to `--remaining`.
+//! These tests are a part of the blocking tier. `--remaining` runs all others.
 
 use std::process::ExitCode;
 
@@ -15,8 +15,15 @@ pub(crate) const PACKAGES: [&str; 5] =
     ["pods-api", "pods-api-client", "pods-api-common", "pods-api-proto", "xtask"];
 /// The test programs of these packages that are quick.
 const TESTS: [&str; 3] = ["cache", "integration", "run"];
-/// The unit tests that need the eBPF programs, or busybox.
-const WITH_TOOLS: &str = "(test(kernel::ebpf_maps::) | test(/^files::tests::archive_/))";
+/// The tests of these packages and programs that are not quick.
+const LEFT_OUT: [&str; 4] = [
+    // They need the eBPF programs, or busybox.
+    "test(kernel::ebpf_maps::)",
+    "test(/^files::tests::archive_/)",
+    // They need half a minute each.
+    "test(/_with_more_seeds$/)",
+    "test(ten_handovers_under_load)",
+];
 
 /// Runs the quick tests, with these arguments for nextest.
 pub(super) fn run(arguments: &[String]) -> Result<ExitCode> {
@@ -25,13 +32,18 @@ pub(super) fn run(arguments: &[String]) -> Result<ExitCode> {
     nextest.env(setup::FORBIDDEN, "1").args(["nextest", "run", "--profile=quick", "--lib", "--bin=xtask"]);
     nextest.args(PACKAGES.map(|name| format!("--package={name}")));
     nextest.args(TESTS.map(|name| format!("--test={name}")));
-    nextest.args(["--filterset", &format!("not {WITH_TOOLS}")]).args(arguments);
+    nextest.args(["--filterset", &format!("not ({})", LEFT_OUT.join(" | "))]).args(arguments);
     Ok(exit_code(skipped::run_and_report(&mut nextest)?))
 }
 
 /// The filterset of nextest that selects the same tests as [`run`] in the whole workspace.
 pub(super) fn filter() -> String {
     let packages = PACKAGES.map(|name| format!("package(={name})")).join(" | ");
-    let tests = TESTS.map(|name| format!("binary(={name})")).join(" | ");
-    format!("({packages}) & (kind(lib) | binary_id(=xtask::bin/xtask) | {tests}) & not {WITH_TOOLS}")
+    let left_out = LEFT_OUT.join(" | ");
+    format!("({packages}) & (kind(lib) | binary_id(=xtask::bin/xtask) | {}) & not ({left_out})", programs())
+}
+
+/// The filterset of nextest that selects all tests of [`TESTS`].
+pub(super) fn programs() -> String {
+    TESTS.map(|name| format!("binary(={name})")).join(" | ")
 }
