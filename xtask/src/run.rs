@@ -8,7 +8,8 @@ mod recording;
 mod replay;
 
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
@@ -18,6 +19,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use pods_api_testnode::{NODE_NAME, stop_child};
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use serde_json::json;
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -110,11 +112,23 @@ fn wait_for_end(
     Ok(ExitCode::SUCCESS)
 }
 
+/// Binds a free port of loopback, and does not listen. While the socket is open, the kernel gives the port only
+/// to a server that names it.
+fn reserve_port() -> Result<(OwnedFd, SocketAddr)> {
+    let socket =
+        rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    rustix::net::sockopt::set_socket_reuseaddr(&socket, true)?;
+    rustix::net::bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
+    let address = rustix::net::getsockname(&socket)?.try_into()?;
+    Ok((socket, address))
+}
+
 /// The temporary directory with the manifests and the socket.
 struct Demo {
     directory: tempfile::TempDir,
     binary: PathBuf,
     admin: SocketAddr,
+    _admin_reservation: OwnedFd,
     /// The IP of a recorded pod that always runs.
     pod_ip: String,
 }
@@ -124,10 +138,11 @@ impl Demo {
         let directory =
             tempfile::Builder::new().prefix("pods-api-run-").tempdir().context("creating a directory")?;
         // A free port. A server of this machine can have the default one.
-        let admin = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr())?;
+        let (reservation, admin) = reserve_port().context("reserving a port for the admin listener")?;
         let recording = Recording::embedded()?;
         let pod_ip = recording.lasting_pod_ip().context("the recording has no running pod")?.to_owned();
-        let demo = Self { directory, binary: binary.to_owned(), admin, pod_ip };
+        let demo =
+            Self { directory, binary: binary.to_owned(), admin, _admin_reservation: reservation, pod_ip };
         fs::create_dir(demo.manifests())?;
         let manifest =
             fs::read_to_string(root().join(MANIFEST)).with_context(|| format!("reading {MANIFEST}"))?;

@@ -5,6 +5,7 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixListener;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use crate::harness::{ChildGuard, Server, Setup, TIMEOUT, binary, eventually, pod_manifest, stderr, succeed};
 
@@ -401,7 +402,14 @@ fn bash_completes_commands_and_names_of_pods() {
         );
         let mut bash = Command::new("bash");
         bash.args(["--norc", "-c", &complete]).env("PODS_API_SOCKET", server.socket());
-        assert_eq!(succeed(&mut bash), format!("{expected}\n"), "{line}");
+        let offered = eventually("a completion that ends in time", TIMEOUT, || {
+            let start = Instant::now();
+            let offered = succeed(&mut bash);
+            // After a second, the program stops waiting for the server, and offers nothing.
+            let has_given_up = offered == "\n" && start.elapsed() >= Duration::from_secs(1);
+            (!has_given_up).then_some(offered)
+        });
+        assert_eq!(offered, format!("{expected}\n"), "{line}");
     }
 }
 

@@ -34,7 +34,8 @@ fn tls_setup(state: &Path) -> Setup {
 /// Returns the HTTP status of a list over TLS, for a client with the files for agents.
 fn status_over_tls(server: &Server, token: &str) -> String {
     let files = server.kubernetes_socket().with_file_name("agent");
-    let kubeconfig = fs::read_to_string(files.join("kubeconfig")).unwrap();
+    let kubeconfig =
+        eventually("the files for agents", TIMEOUT, || fs::read_to_string(files.join("kubeconfig")).ok());
     let url = kubeconfig.lines().find_map(|line| line.trim().strip_prefix("server: ")).unwrap();
     let mut curl = Command::new("curl");
     curl.args(["--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", "--oauth2-bearer", token]);

@@ -199,6 +199,7 @@ fn invalid_manifest_is_reported_once_with_its_line_and_without_its_values() {
         "web.yaml:10: spec.containers[0].env[0].value: expected a string (put it in quotes), found a number";
     assert!(report.contains(place), "{report}");
     assert_eq!(report.matches("web.yaml").count(), 1, "{report}");
+    server.wait_for_log("invalid manifest");
     let log = server.log();
     let warned: Vec<_> = log.lines().filter(|line| line.contains("invalid manifest")).collect();
     let [warning] = warned[..] else { panic!("{log}") };

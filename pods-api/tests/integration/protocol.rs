@@ -1,6 +1,7 @@
 //! Tests of gRPC and HTTP/2 with unusual clients, and of the number of system calls. Most run with both drivers.
 
 use std::collections::HashMap;
+use std::time::Instant;
 
 use pods_api_proto::v1alpha1::{EventType, GetPodRequest, ListPodsResponse, WatchPodsEvent};
 use prost::Message as _;
@@ -137,7 +138,9 @@ fn deadline_closes_a_watch() {
         assert_eq!(answer.messages().len(), INITIAL_MESSAGES);
         wait_for_no_watcher(server);
         let counted = "kubelet_pod_requests_watch_total{server_api_version=\"v1alpha1\",status_code=\"DeadlineExceeded\"}";
-        assert_eq!(server.metric(counted), Some(1.0));
+        eventually("the watch to be counted", TIMEOUT, || {
+            (server.metric(counted) == Some(1.0)).then_some(())
+        });
     });
 }
 
@@ -248,7 +251,7 @@ fn calls_and_events_need_few_system_calls() {
         for (path, name) in [(GET, "GetPod"), (LIST, "ListPods")] {
             let before = calls();
             for _ in 0..CALLS {
-                client.run_at_once(path);
+                client.run(path, &[], &[]);
             }
             let cost = (calls() - before) / f64::from(CALLS);
             eprintln!("{driver}: {cost:.2} system calls per {name}");
@@ -280,14 +283,28 @@ fn calls_and_events_need_few_system_calls() {
 fn rate_limited_calls_get_a_retry_delay_and_are_counted_separately() {
     let server = Setup::new().examples().argument("--rate-limit-qps=1").start();
     let mut client = RawClient::connect(&server.socket());
-    let answers: Vec<_> = (0..15).map(|_| client.run(LIST, &[], &[])).collect();
-    let rejected: Vec<_> = answers.iter().filter(|answer| answer.code() == Code::ResourceExhausted).collect();
-    assert!((3..=5).contains(&rejected.len()), "10 at once, then one a second: {}", rejected.len());
+    let start = Instant::now();
+    let mut accepted = 0;
+    let mut rejected = Vec::new();
+    while rejected.len() < 3 {
+        let answer = client.run(LIST, &[], &[]);
+        if answer.code() == Code::ResourceExhausted {
+            assert!(accepted >= 10, "a call is rejected after only {accepted}");
+            rejected.push(answer);
+            continue;
+        }
+        accepted += 1;
+        let elapsed = start.elapsed();
+        assert!(
+            accepted <= 10 + elapsed.as_secs(),
+            "10 at once, then one a second: {accepted} in {elapsed:?}"
+        );
+    }
     let message = "rejected by rate limit: at most 1 lists and gets a second, and 10 in a burst";
     assert_eq!(rejected[0].status(), (Code::ResourceExhausted, message));
     assert!(!rejected[0].field("grpc-status-details-bin").is_empty(), "RetryInfo");
     let counted = "kubelet_pod_requests_list_total{server_api_version=\"v1alpha1\",status_code=";
-    assert_eq!(server.metric(&format!("{counted}\"OK\"}}")), Some((15 - rejected.len()) as f64));
+    assert_eq!(server.metric(&format!("{counted}\"OK\"}}")), Some(accepted as f64));
     assert_eq!(server.metric(&format!("{counted}\"ResourceExhausted\"}}")), None);
     assert_eq!(
         server.metric("pods_api_requests_rejected_total{reason=\"rate_limit\"}"),
@@ -345,9 +362,25 @@ fn lookups_have_a_higher_limit_unless_the_operator_sets_one() {
     for (flags, is_limited) in [(&[][..], false), (&["--rate-limit-qps=100"], true)] {
         let server = Setup::new().arguments(flags).start();
         let mut client = RawClient::connect(&server.socket());
-        // The field `cgroup_path`, with a path of the host.
-        let is_refused =
-            |_| client.run("/podsapi.v1.Node/Lookup", b"\x2a\x01/", &[]).code() != Code::NotFound;
-        assert_eq!((0..10_000).any(is_refused), is_limited, "{flags:?}");
+        // Many calls at a time exceed the rate also if each answer takes long.
+        let has_refusal = (0..200).any(|_| {
+            for _ in 0..50 {
+                // The field `cgroup_path`, with a path of the host.
+                client.call("/podsapi.v1.Node/Lookup", b"\x2a\x01/", &[]);
+            }
+            let mut answers = HashMap::new();
+            let mut finished = 0;
+            while finished < 50 {
+                let frame = client.read().expect("the server keeps the connection");
+                if let Some(stream) = client.take(&frame, &mut answers) {
+                    if answers[&stream].code() != Code::NotFound {
+                        return true;
+                    }
+                    finished += 1;
+                }
+            }
+            false
+        });
+        assert_eq!(has_refusal, is_limited, "{flags:?}");
     }
 }

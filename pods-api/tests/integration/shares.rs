@@ -79,7 +79,8 @@ fn caller_at_all_its_limits_does_not_affect_another() {
             );
         });
         assert!(refusal.contains("share of 64 different field masks"), "{refusal}");
-        assert!(server.log().contains(&refusal), "the operator learns of the refusal, too");
+        // The operator learns of the refusal, too.
+        server.wait_for_log(&refusal);
         let refusal = greedy.exhaust(1025 - 64, |connection, _| {
             connection.call(WATCH, &[], &[]);
         });

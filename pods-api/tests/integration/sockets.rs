@@ -118,6 +118,7 @@ fn unusable_runtime_socket_is_reported_with_the_fix_once_for_each_reason() {
     symlink(other.socket(), &socket).unwrap();
     server.wait_for_report("answers, but not to CRI");
 
+    server.wait_for_log("answers, but not to CRI");
     let log = server.log();
     for reason in [&*denied, "the container runtime is down", "there is no ", "answers, but not to CRI"] {
         let lines = log.lines().filter(|line| line.contains("WARN") && line.contains(reason));

@@ -133,7 +133,13 @@ impl Setup {
             .stderr(File::create(&log).unwrap())
             .spawn()
             .unwrap();
-        Server { child: ChildGuard(child), command: server, directory: Arc::new(self.directory), log }
+        Server {
+            child: ChildGuard(child),
+            command: server,
+            directory: Arc::new(self.directory),
+            log,
+            earlier_log_bytes: 0,
+        }
     }
 
     /// Starts the server and waits until clients can connect. It need not be ready.
@@ -170,6 +176,8 @@ pub(crate) struct Server {
     command: Command,
     directory: Arc<TempDir>,
     log: PathBuf,
+    /// The length of the log before the last [`Server::restart`].
+    earlier_log_bytes: usize,
 }
 
 impl Server {
@@ -194,7 +202,13 @@ impl Server {
         command.args(changes).envs(self.command.get_envs().filter_map(|(name, value)| Some((name, value?))));
         let (file, log) = tempfile::NamedTempFile::new_in(self.directory.path()).unwrap().keep().unwrap();
         let child = ending_with_this_thread(&mut command).stdin(Stdio::null()).stderr(file).spawn().unwrap();
-        Self { child: ChildGuard(child), command, directory: self.directory.clone(), log }
+        Self {
+            child: ChildGuard(child),
+            command,
+            directory: self.directory.clone(),
+            log,
+            earlier_log_bytes: 0,
+        }
     }
 
     /// Waits until the log contains a text.
@@ -240,17 +254,23 @@ impl Server {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// The address of the admin listener since the newest start. `None` until the first one is logged.
+    /// The address of the admin listener since the newest start. `None` until the server has logged it.
     pub(crate) fn admin(&self) -> Option<SocketAddr> {
         let log = self.log();
-        let (_, after) =
-            log.lines().rfind(|line| line.contains(" serving version="))?.split_once("admin=")?;
+        let mut lines = log.get(self.earlier_log_bytes..)?.split_inclusive('\n');
+        let line = lines.rfind(|line| line.contains(" serving version=") && line.ends_with('\n'))?;
+        let (_, after) = line.split_once("admin=")?;
         after.split_whitespace().next()?.parse().ok()
+    }
+
+    /// A thread of its own writes the log, so the server can answer calls before its address is there.
+    fn wait_for_admin(&self) -> SocketAddr {
+        eventually("the admin address in the log", TIMEOUT, || self.admin())
     }
 
     /// Requests a path of the admin listener. Returns the status code and the body.
     pub(crate) fn http(&self, path: &str) -> (u16, String) {
-        let mut stream = TcpStream::connect(self.admin().expect("the admin address is logged")).unwrap();
+        let mut stream = TcpStream::connect(self.wait_for_admin()).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
         let mut response = String::new();
@@ -287,7 +307,7 @@ impl Server {
 
     /// Runs a client command with this server's admin listener, and waits until it ends.
     pub(crate) fn client_of_admin(&self, arguments: &[&str]) -> Output {
-        let admin = self.admin().expect("the admin address is logged").to_string();
+        let admin = self.wait_for_admin().to_string();
         binary().args(arguments).args(["--admin", &admin]).stdin(Stdio::null()).output().unwrap()
     }
 
@@ -296,9 +316,9 @@ impl Server {
         eventually("the server to end", TIMEOUT, || self.child.0.try_wait().unwrap())
     }
 
-    /// Starts the server again after it has ended, and does not wait. Until it serves, [`Self::admin`] returns the
-    /// old address.
+    /// Starts the server again after it has ended, and does not wait.
     pub(crate) fn restart(&mut self) {
+        self.earlier_log_bytes = self.log().len();
         self.child = ChildGuard(self.command.spawn().unwrap());
     }
 

@@ -162,10 +162,15 @@ impl RawClient {
     }
 
     /// Sends a call with one message and additional header fields. Returns the number of the stream.
+    ///
+    /// The request takes one system call, so its deadline cannot expire between two of its frames.
     pub(crate) fn call(&mut self, path: &str, message: &[u8], more: &[(&str, &str)]) -> u32 {
+        self.held = Some(Vec::new());
         let stream = self.open(Some("localhost"), path, more);
         let length = u32::try_from(message.len()).unwrap().to_be_bytes();
         self.last_data(stream, &[&[0], &length[..], message].concat());
+        let request = self.held.take().expect("held above");
+        self.write(&request);
         stream
     }
 
@@ -251,15 +256,6 @@ impl RawClient {
                 waiting.remove(&frame.stream);
             }
         }
-    }
-
-    /// Like [`RawClient::run`], with an empty message, but sends the request with one system call.
-    pub(crate) fn run_at_once(&mut self, path: &str) -> Answer {
-        self.held = Some(Vec::new());
-        let stream = self.call(path, &[], &[]);
-        let request = self.held.take().expect("held above");
-        self.write(&request);
-        self.finish(stream)
     }
 
     /// Sends a request and reads the response.

@@ -110,7 +110,9 @@ mod tests {
         with_server(Duration::from_millis(20), |address| {
             let mut slow = connect(address);
             slow.write_all(b"GET / HTTP/1.1\r\n").unwrap();
-            assert_eq!(read(slow), "");
+            // The kernel resets the connection if the bytes arrive just as the server closes it.
+            let end = slow.read(&mut [0]).map_err(|error| error.kind());
+            assert!(matches!(end, Ok(0) | Err(std::io::ErrorKind::ConnectionReset)), "{end:?}");
         });
     }
 }

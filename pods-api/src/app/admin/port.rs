@@ -85,8 +85,12 @@ mod tests {
 
     #[test]
     fn port_of_another_process_is_used_once_it_is_free() {
-        let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = other.local_addr().unwrap();
+        // This socket does not listen. It only keeps other tests from getting the port.
+        let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+        reserved.set_reuseaddr(true).unwrap();
+        reserved.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = reserved.local_addr().unwrap();
+        let other = std::net::TcpListener::bind(address).unwrap();
         let port = Port::new(address);
         port.bind().unwrap();
         assert_eq!(port.0.address(), address);

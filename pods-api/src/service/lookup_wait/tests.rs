@@ -26,7 +26,12 @@ fn poll(answer: &mut Answer<'_>) -> Poll<Result<(), Refusal>> {
 }
 
 fn with_time(test: impl AsyncFnOnce()) {
-    tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(test());
+    tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .unwrap()
+        .block_on(test());
 }
 
 #[test]
@@ -72,17 +77,13 @@ fn publications_repeat_all_lookups_except_those_of_processes() {
                 searches.set(searches.get() + 1);
                 Err::<(), _>(nothing())
             };
-            let start = Instant::now();
             let mut answer: Answer<'_> = Box::pin(lookups.until_found(MAX_WAIT, is_process, &share, search));
             assert!(poll(&mut answer).is_pending());
             for _ in 0..10 {
                 lookups.clone().wake();
                 assert!(poll(&mut answer).is_pending());
             }
-            // If this thread was paused, there is another search for each interval.
-            let late = start.elapsed().as_millis() / PROCESS_INTERVAL.as_millis();
-            let most = expected + if is_process { late } else { 0 };
-            assert!((expected..=most).contains(&searches.get()), "{}", searches.get());
+            assert_eq!(searches.get(), expected);
         }
     });
 }

@@ -267,3 +267,53 @@ impl RuntimeSession {
         self.request_list(now);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MILLISECOND: Duration = Duration::from_millis(1);
+
+    /// Returns whether the session starts a list at this time.
+    fn starts_list(session: &mut RuntimeSession, now: Instant) -> bool {
+        let tasks = session.tasks.len();
+        session.list_if_due(now, || false);
+        session.tasks.len() > tasks
+    }
+
+    #[tokio::test]
+    async fn list_that_is_requested_during_a_failing_one_waits_too() {
+        let (client, _runtime) = CriClient::unanswered().await;
+        let mut session = RuntimeSession::new(client, &RuntimeConfig::new(Vec::new()));
+        let start = Instant::now();
+        assert!(starts_list(&mut session, start));
+        let requested_at = start + 50 * MILLISECOND;
+        session.request_list(requested_at);
+        assert!(!starts_list(&mut session, requested_at), "the first list is in progress");
+
+        let failed_at = start + 100 * MILLISECOND;
+        session.record_failed_list(failed_at);
+        assert!(!starts_list(&mut session, failed_at));
+        session.request_list(failed_at);
+        assert!(!starts_list(&mut session, failed_at + 199 * MILLISECOND));
+        assert!(starts_list(&mut session, failed_at + 200 * MILLISECOND));
+    }
+
+    #[tokio::test]
+    async fn change_before_the_subscription_is_found_by_a_second_list() {
+        let (client, _runtime) = CriClient::unanswered().await;
+        let config = RuntimeConfig::new(Vec::new());
+        let mut session = RuntimeSession::new(client, &config);
+        session.record_open_stream(EventSource::Containerd);
+        let mut listed_at = session.subscribed_at().unwrap();
+        assert!(starts_list(&mut session, listed_at));
+
+        for interval in [config.second_list, config.list_interval_with_events] {
+            session.record_list();
+            assert!(!starts_list(&mut session, listed_at + (interval - MILLISECOND)), "{interval:?}");
+            listed_at += interval;
+            assert_eq!(session.next_due(), Some(listed_at));
+            assert!(starts_list(&mut session, listed_at), "{interval:?}");
+        }
+    }
+}

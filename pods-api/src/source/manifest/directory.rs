@@ -128,6 +128,7 @@ mod tests {
     use rustix::fs::{FileType, Mode};
 
     use super::*;
+    use crate::testing::eventually;
 
     #[test]
     fn files_are_listed_unless_their_name_begins_with_a_dot() {
@@ -175,19 +176,17 @@ mod tests {
     fn recently_changed_file_is_read_again() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a");
-        fs::write(&path, "one").unwrap();
         let version_of = |result| match result {
             ReadResult::Content { version, .. } => version,
             other => panic!("{other:?}"),
         };
-        assert_eq!(version_of(read(&path, None)), None, "the file can change again with the same timestamp");
-        let deadline = std::time::Instant::now() + Duration::from_secs(10);
-        let old = loop {
-            if let Some(version) = version_of(read(&path, None)) {
-                break version;
-            }
-            assert!(std::time::Instant::now() < deadline);
-        };
+        // The file can change again with the same timestamp. On a slow machine, a read can be too late for that.
+        eventually("a read just after a write has no version", || {
+            fs::write(&path, "one").unwrap();
+            version_of(read(&path, None)).is_none()
+        });
+        eventually("a later read has a version", || version_of(read(&path, None)).is_some());
+        let old = version_of(read(&path, None)).unwrap();
         assert!(matches!(read(&path, Some(old)), ReadResult::Unchanged));
         fs::write(&path, "two").unwrap();
         assert!(matches!(read(&path, Some(old)), ReadResult::Content { .. }));

@@ -29,7 +29,7 @@ fn every_thread_keeps_only_the_necessary_capabilities() {
             let server = Setup::new().examples().argument(transport).arguments(arguments).start();
             succeed(&mut server.client_command(&["get", "pods", "-A"]));
             assert_keeps_only(&server, kept);
-            assert!(server.log().contains("dropped capabilities"), "{}", server.log());
+            server.wait_for_log("dropped capabilities");
         }
     }
 }

@@ -12,7 +12,8 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
 use crate::harness::{BINARY, Need, Server, Setup, TIMEOUT, can_run, eventually, stderr, transports};
 use crate::support::handover::load::Versions;
-use crate::support::handover::{Shared, change_pods, free_address};
+use crate::support::handover::{Shared, change_pods};
+use crate::support::port::ReservedPort;
 
 #[test]
 fn ten_handovers_under_load_fail_no_call() {
@@ -45,15 +46,16 @@ fn ten_handovers_under_load_fail_no_call() {
     for socket in [server.socket(), server.kubernetes_socket(), shared.kubelet_socket()] {
         assert!(!socket.exists(), "the last server removes {}", socket.display());
     }
-    assert!(TcpStream::connect(shared.http).is_err());
+    assert!(TcpStream::connect(shared.http.address()).is_err());
 }
 
 #[test]
 fn new_server_applies_its_own_settings_to_the_sockets() {
     let shared = Shared::new();
     let old = shared.setup().start();
-    let (inode, http) = (old.socket().metadata().unwrap().ino(), free_address());
-    let port = format!("--kubernetes-http={}", http.port());
+    let inode = old.socket().metadata().unwrap().ino();
+    let http = ReservedPort::new();
+    let port = format!("--kubernetes-http={}", http.number());
     let new = old.beside(&["--socket-mode=0666", "--kubelet-socket=off", &port]);
     old.wait_for_log("idle until a stop signal");
     new.wait_for_log(" serving ");
@@ -62,7 +64,7 @@ fn new_server_applies_its_own_settings_to_the_sockets() {
     let peer = rustix::net::sockopt::socket_peercred(UnixStream::connect(new.socket()).unwrap()).unwrap();
     assert_eq!(peer.pid.as_raw_pid().cast_unsigned(), new.pid());
     assert!(!shared.kubelet_socket().exists());
-    assert!(TcpStream::connect(http).is_ok() && TcpStream::connect(shared.http).is_err());
+    assert!(TcpStream::connect(http.address()).is_ok() && TcpStream::connect(shared.http.address()).is_err());
     assert_eq!(new.admin(), old.admin());
 }
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::Write as _;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, Stream
 use super::client::{Response, exchange, get};
 use super::{OTHER, WEB, manifest, setup};
 use crate::harness::{Server, Setup, TIMEOUT, binary, eventually, stderr, succeed};
+use crate::support::port::ReservedPort;
 use crate::support::runtime::node::executor;
 
 /// A cluster whose API server has the keys of tokens, and a pods-api that serves agents over TLS.
@@ -31,6 +32,8 @@ pub(super) struct TlsServer {
     /// `None` while it is away.
     pub(super) api_server: Option<TokenApiServer>,
     files: TempDir,
+    /// Keeps the port for the next server or standby while none listens.
+    _port: ReservedPort,
 }
 
 impl TlsServer {
@@ -54,13 +57,17 @@ impl TlsServer {
             "current-context": "x",
         });
         fs::write(path("api-server"), kubeconfig.to_string()).unwrap();
+        let port = ReservedPort::new();
         let server = setup
-            .argument("--kubernetes-listen=127.0.0.1:0")
+            .argument(&format!("--kubernetes-listen={}", port.address()))
             .argument(&format!("--state-dir={}", path("state").display()))
             .argument(&format!("--kubeconfig={}", path("api-server").display()))
             .start();
-        let tls = Self { server, issuer, api_server: None, files };
-        eventually("the files for agents", TIMEOUT, || tls.agent_file("kubeconfig").exists().then_some(()));
+        let tls = Self { server, issuer, api_server: None, files, _port: port };
+        eventually("the files for clients", TIMEOUT, || {
+            let kubeconfigs = [tls.agent_file("kubeconfig"), tls.state_directory().join("kubeconfig")];
+            kubeconfigs.iter().all(|file| file.exists()).then_some(())
+        });
         tls
     }
 
@@ -273,12 +280,12 @@ fn client_that_trusts_another_authority_is_logged() {
 
 #[test]
 fn without_tls_callers_are_anonymous() {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = ReservedPort::new();
     let answer = |rules: &[&str]| {
-        let setup = setup().argument(&format!("--kubernetes-http={port}")).arguments(rules);
+        let setup = setup().argument(&format!("--kubernetes-http={}", port.number())).arguments(rules);
         let server = setup.manifest("web.json", &manifest(WEB, "web", "a")).start();
         let stream = eventually("the server to listen on the port", TIMEOUT, || {
-            TcpStream::connect(("127.0.0.1", port)).ok()
+            TcpStream::connect(port.address()).ok()
         });
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         assert_eq!(get(&server.kubernetes_socket(), "/version").code, 200);

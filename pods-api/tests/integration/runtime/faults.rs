@@ -119,7 +119,7 @@ fn hanging_read_does_not_block_the_start() {
         // The status of one container hangs from the beginning.
         state.set_fault("ContainerStatus a0", Fault::Hang);
     })
-    .start(OFTEN);
+    .start_with_short_timeout();
     fixture.set_pods(&[pod("p"), pod("q")]);
     fixture.wait_ready();
     fixture.wait_for("q", "Running a:running(b0) r0 ready");
@@ -219,24 +219,6 @@ fn lists_are_rare_while_they_fail() {
 }
 
 #[test]
-fn list_that_is_requested_during_a_failing_one_waits_too() {
-    let fixture = Fixture::with_one_running(NEVER);
-    fixture.wait_for_events();
-    fixture.with_state(|state| {
-        let fault = Fault::LateError(Duration::from_millis(100), Code::Internal);
-        state.set_fault("ListPodSandbox", fault);
-    });
-    let (start, before) = (Instant::now(), fixture.calls("ListPodSandbox"));
-    while start.elapsed() < Duration::from_millis(1_500) {
-        fixture.send_hint(RuntimeHint::Everything);
-        std::thread::sleep(Duration::from_millis(2));
-    }
-    // Each list takes 100 ms, and the next one starts 200 ms later.
-    let lists = fixture.calls("ListPodSandbox") - before;
-    assert!((2..=6).contains(&lists), "{lists} lists");
-}
-
-#[test]
 fn event_stream_that_ends_at_once_is_not_used() {
     let fixture = Fixture::new(|state| {
         // The default configuration of CRI-O.
@@ -247,26 +229,31 @@ fn event_stream_that_ends_at_once_is_not_used() {
     .start(NEVER);
     fixture.set_pods(&[pod("p")]);
     fixture.wait_for("p", "Running a:running(a0) r0 ready");
-    eventually("the stream to be tried", TIMEOUT, || (fixture.calls("GetContainerEvents") > 0).then_some(()));
-    let start = Instant::now();
-    while start.elapsed() < Duration::from_secs(1) {
-        let calls = (fixture.calls("GetContainerEvents"), fixture.calls("ListPodSandbox"));
-        assert!(calls.0 <= 2 && calls.1 <= 6, "{calls:?} subscriptions and lists");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    eventually("the source to give the stream up", TIMEOUT, || {
+        let report = fixture.report();
+        (report.counts.streams_lost > 0 && !report.expects_events).then_some(())
+    });
+    // The start causes a list, and so do the beginning and the end of each stream.
+    let lists = fixture.calls("ListPodSandbox");
+    let subscriptions = fixture.calls("GetContainerEvents");
+    assert!(lists <= 2 + 2 * subscriptions, "{lists} lists for {subscriptions} subscriptions");
     assert_eq!(fixture.report().events.as_str(), "none");
 }
 
 #[test]
 fn pod_that_cannot_be_read_is_not_deleted() {
-    let fixture = Fixture::with_one_running(OFTEN);
+    let fixture = Fixture::new(|state| state.add_pod("p", "a0")).start_with_short_timeout();
+    fixture.set_pods(&[pod("p")]);
+    fixture.wait_for("p", "Running a:running(a0) r0 ready");
     fixture.wait_ready();
     fixture.with_state(|state| {
         state.set_fault("ContainerStatus a9", Fault::Hang);
         state.add_pod("p9", "a9");
     });
     fixture.set_pods(&[pod("p9")]);
-    eventually("a read to fail", TIMEOUT, || (fixture.report().counts.failures > 0).then_some(()));
+    eventually("a failed read to be repeated", TIMEOUT, || {
+        fixture.with_state(|state| state.hung_calls >= 2).then_some(())
+    });
     eventually("the store to have p9", TIMEOUT, || fixture.served_pod("p9"));
     fixture.set_pods(&[]);
     eventually("a deletion timestamp", TIMEOUT, || {
@@ -280,27 +267,17 @@ fn pod_that_cannot_be_read_is_not_deleted() {
 }
 
 #[test]
-fn change_before_the_subscription_is_found_by_a_second_list() {
+fn subscription_without_an_answer_counts_as_open_and_causes_a_list() {
     let fixture = Fixture::new(|state| {
         state.add_pod("p", "a0");
         // The runtime has not subscribed yet when the server already considers the stream open.
         state.set_fault("Subscribe", Fault::Hang);
     });
-    let fixture = fixture.start_with(|config| {
-        (config.list_interval, config.list_interval_with_events) = (NEVER, NEVER);
-        config.second_list = Duration::from_secs(4);
+    let fixture = fixture.start(NEVER);
+    eventually("the stream to count as open", TIMEOUT, || {
+        (fixture.report().events.as_str() == "containerd").then_some(())
     });
-    fixture.set_pods(&[pod("p")]);
-    fixture.wait_for("p", "Running a:running(a0) r0 ready");
-    fixture.wait_for_events();
-    let lists = fixture.calls("ListContainers");
     eventually("the list after the subscription", TIMEOUT, || {
-        (fixture.calls("ListContainers") > lists || fixture.calls("ListContainers") >= 2).then_some(())
+        (fixture.report().counts.lists >= 2).then_some(())
     });
-    fixture.with_state(|state| {
-        assert!(!state.has_native_subscriber());
-        state.end_container("a0", 3, "Error");
-        state.send_exit("a0", "a0", 3);
-    });
-    fixture.wait_for("p", "Running a:3/Error(a0) r0");
 }

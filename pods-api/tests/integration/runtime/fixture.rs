@@ -17,8 +17,9 @@ use super::fake::{FakeRuntime, FakeState};
 use crate::harness::{TIMEOUT, eventually};
 use crate::support::runtime::describe;
 
-/// The timeout of a call. Successful calls take much less.
-pub(crate) const CALL_TIMEOUT: Duration = Duration::from_millis(700);
+/// The timeout for the tests in which a call must time out. On a slow machine, any other call can exceed it,
+/// too. The source then repeats that call, and the test must allow for this.
+pub(crate) const SHORT_CALL_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// An interval of lists with which only events and hints can find a change.
 pub(crate) const NEVER: Duration = Duration::from_secs(3600);
@@ -103,10 +104,19 @@ impl Fixture {
         })
     }
 
-    /// Starts the source with another configuration.
+    /// Starts the source with frequent lists and [`SHORT_CALL_TIMEOUT`].
+    pub(crate) fn start_with_short_timeout(self) -> Self {
+        self.start_with(|config| {
+            config.list_interval = OFTEN;
+            config.list_interval_with_events = OFTEN;
+            config.call_timeout = SHORT_CALL_TIMEOUT;
+        })
+    }
+
+    /// Starts the source with another configuration. By default, no call times out.
     pub(crate) fn start_with(mut self, configure: impl FnOnce(&mut RuntimeConfig)) -> Self {
         let sockets = vec![self.socket("cri.sock")];
-        let mut config = RuntimeConfig { call_timeout: CALL_TIMEOUT, ..RuntimeConfig::new(sockets) };
+        let mut config = RuntimeConfig { call_timeout: NEVER, ..RuntimeConfig::new(sockets) };
         configure(&mut config);
         let updates = self.store.updates();
         self.source = Some(RuntimeSource::spawn(config, move |update| drop(updates.send(update))).unwrap());
@@ -158,7 +168,15 @@ impl Fixture {
 
     /// Waits until the source receives the runtime's events.
     pub(crate) fn wait_for_events(&self) {
-        eventually("the event stream", TIMEOUT, || (self.report().events.as_str() != "none").then_some(()));
+        eventually("the event stream", TIMEOUT, || {
+            // The source also counts a stream as open if the runtime is slow to answer the subscription.
+            let is_open = match self.report().events.as_str() {
+                "containerd" => self.with_state(|state| state.has_native_subscriber()),
+                "cri" => self.with_state(|state| state.has_cri_subscriber()),
+                _ => false,
+            };
+            is_open.then_some(())
+        });
     }
 
     /// The report of the source.

@@ -42,6 +42,15 @@ fn list_finds_every_change() {
     assert_eq!(history[history.len() - 3..], expected);
 }
 
+/// Makes the source read the pod `p` several times. Without hints, it would stop some seconds after an event.
+fn read_repeatedly(fixture: &Fixture) {
+    let before = fixture.calls("ContainerStatus");
+    eventually("more reads", TIMEOUT, || {
+        fixture.send_hint(RuntimeHint::UnknownContainer("p".into()));
+        (fixture.calls("ContainerStatus") > before + 3).then_some(())
+    });
+}
+
 #[test]
 fn exit_event_is_shown_before_the_status_calls_have_it() {
     let fixture = Fixture::with_one_running(NEVER);
@@ -51,19 +60,11 @@ fn exit_event_is_shown_before_the_status_calls_have_it() {
     fixture.with_state(|state| state.send_exit("a0", "a0", 7));
     fixture.wait_for("p", "Running a:7/Error(a0) r0");
     // The status calls still return RUNNING.
-    let reads = fixture.calls("ContainerStatus");
-    eventually("more reads that return RUNNING", TIMEOUT, || {
-        (fixture.calls("ContainerStatus") > reads + 3).then_some(())
-    });
+    read_repeatedly(&fixture);
     assert_eq!(fixture.served_status("p"), "Running a:7/Error(a0) r0");
     // When they return the exit, this causes no second event.
-    let reads = fixture.with_state(|state| {
-        state.end_container("a0", 7, "Error");
-        state.calls["ContainerStatus"]
-    });
-    eventually("reads that return the exit", TIMEOUT, || {
-        (fixture.calls("ContainerStatus") > reads + 1).then_some(())
-    });
+    fixture.with_state(|state| state.end_container("a0", 7, "Error"));
+    read_repeatedly(&fixture);
     fixture.with_state(|state| {
         state.add_container("a1");
     });
@@ -288,6 +289,9 @@ fn cri_events_are_used_where_native_ones_are_refused() {
 #[test]
 fn hint_causes_a_read() {
     let fixture = Fixture::with_one_running(NEVER);
+    eventually("the list after the subscription", TIMEOUT, || {
+        (fixture.report().counts.lists >= 2).then_some(())
+    });
     fixture.with_state(|state| state.end_container("a0", 4, "Error"));
     fixture.send_hint(RuntimeHint::Ended("a0".into()));
     fixture.wait_for("p", "Running a:4/Error(a0) r0");

@@ -6,7 +6,7 @@ use pods_api::pod::RuntimeHint;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::fake::{FakeRuntime, FakeState, Fault};
-use super::fixture::{CALL_TIMEOUT, Fixture, OFTEN, pod};
+use super::fixture::{Fixture, OFTEN, SHORT_CALL_TIMEOUT, pod};
 use crate::harness::{TIMEOUT, eventually};
 
 #[test]
@@ -60,7 +60,9 @@ fn end_that_the_kernel_reports_is_shown_while_the_runtime_is_away() {
 
 #[test]
 fn end_that_the_kernel_reports_is_shown_while_the_runtime_hangs() {
-    let fixture = Fixture::with_one_running(OFTEN);
+    let fixture = Fixture::new(|state| state.add_pod("p", "a0")).start_with_short_timeout();
+    fixture.set_pods(&[pod("p")]);
+    fixture.wait_for("p", "Running a:running(a0) r0 ready");
     fixture.with_state(|state| {
         state.set_fault("ContainerStatus a0", Fault::Hang);
         state.end_container("a0", 0, "Completed");
@@ -123,14 +125,19 @@ fn server_starts_although_the_runtime_answers_no_list() {
         state.add_pod("p", "a0");
         state.set_fault("ListPodSandbox", Fault::Hang);
     })
-    .start_with(|config| config.max_start_delay = Some(CALL_TIMEOUT / 2));
+    .start_with(|config| {
+        config.call_timeout = SHORT_CALL_TIMEOUT;
+        config.max_start_delay = Some(SHORT_CALL_TIMEOUT / 2);
+    });
     let mut reported = pod("p");
     let status = reported.status.get_or_insert_default();
     status.phase = Some("Running".to_owned());
     status.start_time = Some(Time { seconds: Some(7), nanos: None });
     fixture.set_pods(&[reported]);
     fixture.wait_ready();
-    assert_eq!((fixture.served_status("p").as_str(), fixture.report().counts.sessions), ("Running", 1));
+    assert_eq!(fixture.served_status("p"), "Running");
+    eventually("the connection", TIMEOUT, || (fixture.report().counts.sessions > 0).then_some(()));
+    assert_eq!(fixture.report().counts.sessions, 1);
     fixture.with_state(|state| state.clear_faults());
     fixture.wait_for("p", "Running a:running(a0) r0 ready");
 }

@@ -100,6 +100,7 @@ impl Load {
         let mut load =
             Self { runtime, record: Arc::default(), watchers: Vec::new(), started: Instant::now() };
         let Addresses { http, admin, .. } = *addresses;
+        eventually("the kubeconfig", TIMEOUT, || addresses.kubeconfig.exists().then_some(()));
         let config = Kubeconfig::read_from(&addresses.kubeconfig).unwrap();
         let options = KubeConfigOptions::default();
         let config = Config::from_custom_kubeconfig(config, &options);

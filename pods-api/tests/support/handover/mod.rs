@@ -3,7 +3,6 @@
 pub(crate) mod load;
 
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 
 use load::{Addresses, Load, Versions};
@@ -11,18 +10,19 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::harness::{Server, Setup, pod_manifest};
+use crate::support::port::ReservedPort;
 
 /// The directories that the servers of a test share, and their port for plain HTTP.
 pub(crate) struct Shared {
     pub(crate) directory: TempDir,
-    pub(crate) http: SocketAddr,
+    pub(crate) http: ReservedPort,
 }
 
 impl Shared {
     pub(crate) fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         fs::create_dir(directory.path().join("kubelet")).unwrap();
-        Self { directory, http: free_address() }
+        Self { directory, http: ReservedPort::new() }
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -42,7 +42,7 @@ impl Shared {
     pub(crate) fn setup(&self) -> Setup {
         self.plain().kubernetes().arguments(&load::LIMITS).arguments(&[
             &format!("--kubelet-socket={}", self.kubelet_socket().display()),
-            &format!("--kubernetes-http={}", self.http.port()),
+            &format!("--kubernetes-http={}", self.http.number()),
             "--kubernetes-listen=127.0.0.1:0",
             "--allow=unknown",
             &format!("--allow=uid={}", rustix::process::geteuid().as_raw()),
@@ -53,15 +53,11 @@ impl Shared {
         Load::start(&Addresses {
             grpc: vec![server.socket(), self.kubelet_socket()],
             kubernetes: server.kubernetes_socket(),
-            http: self.http,
+            http: self.http.address(),
             kubeconfig: self.path("state/kubeconfig"),
             admin: server.admin().unwrap(),
         })
     }
-}
-
-pub(crate) fn free_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }
 
 /// Adds a pod, changes one, and removes one.

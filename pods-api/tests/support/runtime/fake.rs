@@ -29,8 +29,6 @@ pub(crate) enum Fault {
     Hang,
     /// Succeeds after this time.
     Late(Duration),
-    /// Fails after this time.
-    LateError(Duration, Code),
 }
 
 /// The content of the runtime, and how it behaves.
@@ -44,6 +42,8 @@ pub(crate) struct FakeState {
     faults: HashMap<String, Fault>,
     /// How often each call was made.
     pub(crate) calls: BTreeMap<&'static str, u64>,
+    /// How many calls have met [`Fault::Hang`].
+    pub(crate) hung_calls: u64,
     pub(crate) has_native_events: bool,
     pub(crate) has_cri_events: bool,
     /// Whether CRI's event stream ends at once, without an error. CRI-O does that if its events are disabled.

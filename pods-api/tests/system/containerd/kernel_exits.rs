@@ -205,10 +205,8 @@ fn exits_have_their_code_while_the_runtime_is_away_even_if_events_are_lost() {
         pod
     });
     // The containers are older than this server.
-    let old_admin = fixture.server.admin();
     fixture.server.stop();
     fixture.server.restart();
-    eventually("the next server", TIMEOUT, || fixture.server.admin().filter(|it| Some(*it) != old_admin));
     fixture.server.wait_for_report("readyz check passed");
     wait_until_watched(&fixture.server, 2);
     let watch = Watch::start(&fixture.server);

@@ -32,6 +32,7 @@ fn ebpf_state(server: &Server, label: &str) -> String {
     let (_, metrics) = server.http("/metrics");
     assert!(metrics.contains(&metric), "{metrics}");
     if let Some(reason) = state.strip_prefix("not used: ") {
+        server.wait_for_log(reason);
         let logged = server.log().lines().filter(|line| line.contains(reason)).count();
         assert_eq!(logged, 1, "{}", server.log());
         let doctor = server.client_of_admin(&["doctor"]);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
@@ -16,6 +16,7 @@ use super::informers::kubeconfig;
 use super::{OTHER, WEB, manifest, setup};
 use crate::clients::installed;
 use crate::harness::{ChildGuard, cannot_run, eventually, root};
+use crate::support::port::ReservedPort;
 use crate::support::runtime::fake::{FakeRuntime, FakeState};
 
 /// How long a change may take. Prometheus updates its targets every five seconds, and waits longer after each failed
@@ -25,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A running Prometheus. Dropping it ends the process.
 struct Prometheus {
     _child: ChildGuard,
-    port: u16,
+    port: ReservedPort,
     _files: TempDir,
 }
 
@@ -35,11 +36,11 @@ impl Prometheus {
         let files = tempfile::tempdir().unwrap();
         let config = files.path().join("prometheus.yml");
         fs::write(&config, settings.to_string()).unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = ReservedPort::new();
         let child = Command::new(program)
             .arg(format!("--config.file={}", config.display()))
             .arg(format!("--storage.tsdb.path={}", files.path().join("data").display()))
-            .arg(format!("--web.listen-address=127.0.0.1:{port}"))
+            .arg(format!("--web.listen-address={}", port.address()))
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
@@ -48,7 +49,7 @@ impl Prometheus {
 
     /// Asks Prometheus. `None` until it is ready.
     fn get(&self, path: &str) -> Option<Value> {
-        let stream = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
+        let stream = TcpStream::connect(self.port.address()).ok()?;
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let response = exchange(stream, &format!("GET /api/v1/{path} HTTP/1.0\r\n\r\n"));
         (response.code == 200).then(|| response.json()["data"].take())

@@ -180,9 +180,13 @@ fn socket_that_listens_late_is_not_stale() {
     let socket = rustix::net::socket(AddressFamily::UNIX, SocketType::STREAM, None).unwrap();
     rustix::net::bind(&socket, &rustix::net::SocketAddrUnix::new(&path).unwrap()).unwrap();
     let path = SocketPath::find(&path).unwrap().unwrap();
-    let examining = std::thread::spawn(move || examine(&path, Duration::from_secs(2)));
+    let stale_after = Duration::from_secs(2);
+    let start = std::time::Instant::now();
+    let examining = std::thread::spawn(move || examine(&path, stale_after));
     rustix::net::listen(&socket, 1).unwrap();
-    assert!(matches!(examining.join().unwrap().unwrap(), SocketState::Served(_)));
+    // On a busy machine, this thread can be so late that the socket is stale.
+    let is_too_late = start.elapsed() >= stale_after;
+    assert!(matches!(examining.join().unwrap().unwrap(), SocketState::Served(_)) || is_too_late);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Transfers, timers and limits.
 
+use std::collections::VecDeque;
 use std::net::Shutdown;
 use std::thread;
 
@@ -103,7 +104,7 @@ over_both_drivers! {
             assert_answers(&mut witness);
         }
         eventually("all these connections are closed", || server.closed_for(CloseReason::PeerGone) == 20);
-        assert_eq!(server.status().connections, 1);
+        eventually("only the witness is left", || server.status().connections == 1);
     }
 
     fn close_after_a_half_close_is_noticed(transport) {
@@ -122,23 +123,31 @@ over_both_drivers! {
         let send_stall = Duration::from_secs(1);
         let server = Server::with(ReactorConfig { transport, send_stall, ..ReactorConfig::default() });
         let mut slow = server.connect();
+        // The times of the last reads, which take 512 KiB together. The server notices progress every 400 KiB.
+        let mut reads = VecDeque::from([Instant::now(); 16]);
         command(&mut slow, SEND, 8 << 20);
         let mut stopped = server.connect();
         command(&mut stopped, SEND, 8 << 20);
-        let mut received = 0;
+        let mut has_fallen_behind = false;
         let mut piece = vec![0; 32 << 10];
-        while server.closed_for(CloseReason::Stalled) == 0 {
-            let started = Instant::now();
-            slow.read_exact(&mut piece).unwrap();
-            received += piece.len();
-            assert!(received < 8 << 20, "the stopped peer is still there");
-            // The server notices progress every 400 KiB. So the client reads three times as much within the limit.
-            eventually("time passes", || started.elapsed() > send_stall / 40);
+        let is_complete = (0..256).all(|_| {
+            let result = slow.read_exact(&mut piece);
+            has_fallen_behind |= reads.pop_front().unwrap().elapsed() >= send_stall;
+            reads.push_back(Instant::now());
+            if server.closed_for(CloseReason::Stalled) == 0 {
+                thread::sleep(send_stall / 40);
+            }
+            result.is_ok()
+        });
+        if is_complete {
+            assert_answers(&mut slow);
+        } else {
+            // A busy machine can hold this thread up for so long that the server is right.
+            assert!(has_fallen_behind, "the server has closed a connection whose peer reads");
         }
-        let mut rest = vec![0; (8 << 20) - received];
-        slow.read_exact(&mut rest).unwrap();
-        assert_answers(&mut slow);
-        assert_eq!((server.closed_for(CloseReason::Stalled), server.world.stalls.load(Ordering::Relaxed)), (1, 1));
+        let stalls = if is_complete { 1 } else { 2 };
+        eventually("the stalled connections are closed", || server.closed_for(CloseReason::Stalled) == stalls);
+        assert_eq!(server.world.stalls.load(Ordering::Relaxed) as u64, stalls);
         let mut left = Vec::new();
         stopped.read_to_end(&mut left).unwrap();
         assert!(left.len() < 8 << 20);

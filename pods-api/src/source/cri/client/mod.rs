@@ -156,6 +156,15 @@ impl CriClient {
         Ok(Self { channel, socket: socket.to_owned(), version, timeout })
     }
 
+    /// Returns a client of containerd that nobody answers, and the other end of its connection.
+    #[cfg(test)]
+    pub(super) async fn unanswered() -> (Self, tokio::net::UnixStream) {
+        let (ours, theirs) = tokio::net::UnixStream::pair().unwrap();
+        let channel = Channel::open(ours).await.unwrap();
+        let version = RuntimeVersion { name: "containerd".to_owned(), version: "1.6.20".to_owned() };
+        (Self { channel, socket: PathBuf::new(), version, timeout: Duration::from_secs(3600) }, theirs)
+    }
+
     /// Lists the sandboxes and containers of all pods.
     pub(super) async fn list(&self) -> Result<Listing, CriError> {
         let requested_at = Instant::now();

@@ -249,6 +249,7 @@ fn hierarchy_with_pods_is_watched_if_both_versions_are_mounted() {
     std::fs::create_dir_all(directory.path().join("memory").join(C1)).unwrap();
     let fixture = Fixture::over(directory, feed, move || Ok(mounted.clone()));
     eventually("the container is found", || fixture.thread.view.tables().cgroups.container_count() == 1);
+    eventually("the report of the scan", || fixture.is_scanned());
     let report = fixture.thread.view.report();
     assert!(report.hierarchy.unwrap().ends_with("memory") && report.events == Some("inotify"));
     // The events of the feed are from the other hierarchy, whose IDs are independent.

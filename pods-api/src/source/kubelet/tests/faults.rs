@@ -108,7 +108,7 @@ fn server_that_does_not_speak_grpc_is_a_problem() {
     let mut fixture = Fixture::start(|kubelet| {
         let listener = UnixListener::bind(&kubelet.socket).unwrap();
         std::thread::spawn(move || {
-            for stream in listener.incoming().take(20) {
+            for stream in listener.incoming() {
                 let _ = stream.unwrap().write_all(&[0xff; 4096]);
             }
         });

@@ -1,5 +1,7 @@
 //! Tests of the configured path: a directory or a file that is missing, created or replaced.
 
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+
 use super::*;
 
 #[test]
@@ -43,7 +45,8 @@ fn replaced_directory_is_read_without_a_gap() {
     symlink("v1", at("link")).unwrap();
     symlink("v2", at("link.new")).unwrap();
     let (link, new_link) = (at("link"), at("link.new"));
-    let (old, new, aside) = (at("v2"), at("v3"), at("aside"));
+    let old = at("v2");
+    let new = at("v3");
     fixture.start("link");
     fixture.eventually_has(&["a-n 1"]);
     fs::rename(new_link, link).unwrap();
@@ -51,8 +54,7 @@ fn replaced_directory_is_read_without_a_gap() {
     // Replace the target of the symlink.
     fs::create_dir(&new).unwrap();
     fs::write(new.join("a"), manifest("a", "3")).unwrap();
-    fs::rename(&old, aside).unwrap();
-    fs::rename(&new, &old).unwrap();
+    renameat_with(CWD, &new, CWD, &old, RenameFlags::EXCHANGE).unwrap();
     fixture.eventually_has(&["a-n 3"]);
     fixture.assert_never_missing(|_| true);
 }

@@ -26,7 +26,7 @@ fn api_server_gets_the_token_of_the_agent_and_no_other_identity() {
         node.send("GET http://other.example/api/v1/pods?a=b", &format!("{}\r\n\r\n", headers.join("\r\n")));
     assert_eq!(response.code, 200);
     let timed = r#"pods_api_kubernetes_request_duration_seconds_count{request="forwarded"}"#;
-    assert_eq!(node.tls.server.metric(timed), Some(1.0));
+    assert_eq!(eventually(timed, TIMEOUT, || node.tls.server.metric(timed)), 1.0);
     let requests = node.api_server.cluster().requests.clone();
     let head = requests.into_iter().find(|request| request.target.ends_with("?a=b")).unwrap().head;
     assert_eq!(head.uri, "/api/v1/pods?a=b");

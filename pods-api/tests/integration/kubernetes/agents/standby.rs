@@ -1,5 +1,6 @@
 //! The standby beside a server that fails. `cluster::failover` has real agents and the chart.
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixListener;
 use std::process::Command;
@@ -123,18 +124,24 @@ fn new_standby_shares_the_port_only_after_it_has_reached_the_api_server() {
     let next = node.standby().beside(&["--allow=namespace=shop"]);
     next.wait_for_log("cannot list pods at the API server: it answers 403");
     assert_eq!(next.http("/readyz").0, 503);
-    let listeners = || {
-        let sockets = procfs::net::tcp().unwrap().into_iter();
-        let port = node.tls.address().port();
-        sockets
-            .filter(|it| it.local_address.port() == port && it.state == procfs::net::TcpState::Listen)
-            .count()
+    let port = node.tls.address().port();
+    // The kernel's table can skip or repeat a socket while other tests change it.
+    let expect_listeners = |expected: usize| {
+        eventually(&format!("{expected} listeners at the port"), TIMEOUT, || {
+            let listeners: BTreeSet<_> = procfs::net::tcp()
+                .unwrap()
+                .into_iter()
+                .filter(|it| it.local_address.port() == port && it.state == procfs::net::TcpState::Listen)
+                .map(|it| it.inode)
+                .collect();
+            (listeners.len() == expected).then_some(())
+        });
     };
-    assert_eq!(listeners(), 1);
+    expect_listeners(1);
 
     node.api_server.cluster().forbids_server = false;
     next.wait_for_report("[+]standby ok");
-    assert_eq!(listeners(), 2);
+    expect_listeners(2);
     assert!(node.standby.as_mut().unwrap().stop().success());
     // The server has saved no rule for this agent, but the new standby has one.
     let refusal = node.get("/api/v1/pods");
@@ -148,6 +155,8 @@ fn listeners_of_other_programs_at_the_port_are_reported() {
     let address = node.tls.address();
     let _listeners = [address, (Ipv4Addr::UNSPECIFIED, address.port()).into()].map(|address: SocketAddr| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        // The test has reserved the port.
+        socket.set_reuse_address(true).unwrap();
         socket
             .set_reuse_port(true)
             .and_then(|()| socket.bind(&address.into()))

@@ -31,14 +31,13 @@ impl FakeRuntimeService {
         match fault {
             None => Ok(()),
             Some(Fault::Error(code)) => Err(Status::new(code, "requested by the test")),
-            Some(Fault::Hang) => std::future::pending().await,
+            Some(Fault::Hang) => {
+                self.0.lock().unwrap().hung_calls += 1;
+                std::future::pending().await
+            }
             Some(Fault::Late(delay)) => {
                 tokio::time::sleep(delay).await;
                 Ok(())
-            }
-            Some(Fault::LateError(delay, code)) => {
-                tokio::time::sleep(delay).await;
-                Err(Status::new(code, "requested by the test"))
             }
         }
     }
