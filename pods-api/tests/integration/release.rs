@@ -1,7 +1,8 @@
 //! The promises of the releases: what they have stored still opens, and what they have offered still exists.
 //!
-//! Each release has itself written its directory in `tests/release`, in `cargo xtask upgrade`. Do not edit the files.
-//! Their keys and tokens belong to test nodes that no longer exist.
+//! In `cargo xtask upgrade`, each release has itself written its directory in `tests/release`, and added its lines
+//! to the list `offered.txt`. Do not edit the files. Their keys and tokens belong to test nodes that no longer
+//! exist.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,9 +21,15 @@ use crate::support::runtime::node::executor;
 
 /// The directory of each release.
 fn releases() -> Vec<PathBuf> {
-    let releases: Vec<_> = fs::read_dir(recorded("")).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let entries = fs::read_dir(recorded("")).unwrap().map(|entry| entry.unwrap().path());
+    let releases: Vec<_> = entries.filter(|path| path.is_dir()).collect();
     assert!(!releases.is_empty());
     releases
+}
+
+fn version_of(release: &Path) -> Vec<u32> {
+    let version = fs::read_to_string(release.join("version")).unwrap();
+    version.trim().split('.').map(|number| number.parse().unwrap()).collect()
 }
 
 /// Lists the pods of the namespace `default` at `server`, and trusts only the authority that the release has put into its
@@ -86,14 +93,11 @@ fn containers_that_a_release_saved_in_an_earlier_boot_have_ended() {
 
 #[test]
 fn everything_that_a_release_offered_still_exists() {
-    releases().iter().for_each(|release| expect_offered(release));
-}
-
-fn expect_offered(release: &Path) {
-    let released = fs::read_to_string(release.join("offered.txt")).unwrap();
-    let current = offered::by(BINARY.as_ref(), release);
+    let released = fs::read_to_string(recorded(offered::FILE)).unwrap();
+    let last = releases().into_iter().max_by_key(|release| version_of(release)).unwrap();
+    let current = offered::by(BINARY.as_ref(), &last);
     let missing: Vec<_> = released.lines().filter(|line| !current.contains(*line)).collect();
-    assert!(missing.is_empty(), "programs that were written for {release:?} can depend on: {missing:#?}");
+    assert!(missing.is_empty(), "programs that were written for a release can depend on: {missing:#?}");
     for kind in ["command ", "flag ", "variable ", "metric ", "route ", "method ", "field ", "value "] {
         assert!(released.lines().filter(|line| line.starts_with(kind)).count() > 5, "too few of {kind}");
     }

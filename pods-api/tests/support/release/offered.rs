@@ -14,6 +14,9 @@ use crate::harness::{Server, command_without_flags, succeed};
 use crate::support::kubernetes::client::get;
 use crate::support::runtime::node::{connect, executor};
 
+/// The file in `tests/release` with the lines of all releases.
+pub(crate) const FILE: &str = "offered.txt";
+
 type Lines = BTreeSet<String>;
 
 const ADMIN_ROUTES: [&str; 6] = ["/", "/healthz", "/metrics", "/readyz", "/readyz?verbose", "/status"];

@@ -146,9 +146,6 @@ fn without_node_status(mut answers: Value) -> Value {
 /// Writes the release's directory in `tests/release` if it is missing, with the node's state and these files.
 fn record(node: &TestNode, files: &[(&str, String)]) {
     let directory = recorded("").join(released("").file_name().unwrap());
-    let offered = || -> String {
-        offered::by(&released("pods-api"), &directory).into_iter().map(|line| line + "\n").collect()
-    };
     if !directory.exists() {
         fs::create_dir(&directory).unwrap();
         succeed(Command::new("cp").arg("-r").arg(node.path(STATE)).arg(directory.join("state")));
@@ -161,10 +158,20 @@ fn record(node: &TestNode, files: &[(&str, String)]) {
             .filter(|line| !line.trim().is_empty() && !line.trim().starts_with('#'));
         fs::write(directory.join("values.yaml"), values.collect::<String>()).unwrap();
         fs::write(directory.join("version"), released_version() + "\n").unwrap();
-        fs::write(directory.join("offered.txt"), offered()).unwrap();
+        add_to_offered(&directory);
     }
-    let listed = fs::read_to_string(directory.join("offered.txt")).unwrap();
-    assert_eq!(listed, offered(), "the list is that of the release");
+    let listed = fs::read_to_string(recorded(offered::FILE)).unwrap();
+    let mut unlisted = offered::by(&released("pods-api"), &directory);
+    unlisted.retain(|line| !listed.lines().any(|listed| listed == line));
+    assert!(unlisted.is_empty(), "the release offers more than the list has: {unlisted:#?}");
+}
+
+/// Adds what the release offers to the list of all releases. `directory` has its state.
+fn add_to_offered(directory: &Path) {
+    let path = recorded(offered::FILE);
+    let mut lines = offered::by(&released("pods-api"), directory);
+    lines.extend(fs::read_to_string(&path).unwrap().lines().map(str::to_owned));
+    fs::write(path, lines.into_iter().map(|line| line + "\n").collect::<String>()).unwrap();
 }
 
 /// Kills a server while only its journal has the last change. Returns the pods with that change.
