@@ -27,13 +27,3 @@ pub(crate) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
         std::thread::sleep(Duration::from_millis(1));
     }
 }
-
-/// The seeds of a generated test: the range in a variable, such as `0..1000`, or else `default`.
-pub(crate) fn seeds(variable: &str, default: std::ops::Range<u64>) -> std::ops::Range<u64> {
-    let Ok(range) = std::env::var(variable) else { return default };
-    let parse = || {
-        let (first, end) = range.split_once("..")?;
-        Some(first.parse().ok()?..end.parse().ok()?)
-    };
-    parse().unwrap_or_else(|| panic!("{variable} is {range}, and must be a range such as 0..1000"))
-}

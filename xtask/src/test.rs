@@ -224,15 +224,22 @@ fn run_without_nextest(tier: Tier) -> Result<bool> {
 }
 
 fn nextest() -> Command {
-    const THREADS: &str = "NEXTEST_TEST_THREADS";
-    let mut nextest = cargo();
-    nextest.args(["nextest", "run", "--workspace"]);
-    if std::env::var_os(THREADS).is_none() {
-        let cores = thread::available_parallelism().map_or(1, usize::from);
-        nextest.env(THREADS, (cores + WAITING_TESTS).to_string());
-    }
+    let mut nextest = nextest_run(WAITING_TESTS);
+    nextest.arg("--workspace");
     if std::env::var_os("CI").is_some() {
         nextest.env("NEXTEST_PROFILE", "ci");
+    }
+    nextest
+}
+
+/// `cargo nextest run`, with this many more tests at a time than there are cores, unless the user has set a number.
+fn nextest_run(waiting_tests: usize) -> Command {
+    const THREADS: &str = "NEXTEST_TEST_THREADS";
+    let mut nextest = cargo();
+    nextest.args(["nextest", "run"]);
+    if std::env::var_os(THREADS).is_none() {
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        nextest.env(THREADS, (cores + waiting_tests).to_string());
     }
     nextest
 }

@@ -6,9 +6,12 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-use super::skipped;
+use super::{nextest_run, skipped};
 use crate::setup::{self, Purpose};
-use crate::shell::{cargo, exit_code};
+use crate::shell::exit_code;
+
+/// How many more tests run at a time than there are cores. Many of them wait for a timer of the server.
+const WAITING_TESTS: usize = 4;
 
 /// The packages whose unit tests are quick.
 pub(crate) const PACKAGES: [&str; 5] =
@@ -28,8 +31,8 @@ const LEFT_OUT: [&str; 4] = [
 /// Runs the quick tests, with these arguments for nextest.
 pub(super) fn run(arguments: &[String]) -> Result<ExitCode> {
     setup::ensure(Purpose::QuickTest)?;
-    let mut nextest = cargo();
-    nextest.env(setup::FORBIDDEN, "1").args(["nextest", "run", "--profile=quick", "--lib", "--bin=xtask"]);
+    let mut nextest = nextest_run(WAITING_TESTS);
+    nextest.env(setup::FORBIDDEN, "1").args(["--profile=quick", "--lib", "--bin=xtask"]);
     nextest.args(PACKAGES.map(|name| format!("--package={name}")));
     nextest.args(TESTS.map(|name| format!("--test={name}")));
     nextest.args(["--filterset", &format!("not ({})", LEFT_OUT.join(" | "))]).args(arguments);

@@ -44,7 +44,6 @@ pub(super) const BLOCKING_SYSTEM_TESTS: &[&str] = &[
     "examples::rust_library_forces_no_server_code",
     "kubernetes::",
     "systemd::",
-    "threads::",
 ];
 
 /// The tests of other programs that block a change, as filtersets of nextest.

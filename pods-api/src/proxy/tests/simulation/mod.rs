@@ -204,7 +204,7 @@ fn moved_clients_are_never_worse_off_than_their_twins() {
 
 #[test]
 fn moved_clients_are_never_worse_off_with_more_seeds() {
-    check_seeds(crate::testing::seeds("SIMULATION_SEEDS", QUICK_SEEDS..200));
+    check_seeds(pods_api_testnode::seeds("SIMULATION_SEEDS", QUICK_SEEDS..200));
 }
 
 fn check_seeds(seeds: std::ops::Range<u64>) {

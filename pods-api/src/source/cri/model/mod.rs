@@ -111,7 +111,7 @@ fn status_advances_and_ends_as_the_kubelets() {
 
 #[test]
 fn status_advances_and_ends_as_the_kubelets_with_more_seeds() {
-    let seeds = crate::testing::seeds("MODEL_SEEDS", QUICK_SEEDS..1_000);
+    let seeds = pods_api_testnode::seeds("MODEL_SEEDS", QUICK_SEEDS..1_000);
     check_seeds(seeds.map(with_reboots_if_odd));
 }
 

@@ -32,10 +32,9 @@ const NODE_PODS: u8 = 100;
 fn many_generated_pods_have_the_kubelets_status() {
     let version =
         if std::env::var_os(VERSION_VARIABLE).is_some() { Version::Oldest } else { Version::Newest };
-    let seeds = std::env::var("ORACLE_SEEDS").unwrap_or_else(|_| "0..500".into());
-    let (first, end) = seeds.split_once("..").expect("ORACLE_SEEDS is a range, such as 0..500");
-    let end: u64 = end.parse().unwrap();
-    for first in (first.parse().unwrap()..end).step_by(NODE_PODS.into()) {
+    let seeds = pods_api_testnode::seeds("ORACLE_SEEDS", 0..500);
+    let end = seeds.end;
+    for first in seeds.step_by(NODE_PODS.into()) {
         let Some(mut served) = ServedNode::start(Options { version, ..Options::default() }) else { return };
         Oracle::start(&served, version).run(&mut served, first..end.min(first + u64::from(NODE_PODS)));
     }
