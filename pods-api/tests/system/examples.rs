@@ -153,17 +153,20 @@ fn go_examples_follow_the_pods_over_a_restart_and_find_the_pod_of_a_process() {
 #[test]
 fn go_library_and_examples_pass_their_tests_under_the_race_detector() {
     let Some(programs) = Clients::GoLibrary.find() else { return };
-    let mut packages = vec!["podsapi".into(), "pods-client".into()];
-    for entry in fs::read_dir(Clients::GoLibrary.sources()).unwrap().map(Result::unwrap) {
+    let examples = Clients::GoLibrary.sources();
+    // The names of the programs, and the directories in which `go test` would run them.
+    let mut packages =
+        vec![("podsapi".into(), root().join("clients/go/podsapi")), ("pods-client".into(), examples.clone())];
+    for entry in fs::read_dir(examples).unwrap().map(Result::unwrap) {
         if entry.path().is_dir() {
-            packages.push(entry.file_name());
+            packages.push((entry.file_name(), entry.path()));
         }
     }
-    for package in packages {
-        let tests = programs.join(&package).with_extension("test");
-        assert!(tests.exists(), "{package:?} has no tests");
-        let output = succeed(Command::new(tests).arg("-test.v"));
-        assert!(output.contains("--- PASS"), "{package:?}: {output}");
+    for (name, directory) in packages {
+        let tests = programs.join(&name).with_extension("test");
+        assert!(tests.exists(), "{} has no tests", directory.display());
+        let output = succeed(Command::new(tests).arg("-test.v").current_dir(directory));
+        assert!(output.contains("--- PASS"), "{name:?}: {output}");
     }
 }
 
