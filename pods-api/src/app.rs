@@ -209,7 +209,7 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     let stage = Arc::new(SharedStage::default());
     stage.clone().answer_probes().map_err(AppError::start("the probe thread"))?;
     let corrected_name = node.complete(config).await;
-    let (node_name, manifests) = (node.name.clone(), node.manifests.clone());
+    let (node_name, manifests) = (node.name.clone(), node.manifests.path.clone());
 
     let mut pipeline = Pipeline::start(config, node, programs, config.limits.bytes)?;
     let clients = ClientServer::start(config, shares, resources, &pipeline, addresses).await?;

@@ -1,7 +1,7 @@
 //! Finds out what this node offers, before the process drops its capabilities.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -14,7 +14,7 @@ use crate::apiserver::credentials::{Credentials, Discovery, host_name, node_name
 use crate::config::Config;
 use crate::net::transport::{Listener, OtherServer};
 use crate::pod::{ClusterFacts, NodeName, SourceId};
-use crate::source::manifest::find_manifests;
+use crate::source::manifest::{ManifestLocation, find_manifests};
 use crate::state::{SavedPods, SecretsOwner};
 
 /// The node that this server runs on.
@@ -26,9 +26,7 @@ pub(super) struct LocalNode {
     /// The pods that an earlier process saved. `None` until [`LocalNode::complete`].
     pub(super) saved_pods: Option<SavedPods>,
     /// Where the manifests of its static pods are.
-    pub(super) manifests: PathBuf,
-    /// Why that path is only the default.
-    pub(super) manifests_problem: Option<String>,
+    pub(super) manifests: ManifestLocation,
     /// `None` if the user left out the API server.
     pub(super) api_server: Option<Arc<ApiServerAccess>>,
     /// `None` if the user has named the node, or the credentials did at the start.
@@ -62,14 +60,15 @@ impl LocalNode {
             !Listener::is_locked(socket)
                 && matches!(OtherServer::find(socket), Ok(OtherServer::Running(_) | OtherServer::Stopped))
         });
-        let (manifests, manifests_problem) =
-            config.manifests.clone().map_or_else(|| find_manifests(Path::new("/")), |path| (path, None));
+        let manifests = match &config.manifests {
+            Some(path) => ManifestLocation::named(path.clone()),
+            None => find_manifests(Path::new("/")),
+        };
         Ok(Self {
             name,
             is_host_name,
             saved_pods: None,
             manifests,
-            manifests_problem,
             api_server,
             name_check: None,
             facts: watch::Sender::default(),

@@ -8,7 +8,7 @@ use super::node::LocalNode;
 use super::sources::RunningSources;
 use crate::api::kubernetes::PodTimeline;
 use crate::config::Config;
-use crate::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, StoreThread};
+use crate::pod::{ArcCell, ByteMeter, NodeSetup, PodStore, Revision, StoreConfig, StoreThread};
 use crate::source::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView};
 use crate::state::{RevisionMark, SaverWaker};
 use crate::util::lock;
@@ -54,9 +54,12 @@ impl Pipeline {
         let (timeline, recorder) = timeline.unzip();
         let (saver, unsaved) = SaverWaker::new();
         let sinks = (publisher, (recorder, saver));
-        let (store, store_thread) =
-            PodStore::spawn_with(&store_config, snapshots, meter, sinks, config.outage_probes)
-                .map_err(AppError::start("the store thread"))?;
+        let setup = NodeSetup {
+            has_prober: config.outage_probes,
+            is_manifest_path_guessed: node.manifests.is_guessed,
+        };
+        let (store, store_thread) = PodStore::spawn_with(&store_config, snapshots, meter, sinks, setup)
+            .map_err(AppError::start("the store thread"))?;
         let view = KernelView::new(programs.as_ref().map(|programs| programs.processes.clone()))
             .map_err(AppError::start("the kernel thread"))?;
         let sources = RunningSources::start(config, node, &store, unsaved, &view)?;

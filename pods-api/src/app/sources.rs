@@ -93,11 +93,12 @@ impl RunningSources {
         let upstream = upstream.transpose().map_err(AppError::start("the upstream thread"))?;
 
         let manifests = config.sources.contains(&SourceId::Manifest).then(|| {
-            node.manifests_problem.iter().for_each(|problem| tracing::warn!("{problem}"));
+            node.manifests.problem.iter().for_each(|problem| tracing::warn!("{problem}"));
             let manifest_config = ManifestConfig {
                 extensions: config.manifest_extensions.clone(),
                 must_exist: config.manifests.is_some(),
-                ..ManifestConfig::new(&node.manifests, node.name.clone())
+                is_path_guessed: node.manifests.is_guessed,
+                ..ManifestConfig::new(&node.manifests.path, node.name.clone())
             };
             let to_store = to_store.clone();
             // The kubelet gives a new UID to a changed manifest, and its Pods API reports that only when the pod
@@ -155,7 +156,7 @@ impl RunningSources {
             saver,
             may_save,
             manifests,
-            manifests_problem: node.manifests_problem,
+            manifests_problem: node.manifests.problem,
             container_runtime,
             api_server,
             api_server_address,

@@ -173,6 +173,10 @@ impl StatusView {
             let mut detail = report.summary(now);
             if report.last_scan.is_some() && waiting.contains(&SourceId::Manifest.as_str()) {
                 detail += "; waiting a few seconds for the kubelet's UIDs of these pods";
+            } else if report.is_path_unused(&self.service.store.load()) {
+                works = true;
+                detail += "\n    the kubelet's configuration has no staticPodPath, so a manifest here counts only while \
+                           the kubelet or the runtime has its pod";
             } else {
                 for pod in report.refused_pods(&self.service.store.load()) {
                     works = false;

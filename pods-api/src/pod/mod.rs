@@ -62,6 +62,7 @@ pub use runtime_state::RuntimeState;
 pub use selector::{Selector, SelectorError};
 pub use snapshot::Snapshot;
 pub use stats::{PUBLISH_SECONDS, PublishHistogram, StoreStats};
+pub(crate) use store::NodeSetup;
 pub use store::{PodStore, StoreConfig, StoreThread};
 pub use tombstone::{MAX_TOMBSTONES, Tombstone, Tombstones};
 pub use update::{SourceId, SourcePod, Update};

@@ -6,7 +6,8 @@
 //! time, the pod is published with a provisional UID, unless the kubelet lists its pods: then it does not run this one.
 //!
 //! The manifest decides whether a static pod exists. What the kubelet lists or mirrors is published on its own only if
-//! no manifest defines a pod of that name, as on a node whose manifests this server cannot read.
+//! no manifest defines a pod of that name, as on a node whose manifests this server cannot read. If the kubelet's
+//! configuration names no path, a manifest counts only while one of those three things shows its pod.
 //!
 //! No I/O and no clock. The store's thread passes in updates and times.
 
@@ -44,6 +45,8 @@ type StaticPodKey = (Namespace, PodName);
 pub(super) struct StaticPods {
     /// How long a new manifest waits for the kubelet's UID.
     uid_wait: Duration,
+    /// Whether the kubelet may not read the manifests.
+    pub(super) is_path_guessed: bool,
     pods: HashMap<StaticPodKey, StaticPod>,
     /// The name of each manifest, by the UID that the manifest source uses.
     manifests: HashMap<PodUid, StaticPodKey>,
@@ -248,7 +251,13 @@ impl StaticPods {
         if entry.has_kubelet_uid() {
             self.waiting.remove(key);
         }
-        let pod = entry.pod(self.waiting.contains_key(key), self.runtime).filter(|pod| {
+        let is_waiting = self.waiting.contains_key(key);
+        let pod = if self.is_path_guessed {
+            entry.proven_pod(is_waiting, self.runtime)
+        } else {
+            entry.pod(is_waiting, self.runtime)
+        };
+        let pod = pod.filter(|pod| {
             // A mirror with the UID of another static pod is not the kubelet's.
             let is_own = published.get(&pod.uid).is_none_or(|owner| owner == key);
             entry.manifest.is_some()

@@ -54,6 +54,15 @@ impl Default for StoreConfig {
     }
 }
 
+/// More configuration. [`StoreConfig`] is a released type, so it cannot get these fields.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct NodeSetup {
+    /// Whether a thread runs the probes in an outage.
+    pub(crate) has_prober: bool,
+    /// Whether the kubelet may not read the manifests that this server reads.
+    pub(crate) is_manifest_path_guessed: bool,
+}
+
 /// The handle of the store. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PodStore {
@@ -86,19 +95,24 @@ impl PodStore {
         meter: ByteMeter,
         sink: impl EventSink,
     ) -> io::Result<(Self, StoreThread)> {
-        Self::spawn_with(config, snapshot, meter, sink, false)
+        Self::spawn_with(config, snapshot, meter, sink, NodeSetup::default())
     }
 
-    /// The same for a server that can have a thread for probes.
+    /// The same with what only a whole server knows.
     pub(crate) fn spawn_with(
         config: &StoreConfig,
         snapshot: Arc<ArcCell<Snapshot>>,
         meter: ByteMeter,
         sink: impl EventSink,
-        has_prober: bool,
+        setup: NodeSetup,
     ) -> io::Result<(Self, StoreThread)> {
         let (store, mut writer, queue) = Self::without_thread(config, snapshot, meter, sink);
-        has_prober.then(|| writer.expect_probes());
+        if setup.has_prober {
+            writer.expect_probes();
+        }
+        if setup.is_manifest_path_guessed {
+            writer.doubt_manifests();
+        }
         let (stop, stopped) = channel::bounded(0);
         let thread = spawn_thread("store", move || run(writer, &queue, &stopped))?;
         Ok((store, StoreThread { stop, thread }))

@@ -184,6 +184,11 @@ impl<S: EventSink> StoreWriter<S> {
         self.live.outage.has_prober = true;
     }
 
+    /// Says that the kubelet may not read the manifests. Each then needs proof that the kubelet has its pod.
+    pub(crate) fn doubt_manifests(&mut self) {
+        self.static_pods.is_path_guessed = true;
+    }
+
     /// The probes to run, and what they achieve.
     pub(crate) fn outage_reports(&self) -> watch::Receiver<OutageReport> {
         self.live.outage.report.subscribe()

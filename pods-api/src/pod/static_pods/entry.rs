@@ -282,6 +282,14 @@ impl StaticPod {
         }
     }
 
+    /// The pod to publish if the kubelet may not read the manifest. Without proof, the manifest is ignored.
+    pub(super) fn proven_pod(&self, is_waiting: bool, runtime: RuntimeEvidence) -> Option<SourcePod> {
+        match self.pod(is_waiting, runtime) {
+            Some(pod) if self.identities().any(|identity| identity.uid == pod.uid) => Some(pod),
+            _ => self.pod_without_manifest(runtime).map(encoded_as_manifest),
+        }
+    }
+
     /// The mirror of a pod that continues to run after an edit, for example because the edit changed only fields that
     /// the kubelet does not know. `None` if the kubelet lists or runs the manifest's own pod.
     fn outlasting_mirror(&self) -> Option<&SourcePod> {

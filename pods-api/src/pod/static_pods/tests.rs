@@ -488,3 +488,30 @@ fn provisional_pod_leaves_if_the_kubelet_connects_and_does_not_list_it() {
     fixture.pods.disconnect_kubelet(fixture.now);
     assert_eq!(fixture.advance(WAIT), ["kubelet"]);
 }
+
+#[test]
+fn manifest_in_a_guessed_path_is_a_pod_only_while_the_kubelet_or_the_runtime_has_it() {
+    let with_stated_uid = source_pod(metadata("kubelet", "etcd-n", "1"), false);
+    for file in [manifest("provisional", "etcd-n", "1"), with_stated_uid] {
+        let mut fixture = Fixture::new();
+        fixture.pods.is_path_guessed = true;
+        assert_eq!(fixture.set_manifests(&[file]), NO_PODS);
+        assert_eq!(fixture.advance(100 * WAIT), NO_PODS);
+        assert!(fixture.has_first_set);
+
+        assert_eq!(fixture.set_sandboxes(&[sandbox("kubelet", "etcd-n", "1", 5)]), ["kubelet"]);
+        assert_eq!(fixture.set_sandboxes(&[]), NO_PODS);
+
+        assert_eq!(fixture.list(&listed("kubelet", "etcd-n", "1")), ["kubelet"]);
+        assert_eq!(fixture.set_manifests(&[]), NO_PODS, "the manifest still decides when the pod ends");
+    }
+}
+
+#[test]
+fn manifest_in_a_guessed_path_does_not_hide_a_pod_from_another_path() {
+    let mut fixture = Fixture::new();
+    fixture.pods.is_path_guessed = true;
+    fixture.set_manifests(&[source_pod(metadata("forgotten", "etcd-n", "1"), false)]);
+    fixture.set_sandboxes(&[sandbox("kubelet", "etcd-n", "2", 5)]);
+    assert_eq!(fixture.set_mirror(&mirror("kubelet", "etcd-n", "2")), ["kubelet"]);
+}

@@ -18,6 +18,8 @@ pub(crate) struct ManifestConfig {
     pub path: PathBuf,
     /// Whether to report a missing path as a problem. Many worker nodes have no directory for manifests.
     pub must_exist: bool,
+    /// Whether the kubelet's configuration names no path, so that the kubelet may not read this one.
+    pub is_path_guessed: bool,
     /// The name of this node in lower case. It is part of each pod's name and UID.
     pub node_name: NodeName,
     /// The extensions of manifests in a directory. If empty, all files are manifests, as for the kubelet.
@@ -34,6 +36,7 @@ impl ManifestConfig {
         Self {
             path: path.into(),
             must_exist: true,
+            is_path_guessed: false,
             node_name,
             extensions: Vec::new(),
             rescan: DEFAULT_RESCAN,

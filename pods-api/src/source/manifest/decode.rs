@@ -91,7 +91,7 @@ fn decode_pod(
 }
 
 /// Parses JSON or YAML. As in the kubelet, the text is JSON if its first character is `{`.
-fn parse(bytes: &[u8]) -> Result<TreeNode, TextError> {
+pub(super) fn parse(bytes: &[u8]) -> Result<TreeNode, TextError> {
     let first = bytes.iter().find(|byte| !matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0B | 0x0C));
     if first != Some(&b'{') {
         return parse_yaml(bytes);

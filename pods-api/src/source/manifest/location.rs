@@ -3,9 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
-
+use super::decode::parse;
 use crate::util::small_file::check_size;
+use crate::wire::Value;
 
 /// The directory of most distributions.
 const DEFAULT: &str = "/etc/kubernetes/manifests";
@@ -22,43 +22,80 @@ const KUBELET_CONFIGURATIONS: [&str; 4] = [
 /// The data directories of k3s and RKE2, whose kubelet has no configuration file of its own in older versions.
 const RANCHER_AGENTS: [&str; 2] = ["/var/lib/rancher/k3s/agent", "/var/lib/rancher/rke2/agent"];
 
-/// The field of the kubelet's configuration that names the directory, or a single manifest.
-#[derive(Deserialize)]
-struct KubeletConfiguration {
-    #[serde(rename = "staticPodPath")]
-    static_pod_path: Option<PathBuf>,
+/// Where the manifests are, and how certain that is.
+#[derive(Debug)]
+pub(crate) struct ManifestLocation {
+    /// A directory of manifests, or one manifest.
+    pub(crate) path: PathBuf,
+    /// Whether the kubelet's configuration names no path. The kubelet then has no static pods, unless a flag or
+    /// a drop-in file names one.
+    pub(crate) is_guessed: bool,
+    /// Why a configuration that exists was refused.
+    pub(crate) problem: Option<String>,
 }
 
-/// Returns the `staticPodPath` in the kubelet's configuration. If there is none, returns the default path of the
-/// distribution. Searches below `root` instead of `/`. Also returns why a configuration that exists was refused.
-pub(crate) fn find_manifests(root: &Path) -> (PathBuf, Option<String>) {
-    let below_root = |path: &str| root.join(path.trim_start_matches('/'));
-    let mut problem = None;
-    let configured = KUBELET_CONFIGURATIONS.iter().find_map(|path| match static_pod_path(&below_root(path)) {
-        Ok(found) => found.filter(|found| found.is_absolute()),
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => None,
-        Err(error) => {
-            problem = Some(format!("cannot use the kubelet's configuration {path}: {error}; correct it and restart, or set --manifests"));
-            None
-        }
-    });
-    let problem = problem.filter(|_| configured.is_none());
-    let path = configured.unwrap_or_else(|| {
-        let agent = RANCHER_AGENTS.iter().find(|path| below_root(path).is_dir());
-        agent.map_or_else(|| DEFAULT.into(), |path| Path::new(path).join("pod-manifests"))
-    });
-    (path, problem)
-}
-
-fn static_pod_path(configuration: &Path) -> io::Result<Option<PathBuf>> {
-    check_size(configuration)?;
-    // A runtime creates a directory if a pod mounts the file while it is missing.
-    if !configuration.metadata()?.is_file() {
-        return Ok(None);
+impl ManifestLocation {
+    /// A path that the user or the kubelet's configuration has named.
+    pub(crate) fn named(path: PathBuf) -> Self {
+        Self { path, is_guessed: false, problem: None }
     }
-    let parsed =
-        serde_saphyr::from_str::<Option<KubeletConfiguration>>(&std::fs::read_to_string(configuration)?);
-    Ok(parsed.map_err(|_| io::Error::other("it is not valid YAML"))?.and_then(|it| it.static_pod_path))
+}
+
+/// What a configuration file of the kubelet says about static pods.
+enum StaticPodPath {
+    /// The file is missing, or this process may not read it.
+    Unknown,
+    Unset,
+    Set(PathBuf),
+}
+
+/// Finds the `staticPodPath` in the kubelet's configuration, or else the default path of the distribution.
+/// Searches below `root` instead of `/`.
+pub(crate) fn find_manifests(root: &Path) -> ManifestLocation {
+    let below_root = |path: &str| root.join(path.trim_start_matches('/'));
+    let default = match RANCHER_AGENTS.iter().find(|agent| below_root(agent).is_dir()) {
+        Some(agent) => Path::new(agent).join("pod-manifests"),
+        None => DEFAULT.into(),
+    };
+    let mut location = ManifestLocation { path: default, is_guessed: false, problem: None };
+    for file in KUBELET_CONFIGURATIONS {
+        match static_pod_path(&below_root(file)) {
+            // A relative path begins in the directory of the file.
+            Ok(StaticPodPath::Set(path)) => {
+                return ManifestLocation::named(Path::new(file).with_file_name("").join(path));
+            }
+            Ok(StaticPodPath::Unset) => location.is_guessed = true,
+            Ok(StaticPodPath::Unknown) => {}
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {}
+            Err(error) => {
+                location.problem = Some(format!(
+                    "cannot use the kubelet's configuration {file}: {error}; correct it and restart, or set --manifests"
+                ));
+            }
+        }
+    }
+    location
+}
+
+/// Reads the file with the parsers of manifests, which follow those of the kubelet.
+fn static_pod_path(file: &Path) -> io::Result<StaticPodPath> {
+    check_size(file)?;
+    // A runtime creates a directory or an empty file if a pod mounts the file while it is missing.
+    let metadata = file.metadata()?;
+    if !metadata.is_file() || metadata.len() == 0 {
+        return Ok(StaticPodPath::Unknown);
+    }
+    let configuration = parse(&std::fs::read(file)?).map_err(io::Error::other)?;
+    if !matches!(configuration.value, Value::Object(_)) {
+        return Err(io::Error::other("it is not an object"));
+    }
+    let Some(path) = configuration.get("staticPodPath") else { return Ok(StaticPodPath::Unset) };
+    match path.as_str() {
+        Some("") => Ok(StaticPodPath::Unset),
+        Some(path) => Ok(StaticPodPath::Set(path.into())),
+        None => Err(io::Error::other("staticPodPath is not a string")),
+    }
 }
 
 #[cfg(test)]
@@ -67,32 +104,64 @@ mod tests {
 
     use super::*;
 
+    const FILE: &str = "var/lib/kubelet/config.yaml";
+
+    fn root_with(configuration: &str) -> tempfile::TempDir {
+        let root = tempfile::TempDir::new().unwrap();
+        fs::create_dir_all(root.path().join("var/lib/kubelet")).unwrap();
+        fs::write(root.path().join(FILE), configuration).unwrap();
+        root
+    }
+
+    fn found(root: &Path) -> String {
+        let ManifestLocation { path, is_guessed, problem } = find_manifests(root);
+        let guessed = if is_guessed { " guessed" } else { "" };
+        let refused = if problem.is_some() { " refused" } else { "" };
+        format!("{}{guessed}{refused}", path.display())
+    }
+
     #[test]
     fn configured_path_comes_before_the_default_of_the_distribution() {
-        let root = tempfile::TempDir::new().unwrap();
-        let found = || find_manifests(root.path()).0.to_str().unwrap().to_owned();
-        assert_eq!(found(), "/etc/kubernetes/manifests");
-
+        let root = root_with("staticPodPath: /srv/pods/\n");
         fs::create_dir_all(root.path().join("var/lib/rancher/rke2/agent")).unwrap();
-        assert_eq!(found(), "/var/lib/rancher/rke2/agent/pod-manifests");
+        assert_eq!(found(root.path()), "/srv/pods/");
+        fs::remove_file(root.path().join(FILE)).unwrap();
+        assert_eq!(found(root.path()), "/var/lib/rancher/rke2/agent/pod-manifests");
+        fs::remove_dir_all(root.path().join("var")).unwrap();
+        assert_eq!(found(root.path()), "/etc/kubernetes/manifests");
+    }
 
-        let configure = |text: &str| {
-            fs::create_dir_all(root.path().join("var/lib/kubelet")).unwrap();
-            fs::write(root.path().join("var/lib/kubelet/config.yaml"), text).unwrap();
-        };
-        for unusable in ["kind: KubeletConfiguration\n", "staticPodPath: ''\n", "{", ""] {
-            configure(unusable);
-            assert_eq!(found(), "/var/lib/rancher/rke2/agent/pod-manifests", "{unusable}");
-            assert_eq!(find_manifests(root.path()).1.is_some(), unusable == "{", "{unusable}");
+    #[test]
+    fn configuration_is_read_as_the_kubelet_reads_it() {
+        let guessed = "/etc/kubernetes/manifests guessed";
+        let refused = "/etc/kubernetes/manifests refused";
+        for (text, expected) in [
+            ("maxPods: 110\nstaticPodPath: /a\nmaxPods: 120\n", "/a"),
+            ("featureGates: {A: true, A: false}\nstaticPodPath: /a\n", "/a"),
+            ("staticPodPath: /a\nstaticPodPath: /b\n", "/b"),
+            ("{\n\t\"staticPodPath\": \"/a\",\n\t\"staticPodPath\": \"/b\"\n}\n", "/b"),
+            ("---\nstaticPodPath: /a\n---\nstaticPodPath: /b\n", "/a"),
+            ("\u{feff}staticPodPath: /a\r\n", "/a"),
+            ("x: &path /a\nstaticPodPath: *path\n", "/a"),
+            ("staticPodPath: pods\n", "/var/lib/kubelet/pods"),
+            ("kind: KubeletConfiguration\n", guessed),
+            ("staticPodPath: /a\nstaticPodPath: ''\n", guessed),
+            ("staticPodPath:\n", guessed),
+            ("StaticPodPath: /a\n", guessed),
+            ("", "/etc/kubernetes/manifests"),
+            ("{", refused),
+            ("- staticPodPath: /a\n", refused),
+            ("staticPodPath: [/a]\n", refused),
+        ] {
+            assert_eq!(found(root_with(text).path()), expected, "{text:?}");
         }
-        configure("kind: KubeletConfiguration\nfeatureGates: {PodsAPI: true}\nstaticPodPath: /srv/pods/\n");
-        assert_eq!(found(), "/srv/pods/");
-        configure("{\n\t\"kind\": \"KubeletConfiguration\",\n\t\"staticPodPath\": \"/srv/json\"\n}\n");
-        assert_eq!(found(), "/srv/json");
-        fs::File::create(root.path().join("var/lib/kubelet/config.yaml"))
-            .unwrap()
-            .set_len(150 << 20)
-            .unwrap();
-        assert!(find_manifests(root.path()).1.is_some_and(|problem| problem.contains("larger than 32 MiB")));
+    }
+
+    #[test]
+    fn huge_configuration_is_refused() {
+        let root = root_with("");
+        fs::File::create(root.path().join(FILE)).unwrap().set_len(150 << 20).unwrap();
+        let problem = find_manifests(root.path()).problem.unwrap();
+        assert!(problem.contains("larger than 32 MiB"), "{problem}");
     }
 }

@@ -23,7 +23,7 @@ mod worker;
 pub(crate) use config::{DEFAULT_RESCAN, DEFAULT_RETENTION, ManifestConfig};
 pub use decode::decode;
 pub use identity::Origin;
-pub(crate) use location::find_manifests;
+pub(crate) use location::{ManifestLocation, find_manifests};
 pub(crate) use status::ManifestReport;
 
 use std::io;
@@ -73,8 +73,12 @@ impl ManifestSource {
         // The path is part of the UIDs, so it must be absolute, and a slash at its end must make no difference.
         let path = std::path::absolute(&config.path)?.components().collect();
         let config = ManifestConfig { path, ..config };
-        let status =
-            Arc::new(ArcCell::new(ManifestReport { path: config.path.clone(), ..ManifestReport::default() }));
+        let report = ManifestReport {
+            path: config.path.clone(),
+            is_path_guessed: config.is_path_guessed,
+            ..ManifestReport::default()
+        };
+        let status = Arc::new(ArcCell::new(report));
         let stop = Arc::new(rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
         let worker = worker::ManifestWorker::new(config, Arc::clone(&status), watch::inotify, sink);
         let thread = spawn_thread("manifest", {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use super::files::PublishedPods;
-use crate::pod::Snapshot;
+use crate::pod::{Snapshot, SourcePod};
 use crate::util::durations::{describe_next_attempt, format_age};
 
 /// A report describes at most this number of invalid files, and as many ignored ones. It only counts further ones.
@@ -15,6 +15,8 @@ pub(super) const MAX_DESCRIBED: usize = 32;
 pub(crate) struct ManifestReport {
     /// The path of the manifests.
     pub path: PathBuf,
+    /// Whether the kubelet's configuration names no path.
+    pub is_path_guessed: bool,
     /// When the source last scanned all files.
     pub last_scan: Option<Instant>,
     /// Why the path cannot be read. The text continues "the path of the manifests".
@@ -45,9 +47,18 @@ pub(crate) struct ManifestReport {
 }
 
 impl ManifestReport {
+    /// Whether nothing shows that the kubelet reads the path. What is wrong there then harms no client.
+    pub(crate) fn is_path_unused(&self, served: &Snapshot) -> bool {
+        let is_served = |pod: &SourcePod| served.by_name(&pod.namespace, &pod.name).next().is_some();
+        self.is_path_guessed && !self.pods.values().any(|loaded| is_served(&loaded.pod))
+    }
+
     /// Names the pods that have a valid manifest and that the kubelet has not started, so that the snapshot does not have
     /// them.
     pub(crate) fn refused_pods(&self, served: &Snapshot) -> Vec<String> {
+        if self.is_path_unused(served) {
+            return Vec::new();
+        }
         let pods = self.pods.values().map(|loaded| &loaded.pod);
         let refused = pods.filter(|pod| served.by_name(&pod.namespace, &pod.name).next().is_none());
         refused.map(|pod| format!("{}/{}", pod.namespace, pod.name)).collect()
