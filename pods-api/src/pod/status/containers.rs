@@ -9,6 +9,10 @@ use super::forgotten::is_later;
 use super::view::{Container, RunState};
 use super::{Context, exit, messages, probes, resources, v1};
 
+/// The kubelet's reasons for a wait that is no error.
+const CREATING: &str = "ContainerCreating";
+const INITIALIZING: &str = "PodInitializing";
+
 /// A container of the spec, and the status that is derived for it.
 #[derive(Debug)]
 pub(super) struct DerivedContainer<'a> {
@@ -129,7 +133,7 @@ fn from_runtime(
             restart_count += 1;
             terminated_state(convert::exit(UNKNOWN_EXIT_CODE, UNKNOWN, LOST))
         }
-        (RunState::Created | RunState::Unknown, None) => not_started_state(last),
+        (RunState::Created | RunState::Unknown, None) => not_started_state(newest, last),
     };
     // Only the kubelet knows why it waits before a restart. Its reason stays until the runtime shows a newer container.
     let waiting = reported
@@ -146,7 +150,7 @@ fn from_runtime(
     };
     let is_running = state.running.is_some();
     let probes = probes::started_and_ready(context, spec, newest, &state);
-    let granted = resources::granted(context, spec);
+    let size = resources::size(context, spec, newest, is_running);
     let has_user =
         context.may_predict_settings() || context.entries_of(spec.name).any(|entry| entry.user.is_some());
     v1::ContainerStatus {
@@ -159,8 +163,8 @@ fn from_runtime(
         image_id: convert::text(&newest.image_ref),
         container_id: Some(convert::container_id(runtime_name, newest)),
         started: probes.is_started,
-        resources: resources::effective(&granted, newest, is_running, last),
-        allocated_resources: granted.allocated,
+        resources: size.resources,
+        allocated_resources: size.allocated,
         volume_mounts: convert::volume_mounts(context, spec, &newest.mounts),
         user: newest.user.as_ref().filter(|_| has_user).map(convert::user),
         allocated_resources_status: last
@@ -199,11 +203,12 @@ fn last_terminated(
     (bare_id(terminated.container_id()) != newest.id.as_str()).then_some(terminated)
 }
 
-/// The state of a container that has never run. It keeps the reason for which it was shown as waiting, such as
-/// `ContainerCreating`, because it starts within milliseconds. But `CrashLoopBackOff` was about the last container.
-fn not_started_state(last: Option<&v1::ContainerStatus>) -> v1::ContainerState {
-    let waiting = last.filter(|last| !entry::is_reset(last)).and_then(entry::waiting);
-    let waiting = waiting.filter(|waiting| waiting.reason() != "CrashLoopBackOff");
+/// The state of a container that has never run. It keeps a reason such as `ContainerCreating`, because it
+/// starts within milliseconds. An error from before it existed, such as `PostStartHookError`, is not its own.
+fn not_started_state(newest: &Container, last: Option<&v1::ContainerStatus>) -> v1::ContainerState {
+    let is_own = last.is_some_and(|last| entry::is_about(last, newest) && !entry::is_reset(last));
+    let waiting = last.and_then(entry::waiting);
+    let waiting = waiting.filter(|waiting| is_own || [CREATING, INITIALIZING].contains(&waiting.reason()));
     let (reason, message) = waiting.map(|it| (it.reason(), it.message())).unwrap_or_default();
     convert::waiting_state(reason, message)
 }
@@ -221,7 +226,7 @@ fn lost(last: &v1::ContainerStatus) -> v1::ContainerStatus {
 
 fn not_created(context: &Context<'_>, spec: &SpecContainer<'_>) -> v1::ContainerStatus {
     let has_init_containers = !context.facts.spec.init_containers.is_empty();
-    let reason = if has_init_containers { "PodInitializing" } else { "ContainerCreating" };
+    let reason = if has_init_containers { INITIALIZING } else { CREATING };
     v1::ContainerStatus {
         name: Some(spec.name.to_owned()),
         state: Some(convert::waiting_state(reason, "")),

@@ -1,4 +1,9 @@
 //! `allocatedResources` and `resources` of a container status.
+//!
+//! A resize can restart a container. The kubelet's last report then has the size of the old container, and
+//! the spec has what the user wants, which the kubelet may not have granted. The runtime knows only some
+//! values: it has no memory request, for example. So both fields come whole from a report or from the spec,
+//! and the runtime's values only decide from which.
 
 use pods_api_proto::runtime::v1::LinuxContainerResources;
 
@@ -14,120 +19,144 @@ const MIN_CPU_LIMIT_MILLI: i128 = 10;
 const MIN_CPU_SHARES: i128 = 2;
 const SHARES_PER_CPU: i128 = 1024;
 
-/// The resources that the kubelet has granted to a container.
-#[derive(Debug, Default)]
-pub(super) struct Granted<'a> {
+/// The resources of a container, as one source has them.
+#[derive(Debug, Default, Clone)]
+pub(super) struct ContainerSize {
     /// `allocatedResources`.
     pub(super) allocated: ResourceList,
-    pub(super) resources: Option<&'a v1::ResourceRequirements>,
+    pub(super) resources: Option<v1::ResourceRequirements>,
 }
 
-/// Finds what the kubelet has granted. After a resize, the spec has only what the user wants. So the spec counts only until
-/// the kubelet has reported the container.
-pub(super) fn granted<'a>(context: &Context<'a>, container: &SpecContainer<'a>) -> Granted<'a> {
-    let mut entries = context.entries_of(container.name).filter(|_| context.follows_kubelet());
-    if let Some(entry) =
-        entries.find(|entry| entry.resources.is_some() || !entry.allocated_resources.is_empty())
-    {
-        return Granted { allocated: entry.allocated_resources.clone(), resources: entry.resources.as_ref() };
+impl ContainerSize {
+    /// `None` if the entry has neither field.
+    fn of_entry(entry: &v1::ContainerStatus) -> Option<Self> {
+        if entry.resources.is_none() && entry.allocated_resources.is_empty() {
+            return None;
+        }
+        Some(Self { allocated: entry.allocated_resources.clone(), resources: entry.resources.clone() })
     }
-    let base = context.inputs.base;
-    let is_reported = entry::find(base, container.name).is_some_and(|entry| !entry.container_id().is_empty());
-    let is_resized =
-        base.is_some_and(|base| conditions::find(&base.conditions, "PodResizePending").is_some());
-    if is_reported || is_resized || !context.may_predict_settings() {
-        return Granted::default();
+
+    fn of_spec(container: &SpecContainer<'_>) -> Self {
+        let allocated = match container.resources {
+            Some(resources) if container.role != Role::Ephemeral => resources.requests.clone(),
+            _ => ResourceList::new(),
+        };
+        Self { allocated, resources: container.resources.cloned() }
     }
-    let requests =
-        container.resources.filter(|_| container.role != Role::Ephemeral).map(|it| it.requests.clone());
-    Granted { allocated: requests.unwrap_or_default(), resources: container.resources }
+
+    /// Whether the runtime has no value that contradicts this size.
+    fn fits(&self, container: &Container) -> bool {
+        self.resources.as_ref().is_none_or(|resources| with_actual_values(resources, container) == *resources)
+    }
+
+    /// Whether the kubelet has granted the requests of `wanted`, and has not applied them yet.
+    fn is_changing_to(&self, wanted: &Self) -> bool {
+        let is_applied = self.resources.as_ref().is_none_or(|resources| resources.requests == self.allocated);
+        self.allocated == wanted.allocated && !is_applied
+    }
 }
 
-/// `resources`: the granted ones. For a running container, the runtime's values replace them where they differ.
-pub(super) fn effective(
-    granted: &Granted<'_>,
+/// Finds the size of the runtime's newest container. It is empty while no source has it.
+pub(super) fn size(
+    context: &Context<'_>,
+    spec: &SpecContainer<'_>,
     newest: &Container,
     is_running: bool,
-    last: Option<&v1::ContainerStatus>,
-) -> Option<v1::ResourceRequirements> {
-    let spec = granted.resources?;
-    let mut resources = spec.clone();
-    if !is_running {
-        return Some(resources);
+) -> ContainerSize {
+    let mut wanted = ContainerSize::of_spec(spec);
+    if !context.follows_kubelet() {
+        // No report will come, so this server does what a kubelet does.
+        if is_running {
+            wanted.resources = wanted.resources.map(|resources| with_actual_values(&resources, newest));
+        }
+        return wanted;
     }
-    // If the runtime reports no value, the one that was shown for this container stays.
-    let shown = last
-        .filter(|last| entry::is_running(last) && entry::is_about(last, newest))
-        .and_then(|last| last.resources.as_ref());
-    let actual = newest.resources.clone().unwrap_or_default();
-    let (shown_limits, shown_requests) = (shown.map(|it| &it.limits), shown.map(|it| &it.requests));
-    replace(&mut resources.limits, "cpu", cpu_limit(&actual, spec), shown_limits);
-    replace(&mut resources.limits, "memory", memory_limit(&actual), shown_limits);
-    replace(&mut resources.requests, "cpu", cpu_request(&actual, spec), shown_requests);
-    Some(resources)
+
+    let reported = entry::find(context.inputs.base, spec.name);
+    let shown = entry::find(context.inputs.previous, spec.name);
+    let own_size = |entry: Option<&v1::ContainerStatus>| {
+        entry.filter(|entry| entry::is_about(entry, newest)).and_then(ContainerSize::of_entry)
+    };
+    // The runtime's values can be older than this report, because its lists do not show a resize.
+    if let Some(size) = own_size(reported) {
+        return size;
+    }
+
+    // The likeliest size comes first.
+    let mut sizes: Vec<_> = context.entries_of(spec.name).filter_map(ContainerSize::of_entry).collect();
+    match sizes.first() {
+        Some(last) if last.is_changing_to(&wanted) => sizes.insert(0, wanted),
+        Some(_) => sizes.push(wanted),
+        None if may_predict_size(context, reported) => sizes.push(wanted),
+        None => {}
+    }
+    let fitting = sizes.into_iter().find(|size| size.fits(newest));
+    fitting.or_else(|| own_size(shown)).unwrap_or_default()
 }
 
-/// A value that the runtime reports.
-enum ActualValue {
-    Known(Quantity),
-    /// The spec's value is too small for a cgroup, so the runtime's value is only an approximation of it.
-    AsInSpec,
-    Unknown,
+/// Whether the spec counts although the kubelet has reported no size for this container name.
+fn may_predict_size(context: &Context<'_>, reported: Option<&v1::ContainerStatus>) -> bool {
+    let kubelet_has_no_sizes = reported.is_some_and(|entry| !entry.container_id().is_empty());
+    let pending = context.inputs.base.and_then(|base| conditions::find(&base.conditions, "PodResizePending"));
+    context.may_predict_settings() && !kubelet_has_no_sizes && pending.is_none()
 }
 
-/// Replaces one value of the spec, unless the list is empty. A value equal to the spec's keeps the spec's notation.
-fn replace(list: &mut ResourceList, name: &str, actual: ActualValue, shown: Option<&ResourceList>) {
-    if list.is_empty() {
+/// Returns `resources` with the runtime's values where they differ.
+fn with_actual_values(
+    resources: &v1::ResourceRequirements,
+    container: &Container,
+) -> v1::ResourceRequirements {
+    let mut changed = resources.clone();
+    if let Some(actual) = &container.resources {
+        replace(&mut changed.limits, "cpu", cpu_limit(actual, resources));
+        replace(&mut changed.limits, "memory", memory_limit(actual));
+        replace(&mut changed.requests, "cpu", cpu_request(actual, resources));
+    }
+    changed
+}
+
+/// Replaces one value, unless the list is empty. An equal value keeps the list's notation.
+fn replace(list: &mut ResourceList, name: &str, actual: Option<Quantity>) {
+    let Some(actual) = actual else { return };
+    if list.is_empty() || quantity(list, name).is_some_and(|listed| listed == actual) {
         return;
     }
-    let value = match actual {
-        ActualValue::AsInSpec => return,
-        ActualValue::Unknown => match shown.and_then(|shown| shown.get(name)) {
-            Some(shown) => shown.clone(),
-            None => return,
-        },
-        ActualValue::Known(value) if quantity(list, name).is_some_and(|spec| spec == value) => return,
-        ActualValue::Known(value) => ApiQuantity { string: Some(value.to_string()) },
-    };
-    list.insert(name.to_owned(), value);
+    list.insert(name.to_owned(), ApiQuantity { string: Some(actual.to_string()) });
 }
 
-fn cpu_limit(actual: &LinuxContainerResources, spec: &v1::ResourceRequirements) -> ActualValue {
+/// `None` if the runtime has no value, or only approximates one that is too small for a cgroup.
+fn cpu_limit(actual: &LinuxContainerResources, spec: &v1::ResourceRequirements) -> Option<Quantity> {
     if actual.cpu_quota <= 0 || actual.cpu_period <= 0 {
-        return ActualValue::Unknown;
+        return None;
     }
     let milli = i128::from(actual.cpu_quota) * 1000 / i128::from(actual.cpu_period);
     if milli <= MIN_CPU_LIMIT_MILLI && is_at_most(&spec.limits, MIN_CPU_LIMIT_MILLI) {
-        return ActualValue::AsInSpec;
+        return None;
     }
-    known(&format!("{milli}m"))
+    Quantity::parse(&format!("{milli}m")).ok()
 }
 
-fn memory_limit(actual: &LinuxContainerResources) -> ActualValue {
-    if actual.memory_limit_in_bytes <= 0 {
-        return ActualValue::Unknown;
-    }
+fn memory_limit(actual: &LinuxContainerResources) -> Option<Quantity> {
     // Memory is written with a binary suffix.
-    match actual.memory_limit_in_bytes {
-        bytes if bytes % 1024 == 0 => known(&format!("{}Ki", bytes / 1024)),
-        bytes => known(&bytes.to_string()),
-    }
+    let text = match actual.memory_limit_in_bytes {
+        ..=0 => return None,
+        bytes if bytes % 1024 == 0 => format!("{}Ki", bytes / 1024),
+        bytes => bytes.to_string(),
+    };
+    Quantity::parse(&text).ok()
 }
 
-fn cpu_request(actual: &LinuxContainerResources, spec: &v1::ResourceRequirements) -> ActualValue {
+/// `None` in the same cases as for [`cpu_limit`].
+fn cpu_request(actual: &LinuxContainerResources, spec: &v1::ResourceRequirements) -> Option<Quantity> {
     if actual.cpu_shares <= 0 {
-        return ActualValue::Unknown;
+        return None;
     }
     let shares = i128::from(actual.cpu_shares);
     if shares <= MIN_CPU_SHARES && is_at_most(&spec.requests, MIN_CPU_SHARES) {
-        return ActualValue::AsInSpec;
+        return None;
     }
     // The kubelet rounds down when it converts the request to shares. Rounding up gives the request again.
-    known(&format!("{}m", (shares * 1000 + SHARES_PER_CPU - 1) / SHARES_PER_CPU))
-}
-
-fn known(quantity: &str) -> ActualValue {
-    Quantity::parse(quantity).map_or(ActualValue::Unknown, ActualValue::Known)
+    Quantity::parse(&format!("{}m", (shares * 1000 + SHARES_PER_CPU - 1) / SHARES_PER_CPU)).ok()
 }
 
 fn quantity(list: &ResourceList, name: &str) -> Option<Quantity> {

@@ -244,10 +244,13 @@ fn limits_changed_in_place_are_shown_at_once() {
     let quantity = |text: &str| Quantity { string: Some(text.to_owned()) };
     let limits = [("memory".to_owned(), quantity("64Mi"))].into();
     let resources = Some(v1::ResourceRequirements { limits, ..Default::default() });
-    pod.spec.as_mut().unwrap().containers[0].resources.clone_from(&resources);
     // Resources appear only if this kubelet reports them.
     let reported = v1::ContainerStatus { name: Some("a".to_owned()), resources, ..Default::default() };
     pod.status = Some(v1::PodStatus { container_statuses: vec![reported], ..Default::default() });
+    // The user wants more, and only the runtime shows when the container gets it.
+    let limits = [("memory".to_owned(), quantity("128Mi"))].into();
+    pod.spec.as_mut().unwrap().containers[0].resources =
+        Some(v1::ResourceRequirements { limits, ..Default::default() });
     fixture.set_pods(&[pod]);
     fixture.wait_for("p", "Running a:running(a0) r0 ready");
     fixture.wait_for_events();

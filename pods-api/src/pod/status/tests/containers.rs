@@ -274,3 +274,31 @@ fn restart_count_never_decreases() {
         containers,
     );
 }
+
+#[test]
+fn new_container_has_no_error_of_the_one_before() {
+    let errors = [
+        "CrashLoopBackOff",
+        "PostStartHookError",
+        "PreStartHookError",
+        "RunContainerError",
+        "CreateContainerError",
+        "CreateContainerConfigError",
+        "ErrImagePull",
+        "ImagePullBackOff",
+        "AnErrorOfANewerKubelet",
+    ];
+    for error in errors {
+        let restarted = view().ready("s").exited("a", "a0", 1).created("a", "a1");
+        let report = status("Running").waiting("a", "a0", error).last("a0", 1, "Error");
+        let derived = scene(pod().regular("a"), restarted).base(report).derive();
+        assert_eq!(containers(&derived), "a waiting() a1 r1 last=1/Error(a0)", "{error}");
+
+        let first = || scene(pod().regular("a"), view().ready("s").created("a", "a0"));
+        let derived = first().base(status("Pending").waiting("a", "", error)).derive();
+        assert_eq!(containers(&derived), "a waiting() a0 r0", "{error}");
+
+        let derived = first().previous(status("Pending").waiting("a", "a0", error)).derive();
+        assert_eq!(containers(&derived), format!("a waiting({error}) a0 r0"), "its own error stays");
+    }
+}

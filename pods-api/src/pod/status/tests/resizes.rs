@@ -43,7 +43,7 @@ fn resize_is_shown_only_when_the_kubelet_has_granted_it() {
                 "the runtime shows that the new container has another limit",
                 scene(wants_more(), exited().running("a", "a1").with(|a| a.resources = Some(limit)))
                     .base(with_granted(running())),
-                "32Mi 32Mi 2Gi",
+                "1Gi 1Gi 2Gi",
             ),
             (
                 "only the last status has the resources",
@@ -61,4 +61,67 @@ fn resize_is_shown_only_when_the_kubelet_has_granted_it() {
         ],
         memory,
     );
+}
+
+#[test]
+fn size_of_a_new_container_is_whole_from_one_source() {
+    let with_limit = |view: RuntimeView, mebibytes: i64| {
+        let limit = LinuxContainerResources { memory_limit_in_bytes: mebibytes << 20, ..Default::default() };
+        view.with(|container| container.resources = Some(limit))
+    };
+    let exited = || view().ready("s").exited("a", "a0", 137);
+    let restarted = |limit| with_limit(exited().running("a", "a1"), limit);
+    let wants = |request, limit| pod().regular("a").resources(&[("r.memory", request), ("l.memory", limit)]);
+    let wants_less = || wants("16Mi", "16Mi");
+    let report = || with_granted(status("Running").running("a", "a0"));
+    let allocated = |amount| {
+        report().with(|entry| entry.allocated_resources = requirements(&[("r.memory", amount)]).requests)
+    };
+    let shown = || with_granted(status("Running").running("a", "a1").restarts(1));
+    let cases = [
+        ("it has the new size", scene(wants_less(), restarted(16)).base(report()), "16Mi 16Mi 16Mi"),
+        (
+            "it has the new size, and has not started",
+            scene(wants_less(), with_limit(exited().created("a", "a1"), 16)).base(report()),
+            "16Mi 16Mi 16Mi",
+        ),
+        (
+            "it has the new size, and has exited",
+            scene(wants_less(), with_limit(exited().exited("a", "a1", 1), 16)).base(report()),
+            "16Mi 16Mi 16Mi",
+        ),
+        (
+            "it has crashed before the resize",
+            scene(wants_less(), restarted(64)).base(report()),
+            "32Mi 32Mi 64Mi",
+        ),
+        ("it has a size between two resizes", scene(wants_less(), restarted(24)).base(report()), "- - -"),
+        (
+            "only the request has changed, which the runtime does not show",
+            scene(wants("8Mi", "64Mi"), restarted(64)).base(allocated("8Mi")),
+            "8Mi 8Mi 64Mi",
+        ),
+        (
+            "the kubelet has not granted that request",
+            scene(wants("8Mi", "64Mi"), restarted(64)).base(report()),
+            "32Mi 32Mi 64Mi",
+        ),
+        (
+            "it was resized in place to an unknown size",
+            scene(wants_less(), restarted(24)).base(report()).previous(shown()),
+            "32Mi 32Mi 64Mi",
+        ),
+        (
+            "the kubelet has reported this container, and the runtime's values are older",
+            scene(wants_less(), with_limit(exited(), 16)).base(report()),
+            "32Mi 32Mi 64Mi",
+        ),
+        (
+            "the first container was created before the resize",
+            scene(wants_less(), with_limit(view().ready("s").running("a", "a0"), 64))
+                .base(status("Pending").waiting("a", "", "ContainerCreating")),
+            "- - -",
+        ),
+    ];
+    check(&cases, memory);
 }
