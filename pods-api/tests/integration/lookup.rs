@@ -7,8 +7,10 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
 use crate::cgroups::{CgroupDriver, Cgroups, remove};
-use crate::harness::{Need, Server, Setup, TIMEOUT, can_run, eventually, stderr};
-use crate::support::lookup::{C1, UID, enter, file, pid, pod, serve, start_process, start_process_in};
+use crate::harness::{Need, Server, Setup, TIMEOUT, can_run, cannot_run, eventually, stderr};
+use crate::support::lookup::{
+    C1, UID, enter, file, leave_zombie_in, pid, pod, serve, start_process, start_process_in,
+};
 
 const OTHER: &str = "7c0f6a52-0000-4000-8000-00000000c0d2";
 const C2: &str = "aaaa2222aaaa2222aaaa2222aaaa2222aaaa2222aaaa2222aaaa2222aaaa2222";
@@ -252,4 +254,41 @@ fn container_cannot_pretend_to_be_another_pod() {
     }
     let error = find(&server, &["--container", C2]).unwrap_err();
     assert!(error.contains("not found"), "{error}");
+}
+
+#[test]
+fn zombie_belongs_to_its_pod_until_it_is_reaped() {
+    if !can_run(&[Need::Cgroups]) {
+        return;
+    }
+    let hierarchies = [Some(Cgroups::new()), Cgroups::in_v1()];
+    if hierarchies[1].is_none() {
+        cannot_run("no cgroup v1 hierarchy of processes is mounted");
+    }
+    for cgroups in hierarchies.iter().flatten() {
+        let (_parent, zombie) = leave_zombie_in(&cgroups.container(CgroupDriver::Cgroupfs, UID, C1));
+        let (_host_parent, host_zombie) = leave_zombie_in(&cgroups.create("system.slice/cron.service"));
+        let server = serve(cgroups, &[("web", UID)]);
+
+        let root = cgroups.root().display();
+        assert_eq!(find(&server, &["--pid", &zombie.to_string()]), found("web", C1), "{root}");
+        let reason = find(&server, &["--pid", &host_zombie.to_string()]).unwrap_err();
+        assert!(reason.contains("has ended"), "{root}: {reason}");
+    }
+}
+
+#[test]
+fn zombie_keeps_its_pod_after_its_cgroup_was_removed() {
+    if !can_run(&[Need::Cgroups]) {
+        return;
+    }
+    let cgroups = Cgroups::new();
+    let container = cgroups.container(CgroupDriver::Cgroupfs, UID, C1);
+    let mut process = start_process_in(&container);
+    process.0.kill().unwrap();
+    crate::leaderless::wait_for(process.0.id());
+    eventually("the cgroup to be removed", TIMEOUT, || remove(&container).ok());
+
+    let server = serve(&cgroups, &[("web", UID)]);
+    assert_eq!(find(&server, &["--pid", &pid(&process)]), found("web", C1));
 }

@@ -123,6 +123,18 @@ impl Locator {
             .then(|| Membership::of(&text, &self.root, &self.namespace, pods, |path| self.is_forgeable(path)))
     }
 
+    /// Finds the pod of a process that has ended, and has not been reaped. This is only for lookups: it does
+    /// not prove who a caller is.
+    fn locate_zombie(&self, pid: Pid, pods: &Snapshot) -> Option<PodLocation> {
+        for text in process_cgroups::read_of_zombie(pid) {
+            match Membership::of(&text, &self.root, &self.namespace, pods, |path| self.is_forgeable(path)) {
+                Membership::In(location) => return Some(location),
+                Membership::Outside(_) | Membership::Unsure(_) => {}
+            }
+        }
+        None
+    }
+
     /// Finds the pod of a cgroup that the eBPF programs have named. Applies the same rules as [`Membership::of`].
     fn locate_tracked(&self, id: CgroupId, pods: &Snapshot) -> Option<PodLocation> {
         let tables = self.view.tables();
@@ -216,8 +228,13 @@ impl Locator {
                  is not below --cgroup-root, may have been created by a user, or is hidden by this server's cgroup \
                  namespace"
             )),
-            None if !is_alive(pidfd.as_fd()) => Located::Never(format!("process {pid} has ended")),
-            None => Located::NotYet(format!("the cgroup of process {pid} cannot be read")),
+            None => match self.locate_zombie(pid, pods) {
+                Some(location) => Located::Found(location),
+                None if is_alive(pidfd.as_fd()) => {
+                    Located::NotYet(format!("the cgroup of process {pid} cannot be read"))
+                }
+                None => Located::Never(format!("process {pid} has ended")),
+            },
         }
     }
 

@@ -26,6 +26,23 @@ pub(super) fn read(process: Pid) -> Option<String> {
     if may_be_of_exiting_thread(&text) { read_of_running_thread(process) } else { Some(text) }
 }
 
+/// Reads the cgroups of a process that has ended, and that its parent has not reaped yet. Returns the texts
+/// that can name its pod, the better one first.
+///
+/// A zombie keeps its cgroup of v2. The v1 hierarchies no longer show it, so there the cgroups of its parent
+/// count: a zombie lasts only if its parent does not reap it, which the runtime does at once.
+pub(super) fn read_of_zombie(process: Pid) -> Vec<String> {
+    let directory = Path::new("/proc").join(process.to_string());
+    let Some(own) = read_file(&directory) else { return Vec::new() };
+    // The kernel marks a cgroup that has been removed.
+    let mut texts = vec![own.replace(" (deleted)\n", "\n")];
+    if may_be_of_exiting_thread(&own) {
+        let parent = Stat::from_file(directory.join("stat")).ok().and_then(|stat| Pid::new(stat.ppid));
+        texts.extend(parent.and_then(read));
+    }
+    texts
+}
+
 /// Whether a process has a thread that is not exiting.
 pub(super) fn is_running(process: Pid) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().take(MAX_THREADS);

@@ -16,6 +16,7 @@ use crate::cgroups::{CgroupDriver, within};
 use crate::harness::{TIMEOUT, eventually, succeed};
 use crate::raw::RawClient;
 use crate::support::access::CallClient;
+use crate::support::lookup::leave_zombie_in;
 
 /// Looks up a key without a wait. Returns the UID of the pod, or the message of the error.
 pub(super) fn pod_of(calls: &mut CallClient, key: Key) -> Result<String, String> {
@@ -41,6 +42,20 @@ fn process_is_found_after_its_end_until_its_pid_is_reused() {
         let _successor = Successor::start(pid, &agent);
         assert_eq!(pod_of(pid).as_deref(), Ok(AGENT));
     }
+}
+
+#[test]
+fn zombie_is_found_after_the_programs_have_forgotten_its_end() {
+    let Some(fixture) = Fixture::start() else { return };
+    let agent = fixture.container(AGENT);
+    let (_parent, zombie) = leave_zombie_in(&agent);
+    let mut calls = CallClient::connect(&fixture.server.socket());
+    let key = Key::Pid(zombie.cast_signed());
+    assert_eq!(pod_of(&mut calls, key.clone()).as_deref(), Ok(AGENT));
+
+    let mut ended = fixture.mounts.ended();
+    ended.set(zombie % ended.len(), EndedProcess::new(0, 0, 0, 0), 0).unwrap();
+    assert_eq!(pod_of(&mut calls, key).as_deref(), Ok(AGENT));
 }
 
 #[test]
