@@ -1,30 +1,39 @@
 //! How long the threads that answer clients have waited for a CPU, from the scheduler's statistics.
 //!
 //! The clock of a call starts when its thread runs. So on a saturated node, the server's own latencies omit most of what a client
-//! sees. The threads that report the status read the statistics; nothing reads them in between.
+//! sees. The control thread reads the statistics once a minute, and the threads that report the status compare them
+//! with the current ones.
 
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use super::health::is_service_of_systemd;
 use crate::util::durations::format_age;
 use crate::util::lock;
 
-/// The advice covers at least this time, so that an earlier rest does not hide a saturation.
-const PERIOD: Duration = Duration::from_secs(300);
+const READING_INTERVAL: Duration = Duration::from_secs(60);
+/// The advice covers the time since the oldest of these readings, so that an earlier rest does not hide a
+/// saturation, and an earlier saturation is forgotten.
+const KEPT_READINGS: usize = 5;
 /// The advice needs this multiple of the CPU time. On an idle node, a thread waits about as long as it runs, mostly for the
 /// client that it has just woken. With a request of 50m on a saturated node, it waits about 15 times as long.
 const MIN_WAIT_FACTOR: u32 = 5;
 /// Less waiting is not worth the advice.
 const MIN_WAIT: Duration = Duration::from_millis(200);
 
+/// What gives the server a larger share of the CPUs.
+const POD_SETTING: &str = "resources.requests.cpu";
+const UNIT_SETTING: &str = "CPUWeight= of the systemd unit";
+
 /// The statistics of the serving threads.
 pub(super) struct CpuWait {
     names: Vec<String>,
     /// The file `schedstat` of each thread, once all have their names.
     files: OnceLock<Vec<PathBuf>>,
-    /// Two earlier readings, the older one first. Locked by each thread that reports the status.
-    earlier: Mutex<[Reading; 2]>,
+    /// The last readings, the oldest first. Locked by the control thread, and by each that reports the status.
+    earlier: Mutex<VecDeque<Reading>>,
 }
 
 /// The sums of all threads since their start.
@@ -38,7 +47,7 @@ struct Reading {
 impl CpuWait {
     pub(super) fn of_threads(names: Vec<String>) -> Self {
         let start = Reading { at: Instant::now(), running: Duration::ZERO, waiting: Duration::ZERO };
-        Self { names, files: OnceLock::new(), earlier: Mutex::new([start; 2]) }
+        Self { names, files: OnceLock::new(), earlier: Mutex::new([start].into()) }
     }
 
     /// The whole wait since the start. `None` if the kernel has no statistics.
@@ -46,25 +55,42 @@ impl CpuWait {
         self.read().map(|reading| reading.waiting)
     }
 
-    /// Says what to do if the threads have mostly waited in the last minutes.
-    pub(super) fn advice(&self) -> Option<String> {
-        self.advise(self.read()?)
+    /// Takes a reading if one is due. Call this regularly.
+    pub(super) fn record(&self) {
+        self.record_at(Instant::now(), || self.read());
     }
 
-    fn advise(&self, now: Reading) -> Option<String> {
-        let mut earlier = lock(&self.earlier);
-        if now.at.duration_since(earlier[1].at) >= PERIOD {
-            *earlier = [earlier[1], now];
+    fn record_at(&self, now: Instant, read: impl FnOnce() -> Option<Reading>) {
+        let last = lock(&self.earlier).back().copied();
+        if last.is_some_and(|last| now.duration_since(last.at) < READING_INTERVAL) {
+            return;
         }
-        let running = now.running.saturating_sub(earlier[0].running);
-        let waiting = now.waiting.saturating_sub(earlier[0].waiting);
-        (waiting >= MIN_WAIT.max(running * MIN_WAIT_FACTOR)).then(|| {
-            format!(
-                "clients wait longer than this: in the last {}, the serving threads have waited {waiting:.1?} for a CPU, and run \
-                 for {running:.1?}; for faster answers on a saturated node, raise resources.requests.cpu",
-                format_age(earlier[0].at, now.at)
-            )
-        })
+        let Some(reading) = read() else { return };
+        let mut earlier = lock(&self.earlier);
+        earlier.push_back(reading);
+        if earlier.len() > KEPT_READINGS {
+            earlier.pop_front();
+        }
+    }
+
+    /// Says what to do if the threads have mostly waited in the last minutes.
+    pub(super) fn advice(&self) -> Option<String> {
+        let setting = if is_service_of_systemd() { UNIT_SETTING } else { POD_SETTING };
+        self.advise(self.read()?, setting)
+    }
+
+    fn advise(&self, now: Reading, setting: &str) -> Option<String> {
+        let oldest = lock(&self.earlier).front().copied()?;
+        let running = now.running.saturating_sub(oldest.running);
+        let waiting = now.waiting.saturating_sub(oldest.waiting);
+        if waiting < MIN_WAIT.max(running * MIN_WAIT_FACTOR) {
+            return None;
+        }
+        Some(format!(
+            "clients wait longer than this: in the last {}, the serving threads have waited {waiting:.1?} for a CPU, and run \
+             for {running:.1?}; for faster answers on a saturated node, raise {setting}",
+            format_age(oldest.at, now.at)
+        ))
     }
 
     fn read(&self) -> Option<Reading> {
@@ -93,20 +119,56 @@ impl CpuWait {
 mod tests {
     use super::*;
 
+    /// A server whose threads run and wait as the test says.
+    struct Simulation {
+        wait: CpuWait,
+        now: Reading,
+    }
+
+    impl Simulation {
+        fn new() -> Self {
+            let wait = CpuWait::of_threads(Vec::new());
+            let now = lock(&wait.earlier)[0];
+            Self { wait, now }
+        }
+
+        /// The two times are milliseconds of each second.
+        fn pass(&mut self, minutes: u64, running: u64, waiting: u64) {
+            for _ in 0..60 * minutes {
+                self.now.at += Duration::from_secs(1);
+                self.now.running += Duration::from_millis(running);
+                self.now.waiting += Duration::from_millis(waiting);
+                self.wait.record_at(self.now.at, || Some(self.now));
+            }
+        }
+
+        fn advice(&self) -> Option<String> {
+            self.wait.advise(self.now, POD_SETTING)
+        }
+    }
+
     #[test]
-    fn advice_follows_the_last_minutes() {
-        let wait = CpuWait::of_threads(Vec::new());
-        let start = Instant::now();
-        let advise = |minutes: u64, running, waiting| {
-            let [running, waiting] = [running, waiting].map(Duration::from_millis);
-            wait.advise(Reading { at: start + Duration::from_secs(60 * minutes), running, waiting })
-        };
-        assert_eq!(advise(1, 1, 100), None, "hardly any call");
-        assert_eq!(advise(600, 60_000, 200_000), None, "an idle node");
-        let advice = advise(606, 60_100, 202_000).expect("the node has become saturated");
-        assert!(advice.contains("waited 2.0s for a CPU, and run for 100.0ms"), "{advice}");
-        assert!(advise(607, 60_200, 202_000).is_some());
-        assert_eq!(advise(612, 60_300, 202_100), None, "it is idle again");
+    fn first_advice_shows_a_saturation_after_a_long_rest() {
+        let mut server = Simulation::new();
+        server.pass(600, 1, 1);
+        server.pass(2, 1, 15);
+        let advice = server.advice().expect("the node has become saturated");
+        assert!(advice.contains("waited 1.9s for a CPU, and run for 240.0ms"), "{advice}");
+    }
+
+    #[test]
+    fn first_advice_omits_a_saturation_that_is_over() {
+        let mut server = Simulation::new();
+        server.pass(600, 1, 15);
+        server.pass(5, 1, 1);
+        assert_eq!(server.advice(), None);
+    }
+
+    #[test]
+    fn short_wait_gets_no_advice() {
+        let mut server = Simulation::new();
+        server.pass(1, 0, 3);
+        assert_eq!(server.advice(), None);
     }
 
     #[test]

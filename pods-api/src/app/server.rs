@@ -108,6 +108,7 @@ impl Server<'_> {
                     clients.check_sockets();
                     handover_checks.notify_one();
                     free_memory.check();
+                    view.cpu_wait.record();
                     store_sockets(store, clients, ports);
                     if let Ok(ebpf) = &view.ebpf {
                         ebpf.check_pins();

@@ -40,7 +40,7 @@ pub(super) struct StatusView {
     kubelet_socket: Arc<KubeletSocket>,
     /// Weak, because the server stops when its last strong reference is dropped.
     kubernetes: Option<Weak<KubernetesEndpoint>>,
-    cpu_wait: CpuWait,
+    pub(super) cpu_wait: CpuWait,
     log: LogOutput,
     stage: Arc<SharedStage>,
     started: Instant,
