@@ -3,7 +3,6 @@
 
 use std::path::Path;
 
-use anyhow::Context as _;
 use pods_api::wire::testing::plausible_json;
 use pods_api_testnode::{Component, TestNode};
 use serde_json::json;
@@ -28,9 +27,8 @@ pub(super) fn caches(
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
     let (pods, sources) = (client.pods, Path::new(env!("CARGO_MANIFEST_DIR")));
-    let page = std::fs::read_to_string(sources.join("../docs/grpc.md"))?;
-    let mask = page.lines().find_map(|line| line.strip_prefix("| Log shipper | `")?.strip_suffix("` |"));
-    let mask = mask.context("docs/grpc.md has no mask for a log shipper")?;
+    let paths = std::fs::read_to_string(sources.join("../examples/masks/log-shipper.txt"))?;
+    let mask = &paths.trim_end().replace('\n', ",");
 
     // Rejected pods have no containers and addresses, so the library would have little to decode and to index.
     setup.step("giving each pod the status of one that runs")?;

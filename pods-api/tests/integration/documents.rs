@@ -3,19 +3,8 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use pods_api::wire::Mask;
-
 use crate::harness::{BINARY, root, succeed};
 use crate::support::documents::read;
-
-#[test]
-fn documented_field_masks_are_valid() {
-    let text = read("docs/grpc.md");
-    let (_, agents) = text.split_once("### Masks of common agents").expect("the page has this section");
-    let rows = agents.lines().filter_map(|line| line.strip_prefix("| ")?.split('`').nth(1));
-    let masks: Vec<_> = rows.map(|mask| Mask::parse(mask).unwrap()).collect();
-    assert!(masks.len() >= 7 && masks.iter().all(|mask| !mask.is_all()), "{masks:?}");
-}
 
 #[test]
 fn page_of_flags_is_the_help_of_the_server() {

@@ -19,6 +19,7 @@ mod handover;
 mod inject;
 mod kubernetes;
 mod lookup;
+mod masks;
 mod names;
 mod operation;
 mod protocol;
