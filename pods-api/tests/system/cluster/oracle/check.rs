@@ -2,7 +2,7 @@
 //!
 //! Our watches may skip states, and be early. But they go back only as often as the kubelet does, have no
 //! UID, field, exit code or final phase that the kubelet does not report, and end with its pods and their
-//! status.
+//! status. A new container has no error of the one before, and its resources are whole from one source.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +20,8 @@ type PodStates = BTreeMap<PodKey, PodHistory>;
 #[derive(Default)]
 pub(super) struct PodHistory {
     statuses: Vec<Value>,
+    /// The [`size`] of each container in each version of the spec.
+    wanted_sizes: BTreeSet<String>,
     /// Its end can then be missing in any of the watches.
     is_deleted: bool,
     /// Whether its last event is `DELETED`.
@@ -49,6 +51,9 @@ pub(super) fn by_pod(events: impl Iterator<Item = PodEvent>) -> PodStates {
             states.entry((format!("{}/{}", text("namespace"), text("name")), uid.to_owned())).or_default();
         history.is_deleted |= pod["metadata"]["deletionTimestamp"].is_string();
         history.is_removed = is_removal;
+        for list in ["initContainers", "containers", "ephemeralContainers"] {
+            history.wanted_sizes.extend(items(&pod["spec"], list).filter_map(size));
+        }
         // The kubelet sends some pods without a status.
         history.statuses.extend(pod["status"]["phase"].is_string().then(|| pod["status"].take()));
     }
@@ -75,6 +80,8 @@ impl PodHistories {
             for (pod, ours) in pods {
                 let reports: Vec<_> = theirs.iter().filter_map(|it| Some(&*it.get(pod)?.statuses)).collect();
                 let mut wrong = contradictions(&ours.statuses, &reports);
+                wrong.extend(inherited_errors(&ours.statuses, &reports));
+                wrong.extend(mixed_sizes(ours, &reports));
                 let unknown = ours.statuses.iter().flat_map(fields).filter(|it| !known_fields.contains(it));
                 wrong.extend(unknown.map(|field| format!("a field that the kubelet lacks: {field}")));
                 wrong.extend(reports.is_empty().then(|| "a UID that the kubelet lacks".to_owned()));
@@ -169,6 +176,49 @@ fn contradictions(ours: &[Value], reports: &[&[Value]]) -> BTreeSet<String> {
     let differing = ended.iter().filter(|(id, code)| reported.get(*id).is_some_and(|it| it != *code));
     wrong.extend(differing.map(|(id, code)| format!("another exit code of {id}: {code}")));
     wrong
+}
+
+/// The errors of containers that have not run yet, unless the kubelet reports them for the same container.
+fn inherited_errors(ours: &[Value], reports: &[&[Value]]) -> BTreeSet<String> {
+    let reported = reports.iter().copied().flatten().flat_map(containers);
+    let reported: BTreeSet<_> = reported.filter_map(error_before_start).collect();
+    let shown = ours.iter().flat_map(containers).filter_map(error_before_start);
+    let inherited = shown.filter(|error| !reported.contains(error));
+    inherited.map(|(id, reason)| format!("{reason} of an earlier container in {id}")).collect()
+}
+
+/// The ID and the waiting reason of a container that exists and has not run, if that reason is an error.
+fn error_before_start(container: &Value) -> Option<(&str, &str)> {
+    let id = container["containerID"].as_str()?;
+    let reason = container["state"]["waiting"]["reason"].as_str()?;
+    // A container that the kubelet has removed to restart the whole pod has an exit without an ID.
+    let has_run =
+        container["lastState"]["terminated"]["containerID"] == id || reason == "RestartingAllContainers";
+    let is_error = !["ContainerCreating", "PodInitializing"].contains(&reason);
+    (is_error && !has_run).then_some((id, reason))
+}
+
+/// The sizes that neither a spec nor a report has. The kubelet can miss a container, so any of its name counts.
+fn mixed_sizes(ours: &PodHistory, reports: &[&[Value]]) -> BTreeSet<String> {
+    let reported: BTreeSet<_> =
+        reports.iter().copied().flatten().flat_map(containers).filter_map(size).collect();
+    let shown = ours.statuses.iter().flat_map(containers).filter_map(size);
+    let mixed = shown.filter(|size| !reported.contains(size) && !ours.wanted_sizes.contains(size));
+    mixed.map(|size| format!("resources from two sources: {size}")).collect()
+}
+
+/// The name of a container with its requests and limits, from a spec or a status. `None` if it has neither.
+fn size(container: &Value) -> Option<String> {
+    let mut amounts = BTreeSet::new();
+    for list in ["requests", "limits"] {
+        for (resource, amount) in container["resources"][list].as_object().into_iter().flatten() {
+            amounts.insert(format!("{list}.{resource}={}", amount.as_str()?));
+        }
+    }
+    if amounts.is_empty() {
+        return None;
+    }
+    Some(format!("{} {}", container["name"].as_str()?, Vec::from_iter(amounts).join(" ")))
 }
 
 /// The exit codes by container ID, without those that were made up for a lost container.

@@ -28,7 +28,7 @@ pub(super) struct GeneratedPod {
 #[derive(Debug)]
 pub(super) struct Script {
     pub(super) name: &'static str,
-    /// Whether the run neither exits nor fails its liveness probe.
+    /// Whether the run neither exits nor fails its liveness probe or its `postStart` hook.
     pub(super) first_run_lasts: bool,
     pub(super) later_runs_last: bool,
     /// The policy that applies to this container.
@@ -46,6 +46,8 @@ impl GeneratedPod {
 pub(super) enum PodAction {
     EditImage,
     Resize,
+    /// Lowers the memory of a container whose resize policy asks for a restart.
+    ResizeWithRestart,
     AddEphemeralContainer,
     KillSandbox,
     Delete,
@@ -77,6 +79,14 @@ pub(super) fn pod(seed: u64, minor: u32) -> GeneratedPod {
             if kind == Regular { &mut regular } else { &mut init }.push(container);
         }
     }
+    // The API server accepts this resize policy only for a container that may restart.
+    let may_restart = policy != "Never" && regular[0]["restartPolicy"].is_null();
+    let restarts_for_resize = random.bool() && may_restart && minor >= 33;
+    if restarts_for_resize {
+        regular[0]["resizePolicy"] = json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}]);
+        regular[0]["resources"]["requests"]["memory"] = "8Mi".into();
+        regular[0]["resources"]["limits"]["memory"] = "128Mi".into();
+    }
     let name = format!("seed-{seed}");
     let spec = json!({
         "nodeName": NODE_NAME,
@@ -93,6 +103,9 @@ pub(super) fn pod(seed: u64, minor: u32) -> GeneratedPod {
     {
         let (delay, is_chosen) = (random.u64(..ACTION_MILLIS), random.u8(..one_in) == 0);
         actions.extend((is_chosen && (action != Resize || minor >= 33)).then_some((delay, action)));
+    }
+    if restarts_for_resize {
+        actions.push((random.u64(..ACTION_MILLIS), ResizeWithRestart));
     }
     GeneratedPod { name, manifest, is_initialized_first: random.u8(..4) > 0, actions, scripts }
 }
@@ -149,6 +162,13 @@ fn container(
         }
         if let Some(hook) = pick(random, &[None, None, None, Some("postStart"), Some("preStop")]) {
             container["lifecycle"][hook] = json!({"exec": {"command": ["sleep", "1"]}});
+            if random.bool() {
+                let fails_once = format!("mkdir /runs/{name}-hook || exit 0; sleep 1; exit 1");
+                container["lifecycle"][hook]["exec"]["command"] = json!(["sh", "-c", fails_once]);
+                if hook == "postStart" {
+                    script.first_run_lasts = false;
+                }
+            }
         }
     }
     let rule = pick(random, &[None, None, None, Some("Restart"), Some("RestartAllContainers")]);
@@ -172,4 +192,14 @@ fn container(
 
 fn pick<T: Copy>(random: &mut Rng, choices: &[T]) -> T {
     choices[random.usize(..choices.len())]
+}
+
+#[test]
+fn first_seeds_have_a_resize_with_a_restart_and_a_start_hook_that_fails() {
+    let pods: Vec<_> = (0..15).map(|seed| pod(seed, 37)).collect();
+    let mut actions = pods.iter().flat_map(|pod| &pod.actions);
+    assert!(actions.any(|(_, action)| *action == PodAction::ResizeWithRestart));
+
+    let mut containers = pods.iter().flat_map(|pod| pod.manifest["spec"]["containers"].as_array().unwrap());
+    assert!(containers.any(|container| container["lifecycle"]["postStart"].to_string().contains("exit 1")));
 }

@@ -68,6 +68,10 @@ fn act(served: &ServedNode, pod: &str, action: PodAction) {
     let result = match action {
         PodAction::EditImage => patch("", json!({"name": "a", "image": OTHER_IMAGE})),
         PodAction::Resize => patch("resize", json!({"name": "a", "resources": {"requests": {"cpu": "10m"}}})),
+        PodAction::ResizeWithRestart => {
+            let resources = json!({"requests": {"memory": "4Mi"}, "limits": {"memory": "64Mi"}});
+            patch("resize", json!({"name": "a", "resources": resources}))
+        }
         PodAction::AddEphemeralContainer => {
             served.node.kubectl(&["debug", pod, "--image", OTHER_IMAGE, "--container=e", "--", "sleep", "1"])
         }

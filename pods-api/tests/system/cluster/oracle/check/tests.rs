@@ -77,3 +77,33 @@ fn lost_pod_is_found() {
     assert_eq!(judge(vec![running(0)], vec![running(0), removal()]), "ours lacks the pod\n");
     assert_eq!(judge(vec![running(0), removal()], vec![running(0), removal()]), "");
 }
+
+#[test]
+fn error_of_an_earlier_container_is_found() {
+    let waiting = |restarts, reason| {
+        let mut event = running(restarts);
+        event.pod["status"]["containerStatuses"][0]["state"] = json!({"waiting": {"reason": reason}});
+        event
+    };
+    let reported = || vec![waiting(0, "PostStartHookError"), running(1)];
+    assert_eq!(judge(reported(), reported()), "");
+    assert_eq!(judge(reported(), vec![waiting(1, "ContainerCreating"), running(1)]), "");
+    let problems = judge(reported(), vec![waiting(1, "PostStartHookError"), running(1)]);
+    assert_eq!(problems, "ours has PostStartHookError of an earlier container in containerd://1\n");
+}
+
+#[test]
+fn size_from_two_sources_is_found() {
+    let resources = |request, limit| json!({"requests": {"memory": request}, "limits": {"memory": limit}});
+    let sized = |restarts, request, limit| {
+        let mut event = running(restarts);
+        event.pod["spec"] = json!({"containers": [{"name": "main", "resources": resources("2Mi", "2Mi")}]});
+        event.pod["status"]["containerStatuses"][0]["resources"] = resources(request, limit);
+        event
+    };
+    let end = || sized(2, "1Mi", "1Mi");
+    let reported = || vec![sized(0, "4Mi", "4Mi"), end()];
+    assert_eq!(judge(reported(), vec![sized(1, "4Mi", "4Mi"), sized(1, "2Mi", "2Mi"), end()]), "");
+    let problems = judge(reported(), vec![sized(1, "4Mi", "2Mi"), end()]);
+    assert_eq!(problems, "ours has resources from two sources: main limits.memory=2Mi requests.memory=4Mi\n");
+}
