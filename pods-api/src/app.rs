@@ -22,6 +22,7 @@ mod node;
 mod node_name;
 mod outage;
 mod overdue;
+mod own_delays;
 mod own_socket;
 mod pipeline;
 mod privileges;

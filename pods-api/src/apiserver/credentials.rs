@@ -18,11 +18,14 @@ mod plugin;
 mod proxy;
 #[cfg(test)]
 mod tests;
+mod thread;
 mod tls;
 
 pub(super) use client::RejectedCredentials;
 pub(crate) use discovery::Discovery;
 pub(crate) use node_name::{NodeNameError, ask_node_name, host_name, node_name};
+pub(crate) use plugin::running_plugin;
+pub(crate) use thread::{CredentialsUnavailable, on_credentials_thread};
 pub(crate) use tls::unverified_tls;
 
 use std::sync::Arc;
@@ -166,6 +169,11 @@ impl Credentials {
     /// The token with which the last client authenticates, whether it is from the kubeconfig, a file or a plugin.
     pub(crate) fn token(&self) -> Option<&str> {
         self.token.as_deref()
+    }
+
+    /// Whether [`Credentials::client`] can run a plugin.
+    pub(crate) fn has_plugin(&self) -> bool {
+        self.configuration.plugin.is_some()
     }
 
     /// The address of the API server.

@@ -6,6 +6,7 @@
 pub(crate) mod clock;
 mod collection;
 pub(crate) mod credentials;
+pub(crate) mod dns;
 mod error;
 mod event_splitter;
 mod health;

@@ -7,7 +7,6 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use axum::body::Body;
-use futures_util::TryFutureExt as _;
 use hyper_util::rt::TokioIo;
 use kube_client::Client;
 use tokio::sync::{Notify, watch};
@@ -29,9 +28,6 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 /// How long a connector is used before its files are checked for changes.
 const CONNECTOR_LIFETIME: Duration = Duration::from_secs(10);
-
-/// If the files cannot be read within this time, the last connector stays, so that no request waits for a stalled disk.
-const FILES_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The API server, with its health. [`HealthMonitor::run`] makes the checks.
 pub(crate) struct HealthMonitor {
@@ -110,16 +106,10 @@ impl HealthMonitor {
     /// Returns the current connector without credentials.
     pub(crate) async fn connector(&self) -> Result<AnonymousConnector, String> {
         let known = lock(&self.anonymous).clone();
-        if let Some((connector, _)) =
-            known.clone().filter(|(_, checked)| checked.elapsed() < CONNECTOR_LIFETIME)
-        {
+        if let Some((connector, _)) = known.filter(|(_, checked)| checked.elapsed() < CONNECTOR_LIFETIME) {
             return Ok(connector);
         }
-        let current = (self.connect_anonymously)().map_err(|error| with_causes(&*error));
-        let connector = match known {
-            Some((known, _)) => timeout(FILES_TIMEOUT, current).await.unwrap_or(Ok(known))?,
-            None => current.await?,
-        };
+        let connector = (self.connect_anonymously)().await.map_err(|error| with_causes(&*error))?;
         *lock(&self.anonymous) = Some((connector.clone(), Instant::now()));
         Ok(connector)
     }

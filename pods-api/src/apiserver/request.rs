@@ -14,7 +14,7 @@ use kube_client::Client;
 use kube_client::client::Body;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::credentials::RejectedCredentials;
+use super::credentials::{CredentialsUnavailable, RejectedCredentials};
 use super::response::{ApiStatus, MalformedResponse, MediaType, read_status};
 use super::{ApiServerError, ConnectError, Health, retry_after};
 
@@ -107,7 +107,12 @@ impl Requests {
         let request = Request::get(target).header(ACCEPT, accept).body(Body::empty());
         let request =
             request.map_err(|error| ApiServerError::Unreachable(kube_client::Error::HttpError(error)))?;
-        self.0.send(request).await.map_err(ApiServerError::Unreachable)
+        self.0.send(request).await.map_err(|error| match error {
+            kube_client::Error::Service(cause) if cause.is::<CredentialsUnavailable>() => {
+                ApiServerError::Credentials(cause)
+            }
+            error => ApiServerError::Unreachable(error),
+        })
     }
 }
 

@@ -2,24 +2,29 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
 
 use kube_client::Client;
 use tokio::runtime::Handle;
+use tokio::time::timeout;
 use tracing::info;
 
 use super::AppError;
 use crate::api::kubernetes::tokens::{ApiServerConnection, Authenticator};
-use crate::apiserver::credentials::{Credentials, CredentialsError, Discovery};
+use crate::apiserver::credentials::{Credentials, CredentialsError, Discovery, on_credentials_thread};
 use crate::apiserver::{Connect, ConnectError, HealthMonitor};
 use crate::config::Config;
 use crate::pod::{ArcCell, NodeName, SourceId};
 use crate::state::SavedPods;
-use crate::util::blocking::Blocking;
 use crate::util::causes::with_causes;
+use crate::util::connector::AnonymousConnector;
 use crate::util::lock;
 
 /// Longer than a credential plugin may run.
-const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(70);
+const READ_TIMEOUT: Duration = Duration::from_secs(70);
+
+/// After this time, the last connector serves, so that no agent waits for a stalled disk or a credential plugin.
+const CONNECTOR_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The address of the API server in the current credentials. `None` without credentials. It is written with each new
 /// client, and the admin listener reads it.
@@ -31,6 +36,8 @@ pub(super) struct ApiServerAccess {
     discovery: Discovery,
     /// Locked on threads for blocking calls, also while a credential plugin runs.
     credentials: Mutex<Result<Credentials, CredentialsError>>,
+    /// The last connector without credentials. The thread `credentials` writes it, and `http` reads it.
+    last_connector: Mutex<Option<AnonymousConnector>>,
     /// Drives the connection, so that the pods do not wait for the thread `http`. Without it, the first caller does.
     pub(super) runtime: OnceLock<Handle>,
     pub(super) address: ApiServerAddress,
@@ -55,6 +62,7 @@ impl ApiServerAccess {
         Ok(Arc::new(Self {
             discovery,
             credentials,
+            last_connector: Mutex::default(),
             runtime: OnceLock::new(),
             address: Arc::default(),
             authorities: Arc::default(),
@@ -72,11 +80,12 @@ impl ApiServerAccess {
     }
 
     pub(super) fn client(self: Arc<Self>) -> Connect<Client> {
-        self.connect(Credentials::client)
+        Arc::new(move || Box::pin(self.clone().with_soon(Credentials::client)))
     }
 
     pub(super) fn monitor(self: Arc<Self>) -> Arc<HealthMonitor> {
-        Arc::new(HealthMonitor::new(self.clone().client(), self.connect(Credentials::connector)))
+        let client = self.clone().client();
+        Arc::new(HealthMonitor::new(client, Arc::new(move || Box::pin(self.clone().connector()))))
     }
 
     pub(super) fn authenticator(self: Arc<Self>, state: &Path) -> Result<Authenticator, AppError> {
@@ -90,11 +99,24 @@ impl ApiServerAccess {
             .map_err(|source| AppError::HostToken { directory: state.to_owned(), source })
     }
 
-    fn connect<T: Send + 'static>(
-        self: Arc<Self>,
-        create: fn(&mut Credentials) -> Result<T, CredentialsError>,
-    ) -> Connect<T> {
-        Arc::new(move || Box::pin(self.clone().with_soon(create)))
+    /// Returns a connector without credentials, for the current files if they can be read in time.
+    async fn connector(self: Arc<Self>) -> Result<AnonymousConnector, ConnectError> {
+        let access = self.clone();
+        let mut current = std::pin::pin!(self.clone().with_soon(move |it| access.read_connector(it)));
+        loop {
+            if let Ok(result) = timeout(CONNECTOR_TIMEOUT, &mut current).await {
+                return result;
+            }
+            if let Some(last) = lock(&self.last_connector).clone() {
+                return Ok(last);
+            }
+        }
+    }
+
+    fn read_connector(&self, credentials: &mut Credentials) -> Result<AnonymousConnector, CredentialsError> {
+        let connector = credentials.connector();
+        *lock(&self.last_connector) = connector.as_ref().ok().cloned();
+        connector
     }
 
     /// Calls [`Self::with`] on the thread for credentials.
@@ -102,13 +124,7 @@ impl ApiServerAccess {
         self: Arc<Self>,
         create: impl FnOnce(&mut Credentials) -> Result<T, CredentialsError> + Send + 'static,
     ) -> Result<T, ConnectError> {
-        let runtime = Handle::current();
-        let call = Blocking::Credentials.run(move || {
-            let _runtime = runtime.enter();
-            self.with(create)
-        });
-        let late = |_| format!("they were not read within {READ_TIMEOUT:?}; check the disk of their files");
-        tokio::time::timeout(READ_TIMEOUT, call).await.map_err(late)?
+        on_credentials_thread(READ_TIMEOUT, move || self.with(create)).await?
     }
 
     /// Blocks, because it reads files and can run a credential plugin.
@@ -124,6 +140,10 @@ impl ApiServerAccess {
             }
         }
         let credentials = found.as_mut().map_err(|error| error.to_string())?;
+        if credentials.has_plugin() {
+            // The plugin can hang, and agents need no credentials of pods-api. They get any error when they ask.
+            let _ = self.read_connector(credentials);
+        }
         let created = create(credentials);
         self.address.store(Arc::new(Some(credentials.address())));
         self.authorities.store(Arc::new(credentials.authorities()));

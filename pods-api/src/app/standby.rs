@@ -170,11 +170,11 @@ impl Standby<'_> {
 
     /// Ends the takeover if the server is back, or has changed its files. Returns the state to report.
     async fn check(&mut self, of_listeners: StandbyState) -> StandbyState {
-        let files = match timeout(READ_TIMEOUT, Blocking::Disk.run(self.files_reader())).await {
-            Ok(files) => files,
+        let files = match Blocking::Disk.run_within(READ_TIMEOUT, self.files_reader()).await {
+            Some(files) => files,
             // A takeover has read all that it needs.
-            Err(_) if self.takeover.is_some() => return of_listeners,
-            Err(_) => Err(format!("reads of {} hang; check its disk", self.tls.state_directory.display())),
+            None if self.takeover.is_some() => return of_listeners,
+            None => Err(format!("reads of {} hang; check its disk", self.tls.state_directory.display())),
         };
         let is_outdated = self.takeover.as_ref().is_some_and(|(_, used)| Ok(used) != files.as_ref());
         let is_server_back =

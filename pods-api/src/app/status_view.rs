@@ -128,6 +128,7 @@ impl StatusView {
             checks.push(kubernetes.status());
             checks.extend(kubernetes.agents.as_ref().map(|agents| agents.check(&self.service.store.load())));
         }
+        checks.extend(super::own_delays::checks());
         checks.extend(super::clock::check());
         checks.extend(super::rollout::check(&self.service.store.load()));
         checks.extend(self.log.problem().map(|problem| check("log", CheckState::Ok, problem)));

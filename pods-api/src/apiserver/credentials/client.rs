@@ -3,7 +3,7 @@
 
 use std::error::Error;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use futures_util::TryFutureExt as _;
+use futures_util::future::BoxFuture;
 use http::header::{AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
@@ -24,6 +25,7 @@ use kube_client::{Client, Config};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
+use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{self, ClientConfig};
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceBuilder, ServiceExt as _};
@@ -32,14 +34,16 @@ use x509_parser::prelude::ASN1Time;
 use super::configuration::Configuration;
 use super::connections::ServerConnection;
 use super::proxy::Proxy;
+use super::thread::{CredentialsUnavailable, on_credentials_thread};
 use super::tls::{self, ClientIdentity, ServerTrust};
+use crate::apiserver::dns::Host;
 use crate::pod::ArcCell;
-use crate::util::blocking::Blocking;
 use crate::util::causes;
 use crate::util::connector::{AnonymousConnector, Connecting, HttpVersion, ServerStream};
 
-/// The timeout for connecting, including the TLS handshake. There is no read timeout, because a watch can be silent.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a request waits for the token of a plugin. It is shorter than the timeouts of watches, lists and
+/// pings, so that their error names the plugin.
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(14);
 
 /// The time between two probes of a silent connection. HTTP/1.1 has no ping that could find a lost server.
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -51,6 +55,15 @@ type TcpIo = TokioIo<TcpStream>;
 /// Describes the credentials that the API server has rejected. An extension of each response with the status 401.
 #[derive(Debug, Clone)]
 pub(in crate::apiserver) struct RejectedCredentials(pub(in crate::apiserver) String);
+
+/// How a connection reaches the API server, apart from the IP address to which it goes.
+struct Route {
+    tls: ClientConfig,
+    proxy: Option<Proxy>,
+    /// See [`Configuration::server_name`].
+    server_name: Option<ServerName<'static>>,
+    offers_http2: bool,
+}
 
 /// Sends the requests of one client.
 struct RequestSender {
@@ -130,28 +143,55 @@ fn connector(
     identity: Option<&ClientIdentity>,
     offers_http2: bool,
 ) -> Result<Connector<MaybeHttpsStream<TcpIo>>, BoxError> {
-    let tls = tls::client_config(&configuration.trust, identity)?;
-    let transport = transport(configuration.proxy.as_ref(), &tls)?;
-    let mut connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+    let mut server_name = None;
     if let Some(name) = &configuration.server_name {
-        let name =
-            name.clone().try_into().map_err(|_| format!("tls-server-name {name:?}: not a host name"))?;
-        connector = connector.with_server_name_resolver(FixedServerNameResolver::new(name));
+        let invalid = |_| format!("tls-server-name {name:?}: not a host name");
+        server_name = Some(name.clone().try_into().map_err(invalid)?);
     }
-    let connector = if offers_http2 {
-        connector.enable_all_versions().wrap_connector(transport)
-    } else {
-        connector.enable_http1().wrap_connector(transport)
+    let tls = tls::client_config(&configuration.trust, identity)?;
+    let route = Arc::new(Route { tls, proxy: configuration.proxy.clone(), server_name, offers_http2 });
+
+    // A proxy looks up the API server's name itself.
+    let first_hop = configuration.proxy.as_ref().map_or(&configuration.server, |proxy| &proxy.address);
+    let host = Host::named(first_hop.host().unwrap_or_default());
+    let connect = move |server: Uri| {
+        let route = route.clone();
+        host.clone().connect(move |address| route.connect(server.clone(), address))
     };
-    let connector = connector.map_future(|connecting| async {
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
-        connected.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
-    });
-    Ok(Connector::new(connector))
+    Ok(Connector::new(tower::service_fn(connect)))
+}
+
+impl Route {
+    /// Connects to `server`. `address` is one of its IP addresses, or one of the proxy.
+    fn connect(
+        &self,
+        server: Uri,
+        address: SocketAddr,
+    ) -> BoxFuture<'static, Result<MaybeHttpsStream<MaybeHttpsStream<TcpIo>>, BoxError>> {
+        let transport = match transport(address, self.proxy.as_ref(), &self.tls) {
+            Ok(transport) => transport,
+            Err(error) => return Box::pin(std::future::ready(Err(error))),
+        };
+        let mut builder = HttpsConnectorBuilder::new().with_tls_config(self.tls.clone()).https_or_http();
+        if let Some(name) = &self.server_name {
+            builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name.clone()));
+        }
+        let connector = if self.offers_http2 {
+            builder.enable_all_versions().wrap_connector(transport)
+        } else {
+            builder.enable_http1().wrap_connector(transport)
+        };
+        Box::pin(connector.oneshot(server))
+    }
 }
 
 /// Returns the connector for a stream to the API server, over which TLS then runs.
-fn transport(proxy: Option<&Proxy>, tls: &ClientConfig) -> Result<Connector<TcpIo>, BoxError> {
+fn transport(
+    address: SocketAddr,
+    proxy: Option<&Proxy>,
+    tls: &ClientConfig,
+) -> Result<Connector<TcpIo>, BoxError> {
+    let resolve = move |_: Name| std::future::ready(io::Result::Ok(std::iter::once(address)));
     let mut tcp = HttpConnector::new_with_resolver(tower::service_fn(resolve));
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
@@ -177,17 +217,13 @@ fn transport(proxy: Option<&Proxy>, tls: &ClientConfig) -> Result<Connector<TcpI
     Ok(Connector::new(tunnel.map_err(BoxError::from)))
 }
 
-/// Looks up a host name. hyper's own resolver would start a thread.
-async fn resolve(name: Name) -> io::Result<std::vec::IntoIter<SocketAddr>> {
-    Blocking::Dns.run(move || (name.as_str(), 0).to_socket_addrs()).await
-}
-
 impl RequestSender {
     async fn send(self: Arc<Self>, mut request: Request<Body>) -> Result<Response<Incoming>, BoxError> {
         let token = if self.configuration.plugin.is_some() {
             // The token can expire while a watch is open.
             let configuration = self.configuration.clone();
-            Blocking::Credentials.run(move || configuration.current()).await?.0
+            let current = on_credentials_thread(TOKEN_TIMEOUT, move || configuration.current()).await?;
+            current.map_err(CredentialsUnavailable)?.0
         } else {
             self.configuration.token.clone()
         };

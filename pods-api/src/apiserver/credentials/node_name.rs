@@ -8,9 +8,8 @@ use http_body_util::{BodyExt as _, Limited};
 use kube_client::Client;
 use serde_json::Value;
 
-use super::Credentials;
+use super::{Credentials, on_credentials_thread};
 use crate::pod::NodeName;
-use crate::util::blocking::Blocking;
 use crate::util::causes::with_causes;
 use crate::wire::names::is_dns_subdomain;
 
@@ -74,16 +73,11 @@ impl Credentials {
     /// As [`ask_node_name`], for the start of the server. Also limits the time for a plugin.
     pub(crate) async fn ask_node_name(&self) -> Result<Option<NodeName>, String> {
         let mut credentials = self.without_client();
-        let runtime = tokio::runtime::Handle::current();
-        let client = Blocking::Credentials.run(move || {
-            let _runtime = runtime.enter();
-            credentials.client()
-        });
-        let ask = async {
-            let client = client.await;
-            ask_node_name(&client.map_err(|error| error.to_string())?).await
-        };
-        tokio::time::timeout(ANSWER_TIMEOUT, ask).await.map_err(|_| "no answer in time")?
+        let deadline = tokio::time::Instant::now() + ANSWER_TIMEOUT;
+        let client = on_credentials_thread(ANSWER_TIMEOUT, move || credentials.client()).await;
+        let client = client.map_err(|error| format!("no credentials: {error}"))?;
+        let client = client.map_err(|error| error.to_string())?;
+        tokio::time::timeout_at(deadline, ask_node_name(&client)).await.map_err(|_| "no answer in time")?
     }
 }
 

@@ -28,6 +28,17 @@ const MAX_MESSAGE_CHARACTERS: usize = 500;
 /// A credential is replaced this long before it expires.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 
+/// The thread `credentials` writes it. Reports read it, and so do the callers that wait for that thread.
+static RUNNING: Mutex<Option<RunningPlugin>> = Mutex::new(None);
+
+/// A plugin that has not ended yet.
+#[derive(Clone)]
+pub(crate) struct RunningPlugin {
+    /// See [`Plugin::name`].
+    pub(crate) name: String,
+    pub(crate) since: Instant,
+}
+
 /// A plugin, and its last credential.
 pub(super) struct Plugin {
     config: ExecConfig,
@@ -43,6 +54,11 @@ pub(super) struct PluginCredential {
     pub(super) token: Option<String>,
     pub(super) identity: Option<ClientIdentity>,
     expires: Option<SystemTime>,
+}
+
+/// The plugin that runs now.
+pub(crate) fn running_plugin() -> Option<RunningPlugin> {
+    lock(&RUNNING).clone()
 }
 
 impl Plugin {
@@ -62,7 +78,12 @@ impl Plugin {
         let soon = SystemTime::now() + EXPIRY_MARGIN;
         let credential = match last.take() {
             Some(last) if !is_rejected && last.expires.is_none_or(|expires| soon < expires) => last,
-            _ => self.run(TIMEOUT).map_err(|reason| format!("{} {reason}", self.name()))?,
+            _ => {
+                *lock(&RUNNING) = Some(RunningPlugin { name: self.name(), since: Instant::now() });
+                let result = self.run(TIMEOUT);
+                *lock(&RUNNING) = None;
+                result.map_err(|reason| format!("{} {reason}", self.name()))?
+            }
         };
         Ok(last.insert(credential).clone())
     }

@@ -15,7 +15,8 @@ use crate::util::supervisor::supervised;
 
 /// The time between checks that pass. It is shorter than the idle timeout of the connection.
 const INTERVAL: Duration = Duration::from_secs(60);
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than the timeouts for connecting and for a credential plugin, whose errors name the cause.
+const TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_ANSWER_BYTES: usize = 64 << 10;
 
 /// The result of the checks so far.
@@ -45,7 +46,7 @@ async fn repeat<F: Future<Output = Result<(), ApiServerError>>>(
 ) {
     let mut retries = Backoff::default();
     loop {
-        let error = timeout(TIMEOUT, ask()).await.unwrap_or(Err(ApiServerError::Timeout(TIMEOUT))).err();
+        let error = ask().await.err();
         let retry_after = error.as_ref().and_then(ApiServerError::retry_after);
         // An overloaded API server has accepted the credentials before it rejects a request.
         let problem = error.filter(|error| error.code() != Some(429)).map(|error| {
@@ -71,7 +72,9 @@ async fn repeat<F: Future<Output = Result<(), ApiServerError>>>(
 }
 
 async fn ask(connect: Connect<Client>, target: String) -> Result<(), ApiServerError> {
-    Requests::connect(&connect).await?.read(&target, "list pods", MAX_ANSWER_BYTES).await.map(drop)
+    let requests = Requests::connect(&connect).await?;
+    let answer = timeout(TIMEOUT, requests.read(&target, "list pods", MAX_ANSWER_BYTES)).await;
+    answer.unwrap_or(Err(ApiServerError::Timeout(TIMEOUT))).map(drop)
 }
 
 #[cfg(test)]
@@ -88,7 +91,7 @@ mod tests {
         let reachable = is_reachable.clone();
         tokio::spawn(repeat(sender, move || {
             let is_reachable = reachable.load(Ordering::Relaxed);
-            async move { if is_reachable { Ok(()) } else { std::future::pending().await } }
+            async move { if is_reachable { Ok(()) } else { Err(ApiServerError::Timeout(TIMEOUT)) } }
         }));
         for (next, has_reached) in [(false, false), (true, true), (false, true), (true, true)] {
             is_reachable.store(next, Ordering::Relaxed);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use prometheus_client::registry::Registry;
 
-use crate::app::metrics;
+use crate::app::{metrics, own_delays};
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus};
 use crate::util::commit::commit;
 use crate::util::lock;
@@ -109,6 +109,7 @@ impl ReportStatus for StandbyStatus {
             state: CheckState::Degraded,
             detail: "it does not listen, so the standby serves; check the pod of the DaemonSet pods-api on this node".to_owned(),
         }));
+        checks.extend(own_delays::checks());
         ServerStatus { version, commit: commit().to_owned(), checks, is_kubelet_connected: false }
     }
 }

@@ -28,9 +28,9 @@ use super::reviews::Reviews;
 use super::rights::{MissingRights, Right};
 use super::token::{ServiceAccountToken, TokenError, TokenOrigin, digest_of};
 use crate::apiserver::clock::cluster_time;
+use crate::apiserver::credentials::on_credentials_thread;
 use crate::pod::{ArcCell, ClusterFacts};
 use crate::state::{BackgroundFile, load_file, replace_file};
-use crate::util::blocking::Blocking;
 use crate::util::causes::with_causes;
 use crate::util::lock;
 
@@ -325,14 +325,9 @@ impl Authenticator {
     }
 
     async fn connect(&self) -> Result<ApiServerConnection, String> {
-        let (connect, runtime) = (self.connect.clone(), tokio::runtime::Handle::current());
-        let connected = Blocking::Credentials.run(move || {
-            let _runtime = runtime.enter();
-            lock(&connect)()
-        });
-        timeout(ANSWER_TIMEOUT, connected)
-            .await
-            .map_err(|_| "the credentials of pods-api cannot be read in time")?
+        let connect = self.connect.clone();
+        let connected = on_credentials_thread(ANSWER_TIMEOUT, move || lock(&connect)()).await;
+        connected.map_err(|error| format!("pods-api has no credentials: {error}"))?
     }
 }
 

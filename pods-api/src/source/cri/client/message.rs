@@ -38,7 +38,7 @@ pub(super) async fn termination_message(status: &cri::ContainerStatus, timeout: 
     if file.is_none() && log.is_none() {
         return runtime;
     }
-    let reading = Blocking::Other.run(move || {
+    let reading = Blocking::Other.run_within(timeout, move || {
         let message = file.and_then(|file| tail(&file, MAX_MESSAGE_BYTES).ok()).unwrap_or_default();
         if !message.is_empty() {
             return repair_text(&message).into_owned();
@@ -46,7 +46,7 @@ pub(super) async fn termination_message(status: &cri::ContainerStatus, timeout: 
         let log = log.and_then(|log| tail(&log, MAX_RAW_LOG_BYTES).ok()).unwrap_or_default();
         last_lines(&log)
     });
-    let own = tokio::time::timeout(timeout, reading).await.unwrap_or_default();
+    let own = reading.await.unwrap_or_default();
     let messages: Vec<_> = [runtime, own].into_iter().filter(|message| !message.is_empty()).collect();
     messages.join(": ")
 }

@@ -104,3 +104,41 @@ fn tokens_are_judged_by_the_clock_of_the_api_server() {
     node.api_server.set_unreachable(false);
     node.at_server_and_standby(|node| expect(node, 7200));
 }
+
+/// Restarts the server with a changed kubeconfig.
+fn restart_with_kubeconfig(node: &mut Node, change: impl FnOnce(&mut Value)) {
+    let path = node.tls.state_directory().with_file_name("api-server");
+    let mut kubeconfig = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    change(&mut kubeconfig);
+    assert!(node.is_forwarded("/api/v1/services"));
+    eventually("the saved keys", TIMEOUT, || {
+        node.tls.state_directory().join("token-keys").exists().then_some(())
+    });
+    fs::write(path, kubeconfig.to_string()).unwrap();
+    node.restart();
+}
+
+#[test]
+fn api_server_is_reached_by_its_host_name() {
+    let mut node = Node::with_pods_of_cluster();
+    let url = node.listener.url.replace("127.0.0.1", "localhost");
+    restart_with_kubeconfig(&mut node, |kubeconfig| {
+        kubeconfig["clusters"][0]["cluster"]["server"] = url.into()
+    });
+    node.add_pod("shop", "new");
+    assert!(node.is_forwarded("/api/v1/services"));
+}
+
+#[test]
+fn plugin_that_hangs_is_named_and_holds_up_no_agent() {
+    let mut node = Node::start("node", &[]);
+    let until_server_ends = "while kill -0 $PPID; do sleep 0.2; done";
+    let plugin = json!({"apiVersion": "client.authentication.k8s.io/v1", "command": "sh", "args": ["-c", until_server_ends]});
+    restart_with_kubeconfig(&mut node, |kubeconfig| kubeconfig["users"][0]["user"] = json!({"exec": plugin}));
+    node.tls.server.wait_for_report("credentials degraded: the plugin sh has been running for");
+    assert!(node.is_forwarded("/api/v1/services"));
+
+    let unknown = token_of(&TokenIssuer::new("k2"), WEB);
+    let refusal = message(node.tls.get(&unknown, "/api/v1/pods"));
+    assert!(refusal.contains("the plugin sh does not end"), "{refusal}");
+}
