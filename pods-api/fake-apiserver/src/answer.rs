@@ -86,6 +86,10 @@ impl FakeApiServer {
                 let review = json(body).await;
                 review_access(&self.lock(), review)
             }
+            "tokenreviews" if self.lock().valid_tokens.is_some() => {
+                let review = json(body).await;
+                review_token(&self.lock(), review)
+            }
             "selfsubjectrulesreviews" => {
                 let review = json(body).await;
                 review_rules(&self.lock(), &review["spec"]["namespace"])
@@ -156,6 +160,17 @@ fn review_access(cluster: &Cluster, mut review: Value) -> Response {
         .map(|name| review["spec"]["resourceAttributes"][name].as_str().unwrap_or_default());
     let is_allowed = cluster.allows(verb, format!("{resource}/{part}").trim_end_matches('/'), namespace);
     review["status"] = json!({"allowed": is_allowed});
+    (StatusCode::CREATED, Json(review)).into_response()
+}
+
+fn review_token(cluster: &Cluster, mut review: Value) -> Response {
+    let token = review["spec"]["token"].as_str().unwrap_or_default();
+    review["status"] = match cluster.valid_tokens.as_ref().and_then(|tokens| tokens.get(token)) {
+        Some(pod) => {
+            json!({"authenticated": true, "user": {"extra": {"authentication.kubernetes.io/pod-uid": [pod]}}})
+        }
+        None => json!({"error": "invalid bearer token"}),
+    };
     (StatusCode::CREATED, Json(review)).into_response()
 }
 

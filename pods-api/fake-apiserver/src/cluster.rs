@@ -36,6 +36,8 @@ pub struct Cluster {
     pub rejected_token: Option<String>,
     /// By how many seconds the header `Date` is ahead of this machine's clock.
     pub clock_offset: i64,
+    /// The tokens that TokenReviews accept, each with the UID of its pod. With `None`, they get no answer.
+    pub valid_tokens: Option<HashMap<String, String>>,
     /// The public key of service account tokens.
     pub key: Value,
 

@@ -2,20 +2,30 @@
 //!
 //! Tokens and creation times are by that clock, and the node's clock can be wrong or be set at any time. So the estimate is the time of
 //! the node's boot by the API server's clock, to which [`cluster_time`] adds the time since the boot. It is global, because a
-//! process has one cluster, and each of its clients contributes.
+//! process has one cluster, and each of its clients contributes. A proxy can write that header by its own clock,
+//! so the estimate can be wrong, too.
 
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use http::Response;
 use jiff::fmt::rfc2822::DateTimeParser;
+use kube_client::Client;
 use rustix::time::{ClockId, clock_gettime};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+use super::{Connect, Requests};
 
 /// The time of a slower response is too uncertain.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(5);
 /// `Date` has whole seconds, so smaller differences between estimates are noise.
 const PRECISION_SECONDS: u64 = 2;
+/// A little longer than the interval at which a silent watch checks the API server, which also gives an estimate.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(35);
+
+/// Each response that gives an estimate notifies [`keep_current`].
+static OBSERVED: Notify = Notify::const_new();
 
 /// In seconds since 1970. `None` before the first response.
 static BOOTED_AT: LazyLock<watch::Sender<Option<u64>>> = LazyLock::new(watch::Sender::default);
@@ -44,9 +54,29 @@ pub(crate) fn restore(booted_at: u64) {
     BOOTED_AT.send_if_modified(|known| known.is_none() && known.replace(booted_at).is_none());
 }
 
+/// Sends a request whenever the estimate is old. The events of a watch have no `Date`. Never returns.
+pub(crate) async fn keep_current(connect: Connect<Client>) {
+    let ask = || async {
+        // The client observes the response. Other requests report the errors.
+        if let Ok(requests) = Requests::connect(&connect).await {
+            let _ = requests.has_database().await;
+        }
+    };
+    ask_when_silent(&OBSERVED, ask).await;
+}
+
+async fn ask_when_silent<F: Future<Output = ()>>(observed: &Notify, ask: impl Fn() -> F) {
+    loop {
+        if timeout(REFRESH_INTERVAL, observed.notified()).await.is_err() {
+            ask().await;
+        }
+    }
+}
+
 /// Updates the estimate with a response that has just arrived.
 pub(super) fn observe<B>(response: &Response<B>, round_trip: Duration) {
     if let Some(new) = booted_at(response, round_trip, since_boot()) {
+        OBSERVED.notify_one();
         BOOTED_AT.send_if_modified(|known| {
             known.is_none_or(|known| known.abs_diff(new) >= PRECISION_SECONDS)
                 && known.replace(new) != Some(new)
@@ -69,6 +99,21 @@ fn since_boot() -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn estimate_is_refreshed_unless_other_responses_do_that() {
+        let observed = Notify::new();
+        let requests = std::cell::Cell::new(0);
+        let mut refresh =
+            std::pin::pin!(ask_when_silent(&observed, || async { requests.set(requests.get() + 1) }));
+        for _ in 0..10 {
+            timeout(Duration::from_secs(30), &mut refresh).await.unwrap_err();
+            observed.notify_one();
+        }
+        assert_eq!(requests.get(), 0);
+        timeout(10 * REFRESH_INTERVAL + Duration::from_secs(1), refresh).await.unwrap_err();
+        assert_eq!(requests.get(), 10);
+    }
 
     #[test]
     fn only_a_prompt_success_gives_an_estimate() {

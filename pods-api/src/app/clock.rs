@@ -1,4 +1,5 @@
-//! Reports a wrong clock of the node, and saves the estimate of the API server's clock for a restart in an outage.
+//! Reports if the node's clock differs from the estimate of the API server's, and saves that estimate for a restart
+//! in an outage.
 
 use std::path::Path;
 
@@ -19,12 +20,13 @@ struct SavedClock {
     booted_at: u64,
 }
 
-/// Returns the check `clock` while the node's clock is wrong.
+/// Returns the check `clock` while the two clocks differ. Nothing here shows which one is wrong.
 pub(super) fn check() -> Option<ReadinessCheck> {
     let offset = clock::offset_seconds().filter(|offset| offset.unsigned_abs() > MAX_OFFSET_SECONDS)?;
     let detail = format!(
-        "the node's clock is {} s {} the API server's, and so are the times of its containers; tokens are checked by the API \
-         server's clock; repair the time synchronisation",
+        "two clocks differ: the node's is {} s {} the header Date from the API server, which a proxy can write; \
+         the API server decides about tokens on which they disagree; check the time synchronisation of the node, \
+         the control plane and any proxy",
         offset.unsigned_abs(),
         if offset > 0 { "ahead of" } else { "behind" }
     );

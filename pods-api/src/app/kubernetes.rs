@@ -72,13 +72,14 @@ fn tls_address(
         }
     }?
     .for_node(&node.name);
+    let monitor = access.clone().monitor();
     let proxy = Arc::new(AgentProxy::new(
-        access.clone().monitor(),
+        monitor.clone(),
         (node.name.clone(), node.facts.subscribe()),
         state,
         authority.certificate(),
     ));
-    let authenticator = access.authenticator(state)?;
+    let authenticator = access.authenticator(state)?.with_health(monitor);
     let files = ClientFiles::new(socket, state.clone()).with_caveat(caveat);
     let address =
         NetworkAddress::with_tls(tls.address, &authority, authenticator, files)?.with_agents(proxy.clone());

@@ -161,10 +161,10 @@ impl Standby<'_> {
         let Self { config, tls, node, access, .. } = self;
         let authority = CertificateAuthority::read(&self.authority())?.for_node(&node.name);
         let cluster = (node.name.clone(), node.facts.subscribe());
-        let proxy =
-            AgentProxy::new(access.clone().monitor(), cluster, &tls.state_directory, authority.certificate());
+        let monitor = access.clone().monitor();
+        let proxy = AgentProxy::new(monitor.clone(), cluster, &tls.state_directory, authority.certificate());
         let (proxy, api) = proxy.into_standby(policy, descriptors::make_room(config));
-        let authenticator = access.clone().authenticator(&tls.state_directory)?;
+        let authenticator = access.clone().authenticator(&tls.state_directory)?.with_health(monitor);
         Ok(StandbyConnections::start((tls.address.ip(), &authority), authenticator, api, proxy)?)
     }
 

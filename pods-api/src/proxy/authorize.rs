@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use http::StatusCode;
 use tokio::time::{Instant, sleep_until};
@@ -98,12 +98,19 @@ impl AgentProxy {
                 () = self.api_server.pause(RETRY_DELAY), if last == Authorization::Kept => {}
             }
             // The API server would reject the old token, which says nothing about the account.
-            if agent.token_expires <= cluster_time() {
+            if self.has_token_expired(agent) {
                 return;
             }
             let _turn = tokio::time::timeout(SLOW_RESPONSE, reviews.renewing.lock()).await;
             last = self.authorize(agent, wanted).await.unwrap_or(Authorization::Denied);
         }
+    }
+
+    /// Whether an agent's token has expired. If the two clocks disagree, the next review decides, except in an outage.
+    pub(super) fn has_token_expired(&self, agent: &Agent) -> bool {
+        let by_estimate = agent.token_expires <= cluster_time();
+        let by_node = agent.token_expires <= SystemTime::now();
+        by_estimate && (by_node || self.api_server.is_unreachable())
     }
 
     async fn check_permission(

@@ -16,7 +16,6 @@ use super::attributes::review_request;
 use super::freshness::until;
 use super::review::{RETRY_DELAY, ReviewError};
 use crate::apiserver::Health;
-use crate::apiserver::clock::cluster_time;
 
 /// The verbs and the resources with which an agent acts on pods.
 const ACTIONS: [(&str, &str); 5] = [
@@ -97,7 +96,7 @@ impl AgentProxy {
                     self.accounts.file.mark_changed();
                     break;
                 }
-                _ if agent.token_expires <= cluster_time() => break,
+                _ if self.has_token_expired(&agent) => break,
                 _ => mode.send_modify(|mode| mode.reviewing.extend([(namespace.clone(), Instant::now())])),
             }
             self.api_server.pause(RETRY_DELAY).await;

@@ -40,7 +40,7 @@ const CHECKS: &[(&str, Effect, Cause)] = &[
     ("schema", Harm("JSON and field masks lack fields"), Test("pods_of_a_newer_kubernetes")),
     ("state", Harm("a restart in an outage loses the pods"), Test("agents_are_served_over_tls_while_the_disk_is_full")),
     ("state", Harm("nothing is saved while the disk stalls"), Test("only_an_old_success_is_overdue")),
-    ("clock", Harm("the times of containers are wrong"), Test("tokens_are_judged_by_the_clock")),
+    ("clock", Harm("the times of containers are wrong, or an outage rejects valid tokens"), Test("api_server_decides_about_tokens")),
     ("dns", Harm("no connection reaches the API server"), Test("error_names_the_lookup_unless")),
     ("dns", Fallback("the last answer serves"), Test("last_answer_serves_while_a_lookup")),
     ("credentials", Harm("pods are stale, and new tokens wait"), Test("plugin_that_hangs_is_named")),

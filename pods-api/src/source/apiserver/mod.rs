@@ -26,7 +26,7 @@ use std::io;
 use kube_client::Client;
 
 use super::SourceHandle;
-use crate::apiserver::Connect;
+use crate::apiserver::{Connect, clock};
 use crate::pod::Update;
 use crate::util::lifecycle::AsyncThread;
 
@@ -40,8 +40,14 @@ pub(crate) fn spawn(
     connect: Connect<Client>,
     sink: impl FnMut(Update) + Send + 'static,
 ) -> io::Result<SourceHandle<ApiServerReport>> {
-    let (status, source) = follow(config, connect, sink);
-    Ok(SourceHandle { status, thread: AsyncThread::spawn("apiserver", || source)? })
+    let (status, source) = follow(config, connect.clone(), sink);
+    let work = || async {
+        tokio::select! {
+            () = source => {}
+            () = clock::keep_current(connect) => {}
+        }
+    };
+    Ok(SourceHandle { status, thread: AsyncThread::spawn("apiserver", work)? })
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
@@ -204,7 +204,7 @@ impl<'a> TlsSession<'a> {
             let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
             return Ok((Peer::on_host(user.as_raw(), group.as_raw()), None));
         }
-        let token = self.authenticator.read(token).await;
+        let token = ServiceAccountToken::read_at_any_time(token);
         let token = token.map_err(|error| without_pod(error.into()))?;
         match self.verify(&token).await {
             Ok(()) => Ok((Peer::of_pod(token.pod.clone()), Some(token))),
@@ -212,7 +212,7 @@ impl<'a> TlsSession<'a> {
         }
     }
 
-    /// Verifies that the cluster has issued a token, and that its pod is on this node.
+    /// Verifies that the cluster has issued a token, that it is valid now, and that its pod is on this node.
     async fn verify(&self, token: &ServiceAccountToken<'_>) -> Result<(), KubernetesStatus> {
         let service = &self.api.service;
         // Before that, the server does not know the pod, and could not save the answer of the API server.
@@ -248,6 +248,7 @@ impl<'a> TlsSession<'a> {
         token: &ServiceAccountToken<'_>,
         is_pod_on_node: bool,
     ) -> Result<(), TokenError> {
+        self.authenticator.check_times(token, self.address.ip(), is_pod_on_node).await?;
         let verified = || lock(&self.verified);
         let (digest, last) = (token.digest(), *verified());
         if !last.is_some_and(|(known, at)| known == digest && at.elapsed() < VERIFIED_FOR) {
@@ -264,7 +265,7 @@ impl<'a> TlsSession<'a> {
             Some(pod) => pod.labels().contains_key(VIEW_LABEL),
             None => {
                 pods.tombstones().get(uid).is_none()
-                    && token.may_be_new_on(agents.node_name(), cluster_time())
+                    && token.may_be_new_on(agents.node_name(), cluster_time().min(SystemTime::now()))
             }
         })
     }

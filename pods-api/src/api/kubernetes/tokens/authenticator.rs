@@ -7,7 +7,7 @@ use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -27,6 +27,8 @@ use super::cluster_keys::{ClusterKeys, KeySet};
 use super::reviews::Reviews;
 use super::rights::{MissingRights, Right};
 use super::token::{ServiceAccountToken, TokenError, TokenOrigin, digest_of};
+use super::untimely::{Answer, UntimelyTokens};
+use crate::apiserver::HealthMonitor;
 use crate::apiserver::clock::cluster_time;
 use crate::apiserver::credentials::on_credentials_thread;
 use crate::pod::{ArcCell, ClusterFacts};
@@ -47,11 +49,10 @@ const KEYS_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a key is used after the cluster has withdrawn it.
 const KEYS_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// The shortest pause between two requests for the time, which any caller can cause.
-const TIME_INTERVAL: Duration = Duration::from_secs(2);
-
 /// How long the API server may take for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+const TOO_MANY_TOKENS: &str = "its sender has sent too many such tokens";
 
 /// A connection to the API server.
 pub struct ApiServerConnection {
@@ -74,8 +75,9 @@ pub struct Authenticator {
     /// When the keys were requested last. Locked during the request, so that there is only one.
     pub(super) keys_requested: tokio::sync::Mutex<Option<Instant>>,
     keys_file: BackgroundFile,
-    /// When the last request for the time has ended. Locked during the request.
-    time_requested: tokio::sync::Mutex<Option<Instant>>,
+    /// Knows whether the API server is unreachable. Without it, each review finds that out by itself.
+    api_server: Option<Arc<HealthMonitor>>,
+    untimely: UntimelyTokens,
     accepted: AcceptedTokens,
     reviews: Reviews,
     missing_rights: Arc<MissingRights>,
@@ -96,11 +98,17 @@ impl Authenticator {
             state_directory,
             keys: ArcCell::new(keys_file.load().unwrap_or_default()),
             keys_file,
-            time_requested: tokio::sync::Mutex::default(),
+            api_server: None,
+            untimely: UntimelyTokens::default(),
             keys_requested: tokio::sync::Mutex::default(),
             reviews: Reviews::default(),
             missing_rights: Arc::default(),
         })
+    }
+
+    /// Spares requests the wait for a review while `api_server` knows of an outage.
+    pub(crate) fn with_health(self, api_server: Arc<HealthMonitor>) -> Self {
+        Self { api_server: Some(api_server), ..self }
     }
 
     /// Reads which tokens the server that this one replaces has accepted since this one started.
@@ -119,24 +127,63 @@ impl Authenticator {
         digest_of(text) == digest_of(&self.host_token)
     }
 
-    /// Reads a token, and checks its times by the API server's clock.
+    /// Checks that a token has begun and has not expired. The arguments are those of [`Authenticator::verify`].
     ///
-    /// The estimate of that clock is wrong after a pause of the machine. So this asks the API server before it rejects a token.
-    pub(crate) async fn read<'t>(&self, text: &'t str) -> Result<ServiceAccountToken<'t>, TokenError> {
-        let token = ServiceAccountToken::read_at_any_time(text)?;
-        if token.check_times(cluster_time()).is_err() {
-            let mut requested = self.time_requested.lock().await;
-            if requested.is_none_or(|requested| requested.elapsed() >= TIME_INTERVAL) {
-                // Set twice, because the caller can cancel this.
-                *requested = Some(Instant::now());
-                // The client updates the estimate with each response.
-                let ask = async { self.connect().await.ok()?.client.apiserver_version().await.ok() };
-                let _ = timeout(ANSWER_TIMEOUT, ask).await;
-                *requested = Some(Instant::now());
-            }
-            token.check_times(cluster_time())?;
+    /// If the node's clock or the estimate of the API server's clock objects, the API server decides. If that
+    /// does not answer, the estimate decides.
+    pub(crate) async fn check_times(
+        &self,
+        token: &ServiceAccountToken<'_>,
+        address: IpAddr,
+        is_pod_on_node: bool,
+    ) -> Result<(), TokenError> {
+        let by_node = token.check_times(SystemTime::now());
+        let Err(objection) = token.check_times(cluster_time()).and(by_node.clone()) else { return Ok(()) };
+        if let Err(forged @ TokenError::Invalid(_)) = self.keys.load().verify(token) {
+            return Err(forged);
         }
-        Ok(token)
+
+        let doubt = format!("by one of two clocks, {objection}");
+        let is_outage = self.api_server.as_ref().is_some_and(|api_server| api_server.is_unreachable());
+        if !is_outage && self.untimely.is_review_due(&token.digest()) {
+            self.review_untimely(token, address, is_pod_on_node, &doubt).await;
+        }
+
+        // The response to the review can have changed the estimate.
+        let by_estimate = token.check_times(cluster_time());
+        match self.untimely.answer(&token.digest()) {
+            Some(Answer::Accepted) => Ok(()),
+            _ if by_node.is_err() && by_estimate.is_err() => by_estimate,
+            Some(Answer::Rejected(error)) => Err(error),
+            Some(Answer::Missing) => by_estimate,
+            None if is_outage => by_estimate,
+            // A caller must not get past the API server by using up its reviews.
+            None => Err(undecided(&doubt, TOO_MANY_TOKENS)),
+        }
+    }
+
+    /// Asks the API server about an untimely token, and records the answer. Does nothing beyond the sender's limit.
+    async fn review_untimely(
+        &self,
+        token: &ServiceAccountToken<'_>,
+        address: IpAddr,
+        is_pod_on_node: bool,
+        doubt: &str,
+    ) {
+        let review = async {
+            let verdict = self.review(token, doubt).await;
+            self.untimely.record(token.digest(), &verdict);
+            if let (Err(TokenError::Undecided(_)), Some(api_server)) = (&verdict, &self.api_server) {
+                api_server.suspect();
+            }
+            verdict
+        };
+        let limited = || undecided(doubt, TOO_MANY_TOKENS);
+        let pod = is_pod_on_node.then_some(&token.pod);
+        let verdict = self.reviews.decide(token.text, (address, pod), review, limited).await;
+        if verdict.is_ok() && is_pod_on_node {
+            self.accepted.insert(token.text, &token.pod);
+        }
     }
 
     /// Verifies that the cluster has issued this token. `address` is the address of the sender.
@@ -160,7 +207,7 @@ impl Authenticator {
             result = self.keys.load().verify(token);
         }
         let Err(TokenError::Undecided(doubt)) = result else { return result };
-        let limited = || undecided(&doubt, "its sender has sent too many such tokens");
+        let limited = || undecided(&doubt, TOO_MANY_TOKENS);
         let pod = is_pod_on_node.then_some(&token.pod);
         self.reviews.decide(token.text, (address, pod), self.review(token, &doubt), limited).await?;
         if is_pod_on_node {

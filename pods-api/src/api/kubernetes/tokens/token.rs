@@ -17,7 +17,7 @@ const CLOCK_SKEW: Duration = Duration::from_secs(60);
 /// For how long a token that names no node counts as that of a new pod.
 const NEW_FOR: Duration = Duration::from_secs(300);
 
-/// A token of a pod that has not expired. Its signature is not verified yet.
+/// A token of a pod. Its signature is not verified yet.
 #[derive(Debug)]
 pub struct ServiceAccountToken<'a> {
     pub(super) text: &'a str,
@@ -81,7 +81,7 @@ impl<'a> ServiceAccountToken<'a> {
         token.check_times(now).map(|()| token)
     }
 
-    pub(super) fn read_at_any_time(text: &'a str) -> Result<Self, TokenError> {
+    pub(crate) fn read_at_any_time(text: &'a str) -> Result<Self, TokenError> {
         Self::parse(text).ok_or_else(|| {
             TokenError::invalid(
                 "the bearer token is not that of a pod; use the one that Kubernetes mounts into each pod, in \

@@ -1,8 +1,9 @@
-//! A server whose tasks end, or whose clock is wrong. The soak has a shortage of PIDs and a frozen disk.
+//! A server whose tasks end, whose clock is wrong, or whose credential plugin hangs. The soak has a shortage of
+//! PIDs, a frozen disk and slow DNS.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::process::{Command, Stdio};
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 use super::*;
 use crate::harness::{ChildGuard, Need, Server, can_run};
@@ -72,27 +73,91 @@ fn end_of_any_task_ends_the_process() {
     expect_each_end(standby, &of_standby);
 }
 
+/// A token of the agent that begins so many seconds from now, by this machine's clock, and is valid for an hour.
+fn token_from(issuer: &TokenIssuer, seconds: i64) -> String {
+    let begins = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed() + seconds;
+    let pod = json!({"uid": WEB, "name": WEB.replace('-', "")});
+    let account = json!({"name": "agent", "uid": "account-1"});
+    let of_pod = json!({"namespace": "shop", "pod": pod, "serviceaccount": account});
+    issuer.token_with(WEB, &json!({"nbf": begins, "exp": begins + 3600, "kubernetes.io": of_pod}))
+}
+
 #[test]
-fn tokens_are_judged_by_the_clock_of_the_api_server() {
+fn api_server_decides_about_tokens_whichever_clock_is_wrong() {
+    // How far the header `Date` and the API server's own clock are ahead of the node's.
+    for (date, api_server) in [(-7200, 0), (7200, 0), (7200, 7200), (-7200, -7200), (0, 7200), (0, -7200)] {
+        let mut node = Node::with_pods_of_cluster();
+        node.api_server.cluster().clock_offset = date;
+        node.restart();
+        eventually(&format!("an estimate of {date} s"), TIMEOUT, || {
+            let offset = node.tls.server.metric("pods_api_clock_offset_seconds")?;
+            ((offset + date as f64).abs() < 10.0).then_some(())
+        });
+        node.at_server_and_standby(|node| {
+            let tokens = [-7200, -4000, 0].map(|issued| token_from(&node.tls.issuer, api_server + issued));
+            node.api_server.cluster().valid_tokens =
+                Some(HashMap::from([(tokens[2].clone(), WEB.to_owned())]));
+            let codes = tokens.map(|token| node.tls.get(&token, "/livez").code);
+            // If both clocks accept a token, nothing is known against it.
+            let of_oldest = if (date, api_server) == (0, 7200) { 200 } else { 401 };
+            assert_eq!(
+                codes,
+                [of_oldest, 401, 200],
+                "with Date at {date} s, and the API server at {api_server} s"
+            );
+        });
+    }
+}
+
+#[test]
+fn untimely_tokens_cause_few_reviews_and_stay_rejected() {
     let mut node = Node::with_pods_of_cluster();
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed();
+    node.api_server.cluster().clock_offset = -7200;
+    node.api_server.cluster().valid_tokens = Some(HashMap::new());
+    node.restart();
+    node.tls.server.wait_for_report("two clocks differ");
+    // The signature of a timely token shows that the server has the keys.
+    let key_only = token_from(&TokenIssuer::new("k1"), 0);
+    eventually("the keys", TIMEOUT, || node.tls.refusal(&key_only).contains("signature").then_some(()));
+    let reviews_of = |tokens: &mut dyn Iterator<Item = String>| {
+        let before = node.api_server.count("tokenreviews");
+        let started = Instant::now();
+        for token in tokens {
+            let code = node.tls.get(&token, "/api/v1/pods").code;
+            assert!([401, 429].contains(&code), "{code}");
+        }
+        (node.api_server.count("tokenreviews") - before, started.elapsed().as_secs() as usize)
+    };
+
+    let forger = TokenIssuer::new("k1");
+    assert_eq!(reviews_of(&mut (0..50).map(|_| token_from(&forger, -7200))).0, 0);
+    // The estimate accepts these tokens.
+    let expired = || token_from(&node.tls.issuer, -7200);
+    let repeated = expired();
+    let (reviews, seconds) = reviews_of(&mut std::iter::repeat_n(repeated.clone(), 50));
+    assert!(reviews <= 1 + seconds / 10, "{reviews} reviews of one token in {seconds} s");
+    let (reviews, seconds) = reviews_of(&mut (0..100).map(|_| expired()));
+    assert!(reviews <= 21 + seconds, "{reviews} reviews in {seconds} s");
+
+    node.api_server.set_unreachable(true);
+    assert_eq!(node.tls.get(&repeated, "/api/v1/pods").code, 401);
+}
+
+#[test]
+fn estimate_decides_about_tokens_if_the_api_server_does_not() {
+    let mut node = Node::with_pods_of_cluster();
     let codes = |node: &Node, offset: i64| {
-        [-4000, 0, 300].map(|issued| {
-            let (begins, pod) = (now + offset + issued, json!({"uid": WEB, "name": WEB.replace('-', "")}));
-            let of_pod = json!({"namespace": "shop", "pod": pod, "serviceaccount": {"name": "agent", "uid": "account-1"}});
-            let claims = json!({"nbf": begins, "exp": begins + 3600, "kubernetes.io": of_pod});
-            node.tls.get(&node.tls.issuer.token_with(WEB, &claims), "/livez").code
-        })
+        [-4000, 0, 300]
+            .map(|issued| node.tls.get(&token_from(&node.tls.issuer, offset + issued), "/livez").code)
     };
     let expect = |node: &Node, offset| {
         node.api_server.cluster().clock_offset = offset;
-        // The server asks for the time at most every two seconds.
         eventually(&format!("the verdicts at {offset} s"), TIMEOUT, || {
             (codes(node, offset) == [401, 200, 401]).then_some(())
         });
     };
     expect(&node, -7200);
-    node.tls.server.wait_for_report("s ahead of the API server's");
+    node.tls.server.wait_for_report("s ahead of the header Date");
     expect(&node, 7200);
     let offset = node.tls.server.metric("pods_api_clock_offset_seconds").unwrap();
     assert!((offset + 7200.0).abs() < 10.0, "{offset}");
