@@ -4,10 +4,12 @@ use std::fs;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
+use bytes::Bytes;
 use pods_api_testnode::{NODE_NAME, TestNode};
 use serde_json::json;
 use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::churn::{AgentTokens, LASTING};
@@ -24,6 +26,11 @@ const TIMEOUT: Duration = Duration::from_secs(45);
 /// The cache waits only briefly for an access review. The rest is for a busy machine.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(500);
+
+/// As if the first name server were dead, with `options timeout:2`.
+const DNS_DELAY: Duration = Duration::from_secs(2);
+/// How many polls of the agent come before the change of the address, and how many after it.
+const POLLS: usize = 30;
 
 const FORWARDED: &str = "/api/v1/namespaces/default/configmaps";
 const AGENT: &str = "system:serviceaccount:default:agent";
@@ -71,6 +78,49 @@ impl ApiFaults {
         retry(TIMEOUT, || self.get(&self.pods_api, FORWARDED))?;
         self.relay.fail(Failure::Close);
         self.get(&self.pods_api, FORWARDED).context("a get was not repeated after its connection closed")
+    }
+
+    /// Makes DNS slow while an agent polls, and changes the API server's address. Fails unless the agent keeps
+    /// getting answers, and the server reconnects meanwhile.
+    pub(super) fn begin_slow_dns(&self, node: &TestNode) -> anyhow::Result<()> {
+        retry(TIMEOUT, || self.get(&self.pods_api, FORWARDED))?;
+        self.relay.delay_dns(DNS_DELAY);
+        let mut earlier = JoinSet::new();
+        for _ in 0..POLLS {
+            self.poll(&mut earlier);
+            std::thread::sleep(POLL);
+        }
+
+        self.relay.change_address();
+        let mut later = JoinSet::new();
+        for _ in 0..POLLS {
+            self.poll(&mut later);
+            std::thread::sleep(POLL);
+        }
+
+        // The review of a new token needs the server's own connection. Pods would also come from the kubelet.
+        let token = new_token(node)?;
+        let reconnected = retry(TIMEOUT, || {
+            self.poll(&mut earlier);
+            self.runtime.block_on(fetch(self.pods_api.clone(), token.clone(), "/api/v1/pods")).map(drop)
+        });
+
+        let polls = self.runtime.block_on(later.join_all());
+        let errors: Vec<_> = polls.into_iter().filter_map(Result::err).collect();
+        // The closed connections and a busy machine can cost a few.
+        if errors.len() > POLLS / 5 {
+            bail!("with slow DNS, {} of {POLLS} polls got no answer: {:#}", errors.len(), errors[0]);
+        }
+        reconnected.context("with slow DNS, an agent cannot start with a new token")
+    }
+
+    pub(super) fn end_slow_dns(&self) {
+        self.relay.delay_dns(Duration::ZERO);
+    }
+
+    /// Starts a forwarded get on a new connection.
+    fn poll(&self, polls: &mut JoinSet<anyhow::Result<Bytes>>) {
+        polls.spawn_on(fetch(self.pods_api.clone(), self.tokens.writer.clone(), FORWARDED), &self.runtime);
     }
 
     /// Makes the API server answer new requests of the node and of the agents with 429, for up to a minute. Fails if the
@@ -123,9 +173,7 @@ impl ApiFaults {
 
     /// Fails if an agent could not start with a token that the server has not seen.
     pub(super) fn check_new_token(&mut self, node: &TestNode) -> anyhow::Result<()> {
-        let create =
-            ["create", "token", "agent", "--bound-object-kind=Pod", "--bound-object-name", LASTING[0]];
-        let old = std::mem::replace(&mut self.tokens.writer, node.kubectl(&create)?.trim().to_owned());
+        let old = std::mem::replace(&mut self.tokens.writer, new_token(node)?);
         let checked = self.check_agent().context("with a new token");
         self.tokens.writer = old;
         checked
@@ -160,11 +208,20 @@ impl ApiFaults {
     }
 
     fn get(&self, server: &TlsEndpoint, path: &str) -> anyhow::Result<()> {
-        let get =
-            async { server.connect(ClientKind::Json, &self.tokens.writer).await?.get(path).await.map(drop) };
-        self.runtime
-            .block_on(async { timeout(TIMEOUT / 2, get).await.with_context(|| format!("GET {path}"))? })
+        self.runtime.block_on(fetch(server.clone(), self.tokens.writer.clone(), path)).map(drop)
     }
+}
+
+/// Creates another token of the agent that may write pods.
+fn new_token(node: &TestNode) -> anyhow::Result<String> {
+    let create = ["create", "token", "agent", "--bound-object-kind=Pod", "--bound-object-name", LASTING[0]];
+    Ok(node.kubectl(&create)?.trim().to_owned())
+}
+
+/// Gets a path on a new connection.
+async fn fetch(server: TlsEndpoint, token: String, path: &str) -> anyhow::Result<Bytes> {
+    let get = async { server.connect(ClientKind::Json, &token).await?.get(path).await };
+    timeout(TIMEOUT / 2, get).await.with_context(|| format!("GET {path}"))?
 }
 
 /// A priority level that rejects what it cannot run at once, and the flow schema that leads to it.

@@ -23,6 +23,8 @@ const OF_SICK_NODE: [Fault; 4] =
 const ROUNDS_PER_SICKNESS: usize = 3;
 /// One in this many rounds is a reboot, while servers may be replaced.
 const ROUNDS_PER_REBOOT: u64 = 8;
+/// One in this many rounds has slow DNS. A seed that is a multiple of it begins with that, unless with a reboot.
+const ROUNDS_PER_SLOW_DNS: u64 = 13;
 
 /// Something that goes wrong on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +41,8 @@ pub(super) enum Fault {
     SilentConnections,
     /// The load balancer closes its open connections under their next request.
     ClosedConnections,
+    /// Each DNS lookup takes seconds while an agent polls, and the load balancer gets another address.
+    SlowDns,
     /// The API server answers new requests with 429.
     Overload,
     /// The API server answers, but is not ready, because etcd is stopped.
@@ -58,12 +62,13 @@ pub(super) enum Fault {
     ShiftedClock(i8),
 }
 
-/// Chooses faults. Apart from reboots, each comes once before any comes again.
+/// Chooses faults. Apart from reboots and slow DNS, each comes once before any comes again.
 pub(super) struct FaultPlan {
     random: Random,
     of_node: Vec<Fault>,
     of_server: Vec<Fault>,
     rounds_until_reboot: u64,
+    rounds_until_slow_dns: u64,
     rounds: usize,
 }
 
@@ -88,6 +93,7 @@ impl Fault {
             }
             Self::SilentConnections => api.silence_connections(),
             Self::ClosedConnections => api.close_connections(),
+            Self::SlowDns => api.begin_slow_dns(node),
             Self::Overload => api.begin_overload(node),
             Self::NotReady => {
                 node.stop_component(Component::Etcd);
@@ -118,6 +124,10 @@ impl Fault {
             Self::Stopped(component) => Ok(node.start_component(component)?),
             Self::Frozen(component) => signal(node, component, Signal::CONT),
             Self::Reboot => Ok(node.start_component(Component::Kubelet)?),
+            Self::SlowDns => {
+                api.end_slow_dns();
+                Ok(())
+            }
             Self::Overload => api.end_overload(node),
             Self::NotReady => {
                 node.start_component(Component::Etcd)?;
@@ -148,6 +158,7 @@ impl Fault {
             Self::FullDisk => 1,
             Self::SilentConnections
             | Self::ClosedConnections
+            | Self::SlowDns
             | Self::Overload
             | Self::NotReady
             | Self::Frozen(Component::Etcd) => Self::Stopped(Component::ApiServer).place(),
@@ -175,6 +186,7 @@ impl fmt::Display for Fault {
             Self::Restarted(component) => write!(formatter, "{component} restarted"),
             Self::SilentConnections => write!(formatter, "silent connections"),
             Self::ClosedConnections => write!(formatter, "closed connections"),
+            Self::SlowDns => write!(formatter, "slow DNS and a new address"),
             Self::Overload => write!(formatter, "kube-apiserver overloaded"),
             Self::NotReady => write!(formatter, "kube-apiserver not ready"),
             Self::Killed => write!(formatter, "pods-api killed"),
@@ -195,6 +207,7 @@ impl FaultPlan {
             of_node: Vec::new(),
             of_server: Vec::new(),
             rounds_until_reboot: !seed % ROUNDS_PER_REBOOT,
+            rounds_until_slow_dns: seed % ROUNDS_PER_SLOW_DNS,
             rounds: 0,
         }
     }
@@ -210,6 +223,11 @@ impl FaultPlan {
             return (vec![Fault::Reboot], self.next_duration());
         }
         self.rounds_until_reboot = self.rounds_until_reboot.saturating_sub(1);
+        if self.rounds_until_slow_dns == 0 {
+            self.rounds_until_slow_dns = ROUNDS_PER_SLOW_DNS - 1;
+            return (vec![Fault::SlowDns], self.next_duration());
+        }
+        self.rounds_until_slow_dns -= 1;
         // That fault takes long, and must not delay the end.
         let fits = |fault: &Fault| *fault != Fault::SilentConnections || time_left > SILENCE_TIMEOUT;
         self.of_node.retain(fits);
@@ -260,15 +278,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn eighteen_rounds_have_every_fault_and_no_two_of_a_component() {
+    fn seed_zero_begins_with_slow_dns() {
+        assert_eq!(FaultPlan::new(0).next_round(true, Duration::MAX).0, [Fault::SlowDns]);
+    }
+
+    #[test]
+    fn twenty_rounds_have_every_fault_and_no_two_of_a_component() {
         for seed in 0..100 {
             let (mut plan, mut seen) = (FaultPlan::new(seed), BTreeSet::new());
-            for _ in 0..18 {
+            for _ in 0..20 {
                 let (faults, _) = plan.next_round(true, Duration::MAX);
                 assert!(faults.is_sorted_by(|first, second| first.place() < second.place()), "{faults:?}");
                 seen.extend(faults.iter().map(Fault::to_string));
             }
-            assert_eq!(seen.len(), 24);
+            assert_eq!(seen.len(), 25);
             let mut last = (0..15).flat_map(|_| plan.next_round(false, SILENCE_TIMEOUT).0);
             assert!(last.all(|fault| !OF_SERVER.contains(&fault)
                 && ![Fault::SilentConnections, Fault::Reboot].contains(&fault)));

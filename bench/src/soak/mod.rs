@@ -15,6 +15,8 @@
 //! - In an overload, a read-only agent does not get its pods from the cache of a running server.
 //! - The server waits on a silent connection for more than 65 s, or a forwarded get fails because its connection
 //!   closed.
+//! - DNS is slow while an agent polls and the API server gets another address, and then the agent lacks answers, or
+//!   the server does not reconnect.
 //! - On a sick node, an agent cannot start with a new token, or `doctor` is silent about the disk or the clock.
 //! - A client lacks a pod or a label for a minute while `doctor` says that all is ok.
 //! - The server exits, a saved file is damaged, or an unfinished one stays.
@@ -23,6 +25,7 @@
 mod api_faults;
 mod churn;
 mod clients;
+mod dns;
 mod faults;
 mod gauges;
 mod pods;
@@ -119,6 +122,7 @@ pub(crate) fn soak(options: &SoakOptions) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     node.install(setup.pods_api()?)?;
     let relay = runtime.block_on(Relay::start()).context("starting the load balancer")?;
+    dns::use_on_node(&node)?;
     // The open directory outlasts this process of etcd.
     let root = File::open(format!("/proc/{etcd}/root"))?;
     let server =

@@ -1,7 +1,8 @@
 //! A TCP load balancer between pods-api and the API server, whose open connections can fail. New ones always work, as if
-//! another API server answered them.
+//! another API server answered them. It has a host name, and can move to another address.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,10 +11,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::dns::{self, Record};
 use crate::load::API_SERVER;
 
-/// In the network of the node.
-pub(super) const RELAY_ADDRESS: &str = "127.0.0.1:6443";
+/// The API server's certificate has this name.
+pub(super) const RELAY_HOST: &str = "kubernetes.default.svc:6443";
+const PORT: u16 = 6443;
+/// In the network of the node. The one that DNS does not return accepts connections, and never answers.
+const ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(127, 0, 0, 1), Ipv4Addr::new(127, 0, 0, 2)];
 
 const LONGEST_CLOSE: Duration = Duration::from_secs(2);
 
@@ -32,19 +37,51 @@ pub(super) struct Relay {
     failures: watch::Sender<Failure>,
     /// Each silent connection holds this from its first lost bytes until its client closes it.
     losing: Arc<()>,
+    /// From the main thread to the name server and the listeners.
+    record: watch::Sender<Record>,
 }
 
 impl Relay {
     pub(super) async fn start() -> io::Result<Self> {
-        let listener = TcpListener::bind(RELAY_ADDRESS).await?;
-        let relay = Self { failures: watch::Sender::new(Failure::Close), losing: Arc::default() };
-        let (failures, losing) = (relay.failures.clone(), Arc::downgrade(&relay.losing));
+        let relay = Self {
+            failures: watch::Sender::new(Failure::Close),
+            losing: Arc::default(),
+            record: watch::Sender::new(Record { address: ADDRESSES[0], delay: Duration::ZERO }),
+        };
+        dns::start(relay.record.subscribe()).await?;
+        for address in ADDRESSES {
+            relay.listen(address).await?;
+        }
+        Ok(relay)
+    }
+
+    async fn listen(&self, address: Ipv4Addr) -> io::Result<()> {
+        let listener = TcpListener::bind((address, PORT)).await?;
+        let failures = self.failures.clone();
+        let losing = Arc::downgrade(&self.losing);
+        let record = self.record.subscribe();
         tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(serve(client, failures.subscribe(), losing.clone()));
+            while let Ok((mut client, _)) = listener.accept().await {
+                if record.borrow().address == address {
+                    tokio::spawn(serve(client, failures.subscribe(), losing.clone()));
+                } else {
+                    tokio::spawn(async move { copy(&mut client, &mut sink()).await });
+                }
             }
         });
-        Ok(relay)
+        Ok(())
+    }
+
+    pub(super) fn delay_dns(&self, delay: Duration) {
+        self.record.send_modify(|record| record.delay = delay);
+    }
+
+    /// Moves to the other address, and closes the open connections.
+    pub(super) fn change_address(&self) {
+        self.record.send_modify(|record| {
+            record.address = if record.address == ADDRESSES[0] { ADDRESSES[1] } else { ADDRESSES[0] };
+        });
+        self.fail(Failure::Close);
     }
 
     pub(super) fn fail(&self, failure: Failure) {

@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail, ensure};
 use pods_api_testnode::{Component, TestNode, stop_child};
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 
-use super::relay::RELAY_ADDRESS;
+use super::relay::RELAY_HOST;
 use super::sickness::Sickness;
 use crate::load::API_SERVER;
 
@@ -19,7 +19,7 @@ use crate::load::API_SERVER;
 pub(super) const TLS_ADDRESS: &str = "127.0.0.1:10270";
 
 const STATE: &str = "var/lib/pods-api";
-/// The kubelet's credentials, with the address of the load balancer.
+/// The kubelet's credentials, with the host name of the load balancer.
 const KUBECONFIG: &str = "/etc/kubernetes/pods-api.conf";
 const DISK_BYTES: u64 = 8 << 20;
 const PART_OF_A_POD: u64 = 500;
@@ -59,7 +59,7 @@ impl SoakServer {
             .status()?;
         ensure!(mounted.success(), "cannot mount a file system for the state directory");
         let direct = fs::read_to_string(node.path("/etc/kubernetes/kubelet.conf"))?;
-        fs::write(node.path(KUBECONFIG), direct.replace(&API_SERVER.ip().to_string(), RELAY_ADDRESS))?;
+        fs::write(node.path(KUBECONFIG), direct.replace(&API_SERVER.ip().to_string(), RELAY_HOST))?;
         let sickness = Sickness::new(node)?;
         let current = ServerProcess::spawn(node, "serve", logs.join("pods-api-1.log"))?;
         let standby = ServerProcess::spawn(node, "standby", logs.join("standby.log"))?;
@@ -209,6 +209,8 @@ impl ServerProcess {
         {
             command.env_remove(name);
         }
+        // The load balancer has a host name, to which a proxy of this machine would apply.
+        command.env("NO_PROXY", "*");
         // With the small buffer, a burst of changes is too much for slow clients.
         command.args(["pods-api", role, "--watch-buffer=32", "--kubernetes-listen", TLS_ADDRESS]);
         command.args(["--kubeconfig", KUBECONFIG, "--cgroup-root"]).arg(node.cgroup_root());
