@@ -80,8 +80,8 @@ impl ApiFaults {
         self.get(&self.pods_api, FORWARDED).context("a get was not repeated after its connection closed")
     }
 
-    /// Makes DNS slow while an agent polls, and changes the API server's address. Fails unless the agent keeps
-    /// getting answers, and the server reconnects meanwhile.
+    /// Makes DNS slow while an agent polls, and changes the API server's address. Fails unless the agent
+    /// keeps getting answers, and the server reconnects meanwhile.
     pub(super) fn begin_slow_dns(&self, node: &TestNode) -> anyhow::Result<()> {
         retry(TIMEOUT, || self.get(&self.pods_api, FORWARDED))?;
         self.relay.delay_dns(DNS_DELAY);

@@ -1,4 +1,5 @@
-//! The name server of the soak's node. It answers every question for an IPv4 address with that of the load balancer.
+//! The name server of the soak's node. It answers every question for an IPv4 address with that of the load
+//! balancer.
 
 use std::fs;
 use std::io;

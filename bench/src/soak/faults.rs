@@ -23,7 +23,8 @@ const OF_SICK_NODE: [Fault; 4] =
 const ROUNDS_PER_SICKNESS: usize = 3;
 /// One in this many rounds is a reboot, while servers may be replaced.
 const ROUNDS_PER_REBOOT: u64 = 8;
-/// One in this many rounds has slow DNS. A seed that is a multiple of it begins with that, unless with a reboot.
+/// One in this many rounds has slow DNS. A seed that is a multiple of it begins with that, unless with a
+/// reboot.
 const ROUNDS_PER_SLOW_DNS: u64 = 13;
 
 /// Something that goes wrong on a node.

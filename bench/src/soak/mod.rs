@@ -15,8 +15,8 @@
 //! - In an overload, a read-only agent does not get its pods from the cache of a running server.
 //! - The server waits on a silent connection for more than 65 s, or a forwarded get fails because its connection
 //!   closed.
-//! - DNS is slow while an agent polls and the API server gets another address, and then the agent lacks answers, or
-//!   the server does not reconnect.
+//! - DNS is slow while an agent polls and the API server gets another address, and then the agent lacks
+//!   answers, or the server does not reconnect.
 //! - On a sick node, an agent cannot start with a new token, or `doctor` is silent about the disk or the clock.
 //! - A client lacks a pod or a label for a minute while `doctor` says that all is ok.
 //! - The server exits, a saved file is damaged, or an unfinished one stays.

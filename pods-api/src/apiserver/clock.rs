@@ -2,8 +2,8 @@
 //!
 //! Tokens and creation times are by that clock, and the node's clock can be wrong or be set at any time. So the estimate is the time of
 //! the node's boot by the API server's clock, to which [`cluster_time`] adds the time since the boot. It is global, because a
-//! process has one cluster, and each of its clients contributes. A proxy can write that header by its own clock,
-//! so the estimate can be wrong, too.
+//! process has one cluster, and each of its clients contributes. A proxy can write that header by its own
+//! clock, so the estimate can be wrong, too.
 
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
@@ -21,7 +21,8 @@ use super::{Connect, Requests};
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(5);
 /// `Date` has whole seconds, so smaller differences between estimates are noise.
 const PRECISION_SECONDS: u64 = 2;
-/// A little longer than the interval at which a silent watch checks the API server, which also gives an estimate.
+/// A little longer than the interval at which a silent watch checks the API server, which also gives an
+/// estimate.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(35);
 
 /// Each response that gives an estimate notifies [`keep_current`].

@@ -1,8 +1,10 @@
-//! Looks up the host name of the API server or of a proxy, and chooses among its addresses. Any thread can connect.
+//! Looks up the host name of the API server or of a proxy, and chooses among its addresses. Any thread can
+//! connect.
 //!
-//! A connection starts a DNS lookup, or shares the one that runs. If that is slow or fails, the connection uses
-//! the last answer. It tries the addresses one after the other, also those that arrive meanwhile, and those that
-//! have failed last. An attempt includes the TLS handshake, because an old address can belong to another server.
+//! A connection starts a DNS lookup, or shares the one that runs. If that is slow or fails, the connection
+//! uses the last answer. It tries the addresses in turn, also those that arrive meanwhile. An address that
+//! has failed comes last. An attempt includes the TLS handshake, because an old address can belong to another
+//! server.
 //!
 //! The answers are global, because clients are created anew whenever a file of the credentials changes.
 
@@ -22,15 +24,16 @@ use crate::util::blocking::Blocking;
 use crate::util::durations::format_age;
 use crate::util::{causes, lock};
 
-/// The timeout for connecting, including the lookup and the TLS handshake. A lookup that has run for this long
-/// may hang for ever, so the next connection starts another one.
+/// The timeout for connecting, including the lookup and the TLS handshake. A lookup that has run for this
+/// long may hang for ever, so the next connection starts another one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connections wait for a lookup until it has run for this long. So while DNS works, none uses an old address.
+/// Connections wait for a lookup until it has run for this long. So while DNS works, none uses an old
+/// address.
 const HEAD_START: Duration = Duration::from_millis(200);
 
-/// How long an attempt runs before the next address is tried beside it. RFC 8305 has 250 ms for TCP alone. That
-/// would multiply the handshakes at a busy API server.
+/// How long an attempt runs before the next address is tried beside it. RFC 8305 has 250 ms for TCP alone.
+/// That would multiply the handshakes at a busy API server.
 const ATTEMPT_DELAY: Duration = Duration::from_secs(1);
 
 /// The C library waits 5 s for a dead name server, once for each search domain.
@@ -133,7 +136,8 @@ impl Host {
         let mut awaited = None;
         let mut slow_at = deadline;
         loop {
-            // Read this first. Otherwise, the answer could arrive in between, and its addresses would be missed.
+            // Read this first. Otherwise, the answer could arrive in between, and its addresses would be
+            // missed.
             let awaits_lookup = states.borrow_and_update().is_running(lookup);
             let next = states.borrow().next_address(&tried);
             if let (None, Some(address)) = (awaited, next) {
@@ -278,7 +282,8 @@ impl HostState {
         self.last_lookup = Some(EndedLookup { started, ended: Instant::now(), error });
     }
 
-    /// Prefers an address that has not failed. Changes the IP family after a failure, because a node can lack one.
+    /// Prefers an address that has not failed. Changes the IP family after a failure, because a node can lack
+    /// one.
     fn next_address(&self, tried: &[SocketAddr]) -> Option<SocketAddr> {
         let last_failure = tried.last().or(self.failed.last());
         let untried = self.addresses.iter().copied().filter(|address| !tried.contains(address));

@@ -23,7 +23,8 @@ use crate::util::lock;
 /// Longer than a credential plugin may run.
 const READ_TIMEOUT: Duration = Duration::from_secs(70);
 
-/// After this time, the last connector serves, so that no agent waits for a stalled disk or a credential plugin.
+/// After this time, the last connector serves, so that no agent waits for a stalled disk or a credential
+/// plugin.
 const CONNECTOR_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The address of the API server in the current credentials. `None` without credentials. It is written with each new
@@ -141,7 +142,8 @@ impl ApiServerAccess {
         }
         let credentials = found.as_mut().map_err(|error| error.to_string())?;
         if credentials.has_plugin() {
-            // The plugin can hang, and agents need no credentials of pods-api. They get any error when they ask.
+            // The plugin can hang, and agents need no credentials of pods-api. They get any error when they
+            // ask.
             let _ = self.read_connector(credentials);
         }
         let created = create(credentials);

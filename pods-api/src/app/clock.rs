@@ -1,5 +1,5 @@
-//! Reports if the node's clock differs from the estimate of the API server's, and saves that estimate for a restart
-//! in an outage.
+//! Reports if the node's clock differs from the estimate of the API server's, and saves that estimate for a
+//! restart in an outage.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! The checks `dns` and `credentials` of the server and the standby. They name what delays a request before it
-//! leaves the node, which would otherwise look like a silent API server.
+//! The checks `dns` and `credentials` of the server and the standby. They name what delays a request before
+//! it leaves the node, which would otherwise look like a silent API server.
 
 use std::time::{Duration, Instant};
 

@@ -106,7 +106,8 @@ impl AgentProxy {
         }
     }
 
-    /// Whether an agent's token has expired. If the two clocks disagree, the next review decides, except in an outage.
+    /// Whether an agent's token has expired. If the two clocks disagree, the next review decides, except in
+    /// an outage.
     pub(super) fn has_token_expired(&self, agent: &Agent) -> bool {
         let by_estimate = agent.token_expires <= cluster_time();
         let by_node = agent.token_expires <= SystemTime::now();

@@ -1,8 +1,8 @@
 //! Runs blocking calls on threads that exist from the start.
 //!
-//! tokio starts a thread for such a call, and panics if the node has no free PID. Each kind of call has threads
-//! of its own here, so a stalled disk delays no DNS lookup. A call that finds them all busy waits in its task.
-//! A caller that has a deadline uses [`Blocking::run_within`].
+//! tokio starts a thread for such a call, and panics if the node has no free PID. Each kind of call has
+//! threads of its own here, so a stalled disk delays no DNS lookup. A call that finds them all busy waits in
+//! its task. A caller that has a deadline uses [`Blocking::run_within`].
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -61,7 +61,8 @@ impl Blocking {
         self.run_on(permit, call).await
     }
 
-    /// As [`Blocking::run`], but returns `None` after `limit`, or if no thread becomes free in the first half of it.
+    /// As [`Blocking::run`], but returns `None` after `limit`, or if no thread becomes free in the first half
+    /// of it.
     ///
     /// If calls arrive faster than they end, each would otherwise start just before its deadline. The threads
     /// would be busy all the time, and no caller would get a result.

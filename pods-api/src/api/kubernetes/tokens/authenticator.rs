@@ -127,7 +127,8 @@ impl Authenticator {
         digest_of(text) == digest_of(&self.host_token)
     }
 
-    /// Checks that a token has begun and has not expired. The arguments are those of [`Authenticator::verify`].
+    /// Checks that a token has begun and has not expired. The arguments are those of
+    /// [`Authenticator::verify`].
     ///
     /// If the node's clock or the estimate of the API server's clock objects, the API server decides. If that
     /// does not answer, the estimate decides.
@@ -162,7 +163,8 @@ impl Authenticator {
         }
     }
 
-    /// Asks the API server about an untimely token, and records the answer. Does nothing beyond the sender's limit.
+    /// Asks the API server about an untimely token, and records the answer. Does nothing beyond the sender's
+    /// limit.
     async fn review_untimely(
         &self,
         token: &ServiceAccountToken<'_>,

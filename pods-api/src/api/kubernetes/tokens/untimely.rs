@@ -1,8 +1,8 @@
 //! What the API server has said about untimely tokens: those that a clock calls expired or not yet valid.
 //!
-//! The node's clock can be wrong. So can the estimate of the API server's, because a proxy can write the header
-//! `Date`. Both are wrong after a pause of the machine, or if that proxy runs on the node. Only the thread `http`
-//! uses this.
+//! The node's clock can be wrong. So can the estimate of the API server's, because a proxy can write the
+//! header `Date`. Both are wrong after a pause of the machine, or if that proxy runs on the node. Only the
+//! thread `http` uses this.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;

@@ -1,5 +1,5 @@
-//! A server whose tasks end, whose clock is wrong, or whose credential plugin hangs. The soak has a shortage of
-//! PIDs, a frozen disk and slow DNS.
+//! A server whose tasks end, whose clock is wrong, or whose credential plugin hangs. The soak has a shortage
+//! of PIDs, a frozen disk and slow DNS.
 
 use std::collections::{BTreeSet, HashMap};
 use std::process::{Command, Stdio};
@@ -73,7 +73,8 @@ fn end_of_any_task_ends_the_process() {
     expect_each_end(standby, &of_standby);
 }
 
-/// A token of the agent that begins so many seconds from now, by this machine's clock, and is valid for an hour.
+/// A token of the agent that begins so many seconds from now, by this machine's clock, and is valid for an
+/// hour.
 fn token_from(issuer: &TokenIssuer, seconds: i64) -> String {
     let begins = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed() + seconds;
     let pod = json!({"uid": WEB, "name": WEB.replace('-', "")});
@@ -116,9 +117,9 @@ fn untimely_tokens_cause_few_reviews_and_stay_rejected() {
     node.api_server.cluster().valid_tokens = Some(HashMap::new());
     node.restart();
     node.tls.server.wait_for_report("two clocks differ");
-    // The signature of a timely token shows that the server has the keys.
-    let key_only = token_from(&TokenIssuer::new("k1"), 0);
-    eventually("the keys", TIMEOUT, || node.tls.refusal(&key_only).contains("signature").then_some(()));
+    // Only a server that has the keys finds a wrong signature.
+    let forged = token_from(&TokenIssuer::new("k1"), 0);
+    eventually("the keys", TIMEOUT, || node.tls.refusal(&forged).contains("signature").then_some(()));
     let reviews_of = |tokens: &mut dyn Iterator<Item = String>| {
         let before = node.api_server.count("tokenreviews");
         let started = Instant::now();
@@ -188,7 +189,7 @@ fn api_server_is_reached_by_its_host_name() {
     let mut node = Node::with_pods_of_cluster();
     let url = node.listener.url.replace("127.0.0.1", "localhost");
     restart_with_kubeconfig(&mut node, |kubeconfig| {
-        kubeconfig["clusters"][0]["cluster"]["server"] = url.into()
+        kubeconfig["clusters"][0]["cluster"]["server"] = url.into();
     });
     node.add_pod("shop", "new");
     assert!(node.is_forwarded("/api/v1/services"));
