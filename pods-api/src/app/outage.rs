@@ -13,15 +13,19 @@ const MAX_NAMED: usize = 10;
 pub(super) fn check(report: &OutageReport, served: &Snapshot, has_prober: bool) -> ReadinessCheck {
     let OutageReport { stage, probed, frozen, .. } = *report;
     let counts = format!("containers probed: {probed}, frozen: {frozen}");
+    let is_cut_off = report.unreported.iter().any(|(_, cause)| *cause == MissingReport::CutOff);
     let mut detail = match (stage.probes_all_pods(), probed + frozen) {
-        (true, _) => format!("outage; {counts}"),
+        (true, _) if !is_cut_off => format!("outage; {counts}"),
         _ if !report.unreported.is_empty() => format!("the kubelet does not report all pods; {counts}"),
-        (false, 0) if has_prober => {
+        (_, 0) if has_prober => {
             "from the kubelet; pods-api probes a pod only if no report can come".to_owned()
         }
-        (false, 0) => "from the kubelet; frozen in an outage, because outage probes are off".to_owned(),
-        (false, _) => format!("waiting for the kubelet after an outage; {counts}"),
+        (_, 0) => "from the kubelet; frozen in an outage, because outage probes are off".to_owned(),
+        _ => format!("waiting for the kubelet after an outage; {counts}"),
     };
+    if is_cut_off {
+        detail += "\n    the Node's condition Ready is Unknown; check that the kubelet runs, and reaches the API server";
+    }
     let marked = report.unreported.iter().filter(|(_, cause)| *cause == MissingReport::Marked).count();
     if marked > 0 {
         detail += &format!(
@@ -45,7 +49,7 @@ pub(super) fn check(report: &OutageReport, served: &Snapshot, has_prober: bool) 
     }
     if frozen > 0 && has_prober {
         detail += "\n    a frozen container keeps its last readiness: it has an exec probe, a postStart hook or a probe \
-                   of another host, or no probe of pods-api has reached it";
+                   of another host, or the probes of pods-api give no verdict";
     } else if frozen > 0 {
         detail += "\n    outage probes are off; see --outage-probes, or outageProbes.enabled in the chart";
     }

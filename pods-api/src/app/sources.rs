@@ -114,11 +114,16 @@ impl RunningSources {
             node.api_server.as_ref().map(|access| access.address.clone()).unwrap_or_default();
         let api_server = node.api_server.map(|access| {
             let (saved_pods, undecodable) = (node.saved_pods, store.stats().undecodable_api_pods.clone());
+            let node_readiness = config.outage_probes.then(|| apiserver::NodeReadinessLink {
+                reports: store.outage().clone(),
+                readings: store.node_readings.clone(),
+            });
             let api_config = ApiServerConfig {
                 served: store.snapshots(),
                 saved_pods,
                 facts: node.facts,
                 authorities: access.authorities.clone(),
+                node_readiness,
                 undecodable,
                 ..ApiServerConfig::new(node.name.clone())
             };

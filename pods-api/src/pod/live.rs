@@ -203,11 +203,12 @@ impl LivePods {
             Some(saved) => saved.get(&pod.uid).map(|saved| &**saved),
             None => served.map(Record::pod_bytes),
         };
+        let probing = self.outage.probing(&pod, base, shown, runtime.map(|(pod, _)| pod), now.instant);
         let decided = self.decided.get(&pod.uid);
         let inputs = DecisionInputs {
             is_running_reported: base.is_some_and(|base| is_running(&base.status.pod))
                 || (decided.is_none_or(|it| it.is_running_reported) && shown.is_some_and(is_running)),
-            probing: self.outage.probing(&pod, base, runtime.map(|(pod, _)| pod), now.instant).map(Box::new),
+            probing: probing.map(Box::new),
             live: live.clone().map(SameAllocation),
             is_runtime_confirmed: self.is_confirmed,
             is_dispute_over: self.disputes.get(&pod.uid).is_some_and(|it| it.end <= now.instant),
@@ -248,7 +249,7 @@ impl LivePods {
             self.disputes
                 .insert(pod.uid.clone(), ongoing.unwrap_or(Dispute { length, end: now.instant + length }));
         }
-        self.outage.follow(&pod.uid, decision.probes.zip(inputs.probing.as_deref()));
+        self.outage.follow(&pod.uid, inputs.probing.as_deref(), decision.probes);
         self.decided.insert(pod.uid.clone(), inputs);
         match decision.status {
             Some(status) => pod.with_status(&status),

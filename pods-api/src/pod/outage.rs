@@ -1,10 +1,12 @@
 //! Keeps the readiness of a pod current while the kubelet's report of it cannot arrive.
 //!
-//! [`Outage::probing`] decides that for each pod. The main case is an *outage*, in which neither the API server nor the kubelet's Pods
-//! API answers; [`stage`] says when one begins and ends. Each decision about such a pod also plans its probes. The
-//! `readiness` thread gets them in an [`OutageReport`], runs them, and sends back each outcome. [`tally`] turns the
-//! outcomes into results, which are evidence for the next decision. The store's thread owns this state. No I/O and no clock.
+//! [`Outage::probing`] decides that for each pod. The main case is an *outage*: neither the API server nor the kubelet's
+//! Pods API answers, or the [`node`] shows that the kubelet is cut off. [`stage`] says when one begins and ends. Each
+//! decision about such a pod also plans its probes. The `readiness` thread gets them in an [`OutageReport`], runs them,
+//! and sends back each outcome. [`tally`] turns the outcomes into results, which are evidence for the next decision. The
+//! store's thread owns this state. No I/O and no clock.
 
+mod node;
 mod stage;
 mod tally;
 #[cfg(test)]
@@ -14,16 +16,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use pods_api_proto::k8s::io::api::core::v1;
+use prost::Message as _;
 use tokio::sync::watch;
 
 use super::id::PodUid;
-use super::reported::{Base, BaseOrigin, start_time};
-use super::status::{ContainerProbe, ProbePlan, ProbeResult, RuntimePod, is_marked};
+use super::reported::{Base, BaseOrigin, has_final_phase, is_ready, start_time, status_of};
+use super::status::{ContainerProbe, ProbeKind, ProbePlan, ProbeResult, RuntimePod, is_marked};
 use super::update::SourcePod;
 use crate::wire::PodView;
+use node::NodeEvidence;
+pub(crate) use node::NodeReadiness;
 pub(crate) use stage::OutageStage;
-pub(crate) use tally::ProbeOutcome;
-use tally::ProbeTally;
+pub(crate) use tally::{ProbeOutcome, ProbeTally};
 
 /// How long the kubelet may take to create the mirror of a static pod, and to report there.
 const MIRROR_TIME: Duration = Duration::from_secs(30);
@@ -31,7 +36,9 @@ const MIRROR_TIME: Duration = Duration::from_secs(30);
 /// Why the kubelet's report of one pod cannot arrive, even if the API server answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MissingReport {
-    /// The pod has the node controller's mark: the kubelet is dead or cut off.
+    /// The Node's `Ready` is `Unknown`: the kubelet is dead or cut off.
+    CutOff,
+    /// The pod has the node controller's mark, and the Node cannot be read. The kubelet may be dead or cut off.
     Marked,
     /// It is a static pod whose mirror is missing or has no status.
     NoMirror { has_sandbox: bool },
@@ -43,9 +50,44 @@ pub(crate) struct Probing {
     pub(crate) results: Vec<ProbeResult>,
     /// Whether the report has the node controller's mark, and that does not count.
     pub(crate) ignores_mark: bool,
-    cause: Option<MissingReport>,
-    /// Whether the probes end as soon as the kubelet's report agrees with them.
-    is_recovering: bool,
+    state: ProbingState,
+}
+
+/// Why a pod is not served with the readiness of its report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ProbingState {
+    /// The API server may answer, but has no current report of the pod.
+    Missing(MissingReport),
+    /// No source brings any report.
+    Outage,
+    /// The outage is over. The probes end as soon as the kubelet's report agrees with them.
+    Confirming,
+    /// The report is current except for the mark, so the pod needs no probe.
+    OldMark,
+}
+
+/// What the last report of a pod shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ReportState {
+    /// Nothing unusual.
+    Plain,
+    /// The pod has finished, and needs no further report.
+    Finished,
+    /// It has the node controller's mark.
+    Marked,
+    /// The pod is a static one, and has waited in vain for a report in its mirror.
+    NoMirror { has_sandbox: bool },
+}
+
+/// Whether the reports of the whole node arrive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum NodeState {
+    Healthy,
+    /// Before or after an outage.
+    Unsettled,
+    Outage,
+    /// An outage in which the API server answers this server, but does not hear from the kubelet.
+    CutOff,
 }
 
 /// A probe to run, until a report no longer has this very allocation.
@@ -65,9 +107,11 @@ pub(crate) struct OutageReport {
     pub(crate) targets: Vec<Arc<ProbeTarget>>,
     /// The containers whose readiness follows the probes of this server.
     pub(crate) probed: usize,
-    /// The containers that keep their last readiness, because this server has no result for them.
+    /// The containers that keep their last readiness, because the probes of this server give no verdict.
     pub(crate) frozen: usize,
     pub(crate) unreported: Vec<(PodUid, MissingReport)>,
+    /// Whether the source `apiserver` should poll the [`NodeReadiness`].
+    pub(crate) needs_node: bool,
 }
 
 #[derive(Debug, Default)]
@@ -77,12 +121,13 @@ pub(super) struct Outage {
     pub(super) has_prober: bool,
     /// Whether the API server answers, and the kubelet's Pods API does not.
     relies_on_api_server: bool,
+    node: NodeEvidence,
     pods: BTreeMap<PodUid, ProbedPod>,
     /// The static pods without a report. Each has the end of its [`MIRROR_TIME`], or `None` after that.
     mirrorless: BTreeMap<PodUid, Option<Instant>>,
     /// Whether `report` is out of date.
     has_changes: bool,
-    /// The `readiness` thread, `doctor` and the metrics read this.
+    /// The `readiness` thread, the source `apiserver`, `doctor` and the metrics read this.
     pub(super) report: watch::Sender<OutageReport>,
 }
 
@@ -101,10 +146,17 @@ impl Outage {
         self.stage = OutageStage::Recovering(now);
     }
 
+    /// Records the Node's condition. Returns whether all pods must be decided again.
+    pub(super) fn set_node_readiness(&mut self, readiness: NodeReadiness) -> bool {
+        std::mem::replace(&mut self.node.readiness, readiness) != readiness
+    }
+
     /// Follows the sources and the time. Returns whether all pods must be decided again.
     pub(super) fn advance(&mut self, has_reports: bool, relies_on_api_server: bool, now: Instant) -> bool {
         let before = (self.stage, self.relies_on_api_server);
-        (self.stage, self.relies_on_api_server) = (self.stage.next(has_reports, now), relies_on_api_server);
+        self.relies_on_api_server = relies_on_api_server;
+        // The node controller has waited for the kubelet already, so this is no short interruption.
+        self.stage = if self.is_cut_off() { OutageStage::Active } else { self.stage.next(has_reports, now) };
         self.has_changes |= self.stage != before.0;
         let ended_waits = self.mirrorless.values_mut().filter_map(|end| end.take_if(|end| *end <= now));
         ended_waits.count() > 0 || before != (self.stage, relies_on_api_server)
@@ -114,46 +166,122 @@ impl Outage {
         self.mirrorless.values().flatten().copied().chain(self.stage.end()).min()
     }
 
-    /// Decides whether a report of a pod can arrive. Returns `None` if so, and else what the probes have found.
+    /// Decides whether the report of a pod has its current readiness. Returns `None` if so, and else what replaces it.
+    /// `shown` is the encoded Pod that clients got last.
     pub(super) fn probing(
         &mut self,
         pod: &SourcePod,
         base: Option<&Base>,
+        shown: Option<&[u8]>,
         runtime: Option<&RuntimePod>,
         now: Instant,
     ) -> Option<Probing> {
-        let known = self.pods.get(&pod.uid);
-        let origin = base.map_or(BaseOrigin::LastKnown, |base| base.origin);
         let report = base.map_or(&[][..], |base| &base.status.pod);
-        let has_mark = origin != BaseOrigin::Kubelet && is_marked(report);
-        // What held before a short interruption of the API server still holds.
-        let is_interrupted = known.is_some() && matches!(self.stage, OutageStage::Interrupted(_));
-        let applies = self.relies_on_api_server || is_interrupted;
-        let is_unreported = applies && (origin == BaseOrigin::LastKnown || start_time(report).is_empty());
-        let mirrorless = runtime.filter(|_| is_unreported && PodView::of_metadata(&pod.pod).is_static());
-        let cause = if let Some(runtime) = mirrorless {
-            let wait = self.mirrorless.entry(pod.uid.clone()).or_insert(Some(now + MIRROR_TIME));
-            wait.is_none().then_some(MissingReport::NoMirror { has_sandbox: !runtime.is_absent() })
-        } else {
-            self.mirrorless.remove(&pod.uid);
-            has_mark.then_some(MissingReport::Marked)
+        let is_unready = self.relies_on_api_server
+            && base.is_some_and(|base| base.origin == BaseOrigin::ApiServer)
+            && !is_ready(report)
+            && !has_final_phase(report);
+        self.node.set_unready(&pod.uid, is_unready);
+
+        let report_state = self.report_state(pod, base, shown, runtime, now);
+        let known = self.pods.get(&pod.uid);
+        let state = match (report_state, self.node_state()) {
+            (ReportState::Finished, _) => return None,
+            (_, NodeState::CutOff) => ProbingState::Missing(MissingReport::CutOff),
+            (ReportState::NoMirror { has_sandbox }, _) => {
+                ProbingState::Missing(MissingReport::NoMirror { has_sandbox })
+            }
+            (ReportState::Marked, _) if self.node.readiness != NodeReadiness::Reported => {
+                ProbingState::Missing(MissingReport::Marked)
+            }
+            (_, NodeState::Outage) => ProbingState::Outage,
+            (_, NodeState::Unsettled) if known.is_some_and(|pod| pod.was_in_outage) => {
+                ProbingState::Confirming
+            }
+            (ReportState::Marked, NodeState::Healthy | NodeState::Unsettled) => ProbingState::OldMark,
+            (ReportState::Plain, NodeState::Healthy | NodeState::Unsettled) => return None,
         };
-        let follows_outage = self.stage != OutageStage::Healthy;
-        let is_recovering = cause.is_none() && !self.stage.probes_all_pods();
-        (!is_recovering || (follows_outage && known.is_some_and(|pod| pod.was_in_outage))).then(|| Probing {
-            results: known.iter().flat_map(|pod| &pod.probes).filter_map(ProbeTally::result).collect(),
-            ignores_mark: has_mark && (self.has_prober || follows_outage),
-            cause,
-            is_recovering,
-        })
+
+        let results = if state == ProbingState::OldMark {
+            results_of_kubelet(report)
+        } else {
+            known.iter().flat_map(|pod| &pod.probes).filter_map(ProbeTally::result).collect()
+        };
+        let may_ignore_mark = self.has_prober || self.stage != OutageStage::Healthy;
+        Some(Probing { results, ignores_mark: may_ignore_mark && has_mark(base), state })
     }
 
-    /// Replaces the probes of a pod. Those that stay the same keep their results.
-    pub(super) fn follow(&mut self, uid: &PodUid, planned: Option<(ProbePlan, &Probing)>) {
-        let Some((plan, probing)) = planned.filter(|(plan, it)| !(plan.is_confirmed && it.is_recovering))
-        else {
-            return self.has_changes |= self.pods.remove(uid).is_some();
+    fn is_cut_off(&self) -> bool {
+        self.relies_on_api_server && self.node.readiness == NodeReadiness::Unknown
+    }
+
+    fn node_state(&self) -> NodeState {
+        match self.stage {
+            _ if self.is_cut_off() => NodeState::CutOff,
+            OutageStage::Active | OutageStage::CatchingUp(_) => NodeState::Outage,
+            OutageStage::Interrupted(_) | OutageStage::Recovering(_) => NodeState::Unsettled,
+            OutageStage::Healthy => NodeState::Healthy,
+        }
+    }
+
+    /// Also starts and ends the pod's wait for a mirror.
+    fn report_state(
+        &mut self,
+        pod: &SourcePod,
+        base: Option<&Base>,
+        shown: Option<&[u8]>,
+        runtime: Option<&RuntimePod>,
+        now: Instant,
+    ) -> ReportState {
+        let earlier_wait = self.mirrorless.remove(&pod.uid);
+        // The kubelet stops the sandbox of a finished pod. After a graceful node shutdown, it can start a new one.
+        let is_stopped = runtime.is_none_or(|runtime| runtime.active_sandbox().is_none());
+        if is_stopped && shown.is_some_and(has_final_phase) {
+            return ReportState::Finished;
+        }
+        let Some(runtime) = runtime.filter(|_| self.lacks_mirror(pod, base)) else {
+            return if has_mark(base) { ReportState::Marked } else { ReportState::Plain };
         };
+
+        let wait = earlier_wait.unwrap_or(Some(now + MIRROR_TIME));
+        self.mirrorless.insert(pod.uid.clone(), wait);
+        match wait {
+            // Without a report, the phase of a finished pod can stay `Running`.
+            _ if is_stopped && !runtime.containers().is_empty() => ReportState::Finished,
+            Some(_) => ReportState::Plain,
+            None => ReportState::NoMirror { has_sandbox: !runtime.is_absent() },
+        }
+    }
+
+    /// Whether this is a static pod without a report in the API server, although the kubelet could write one.
+    fn lacks_mirror(&self, pod: &SourcePod, base: Option<&Base>) -> bool {
+        let could_have_mirror = match self.stage {
+            // What held before a short interruption of the API server still holds.
+            OutageStage::Interrupted(_) => self.pods.contains_key(&pod.uid),
+            _ => self.relies_on_api_server && !self.is_cut_off(),
+        };
+        let has_report = base.is_some_and(|base| {
+            base.origin != BaseOrigin::LastKnown && !start_time(&base.status.pod).is_empty()
+        });
+        could_have_mirror && !has_report && PodView::of_metadata(&pod.pod).is_static()
+    }
+
+    /// Starts, replaces or stops the probes of a pod, after a decision that had `probing` and has made `plan`.
+    pub(super) fn follow(&mut self, uid: &PodUid, probing: Option<&Probing>, plan: Option<ProbePlan>) {
+        let (Some(probing), Some(plan)) = (probing, plan) else {
+            self.stop_probes(uid);
+            return;
+        };
+        match probing.state {
+            ProbingState::OldMark => self.stop_probes(uid),
+            ProbingState::Confirming if plan.is_confirmed => self.stop_probes(uid),
+            ProbingState::Confirming | ProbingState::Outage => self.replace_probes(uid, plan, None),
+            ProbingState::Missing(cause) => self.replace_probes(uid, plan, Some(cause)),
+        }
+    }
+
+    /// The probes that stay the same keep their results.
+    fn replace_probes(&mut self, uid: &PodUid, plan: ProbePlan, cause: Option<MissingReport>) {
         let pod = self.pods.entry(uid.clone()).or_default();
         let mut old = std::mem::take(&mut pod.probes);
         for (probe, is_shown_passed) in plan.probes {
@@ -164,32 +292,64 @@ impl Outage {
             tally.is_shown_passed = is_shown_passed;
             pod.probes.push(tally);
         }
-        (pod.unsupported, pod.cause) = (plan.unsupported, probing.cause);
+        pod.unsupported = plan.unsupported;
+        pod.cause = cause;
         pod.was_in_outage |= self.stage.probes_all_pods();
         self.has_changes = true;
     }
 
+    fn stop_probes(&mut self, uid: &PodUid) {
+        if self.pods.remove(uid).is_some() {
+            self.has_changes = true;
+        }
+    }
+
     pub(super) fn remove(&mut self, uid: &PodUid) {
         self.mirrorless.remove(uid);
-        self.follow(uid, None);
+        self.node.set_unready(uid, false);
+        self.stop_probes(uid);
     }
 
     /// Counts a run, unless its probe has been stopped. Returns whether the pod must be decided again.
     pub(super) fn record(&mut self, (target, outcome): &ProbeRun) -> bool {
         let mut probes = self.pods.get_mut(&target.pod).into_iter().flat_map(|pod| &mut pod.probes);
-        probes.find(|tally| Arc::ptr_eq(&tally.target, target)).is_some_and(|tally| tally.record(*outcome))
+        let Some(tally) = probes.find(|tally| Arc::ptr_eq(&tally.target, target)) else { return false };
+        let was_frozen = tally.is_frozen();
+        let has_new_result = tally.record(*outcome);
+        self.has_changes |= tally.is_frozen() != was_frozen;
+        has_new_result
     }
 
     /// Sends a new report, if anything has changed.
     pub(super) fn publish(&mut self) {
-        if !std::mem::take(&mut self.has_changes) {
+        let needs_node = self.node.may_change();
+        if !self.has_changes && needs_node == self.report.borrow().needs_node {
             return;
         }
+        self.has_changes = false;
+
         let probes = self.pods.values().flat_map(|pod| &pod.probes);
         let targets: Vec<_> = probes.clone().map(|tally| tally.target.clone()).collect();
-        let probed = probes.filter_map(ProbeTally::result).count();
+        let probed = probes.filter(|tally| !tally.is_frozen()).count();
         let frozen = targets.len() - probed + self.pods.values().map(|pod| pod.unsupported).sum::<usize>();
         let unreported = self.pods.iter().filter_map(|(uid, pod)| Some((uid.clone(), pod.cause?))).collect();
-        self.report.send_replace(OutageReport { stage: self.stage, targets, probed, frozen, unreported });
+        let stage = self.stage;
+        self.report.send_replace(OutageReport { stage, targets, probed, frozen, unreported, needs_node });
     }
+}
+
+fn has_mark(base: Option<&Base>) -> bool {
+    base.is_some_and(|base| base.origin != BaseOrigin::Kubelet && is_marked(&base.status.pod))
+}
+
+/// The readiness of the started containers in a report. Without a result, the container of a marked pod would keep the
+/// readiness that it was last shown with.
+fn results_of_kubelet(report: &[u8]) -> Vec<ProbeResult> {
+    let status = v1::PodStatus::decode(status_of(report).unwrap_or_default()).unwrap_or_default();
+    let entries = status.init_container_statuses.iter().chain(&status.container_statuses);
+    let result = |entry: &v1::ContainerStatus| {
+        let (_, id) = entry.container_id().split_once("://")?;
+        Some(ProbeResult { container: id.into(), kind: ProbeKind::Readiness, has_passed: entry.ready() })
+    };
+    entries.filter(|entry| entry.started()).filter_map(result).collect()
 }

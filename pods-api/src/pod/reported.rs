@@ -86,6 +86,19 @@ pub(super) fn is_running(pod: &[u8]) -> bool {
     values_of(status_of(pod).unwrap_or_default(), number::STATUS_PHASE).next() == Some(b"Running")
 }
 
+/// Whether the pod's phase is `Succeeded` or `Failed`.
+pub(super) fn has_final_phase(pod: &[u8]) -> bool {
+    let phase = values_of(status_of(pod).unwrap_or_default(), number::STATUS_PHASE).next();
+    matches!(phase, Some(b"Succeeded" | b"Failed"))
+}
+
+/// Whether the pod's condition `Ready` is true.
+pub(super) fn is_ready(pod: &[u8]) -> bool {
+    let mut conditions = values_of(status_of(pod).unwrap_or_default(), number::STATUS_CONDITIONS);
+    let ready = conditions.find(|it| text_of(it, number::CONDITION_TYPE) == "Ready");
+    ready.is_some_and(|it| text_of(it, number::CONDITION_STATUS) == "True")
+}
+
 /// Whether the pod's status has a running container.
 pub(crate) fn shows_running_container(pod: &[u8]) -> bool {
     container_statuses(status_of(pod).unwrap_or_default())

@@ -15,7 +15,7 @@ use super::activity::ApiServerActivity;
 use super::arc_cell::{ArcCell, ArcCellGuard};
 use super::byte_meter::ByteMeter;
 use super::id::Revision;
-use super::outage::{OutageReport, ProbeRun};
+use super::outage::{NodeReadiness, OutageReport, ProbeRun};
 use super::readiness::Readiness;
 use super::snapshot::Snapshot;
 use super::stats::StoreStats;
@@ -75,13 +75,16 @@ pub struct PodStore {
     /// Wrapped, because this handle is unwind safe in the releases, and a report is only ever replaced as a whole.
     outage: Arc<AssertUnwindSafe<watch::Receiver<OutageReport>>>,
     pub(crate) probe_runs: Sender<ProbeRun>,
+    /// The `apiserver` thread sends each reading of the Node's condition. It waits if this is full.
+    pub(crate) node_readings: Sender<NodeReadiness>,
     tombstones_kept_for: Duration,
 }
 
-/// What the store's thread receives. [`Update`] is a released type, so the runs of probes cannot be one of its variants.
+/// What the store's thread receives. [`Update`] is a released type, so the others cannot be its variants.
 pub(crate) struct StoreQueues {
     updates: Receiver<Update>,
     probe_runs: Receiver<ProbeRun>,
+    node_readings: Receiver<NodeReadiness>,
 }
 
 impl PodStore {
@@ -127,6 +130,7 @@ impl PodStore {
     ) -> (Self, StoreWriter<S>, StoreQueues) {
         let (updates, queue) = channel::bounded(config.queue);
         let (probe_runs, runs) = channel::bounded(config.queue);
+        let (node_readings, readings) = channel::bounded(config.queue);
         let writer = StoreWriter::new(snapshot.clone(), meter, config, sink);
         let (readiness, stats) = (writer.readiness.clone(), writer.stats.clone());
         let (api_server_activity, tombstones_kept_for) =
@@ -140,9 +144,10 @@ impl PodStore {
             updates,
             outage,
             probe_runs,
+            node_readings,
             tombstones_kept_for,
         };
-        (store, writer, StoreQueues { updates: queue, probe_runs: runs })
+        (store, writer, StoreQueues { updates: queue, probe_runs: runs, node_readings: readings })
     }
 
     /// Borrows the newest snapshot, for one request.
@@ -217,6 +222,7 @@ impl StoreThread {
 fn run<S: EventSink>(mut writer: StoreWriter<S>, queues: &StoreQueues, stopped: &Receiver<()>) {
     crate::util::scheduling::ask_for_short_slice();
     let (updates, mut probe_runs) = (&queues.updates, queues.probe_runs.clone());
+    let mut node_readings = queues.node_readings.clone();
     loop {
         let due = writer.next_due().map_or_else(channel::never, channel::at);
         channel::select! {
@@ -235,6 +241,10 @@ fn run<S: EventSink>(mut writer: StoreWriter<S>, queues: &StoreQueues, stopped: 
                 }
                 // A sender of updates can outlive all handles.
                 Err(channel::RecvError) => probe_runs = channel::never(),
+            },
+            recv(node_readings) -> reading => match reading {
+                Ok(readiness) => writer.apply_node_readiness(readiness, Now::read()),
+                Err(channel::RecvError) => node_readings = channel::never(),
             },
             recv(due) -> _ => writer.apply([], Now::read()),
         }

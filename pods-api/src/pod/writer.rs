@@ -19,7 +19,7 @@ use super::exit_delay::NewExits;
 use super::id::{PodUid, Revision};
 use super::live::LivePods;
 use super::merge::{AffectedPods, SourcePods};
-use super::outage::{OutageReport, ProbeRun};
+use super::outage::{NodeReadiness, OutageReport, ProbeRun};
 use super::readiness::Readiness;
 use super::record::Record;
 use super::snapshot::Snapshot;
@@ -175,6 +175,15 @@ impl<S: EventSink> StoreWriter<S> {
             self.stats.count_probe(run.1);
             let changed = self.live.outage.record(&run).then(|| run.0.pod.clone());
             self.update_table(self.sources.affected(changed), now);
+        }
+        self.apply([], now);
+    }
+
+    /// Applies a reading of the Node's condition `Ready`, and publishes the result.
+    pub(crate) fn apply_node_readiness(&mut self, readiness: NodeReadiness, now: Now) {
+        if self.live.outage.set_node_readiness(readiness) {
+            self.advance_outage(now);
+            self.update_table(self.all_pods(), now);
         }
         self.apply([], now);
     }

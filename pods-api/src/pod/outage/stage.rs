@@ -17,7 +17,7 @@ pub(crate) enum OutageStage {
     Healthy,
     /// No reports arrive, but the interruption can still be a short one.
     Interrupted(Instant),
-    /// This server probes all pods.
+    /// This server probes all pods. If the kubelet is cut off, the outage begins with this stage.
     Active,
     /// A watch is open again, and replays old reports. That one of them agrees with the probes proves nothing.
     CatchingUp(Instant),

@@ -1,7 +1,7 @@
 //! Turns the outcomes of one probe into its result, with the thresholds of the spec.
 //!
-//! A firewall or a mesh can treat this server differently from the kubelet, and that must not make a pod unready. So until
-//! the probe has succeeded once, only the container's own answer counts as a failure.
+//! A firewall or a mesh can treat this server differently from the kubelet, and its client is another one. Neither must
+//! make a pod unready. So until the probe has succeeded once, only the container's own answer counts as a failure.
 
 use std::sync::Arc;
 
@@ -12,12 +12,13 @@ use crate::pod::status::ProbeResult;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ProbeOutcome {
     Success,
-    /// The container's own answer: a refused connection, or after an accepted one, silence, a close or an error.
+    /// The container's own answer: a refused connection, silence after an accepted one, or a bad status.
     Failure,
-    /// A connection that is not accepted in time, 401, 403, or an answer that cannot be parsed. Something between this server
-    /// and the container can have caused it.
+    /// Any other error, such as a close, an answer that cannot be parsed, or a connection that is not accepted in time;
+    /// also 401 and 403. The container may not be the cause, so it counts only after a success.
     Inconclusive,
-    /// A local error, a run that this server has delayed, or a response that the kubelet would discard. It never counts.
+    /// A local error or limit, a run that this server has delayed, or a response that the kubelet would discard or
+    /// request again. It never counts.
     Discarded,
 }
 
@@ -32,7 +33,7 @@ impl ProbeOutcome {
 }
 
 #[derive(Debug)]
-pub(super) struct ProbeTally {
+pub(crate) struct ProbeTally {
     pub(super) target: Arc<ProbeTarget>,
     /// What the served status shows. The result starts from this.
     pub(super) is_shown_passed: bool,
@@ -40,16 +41,29 @@ pub(super) struct ProbeTally {
     has_passed: Option<bool>,
     /// How many outcomes in a row have contradicted `has_passed`.
     contradictions: u32,
+    /// How many outcomes in a row have not counted.
+    uncounted: u32,
     has_succeeded: bool,
 }
 
 impl ProbeTally {
-    pub(super) fn new(target: ProbeTarget) -> Self {
-        let target = Arc::new(target);
-        Self { target, is_shown_passed: false, has_passed: None, contradictions: 0, has_succeeded: false }
+    pub(crate) fn new(target: ProbeTarget) -> Self {
+        Self {
+            target: Arc::new(target),
+            is_shown_passed: false,
+            has_passed: None,
+            contradictions: 0,
+            uncounted: 0,
+            has_succeeded: false,
+        }
     }
 
-    pub(super) fn result(&self) -> Option<ProbeResult> {
+    /// Whether there is no result, or the kubelet's may have changed since the last outcome that has counted.
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.has_passed.is_none() || self.uncounted >= self.target.probe.failure_threshold
+    }
+
+    pub(crate) fn result(&self) -> Option<ProbeResult> {
         let probe = &self.target.probe;
         Some(ProbeResult {
             has_passed: self.has_passed?,
@@ -59,14 +73,18 @@ impl ProbeTally {
     }
 
     /// Counts an outcome. Returns whether the result has changed.
-    pub(super) fn record(&mut self, outcome: ProbeOutcome) -> bool {
+    pub(crate) fn record(&mut self, outcome: ProbeOutcome) -> bool {
         let probe = &self.target.probe;
         let (is_success, threshold) = match outcome {
             ProbeOutcome::Success => (true, probe.success_threshold),
             ProbeOutcome::Failure => (false, probe.failure_threshold),
             ProbeOutcome::Inconclusive if self.has_succeeded => (false, probe.failure_threshold),
-            ProbeOutcome::Inconclusive | ProbeOutcome::Discarded => return false,
+            ProbeOutcome::Inconclusive | ProbeOutcome::Discarded => {
+                self.uncounted = self.uncounted.saturating_add(1);
+                return false;
+            }
         };
+        self.uncounted = 0;
         self.has_succeeded |= is_success;
         let mut has_passed = self.has_passed.unwrap_or(self.is_shown_passed);
         self.contradictions += 1;

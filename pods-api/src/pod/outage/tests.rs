@@ -6,6 +6,7 @@ use pods_api_proto::k8s::io::api::core::v1;
 use prost::Message as _;
 use serde_json::{Value, json};
 
+use super::NodeReadiness::{Reported, Unknown, Unread};
 use super::ProbeOutcome::{Discarded, Failure, Inconclusive, Success};
 use super::*;
 use crate::pod::SourceId::{self, ApiServer, Upstream};
@@ -37,6 +38,13 @@ fn report(ready: &str) -> StatusBuilder {
     let report = status("Running").running("a", "a0").ready().pod_ips(&["10.0.0.1", "fd00::1"]);
     let report = report.change(|it| it.start_time = Some(Default::default()));
     report.condition("Ready", ready, 1).condition("ContainersReady", "True", 1)
+}
+
+/// The kubelet's report of a container that fails its readiness probe.
+fn unready_report() -> StatusBuilder {
+    let report = status("Running").running("a", "a0").started().pod_ips(&["10.0.0.1", "fd00::1"]);
+    let report = report.change(|it| it.start_time = Some(Default::default()));
+    report.condition("Ready", "False", 1).condition("ContainersReady", "False", 1)
 }
 
 impl OutageNode {
@@ -72,6 +80,25 @@ impl OutageNode {
 
     fn run(&mut self, runtime: RuntimeView) {
         self.store.apply([Update::Live { pods: vec![("p".into(), runtime.live())] }], self.now);
+    }
+
+    fn read_node(&mut self, readiness: NodeReadiness) {
+        self.store.apply_node_readiness(readiness, self.now);
+    }
+
+    /// Makes the pod a static one without a mirror.
+    fn delete_mirror(&mut self) {
+        self.pod["metadata"]["annotations"] = json!({"kubernetes.io/config.source": "file"});
+        let manifests = Update::Set { source: SourceId::Manifest, pods: self.encoded(status("Pending")) };
+        self.store.apply([manifests, Update::Set { source: ApiServer, pods: Vec::new() }], self.now);
+    }
+
+    fn cause(&self) -> Option<MissingReport> {
+        self.store.outage_reports().borrow().unreported.first().map(|(_, cause)| *cause)
+    }
+
+    fn needs_node(&self) -> bool {
+        self.store.outage_reports().borrow().needs_node
     }
 
     fn disconnect_for(&mut self, seconds: u64) {
@@ -226,7 +253,7 @@ fn replayed_reports_cause_no_flap() {
 }
 
 #[test]
-fn marked_pod_is_probed_for_as_long_as_it_has_the_mark() {
+fn marked_pod_is_probed_for_as_long_as_it_has_the_mark_if_the_node_cannot_be_read() {
     let mut node = OutageNode::new(json!({"readinessProbe": tcp(80)}));
     node.connect(report("False"));
     node.wait(3_600);
@@ -247,20 +274,16 @@ fn marked_pod_is_probed_for_as_long_as_it_has_the_mark() {
 #[test]
 fn static_pod_is_probed_after_thirty_seconds_without_a_mirror() {
     let mut node = OutageNode::new(json!({"readinessProbe": tcp(80)}));
-    node.pod["metadata"]["annotations"] = json!({"kubernetes.io/config.source": "file"});
-    let [manifest, mirrors] =
-        [(SourceId::Manifest, node.encoded(status("Pending"))), (ApiServer, Vec::new())];
-    node.store.apply([manifest, mirrors].map(|(source, pods)| Update::Set { source, pods }), node.now);
-    let cause = |node: &OutageNode| node.store.outage_reports().borrow().unreported.first().map(|it| it.1);
+    node.delete_mirror();
     node.wait(29);
-    assert_eq!((node.address(), cause(&node)), (String::new(), None));
+    assert_eq!((node.address(), node.cause()), (String::new(), None));
     node.wait(1);
     assert!(node.probe(&[Success]) && !node.probe(&[Failure; 3]));
-    assert_eq!(cause(&node), Some(MissingReport::NoMirror { has_sandbox: true }));
+    assert_eq!(node.cause(), Some(MissingReport::NoMirror { has_sandbox: true }));
     node.run(view());
-    assert_eq!(cause(&node), Some(MissingReport::NoMirror { has_sandbox: false }));
+    assert_eq!(node.cause(), Some(MissingReport::NoMirror { has_sandbox: false }));
     node.store.apply([Update::Connected(Upstream)], node.now);
-    assert_eq!(cause(&node), None);
+    assert_eq!(node.cause(), None);
 }
 
 #[test]
@@ -286,5 +309,114 @@ fn mark_stays_if_a_readiness_gate_is_not_true() {
     for gate in ["True", "False"] {
         node.connect(report("False").condition("gate", gate, 1));
         assert_eq!(node.is_ready(), gate == "True");
+    }
+}
+
+#[test]
+fn container_is_frozen_again_if_its_probes_stop_giving_a_verdict() {
+    let mut node = OutageNode::new(json!({"readinessProbe": tcp(80)}));
+    node.disconnect_for(5);
+    for (outcomes, frozen) in [(&[Success, Discarded, Discarded][..], 0), (&[Discarded], 1), (&[Failure], 0)]
+    {
+        assert!(node.probe(outcomes));
+        assert_eq!(node.store.outage_reports().borrow().frozen, frozen, "after {outcomes:?}");
+    }
+}
+
+#[test]
+fn pod_without_the_mark_is_probed_while_the_kubelet_is_cut_off() {
+    let mut node = OutageNode::new(json!({"readinessProbe": tcp(80)}));
+    node.read_node(Reported);
+    node.connect(unready_report());
+    assert_eq!(node.address(), "");
+
+    node.read_node(Unknown);
+    node.wait(3_600);
+    assert!(!node.is_ready() && node.probe(&[Success]));
+    assert_eq!(node.cause(), Some(MissingReport::CutOff));
+    node.disconnect_for(1);
+    node.connect(unready_report());
+    assert!(node.probe(&[Success]), "a short interruption changes nothing");
+
+    // The kubelet reports its Node before its pods.
+    node.read_node(Reported);
+    node.wait(60);
+    assert!(node.probe(&[Success]) && node.cause().is_none());
+    node.connect(report("True"));
+    assert!(node.is_ready() && node.target().is_none());
+}
+
+#[test]
+fn old_mark_on_a_healthy_node_starts_no_probe_and_does_not_count() {
+    let mut node = OutageNode::new(json!({"readinessProbe": tcp(80)}));
+    node.read_node(Reported);
+    node.connect(unready_report());
+    node.connect(report("False"));
+    for seconds in [0, 3_600] {
+        node.wait(seconds);
+        assert_eq!((node.is_ready(), &*node.address(), node.cause()), (true, "", None));
+    }
+
+    node.disconnect_for(5);
+    assert!(!node.probe(&[Failure; 3]));
+    node.connect(report("False"));
+    node.wait(120);
+    assert_eq!((node.is_ready(), &*node.address()), (true, ""), "the kubelet has the last word");
+
+    node.read_node(Unread);
+    assert_eq!((&*node.address(), node.cause()), ("10.0.0.1:80", Some(MissingReport::Marked)));
+}
+
+#[test]
+fn kubelet_that_is_cut_off_needs_no_probes_if_its_pods_api_answers() {
+    let mut node = OutageNode::new(json!({"readinessProbe": tcp(80)}));
+    let list = Update::Set { source: Upstream, pods: node.encoded(unready_report()) };
+    node.store.apply([list, Update::Connected(Upstream)], node.now);
+    node.connect(unready_report());
+    assert!(!node.needs_node());
+    node.read_node(Unknown);
+    node.wait(60);
+    assert_eq!((&*node.address(), node.cause()), ("", None));
+}
+
+#[test]
+fn node_is_polled_only_while_a_pod_is_not_ready_or_the_kubelet_is_cut_off() {
+    let mut node = OutageNode::new(json!({}));
+    let succeeded = status("Succeeded").terminated("a", "a0", 0, "Completed").condition("Ready", "False", 2);
+    for (report, is_polled) in
+        [(unready_report(), true), (report("True"), false), (report("False"), true), (succeeded, false)]
+    {
+        node.connect(report);
+        assert_eq!(node.needs_node(), is_polled);
+    }
+    node.read_node(Unknown);
+    assert!(node.needs_node());
+    node.read_node(Reported);
+    assert!(!node.needs_node());
+}
+
+#[test]
+fn finished_static_pod_needs_no_mirror() {
+    for is_end_reported in [true, false] {
+        let mut node = OutageNode::new(json!({}));
+        node.pod["spec"]["restartPolicy"] = "Never".into();
+        node.pod["metadata"]["annotations"] = json!({"kubernetes.io/config.source": "file"});
+        node.connect(report("True"));
+        if !is_end_reported {
+            node.delete_mirror();
+            node.wait(30);
+            assert_eq!(node.cause(), Some(MissingReport::NoMirror { has_sandbox: true }));
+        }
+        node.run(view().stopped("s").exited("a", "a0", 0));
+        if is_end_reported {
+            node.connect(status("Succeeded").terminated("a", "a0", 0, "Completed"));
+            node.delete_mirror();
+            // The kubelet's garbage collection can remove all of it.
+            node.run(view());
+        }
+        for seconds in [0, 3_600] {
+            node.wait(seconds);
+            assert_eq!(node.cause(), None, "the end is reported: {is_end_reported}");
+        }
     }
 }

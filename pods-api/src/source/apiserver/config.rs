@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use super::NodeReadinessLink;
 use crate::pod::{ArcCell, ClusterFacts, NodeName, Snapshot, Undecodable};
 use crate::state::SavedPods;
 
@@ -22,6 +23,8 @@ pub(crate) struct ApiServerConfig {
     pub authorities: Arc<ArcCell<u32>>,
     /// Where the source sends what it knows about the cluster.
     pub facts: watch::Sender<ClusterFacts>,
+    /// `None` if the server runs no probes.
+    pub node_readiness: Option<NodeReadinessLink>,
 }
 
 impl ApiServerConfig {
@@ -34,6 +37,7 @@ impl ApiServerConfig {
             undecodable: Arc::default(),
             authorities: Arc::default(),
             facts: watch::Sender::default(),
+            node_readiness: None,
         }
     }
 }

@@ -5,13 +5,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use kube_client::Client;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::api_pod::{ApiPod, pods_of_node};
+use super::node::{self, NodeFacts};
 use super::sent::SentApiPods;
-use super::{ApiServerConfig, ApiServerReport, node};
+use super::{ApiServerConfig, ApiServerReport};
 use crate::apiserver::{ApiServerError, Connect, Event, Reflector, Requests, RestartReason};
+use crate::pod::outage::NodeReadiness;
 use crate::pod::{ArcCell, PodFeed, SourceId, Update};
 use crate::state::SavedPods;
 
@@ -69,11 +73,13 @@ pub(crate) fn follow(
 impl<S: FnMut(Update)> PodSource<S> {
     async fn attempt(&mut self, reflector: &mut Reflector<ApiPod>) -> Result<Infallible, ApiServerError> {
         let (mut connection, mut is_watching) = (None, false);
+        let mut node_polls = std::future::pending().boxed();
         loop {
             let event = match connection.as_ref().filter(|_| is_watching) {
                 None => self.wait_for(reflector.next()).await?,
                 Some(requests) => tokio::select! {
                     event = reflector.next() => event?,
+                    never = &mut node_polls => match never {},
                     works = ping(requests) => {
                         self.report_database(works?);
                         continue;
@@ -83,6 +89,7 @@ impl<S: FnMut(Update)> PodSource<S> {
             let (count, version) = (self.sent.len(), event.version());
             let update = match event {
                 Event::Connected { requests, will_list } => {
+                    node_polls = self.node_polls(&requests);
                     let is_other_cluster = self.read_node(connection.insert(requests)).await?;
                     is_other_cluster.then(|| reflector.list_again());
                     (will_list || is_other_cluster).then(|| self.config.undecodable.clear());
@@ -131,6 +138,14 @@ impl<S: FnMut(Update)> PodSource<S> {
         }
     }
 
+    /// Returns the future that keeps the Node's readiness current while the watch is open.
+    fn node_polls(&self, api: &Requests) -> BoxFuture<'static, Infallible> {
+        match self.config.node_readiness.clone() {
+            Some(link) => link.poll(api.clone(), self.config.node_name.clone()).boxed(),
+            None => std::future::pending().boxed(),
+        }
+    }
+
     /// Waits for a step towards a list. Sends the saved pods meanwhile, if they become due.
     async fn wait_for<T>(&mut self, step: impl Future<Output = T>) -> T {
         let mut step = std::pin::pin!(step);
@@ -158,16 +173,20 @@ impl<S: FnMut(Update)> PodSource<S> {
         self.publish_report();
     }
 
-    /// Gets the Node, which shows that the API server knows its name. Sends its addresses if they have changed.
-    /// Returns whether the cluster may be another one than before.
+    /// Gets the Node, which shows that the API server knows its name. Sends its readiness, and its addresses if
+    /// they have changed. Returns whether the cluster may be another one than before.
     async fn read_node(&mut self, api: &Requests) -> Result<bool, ApiServerError> {
         (self.report.restriction, self.has_node) = (None, false);
         let mut node_uid = self.cluster.1.clone();
         let name = self.config.node_name.clone();
         // Pods were listed for this name before, so an empty list would not mean that it is wrong.
         let is_name_known = self.report.is_synced() || self.config.saved_pods.is_some();
-        match self.wait_for(node::get(api, &name)).await {
-            Ok((uid, addresses)) => {
+        let node = self.wait_for(node::get(api, &name)).await;
+        if let Some(link) = &self.config.node_readiness {
+            link.send(node.as_ref().map_or(NodeReadiness::Unread, |node| node.readiness));
+        }
+        match node {
+            Ok(NodeFacts { uid, addresses, .. }) => {
                 (self.has_node, node_uid) = (true, uid.as_ref().map(ToString::to_string));
                 self.config.facts.send_modify(|facts| facts.node_uid = uid);
                 if addresses != self.addresses {

@@ -10,12 +10,14 @@ mod api_pod;
 mod config;
 mod follow;
 mod node;
+mod node_readiness;
 mod response;
 mod sent;
 mod status;
 
 pub(crate) use config::ApiServerConfig;
 pub(crate) use follow::follow;
+pub(crate) use node_readiness::NodeReadinessLink;
 pub use response::{read_event, read_page};
 pub(crate) use status::ApiServerReport;
 

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube_client::core::{ObjectList, PartialObjectMeta};
 
 use crate::apiserver::{ApiServerError, MalformedResponse, Requests, encode};
+use crate::pod::outage::NodeReadiness;
 use crate::pod::{NodeName, NodeUid};
 
 /// A Node lists the images on its machine and its managed fields, some 100 kB on a busy node.
@@ -18,21 +19,43 @@ const MAX_SUGGESTIONS: usize = 5;
 const ACCEPT_METADATA: &str =
     "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json;q=0.9";
 
-/// Returns the node's UID and addresses. The kubelet writes the same addresses to `status.hostIPs` of each pod.
-pub(super) async fn get(
-    api: &Requests,
-    name: &NodeName,
-) -> Result<(Option<NodeUid>, Vec<IpAddr>), ApiServerError> {
-    let target = format!("/api/v1/nodes/{}?resourceVersion=0", encode(name.as_str()));
-    match api.read(&target, "get nodes", MAX_NODE_BYTES).await {
-        Ok(text) => {
-            let node: Node = serde_json::from_slice(&text).map_err(MalformedResponse::from)?;
-            Ok((node.metadata.uid.as_deref().map(NodeUid::from), host_ips(node)))
-        }
+/// What the source needs of the Node.
+pub(super) struct NodeFacts {
+    pub(super) uid: Option<NodeUid>,
+    /// The kubelet writes the same addresses to `status.hostIPs` of each pod.
+    pub(super) addresses: Vec<IpAddr>,
+    pub(super) readiness: NodeReadiness,
+}
+
+/// Gets the Node. If the cluster lacks it, the error suggests other names.
+pub(super) async fn get(api: &Requests, name: &NodeName) -> Result<NodeFacts, ApiServerError> {
+    match read(api, name).await {
         Err(ApiServerError::Refused { status, .. }) if status.code == 404 => {
             Err(ApiServerError::UnknownNode { name: name.clone(), similar: similar_names(api, name).await })
         }
-        Err(error) => Err(error),
+        result => result,
+    }
+}
+
+/// Gets the Node with one request, which the API server answers from its cache.
+pub(super) async fn read(api: &Requests, name: &NodeName) -> Result<NodeFacts, ApiServerError> {
+    let target = format!("/api/v1/nodes/{}?resourceVersion=0", encode(name.as_str()));
+    let text = api.read(&target, "get nodes", MAX_NODE_BYTES).await?;
+    let node: Node = serde_json::from_slice(&text).map_err(MalformedResponse::from)?;
+    Ok(NodeFacts {
+        uid: node.metadata.uid.as_deref().map(NodeUid::from),
+        readiness: readiness(&node),
+        addresses: host_ips(node),
+    })
+}
+
+fn readiness(node: &Node) -> NodeReadiness {
+    let mut conditions = node.status.iter().flat_map(|status| &status.conditions).flatten();
+    let ready = conditions.find(|condition| condition.type_ == "Ready");
+    match ready.map(|ready| &*ready.status) {
+        Some("True" | "False") => NodeReadiness::Reported,
+        Some("Unknown") => NodeReadiness::Unknown,
+        _ => NodeReadiness::Unread,
     }
 }
 

@@ -3,6 +3,7 @@
 mod expected;
 mod faults;
 mod node_name;
+mod node_readiness;
 mod reset;
 mod saved;
 mod script;

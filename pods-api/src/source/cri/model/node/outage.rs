@@ -10,7 +10,7 @@ use prost::Message as _;
 use super::super::spec::UID;
 use super::ModelStep::{Call, Exit, List, Probe, Wait};
 use super::{Checked, ModelNode, Update, encode, entries, source_pod, v1};
-use crate::pod::outage::ProbeOutcome;
+use crate::pod::outage::{NodeReadiness, ProbeOutcome};
 use crate::pod::status::is_marked;
 use crate::pod::{RuntimeHint, SourceId, SourcePod};
 
@@ -22,8 +22,10 @@ const THRESHOLD: usize = 3;
 enum Cut {
     /// The whole node is cut off, and the node controller marks the pod.
     Node,
-    /// Only the kubelet is.
+    /// Only the kubelet is, and the Node says so.
     Kubelet,
+    /// The same, but the server cannot read the Node.
+    KubeletOfUnreadNode,
     /// The mirror is deleted, and admission refuses a new one.
     Mirror,
 }
@@ -35,7 +37,7 @@ pub(super) struct ProbeState {
     has_firewall: bool,
     /// Since when the store knows that the API server is down.
     down_since: Option<Instant>,
-    /// The last time at which that had lasted for five seconds since the server has started.
+    /// The last time at which that had lasted for five seconds since the server has started, or the kubelet was cut off.
     outage_at: Option<Instant>,
     /// Whether the last pod that the store got from the API server has a report without the mark.
     has_report: bool,
@@ -123,7 +125,8 @@ impl ModelNode {
 
     /// Stops the reports of a quiet node in each way, and changes its pod meanwhile.
     pub(super) fn live_without_reports(&mut self) -> Checked {
-        let cuts = [Cut::Node, Cut::Kubelet, Cut::Mirror];
+        let of_kubelet = if self.probes.random.bool() { Cut::Kubelet } else { Cut::KubeletOfUnreadNode };
+        let cuts = [Cut::Node, of_kubelet, Cut::Mirror];
         cuts.into_iter().take(2 + usize::from(self.spec.is_static)).try_for_each(|cut| self.live_through(cut))
     }
 
@@ -146,13 +149,18 @@ impl ModelNode {
             self.socket.disconnect();
             self.api_server.disconnect();
         }
+        self.read_node(cut, NodeReadiness::Unknown)?;
         self.api_server.report((cut != Cut::Mirror).then(|| encode(&self.pod, &marked)));
         self.deliver_all()?;
         if readiness(&self.shown) != before {
             return Err("readiness changes although the pod has not".into());
         }
-        // The node controller marks only a ready pod.
-        let is_probed = cut == Cut::Node || (!self.has_socket && (cut == Cut::Mirror || before.0));
+        let is_probed = match cut {
+            Cut::Node => true,
+            Cut::Kubelet | Cut::Mirror => !self.has_socket,
+            // The node controller marks only a ready pod.
+            Cut::KubeletOfUnreadNode => !self.has_socket && before.0,
+        };
         if !is_probed && self.is_probing() {
             return Err("the server probes a pod whose reports arrive".into());
         }
@@ -163,6 +171,7 @@ impl ModelNode {
         self.trace.push("the server is connected, but not yet the kubelet".into());
         let before = readiness(&self.shown);
         self.api_server.connect();
+        self.read_node(cut, NodeReadiness::Reported)?;
         for seconds in [0, 5] {
             self.deliver_all()?;
             self.probe_for(seconds)?;
@@ -181,6 +190,17 @@ impl ModelNode {
         self.probe_for(125)?;
         self.probes.outage_at = None;
         Ok(())
+    }
+
+    /// Gives the store the Node's condition, if the server reads it in this cut.
+    fn read_node(&mut self, cut: Cut, readiness: NodeReadiness) -> Checked {
+        if cut != Cut::Kubelet {
+            return Ok(());
+        }
+        self.trace.push(format!("the Node's readiness is {readiness:?}"));
+        self.probes.outage_at = Some(self.now.instant);
+        self.server.store.apply_node_readiness(readiness, self.now);
+        self.check_served(Probe)
     }
 
     /// Delivers all reports, and makes the store decide the status anew.
@@ -202,6 +222,7 @@ impl ModelNode {
                 if cut != Cut::Node {
                     self.api_server.connect();
                 }
+                self.read_node(cut, NodeReadiness::Unknown)?;
             }
             1 => self.take(Exit)?,
             _ => self.take(Probe)?,

@@ -1,0 +1,57 @@
+//! Polls the Node's condition `Ready` while the store asks for it. [`pod::outage`](crate::pod::outage) says why.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use crossbeam::channel::Sender;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::node;
+use crate::apiserver::Requests;
+use crate::pod::NodeName;
+use crate::pod::outage::{NodeReadiness, OutageReport};
+
+/// The pause between two requests. The kubelet renews its Lease as often.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// After this time, the store goes by the marks of the pods instead of an outdated answer.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The two ends of the store: its reports say whether it needs the condition, and it receives each reading.
+#[derive(Debug, Clone)]
+pub(crate) struct NodeReadinessLink {
+    pub(crate) reports: watch::Receiver<OutageReport>,
+    /// Sending waits while this is full.
+    pub(crate) readings: Sender<NodeReadiness>,
+}
+
+impl NodeReadinessLink {
+    pub(super) fn send(&self, readiness: NodeReadiness) {
+        // The store may have stopped.
+        let _ = self.readings.send(readiness);
+    }
+
+    /// Polls until the future is dropped.
+    pub(super) async fn poll(mut self, api: Requests, name: NodeName) -> Infallible {
+        loop {
+            if self.reports.wait_for(|report| report.needs_node).await.is_err() {
+                return std::future::pending().await;
+            }
+            let mut pause = INTERVAL;
+            let readiness = match timeout(TIMEOUT, node::read(&api, &name)).await {
+                Ok(Ok(node)) => node.readiness,
+                Ok(Err(error)) => {
+                    tracing::debug!(%error, "cannot get the Node's readiness");
+                    pause = pause.max(error.retry_after().unwrap_or_default());
+                    NodeReadiness::Unread
+                }
+                Err(_) => {
+                    tracing::debug!("cannot get the Node's readiness in time");
+                    NodeReadiness::Unread
+                }
+            };
+            self.send(readiness);
+            sleep(pause).await;
+        }
+    }
+}
