@@ -15,13 +15,14 @@ use crate::test::QUICK_PACKAGES;
 const UNCHECKED_SCRIPTS: [&str; 2] = ["xtask/src/vm/node/main.sh", "xtask/testnode/src/janitor.sh"];
 const UNCHECKED_PYTHON: &str = "pods-api/tests/clients/python/client.py";
 /// They use the same versions of their dependencies, so that Go reads these once.
-const GO_MODULES: [&str; 6] = [
+const GO_MODULES: [&str; 7] = [
     "bench/caches",
     "examples/clients/go",
     "examples/tracer",
     "pods-api/tests/clients/go",
     "pods-api/tests/clients/kubernetes",
     "pods-api/tests/clients/twins",
+    "xtask/testnode/kubernetes",
 ];
 
 /// Separate workspaces, because they are built for another target, or with other flags.

@@ -22,6 +22,7 @@ pub(super) fn build(clients: Clients) -> Result<()> {
         }
         // These share most packages with the build of Kubernetes.
         Clients::Twins => run(go_into(programs, sources, "build").args(["./...", "tool"])),
+        Clients::KubeletProber => run(go_into(programs, sources, "build").arg("./prober")),
         Clients::GoLibrary => build_go_library(programs, sources),
         Clients::KubeRs => build_kube_rs(programs, sources, scratch),
         Clients::Java => build_java(programs, sources),

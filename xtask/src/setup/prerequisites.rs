@@ -414,6 +414,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Other(|| client_builds::build(Clients::Twins)),
     },
     Prerequisite {
+        description: "the kubelet's prober",
+        purposes: &[Purpose::Test],
+        is_present: || Clients::KubeletProber.directory().is_dir(),
+        seconds: 10,
+        installation: Installation::Other(|| client_builds::build(Clients::KubeletProber)),
+    },
+    Prerequisite {
         description: "the client with grpc-go",
         purposes: &[Purpose::Test],
         is_present: || Clients::GrpcGo.directory().is_dir(),

@@ -19,10 +19,12 @@ pub(crate) const PACKAGES: [&str; 5] =
 /// The test programs of these packages that are quick.
 const TESTS: [&str; 3] = ["cache", "integration", "run"];
 /// The tests of these packages and programs that are not quick.
-const LEFT_OUT: [&str; 4] = [
+const LEFT_OUT: [&str; 5] = [
     // They need the eBPF programs, or busybox.
     "test(kernel::ebpf_maps::)",
     "test(/^files::tests::archive_/)",
+    // It needs a program in Go.
+    "test(prober::oracle::)",
     // They need half a minute each.
     "test(/_with_more_seeds$/)",
     "test(ten_handovers_under_load)",

@@ -32,6 +32,8 @@ pub enum Clients {
     Tracer,
     /// The real agents that run with and without pods-api, and `kube-proxy`.
     Twins,
+    /// `prober`, which runs the kubelet's prober against servers of its own.
+    KubeletProber,
     /// `kube-rs-informer` and `vector`.
     KubeRs,
     /// The classes `Agent` and `Informer`, and their dependencies in `packages`.
@@ -48,6 +50,7 @@ impl Clients {
             Self::GoLibrary => "examples/clients/go",
             Self::Tracer => "examples/tracer",
             Self::Twins => "pods-api/tests/clients/twins",
+            Self::KubeletProber => "xtask/testnode/kubernetes",
             Self::KubeRs => "pods-api/tests/clients/kube-rs",
             Self::Java => "pods-api/tests/clients/java",
         })

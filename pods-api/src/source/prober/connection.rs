@@ -1,37 +1,37 @@
-//! One connection to a pod, with one request. It spawns no task, so dropping its future closes it.
+//! One connection to a pod, with one request, and what its errors mean. It spawns no task, so dropping its future
+//! closes it.
 
-use std::error::Error as _;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING};
-use http::{HeaderMap, HeaderValue, Request, StatusCode, Version};
-use http_body_util::{BodyExt as _, Full};
-use hyper_util::rt::TokioIo;
+use h2::Reason;
+use http::{HeaderMap, Request, Version};
+use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::{self, client::Resumption};
-use tokio_util::either::Either;
-use tower::BoxError;
+use tokio_rustls::rustls::{self, AlertDescription, client::Resumption};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::url::ProbeUrl;
+use super::{http1, http2};
 use crate::apiserver::credentials::unverified_tls;
 use crate::pod::outage::ProbeOutcome::{self, Discarded, Failure, Inconclusive};
 
 /// The most bytes that one connection reads, with those of TLS and of all headers.
-const MAX_BYTES: u32 = 96 << 10;
+pub(super) const MAX_BYTES: u32 = 96 << 10;
 /// The kubelet reads this much of a body.
-const MAX_BODY_BYTES: usize = 10 << 10;
-/// The most header fields in HTTP/1.1. hyper's default of 100 would reject responses that the kubelet accepts.
-const MAX_HEADERS: usize = 256;
+pub(super) const MAX_BODY_BYTES: usize = 10 << 10;
+
+/// The names of the protocols in ALPN.
+const HTTP_2: &[u8] = b"h2";
+const HTTP_1_1: &[u8] = b"http/1.1";
 
 /// Like the kubelet, it accepts any certificate, and has none of its own.
 static TLS: LazyLock<Option<TlsConnector>> = LazyLock::new(|| {
     let mut config = unverified_tls()?;
-    config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
     config.resumption = Resumption::disabled();
     Some(Arc::new(config).into())
 });
@@ -41,10 +41,71 @@ static TLS: LazyLock<Option<TlsConnector>> = LazyLock::new(|| {
 pub(super) struct ProbeResponse {
     /// Whether the connection was accepted.
     pub(super) is_accepted: bool,
-    pub(super) status: Option<StatusCode>,
-    /// Includes the trailers of HTTP/2.
+    pub(super) status: Option<u16>,
+    /// In HTTP/1.1, only `Location`.
     pub(super) headers: HeaderMap,
     pub(super) body: Vec<u8>,
+    /// Only in HTTP/2.
+    pub(super) trailers: HeaderMap,
+}
+
+/// Why an exchange has ended without a whole response.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ExchangeError {
+    #[error("this server cannot make the request")]
+    Unsupported,
+    #[error("cannot connect")]
+    Connect(#[source] io::Error),
+    #[error("the TLS handshake has failed")]
+    Handshake(#[source] io::Error),
+    #[error("the connection was closed or reset")]
+    Io(#[from] io::Error),
+    #[error("the HTTP/2 stream has failed")]
+    Http2(#[from] h2::Error),
+    #[error("the server breaks a rule of the kubelet's client")]
+    Malformed,
+    #[error("the response is longer than {MAX_BYTES} bytes")]
+    TooLong,
+}
+
+impl ExchangeError {
+    /// What the error says about the container. It says nothing if the kubelet's probe may pass in the same situation.
+    pub(super) fn outcome(&self) -> ProbeOutcome {
+        match self {
+            Self::Connect(error) => match error.kind() {
+                ErrorKind::ConnectionRefused => Failure,
+                ErrorKind::HostUnreachable | ErrorKind::TimedOut => Inconclusive,
+                // For example, this process has no file descriptor left.
+                _ => Discarded,
+            },
+            Self::Unsupported | Self::TooLong => Discarded,
+            Self::Handshake(error) if may_lack_cipher(error) => Discarded,
+            Self::Http2(error) if kubelet_retries(error) || is_our_strictness(error) => Discarded,
+            Self::Handshake(_) | Self::Io(_) | Self::Http2(_) | Self::Malformed => Inconclusive,
+        }
+    }
+}
+
+/// Whether the two sides may have no cipher or curve in common. The kubelet has more of both.
+fn may_lack_cipher(error: &io::Error) -> bool {
+    use AlertDescription::{HandshakeFailure, InsufficientSecurity};
+    let of_tls = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(of_tls, Some(rustls::Error::AlertReceived(HandshakeFailure | InsufficientSecurity)))
+}
+
+/// Whether the server says that it has not handled the request. The kubelet then sends it again.
+fn kubelet_retries(error: &h2::Error) -> bool {
+    let retried = if error.is_go_away() { Reason::NO_ERROR } else { Reason::REFUSED_STREAM };
+    error.is_remote() && error.reason() == Some(retried)
+}
+
+/// Whether h2 has rejected a message that Go may accept, for example for a header `Connection`, or for its size.
+fn is_our_strictness(error: &h2::Error) -> bool {
+    if error.is_io() || error.is_remote() {
+        return false;
+    }
+    // Frames that break the whole connection do so for Go, too.
+    !error.is_go_away() || error.reason() == Some(Reason::ENHANCE_YOUR_CALM)
 }
 
 /// Whether this network namespace has an address. Sends nothing.
@@ -53,17 +114,35 @@ pub(super) fn is_local(ip: IpAddr) -> bool {
     UdpSocket::bind((ip, 0)).and_then(|socket| socket.connect(socket.local_addr()?)).is_ok()
 }
 
-pub(super) async fn connect(url: &ProbeUrl) -> Result<TcpStream, ProbeOutcome> {
-    let outcome = |error: io::Error| match error.kind() {
-        ErrorKind::ConnectionRefused => Failure,
-        ErrorKind::ConnectionReset | ErrorKind::HostUnreachable | ErrorKind::TimedOut => Inconclusive,
-        _ => Discarded,
-    };
-    let ipv6 = (url.name == "localhost").then(|| (Ipv6Addr::LOCALHOST, url.address.port()).into());
-    let addresses: Vec<_> = ipv6.into_iter().chain([url.address]).collect();
-    let stream = TcpStream::connect(&*addresses).await.map_err(outcome)?;
-    stream.set_nodelay(true).map_err(outcome)?;
-    Ok(stream)
+pub(super) async fn connect(url: &ProbeUrl) -> Result<TcpStream, ExchangeError> {
+    if url.name == "localhost"
+        && let Ok(stream) = connect_to((Ipv6Addr::LOCALHOST, url.address.port()).into()).await
+    {
+        return Ok(stream);
+    }
+    connect_to(url.address).await.map_err(ExchangeError::Connect)
+}
+
+/// Also returns a connection that the server has accepted and reset at once. Whether [`TcpStream::connect`] fails then
+/// depends on how fast this thread is.
+async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+    socket.set_tcp_nodelay(true)?;
+    if let Err(error) = socket.connect(&address.into())
+        && error.raw_os_error() != Some(libc::EINPROGRESS)
+    {
+        return Err(error);
+    }
+
+    let stream = TcpStream::from_std(socket.into())?;
+    stream.writable().await?;
+    match stream.take_error()? {
+        None => Ok(stream),
+        Some(error) if matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => {
+            Ok(stream)
+        }
+        Some(error) => Err(error),
+    }
 }
 
 /// Sends a request to the address of `url`, whatever the host of its URI is.
@@ -71,112 +150,54 @@ pub(super) async fn exchange(
     url: &ProbeUrl,
     request: Request<Bytes>,
     response: &mut ProbeResponse,
-) -> Result<(), ProbeOutcome> {
+) -> Result<(), ExchangeError> {
     let mut stream = connect(url).await?;
     response.is_accepted = true;
+
     let (reader, writer) = stream.split();
     let mut limited = reader.take(MAX_BYTES.into());
-    let Err(error) = converse(url, tokio::io::join(&mut limited, writer), request, response).await else {
-        return Ok(());
+    let stream = tokio::io::join(&mut limited, writer);
+    let result = if request.uri().scheme_str() == Some("https") {
+        exchange_in_tls(url, stream, request, response).await
+    } else if request.version() == Version::HTTP_2 {
+        http2::exchange(stream, request, response).await
+    } else {
+        http1::exchange(stream, &request, response).await
     };
-    // The kubelet has higher limits, more ciphers and a more tolerant parser. A server without any TLS fails its probe, too.
-    let of_handshake = error.downcast_ref::<io::Error>().and_then(|error| error.get_ref()?.downcast_ref());
-    Err(match of_handshake {
-        None if error.downcast_ref().is_some_and(hyper::Error::is_parse) || limited.limit() == 0 => {
-            Inconclusive
-        }
-        None | Some(rustls::Error::InvalidMessage(_)) => Failure,
-        Some(_) => Discarded,
-    })
+    // The limit looks like a close.
+    if result.is_err() && limited.limit() == 0 {
+        return Err(ExchangeError::TooLong);
+    }
+    result
 }
 
-async fn converse(
+async fn exchange_in_tls(
     url: &ProbeUrl,
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<Bytes>,
     response: &mut ProbeResponse,
-) -> Result<(), BoxError> {
-    let mut is_http2 = request.version() == Version::HTTP_2;
-    let stream = if request.uri().scheme_str() == Some("https") {
-        let encrypted = TLS.as_ref().ok_or("no TLS")?.connect(url.name.clone().try_into()?, stream).await?;
-        is_http2 |= encrypted.get_ref().1.alpn_protocol() == Some(b"h2");
-        Either::Left(encrypted)
-    } else {
-        Either::Right(stream)
-    };
-    if is_http2 { http2(stream, request, response).await } else { http1(stream, request, response).await }
-}
+) -> Result<(), ExchangeError> {
+    let needs_http2 = request.version() == Version::HTTP_2;
+    let offered = if needs_http2 { vec![HTTP_2.into()] } else { vec![HTTP_2.into(), HTTP_1_1.into()] };
+    let connector = TLS.as_ref().ok_or(ExchangeError::Unsupported)?;
+    let name = url.name.clone().try_into().or(Err(ExchangeError::Unsupported))?;
+    let stream =
+        connector.with_alpn(offered).connect(name, stream).await.map_err(ExchangeError::Handshake)?;
 
-async fn http1(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
-    mut request: Request<Bytes>,
-    response: &mut ProbeResponse,
-) -> Result<(), BoxError> {
-    let uri = std::mem::take(request.uri_mut()).into_parts();
-    *request.uri_mut() = uri.path_and_query.ok_or("no path")?.into();
-    request.headers_mut().insert(HOST, uri.authority.ok_or("no host")?.as_str().parse()?);
-    request.headers_mut().append(CONNECTION, HeaderValue::from_static("close"));
-    let mut client = hyper::client::conn::http1::Builder::new();
-    client.title_case_headers(true).max_headers(MAX_HEADERS);
-    // Go accepts both.
-    client.allow_obsolete_multiline_headers_in_responses(true);
-    client.allow_spaces_after_header_name_in_responses(true);
-    let (mut sender, connection) = client.handshake(TokioIo::new(stream)).await?;
-    let answer = sender.send_request(request.map(Full::new));
-    drive(connection, async {
-        let (head, mut body) = answer.await?.into_parts();
-        let has_length =
-            head.headers.contains_key(CONTENT_LENGTH) || head.headers.contains_key(TRANSFER_ENCODING);
-        (response.status, response.headers) = (Some(head.status), head.headers);
-        let kind = |error: &hyper::Error| error.source()?.downcast_ref().map(io::Error::kind);
-        while response.body.len() < MAX_BODY_BYTES
-            && let Some(frame) = body.frame().await
-        {
-            match frame {
-                // Go does not miss the `close_notify` of TLS.
-                Err(error) if !has_length && kind(&error) == Some(ErrorKind::UnexpectedEof) => break,
-                frame => response.body.extend_from_slice(&frame?.into_data().unwrap_or_default()),
-            }
-        }
-        Ok(())
-    })
-    .await
-}
-
-async fn http2(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
-    request: Request<Bytes>,
-    response: &mut ProbeResponse,
-) -> Result<(), BoxError> {
-    let mut client = h2::client::Builder::new();
-    client.enable_push(false).max_header_list_size(MAX_BYTES);
-    let (mut sender, connection) = client.handshake(stream).await?;
-    let (mut head, message) = request.into_parts();
-    head.headers.remove(CONNECTION);
-    let (answer, mut body) = sender.send_request(Request::from_parts(head, ()), message.is_empty())?;
-    if !message.is_empty() {
-        body.send_data(message, true)?;
+    let (_, session) = stream.get_ref();
+    let certificates = session.peer_certificates().unwrap_or_default();
+    if certificates.iter().any(|certificate| has_negative_serial_number(certificate)) {
+        return Err(ExchangeError::Malformed);
     }
-    drive(connection, async {
-        let (head, mut body) = answer.await?.into_parts();
-        (response.status, response.headers) = (Some(head.status), head.headers);
-        while let Some(data) = body.data().await {
-            response.body.extend_from_slice(&data?);
-            if response.body.len() >= MAX_BODY_BYTES {
-                return Ok(());
-            }
-        }
-        response.headers.extend(body.trailers().await?.unwrap_or_default());
-        Ok(())
-    })
-    .await
+    match session.alpn_protocol() {
+        Some(HTTP_2) => http2::exchange(stream, request, response).await,
+        _ if needs_http2 => Err(ExchangeError::Malformed),
+        _ => http1::exchange(stream, &request, response).await,
+    }
 }
 
-/// Polls a connection until `read` has ended. If the connection ends first, `read` gets the rest or the error.
-async fn drive<T>(connection: impl Future, read: impl Future<Output = T>) -> T {
-    let mut read = std::pin::pin!(read);
-    tokio::select! {
-        result = &mut read => result,
-        () = async { drop(connection.await) } => read.await,
-    }
+/// Go rejects such a certificate even if it verifies nothing. Some old tools create them.
+fn has_negative_serial_number(der: &[u8]) -> bool {
+    let Ok((_, certificate)) = X509Certificate::from_der(der) else { return false };
+    certificate.raw_serial().first().is_some_and(|byte| *byte >= 0x80)
 }

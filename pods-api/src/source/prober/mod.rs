@@ -2,17 +2,25 @@
 //!
 //! [`pod::outage`](crate::pod::outage) decides what to probe, and what an outcome means. A pod is untrusted: each probe
 //! is a task of its own, with limits on its time and bytes, and nothing of a response is logged.
+//!
+//! Where the kubelet's prober has a verdict, this one has the same verdict or none. The test in `oracle` checks that.
 
 mod connection;
+mod http1;
+mod http2;
+#[cfg(test)]
+mod oracle;
 mod protocols;
 #[cfg(test)]
 mod tests;
 mod url;
 
 use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
@@ -20,6 +28,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use crate::pod::PodUid;
 use crate::pod::outage::{OutageReport, ProbeOutcome, ProbeRun, ProbeTarget};
 use crate::pod::status::ContainerProbe;
+use crate::util::supervisor::isolated;
 
 /// The most connections to one pod at a time. Its other probes wait.
 const MAX_POD_CONNECTIONS: usize = 4;
@@ -54,7 +63,7 @@ pub(crate) async fn run(
             let task = unwanted.remove(&key).unwrap_or_else(|| {
                 let of_pod = connections.entry(target.pod.clone());
                 let of_pod = of_pod.or_insert_with(|| Semaphore::new(MAX_POD_CONNECTIONS).into()).clone();
-                tasks.spawn(repeat(target, of_pod, sink.clone()))
+                tasks.spawn(isolated(repeat(target, of_pod, sink.clone())))
             });
             running.insert(key, task);
         }
@@ -80,10 +89,15 @@ async fn repeat(target: Arc<ProbeTarget>, connections: Arc<Semaphore>, sink: imp
         runs.tick().await;
         let _permit = connections.acquire().await;
         // Boxed, so that a task has the state of TLS and HTTP only while it runs.
-        let outcome = Box::pin(run_once(probe)).await;
+        let outcome = discard_on_panic(Box::pin(run_once(probe))).await;
         tracing::debug!(pod = %target.pod, container = %probe.container, ?outcome, "probed");
         sink((target.clone(), outcome));
     }
+}
+
+/// A pod chooses what the parsers of TLS and HTTP get. If one of them panics, only that run is lost.
+async fn discard_on_panic(run: impl Future<Output = ProbeOutcome>) -> ProbeOutcome {
+    AssertUnwindSafe(run).catch_unwind().await.unwrap_or(ProbeOutcome::Discarded)
 }
 
 /// Discards a failure if this server has not run for a while, because the pod may have given up on it.

@@ -2,14 +2,14 @@
 
 use bytes::{BufMut as _, Bytes};
 use http::header::{ACCEPT, CONTENT_TYPE, HOST, LOCATION, TE, USER_AGENT};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Version};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Version};
 use pods_api_proto::k8s::io::api::core::v1::HttpHeader;
 use prost::Message as _;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use super::connection::{ProbeResponse, connect, exchange, is_local};
-use super::url::ProbeUrl;
+use super::connection::{ExchangeError, MAX_BODY_BYTES, ProbeResponse, connect, exchange, is_local};
+use super::url::{ProbeUrl, Redirect};
 use crate::pod::outage::ProbeOutcome::{self, Discarded, Failure, Inconclusive, Success};
 use crate::pod::status::{ContainerProbe, ProbeAction};
 
@@ -18,8 +18,6 @@ const AGENT: &str = "kube-probe/1.37 (pods-api)";
 /// The kubelet fails a probe that has been redirected this many times.
 const MAX_REDIRECTS: usize = 10;
 const CHECK: &str = "/grpc.health.v1.Health/Check";
-/// The flag and the length before a gRPC message.
-const PREFIX_BYTES: usize = 5;
 
 /// Runs a probe until it has an outcome, or `timeout` has ended.
 pub(super) async fn send(probe: &ContainerProbe, timeout: impl Future<Output = ()>) -> ProbeOutcome {
@@ -49,7 +47,7 @@ pub(super) async fn send(probe: &ContainerProbe, timeout: impl Future<Output = (
         Some(Ok(outcome)) => outcome,
         // The kubelet discards an HTTP probe whose body it cannot read.
         _ if response.status.is_some() && matches!(probe.action, ProbeAction::Http { .. }) => Discarded,
-        Some(Err(outcome)) => outcome,
+        Some(Err(error)) => error.outcome(),
         None if response.is_accepted => Failure,
         None => Inconclusive,
     }
@@ -61,22 +59,29 @@ async fn get(
     headers: &[HttpHeader],
     version: Version,
     response: &mut ProbeResponse,
-) -> Result<ProbeOutcome, ProbeOutcome> {
-    let mut headers = with_defaults(headers).ok_or(Discarded)?;
+) -> Result<ProbeOutcome, ExchangeError> {
+    let mut headers = with_defaults(headers).ok_or(ExchangeError::Unsupported)?;
     url.host = headers.remove(HOST).and_then(|host| host.as_bytes().try_into().ok());
     for _ in 0..MAX_REDIRECTS {
         *response = ProbeResponse::default();
-        let mut request = Request::get(url.text()).version(version).body(Bytes::new()).or(Err(Discarded))?;
+        let request = Request::get(url.text()).version(version).body(Bytes::new());
+        let mut request = request.or(Err(ExchangeError::Unsupported))?;
         *request.headers_mut() = headers.clone();
         exchange(&url, request, response).await?;
+
         let location = response.headers.get(LOCATION).filter(|location| !location.is_empty());
-        let next = location.and_then(|location| url.follow(&String::from_utf8_lossy(location.as_bytes())));
-        match (response.status.ok_or(Inconclusive)?.as_u16(), next) {
-            (301..=303 | 307 | 308, Some(next)) => url = next,
-            // That includes a redirect to another host, which the kubelet does not follow either.
-            (200..=399, _) => return Ok(Success),
-            (401 | 403, _) => return Ok(Inconclusive),
+        let location = match (response.status, location) {
+            (Some(301..=303 | 307 | 308), Some(location)) => String::from_utf8_lossy(location.as_bytes()),
+            (Some(200..=399), _) => return Ok(Success),
+            // A mesh can answer so to this server, and let the kubelet pass.
+            (Some(401 | 403), _) => return Ok(Inconclusive),
             _ => return Ok(Failure),
+        };
+        match url.follow(&location) {
+            Redirect::SameHost(next) => url = next,
+            // The kubelet does not follow it either.
+            Redirect::OtherHost => return Ok(Success),
+            Redirect::Invalid => return Ok(Inconclusive),
         }
     }
     Ok(Failure)
@@ -104,17 +109,48 @@ async fn check(
     url: &ProbeUrl,
     service: &str,
     response: &mut ProbeResponse,
-) -> Result<ProbeOutcome, ProbeOutcome> {
+) -> Result<ProbeOutcome, ExchangeError> {
     let message = HealthCheckRequest { service: service.to_owned() }.encode_to_vec();
     let mut body = vec![0];
-    body.put_u32(message.len().try_into().or(Err(Discarded))?);
+    body.put_u32(message.len().try_into().or(Err(ExchangeError::Unsupported))?);
     body.extend(message);
     let request = Request::post(url.text()).version(Version::HTTP_2).header(USER_AGENT, AGENT);
     let request = request.header(CONTENT_TYPE, "application/grpc").header(TE, "trailers");
-    exchange(url, request.body(body.into()).or(Err(Discarded))?, response).await?;
-    let is_ok = response.status == Some(StatusCode::OK)
-        && response.headers.get("grpc-status").is_some_and(|code| code == "0");
-    let message = response.body.get(PREFIX_BYTES..).filter(|_| is_ok);
-    let answer = message.and_then(|message| HealthCheckResponse::decode(message).ok());
-    Ok(if answer.is_some_and(|it| it.status() == ServingStatus::Serving) { Success } else { Failure })
+    let request = request.body(body.into()).or(Err(ExchangeError::Unsupported))?;
+    exchange(url, request, response).await?;
+    Ok(outcome_of_check(response))
+}
+
+/// Like the kubelet's client, this ignores the HTTP status of a response that has the content type of gRPC.
+fn outcome_of_check(response: &ProbeResponse) -> ProbeOutcome {
+    let content_type = response.headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+    let is_grpc = matches!(content_type.strip_prefix(b"application/grpc"), Some([] | [b'+' | b';', ..]));
+    if !is_grpc {
+        return Failure;
+    }
+    // The kubelet reads longer messages.
+    if response.body.len() >= MAX_BODY_BYTES {
+        return Discarded;
+    }
+    let code = response.trailers.get("grpc-status").and_then(|code| code.to_str().ok()?.parse::<i32>().ok());
+    if code != Some(0) {
+        return Failure;
+    }
+
+    // The body must be exactly one Length-Prefixed-Message.
+    let Some((&[flag, length @ ..], message)) = response.body.split_first_chunk::<5>() else {
+        return Failure;
+    };
+    if u32::try_from(message.len()) != Ok(u32::from_be_bytes(length)) {
+        return Failure;
+    }
+    // The message is compressed, and the kubelet may have the algorithm.
+    if flag != 0 {
+        return Discarded;
+    }
+    match HealthCheckResponse::decode(message) {
+        Ok(answer) if answer.status() == ServingStatus::Serving => Success,
+        Ok(_) => Failure,
+        Err(_) => Inconclusive,
+    }
 }

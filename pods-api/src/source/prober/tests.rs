@@ -1,4 +1,4 @@
-//! Probes of servers on loopback. The test of outages on a real node has HTTPS and gRPC.
+//! Probes of servers on loopback. [`oracle`](super::oracle) has many more servers, but needs Go.
 
 use std::net::SocketAddr;
 use std::time::SystemTime;
@@ -95,10 +95,10 @@ async fn only_the_containers_own_answer_is_a_failure() {
         ("401 Unauthorized\r\n\r\n", "", Inconclusive),
         ("403 Forbidden\r\n\r\n", "", Inconclusive),
         ("302 Found\r\nLocation: /again\r\n\r\n", "", Failure),
-        ("200 OK\r\n", "Endless: headers\r\n", Inconclusive),
-        ("200 OK\r\nEndless: ", "value", Inconclusive),
-        ("100 Continue\r\n\r\n", "HTTP/1.1 100 Continue\r\n\r\n", Inconclusive),
-        ("", "", Failure),
+        ("200 OK\r\n", "Endless: headers\r\n", Discarded),
+        ("200 OK\r\nEndless: ", "value", Discarded),
+        ("100 Continue\r\n\r\n", "HTTP/1.1 100 Continue\r\n\r\n", Discarded),
+        ("", "", Inconclusive),
         ("200 OK\r\nContent-Length: 9\r\n\r\ncut", "", Discarded),
     ] {
         assert_eq!(send(&probe(serve(start, rest).await, &[])).await, expected, "{start:?} {rest:?}");
@@ -107,6 +107,28 @@ async fn only_the_containers_own_answer_is_a_failure() {
     let closed = TcpSocket::new_v4().unwrap();
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
     assert_eq!(send(&probe(closed.local_addr().unwrap(), &[])).await, Failure);
+}
+
+#[tokio::test]
+async fn answer_counts_if_it_arrives_before_the_request_and_a_reset_follows() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let http = probe(listener.local_addr().unwrap(), &[]);
+    let tcp = ContainerProbe { action: ProbeAction::Tcp, ..http.clone() };
+    for probe in [http, tcp] {
+        let mut run = Box::pin(send(&probe));
+        // The first poll only connects. This thread is the server, too, so it is done before the second one.
+        assert_eq!((&mut run).now_or_never(), None);
+        let (mut stream, _) = listener.accept().unwrap();
+        std::io::Write::write_all(&mut stream, b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").unwrap();
+        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
+        drop(stream);
+        assert_eq!(run.await, Success, "{:?}", probe.action);
+    }
+}
+
+#[tokio::test]
+async fn run_that_panics_is_discarded() {
+    assert_eq!(discard_on_panic(async { panic!("a fault of a parser") }).await, Discarded);
 }
 
 #[tokio::test]
@@ -205,7 +227,7 @@ async fn tls_may_end_without_close_notify_and_a_missing_cipher_never_counts() {
         (true, "HTTP/1.0 200 OK\r\n\r\nok", Success),
         (true, "HTTP/1.0 503 Unavailable\r\n\r\n", Failure),
         (true, "HTTP/1.0 200 OK\r\nContent-Length: 9\r\n\r\ncut", Discarded),
-        (false, "HTTP/1.0 400 Bad Request\r\n\r\n", Failure),
+        (false, "HTTP/1.0 400 Bad Request\r\n\r\n", Inconclusive),
         (false, HANDSHAKE_FAILURE, Discarded),
     ] {
         let (listener, address) = listen("127.0.0.1").await;

@@ -10,6 +10,8 @@ use crate::pod::status::ContainerProbe;
 
 /// What Go's `url.Parse` does not accept in a path that is escaped already.
 const INVALID_IN_PATH: &str = " \"<>\\^`{|}";
+/// What it does not accept in a host.
+const INVALID_IN_HOST: &str = " \t\\^`{|}";
 /// What Go does not escape in any other path, beside letters and digits.
 const KEPT_IN_PATH: &[u8] = b"-_.~$&+,/:;=@";
 /// Go sends a query as it is, but a `Uri` cannot have these. It cannot have a space either, and that probe is discarded.
@@ -27,6 +29,15 @@ pub(super) struct ProbeUrl {
     target: String,
 }
 
+/// Where the `Location` of a redirect leads.
+#[derive(Debug)]
+pub(super) enum Redirect {
+    SameHost(ProbeUrl),
+    OtherHost,
+    /// Go cannot parse or request it.
+    Invalid,
+}
+
 impl ProbeUrl {
     /// Like the kubelet, this takes only the path and the query if `path` is a whole URL.
     pub(super) fn new(probe: &ContainerProbe, has_tls: bool, path: &str) -> Self {
@@ -39,16 +50,53 @@ impl ProbeUrl {
         Self { address: probe.address, name, host: None, scheme, target }
     }
 
-    /// Resolves the `Location` of a redirect (RFC 3986, section 5.2). Returns `None` if it names another host.
-    pub(super) fn follow(&self, location: &str) -> Option<Self> {
-        let location = escape(location)?;
-        if let Some(url) = as_whole_url(&self.scheme, &location) {
-            let (scheme, name) = (url.scheme_str()?.to_owned(), url.host()?.replace(['[', ']'], ""));
-            let port = url.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
-            let (address, target) = (SocketAddr::new(self.address.ip(), port), target_of(&url));
-            return (name == self.name).then_some(Self { address, name, host: None, scheme, target });
+    /// Resolves the `Location` of a redirect (RFC 3986, section 5.2).
+    pub(super) fn follow(&self, location: &str) -> Redirect {
+        let (scheme, rest) = split_scheme(location);
+        let redirect = match (scheme, rest.strip_prefix("//")) {
+            (_, Some(rest)) => self.follow_absolute(scheme.unwrap_or(&self.scheme), rest),
+            // For example, `mailto:` has no host.
+            (Some(_), None) => Some(Redirect::OtherHost),
+            (None, None) => self.follow_relative(rest).map(Redirect::SameHost),
+        };
+        redirect.unwrap_or(Redirect::Invalid)
+    }
+
+    /// `rest` begins with the authority. Returns `None` if the URL is invalid.
+    fn follow_absolute(&self, scheme: &str, rest: &str) -> Option<Redirect> {
+        let (authority, target) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        let target = escape(target)?;
+        let (name, port) = split_authority(authority)?;
+        if name != self.name {
+            return Some(Redirect::OtherHost);
         }
-        let ((old_path, _), (path, query)) = (split_query(&self.target), split_query(&location));
+
+        let scheme = scheme.to_ascii_lowercase();
+        let default_port = match &*scheme {
+            "http" => 80,
+            "https" => 443,
+            _ => return None,
+        };
+        let port = if port.is_empty() { default_port } else { port.parse().ok()? };
+        let (path, query) = split_query(&target);
+        Some(Redirect::SameHost(Self {
+            address: SocketAddr::new(self.address.ip(), port),
+            name: self.name.clone(),
+            host: None,
+            scheme,
+            target: without_dot_segments(path) + query,
+        }))
+    }
+
+    /// Returns `None` if the reference is invalid.
+    fn follow_relative(&self, reference: &str) -> Option<Self> {
+        let first_segment = reference.split(['/', '?', '#']).next()?;
+        if first_segment.contains(':') {
+            return None;
+        }
+        let reference = escape(reference)?;
+        let (old_path, _) = split_query(&self.target);
+        let (path, query) = split_query(&reference);
         let path = match path.chars().next() {
             None => old_path.to_owned(),
             Some('/') => path.to_owned(),
@@ -62,6 +110,33 @@ impl ProbeUrl {
         let host = self.host.as_ref().map_or(format!("{name}:{}", self.address.port()), Authority::to_string);
         format!("{}://{host}{}", self.scheme, self.target)
     }
+}
+
+fn split_scheme(reference: &str) -> (Option<&str>, &str) {
+    let is_scheme = |text: &str| {
+        text.starts_with(|first: char| first.is_ascii_alphabetic())
+            && text.chars().all(|it| it.is_ascii_alphanumeric() || "+-.".contains(it))
+    };
+    match reference.split_once(':') {
+        Some((scheme, rest)) if is_scheme(scheme) => (Some(scheme), rest),
+        _ => (None, reference),
+    }
+}
+
+/// Returns the host without brackets, and the port, which can be empty. `None` if Go cannot parse them.
+fn split_authority(authority: &str) -> Option<(&str, &str)> {
+    let address = authority.rsplit('@').next()?;
+    let (host, port) = match address.rsplit_once(':') {
+        Some((host, port)) if !address.ends_with(']') => (host, port),
+        _ => (address, ""),
+    };
+    let host = match host.strip_prefix('[') {
+        Some(bracketed) => bracketed.strip_suffix(']')?,
+        None => host,
+    };
+    let is_valid =
+        !host.contains(|it| INVALID_IN_HOST.contains(it)) && port.bytes().all(|it| it.is_ascii_digit());
+    is_valid.then_some((host, port))
 }
 
 /// Parses a reference that names a host.
@@ -137,18 +212,27 @@ mod tests {
     #[test]
     fn redirect_is_followed_only_on_the_same_host() {
         for (location, expected) in [
-            ("/login?to=/a/../b", Some("http://[::1]:81/login?to=/a/../b")),
-            ("./c", Some("http://[::1]:81/a/c")),
-            ("../../c/.", Some("http://[::1]:81/c/")),
-            ("?new", Some("http://[::1]:81/a/b?new")),
-            ("https://[::1]", Some("https://[::1]:443/")),
-            ("//[::1]:82/c", Some("http://[::1]:82/c")),
-            ("//other.example/c", None),
-            ("http://127.0.0.1:81/", None),
-            ("http://localhost:81/", None),
+            ("/login?to=/a/../b", "http://[::1]:81/login?to=/a/../b"),
+            ("./c", "http://[::1]:81/a/c"),
+            ("../../c/.", "http://[::1]:81/c/"),
+            ("?new", "http://[::1]:81/a/b?new"),
+            ("https://[::1]", "https://[::1]:443/"),
+            ("//[::1]:82/c", "http://[::1]:82/c"),
+            ("HTTP://user@[::1]:82/c/../d e", "http://[::1]:82/d%20e"),
+            ("//other.example/c", "OtherHost"),
+            ("http://127.0.0.1:81/", "OtherHost"),
+            ("http://localhost:81/", "OtherHost"),
+            ("mailto:a@other.example", "OtherHost"),
+            ("ftp://[::1]/", "Invalid"),
+            ("http://[::1]:99999/", "Invalid"),
+            ("http://[::1/", "Invalid"),
+            ("/100%", "Invalid"),
         ] {
-            let next = url("/a/b?old").follow(location).map(|next| next.text());
-            assert_eq!(next.as_deref(), expected, "{location}");
+            let next = match url("/a/b?old").follow(location) {
+                Redirect::SameHost(next) => next.text(),
+                other => format!("{other:?}"),
+            };
+            assert_eq!(next, expected, "{location}");
         }
     }
 }
