@@ -25,8 +25,8 @@ use super::reported::{Base, BaseOrigin, has_final_phase, is_ready, start_time, s
 use super::status::{ContainerProbe, ProbeKind, ProbePlan, ProbeResult, RuntimePod, is_marked};
 use super::update::SourcePod;
 use crate::wire::PodView;
-use node::NodeEvidence;
 pub(crate) use node::NodeReadiness;
+use node::{NodeEvidence, WrittenReadiness};
 pub(crate) use stage::OutageStage;
 pub(crate) use tally::{ProbeOutcome, ProbeTally};
 
@@ -176,12 +176,7 @@ impl Outage {
         runtime: Option<&RuntimePod>,
         now: Instant,
     ) -> Option<Probing> {
-        let report = base.map_or(&[][..], |base| &base.status.pod);
-        let is_unready = self.relies_on_api_server
-            && base.is_some_and(|base| base.origin == BaseOrigin::ApiServer)
-            && !is_ready(report)
-            && !has_final_phase(report);
-        self.node.set_unready(&pod.uid, is_unready);
+        self.node.set_pod(&pod.uid, self.written_readiness(base));
 
         let report_state = self.report_state(pod, base, shown, runtime, now);
         let known = self.pods.get(&pod.uid);
@@ -203,12 +198,27 @@ impl Outage {
         };
 
         let results = if state == ProbingState::OldMark {
-            results_of_kubelet(report)
+            results_of_kubelet(base.map_or(&[], |base| &base.status.pod))
         } else {
             known.iter().flat_map(|pod| &pod.probes).filter_map(ProbeTally::result).collect()
         };
         let may_ignore_mark = self.has_prober || self.stage != OutageStage::Healthy;
         Some(Probing { results, ignores_mark: may_ignore_mark && has_mark(base), state })
+    }
+
+    /// `None` for a finished pod, and while this server does not depend on the reports in the API server.
+    fn written_readiness(&self, base: Option<&Base>) -> Option<WrittenReadiness> {
+        let base = base.filter(|base| self.relies_on_api_server && base.origin == BaseOrigin::ApiServer)?;
+        let report = &base.status.pod;
+        if is_ready(report) {
+            Some(WrittenReadiness::Ready)
+        } else if has_final_phase(report) {
+            None
+        } else if is_marked(report) {
+            Some(WrittenReadiness::Marked)
+        } else {
+            Some(WrittenReadiness::Unready)
+        }
     }
 
     fn is_cut_off(&self) -> bool {
@@ -306,7 +316,7 @@ impl Outage {
 
     pub(super) fn remove(&mut self, uid: &PodUid) {
         self.mirrorless.remove(uid);
-        self.node.set_unready(uid, false);
+        self.node.set_pod(uid, None);
         self.stop_probes(uid);
     }
 

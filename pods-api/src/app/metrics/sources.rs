@@ -161,7 +161,7 @@ pub(crate) fn manifests(scrape: &mut Scrape<'_>, report: &ManifestReport, served
 pub(crate) fn clock(scrape: &mut Scrape<'_>) -> fmt::Result {
     scrape.gauge(
         "pods_api_clock_offset_seconds",
-        "How far the node's clock is ahead of the API server's, to about 2 s; 0 until that has answered",
+        "How far the node's clock is ahead of the API server's header Date, to about 2 s; 0 before a response",
         crate::apiserver::clock::offset_seconds().unwrap_or_default(),
     )
 }

@@ -4,7 +4,7 @@
 //! whether the kubelet is cut off. The server may get its Node but not watch it, so the source `apiserver` polls it, for
 //! as long as the [`OutageReport`](super::OutageReport) asks for that.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use crate::pod::PodUid;
 
@@ -20,24 +20,64 @@ pub(crate) enum NodeReadiness {
     Unknown,
 }
 
+/// The condition `Ready` of an unfinished pod in the API server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WrittenReadiness {
+    Ready,
+    /// The kubelet has written `False`, or nothing yet.
+    Unready,
+    /// The node controller has written `False`.
+    Marked,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct NodeEvidence {
     pub(super) readiness: NodeReadiness,
-    /// The unfinished pods that are not ready in the API server. If the kubelet is cut off, all pods are among them.
-    unready_pods: BTreeSet<PodUid>,
+    pods: BTreeMap<PodUid, WrittenReadiness>,
+    /// How many of `pods` have each readiness, by its number.
+    counts: [usize; 3],
 }
 
 impl NodeEvidence {
-    pub(super) fn set_unready(&mut self, uid: &PodUid, is_unready: bool) {
-        if is_unready {
-            self.unready_pods.insert(uid.clone());
-        } else {
-            self.unready_pods.remove(uid);
+    /// Records the readiness of a pod. `None` if the pod says nothing about the kubelet.
+    pub(super) fn set_pod(&mut self, uid: &PodUid, readiness: Option<WrittenReadiness>) {
+        let before = match readiness {
+            Some(readiness) => self.pods.insert(uid.clone(), readiness),
+            None => self.pods.remove(uid),
+        };
+        if let Some(before) = before {
+            self.counts[before as usize] -= 1;
+        }
+        if let Some(readiness) = readiness {
+            self.counts[readiness as usize] += 1;
         }
     }
 
     /// Whether the kubelet may have been cut off, or may have come back.
+    ///
+    /// The node controller leaves no pod of such a node ready. So a healthy node with a pod in a crash loop
+    /// causes no requests.
     pub(super) fn may_change(&self) -> bool {
-        !self.unready_pods.is_empty() || self.readiness == NodeReadiness::Unknown
+        let has = |readiness: WrittenReadiness| self.counts[readiness as usize] > 0;
+        let has_only_unready_pods = has(WrittenReadiness::Unready) && !has(WrittenReadiness::Ready);
+        self.readiness == NodeReadiness::Unknown || has(WrittenReadiness::Marked) || has_only_unready_pods
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::WrittenReadiness::{Marked, Ready, Unready};
+    use super::*;
+
+    #[test]
+    fn unready_pod_beside_a_ready_one_needs_no_request() {
+        let mut node = NodeEvidence::default();
+        node.set_pod(&"crashes".into(), Some(Unready));
+        for (other, is_polled) in
+            [(Some(Ready), false), (Some(Marked), true), (Some(Ready), false), (None, true)]
+        {
+            node.set_pod(&"other".into(), other);
+            assert_eq!(node.may_change(), is_polled, "{other:?}");
+        }
     }
 }

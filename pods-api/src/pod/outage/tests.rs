@@ -380,7 +380,7 @@ fn kubelet_that_is_cut_off_needs_no_probes_if_its_pods_api_answers() {
 }
 
 #[test]
-fn node_is_polled_only_while_a_pod_is_not_ready_or_the_kubelet_is_cut_off() {
+fn node_is_polled_only_while_no_pod_is_ready_or_the_kubelet_is_cut_off() {
     let mut node = OutageNode::new(json!({}));
     let succeeded = status("Succeeded").terminated("a", "a0", 0, "Completed").condition("Ready", "False", 2);
     for (report, is_polled) in
