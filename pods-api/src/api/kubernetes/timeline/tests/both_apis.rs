@@ -326,20 +326,26 @@ impl Simulation {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
+#[test]
+fn both_apis_serve_the_pods_of_the_sources_once_these_agree() {
+    check_cases(ProptestConfig::default().cases / 2);
+}
+
+#[test]
+fn both_apis_serve_the_pods_of_the_sources_with_more_seeds() {
+    check_cases(ProptestConfig::default().cases * 4);
+}
+
+/// [`Server`] also compares the two APIs after each update.
+fn check_cases(cases: u32) {
+    let config = ProptestConfig {
         rng_seed: RngSeed::Fixed(1),
         failure_persistence: None,
-        cases: 4 * ProptestConfig::default().cases,
+        cases,
         ..ProptestConfig::default()
-    })]
-
-    /// [`Server`] also compares the two APIs after each update.
-    #[test]
-    fn both_apis_serve_the_pods_of_the_sources_once_these_agree(
-        (sources, last_reports) in sources().prop_flat_map(|all| (Just(all.clone()), Just(all).prop_shuffle())),
-        steps in steps(),
-    ) {
+    };
+    let orders = sources().prop_flat_map(|all| (Just(all.clone()), Just(all).prop_shuffle()));
+    proptest!(config, |((sources, last_reports) in orders, steps in steps())| {
         let mut simulation = Simulation::new(sources);
         let kubelet = [Step::KubeletReads, Step::KubeletStops, Step::KubeletStarts];
         let reports = last_reports.into_iter().map(|source| Step::Report { source, age: 0, is_list: false });
@@ -347,5 +353,5 @@ proptest! {
             simulation.run(step);
         }
         assert_serves(&simulation.server, &simulation.node.wanted().collect::<Vec<_>>());
-    }
+    });
 }
