@@ -113,12 +113,13 @@ impl ProbedPods {
         command.args(["--regid", GROUP, "--keep-groups"]).args(controller).stderr(Stdio::null());
         command.args(["--leader-elect=false", "--node-monitor-period=1s", "--node-monitor-grace-period=3s"]);
         let _controller = ChildGuard(command.spawn().unwrap());
-        self.server.wait_for_readiness_check("does not report all pods; containers probed: 4, frozen: 1");
+        self.server.wait_for_readiness_check("does not report all pods; containers probed: 5, frozen: 1");
         assert!(can_be_outdated(&self.server.socket));
         set_health(node, &KINDS[1..], false);
         self.both_show(&KINDS[1..], "+-+-+-");
-        set_health(node, &KINDS[1..], true);
-        self.both_show(&KINDS[1..], "+-+-+-+");
+        // The first pod was not ready at the cut-off, so it has no mark.
+        set_health(node, &KINDS, true);
+        self.both_show(&KINDS, "+-+-+-+");
         self.both_show(&[FIREWALLED], "+");
         self.both_show(&[HANGING], "+-+");
     }
