@@ -13,7 +13,8 @@ const START_TIME: Duration = Duration::from_secs(120);
 
 /// Says why the pod of a server does not become available. `is_surge` says that an older server runs on its node.
 ///
-/// The start of its container is compared with `node_time`, and its creation with `cluster_time`, that of the API server.
+/// The start of its container is compared with `node_time`. Its creation time is by the API server's clock, for
+/// which `cluster_time` is only an estimate. Either clock can be fast, so the earlier time counts there.
 pub(crate) fn stall(
     pod: &Value,
     is_surge: bool,
@@ -25,7 +26,7 @@ pub(crate) fn stall(
         now.duration_since(SystemTime::UNIX_EPOCH + Duration::from_secs(since)).ok()
     };
     let age = match &container["state"]["running"]["startedAt"] {
-        Value::Null => age(&metadata["creationTimestamp"], cluster_time),
+        Value::Null => age(&metadata["creationTimestamp"], cluster_time.min(node_time)),
         started => age(started, node_time),
     };
     let is_late = age > Some(START_TIME);
@@ -72,5 +73,15 @@ mod tests {
                 "{pod}"
             );
         }
+    }
+
+    #[test]
+    fn one_fast_clock_makes_no_pod_late() {
+        let pod = json!({"metadata": {"creationTimestamp": "1970-01-01T00:00:00Z"}});
+        let right = SystemTime::UNIX_EPOCH + Duration::from_secs(10);
+        let fast = right + Duration::from_secs(600);
+        assert_eq!(stall(&pod, true, [right, fast]), None);
+        assert_eq!(stall(&pod, true, [fast, right]), None);
+        assert!(stall(&pod, true, [fast, fast]).is_some());
     }
 }

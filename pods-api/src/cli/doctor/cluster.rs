@@ -1,7 +1,7 @@
 //! Asks the API server about the other nodes, because a node without a server cannot report that itself.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use kube_client::Client;
 use kube_client::core::Request;
@@ -9,6 +9,7 @@ use kube_client::core::params::ListParams;
 use serde_json::Value;
 
 use super::release::RemovedRelease;
+use crate::apiserver::clock::cluster_time;
 use crate::apiserver::credentials::{Credentials, Discovery};
 use crate::cli::error::ClientError;
 use crate::pod::injection::DIRECTORY_VOLUME;
@@ -66,7 +67,9 @@ pub(super) async fn refuse_moved_pods(
 async fn problems() -> Result<Vec<String>, String> {
     let (client, mut problems, mut served) = (client()?, Vec::new(), BTreeSet::new());
     visit_pods(&client, &format!("{}={}", SERVER_LABEL.0, SERVER_LABEL.1), |pod| {
-        problems.extend(stall(pod, false, [crate::apiserver::clock::cluster_time(); 2]));
+        // The clock of the pod's node is unknown. Either of these two can be fast.
+        let now = cluster_time().min(SystemTime::now());
+        problems.extend(stall(pod, false, [now; 2]));
         served.insert(text(&pod["spec"]["nodeName"]));
     })
     .await?;
