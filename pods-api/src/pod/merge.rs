@@ -169,8 +169,8 @@ impl SourcePods {
         match self.pods[other as usize].get_mut(uid) {
             Some(known) => known.is_dropped = decides,
             // Both have dropped the pod. Only the API server can bring it back.
-            None if removed.is_dropped => self.dropped.insert(uid.clone(), SourceId::ApiServer),
-            None => self.dropped.insert(uid.clone(), source),
+            None if removed.is_dropped => self.dropped.insert(uid, SourceId::ApiServer),
+            None => self.dropped.insert(uid, source),
         }
         true
     }

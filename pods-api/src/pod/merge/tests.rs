@@ -63,3 +63,22 @@ fn api_server_shows_activity_unless_only_metadata_change() {
     sources.disconnect(SourceId::ApiServer, now);
     assert!(activity.take_changes() && activity.take_changes());
 }
+
+#[test]
+fn deleted_pods_do_not_return_if_the_kubelet_is_thousands_of_pods_behind() {
+    let now = Instant::now();
+    let mut sources = SourcePods::default();
+    sources.connect(SourceId::ApiServer, now);
+    sources.connect(SourceId::Upstream, now);
+    let pods: Vec<_> = (0..3_000).map(|number| PodSketch::new(&number.to_string()).source_pod()).collect();
+    for pod in &pods {
+        sources.change(SourceId::ApiServer, [pod.clone()], Vec::new(), now);
+        sources.change(SourceId::ApiServer, [], vec![pod.uid.clone()], now);
+    }
+
+    for pod in pods {
+        let uid = pod.uid.clone();
+        assert_eq!(sources.change(SourceId::Upstream, [pod], Vec::new(), now), [(uid.clone(), None)]);
+        sources.change(SourceId::Upstream, [], vec![uid], now);
+    }
+}
