@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 
 use crate::client::EncodedCall;
-use crate::generate::PodPlan;
+use crate::generate::{PodPlan, parse_node};
 use crate::launch::{ServerProgram, SimulatedNode};
 use crate::load::{self, RequestPace, RequestPlan};
 use crate::measure::fit_exponent;
@@ -40,13 +40,6 @@ pub(crate) struct DensityOptions {
     /// kB].
     #[arg(long = "node", value_parser = parse_node)]
     nodes: Vec<(usize, usize)>,
-}
-
-fn parse_node(text: &str) -> Result<(usize, usize), String> {
-    let parsed = text.split_once('x').and_then(|(pods, size)| Some((pods.parse().ok()?, size.parse().ok()?)));
-    parsed
-        .filter(|(pods, _)| *pods > 0)
-        .ok_or_else(|| format!("{text:?} is not PODSxBYTES, for example 250x15000"))
 }
 
 /// A figure of one node.

@@ -3,10 +3,10 @@
 //! A module imports only those below it in this list:
 //!
 //! 1. `commands`: the command line.
-//! 2. `compare`, `density`, `detect`, `kernel`, `cluster`, `fleet`, `neighbour`, `resume`: the experiments. `soak`: a
-//!    long test with faults. `setup` is their common input.
+//! 2. `compare`, `density`, `detect`, `kernel`, `cluster`, `fleet`, `neighbour`, `peaks`, `resume`: the experiments.
+//!    `soak`: a long test with faults. `setup` is their common input.
 //! 3. `launch`: starts pods-api and the comparison servers.
-//! 4. `servers`: the comparison servers.
+//! 4. `servers`: the comparison servers, and simulated sources of pods.
 //! 5. `load`: loads a server over sockets, and changes its pods.
 //! 6. `floor`, `client`: the protocols, without I/O.
 //!
@@ -29,6 +29,7 @@ mod launch;
 mod load;
 mod measure;
 mod neighbour;
+mod peaks;
 mod report;
 mod resume;
 mod servers;

@@ -118,6 +118,22 @@ fn missed_budget_or_failed_measurement_fails_the_report() {
 }
 
 #[test]
+fn peaks_are_measured_in_each_situation() {
+    if !can_run(&[Need::Root, Need::Program("curl")]) {
+        return;
+    }
+    let output = bench(&["peaks", "--quick", "--json", "--ours", &pods_api(), "--node", "20x30000"]);
+    let run: Value = serde_json::from_str(&stdout(&output)).unwrap();
+    let peaks = &run["experiments"][0];
+    let row = "20 x 30.0 kB";
+    assert!(figure(peaks, row, "pods") > 590_000.0, "{peaks}");
+    for column in ["first start", "relist", "restart", "handover"] {
+        let peak = figure(peaks, row, column);
+        assert!(peak > 0.0 && peak <= figure(peaks, row, "highest"), "{peaks}");
+    }
+}
+
+#[test]
 fn density_fits_growth_over_its_nodes() {
     let output = bench(&[
         "density",

@@ -18,11 +18,12 @@ use crate::shell::{exit_code, in_root, read_output, say, status, target};
 
 const DOCUMENT: &str = "docs/performance.md";
 
-/// The experiments, and whether each needs root: it creates cgroups or containers, or needs several callers that the
-/// server can distinguish.
-const EXPERIMENTS: [(&str, bool); 13] = [
+/// The experiments, and whether each needs root: it creates cgroups or containers, enters namespaces, or needs
+/// several callers that the server can distinguish.
+const EXPERIMENTS: [(&str, bool); 14] = [
     ("compare", false),
     ("density", false),
+    ("peaks", true),
     ("quota", true),
     ("neighbour", true),
     ("resume", false),

@@ -19,6 +19,7 @@ use crate::fleet::{FleetOptions, MovedOptions, chart, fleet, moved};
 use crate::kernel::kernel;
 use crate::launch;
 use crate::neighbour::{neighbour, run_greedy_caller};
+use crate::peaks::{PeakOptions, peaks};
 use crate::resume::resume;
 use crate::servers::{self, ServeOptions};
 use crate::soak::{SoakOptions, soak};
@@ -54,6 +55,8 @@ enum DevelopmentCommand {
     Compare(ExperimentCommand<CompareOptions>),
     /// Measure how costs grow with the number and the size of the pods.
     Density(ExperimentCommand<DensityOptions>),
+    /// Measure the peak of the memory at a start, a relist, a restart and a handover. Needs root.
+    Peaks(ExperimentCommand<PeakOptions>),
     /// Measure how soon a watch reports the end of a container. Needs root.
     Detect(ExperimentCommand<()>),
     /// Measure the cost of identifying callers, and of the eBPF programs. Needs root.
@@ -121,6 +124,7 @@ fn develop(command: DevelopmentCommand) -> anyhow::Result<ExitCode> {
     match command {
         Command::Compare(command) => command.execute(compare)?,
         Command::Density(command) => command.execute(density)?,
+        Command::Peaks(command) => command.execute(peaks)?,
         Command::Detect(command) => command.execute(|(), setup| detect(setup))?,
         Command::Kernel(command) => command.execute(|(), setup| kernel(setup))?,
         Command::Cluster(command) => command.execute(cluster)?,

@@ -4,8 +4,11 @@ mod random;
 mod template;
 
 use anyhow::Context as _;
+use bytes::Bytes;
 use pods_api::wire::PodView;
 use pods_api::wire::testing::{encode, plausible_json};
+use pods_api_proto::k8s::io::api::core::v1;
+use prost::Message as _;
 use serde_json::{Value, json};
 
 pub(crate) use random::Random;
@@ -23,9 +26,38 @@ pub(crate) struct PodPlan {
     pub(crate) pod_bytes: usize,
 }
 
+/// Parses the number and the size of the pods of a node.
+pub(crate) fn parse_node(text: &str) -> Result<(usize, usize), String> {
+    let parsed = text.split_once('x').and_then(|(pods, size)| Some((pods.parse().ok()?, size.parse().ok()?)));
+    parsed
+        .filter(|(pods, _)| *pods > 0)
+        .ok_or_else(|| format!("{text:?} is not PODSxBYTES, for example 250x15000"))
+}
+
+/// Returns encoded pods that the kubelet has rejected. They differ only in their names and UIDs, so that thousands are
+/// generated quickly.
+pub(crate) fn rejected_pods(plan: PodPlan) -> anyhow::Result<Vec<Bytes>> {
+    let mut pod = plausible_json(0, 1);
+    pod["status"] = json!({
+        "phase": "Failed", "reason": "OutOfcpu", "message": "Pod was rejected", "startTime": "2026-01-02T03:04:05Z",
+    });
+    let mut pod = v1::Pod::decode(encode(&fill(pod, plan.pod_bytes)))?;
+
+    let mut pods = Vec::new();
+    for number in 0..plan.pods as u64 {
+        // The order of the UIDs is not that of the list, as in a cluster.
+        let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        let metadata = pod.metadata.get_or_insert_default();
+        metadata.name = Some(format!("rejected-{number:011}"));
+        metadata.uid = Some(format!("{scattered:08x}-0000-4000-8000-{number:012x}"));
+        pods.push(pod.encode_to_vec().into());
+    }
+    Ok(pods)
+}
+
 /// Returns encoded pods that run.
 #[cfg(test)]
-pub(crate) fn running_pods(plan: PodPlan) -> Vec<bytes::Bytes> {
+pub(crate) fn running_pods(plan: PodPlan) -> Vec<Bytes> {
     (0..plan.pods as u64).map(|seed| encode(&fill(plausible_json(seed, 1), plan.pod_bytes))).collect()
 }
 
@@ -88,7 +120,7 @@ mod tests {
         for pod_bytes in [6_000, 40_000] {
             let plan = PodPlan { pods: 50, pod_bytes };
             let static_pods: Vec<_> = manifests(plan).iter().map(encode).collect();
-            for pods in [running_pods(plan), static_pods] {
+            for pods in [running_pods(plan), rejected_pods(plan).unwrap(), static_pods] {
                 for pod in &pods {
                     // The length of the container can take two bytes more.
                     let expected = pod_bytes - VARIABLE_BYTES..=pod_bytes + 2;

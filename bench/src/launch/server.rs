@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use pods_api_testnode::stop_child;
+use procfs::process::Process;
 
 use crate::load::{self, PodChanger, ServerProtocol, Target};
 use crate::measure::{Memory, ServerCgroups};
@@ -35,6 +36,8 @@ impl RunningServer {
         cgroups: ServerCgroups,
     ) -> anyhow::Result<Self> {
         let log = socket.with_file_name("log");
+        // The server that this one replaces still writes to its file.
+        let _ = std::fs::remove_file(&log);
         let output = File::create(&log)?;
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         let child = command.spawn().with_context(|| format!("starting {name}"))?;
@@ -81,6 +84,20 @@ impl RunningServer {
 
     pub(crate) fn memory(&self) -> anyhow::Result<Memory> {
         Memory::of(self.child.id())
+    }
+
+    /// Lowers the peak of the resident memory to its current size.
+    pub(crate) fn reset_peak(&self) -> anyhow::Result<()> {
+        let path = format!("/proc/{}/clear_refs", self.child.id());
+        std::fs::write(&path, "5").with_context(|| format!("writing {path}"))
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        Process::new(self.child.id().cast_signed()).is_ok_and(|process| process.is_alive())
+    }
+
+    pub(crate) fn has_logged(&self, text: &str) -> bool {
+        std::fs::read_to_string(&self.log).is_ok_and(|log| log.contains(text))
     }
 
     /// Scrapes the admin listener, whose port is in the log.

@@ -5,10 +5,13 @@
 //! - `tokio-uring` is the generated service on tokio-uring with io_uring.
 //!
 //! They read manifests with the code of pods-api, so a change takes the same time to reach each server.
+//!
+//! [`SimulatedSources`] is no comparison server: pods-api reads its pods from there.
 
 mod floor;
 mod pods;
 mod service;
+mod sources;
 mod tonic;
 mod uring;
 
@@ -20,6 +23,7 @@ use pods_api::source::manifest::ManifestSource;
 
 use crate::launch::NODE_NAME;
 use pods::ServedPods;
+pub(crate) use sources::SimulatedSources;
 
 /// Which comparison server to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -59,7 +59,7 @@ impl ServedPods {
     }
 
     /// Stores a changed pod and notifies the watches.
-    fn change(&self, uid: &str, pod: Bytes) {
+    pub(super) fn change(&self, uid: &str, pod: Bytes) {
         let mut by_uid = self.by_uid.write().unwrap_or_else(PoisonError::into_inner);
         by_uid.insert(uid.to_owned(), pod.clone());
         if let Some(listener) = self.listener.get() {

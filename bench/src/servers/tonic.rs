@@ -17,7 +17,7 @@ pub(super) fn run(listener: UnixListener, pods: Arc<ServedPods>) -> anyhow::Resu
     runtime.block_on(serve(listener, pods))
 }
 
-async fn serve(listener: UnixListener, pods: Arc<ServedPods>) -> anyhow::Result<()> {
+pub(super) async fn serve(listener: UnixListener, pods: Arc<ServedPods>) -> anyhow::Result<()> {
     listener.set_nonblocking(true)?;
     let listener = tokio::net::UnixListener::from_std(listener)?;
     tonic::transport::Server::builder()
