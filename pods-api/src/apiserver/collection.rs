@@ -39,6 +39,8 @@ pub(crate) struct Collection<T> {
     pub(crate) selected: Option<String>,
     /// Returns `None` for an object to skip.
     pub(crate) decode: Decode<T>,
+    /// Prepares an object of a list to wait in memory until the list is complete.
+    pub(crate) compact: Box<dyn Fn(T) -> T + Send + Sync>,
 }
 
 /// How new a list must be.
@@ -128,7 +130,7 @@ impl<T: Object> Collection<T> {
         *budget -= body.len();
         let mut page = read_page(media_type, &body)?;
         for item in page.items.drain(..) {
-            objects.extend((self.decode)(media_type, &item)?);
+            objects.extend((self.decode)(media_type, &item)?.map(&self.compact));
         }
         Ok(page)
     }
@@ -147,8 +149,9 @@ impl<T: Object> Collection<T> {
                 match watch.next_event().await? {
                     WatchEvent::Changed(object) => {
                         bytes += object.len();
-                        objects
-                            .extend((self.decode)(media_type, &object)?.map(|it| (it.id().to_owned(), it)));
+                        if let Some(object) = (self.decode)(media_type, &object)? {
+                            objects.insert(object.id().to_owned(), (self.compact)(object));
+                        }
                     }
                     WatchEvent::Deleted(object) => {
                         (self.decode)(media_type, &object)?.and_then(|it| objects.remove(it.id()));

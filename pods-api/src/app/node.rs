@@ -13,7 +13,7 @@ use super::node_name::{CorrectedName, NameCheck, SavedName};
 use crate::apiserver::credentials::{Credentials, Discovery, host_name, node_name};
 use crate::config::Config;
 use crate::net::transport::{Listener, OtherServer};
-use crate::pod::{ClusterFacts, NodeName, SourceId};
+use crate::pod::{ClusterFacts, NodeName, PodPool, SourceId};
 use crate::source::manifest::{ManifestLocation, find_manifests};
 use crate::state::{SavedPods, SecretsOwner};
 
@@ -25,6 +25,8 @@ pub(super) struct LocalNode {
     is_host_name: bool,
     /// The pods that an earlier process saved. `None` until [`LocalNode::complete`].
     pub(super) saved_pods: Option<SavedPods>,
+    /// Shares the bytes of equal pods between the saved pods, the sources and the store.
+    pub(super) pool: Arc<PodPool>,
     /// Where the manifests of its static pods are.
     pub(super) manifests: ManifestLocation,
     /// `None` if the user left out the API server.
@@ -68,6 +70,7 @@ impl LocalNode {
             name,
             is_host_name,
             saved_pods: None,
+            pool: Arc::default(),
             manifests,
             api_server,
             name_check: None,
@@ -98,8 +101,10 @@ impl LocalNode {
                 None => self.name_check = Some(NameCheck::new(self.name.clone(), saved, corrected.clone())),
             }
         }
-        let saved_pods =
-            config.state_directory.as_ref().map(|directory| SavedPods::load(directory, &self.name));
+        let saved_pods = config
+            .state_directory
+            .as_ref()
+            .map(|directory| SavedPods::load(directory, &self.name, &self.pool));
         self.saved_pods = saved_pods.and_then(|loaded| {
             loaded.inspect_err(|error| warn!(%error, "cannot use the saved pods")).ok().flatten()
         });

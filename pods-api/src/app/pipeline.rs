@@ -57,6 +57,7 @@ impl Pipeline {
         let setup = NodeSetup {
             has_prober: config.outage_probes,
             is_manifest_path_guessed: node.manifests.is_guessed,
+            pool: node.pool.clone(),
         };
         let (store, store_thread) = PodStore::spawn_with(&store_config, snapshots, meter, sinks, setup)
             .map_err(AppError::start("the store thread"))?;

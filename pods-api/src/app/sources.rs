@@ -84,6 +84,7 @@ impl RunningSources {
             let api_server_activity = store.api_server_activity.clone();
             let upstream_config = UpstreamConfig {
                 served: store.snapshots(),
+                pool: node.pool.clone(),
                 undecodable,
                 api_server_activity,
                 ..UpstreamConfig::new(socket.clone())
@@ -120,6 +121,7 @@ impl RunningSources {
             });
             let api_config = ApiServerConfig {
                 served: store.snapshots(),
+                pool: node.pool.clone(),
                 saved_pods,
                 facts: node.facts,
                 authorities: access.authorities.clone(),

@@ -64,6 +64,24 @@ enum BufferOwner {
     Earlier(Arc<Record>),
 }
 
+/// The sizes of what precedes a pod in its buffer.
+struct Heads {
+    /// The message of an event, with the pod and without the gRPC prefix.
+    event_message_bytes: usize,
+    /// The ADDED head, and also the MODIFIED head.
+    event_bytes: usize,
+    total_bytes: usize,
+}
+
+impl Heads {
+    fn new(pod_bytes: usize) -> Self {
+        let event_message_bytes = 2 + length_field_len(2, pod_bytes);
+        let event_bytes = MESSAGE_PREFIX_BYTES + event_message_bytes - pod_bytes;
+        let get_bytes = MESSAGE_PREFIX_BYTES + 1 + varint_len(pod_bytes as u64);
+        Self { event_message_bytes, event_bytes, total_bytes: 2 * event_bytes + get_bytes }
+    }
+}
+
 impl Record {
     /// Creates the record of a source's pod. `live` are its containers and sandboxes in the runtime, and `old` is the
     /// record that this one replaces.
@@ -77,26 +95,24 @@ impl Record {
         revision: Revision,
         meter: &ByteMeter,
     ) -> Result<Self, DecodeError> {
+        Self::with_buffer(encode_buffer(&pod.pod).into(), pod, live, old, revision, meter)
+    }
+
+    /// Like [`Record::new`]. `buffer` is what [`encode_buffer`] returns for the pod.
+    pub(super) fn with_buffer(
+        buffer: Bytes,
+        pod: &SourcePod,
+        live: &[ContainerRef],
+        old: Option<&Self>,
+        revision: Revision,
+        meter: &ByteMeter,
+    ) -> Result<Self, DecodeError> {
         let view = PodView::parse(&pod.pod)?;
         // Unlike `collect`, `extend` needs no intermediate vector.
         let mut labels = BTreeMap::new();
         labels.extend(view.labels.iter().map(|(key, value)| ((**key).into(), (**value).into())));
-        let length = pod.pod.len();
-        let event_len = 2 + length_field_len(2, length);
-        let event_head = MESSAGE_PREFIX_BYTES + event_len - length;
-        let get_head = MESSAGE_PREFIX_BYTES + 1 + varint_len(length as u64);
 
-        let mut buffer = BytesMut::with_capacity(2 * event_head + get_head + length);
-        for event_type in EVENT_TYPES {
-            put_message_prefix(&mut buffer, event_len);
-            put_varint_field(&mut buffer, 1, event_type);
-            put_length_head(&mut buffer, 2, length);
-        }
-        put_message_prefix(&mut buffer, length_field_len(1, length));
-        put_length_head(&mut buffer, 1, length);
-        let pod_at = buffer.len();
-        buffer.put_slice(&pod.pod);
-
+        let heads = Heads::new(pod.pod.len());
         let small = |offset: usize| u8::try_from(offset).expect("three heads of at most 17 bytes");
         Ok(Self {
             uid: pod.uid.clone(),
@@ -107,11 +123,11 @@ impl Record {
             pod_ips: view.pod_ips,
             node_name: OnceLock::new(),
             revision,
-            modified_at: small(event_head),
-            get_at: small(2 * event_head),
-            pod_at: small(pod_at),
+            modified_at: small(heads.event_bytes),
+            get_at: small(2 * heads.event_bytes),
+            pod_at: small(heads.total_bytes),
             owner: BufferOwner::This { _charge: meter.charge(buffer.len()) },
-            buffer: buffer.freeze(),
+            buffer,
         })
     }
 
@@ -281,6 +297,20 @@ impl fmt::Debug for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{} {} @{}", self.namespace, self.name, self.uid, self.revision)
     }
+}
+
+/// Copies an encoded pod into the buffer of a record.
+pub(super) fn encode_buffer(pod: &[u8]) -> Vec<u8> {
+    let heads = Heads::new(pod.len());
+    let mut buffer = Vec::with_capacity(heads.total_bytes + pod.len());
+    for event_type in EVENT_TYPES {
+        put_message_prefix(&mut buffer, heads.event_message_bytes);
+        put_varint_field(&mut buffer, 1, event_type);
+        put_length_head(&mut buffer, 2, pod.len());
+    }
+    put_message_prefix(&mut buffer, length_field_len(1, pod.len()));
+    put_length_field(&mut buffer, 1, pod);
+    buffer
 }
 
 /// Writes the gRPC prefix of an uncompressed message.

@@ -16,6 +16,7 @@ use super::arc_cell::{ArcCell, ArcCellGuard};
 use super::byte_meter::ByteMeter;
 use super::id::Revision;
 use super::outage::{NodeReadiness, OutageReport, ProbeRun};
+use super::pool::PodPool;
 use super::readiness::Readiness;
 use super::snapshot::Snapshot;
 use super::stats::StoreStats;
@@ -55,12 +56,14 @@ impl Default for StoreConfig {
 }
 
 /// More configuration. [`StoreConfig`] is a released type, so it cannot get these fields.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct NodeSetup {
     /// Whether a thread runs the probes in an outage.
     pub(crate) has_prober: bool,
     /// Whether the kubelet may not read the manifests that this server reads.
     pub(crate) is_manifest_path_guessed: bool,
+    /// The pool that the sources use.
+    pub(crate) pool: Arc<PodPool>,
 }
 
 /// The handle of the store. Cheap to clone.
@@ -116,6 +119,7 @@ impl PodStore {
         if setup.is_manifest_path_guessed {
             writer.doubt_manifests();
         }
+        writer.pool = setup.pool;
         let (stop, stopped) = channel::bounded(0);
         let thread = spawn_thread("store", move || run(writer, &queue, &stopped))?;
         Ok((store, StoreThread { stop, thread }))

@@ -20,6 +20,7 @@ use super::id::{PodUid, Revision};
 use super::live::LivePods;
 use super::merge::{AffectedPods, SourcePods};
 use super::outage::{NodeReadiness, OutageReport, ProbeRun};
+use super::pool::PodPool;
 use super::readiness::Readiness;
 use super::record::Record;
 use super::snapshot::Snapshot;
@@ -102,6 +103,8 @@ pub struct StoreWriter<S> {
     /// The store's counters.
     pub stats: Arc<StoreStats>,
     pub(super) api_server_activity: Arc<ApiServerActivity>,
+    /// Has the buffers of listed pods, which their records use instead of a copy.
+    pub(super) pool: Arc<PodPool>,
     meter: ByteMeter,
     sink: S,
 }
@@ -131,6 +134,7 @@ impl<S: EventSink> StoreWriter<S> {
             published,
             readiness: Arc::new(Readiness::new(&config.required)),
             stats: Arc::default(),
+            pool: Arc::default(),
             meter,
             sink,
         }
@@ -332,7 +336,8 @@ impl<S: EventSink> StoreWriter<S> {
             ((left.namespace(), left.name()) == (&pod.namespace, &pod.name)).then_some(left)
         };
         let old = served.or_else(left).map(Arc::as_ref);
-        let record = match Record::new(pod, &containers, old, revision, &self.meter) {
+        let buffer = self.pool.record_buffer(&pod.uid, &pod.pod);
+        let record = match Record::with_buffer(buffer, pod, &containers, old, revision, &self.meter) {
             Ok(record) => Arc::new(record),
             Err(error) => {
                 self.stats.rejected.record(pod.uid.as_str(), &error);

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::fs::{self, DirBuilder, DirEntry, File, OpenOptions, TryLockError};
-use std::io::{self, BufWriter, Read as _, Write as _};
+use std::io::{self, BufWriter, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
@@ -14,8 +14,24 @@ use super::write_gate::{alone_unless_replaced, unless_replaced};
 /// Stands between the name of a file and the ID of the process that writes its new content.
 const UNFINISHED: &str = ".new-";
 
-/// The largest file that is read: more than the API server source accepts as one list.
+/// The largest file that is read as a whole.
 const MAX_BYTES: u64 = 512 << 20;
+
+/// Why a file cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LoadError {
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    /// Says what is wrong with its content.
+    #[error("{0}")]
+    Unusable(String),
+}
+
+impl LoadError {
+    pub(super) fn unusable(reason: impl Display) -> Self {
+        Self::Unusable(reason.to_string())
+    }
+}
 
 /// Replaces a file of the state directory, which is created if it is missing. After a crash, the file has either the
 /// old or the new content. Only its owner can read it. Does nothing after a handover.
@@ -52,15 +68,21 @@ pub(super) fn write_and_rename(
 
 /// Appends to a file that has `length` bytes. After a crash, the file can have any part of the new ones. Does nothing
 /// after a handover.
-pub(super) fn append_to_file(directory: &Path, name: &str, length: u64, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn append_to_file(
+    directory: &Path,
+    name: &str,
+    length: u64,
+    write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
+) -> io::Result<()> {
     unless_replaced(|| {
         // Opened each time, because a restored file is a copy.
-        let mut file = OpenOptions::new().append(true).open(directory.join(name))?;
+        let file = OpenOptions::new().append(true).open(directory.join(name))?;
         if file.metadata()?.len() != length {
             return Err(io::Error::other(format!("another process has changed {name}")));
         }
-        file.write_all(bytes)?;
-        file.sync_data()
+        let mut output = BufWriter::new(file);
+        write(&mut output)?;
+        output.into_inner()?.sync_data()
     })
 }
 
@@ -83,21 +105,36 @@ pub(super) fn try_load_file<T, E: Display>(
     name: &str,
     parse: impl FnOnce(Vec<u8>) -> Result<T, E>,
 ) -> Result<Option<T>, String> {
-    let path = directory.join(name);
-    let mut bytes = Vec::new();
-    match File::open(&path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes)) {
-        Ok(_) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
-    }
-    parse(bytes).inspect(|_| keep_file(directory, name)).map(Some).map_err(|reason| {
-        let moved_to = directory.join(format!("{name}.unusable"));
-        let outcome = match unless_replaced(|| fs::rename(&path, &moved_to)) {
-            Ok(()) => format!("moved it to {}", moved_to.display()),
-            Err(error) => format!("cannot move it to {}: {error}", moved_to.display()),
-        };
-        format!("{}: {reason}; {outcome}", path.display())
+    try_open_file(directory, name, |file| {
+        let mut bytes = Vec::new();
+        file.take(MAX_BYTES).read_to_end(&mut bytes)?;
+        parse(bytes).map_err(LoadError::unusable)
     })
+}
+
+/// Like [`try_load_file`], but `load` reads the file itself.
+pub(super) fn try_open_file<T>(
+    directory: &Path,
+    name: &str,
+    load: impl FnOnce(File) -> Result<T, LoadError>,
+) -> Result<Option<T>, String> {
+    let path = directory.join(name);
+    match File::open(&path).map_err(LoadError::from).and_then(load) {
+        Ok(loaded) => {
+            keep_file(directory, name);
+            Ok(Some(loaded))
+        }
+        Err(LoadError::Unreadable(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(LoadError::Unreadable(error)) => Err(format!("cannot read {}: {error}", path.display())),
+        Err(LoadError::Unusable(reason)) => {
+            let moved_to = directory.join(format!("{name}.unusable"));
+            let outcome = match unless_replaced(|| fs::rename(&path, &moved_to)) {
+                Ok(()) => format!("moved it to {}", moved_to.display()),
+                Err(error) => format!("cannot move it to {}: {error}", moved_to.display()),
+            };
+            Err(format!("{}: {reason}; {outcome}", path.display()))
+        }
+    }
 }
 
 /// Reads a file that the server can do without. Logs an error of [`try_load_file`], and returns `None` then.
@@ -106,7 +143,12 @@ pub(crate) fn load_file<T, E: Display>(
     name: &str,
     parse: impl FnOnce(Vec<u8>) -> Result<T, E>,
 ) -> Option<T> {
-    try_load_file(directory, name, parse).unwrap_or_else(|error| {
+    or_warn(try_load_file(directory, name, parse))
+}
+
+/// Logs that a file cannot be loaded, and returns `None` then.
+pub(super) fn or_warn<T>(loaded: Result<Option<T>, String>) -> Option<T> {
+    loaded.unwrap_or_else(|error| {
         warn!(error, "cannot use a saved file; continuing without it");
         None
     })
@@ -145,6 +187,8 @@ fn is_abandoned(entry: &DirEntry) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+
     use super::*;
 
     #[test]

@@ -7,16 +7,16 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use bytes::{Buf as _, Bytes};
 use crc32fast::Hasher;
 
 use super::boot::BootRecord;
-use super::directory::{replace_file, try_load_file};
+use super::directory::{LoadError, replace_file, try_open_file};
+use super::file_range::FileRange;
 use super::journal::SavedJournal;
 use crate::pod::status::revise_saved;
-use crate::pod::{Namespace, NodeName, Now, PodName, PodUid, SourcePod};
+use crate::pod::{Namespace, NodeName, Now, PodName, PodPool, PodUid, SourcePod};
 use crate::wire::PodView;
 
 const FORMAT: &[u8] = b"pods-api saved pods 1\n";
@@ -40,6 +40,32 @@ pub(crate) struct PodsFileId {
     pub(super) length: u64,
     /// It covers the time, so it differs even if the pods are the same.
     pub(super) checksum: u32,
+}
+
+/// A file of saved pods with the right checksum.
+struct CheckedFile {
+    id: PodsFileId,
+    saved_at: SystemTime,
+    node: Vec<u8>,
+    /// They have not been decoded yet.
+    pods: FileRange,
+}
+
+impl CheckedFile {
+    fn new(file: File) -> Result<Self, LoadError> {
+        let Some(mut rest) = FileRange::after(FORMAT, file)? else {
+            return Err(LoadError::unusable("not a file of saved pods, or one of another version"));
+        };
+        let mut content = rest.take(rest.len().saturating_sub(size_of::<u32>() as u64))?;
+        let mut hasher = Hasher::new();
+        hasher.update(FORMAT);
+        let checksum = rest.take_checksum_of(&content, hasher)?;
+        let id = PodsFileId { length: FORMAT.len() as u64 + content.len(), checksum };
+
+        let saved_at = content.take_time()?;
+        let node = content.take_block()?.read()?;
+        Ok(Self { id, saved_at, node, pods: content })
+    }
 }
 
 impl PodsFileId {
@@ -86,11 +112,8 @@ impl SavedPods {
 
     /// The node whose pods are saved. `None` if the file is missing or damaged.
     pub(super) fn node_in(directory: &Path) -> Option<String> {
-        let file = Bytes::from(std::fs::read(directory.join(FILE)).ok()?);
-        let (content, checksum) = file.split_last_chunk()?;
-        let mut rest = file.slice_ref(content.strip_prefix(FORMAT)?);
-        take_time(&mut rest).filter(|_| crc32fast::hash(content) == u32::from_be_bytes(*checksum))?;
-        String::from_utf8(take_block(&mut rest)?.into()).ok()
+        let file = File::open(directory.join(FILE)).ok()?;
+        String::from_utf8(CheckedFile::new(file).ok()?.node).ok()
     }
 
     /// Reads the saved pods of this node, with the changes in the journal. Returns `None` if there are none. If the
@@ -99,13 +122,13 @@ impl SavedPods {
     /// # Errors
     /// The file cannot be read, is damaged, or belongs to another node. A file that was read is moved aside, so that the
     /// next save does not overwrite it and it can be examined.
-    pub(crate) fn load(directory: &Path, node: &NodeName) -> Result<Option<Self>, String> {
+    pub(crate) fn load(directory: &Path, node: &NodeName, pool: &PodPool) -> Result<Option<Self>, String> {
         // The journal comes first. If a running server replaces the file meanwhile, that has all changes.
-        let journal = SavedJournal::load(directory);
-        let file = try_load_file(directory, FILE, |bytes| Self::parse(bytes.into(), node))?;
+        let journal = SavedJournal::open(directory);
+        let file = try_open_file(directory, FILE, |file| Self::read(file, node, pool))?;
         let Some((mut saved, id)) = file else { return Ok(None) };
         if let Some(journal) = journal {
-            journal.apply(id, &mut saved);
+            journal.apply(id, &mut saved, pool);
         }
         let (boot, now) = (BootRecord::load(directory, id), Now::read());
         let has_rebooted = boot.is_other_boot(&BootRecord::current());
@@ -116,32 +139,19 @@ impl SavedPods {
         Ok(Some(Self { pods, runtime_socket: boot.runtime_socket, ..saved }))
     }
 
-    /// Reads a file's content. The error says what is wrong with it.
-    fn parse(mut file: Bytes, node: &NodeName) -> Result<(Self, PodsFileId), String> {
-        const CUT_OFF: &str = "it ends too early";
-        if !file.starts_with(FORMAT) {
-            return Err("not a file of saved pods, or one of another version".into());
-        }
-        let length = file.len().checked_sub(size_of::<u32>()).ok_or(CUT_OFF)?;
-        let expected = file.split_off(length).get_u32();
-        if crc32fast::hash(&file) != expected {
-            return Err("its checksum is wrong: it was damaged or cut off".into());
-        }
-        file.advance(FORMAT.len());
-        let saved_at = take_time(&mut file).ok_or("no valid time")?;
-        let saved_node = take_block(&mut file).ok_or(CUT_OFF)?;
-        if saved_node != node.as_str().as_bytes() {
-            let saved_node = String::from_utf8_lossy(&saved_node);
-            return Err(format!("it has the pods of the node {saved_node}, and this node is {node}"));
+    /// Reads the file without its journal.
+    fn read(file: File, node: &NodeName, pool: &PodPool) -> Result<(Self, PodsFileId), LoadError> {
+        let mut file = CheckedFile::new(file)?;
+        if file.node != node.as_str().as_bytes() {
+            let saved_node = String::from_utf8_lossy(&file.node);
+            let reason = format!("it has the pods of the node {saved_node}, and this node is {node}");
+            return Err(LoadError::Unusable(reason));
         }
         let mut pods = Vec::new();
-        while !file.is_empty() {
-            pods.push(read_pod(&take_block(&mut file).ok_or(CUT_OFF)?)?);
+        while !file.pods.is_empty() {
+            pods.push(read_pod(&file.pods.take_block()?, pool)?);
         }
-        Ok((
-            Self { saved_at, pods, runtime_socket: None },
-            PodsFileId { length: length as u64, checksum: expected },
-        ))
+        Ok((Self { saved_at: file.saved_at, pods, runtime_socket: None }, file.id))
     }
 }
 
@@ -149,25 +159,25 @@ pub(super) fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-pub(super) fn take_time(file: &mut Bytes) -> Option<SystemTime> {
-    SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(file.try_get_u64().ok()?))
-}
-
-pub(super) fn take_block(file: &mut Bytes) -> Option<Bytes> {
-    let length = usize::try_from(file.try_get_u64().ok()?).ok()?;
-    (length <= file.len()).then(|| file.split_to(length))
-}
-
-pub(super) fn read_pod(pod: &Bytes) -> Result<SourcePod, String> {
-    let view = PodView::parse(pod).map_err(|error| format!("it has a pod that cannot be read: {error}"))?;
-    let (uid, namespace, name) = (&*view.uid, &*view.namespace, &*view.name);
-    Ok(SourcePod::new(PodUid::from(uid), Namespace::from(namespace), PodName::from(name), pod))
+pub(super) fn read_pod(block: &FileRange, pool: &PodPool) -> Result<SourcePod, LoadError> {
+    let pod = block.read()?;
+    let view = PodView::parse(&pod)
+        .map_err(|error| LoadError::Unusable(format!("it has a pod that cannot be read: {error}")))?;
+    let uid = PodUid::from(&*view.uid);
+    Ok(SourcePod {
+        pod: pool.share(&uid, &pod),
+        uid,
+        namespace: Namespace::from(&*view.namespace),
+        name: PodName::from(&*view.name),
+        is_uid_provisional: false,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt as _;
+    use std::time::Duration;
 
     use proptest::prelude::*;
 
@@ -186,15 +196,39 @@ mod tests {
         (directory, node)
     }
 
+    fn load(directory: &Path, node: &NodeName) -> Result<Option<SavedPods>, String> {
+        SavedPods::load(directory, node, &PodPool::default())
+    }
+
+    #[test]
+    fn large_saved_pod_shares_its_bytes_with_a_listed_one() {
+        let (directory, node) = saved(&[]);
+        let large = PodSketch::new("a").padding(200_000).source_pod();
+        save(directory.path(), &node, std::iter::once(&*large.pod)).unwrap();
+        let pool = PodPool::default();
+
+        let loaded = SavedPods::load(directory.path(), &node, &pool).unwrap().unwrap();
+        assert_eq!(pool.share(&large.uid, &large.pod).as_ptr(), loaded.pods[0].pod.as_ptr());
+    }
+
+    #[test]
+    fn file_that_cannot_be_read_is_not_moved_aside() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join(FILE)).unwrap();
+        let error = load(directory.path(), &NodeName::from("node-1")).unwrap_err();
+        assert!(error.starts_with("cannot read"), "{error}");
+        assert!(directory.path().join(FILE).exists());
+    }
+
     #[test]
     fn saved_pods_are_loaded_as_they_were() {
         let (directory, node) = saved(&["a", "b"]);
-        let loaded = SavedPods::load(directory.path(), &node).unwrap().unwrap();
+        let loaded = load(directory.path(), &node).unwrap().unwrap();
         assert_eq!(loaded.pods, ["a", "b"].map(pod));
         assert!(loaded.saved_at.elapsed().unwrap() < Duration::from_secs(3600));
         let mode = fs::metadata(directory.path().join(FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "pods have secrets in their environment");
-        assert_eq!(SavedPods::load(tempfile::tempdir().unwrap().path(), &node).unwrap(), None);
+        assert_eq!(load(tempfile::tempdir().unwrap().path(), &node).unwrap(), None);
     }
 
     /// Version 0.2.0 has written the file after a graceful reboot of a real node.
@@ -203,11 +237,12 @@ mod tests {
         let file =
             fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/saved/failed-while-running")).unwrap();
         let (directory, node) = saved(&[]);
-        fs::write(directory.path().join(FILE), &file).unwrap();
+        fs::write(directory.path().join(FILE), file).unwrap();
         let status = |saved: SavedPods| crate::wire::decode_pod(&saved.pods[0].pod).unwrap().status.unwrap();
-        let wrong = status(SavedPods::parse(file.into(), &node).unwrap().0);
+        let file = File::open(directory.path().join(FILE)).unwrap();
+        let wrong = status(SavedPods::read(file, &node, &PodPool::default()).unwrap().0);
         assert_eq!((wrong.phase(), &*condition(&wrong, "Ready")), ("Failed", "False PodFailed"));
-        let healed = status(SavedPods::load(directory.path(), &node).unwrap().unwrap());
+        let healed = status(load(directory.path(), &node).unwrap().unwrap());
         assert_eq!((healed.phase(), &*condition(&healed, "Ready")), ("Running", "True"));
         assert_eq!(healed.container_statuses, wrong.container_statuses);
     }
@@ -215,10 +250,10 @@ mod tests {
     #[test]
     fn file_of_another_node_is_moved_aside() {
         let (directory, node) = saved(&["a"]);
-        let error = SavedPods::load(directory.path(), &NodeName::from("node-2")).unwrap_err();
+        let error = load(directory.path(), &NodeName::from("node-2")).unwrap_err();
         assert!(error.contains("the node node-1, and this node is node-2"), "{error}");
         assert!(directory.path().join("pods.unusable").exists());
-        assert_eq!(SavedPods::load(directory.path(), &node).unwrap(), None);
+        assert_eq!(load(directory.path(), &node).unwrap(), None);
     }
 
     #[test]
@@ -236,7 +271,7 @@ mod tests {
             2,
             "the new file is removed after an error"
         );
-        assert_eq!(SavedPods::load(directory.path(), &node).unwrap().unwrap().pods, [pod("b")]);
+        assert_eq!(load(directory.path(), &node).unwrap().unwrap().pods, [pod("b")]);
     }
 
     proptest! {
@@ -252,7 +287,7 @@ mod tests {
                 content[position] ^= 1 << bit;
             }
             fs::write(directory.path().join(FILE), content).unwrap();
-            let loaded = SavedPods::load(directory.path(), &node);
+            let loaded = load(directory.path(), &node);
             prop_assert!(matches!(&loaded, Err(error) if error.contains("moved it to")), "{loaded:?}");
         }
     }

@@ -15,6 +15,7 @@ mod background_file;
 mod boot;
 mod directory;
 mod file;
+mod file_range;
 mod journal;
 mod node_name;
 mod owner;

@@ -25,7 +25,8 @@ impl ObjectCache {
         let _ = cached.wait_for(|cached| cached.state != ObjectsState::Unused).await;
         let selected = (self.kind == ObjectKind::Node).then(|| cached.borrow().node.clone());
         let decode = Box::new(move |_, text: &Bytes| decode(text, &cached.borrow().objects).map(Some));
-        let collection = Collection { resource: self.kind.resource(), selected, decode };
+        let compact = Box::new(std::convert::identity);
+        let collection = Collection { resource: self.kind.resource(), selected, decode, compact };
         let mut reflector = Reflector::new(api_server.client.clone(), collection);
         // An API server that starts turns everyone away, so only a failure after a good health check counts.
         let mut was_ready = false;

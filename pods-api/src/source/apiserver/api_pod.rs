@@ -37,7 +37,7 @@ pub(super) struct ApiPod {
     /// The UID that the kubelet uses. For a mirror pod, this is the UID of the static pod.
     pub(super) uid: PodUid,
     pub(super) version: ResourceVersion,
-    /// The pod in canonical encoding.
+    /// The pod in the form in which the kubelet serves it.
     pod: Bytes,
 }
 
@@ -49,7 +49,18 @@ pub(super) fn pods_of_node(config: &ApiServerConfig) -> Collection<ApiPod> {
         let read = undecodable.check(&pod, ApiPod::read_after(&pod, &served.load()));
         Ok(read.inspect_err(|error| tracing::warn!(%error, "skipped a pod of the API server")).ok())
     };
-    Collection { resource: "pods", selected: Some(config.node_name.to_string()), decode: Box::new(decode) }
+    let pool = config.pool.clone();
+    let served = config.served.clone();
+    let compact = move |listed: ApiPod| {
+        let pod = pool.share_with_served(&listed.uid, &listed.pod, &served.load());
+        ApiPod { pod, ..listed }
+    };
+    Collection {
+        resource: "pods",
+        selected: Some(config.node_name.to_string()),
+        decode: Box::new(decode),
+        compact: Box::new(compact),
+    }
 }
 
 impl Object for ApiPod {
@@ -75,6 +86,7 @@ impl ApiPod {
             return Err(MalformedResponse::new("a pod without a UID"));
         }
         let mirrored = view.annotation(CONFIG_MIRROR).filter(|uid| !uid.is_empty());
+        let uid = PodUid::from(&**mirrored.as_ref().unwrap_or(&view.uid));
         Ok(Self {
             object: ApiObject {
                 uid: PodUid::from(&*view.uid),
@@ -83,31 +95,40 @@ impl ApiPod {
                 namespace: Namespace::from(&*view.namespace),
                 name: PodName::from(&*view.name),
             },
-            uid: PodUid::from(&**mirrored.as_ref().unwrap_or(&view.uid)),
             version: ResourceVersion::parse(text_of(view.metadata, META_RESOURCE_VERSION))?,
-            pod,
+            pod: served_form(&pod, mirrored.is_some().then_some(&uid)),
+            uid,
         })
     }
 
-    /// Returns the pod for the store, in the form in which the kubelet serves it. A mirror pod becomes its static pod.
+    /// Returns the pod for the store.
     pub(super) fn to_source_pod(&self) -> SourcePod {
-        let mut edit = PodEdit::new(&self.pod);
-        edit.without_bookkeeping();
-        if self.object.is_mirror {
-            // Deleting a mirror pod does not stop the static pod: the kubelet creates a new mirror pod.
-            edit.uid(self.uid.as_str()).without_deletion().without_generation();
-            edit.without_annotation(CONFIG_MIRROR).without_owners("Node");
-            // Mirror pods of the kubelet have `file` or `http` there. Other users can create mirror pods without it.
-            if !PodView::of_metadata(&self.pod).is_static() {
-                edit.annotation(CONFIG_SOURCE, "file");
-            }
-        } else {
-            kubelet_annotations::add(&mut edit, &self.pod);
+        SourcePod {
+            uid: self.uid.clone(),
+            namespace: self.object.namespace.clone(),
+            name: self.object.name.clone(),
+            is_uid_provisional: false,
+            pod: self.pod.clone(),
         }
-        let pod = edit.finish().expect("a canonical pod can be edited");
-        let (namespace, name) = (self.object.namespace.clone(), self.object.name.clone());
-        SourcePod { uid: self.uid.clone(), namespace, name, is_uid_provisional: false, pod }
     }
+}
+
+/// Returns a canonical pod as the kubelet serves it. A mirror pod becomes its static pod, which has `static_uid`.
+fn served_form(pod: &[u8], static_uid: Option<&PodUid>) -> Bytes {
+    let mut edit = PodEdit::new(pod);
+    edit.without_bookkeeping();
+    if let Some(uid) = static_uid {
+        // Deleting a mirror pod does not stop the static pod: the kubelet creates a new mirror pod.
+        edit.uid(uid.as_str()).without_deletion().without_generation();
+        edit.without_annotation(CONFIG_MIRROR).without_owners("Node");
+        // Mirror pods of the kubelet have `file` or `http` there. Other users can create mirror pods without it.
+        if !PodView::of_metadata(pod).is_static() {
+            edit.annotation(CONFIG_SOURCE, "file");
+        }
+    } else {
+        kubelet_annotations::add(&mut edit, pod);
+    }
+    edit.finish().expect("a canonical pod can be edited")
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::NodeReadinessLink;
-use crate::pod::{ArcCell, ClusterFacts, NodeName, Snapshot, Undecodable};
+use crate::pod::{ArcCell, ClusterFacts, NodeName, PodPool, Snapshot, Undecodable};
 use crate::state::SavedPods;
 
 /// Which pods the source watches, and where it reports.
@@ -17,6 +17,8 @@ pub(crate) struct ApiServerConfig {
     pub saved_pods: Option<SavedPods>,
     /// The served pods. A spec that they have needs no check.
     pub served: Arc<ArcCell<Snapshot>>,
+    /// Shares the bytes of listed pods.
+    pub pool: Arc<PodPool>,
     /// Where the source records the pods that it skips.
     pub undecodable: Arc<Undecodable>,
     /// A checksum of the CA certificates of the last client.
@@ -34,6 +36,7 @@ impl ApiServerConfig {
             node_name,
             saved_pods: None,
             served: Arc::default(),
+            pool: Arc::default(),
             undecodable: Arc::default(),
             authorities: Arc::default(),
             facts: watch::Sender::default(),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::pod::{ApiServerActivity, ArcCell, Snapshot, Undecodable};
+use crate::pod::{ApiServerActivity, ArcCell, PodPool, Snapshot, Undecodable};
 
 /// The socket of the kubelet, and the timeouts.
 #[derive(Debug, Clone)]
@@ -26,6 +26,8 @@ pub(crate) struct UpstreamConfig {
     pub api_server_activity: Arc<ApiServerActivity>,
     /// The served pods. A spec that they have needs no check.
     pub served: Arc<ArcCell<Snapshot>>,
+    /// Shares the bytes of listed pods.
+    pub pool: Arc<PodPool>,
     /// Where the source records the pods that it skips.
     pub undecodable: Arc<Undecodable>,
 }
@@ -42,6 +44,7 @@ impl UpstreamConfig {
             max_list_interval: Duration::from_secs(30),
             api_server_activity: Arc::default(),
             served: Arc::default(),
+            pool: Arc::default(),
             undecodable: Arc::default(),
         }
     }

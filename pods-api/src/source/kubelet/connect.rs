@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use pods_api_proto::podsapi::v1::WhoAmIRequest;
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
-use pods_api_proto::v1alpha1::pods_client::PodsClient;
 use tokio::net::UnixStream;
 use tonic::Code;
 use tonic::transport::Channel;
@@ -26,7 +25,7 @@ pub(super) fn socket_version(socket: &Path) -> Result<FileVersion, UpstreamError
 }
 
 /// Connects to the kubelet. Fails with [`UpstreamError::PodsApi`] if the server is another pods-api.
-pub(super) async fn connect(socket: &Path, timeout: Duration) -> Result<PodsClient<Channel>, UpstreamError> {
+pub(super) async fn connect(socket: &Path, timeout: Duration) -> Result<Channel, UpstreamError> {
     let stream = UnixStream::connect(socket).await.map_err(|source| connect_error(socket, source))?;
     let endpoint = dial::endpoint().initial_stream_window_size(WINDOW).initial_connection_window_size(WINDOW);
     let channel = within("connecting", timeout, dial::connect(endpoint, stream)).await?;
@@ -34,9 +33,7 @@ pub(super) async fn connect(socket: &Path, timeout: Duration) -> Result<PodsClie
     // Only pods-api implements this service. The server can also be this process.
     let mut node = NodeClient::new(channel.clone());
     match within("WhoAmI", timeout, node.who_am_i(WhoAmIRequest {})).await? {
-        Err(status) if status.code() == Code::Unimplemented => {
-            Ok(PodsClient::new(channel).max_decoding_message_size(MAX_LIST_BYTES))
-        }
+        Err(status) if status.code() == Code::Unimplemented => Ok(channel),
         // An error with a source did not come from the server: the connection was lost, or the protocol is not gRPC.
         Err(status) if std::error::Error::source(&status).is_some() => {
             Err(UpstreamError::call("WhoAmI", status))

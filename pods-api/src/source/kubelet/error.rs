@@ -33,8 +33,10 @@ pub(super) enum UpstreamError {
     Timeout { call: &'static str, timeout: Duration },
     #[error("the kubelet ended the watch")]
     Closed,
-    #[error("the watch began with more than {0} bytes of pods")]
+    #[error("the kubelet has more than {0} bytes of pods")]
     TooManyPods(usize),
+    #[error("the answer to ListPods is malformed: {0}")]
+    MalformedList(&'static str),
 }
 
 impl UpstreamError {

@@ -16,6 +16,7 @@ mod connect;
 mod doubts;
 mod error;
 mod list_schedule;
+mod list_splitter;
 mod pod;
 mod sent;
 mod status;

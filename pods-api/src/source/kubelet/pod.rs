@@ -16,17 +16,21 @@ pub(super) struct KubeletPod {
     name: PodName,
     /// When the kubelet first saw a static pod (`config.seen`). `None` for a pod of the API server.
     pub(super) static_seen: Option<Box<str>>,
-    /// The pod in canonical encoding.
+    /// The pod in the form in which it is served.
     pod: Bytes,
+}
+
+/// The pods of a list that have arrived.
+#[derive(Debug, Default)]
+pub(super) struct ListedPods {
+    pods: Vec<KubeletPod>,
+    /// They are reported only if the list becomes complete.
+    invalid: Vec<(Bytes, DecodeError)>,
 }
 
 /// Reads a pod. Logs an error and returns `None` if the pod is invalid, so that it does not affect the others.
 pub(super) fn read_or_skip(pod: &Bytes, config: &UpstreamConfig) -> Option<KubeletPod> {
-    config
-        .undecodable
-        .check(pod, KubeletPod::read(pod, &config.served.load()))
-        .inspect_err(|error| tracing::warn!(%error, "skipped a pod of the kubelet"))
-        .ok()
+    report(pod, KubeletPod::read(pod, &config.served.load()), config)
 }
 
 impl KubeletPod {
@@ -34,28 +38,69 @@ impl KubeletPod {
         let pod = served.canonical_pod(pod)?;
         let view = PodView::parse(&pod)?;
         let seen = || view.annotation(CONFIG_SEEN).unwrap_or_default().into();
+        let static_seen: Option<Box<str>> = view.is_static().then(seen);
         Ok(Self {
             uid: PodUid::from(&*view.uid),
             namespace: Namespace::from(&*view.namespace),
             name: PodName::from(&*view.name),
-            static_seen: view.is_static().then(seen),
-            pod,
+            pod: served_form(&pod, static_seen.as_deref()),
+            static_seen,
         })
     }
 
     /// Returns the pod for the store. `static_seen` replaces the `config.seen` of a static pod, which a restarted
     /// kubelet sets again.
     pub(super) fn to_source_pod(&self, static_seen: Option<&str>) -> SourcePod {
-        let mut edit = PodEdit::new(&self.pod);
-        edit.without_bookkeeping();
-        match static_seen {
-            Some(seen) => {
-                edit.annotation(CONFIG_SEEN, seen);
-            }
-            None => kubelet_annotations::add(&mut edit, &self.pod),
-        }
-        let pod = edit.finish().expect("a canonical pod can be edited");
+        let has_this_time = static_seen == self.static_seen.as_deref();
+        let pod = if has_this_time { self.pod.clone() } else { served_form(&self.pod, static_seen) };
         let (namespace, name) = (self.namespace.clone(), self.name.clone());
         SourcePod { uid: self.uid.clone(), namespace, name, is_uid_provisional: false, pod }
     }
+}
+
+impl ListedPods {
+    /// Reads the next pod. Keeps no reference to `pod`, which is a slice of a larger buffer.
+    pub(super) fn add(&mut self, pod: &Bytes, config: &UpstreamConfig) {
+        let served = config.served.load();
+        match KubeletPod::read(pod, &served) {
+            Ok(listed) => {
+                let pod = config.pool.share_with_served(&listed.uid, &listed.pod, &served);
+                self.pods.push(KubeletPod { pod, ..listed });
+            }
+            Err(error) => self.invalid.push((Bytes::copy_from_slice(pod), error)),
+        }
+    }
+
+    /// Reports the invalid pods of a complete list in place of all earlier ones. Returns the valid pods.
+    pub(super) fn report_invalid(self, config: &UpstreamConfig) -> Vec<KubeletPod> {
+        config.undecodable.clear();
+        for (pod, error) in self.invalid {
+            report(&pod, Err(error), config);
+        }
+        self.pods
+    }
+}
+
+/// Records the result of reading a pod for `doctor`, and logs an error.
+fn report(pod: &[u8], read: Result<KubeletPod, DecodeError>, config: &UpstreamConfig) -> Option<KubeletPod> {
+    match config.undecodable.check(pod, read) {
+        Ok(pod) => Some(pod),
+        Err(error) => {
+            tracing::warn!(%error, "skipped a pod of the kubelet");
+            None
+        }
+    }
+}
+
+/// Returns a canonical pod as it is served. `static_seen` is the `config.seen` for a static pod.
+fn served_form(pod: &[u8], static_seen: Option<&str>) -> Bytes {
+    let mut edit = PodEdit::new(pod);
+    edit.without_bookkeeping();
+    match static_seen {
+        Some(seen) => {
+            edit.annotation(CONFIG_SEEN, seen);
+        }
+        None => kubelet_annotations::add(&mut edit, pod),
+    }
+    edit.finish().expect("a canonical pod can be edited")
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use pods_api_proto::v1alpha1::pods_client::PodsClient;
 use pods_api_proto::v1alpha1::{EventType, WatchPodsEvent};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -19,7 +18,7 @@ use super::connect::{connect, socket_version};
 use super::doubts::Doubts;
 use super::error::UpstreamError;
 use super::list_schedule::ListSchedule;
-use super::pod::{KubeletPod, read_or_skip};
+use super::pod::{ListedPods, read_or_skip};
 use super::sent::SentKubeletPods;
 use super::status::{UpstreamLink, UpstreamReport};
 use super::watch::{self, KubeletWatch};
@@ -46,13 +45,17 @@ pub(super) struct KubeletWatcher<S> {
 
 /// The latest call of `ListPods` or `GetPod`. There is one at a time, so their answers are in order.
 struct KubeletCall {
-    /// The pod of a get.
-    uid: Option<PodUid>,
     /// Empty after the call has ended.
-    task: JoinSet<Result<Vec<Bytes>, UpstreamError>>,
+    task: JoinSet<Result<KubeletAnswer, UpstreamError>>,
     started: Instant,
     /// The pods that had an event since the call started, so the answer may be older.
     newer: HashSet<PodUid>,
+}
+
+enum KubeletAnswer {
+    /// `None` if the kubelet does not have the pod.
+    Get(PodUid, Option<Bytes>),
+    List(ListedPods),
 }
 
 impl<S: FnMut(Update)> KubeletWatcher<S> {
@@ -89,15 +92,12 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
     /// Connects and handles events until the connection ends. Returns the reason.
     async fn watch(&mut self) -> Result<Infallible, UpstreamError> {
         let timeout = self.config.call_timeout;
-        let mut client = self.connect().await?;
-        let (pods, mut watch) = KubeletWatch::open(&mut client, timeout).await?;
-        self.apply_list(&pods, &HashSet::new());
-        // They would stay in memory as long as the watch.
-        drop(pods);
+        let channel = self.connect().await?;
+        let (pods, mut watch) = KubeletWatch::open(channel.clone(), &self.config).await?;
+        self.apply_list(pods, &HashSet::new());
         self.report_connected();
         let mut schedule = ListSchedule::new(&self.config, Instant::now());
-        let mut call =
-            KubeletCall { uid: None, task: JoinSet::new(), started: Instant::now(), newer: HashSet::new() };
+        let mut call = KubeletCall { task: JoinSet::new(), started: Instant::now(), newer: HashSet::new() };
         let (hints, mut doubts) = (Arc::clone(&self.hints), Doubts::default());
         loop {
             let (due, doubted) = doubts.first().filter(|(due, _)| *due < schedule.next).unzip();
@@ -111,27 +111,36 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
                 }
                 () = hints.notified() => schedule.list_soon(Instant::now()),
                 () = tokio::time::sleep_until(due.unwrap_or(schedule.next).into()), if call.task.is_empty() => {
-                    (call.uid, call.started, call.newer) = (doubted.clone(), Instant::now(), HashSet::new());
+                    call.started = Instant::now();
+                    call.newer = HashSet::new();
+                    let channel = channel.clone();
                     if let Some(uid) = doubted {
                         doubts.advance(&uid, call.started);
-                        call.task.spawn(watch::get(client.clone(), uid, timeout));
+                        call.task.spawn(async move {
+                            let pod = watch::get(channel, &uid, timeout).await?;
+                            Ok(KubeletAnswer::Get(uid, pod))
+                        });
                     } else if !self.skip_list(&mut schedule) {
-                        call.task.spawn(watch::list(client.clone(), timeout));
+                        let config = self.config.clone();
+                        call.task.spawn(async move {
+                            let pods = watch::list(channel, &config).await?;
+                            Ok(KubeletAnswer::List(pods))
+                        });
                     }
                 }
                 Some(result) = call.task.join_next() => {
-                    match (result.expect("the task neither panics nor is aborted"), &call.uid) {
-                        (Ok(_), Some(uid)) if call.newer.contains(uid) => {}
-                        (Ok(pods), Some(uid)) => self.apply_get(uid, pods.first(), &mut doubts),
-                        (Ok(pods), None) => {
-                            self.apply_list(&pods, &call.newer);
+                    match result.expect("the task neither panics nor is aborted") {
+                        Ok(KubeletAnswer::Get(uid, _)) if call.newer.contains(&uid) => {}
+                        Ok(KubeletAnswer::Get(uid, pod)) => self.apply_get(&uid, pod.as_ref(), &mut doubts),
+                        Ok(KubeletAnswer::List(pods)) => {
+                            self.apply_list(pods, &call.newer);
                             schedule.listed(Instant::now(), call.started.elapsed());
                         }
                         // Other clients can exhaust the kubelet's rate limit.
-                        (Err(UpstreamError::Call { status, .. }), _) if status.code() == Code::ResourceExhausted => {
+                        Err(UpstreamError::Call { status, .. }) if status.code() == Code::ResourceExhausted => {
                             schedule.rejected(Instant::now());
                         }
-                        (Err(error), _) => return Err(error),
+                        Err(error) => return Err(error),
                     }
                 }
             }
@@ -152,17 +161,17 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         is_skipped
     }
 
-    async fn connect(&mut self) -> Result<PodsClient<Channel>, UpstreamError> {
+    async fn connect(&mut self) -> Result<Channel, UpstreamError> {
         let socket = &self.config.socket;
         let version = socket_version(socket)?;
         if self.rejected_socket == Some(version) {
             return Err(UpstreamError::PodsApi(socket.clone()));
         }
-        let client = connect(socket, self.config.call_timeout).await;
-        if let Err(UpstreamError::PodsApi(_)) = client {
+        let channel = connect(socket, self.config.call_timeout).await;
+        if let Err(UpstreamError::PodsApi(_)) = channel {
             self.rejected_socket = Some(version);
         }
-        client
+        channel
     }
 
     /// Returns the event's pod if the event does not show whether it exists. The kubelet may still list a pod after
@@ -190,9 +199,8 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         update.into_iter().for_each(|update| self.send(update));
     }
 
-    fn apply_list(&mut self, pods: &[Bytes], newer: &HashSet<PodUid>) {
-        self.config.undecodable.clear();
-        let pods: Vec<KubeletPod> = pods.iter().filter_map(|pod| read_or_skip(pod, &self.config)).collect();
+    fn apply_list(&mut self, pods: ListedPods, newer: &HashSet<PodUid>) {
+        let pods = pods.report_invalid(&self.config);
         let update = self.sent.replace(&pods, newer);
         self.report.lists += 1;
         self.report.last_list = Some(Instant::now());

@@ -58,7 +58,8 @@ impl SavedStore {
     }
 
     fn load(&self) -> Vec<Vec<u8>> {
-        let saved = SavedPods::load(self.directory.path(), &NODE.into()).unwrap().unwrap();
+        let saved =
+            SavedPods::load(self.directory.path(), &NODE.into(), &Default::default()).unwrap().unwrap();
         saved.pods.iter().map(|pod| pod.pod.to_vec()).collect()
     }
 

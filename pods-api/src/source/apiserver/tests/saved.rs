@@ -24,7 +24,8 @@ fn prepare(cluster: &mut Cluster) {
 
 fn config_with(directory: &tempfile::TempDir) -> ApiServerConfig {
     ApiServerConfig {
-        saved_pods: state::SavedPods::load(directory.path(), &NodeName::from(NODE)).unwrap(),
+        saved_pods: state::SavedPods::load(directory.path(), &NodeName::from(NODE), &Default::default())
+            .unwrap(),
         ..config()
     }
 }

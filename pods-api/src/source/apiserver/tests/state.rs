@@ -185,3 +185,19 @@ async fn forged_mirror_pod_does_not_replace_an_api_pod() {
     fixture.eventually("the last pod", |fixture| fixture.store().pods.contains_key("last")).await;
     assert_eq!(name(&fixture).as_deref(), Some("pod-victim"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn listed_pod_that_has_not_changed_takes_no_new_memory() {
+    for no_streaming_lists in [false, true] {
+        let fixture = Fixture::start(|cluster| {
+            cluster.no_streaming_lists = no_streaming_lists;
+            cluster.create("a");
+        });
+        fixture.eventually_equal().await;
+        let first = fixture.store().pods["a"].pod.clone();
+
+        fixture.server.cluster().disrupt(Disruption::Expire);
+        fixture.eventually("a second list", |fixture| fixture.report().lists == 2).await;
+        assert_eq!(fixture.store().pods["a"].pod.as_ptr(), first.as_ptr(), "{no_streaming_lists}");
+    }
+}

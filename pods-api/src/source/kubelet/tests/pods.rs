@@ -139,3 +139,15 @@ fn one_pod_is_confirmed_without_a_list() {
     fixture.eventually_has(&[]);
     assert_eq!(fixture.kubelet.state().lists, 0);
 }
+
+#[test]
+fn listed_pod_that_has_not_changed_takes_no_new_memory() {
+    let fixture = Fixture::start(|kubelet| {
+        kubelet.state().report(EventType::Added, &pod("a", "Running"));
+        kubelet.start();
+    });
+    fixture.eventually_has(&["a"]);
+    let first = fixture.store().pods["a"].pod.clone();
+    fixture.wait_for_list();
+    assert_eq!(fixture.store().pods["a"].pod.as_ptr(), first.as_ptr());
+}
