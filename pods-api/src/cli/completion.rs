@@ -144,7 +144,7 @@ fn pods() -> Vec<[String; 2]> {
     };
     let listed = in_runtime(async { Ok(tokio::time::timeout(TIMEOUT, list).await) });
     let Ok(Ok(Ok(pods))) = listed else { return Vec::new() };
-    let metadata = pods.into_iter().filter_map(|shown| shown.pod.metadata);
+    let metadata = pods.into_iter().filter_map(|shown| shown.metadata);
     metadata.map(|meta| [meta.namespace().to_owned(), meta.name().to_owned()]).collect()
 }
 

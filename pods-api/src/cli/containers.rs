@@ -102,7 +102,7 @@ pub(super) fn containers(pods: &[ShownPod]) -> Result<Vec<ListedContainer>, Clie
     let mut all = Vec::new();
     for shown in pods {
         let state = |state| if shown.is_deleted { "Deleted" } else { state };
-        let containers = pod_containers(&shown.pod, shown.shows_states).into_iter();
+        let containers = pod_containers(&shown.decode()?, shown.shows_states).into_iter();
         all.extend(containers.map(|it| ListedContainer { state: state(it.state), ..it }));
     }
     if all.is_empty() {

@@ -198,7 +198,7 @@ impl Get {
         let mut elsewhere = pods_named(channel, missing.iter().filter_map(NamedPod::name)).await;
         // A pod with the given name can be missing because of a selector.
         elsewhere.retain(|pod| !missing.iter().any(|name| client.selection.is_name_of(name, pod)));
-        let elsewhere = elsewhere.iter().filter_map(|pod| pod.metadata.as_ref()).map(full_name).collect();
+        let elsewhere = elsewhere.iter().map(full_name).collect();
         Err(ClientError::NoSuchPods { names: missing, elsewhere, is_of_pods })
     }
 

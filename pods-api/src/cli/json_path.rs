@@ -10,6 +10,9 @@ use jsonpath_rust::parser::parse_json_path;
 use jsonpath_rust::query::js_path_process;
 use serde_json::Value;
 
+use super::error::ClientError;
+use super::list::list_of;
+use super::output::Printable;
 use crate::wire::Mask;
 
 /// Characters that end a name.
@@ -21,6 +24,16 @@ pub(super) struct JsonPath {
     text: String,
     /// One query for each alternative, such as in `['metadata.name', 'status.phase']`.
     queries: Vec<JpQuery>,
+}
+
+/// What a query needs of a `List`.
+enum Reach {
+    /// None of the items.
+    NoItem,
+    /// The items with these indices, one at a time. The query runs on a `List` that has only that item.
+    EachOf(Vec<usize>, JpQuery),
+    /// All items at once.
+    Whole,
 }
 
 /// A text that is not a valid path.
@@ -75,6 +88,71 @@ impl JsonPath {
         Ok(self.find(object))
     }
 
+    /// Passes to `visit` what [`Self::find_in_bounds`] returns for the `List` of `objects`. Converts one
+    /// object at a time, unless the path needs all at once, as `.items` does.
+    pub(super) fn visit_list<T: Printable>(
+        &self,
+        objects: &[T],
+        mut visit: impl FnMut(&Value) -> Result<(), ClientError>,
+    ) -> Result<(), ClientError> {
+        let mut search = |query: &JpQuery, items: Vec<Value>| {
+            let list = list_of(items);
+            self.with_query(query.clone()).find_in_bounds(&list)?.into_iter().try_for_each(&mut visit)
+        };
+        for query in &self.queries {
+            match self.reach(query, objects.len())? {
+                Reach::NoItem => search(query, Vec::new())?,
+                Reach::EachOf(indices, query) => {
+                    for object in indices.into_iter().filter_map(|index| objects.get(index)) {
+                        search(&query, vec![object.json()?])?;
+                    }
+                }
+                Reach::Whole => search(query, objects.iter().map(T::json).collect::<Result<_, _>>()?)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds out what one of the queries needs of a `List` with `length` items.
+    fn reach(&self, query: &JpQuery, length: usize) -> Result<Reach, IndexError> {
+        // In this list, each item is its own index.
+        let indices = list_of((0..length).map(Value::from).collect());
+        let path_of = |segments: &[Segment]| self.with_query(JpQuery::new(segments.to_vec()));
+        let all = || Reach::EachOf((0..length).collect(), query.clone());
+
+        // A filter can compare with other items through `$`. And the library sorts the results of a union,
+        // such as `[0,1]`, by its entries first.
+        let refers_to_root = self.text.trim().trim_start_matches('$').contains('$');
+        if refers_to_root || query.segments.iter().any(is_union) {
+            return Ok(Reach::Whole);
+        }
+        let Some(first) = query.segments.first() else { return Ok(Reach::Whole) };
+        let start = path_of(std::slice::from_ref(first)).find(&indices);
+        let starts_at_items = start.iter().any(|found| std::ptr::eq(*found, &indices["items"]));
+        let finds_fields_of_list = !path_of(&query.segments).find(&indices).is_empty();
+        Ok(match (first, query.segments.get(1)) {
+            (Segment::Selector(Selector::Name(_)), _) if !starts_at_items => Reach::NoItem,
+            (Segment::Selector(Selector::Name(_)), Some(second)) => match second {
+                Segment::Selector(Selector::Wildcard | Selector::Filter(_)) => all(),
+                Segment::Selector(Selector::Index(_) | Selector::Slice(..)) => {
+                    let found = path_of(&query.segments[..2]).find_in_bounds(&indices)?;
+                    let chosen = found.into_iter().filter_map(|index| index.as_u64()?.try_into().ok());
+                    let mut segments = query.segments.clone();
+                    segments[1] = Segment::Selector(Selector::Wildcard);
+                    Reach::EachOf(chosen.collect(), JpQuery::new(segments))
+                }
+                _ if is_search_for_name(second) => all(),
+                _ => Reach::Whole,
+            },
+            _ if is_search_for_name(first) && !starts_at_items && !finds_fields_of_list => all(),
+            _ => Reach::Whole,
+        })
+    }
+
+    fn with_query(&self, query: JpQuery) -> Self {
+        Self { text: self.text.clone(), queries: vec![query] }
+    }
+
     /// Whether the path names a field of the Pod schema.
     pub(super) fn is_pod_field(&self) -> bool {
         Mask::parse(self.text.trim_start_matches('.')).is_ok()
@@ -97,6 +175,19 @@ impl FromStr for JsonPath {
         let queries = expand_alternatives(path.trim()).into_iter().map(query).collect::<Result<_, _>>()?;
         Ok(Self { text: path.to_owned(), queries })
     }
+}
+
+fn is_union(segment: &Segment) -> bool {
+    match segment {
+        Segment::Descendant(inner) => is_union(inner),
+        Segment::Selector(_) => false,
+        Segment::Selectors(_) => true,
+    }
+}
+
+/// Whether a segment is `..NAME`.
+fn is_search_for_name(segment: &Segment) -> bool {
+    matches!(segment, Segment::Descendant(inner) if matches!(**inner, Segment::Selector(Selector::Name(_))))
 }
 
 /// Expands a list such as `['metadata.name', 'status.phase']`, whose entries are paths, into one path for each entry.

@@ -143,7 +143,6 @@ async fn look_up(channel: &Channel, key: Option<Key>, wait: Duration) -> Result<
     Err(match (status.code(), key) {
         (Code::NotFound, Some(Key::Name(name))) => {
             let pods = pods_named(channel.clone(), [&*name.name]).await;
-            let pods: Vec<_> = pods.into_iter().filter_map(|pod| pod.metadata).collect();
             match &*pods {
                 [] => ClientError::NoSuchName { message, has_namespace },
                 [only] if !has_namespace => {
@@ -220,7 +219,7 @@ impl LookupOutput {
     /// Sets the container to which the path of a log or a directory belongs.
     fn find_container_in(&mut self, path: &str) {
         let Some((name, run)) = container_of_path(path) else { return };
-        let Some(status) = &self.pod.pod.status else { return };
+        let Ok(Pod { status: Some(status), .. }) = self.pod.decode() else { return };
         let lists = [
             &status.container_statuses,
             &status.init_container_statuses,
@@ -229,7 +228,7 @@ impl LookupOutput {
         let mut containers = lists.into_iter().flatten();
         if let Some(found) = containers.find(|container| container.name() == name) {
             found.name().clone_into(&mut self.container_name);
-            let meta = self.pod.pod.metadata.as_ref();
+            let meta = self.pod.metadata.as_ref();
             let newest_run = meta.and_then(|meta| run_of_log_link(Path::new(LOG_LINKS), meta, found));
             let id = id_of_run(found, newest_run.unwrap_or(found.restart_count()), run);
             without_scheme(id).clone_into(&mut self.container_id);

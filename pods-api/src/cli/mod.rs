@@ -19,6 +19,7 @@ pub mod inject;
 mod json_path;
 mod kubeconfig;
 mod linux_namespace;
+mod list;
 mod lookup;
 mod lookup_key;
 mod manual;

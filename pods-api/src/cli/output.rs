@@ -1,6 +1,6 @@
 //! Prints objects to stdout as a table, JSON, YAML, names, or through a template.
 
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 use std::str::FromStr;
 
 use clap::ValueEnum;
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::custom_columns::CustomColumns;
 use super::error::ClientError;
 use super::go_template::GoTemplate;
+use super::list::{self, ListFrame};
 use super::table::AlignedTable;
 use super::template::JsonPathTemplate;
 use crate::columns::Shown;
@@ -20,6 +21,9 @@ use crate::wire;
 pub(super) const FORMATS: &str = "How to print: `table`, `wide` (more columns), `json`, `yaml`, `name`, \
     `jsonpath=TEMPLATE`, `jsonpath-as-json=TEMPLATE`, `go-template=TEMPLATE` or `custom-columns=HEADER:PATH,...`, as \
     for kubectl";
+
+/// Output waits until it has this size. So a short list that fails prints only its error, and no first part.
+const BUFFER_BYTES: usize = 1 << 20;
 
 /// The value of `-o`.
 #[derive(Debug, Clone)]
@@ -174,28 +178,55 @@ impl Printer {
 
     /// Prints one object.
     pub(super) fn single<T: Printable>(&mut self, object: &T) -> Result<(), ClientError> {
-        self.print(std::slice::from_ref(object), |_| object.json())
+        let text = match self.document(|| object.json())? {
+            Some(text) => text,
+            None => self.lines(&[], [object])?,
+        };
+        write(&text)
     }
 
     /// Prints several objects. JSON, YAML and templates contain them in one `List`.
     pub(super) fn list<T: Printable>(&mut self, objects: &[T]) -> Result<(), ClientError> {
-        self.print(objects, list)
+        write_buffered(|out| self.write_list(objects, out))
     }
 
-    fn print<T: Printable>(
+    /// Converts and writes one object at a time.
+    pub(super) fn write_list<T: Printable>(
         &mut self,
         objects: &[T],
-        json: impl FnOnce(&[T]) -> Result<Value, ClientError>,
+        out: &mut dyn Write,
     ) -> Result<(), ClientError> {
-        let text = match &self.format {
-            OutputFormat::Json => to_json(&json(objects)?)?,
-            OutputFormat::Yaml => to_yaml(&json(objects)?)?,
-            OutputFormat::JsonPath(template) => template.fill(&json(objects)?)?,
-            OutputFormat::JsonPathAsJson(template) => to_json_arrays(template, &json(objects)?)?,
-            OutputFormat::GoTemplate(template) => template.fill(&json(objects)?)?,
-            _ => self.lines(&[], objects)?,
-        };
-        write(&text)
+        match &self.format {
+            OutputFormat::Json => list::JSON.write(objects, to_json, out),
+            OutputFormat::Yaml => list::YAML.write(objects, to_yaml, out),
+            OutputFormat::JsonPath(template) => list::write_plain_values(template, objects, out),
+            OutputFormat::JsonPathAsJson(template) => list::write_json_arrays(template, objects, out),
+            OutputFormat::GoTemplate(template) => {
+                let fill = |list: &Value| Ok(template.fill(list)?);
+                match template.text_around_items() {
+                    Some((head, tail)) => {
+                        ListFrame { head: &head, separator: "", tail: &tail }.write(objects, fill, out)
+                    }
+                    None => Ok(out.write_all(template.fill_with_list(objects)?.as_bytes())?),
+                }
+            }
+            _ => Ok(out.write_all(self.lines(&[], objects)?.as_bytes())?),
+        }
+    }
+
+    /// Formats one JSON value. `None` if the format has lines instead.
+    pub(super) fn document(
+        &self,
+        json: impl FnOnce() -> Result<Value, ClientError>,
+    ) -> Result<Option<String>, ClientError> {
+        Ok(Some(match &self.format {
+            OutputFormat::Json => to_json(&json()?)?,
+            OutputFormat::Yaml => to_yaml(&json()?)?,
+            OutputFormat::JsonPath(template) => template.fill(&json()?)?,
+            OutputFormat::JsonPathAsJson(template) => to_json_arrays(template, &json()?)?,
+            OutputFormat::GoTemplate(template) => template.fill(&json()?)?,
+            _ => return Ok(None),
+        }))
     }
 
     /// Prints the objects of watch events.
@@ -204,37 +235,30 @@ impl Printer {
             // The widths of the columns follow from the first objects, so the header waits for them.
             return Ok(());
         }
-        let json = |(kind, object): &(EventType, T)| {
-            let object = object.json()?;
-            Ok::<_, ClientError>(match self.prints_event_types {
-                true => json!({"type": kind.as_str_name(), "object": object}),
-                false => object,
-            })
+        if self.format.is_table() || matches!(self.format, OutputFormat::Name | OutputFormat::Columns(_)) {
+            let types: Vec<_> = events.iter().map(|(kind, _)| *kind).collect();
+            return write(&self.lines(&types, events.iter().map(|(_, object)| object))?);
+        }
+        write_buffered(|out| {
+            for (kind, object) in events {
+                out.write_all(self.event(*kind, object.json()?)?.as_bytes())?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Formats a watch event as JSON, as YAML, or through a template.
+    fn event(&self, kind: EventType, object: Value) -> Result<String, ClientError> {
+        let json = match self.prints_event_types {
+            true => json!({"type": kind.as_str_name(), "object": object}),
+            false => object,
         };
-        let text: Result<String, ClientError> = match &self.format {
+        Ok(match &self.format {
             // As kubectl, one line for an event, but several for an object.
-            OutputFormat::Json if self.prints_event_types => {
-                events.iter().map(|event| Ok(format!("{}\n", json(event)?))).collect()
-            }
-            OutputFormat::Json => events.iter().map(|event| to_json(&json(event)?)).collect(),
-            OutputFormat::Yaml => {
-                events.iter().map(|event| Ok(format!("---\n{}", to_yaml(&json(event)?)?))).collect()
-            }
-            OutputFormat::JsonPath(template) => {
-                events.iter().map(|event| Ok(template.fill(&json(event)?)?)).collect()
-            }
-            OutputFormat::JsonPathAsJson(template) => {
-                events.iter().map(|event| to_json_arrays(template, &json(event)?)).collect()
-            }
-            OutputFormat::GoTemplate(template) => {
-                events.iter().map(|event| Ok(template.fill(&json(event)?)?)).collect()
-            }
-            _ => {
-                let types: Vec<_> = events.iter().map(|(kind, _)| *kind).collect();
-                self.lines(&types, events.iter().map(|(_, object)| object))
-            }
-        };
-        write(&text?)
+            OutputFormat::Json if self.prints_event_types => format!("{json}\n"),
+            OutputFormat::Yaml => format!("---\n{}", to_yaml(&json)?),
+            _ => self.document(|| Ok(json))?.unwrap_or_default(),
+        })
     }
 
     /// Formats one line for each object. Adds the header before the first line of all. `types` are those of the watch
@@ -313,12 +337,24 @@ fn write(text: &str) -> Result<(), ClientError> {
     Ok(out.flush()?)
 }
 
+/// Lets `produce` write to stdout. If it fails, drops what is still in the buffer.
+fn write_buffered(
+    produce: impl FnOnce(&mut dyn Write) -> Result<(), ClientError>,
+) -> Result<(), ClientError> {
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, io::stdout().lock());
+    if let Err(error) = produce(&mut out) {
+        drop(out.into_parts());
+        return Err(error);
+    }
+    Ok(out.flush()?)
+}
+
 fn to_yaml(value: &Value) -> Result<String, ClientError> {
     Ok(wire::json_to_yaml(value).map_err(io::Error::other)?)
 }
 
 /// Formats JSON with the indentation of kubectl, so that users can compare the outputs.
-fn to_json(value: &impl Serialize) -> Result<String, ClientError> {
+pub(super) fn to_json(value: &impl Serialize) -> Result<String, ClientError> {
     let mut text = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
     value
@@ -330,11 +366,6 @@ fn to_json(value: &impl Serialize) -> Result<String, ClientError> {
 
 fn to_json_arrays(template: &JsonPathTemplate, object: &Value) -> Result<String, ClientError> {
     template.values(object)?.iter().map(to_json).collect()
-}
-
-fn list<T: Printable>(objects: &[T]) -> Result<Value, ClientError> {
-    let items = objects.iter().map(Printable::json).collect::<Result<Vec<_>, _>>()?;
-    Ok(json!({"apiVersion": "v1", "items": items, "kind": "List", "metadata": {"resourceVersion": ""}}))
 }
 
 #[cfg(test)]

@@ -92,19 +92,19 @@ impl PodClient {
                 pods.push(self.decode(bytes)?);
             }
         }
-        let replaced = self.selection.replaced(pods.iter().map(|shown| &shown.pod));
-        pods.retain(|shown| !shown.pod.metadata.as_ref().is_some_and(|meta| replaced.contains(meta.uid())));
+        let replaced = self.selection.replaced(pods.iter().filter_map(|shown| shown.metadata.as_ref()));
+        pods.retain(|shown| !shown.metadata.as_ref().is_some_and(|meta| replaced.contains(meta.uid())));
         pods.sort_by_cached_key(|shown| {
-            let meta = shown.pod.metadata.clone().unwrap_or_default();
-            (self.selection.position(&shown.pod), meta.namespace, meta.name)
+            let meta = shown.metadata.clone().unwrap_or_default();
+            (self.selection.position(&meta), meta.namespace, meta.name)
         });
         Ok(pods)
     }
 
     /// Returns the selected names and UIDs that none of `pods` has.
     pub(super) fn missing<'a>(&self, pods: impl IntoIterator<Item = &'a ShownPod>) -> Vec<NamedPod> {
-        let pods: Vec<_> = pods.into_iter().collect();
-        let is_found = |name: &NamedPod| pods.iter().any(|shown| self.selection.is_name_of(name, &shown.pod));
+        let pods: Vec<_> = pods.into_iter().filter_map(|shown| shown.metadata.as_ref()).collect();
+        let is_found = |name: &NamedPod| pods.iter().any(|meta| self.selection.is_name_of(name, meta));
         self.selection.names.iter().filter(|name| !is_found(name)).cloned().collect()
     }
 
@@ -177,7 +177,7 @@ pub(super) fn note_hidden_namespaces(grant: &Grant) -> Result<(), ClientError> {
 }
 
 /// Finds the pods that have one of these names, in any namespace. Returns none if the server does not answer.
-pub(super) async fn pods_named(channel: Channel, names: impl IntoIterator<Item = &str>) -> Vec<Pod> {
+pub(super) async fn pods_named(channel: Channel, names: impl IntoIterator<Item = &str>) -> Vec<ObjectMeta> {
     let name = |name: &str| NamedPod::Name { namespace: None, name: name.to_owned() };
     let names: Vec<_> = names.into_iter().map(name).collect();
     if names.is_empty() {
@@ -186,7 +186,7 @@ pub(super) async fn pods_named(channel: Channel, names: impl IntoIterator<Item =
     let selection = PodSelection { all_namespaces: true, names, ..Default::default() };
     let fields = Mask::parse("metadata.uid").expect("this is a field of a Pod");
     let pods = PodClient::new(channel, selection, fields, Mask::All).list().await.unwrap_or_default();
-    pods.into_iter().map(|shown| shown.pod).collect()
+    pods.into_iter().filter_map(|shown| shown.metadata).collect()
 }
 
 /// Returns `NAMESPACE/NAME`.
@@ -194,10 +194,12 @@ pub(super) fn full_name(meta: &ObjectMeta) -> String {
     format!("{}/{}", meta.namespace(), meta.name())
 }
 
-/// A pod as received, decoded, and as a table row.
+/// A pod as received, and as a table row. It stays encoded, because a list has all pods in memory to sort
+/// them, and a decoded pod is several times as large.
 pub(super) struct ShownPod {
     bytes: Bytes,
-    pub(super) pod: Pod,
+    /// Without annotations and managed fields, which can be large.
+    pub(super) metadata: Option<ObjectMeta>,
     pub(super) row: PodRow,
     /// When the pod was created, unless this is hidden or was not requested.
     created: Option<i64>,
@@ -212,7 +214,17 @@ impl ShownPod {
         let row = PodRow::new(&pod, Now::read().unix_seconds, visible);
         let created = creation_time(&pod).filter(|_| visible.contains(CREATION));
         let shows_states = hidden_state_field(visible).is_none();
-        Self { bytes, pod, row, created, shows_states, is_deleted: false }
+        let metadata = pod.metadata.map(|meta| ObjectMeta {
+            annotations: Default::default(),
+            managed_fields: Vec::new(),
+            ..meta
+        });
+        Self { bytes, metadata, row, created, shows_states, is_deleted: false }
+    }
+
+    /// Decodes the requested fields of the spec and the status, and adds [`Self::metadata`].
+    pub(super) fn decode(&self) -> Result<Pod, ClientError> {
+        Ok(Pod { metadata: self.metadata.clone(), ..wire::decode_pod(&self.bytes)? })
     }
 
     /// Marks the pod as deleted, also in its row.
@@ -231,7 +243,7 @@ impl Printable for ShownPod {
     }
 
     fn label(&self, key: &str) -> Option<&str> {
-        self.pod.metadata.as_ref()?.labels.get(key).map(String::as_str)
+        self.metadata.as_ref()?.labels.get(key).map(String::as_str)
     }
 
     fn json(&self) -> Result<Value, ClientError> {
@@ -249,7 +261,7 @@ impl Printable for ShownPod {
     }
 
     fn name(&self) -> Option<String> {
-        Some(format!("pod/{}", self.pod.metadata.as_ref()?.name()))
+        Some(format!("pod/{}", self.metadata.as_ref()?.name()))
     }
 }
 

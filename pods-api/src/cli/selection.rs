@@ -103,7 +103,7 @@ impl PodSelection {
     pub(super) fn matches(&self, pod: &Pod, encoded: &[u8]) -> bool {
         let default = ObjectMeta::default();
         let meta = pod.metadata.as_ref().unwrap_or(&default);
-        let is_named = self.names.is_empty() || self.position(pod).is_some();
+        let is_named = self.names.is_empty() || self.position(meta).is_some();
         let in_namespace = self.namespace().is_none_or(|namespace| namespace == meta.namespace());
         let has_labels = self.selector.as_ref().is_none_or(|selector| {
             selector
@@ -114,13 +114,12 @@ impl PodSelection {
     }
 
     /// Returns the index of the first name or UID that selects this pod.
-    pub(super) fn position(&self, pod: &Pod) -> Option<usize> {
-        self.names.iter().position(|name| self.is_name_of(name, pod))
+    pub(super) fn position(&self, meta: &ObjectMeta) -> Option<usize> {
+        self.names.iter().position(|name| self.is_name_of(name, meta))
     }
 
     /// Whether a selected name or UID is that of this pod.
-    pub(super) fn is_name_of(&self, name: &NamedPod, pod: &Pod) -> bool {
-        let Some(meta) = &pod.metadata else { return false };
+    pub(super) fn is_name_of(&self, name: &NamedPod, meta: &ObjectMeta) -> bool {
         match name {
             NamedPod::Uid(uid) => uid == meta.uid(),
             NamedPod::Name { namespace: Some(namespace), name } => {
@@ -134,11 +133,11 @@ impl PodSelection {
 
     /// Returns the UIDs of pods that are being deleted and whose name now stands for another pod, as for kubectl. This
     /// happens when a static pod is edited. Pods that the user named by UID are not among them.
-    pub(super) fn replaced<'a>(&self, pods: impl Iterator<Item = &'a Pod> + Clone) -> HashSet<String> {
-        let is_by_name = |pod: &Pod| {
-            self.position(pod).is_some_and(|position| matches!(self.names[position], NamedPod::Name { .. }))
+    pub(super) fn replaced<'a>(&self, pods: impl Iterator<Item = &'a ObjectMeta>) -> HashSet<String> {
+        let is_by_name = |meta: &ObjectMeta| {
+            self.position(meta).is_some_and(|position| matches!(self.names[position], NamedPod::Name { .. }))
         };
-        let named = pods.filter(|pod| is_by_name(pod)).filter_map(|pod| pod.metadata.as_ref());
+        let named = pods.filter(|meta| is_by_name(meta));
         let (ending, current): (Vec<_>, Vec<_>) = named.partition(|meta| meta.deletion_timestamp.is_some());
         let is_replaced = |old: &&ObjectMeta| {
             current.iter().any(|new| new.name == old.name && new.namespace == old.namespace)
@@ -223,7 +222,7 @@ mod tests {
         assert!(matches(&selection, &pod("shop", "db", UID)));
         assert!(!matches(&selection, &pod("default", "db", "u")));
         assert_eq!((selection.namespace(), selection.uids()), (None, None));
-        assert_eq!(selection.position(&pod("shop", "db", UID)), Some(1));
+        assert_eq!(selection.position(&pod("shop", "db", UID).metadata.unwrap()), Some(1));
         selection.names.pop();
         selection.namespace = Some("shop".into());
         assert!(matches(&selection, &pod("shop", "web", "u")) && selection.namespace() == Some("shop"));
@@ -251,6 +250,7 @@ mod tests {
         };
         let old = deleted(pod("default", "web", UID));
         let pods = [old, pod("default", "web", "new"), deleted(pod("default", "db", "only"))];
+        let pods = pods.map(|pod| pod.metadata.unwrap());
         assert_eq!(named(&["web", "db"]).replaced(pods.iter()), HashSet::from([UID.to_owned()]));
         assert_eq!(named(&[UID, "web"]).replaced(pods.iter()), HashSet::new());
         assert_eq!(named(&[]).replaced(pods.iter()), HashSet::new(), "a list has both");

@@ -4,7 +4,9 @@ use std::str::FromStr;
 
 use serde_json::Value;
 
+use super::error::ClientError;
 use super::json_path::{IndexError, JsonPath, PathError, closing_position};
+use super::output::Printable;
 
 /// A parsed template.
 #[derive(Debug, Clone)]
@@ -18,6 +20,14 @@ enum Piece {
     Path(JsonPath),
     /// `{range PATH}...{end}`: the inner pieces, repeated for each value at the path.
     Range(JsonPath, Vec<Piece>),
+}
+
+/// What a template yields for a list, in order.
+pub(super) enum Filled<'a> {
+    /// A literal text, or one of the values at a path.
+    Value(&'a Value),
+    /// The text or the path has no more values.
+    End,
 }
 
 /// Why a template is invalid.
@@ -45,6 +55,38 @@ impl JsonPathTemplate {
         let mut values = Vec::new();
         collect_values(&self.0, object, &mut values)?;
         Ok(values)
+    }
+
+    /// Passes to `visit` what [`Self::values`] returns for the `List` of `objects`.
+    pub(super) fn visit_list<T: Printable>(
+        &self,
+        objects: &[T],
+        mut visit: impl FnMut(Filled<'_>) -> Result<(), ClientError>,
+    ) -> Result<(), ClientError> {
+        for piece in &self.0 {
+            match piece {
+                Piece::Text(text) => {
+                    visit(Filled::Value(text))?;
+                    visit(Filled::End)?;
+                }
+                Piece::Path(path) => {
+                    path.visit_list(objects, |value| visit(Filled::Value(value)))?;
+                    visit(Filled::End)?;
+                }
+                Piece::Range(path, inner) => path.visit_list(objects, |object| {
+                    let mut pieces = Vec::new();
+                    collect_values(inner, object, &mut pieces)?;
+                    for values in pieces {
+                        for value in values {
+                            visit(Filled::Value(value))?;
+                        }
+                        visit(Filled::End)?;
+                    }
+                    Ok(())
+                })?,
+            }
+        }
+        Ok(())
     }
 }
 
