@@ -15,7 +15,7 @@ use super::counters::{KubernetesRequestCounters, RequestKind, RequestTimer};
 use super::discovery;
 use super::form::{Encoding, Form};
 use super::format::PodFormat;
-use super::list::PodList;
+use super::list::{BrokenList, ListClient, PodList};
 use super::mirrors::Mirrors;
 use super::open_watch::{OpenWatch, WatchDescription};
 use super::options::{ListOptions, WatchParameters};
@@ -116,8 +116,9 @@ impl KubernetesApi {
             ApiRequest::KubeletPods => {
                 let reader = self.service.reader(caller)?;
                 let selection = reader.selection(Selector::default())?;
-                let list =
-                    PodList::new(&self.timeline, None, selection, format(&reader, Form::KubeletPod), None)?;
+                let format = format(&reader, Form::KubeletPod);
+                let client = self.list_client(caller);
+                let list = PodList::new(&self.timeline, None, &selection, format, None, client)?;
                 Ok(json_response(list_body(list, timer)))
             }
         }
@@ -161,12 +162,25 @@ impl KubernetesApi {
                 self.watch(caller, (parameters, options.ends_with), selection, format, mirrors)?
             }
             None => {
-                let list =
-                    PodList::new(&self.timeline, options.exact, selection, format, mirrors.map(Arc::as_ref))?;
+                let mirrors = mirrors.map(Arc::as_ref);
+                let client = self.list_client(caller);
+                let list = PodList::new(&self.timeline, options.exact, &selection, format, mirrors, client)?;
                 list_body(list, timer)
             }
         };
         Ok(response(media_type, body))
+    }
+
+    /// Returns the client of a list, for which a list that breaks off is counted and logged.
+    fn list_client(&self, caller: &Caller) -> ListClient {
+        let service = self.service.clone();
+        let requests = self.requests.clone();
+        let peer = caller.peer.clone();
+        let report = move |reason: BrokenList| {
+            requests.count_broken_list();
+            service.refusals.log(&peer, &service.store, "a list of pods broke off", &reason);
+        };
+        ListClient { share: caller.share.clone(), report: Box::new(report) }
     }
 
     fn watch(

@@ -1,6 +1,7 @@
 //! Counts answered requests, by kind and HTTP status, and records their durations.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tokio::time::Instant;
@@ -54,6 +55,8 @@ impl RequestKind {
 pub struct KubernetesRequestCounters {
     /// Locked by the http thread for each request, and by a scrape.
     answered: Mutex<BTreeMap<(RequestKind, u16), u64>>,
+    /// The http thread counts, and a scrape reads. No other memory depends on it.
+    broken_lists: AtomicU64,
     durations: [DurationHistogram; RequestKind::ALL.len()],
     /// The time until the API server begins to answer. The rest, such as a log, may never end.
     pub(crate) forwarded_durations: DurationHistogram,
@@ -62,6 +65,15 @@ pub struct KubernetesRequestCounters {
 impl KubernetesRequestCounters {
     pub(crate) fn count(&self, kind: RequestKind, code: u16) {
         *lock(&self.answered).entry((kind, code)).or_default() += 1;
+    }
+
+    pub(crate) fn count_broken_list(&self) {
+        self.broken_lists.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The number of lists that the server has ended before their last pod.
+    pub(crate) fn broken_lists(&self) -> u64 {
+        self.broken_lists.load(Ordering::Relaxed)
     }
 
     /// Records the duration of a request that this server has answered now, unless it is a watch.

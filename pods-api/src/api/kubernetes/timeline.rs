@@ -5,9 +5,9 @@
 //! takes its place, it is deleted, and its changes are left out until it is the pod of that name again.
 //!
 //! The timeline is a list of steps. Each has one event, and the state of all pods after this event. The steps share
-//! nearly all memory. A list or a watch stores only a revision, and looks up the step with this revision for each pod
-//! that it sends. So a client that does not read keeps no pod in memory; if it is too slow, its step is evicted and its
-//! request ends.
+//! nearly all memory. A watch stores only a revision, and looks up the step with this revision for each pod
+//! that it sends. So a watch that is not read keeps no pod in memory; if it is too slow, its step is evicted
+//! and it ends. A list takes its pods from one step, and keeps them itself.
 //!
 //! The store's thread appends steps, see [`Recorder`]. All other threads read them without waiting.
 

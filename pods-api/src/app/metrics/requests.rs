@@ -69,6 +69,11 @@ pub(crate) fn kubernetes_requests(
         "request",
         requests.durations(),
     )?;
+    scrape.counter(
+        "pods_api_kubernetes_broken_lists",
+        "Lists of the Kubernetes API that broke off, because the client read nothing or had used up its share of memory",
+        requests.broken_lists(),
+    )?;
     let answered = requests.answered().into_iter().map(|((kind, code), count)| {
         ([("request", kind.as_str().to_owned()), ("code", code.to_string())], count)
     });

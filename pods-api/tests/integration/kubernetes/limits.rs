@@ -99,6 +99,40 @@ fn watch_of_a_client_that_does_not_read_expires() {
     assert_eq!(stalled.event(), None);
 }
 
+/// A client reads the first bytes of a list. Then its last pod changes more often than the history reaches
+/// back.
+#[test]
+fn slow_list_is_whole_unless_it_keeps_more_than_the_share() {
+    let large = |uid: &str, name: &str, generation: usize, bytes: usize| {
+        manifest(uid, name, &format!("g{generation}")).replace("main:1", &"x".repeat(bytes))
+    };
+    for (limit, is_whole) in [("256MiB", true), ("2MiB", false)] {
+        let mut setup = setup().argument(&format!("--max-pinned-bytes={limit}"));
+        // These pods fill the buffers of the connection.
+        for index in 0..3 {
+            let uid = format!("{}f{index}", &OTHER[..OTHER.len() - 2]);
+            let name = format!("db-{index}");
+            setup = setup.manifest(&format!("{name}.json"), &large(&uid, &name, 0, 2 << 20));
+        }
+        let server = setup.manifest("web.json", &large(WEB, "web", 0, 1 << 20)).start();
+        let socket = server.kubernetes_socket();
+        let slow = get(&socket, "/api/v1/pods");
+        let mut watch = get(&socket, "/api/v1/pods?watch=1&fieldSelector=metadata.name%3Dweb-node-1");
+        assert_eq!(watch.event_of("web-node-1"), "ADDED");
+        for generation in 1..=10 {
+            server.write_manifest("web.json", &large(WEB, "web", generation, 1 << 20));
+            assert_eq!(watch.event_of("web-node-1"), "MODIFIED");
+        }
+
+        if is_whole {
+            assert_eq!(slow.json()["items"][3]["metadata"]["labels"]["note"], "g0");
+        } else {
+            server.wait_for_log("a list of pods broke off");
+            assert_eq!(server.metric("pods_api_kubernetes_broken_lists_total"), Some(1.0));
+        }
+    }
+}
+
 #[test]
 fn server_stops_while_clients_are_connected() {
     let mut server = setup().start();

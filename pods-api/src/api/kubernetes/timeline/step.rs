@@ -34,7 +34,7 @@ pub(crate) struct Step {
 }
 
 impl PodKey {
-    pub(super) fn of(record: &Record) -> Self {
+    pub(crate) fn of(record: &Record) -> Self {
         Self { namespace: record.namespace().clone(), name: record.name().clone() }
     }
 }

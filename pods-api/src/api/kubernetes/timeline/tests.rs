@@ -1,6 +1,7 @@
 //! Appends changes like the store, and reads them like clients.
 
 mod both_apis;
+mod lists;
 mod node;
 mod server;
 
