@@ -17,6 +17,7 @@ mod health;
 mod kubelet_socket;
 mod kubernetes;
 mod malloc;
+mod memory;
 mod metrics;
 mod node;
 mod node_name;

@@ -9,7 +9,7 @@ use super::sources::RunningSources;
 use crate::api::kubernetes::PodTimeline;
 use crate::config::Config;
 use crate::pod::{ArcCell, ByteMeter, NodeSetup, PodStore, Revision, StoreConfig, StoreThread};
-use crate::source::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView};
+use crate::source::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView, MemoryCgroup};
 use crate::state::{RevisionMark, SaverWaker};
 use crate::util::lock;
 use crate::watch::Hub;
@@ -26,6 +26,7 @@ pub(super) struct Pipeline {
     pub(super) timeline: Option<PodTimeline>,
     pub(super) kernel: KernelThread,
     pub(super) sources: RunningSources,
+    pub(super) memory: Arc<MemoryCgroup>,
     store_thread: StoreThread,
     /// Locked by the control thread during the start, and then by the thread `disk`.
     revisions: Arc<Mutex<RevisionMark>>,
@@ -63,6 +64,7 @@ impl Pipeline {
             .map_err(AppError::start("the store thread"))?;
         let view = KernelView::new(programs.as_ref().map(|programs| programs.processes.clone()))
             .map_err(AppError::start("the kernel thread"))?;
+        let memory = Arc::new(MemoryCgroup::of_this_process());
         let sources = RunningSources::start(config, node, &store, unsaved, &view)?;
         let (feed, map, exits, sweeper) = match programs {
             Some(KernelPrograms { ring, map, exits, sweeper, .. }) => {
@@ -93,6 +95,7 @@ impl Pipeline {
             timeline,
             kernel,
             sources,
+            memory,
             store_thread,
             revisions: Arc::new(revisions.into()),
         })

@@ -11,6 +11,7 @@ use super::cpu_wait::CpuWait;
 use super::decoding;
 use super::kubelet_socket::KubeletSocket;
 use super::kubernetes::KubernetesEndpoint;
+use super::memory;
 use super::overdue;
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
@@ -23,7 +24,7 @@ use crate::app::telemetry::LogOutput;
 use crate::net::transport::{ReactorMonitor, ReactorStatus};
 use crate::pod::{SourceId, shows_running_container};
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
-use crate::source::kernel::{EbpfState, KernelView};
+use crate::source::kernel::{EbpfState, KernelView, MemoryCgroup};
 use crate::source::kubelet::UpstreamLink;
 use crate::state::oldest_write;
 use crate::util::commit::commit;
@@ -34,6 +35,7 @@ pub(super) struct StatusView {
     server: Arc<GrpcServer>,
     sources: SourceReports,
     kernel: Arc<KernelView>,
+    memory: Arc<MemoryCgroup>,
     pub(super) ebpf: EbpfState,
     reactor: ReactorMonitor,
     main_socket: Arc<OwnSocket>,
@@ -59,6 +61,7 @@ impl StatusView {
             server: clients.server.clone(),
             sources: pipeline.sources.reports(),
             kernel: pipeline.kernel.view.clone(),
+            memory: pipeline.memory.clone(),
             ebpf,
             reactor: clients.reactor.monitor(),
             main_socket: clients.main_socket.clone(),
@@ -127,6 +130,10 @@ impl StatusView {
         if let Some(kubernetes) = self.kubernetes.as_ref().and_then(Weak::upgrade) {
             checks.push(kubernetes.status());
             checks.extend(kubernetes.agents.as_ref().map(|agents| agents.check(&self.service.store.load())));
+        }
+        if let Some(limit) = memory::cgroup_limit(&self.memory) {
+            let pod_bytes = self.service.store.load().held_bytes() as u64;
+            checks.push(memory::check(limit, pod_bytes, self.ebpf.is_ok()));
         }
         checks.extend(super::own_delays::checks());
         checks.extend(super::clock::check());
@@ -246,6 +253,7 @@ impl StatusView {
     fn metrics(&self, scrape: &mut metrics::Scrape<'_>) -> std::fmt::Result {
         metrics::process(scrape, self.started)?;
         self.cpu_wait.total().map_or(Ok(()), |wait| metrics::cpu_wait(scrape, wait))?;
+        metrics::memory_limit(scrape, self.memory.limit().map(|limit| limit.bytes))?;
         metrics::log(scrape, self.log.dropped_lines())?;
         let checks = self.checks();
         metrics::checks(scrape, checks.iter().map(|check| (&*check.name, check.state == CheckState::Ok)))?;

@@ -10,6 +10,7 @@ pub(crate) mod event_buffer;
 pub(crate) mod file_version;
 pub(crate) mod histogram;
 pub(crate) mod lifecycle;
+pub(crate) mod memory;
 pub(crate) mod probe;
 pub(crate) mod scheduling;
 pub(crate) mod small_file;

@@ -34,6 +34,12 @@ pub(crate) fn cpu_wait(scrape: &mut Scrape<'_>, wait: Duration) -> fmt::Result {
     scrape.counter("pods_api_cpu_wait_seconds", help, wait.as_secs_f64())
 }
 
+/// The memory limit of the server's cgroup.
+pub(crate) fn memory_limit(scrape: &mut Scrape<'_>, bytes: Option<u64>) -> fmt::Result {
+    let help = "The lowest memory limit of the server's cgroup and its parents; absent without a limit";
+    scrape.optional_gauge("pods_api_memory_limit_bytes", help, bytes)
+}
+
 /// Version, uptime and resource usage of this process.
 pub(crate) fn process(scrape: &mut Scrape<'_>, started: Instant) -> fmt::Result {
     let version = [([("version", env!("CARGO_PKG_VERSION"))], 1)];

@@ -37,6 +37,12 @@ impl Scrape<'_> {
         ConstGauge::new(value).encode(encoder)
     }
 
+    /// Writes a gauge without labels. Without a value, writes only its description.
+    pub(super) fn optional_gauge(&mut self, name: &str, help: &str, value: Option<u64>) -> fmt::Result {
+        let encoder = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        value.map_or(Ok(()), |value| ConstGauge::new(value).encode(encoder))
+    }
+
     /// Writes a counter for each set of labels.
     pub(super) fn counters(
         &mut self,

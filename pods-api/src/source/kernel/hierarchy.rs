@@ -32,7 +32,13 @@ impl Hierarchy {
         Self::mounted().ok()?.into_iter().find(|hierarchy| hierarchy.is_v2)
     }
 
-    fn of_mountinfo(text: &[u8]) -> Vec<Self> {
+    /// Returns each mount that begins at or below the root of the server's cgroup namespace.
+    pub(super) fn inside_namespace(mountinfo: &[u8]) -> Vec<Self> {
+        let found = mountinfo.split(|byte| *byte == b'\n').filter_map(Self::of_line);
+        found.filter(|(rank, _)| rank.levels_above.0 == 0).map(|(_, hierarchy)| hierarchy).collect()
+    }
+
+    pub(super) fn of_mountinfo(text: &[u8]) -> Vec<Self> {
         let mut found: Vec<_> = text.split(|byte| *byte == b'\n').filter_map(Self::of_line).collect();
         found.sort_by_key(|(rank, _)| *rank);
         // If a hierarchy is mounted several times, keep the mount that shows most of it.

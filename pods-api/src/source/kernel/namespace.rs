@@ -7,6 +7,7 @@
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
+use std::sync::OnceLock;
 
 use super::hierarchy::Hierarchy;
 use super::scan::children;
@@ -39,7 +40,9 @@ impl CgroupNamespace {
         if is_initial {
             return Self::default();
         }
-        Self::find().unwrap_or_default()
+        // The search can take a while on a dense node, and its result does not change.
+        static FOUND: OnceLock<CgroupNamespace> = OnceLock::new();
+        FOUND.get_or_init(|| Self::find().unwrap_or_default()).clone()
     }
 
     fn find() -> Option<Self> {
@@ -51,7 +54,7 @@ impl CgroupNamespace {
     }
 
     /// Returns the namespace in which a cgroup has the path `relative`.
-    fn with_path(absolute: &str, relative: &str) -> Option<Self> {
+    pub(super) fn with_path(absolute: &str, relative: &str) -> Option<Self> {
         let root = absolute.strip_suffix(relative.trim_end_matches('/'))?;
         Some(Self { root: Path::new("/").join(root) })
     }
