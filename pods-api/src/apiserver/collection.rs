@@ -12,12 +12,7 @@ use super::{
     ACCEPT_JSON, ApiServerError, EventSplitter, MalformedResponse, MediaType, Requests, ResourceVersion,
     WatchEvent, encode,
 };
-
-/// The memory limit for reading a list.
-///
-/// A node runs at most 110 pods by default, and a large pod has 10 to 20 kB. A node that runs jobs can have thousands
-/// of finished pods, which stay until they are garbage-collected.
-const MAX_LIST_BYTES: usize = 256 << 20;
+use crate::util::memory::{ListBudget, ListLimit};
 
 /// How long a watch may be silent. The API server sends a bookmark each minute, but after a restart only once an object
 /// of the resource has changed.
@@ -28,6 +23,8 @@ pub(crate) trait Object {
     /// The key that identifies it in its collection.
     fn id(&self) -> &str;
     fn version(&self) -> ResourceVersion;
+    /// Its size in memory. That can be far less than its JSON.
+    fn encoded_bytes(&self) -> usize;
 }
 
 type Decode<T> = Box<dyn Fn(MediaType, &Bytes) -> Result<Option<T>, MalformedResponse> + Send + Sync>;
@@ -35,6 +32,7 @@ type Decode<T> = Box<dyn Fn(MediaType, &Bytes) -> Result<Option<T>, MalformedRes
 /// The objects of one resource that a field selector selects.
 pub(crate) struct Collection<T> {
     pub(crate) resource: &'static str,
+    pub(crate) list_limit: ListLimit,
     /// The value of the selector: the node of pods, or the name of another object. `None` for all objects.
     pub(crate) selected: Option<String>,
     /// Returns `None` for an object to skip.
@@ -93,7 +91,8 @@ impl<T: Object> Collection<T> {
             Freshness::NotOlderThan(_) => format!("resourceVersionMatch=NotOlderThan{version}"),
             _ => format!("{limit}{version}"),
         };
-        let (mut objects, mut budget) = (Vec::new(), MAX_LIST_BYTES);
+        let mut objects = Vec::new();
+        let mut budget = self.list_limit.budget();
         let mut page = self.page(api, &query, &mut budget, &mut objects).await?;
         // All pages have the version of the first one.
         let version = page.version;
@@ -106,7 +105,7 @@ impl<T: Object> Collection<T> {
 
     /// The version that a list would have now.
     pub(super) async fn latest_version(&self, api: &Requests) -> Result<ResourceVersion, ApiServerError> {
-        Ok(self.page(api, "limit=1", &mut { MAX_LIST_BYTES }, &mut Vec::new()).await?.version)
+        Ok(self.page(api, "limit=1", &mut self.list_limit.budget(), &mut Vec::new()).await?.version)
     }
 
     /// Opens a watch. It ends at a random time, so that the nodes do not reconnect together.
@@ -117,22 +116,36 @@ impl<T: Object> Collection<T> {
         Ok(OpenWatch { splitter: EventSplitter::new(body.media_type), body, last_piece: Instant::now() })
     }
 
-    /// Adds the objects of one page to `objects`, and subtracts its length from the budget.
+    /// Adds the objects of one page to `objects`, and counts them in the budget.
     async fn page(
         &self,
         api: &Requests,
         query: &str,
-        budget: &mut usize,
+        budget: &mut ListBudget,
         objects: &mut Vec<T>,
     ) -> Result<ListPage, ApiServerError> {
         let response = self.get(api, "list", query).await?;
-        let (media_type, body) = (response.media_type, response.read_to_end(*budget).await?);
-        *budget -= body.len();
+        let media_type = response.media_type;
+        let body = response.read_up_to(budget.remaining_bytes()).await?.ok_or(budget.exceeded())?;
         let mut page = read_page(media_type, &body)?;
+        // The bytes around the items count, too, so that a list of empty pages ends.
+        budget.spend(body.len().saturating_sub(page.items.iter().map(Bytes::len).sum()))?;
         for item in page.items.drain(..) {
-            objects.extend((self.decode)(media_type, &item)?.map(&self.compact));
+            objects.extend(self.decode_listed(media_type, &item, budget)?.map(&self.compact));
         }
         Ok(page)
+    }
+
+    /// Decodes an object of a list, and counts it in the budget.
+    fn decode_listed(
+        &self,
+        media_type: MediaType,
+        item: &Bytes,
+        budget: &mut ListBudget,
+    ) -> Result<Option<T>, ApiServerError> {
+        let object = (self.decode)(media_type, item)?;
+        budget.spend(object.as_ref().map_or(item.len(), T::encoded_bytes))?;
+        Ok(object)
     }
 
     /// Opens a watch, and reads its events up to the bookmark that ends the initial ones. They can include deletions.
@@ -143,13 +156,14 @@ impl<T: Object> Collection<T> {
     ) -> Result<(Vec<T>, ResourceVersion, Option<OpenWatch>), ApiServerError> {
         let query = format!("sendInitialEvents=true&resourceVersionMatch=NotOlderThan{version}");
         let mut watch = self.watch(api, &query).await?;
-        let (media_type, mut objects, mut bytes) = (watch.body.media_type, HashMap::new(), 0);
+        let media_type = watch.body.media_type;
+        let mut objects = HashMap::new();
+        let mut budget = self.list_limit.budget();
         let read = async {
-            while bytes <= MAX_LIST_BYTES {
+            loop {
                 match watch.next_event().await? {
                     WatchEvent::Changed(object) => {
-                        bytes += object.len();
-                        if let Some(object) = (self.decode)(media_type, &object)? {
+                        if let Some(object) = self.decode_listed(media_type, &object, &mut budget)? {
                             objects.insert(object.id().to_owned(), (self.compact)(object));
                         }
                     }
@@ -163,7 +177,6 @@ impl<T: Object> Collection<T> {
                     WatchEvent::Bookmark { .. } | WatchEvent::Unknown => {}
                 }
             }
-            Err(MalformedResponse::new(format!("more than {MAX_LIST_BYTES} bytes of objects")).into())
         };
         // An old server ignores `sendInitialEvents`, so it never sends the bookmark.
         timeout(RESPONSE_TIMEOUT, read).await.unwrap_or(Err(ApiServerError::EndlessList))

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::response::{ApiStatus, MalformedResponse, ResourceVersion};
 use crate::pod::NodeName;
 use crate::util::causes::{self, with_causes};
+use crate::util::memory::ListTooLarge;
 
 /// The error of a function that creates a client for the API server.
 pub(crate) type ConnectError = Box<dyn Error + Send + Sync>;
@@ -37,6 +38,8 @@ pub(crate) enum ApiServerError {
     Refused { status: ApiStatus, retry_after: Option<Duration> },
     #[error("the response is not from an API server: {0}; check the server's address and any proxies")]
     Malformed(#[from] MalformedResponse),
+    #[error("the API server's list {0}")]
+    TooLarge(#[from] ListTooLarge),
     #[error("the connection to the API server was lost during a response")]
     Incomplete,
     /// The server closed the watch between two events, as it does every few minutes.
@@ -67,11 +70,13 @@ pub(crate) enum RestartReason {
     Refused,
     /// The response was invalid.
     Malformed,
+    /// The list did not fit into the server's memory.
+    TooLarge,
 }
 
 impl RestartReason {
     /// All reasons.
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Closed,
         Self::Silent,
         Self::Expired,
@@ -79,11 +84,12 @@ impl RestartReason {
         Self::Denied,
         Self::Refused,
         Self::Malformed,
+        Self::TooLarge,
     ];
 
     /// Whether the API server works, so that an agent with its own credentials and client would do better.
     pub(crate) fn is_own_fault(self) -> bool {
-        matches!(self, Self::Denied | Self::Malformed)
+        matches!(self, Self::Denied | Self::Malformed | Self::TooLarge)
     }
 
     /// The name in metrics.
@@ -96,6 +102,7 @@ impl RestartReason {
             Self::Denied => "denied",
             Self::Refused => "refused",
             Self::Malformed => "malformed",
+            Self::TooLarge => "too_large",
         }
     }
 }
@@ -122,6 +129,7 @@ impl ApiServerError {
             Self::Gone(_) | Self::OlderVersion { .. } => RestartReason::Expired,
             Self::Refused { .. } | Self::EndlessList => RestartReason::Refused,
             Self::Malformed(_) => RestartReason::Malformed,
+            Self::TooLarge(_) => RestartReason::TooLarge,
         }
     }
 

@@ -1,16 +1,20 @@
-//! The check `memory`: whether a restart would fit into the limit of the server's cgroup.
+//! The check `memory`: whether a restart would fit into the limit of the server's cgroup. Also the limit of
+//! lists.
 //!
-//! It follows from the size of the pods, and not from the memory in use. A server at rest needs less than one that
-//! starts, and the cgroup's usage includes the page cache, which the kernel reclaims.
+//! The check follows from the size of the pods, and not from the memory in use. A server at rest needs less
+//! than one that starts, and the cgroup's usage includes the page cache, which the kernel reclaims.
+
+use std::sync::Arc;
 
 use super::health::is_service_of_systemd;
 use crate::service::{CheckState, ReadinessCheck};
 use crate::source::kernel::MemoryCgroup;
-use crate::util::memory::{MIB, MemoryLimit, restart_bytes};
+use crate::util::memory::{ListLimit, MIB, MemoryLimit, restart_bytes};
 
 const POD_SETTING: &str = "resources.limits.memory";
 const UNIT_SETTING: &str = "MemoryMax= of the systemd unit";
 const PARENT_SETTING: &str = "the memory limit of a parent of the server's cgroup";
+const MACHINE_SETTING: &str = "the memory of this machine";
 
 /// Reads the current limit of the server's cgroup. `None` if it has none.
 pub(super) fn cgroup_limit(cgroup: &MemoryCgroup) -> Option<MemoryLimit> {
@@ -21,6 +25,17 @@ pub(super) fn cgroup_limit(cgroup: &MemoryCgroup) -> Option<MemoryLimit> {
         (false, false) => POD_SETTING,
     };
     Some(MemoryLimit { bytes: limit.bytes, setting })
+}
+
+/// Returns the limit for lists of pods. It follows the cgroup's limit, or the machine's memory if that is
+/// less.
+pub(super) fn list_limit(cgroup: Arc<MemoryCgroup>) -> ListLimit {
+    ListLimit::following(move || {
+        let system = rustix::system::sysinfo();
+        let bytes = system.totalram.saturating_mul(system.mem_unit.into());
+        let machine = MemoryLimit { bytes, setting: MACHINE_SETTING };
+        cgroup_limit(&cgroup).filter(|limit| limit.bytes < machine.bytes).unwrap_or(machine)
+    })
 }
 
 pub(super) fn check(limit: MemoryLimit, pod_bytes: u64, has_ebpf: bool) -> ReadinessCheck {

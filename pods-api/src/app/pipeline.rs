@@ -65,7 +65,8 @@ impl Pipeline {
         let view = KernelView::new(programs.as_ref().map(|programs| programs.processes.clone()))
             .map_err(AppError::start("the kernel thread"))?;
         let memory = Arc::new(MemoryCgroup::of_this_process());
-        let sources = RunningSources::start(config, node, &store, unsaved, &view)?;
+        let list_limit = super::memory::list_limit(memory.clone());
+        let sources = RunningSources::start(config, node, &store, unsaved, &view, &list_limit)?;
         let (feed, map, exits, sweeper) = match programs {
             Some(KernelPrograms { ring, map, exits, sweeper, .. }) => {
                 (Some(Box::new(ring) as _), Some(Box::new(map) as _), Some(exits), Some(sweeper))

@@ -17,6 +17,7 @@ use crate::source::manifest::{ManifestConfig, ManifestReport, ManifestSource};
 use crate::source::{SourceHandle, prober};
 use crate::state::{SaveReport, SaveTrigger, SavedPods, StateSaver, UnsavedPods};
 use crate::util::lifecycle::AsyncThread;
+use crate::util::memory::ListLimit;
 use crate::wire::PodView;
 
 /// If the container runtime does not answer, the server starts after this time with the status from other sources.
@@ -58,6 +59,7 @@ impl RunningSources {
         store: &PodStore,
         unsaved: UnsavedPods,
         kernel: &Arc<KernelView>,
+        list_limit: &ListLimit,
     ) -> Result<Self, AppError> {
         let updates = store.updates();
         // Sending fails only after the store has stopped, and the sources stop before it.
@@ -87,6 +89,7 @@ impl RunningSources {
                 pool: node.pool.clone(),
                 undecodable,
                 api_server_activity,
+                list_limit: list_limit.clone(),
                 ..UpstreamConfig::new(socket.clone())
             };
             kubelet::spawn(upstream_config, upstream_hints.clone(), to_store.clone())
@@ -127,6 +130,7 @@ impl RunningSources {
                 authorities: access.authorities.clone(),
                 node_readiness,
                 undecodable,
+                list_limit: list_limit.clone(),
                 ..ApiServerConfig::new(node.name.clone())
             };
             let connect = match node.name_check {

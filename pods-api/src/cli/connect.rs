@@ -19,8 +19,8 @@ use super::output::print_note;
 use crate::config::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, KUBELET_SOCKET};
 use crate::util::dial;
 
-/// The largest message that the client accepts. A list of 10,000 pods of 40 kB each has 400 MB.
-pub(super) const MESSAGE_LIMIT: usize = 512 << 20;
+/// The largest message that the client accepts. A server with enough memory sends a list of this size.
+pub(super) const MESSAGE_LIMIT: usize = crate::util::memory::MAX_LIST_BYTES;
 
 /// The flow-control window of each stream and of the connection. It allows a list of several megabytes in few round
 /// trips.

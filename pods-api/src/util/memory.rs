@@ -1,6 +1,7 @@
 //! How much memory the pods need (docs/production.md), and how much the server has. No I/O.
 
 use std::fmt;
+use std::sync::Arc;
 
 pub(crate) const MIB: u64 = 1 << 20;
 
@@ -13,12 +14,97 @@ const EBPF_MAP_BYTES: u64 = 16 * MIB;
 /// What a start, a relist or a handover adds to the peak, in percent of the encoded pods.
 const PEAK_PERCENT: u64 = 250;
 
+/// The least that a server without pods needs, once the kernel has reclaimed the pages of its binary.
+pub(crate) const RESERVED_BYTES: u64 = 8 * MIB;
+
+/// A list may take this part of the other memory, because an ordinary list is in memory beside its pods.
+/// That is more than a restart is sure to hold: the peak above is the worst case, and a server that could
+/// serve the pods must not refuse them.
+const LIST_PERCENT: u64 = 50;
+
+/// A gRPC client gets all pods in one message, and protobuf allows none that is larger.
+pub(crate) const MAX_LIST_BYTES: usize = i32::MAX as usize;
+
+/// The limit of a list that does not follow the memory. 10,000 namespaces have about 10 MB.
+const FIXED_LIST_BYTES: usize = 256 << 20;
+
 /// The memory that the server may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MemoryLimit {
     pub(crate) bytes: u64,
     /// What an operator must raise, such as `resources.limits.memory`.
     pub(crate) setting: &'static str,
+}
+
+/// The most bytes of objects that one list of a source may have. The default is a fixed size.
+#[derive(Clone, Default)]
+pub(crate) struct ListLimit {
+    /// Called for each list, so that a raised limit needs no restart.
+    read_memory: Option<Arc<dyn Fn() -> MemoryLimit + Send + Sync>>,
+}
+
+/// Counts the bytes of one list.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ListBudget {
+    spent_bytes: usize,
+    limit: ListTooLarge,
+}
+
+/// A list has exceeded its limit. The text continues a sentence about that list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("is larger than {} MiB{}", *.max_bytes as u64 / MIB, advice(*.memory))]
+pub(crate) struct ListTooLarge {
+    max_bytes: usize,
+    /// `None` if more memory would not raise the limit.
+    memory: Option<MemoryLimit>,
+}
+
+impl ListLimit {
+    pub(crate) fn following(read_memory: impl Fn() -> MemoryLimit + Send + Sync + 'static) -> Self {
+        Self { read_memory: Some(Arc::new(read_memory)) }
+    }
+
+    /// Returns the budget of a list that begins now.
+    pub(crate) fn budget(&self) -> ListBudget {
+        let limit = match &self.read_memory {
+            Some(read_memory) => ListTooLarge::within(read_memory()),
+            None => ListTooLarge { max_bytes: FIXED_LIST_BYTES, memory: None },
+        };
+        ListBudget { spent_bytes: 0, limit }
+    }
+}
+
+impl fmt::Debug for ListLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ListLimit").finish_non_exhaustive()
+    }
+}
+
+impl ListBudget {
+    /// Counts bytes that stay in memory until the list is complete.
+    pub(crate) fn spend(&mut self, bytes: usize) -> Result<(), ListTooLarge> {
+        self.spent_bytes = self.spent_bytes.saturating_add(bytes);
+        if self.spent_bytes > self.limit.max_bytes { Err(self.limit) } else { Ok(()) }
+    }
+
+    pub(crate) fn remaining_bytes(&self) -> usize {
+        self.limit.max_bytes.saturating_sub(self.spent_bytes)
+    }
+
+    /// The error for a message that is longer than [`Self::remaining_bytes`].
+    pub(crate) fn exceeded(&self) -> ListTooLarge {
+        self.limit
+    }
+}
+
+impl ListTooLarge {
+    fn within(memory: MemoryLimit) -> Self {
+        let free_bytes = memory.bytes.saturating_sub(RESERVED_BYTES);
+        match usize::try_from(free_bytes.saturating_mul(LIST_PERCENT) / 100) {
+            Ok(max_bytes) if max_bytes <= MAX_LIST_BYTES => Self { max_bytes, memory: Some(memory) },
+            _ => Self { max_bytes: MAX_LIST_BYTES, memory: None },
+        }
+    }
 }
 
 impl fmt::Display for MemoryLimit {
@@ -31,4 +117,42 @@ impl fmt::Display for MemoryLimit {
 pub(crate) fn restart_bytes(pod_bytes: u64, has_ebpf: bool) -> u64 {
     let map_bytes = if has_ebpf { EBPF_MAP_BYTES } else { 0 };
     PROGRAM_BYTES + map_bytes + pod_bytes.saturating_mul(PEAK_PERCENT) / 100
+}
+
+fn advice(memory: Option<MemoryLimit>) -> String {
+    let Some(memory) = memory else { return ", the most that pods-api accepts".to_owned() };
+    format!(", which is all that {memory} of memory allow; raise {}, or delete finished pods", memory.setting)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn budget_with(memory_mib: u64) -> ListBudget {
+        ListLimit::following(move || MemoryLimit { bytes: memory_mib * MIB, setting: "the limit" }).budget()
+    }
+
+    #[test]
+    fn list_beyond_the_memory_is_refused_with_the_setting() {
+        let mut budget = budget_with(768);
+        assert_eq!(budget.spend(380 << 20), Ok(()));
+        assert_eq!(
+            budget.spend(1).unwrap_err().to_string(),
+            "is larger than 380 MiB, which is all that 768 MiB of memory allow; raise the limit, or delete finished pods"
+        );
+    }
+
+    #[test]
+    fn list_is_never_refused_while_a_restart_would_fit() {
+        for memory_mib in [64, 128, 768, 4000] {
+            let refused_bytes = budget_with(memory_mib).remaining_bytes() as u64;
+            assert!(restart_bytes(refused_bytes, false) > memory_mib * MIB, "{memory_mib} MiB");
+        }
+    }
+
+    #[test]
+    fn large_machine_is_limited_by_the_size_of_a_message() {
+        let error = budget_with(1 << 20).spend(usize::MAX).unwrap_err();
+        assert_eq!(error.to_string(), "is larger than 2047 MiB, the most that pods-api accepts");
+    }
 }

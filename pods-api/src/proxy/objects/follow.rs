@@ -13,6 +13,7 @@ use crate::apiserver::{
     ResourceVersion, RestartReason,
 };
 use crate::pod::{ClusterFacts, Revision};
+use crate::util::memory::ListLimit;
 
 impl ObjectCache {
     /// Follows the API server from the first request on. Never returns.
@@ -26,7 +27,13 @@ impl ObjectCache {
         let selected = (self.kind == ObjectKind::Node).then(|| cached.borrow().node.clone());
         let decode = Box::new(move |_, text: &Bytes| decode(text, &cached.borrow().objects).map(Some));
         let compact = Box::new(std::convert::identity);
-        let collection = Collection { resource: self.kind.resource(), selected, decode, compact };
+        let collection = Collection {
+            resource: self.kind.resource(),
+            list_limit: ListLimit::default(),
+            selected,
+            decode,
+            compact,
+        };
         let mut reflector = Reflector::new(api_server.client.clone(), collection);
         // An API server that starts turns everyone away, so only a failure after a good health check counts.
         let mut was_ready = false;
@@ -107,6 +114,10 @@ impl Object for Arc<ClusterObject> {
 
     fn version(&self) -> ResourceVersion {
         ResourceVersion(self.version)
+    }
+
+    fn encoded_bytes(&self) -> usize {
+        self.text_bytes()
     }
 }
 

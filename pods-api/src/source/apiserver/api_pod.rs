@@ -57,6 +57,7 @@ pub(super) fn pods_of_node(config: &ApiServerConfig) -> Collection<ApiPod> {
     };
     Collection {
         resource: "pods",
+        list_limit: config.list_limit.clone(),
         selected: Some(config.node_name.to_string()),
         decode: Box::new(decode),
         compact: Box::new(compact),
@@ -70,6 +71,10 @@ impl Object for ApiPod {
 
     fn version(&self) -> ResourceVersion {
         self.version
+    }
+
+    fn encoded_bytes(&self) -> usize {
+        self.pod.len()
     }
 }
 

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use super::NodeReadinessLink;
 use crate::pod::{ArcCell, ClusterFacts, NodeName, PodPool, Snapshot, Undecodable};
 use crate::state::SavedPods;
+use crate::util::memory::ListLimit;
 
 /// Which pods the source watches, and where it reports.
 #[derive(Debug, Clone)]
@@ -27,6 +28,8 @@ pub(crate) struct ApiServerConfig {
     pub facts: watch::Sender<ClusterFacts>,
     /// `None` if the server runs no probes.
     pub node_readiness: Option<NodeReadinessLink>,
+    /// The source keeps its pods if a list is larger.
+    pub list_limit: ListLimit,
 }
 
 impl ApiServerConfig {
@@ -41,6 +44,7 @@ impl ApiServerConfig {
             authorities: Arc::default(),
             facts: watch::Sender::default(),
             node_readiness: None,
+            list_limit: ListLimit::default(),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::pod::{ApiServerActivity, ArcCell, PodPool, Snapshot, Undecodable};
+use crate::util::memory::ListLimit;
 
 /// The socket of the kubelet, and the timeouts.
 #[derive(Debug, Clone)]
@@ -17,6 +18,8 @@ pub(crate) struct UpstreamConfig {
     pub max_delay: Duration,
     /// The timeout of a call. A watch must send its initial events within this time.
     pub call_timeout: Duration,
+    /// The source keeps its pods if a list is larger.
+    pub list_limit: ListLimit,
     /// The interval between lists while pods change. The kubelet allows 100 requests a second from all clients
     /// together.
     pub min_list_interval: Duration,
@@ -40,6 +43,7 @@ impl UpstreamConfig {
             first_delay: Duration::from_millis(50),
             max_delay: Duration::from_secs(1),
             call_timeout: Duration::from_secs(30),
+            list_limit: ListLimit::default(),
             min_list_interval: Duration::from_secs(1),
             max_list_interval: Duration::from_secs(30),
             api_server_activity: Arc::default(),

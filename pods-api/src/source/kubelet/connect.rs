@@ -14,8 +14,8 @@ use super::error::UpstreamError;
 use crate::util::dial;
 use crate::util::file_version::FileVersion;
 
-/// The longest list that is accepted. 500 pods of 20 kB have 10 MB.
-pub(super) const MAX_LIST_BYTES: usize = 256 << 20;
+/// The longest message with one pod. Lists have a limit of their own.
+pub(super) const MAX_EVENT_BYTES: usize = 256 << 20;
 /// The flow-control window of the stream and the connection. It allows a list of several megabytes in few round trips.
 const WINDOW: u32 = 4 << 20;
 

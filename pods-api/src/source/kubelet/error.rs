@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
+use crate::util::memory::ListTooLarge;
+
 /// Why a connection failed or ended.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UpstreamError {
@@ -33,8 +35,8 @@ pub(super) enum UpstreamError {
     Timeout { call: &'static str, timeout: Duration },
     #[error("the kubelet ended the watch")]
     Closed,
-    #[error("the kubelet has more than {0} bytes of pods")]
-    TooManyPods(usize),
+    #[error("the kubelet's list {0}")]
+    TooLarge(#[from] ListTooLarge),
     #[error("the answer to ListPods is malformed: {0}")]
     MalformedList(&'static str),
 }

@@ -4,22 +4,27 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
-use super::connect::MAX_LIST_BYTES;
 use super::error::UpstreamError;
+use crate::util::memory::ListBudget;
 use crate::wire::varint::Fields;
 
 /// `ListPodsResponse.pods`.
 const PODS_FIELD: u32 = 1;
 
 /// Buffers the part of a body that is not a whole pod yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ListSplitter {
     buffer: BytesMut,
     /// The length of the rest of the message, from the start of `buffer`. `None` until its prefix has arrived.
     rest: Option<usize>,
+    budget: ListBudget,
 }
 
 impl ListSplitter {
+    pub(super) fn new(budget: ListBudget) -> Self {
+        Self { buffer: BytesMut::new(), rest: None, budget }
+    }
+
     /// Appends the next piece of the body.
     pub(super) fn push(&mut self, piece: &[u8]) {
         self.buffer.extend_from_slice(piece);
@@ -67,9 +72,7 @@ impl ListSplitter {
             return Err(UpstreamError::MalformedList("its message is compressed"));
         }
         let length = u32::from_be_bytes(length) as usize;
-        if length > MAX_LIST_BYTES {
-            return Err(UpstreamError::TooManyPods(MAX_LIST_BYTES));
-        }
+        self.budget.spend(length)?;
         self.buffer.advance(prefix.len());
         Ok(Some(length))
     }
@@ -82,6 +85,7 @@ mod tests {
 
     use super::*;
     use crate::pod::put_message_prefix;
+    use crate::util::memory::ListLimit;
     use crate::wire::varint::{put_length_field, put_varint_field};
 
     fn body_of(message: &[u8]) -> Vec<u8> {
@@ -103,7 +107,7 @@ mod tests {
     }
 
     fn split(body: &[u8], piece_bytes: usize) -> Result<Vec<Bytes>, UpstreamError> {
-        let mut splitter = ListSplitter::default();
+        let mut splitter = ListSplitter::new(ListLimit::default().budget());
         let mut pods = Vec::new();
         for piece in body.chunks(piece_bytes) {
             splitter.push(piece);
@@ -140,7 +144,7 @@ mod tests {
         let cases: [(&[u8], &str); 5] = [
             (&[body_of(b""), body_of(&message())].concat(), "more than one message"),
             (b"\x01\0\0\0\0", "compressed"),
-            (b"\0\xff\xff\xff\xff", "bytes of pods"),
+            (b"\0\xff\xff\xff\xff", "list is larger than 256 MiB"),
             (&body_of(b"\x08\x01"), "wrong wire type"),
             (&body_of(b"\x0a\x05abc"), "not protobuf"),
         ];

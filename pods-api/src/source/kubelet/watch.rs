@@ -14,7 +14,7 @@ use tonic::{Code, Status, Streaming};
 use tower::ServiceExt as _;
 
 use super::config::UpstreamConfig;
-use super::connect::{MAX_LIST_BYTES, within};
+use super::connect::{MAX_EVENT_BYTES, within};
 use super::error::UpstreamError;
 use super::list_splitter::ListSplitter;
 use super::pod::ListedPods;
@@ -48,16 +48,13 @@ impl KubeletWatch {
         let stream = list.wait_for(client(channel).watch_pods(WatchPodsRequest {})).await?;
         let mut watch = Self(stream.map_err(|status| UpstreamError::call(WATCH, status))?.into_inner());
 
-        let mut bytes = 0;
+        let mut budget = config.list_limit.budget();
         loop {
             let event = list.wait_for(watch.next_event()).await??;
             if event.r#type() == EventType::InitialSyncComplete {
                 return Ok((list.pods, watch));
             }
-            bytes += event.pod.len();
-            if bytes > MAX_LIST_BYTES {
-                return Err(UpstreamError::TooManyPods(MAX_LIST_BYTES));
-            }
+            budget.spend(event.pod.len())?;
             list.add(&event.pod);
         }
     }
@@ -114,7 +111,7 @@ pub(super) async fn get(
 }
 
 fn client(channel: Channel) -> PodsClient<Channel> {
-    PodsClient::new(channel).max_decoding_message_size(MAX_LIST_BYTES)
+    PodsClient::new(channel).max_decoding_message_size(MAX_EVENT_BYTES)
 }
 
 fn list_request() -> http::Request<Body> {
@@ -131,7 +128,7 @@ async fn read_list(response: http::Response<Body>, list: &mut IncomingList<'_>) 
     // An answer without a message has its status in the header section.
     let mut status = Status::from_header_map(response.headers());
     let mut body = response.into_body();
-    let mut splitter = ListSplitter::default();
+    let mut splitter = ListSplitter::new(list.config.list_limit.budget());
     while status.is_none()
         && let Some(frame) = list.wait_for(body.frame()).await?
     {

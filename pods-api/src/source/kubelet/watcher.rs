@@ -82,7 +82,12 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         loop {
             let Err(error) = self.watch().await;
             self.end(&error);
-            let next_attempt = Instant::now() + self.retry_delays.next().unwrap_or(self.config.max_delay);
+            let delay = match error {
+                // Each attempt makes the kubelet encode all those pods.
+                UpstreamError::TooLarge(_) => self.config.max_list_interval,
+                _ => self.retry_delays.next().unwrap_or(self.config.max_delay),
+            };
+            let next_attempt = Instant::now() + delay;
             self.report.next_attempt = Some(next_attempt);
             self.publish_report();
             tokio::time::sleep_until(next_attempt.into()).await;

@@ -5,6 +5,7 @@ use pods_api_fake_apiserver::Refusal;
 use super::*;
 use crate::apiserver::RestartReason;
 use crate::pod::PodFeed;
+use crate::util::memory::{ListLimit, MemoryLimit, RESERVED_BYTES};
 
 /// Starts a source and waits until it is connected and has two pods.
 async fn connected() -> Fixture {
@@ -269,4 +270,37 @@ async fn event_arrives_while_a_ping_waits() {
     fixture.server.change(|cluster| cluster.create("b"));
     fixture.eventually_equal().await;
     assert_eq!(fixture.report().watches, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn list_beyond_the_memory_changes_no_pod_until_the_limit_is_raised() {
+    for (no_streaming_lists, speaks_json_only) in [(false, false), (false, true), (true, false), (true, true)]
+    {
+        let memory =
+            Arc::new(Mutex::new(MemoryLimit { bytes: RESERVED_BYTES + 4_000, setting: "the limit" }));
+        let current = memory.clone();
+        let list_limit = ListLimit::following(move || *current.lock().unwrap());
+        let fixture = Fixture::with_config(ApiServerConfig { list_limit, ..config() }, |cluster| {
+            cluster.no_streaming_lists = no_streaming_lists;
+            cluster.speaks_json_only = speaks_json_only;
+            cluster.create("a");
+        });
+        fixture.eventually_equal().await;
+
+        fixture.server.change(|cluster| {
+            cluster.disrupt(Disruption::Close);
+            cluster.delete("pods", "a");
+            for index in 0..30 {
+                cluster.create(&format!("job-{index}"));
+            }
+            cluster.compact();
+        });
+        fixture.eventually_problem("of memory allow; raise the limit").await;
+        assert_eq!(fixture.store().pods.keys().collect::<Vec<_>>(), ["a"]);
+        assert_eq!(fixture.report().restarts(RestartReason::TooLarge), 1);
+        assert_eq!(fixture.facts.borrow().feed, PodFeed::Rejected);
+
+        memory.lock().unwrap().bytes *= 2;
+        fixture.eventually_equal().await;
+    }
 }

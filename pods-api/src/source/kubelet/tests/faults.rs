@@ -146,3 +146,25 @@ fn list_can_exceed_the_default_message_size() {
     fixture.wait_for_list();
     assert_eq!(fixture.report().watches, 1);
 }
+
+#[test]
+fn list_beyond_the_memory_changes_no_pod_until_the_limit_is_raised() {
+    let fixture = Fixture::start(|kubelet| {
+        kubelet.state().report(EventType::Added, &pod("a", "Running"));
+        kubelet.start();
+    });
+    fixture.eventually_has(&["a"]);
+    // First `ListPods` is refused, and then the initial events of the next watch.
+    fixture.memory.lock().unwrap().bytes = 10;
+    fixture.eventually_problem("of memory allow; raise the limit");
+    fixture.kubelet.state().report(EventType::Added, &pod("b", "Running"));
+    for _ in 0..2 {
+        let attempt = fixture.report().next_attempt;
+        fixture.eventually("another attempt", |fixture| fixture.report().next_attempt != attempt);
+    }
+    assert_eq!(fixture.report().watches, 1);
+    assert_eq!(fixture.store().pods.keys().collect::<Vec<_>>(), ["a"]);
+
+    fixture.memory.lock().unwrap().bytes = 768 * MIB;
+    fixture.eventually_has(&["a", "b"]);
+}

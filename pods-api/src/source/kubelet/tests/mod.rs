@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use super::{SourceHandle, UpstreamConfig, UpstreamHints, UpstreamLink, UpstreamReport, spawn};
 use crate::pod::ApiServerActivity;
 use crate::source::testing::StoredPods;
+use crate::util::memory::{ListLimit, MIB, MemoryLimit};
 use crate::wire::pod_to_json;
 use fake::FakeKubelet;
 
@@ -25,6 +26,8 @@ struct Fixture {
     hints: UpstreamHints,
     api_server: Arc<ApiServerActivity>,
     store: Arc<Mutex<StoredPods>>,
+    /// The test changes it, and the source reads it.
+    memory: Arc<Mutex<MemoryLimit>>,
     source: SourceHandle<UpstreamReport>,
     _directory: TempDir,
 }
@@ -39,7 +42,10 @@ impl Fixture {
         let directory = TempDir::new().unwrap();
         let mut kubelet = FakeKubelet::new(&directory.path().join("pods-api.sock"));
         prepare(&mut kubelet);
+        let memory = Arc::new(Mutex::new(MemoryLimit { bytes: 768 * MIB, setting: "the limit" }));
+        let current_memory = memory.clone();
         let config = UpstreamConfig {
+            list_limit: ListLimit::following(move || *current_memory.lock().unwrap()),
             first_delay: Duration::from_millis(2),
             max_delay: Duration::from_millis(4),
             min_list_interval: interval,
@@ -54,7 +60,7 @@ impl Fixture {
         let hints = UpstreamHints::default();
         let api_server = config.api_server_activity.clone();
         let source = spawn(config, hints.clone(), sink).unwrap();
-        Self { kubelet, hints, api_server, store, source, _directory: directory }
+        Self { kubelet, hints, api_server, store, memory, source, _directory: directory }
     }
 
     fn store(&self) -> MutexGuard<'_, StoredPods> {
