@@ -256,6 +256,8 @@ fn steps_back(states: &[Value]) -> BTreeMap<&'static str, usize> {
                 !containers(new).filter(is_ready).any(|new| new["containerID"] == old["containerID"])
             })
             .collect();
+        // So is the end of the pod, for example at its deadline.
+        let is_end = !unready.is_empty() || has_end_reason(new);
         let still_runs = |it: &&Value| running(new).iter().any(|id| it["containerID"] == *id);
         let has_more_restarts = |old: &Value| {
             containers(new).any(|new| {
@@ -273,8 +275,8 @@ fn steps_back(states: &[Value]) -> BTreeMap<&'static str, usize> {
             (NEW_IPS, has_new_ips),
             ("PodScheduled", falls("PodScheduled")),
             ("Initialized", falls("Initialized")),
-            ("Ready", falls("Ready") && unready.is_empty()),
-            ("ContainersReady", falls("ContainersReady") && unready.is_empty()),
+            ("Ready", falls("Ready") && !is_end),
+            ("ContainersReady", falls("ContainersReady") && !is_end),
             (SANDBOX, had_sandbox && !holds(old, SANDBOX) && holds(new, SANDBOX)),
             ("the reason of Ready", has_end_reason(old) && !has_end_reason(new)),
             ("a restart count", containers(old).any(has_more_restarts)),

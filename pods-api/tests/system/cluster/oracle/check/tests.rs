@@ -107,3 +107,18 @@ fn size_from_two_sources_is_found() {
     let problems = judge(reported(), vec![sized(1, "4Mi", "2Mi"), end()]);
     assert_eq!(problems, "ours has resources from two sources: main limits.memory=2Mi requests.memory=4Mi\n");
 }
+
+#[test]
+fn readiness_that_the_kubelet_has_missed_may_end_only_with_the_pod() {
+    let with_ready = |status: &str, reason: &str| {
+        let mut event = running(0);
+        event.pod["status"]["conditions"] = json!([{"type": "Ready", "status": status, "reason": reason}]);
+        event
+    };
+    let judge_fall = |reason| {
+        let unready = || with_ready("False", reason);
+        judge(vec![unready()], vec![with_ready("True", ""), unready()])
+    };
+    assert_eq!(judge_fall("PodFailed"), "");
+    assert_eq!(judge_fall("ContainersNotReady"), "ours has a step back of Ready\n");
+}
