@@ -37,6 +37,7 @@ pub(super) const BLOCKING_SYSTEM_TESTS: &[&str] = &[
     "cluster::libraries::handover::",
     "cluster::libraries::rules::",
     "cluster::oracle::check::",
+    "cluster::oracle::generate::",
     "cluster::starts::server_without_kubernetes_reports_what_to_do",
     "examples::go_library_and_examples_pass_their_tests_under_the_race_detector",
     "examples::grpcurl_and_curl_commands_work_as_printed",
