@@ -92,7 +92,8 @@ async fn wait_until(
     limit: Duration,
     what: &str,
 ) -> Result<(), ClientError> {
-    let (start, mut has_told) = (Instant::now(), false);
+    let start = Instant::now();
+    let mut has_told = false;
     while !holds().await? && start.elapsed() < limit {
         if !has_told && start.elapsed() >= limit / 10 {
             print_note(&format!("waiting up to {} s for {what}", limit.as_secs()))?;

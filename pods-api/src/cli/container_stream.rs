@@ -63,7 +63,9 @@ impl ContainerFeed {
         });
         if !*shares_pids.await {
             let visible = visible();
-            found.values_mut().for_each(|it| it.pid = visible.get(&it.id).map_or(0, |own| own.pid));
+            for container in found.values_mut() {
+                container.pid = visible.get(&container.id).map_or(0, |own| own.pid);
+            }
         }
         found
     }
@@ -97,9 +99,13 @@ async fn apply_next(
 ) -> Result<Option<Type>, Status> {
     let Some(event) = events.message().await? else { return Ok(None) };
     let kind = event.r#type();
-    containers.send_modify(|all| match event.container {
-        Some(container) if kind == Type::Removed => drop(all.remove(&container.id)),
-        container => all.extend(container.map(|container| (container.id.clone(), container))),
+    containers.send_modify(|all| {
+        let Some(container) = event.container else { return };
+        if kind == Type::Removed {
+            all.remove(&container.id);
+        } else {
+            all.insert(container.id.clone(), container);
+        }
     });
     Ok(Some(kind))
 }

@@ -117,15 +117,17 @@ pub(super) async fn add_processes(containers: &mut [ListedContainer], feed: &Con
     let ids: Vec<_> = containers.iter().filter(|it| is_running(it)).map(|it| it.id.as_str()).collect();
     if !ids.is_empty() {
         let mut found = feed.find(&ids).await;
-        let running = containers.iter_mut().filter(|it| is_running(it));
-        running.for_each(|container| container.kernel = found.remove(&container.id).unwrap_or_default());
+        for container in containers.iter_mut().filter(|it| is_running(it)) {
+            container.kernel = found.remove(&container.id).unwrap_or_default();
+        }
     }
 }
 
 /// Lists the containers of one pod. `shows_states` is whether the caller's access rule shows the states of containers.
 fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
     let Some(meta) = &pod.metadata else { return Vec::new() };
-    let (spec, status) = (pod.spec.clone().unwrap_or_default(), pod.status.clone().unwrap_or_default());
+    let spec = pod.spec.clone().unwrap_or_default();
+    let status = pod.status.clone().unwrap_or_default();
     // The status can have another name of the same image, so prefer that in the spec, as `kubectl describe` does. But if
     // the spec may have changed, only the status shows which image a container has started with.
     let image = |container: &ContainerStatus| {
@@ -190,7 +192,9 @@ fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
     let has_never_run =
         |it: &&mut ListedContainer| it.state == WAITING && it.id.is_empty() && it.last_exit.is_none();
     if status.phase() == "Failed" {
-        containers.iter_mut().filter(has_never_run).for_each(|container| container.state = NEVER_STARTED);
+        for container in containers.iter_mut().filter(has_never_run) {
+            container.state = NEVER_STARTED;
+        }
     }
     containers
 }

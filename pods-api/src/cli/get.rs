@@ -131,7 +131,9 @@ impl Get {
             return Err(ClientError::Namespace(namespace.to_owned()));
         }
         self.output = self.template.take().map_or(self.output, OutputFormat::GoTemplate);
-        self.watch |= self.watch_only;
+        if self.watch_only {
+            self.watch = true;
+        }
         self.reject_useless_flags(resource)?;
         if resource == ObjectKind::Watches {
             let watches = watches(connect_to_pods_api(&self.target).await?).await?;
@@ -181,7 +183,8 @@ impl Get {
         } else if is_of_pods {
             self.print(resource, pods, selection, &selection.describe_empty("pods", &grant))?;
         } else {
-            let (mut containers, mut subject) = (containers(&pods)?, "containers".to_owned());
+            let mut containers = containers(&pods)?;
+            let mut subject = "containers".to_owned();
             if !self.state.is_empty() {
                 containers.retain(|container| container.has_any_state(&self.state));
                 let owner = if selection.names.is_empty() { "" } else { " of the named pods" };

@@ -140,8 +140,10 @@ fn filter_text(text: &str, change: Change) -> Result<(String, Vec<Remark>), Rema
     let documents = documents::parse(text, &mut budget)?;
     let accounts = Accounts::of(documents.iter().map(|document| &document.value));
 
-    let (mut output, mut notes) = (String::new(), Vec::new());
-    let (mut copied, mut has_pods) = (0, false);
+    let mut output = String::new();
+    let mut notes = Vec::new();
+    let mut copied = 0;
+    let mut has_pods = false;
     for document in &documents {
         let mut changed = document.value.clone();
         for workload in workloads::find(&document.value) {

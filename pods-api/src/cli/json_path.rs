@@ -95,9 +95,12 @@ impl JsonPath {
         objects: &[T],
         mut visit: impl FnMut(&Value) -> Result<(), ClientError>,
     ) -> Result<(), ClientError> {
-        let mut search = |query: &JpQuery, items: Vec<Value>| {
+        let mut search = |query: &JpQuery, items: Vec<Value>| -> Result<(), ClientError> {
             let list = list_of(items);
-            self.with_query(query.clone()).find_in_bounds(&list)?.into_iter().try_for_each(&mut visit)
+            for value in self.with_query(query.clone()).find_in_bounds(&list)? {
+                visit(value)?;
+            }
+            Ok(())
         };
         for query in &self.queries {
             match self.reach(query, objects.len())? {
@@ -197,7 +200,8 @@ fn expand_alternatives(path: &str) -> Vec<String> {
         inner.contains(',').then_some((start, inner))
     });
     let Some((start, inner)) = lists.into_iter().next() else { return vec![path.to_owned()] };
-    let (before, after) = (&path[..start], &path[start + inner.len() + 2..]);
+    let before = &path[..start];
+    let after = &path[start + inner.len() + 2..];
     let entries = inner.split(',').map(|entry| entry.trim().trim_matches('\''));
     entries.flat_map(|entry| expand_alternatives(&format!("{before}.{entry}{after}"))).collect()
 }
@@ -288,11 +292,14 @@ fn translate_filter(mut rest: &str, query: &mut String) -> Result<(), &'static s
 /// Returns the position of the bracket or brace that closes `text`. Skips nested ones and quoted text, in which a
 /// backslash escapes a quotation mark.
 pub(super) fn closing_position(text: &str, [open, close]: [char; 2]) -> Option<usize> {
-    let (mut depth, mut quote) = (0, None);
+    let mut depth = 0;
+    let mut quote = None;
     let mut characters = text.char_indices();
     while let Some((at, character)) = characters.next() {
         match quote {
-            _ if character == '\\' => drop(characters.next()),
+            _ if character == '\\' => {
+                characters.next();
+            }
             Some(mark) if mark == character => quote = None,
             Some(_) => {}
             None if matches!(character, '"' | '\'') => quote = Some(character),

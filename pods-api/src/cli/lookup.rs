@@ -88,7 +88,8 @@ impl Lookup {
         wait_until_ready(&channel).await?;
         let grant = own_grant(channel.clone()).await?;
         let word = self.key.word().map(str::to_owned);
-        let (start, wait) = (Instant::now(), self.wait.unwrap_or_default());
+        let start = Instant::now();
+        let wait = self.wait.unwrap_or_default();
         let key = match word.as_deref().and_then(LinuxNamespace::parse) {
             Some(namespace) => Some(namespace.key(&ContainerFeed::new(&channel, &grant), wait).await?),
             None => self.key.key(self.namespace.as_deref().unwrap_or_default()),

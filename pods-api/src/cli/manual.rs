@@ -25,7 +25,8 @@ pub(super) fn write(program: Command, directory: &Path) -> io::Result<()> {
     let mut program = program.disable_help_subcommand(true);
     program.build();
     for command in program.get_subcommands().filter(|command| !command.is_hide_set()).chain([&program]) {
-        let (page, mut text) = (Man::new(command.clone()), Vec::new());
+        let page = Man::new(command.clone());
+        let mut text = Vec::new();
         page.render(&mut text)?;
         // clap_mangen has this name for the text after the options.
         let text = String::from_utf8_lossy(&text).replace(".SH EXTRA\n", ".SH EXAMPLES\n.nf\n");

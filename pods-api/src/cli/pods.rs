@@ -72,7 +72,8 @@ impl PodClient {
 
     /// Lists the selected pods in the order of the selected names, then by namespace and name.
     pub(super) async fn list(&self) -> Result<Vec<ShownPod>, ClientError> {
-        let (mut client, mut received) = (self.client.clone(), Vec::new());
+        let mut client = self.client.clone();
+        let mut received = Vec::new();
         if let Some(uids) = self.selection.uids() {
             for uid in uids {
                 let request = || self.request(GetPodRequest { pod_uid: uid.clone() });

@@ -26,7 +26,8 @@ pub(super) fn visible_containers() -> Vec<Container> {
         let stat = process.stat().ok().filter(|now| now.starttime == stat.starttime)?;
         let first = FirstProcess::read(&process, &stat)?;
         let mut container = Container::default();
-        (container.id, container.pid) = (id, stat.pid);
+        container.id = id;
+        container.pid = stat.pid;
         if let Some(uid) = uid {
             container.pod_uid = uid;
             [container.mount_namespace, container.network_namespace, container.pid_namespace] =

@@ -62,8 +62,8 @@ impl InstallSeccompProfile {
         let sum = sum.as_ref().iter().take(8).fold(0, |sum, byte| sum << 8 | u64::from(*byte));
         let name = format!("pods-api-{sum:016x}.json");
         // Another pod can start at the same time, and its runtime must not read a part of the file.
-        let (new, path) =
-            (self.directory.join(format!(".{name}.{}", fastrand::u32(..))), self.directory.join(&name));
+        let new = self.directory.join(format!(".{name}.{}", fastrand::u32(..)));
+        let path = self.directory.join(&name);
         fs::write(&new, &self.profile).and_then(|()| fs::rename(&new, &path)).map_err(|error| {
             let _ = fs::remove_file(&new);
             InstallError::Write(path, error)

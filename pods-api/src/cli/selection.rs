@@ -155,7 +155,8 @@ impl PodSelection {
 
     /// The message to print if no pod matches and the user named none.
     pub(super) fn describe_empty(&self, resource: &str, grant: &Grant) -> String {
-        if let (Some(namespace), Some(shown)) = (self.namespace(), &grant.namespaces)
+        if let Some(namespace) = self.namespace()
+            && let Some(shown) = &grant.namespaces
             && !grant.shows_namespace(&namespace.into())
         {
             let shown = shown.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");

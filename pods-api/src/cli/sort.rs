@@ -50,7 +50,8 @@ fn top_fields<'a, T: Printable + 'a>(
 
 /// Compares numbers and quantities by value, and any other text character by character, as kubectl does.
 fn compare(a: &Value, b: &Value) -> Ordering {
-    let (a, b) = (plain(a), plain(b));
+    let a = plain(a);
+    let b = plain(b);
     match (Quantity::parse(&a), Quantity::parse(&b)) {
         (Ok(a), Ok(b)) => a.cmp(&b),
         _ => a.cmp(&b),

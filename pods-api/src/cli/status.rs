@@ -86,7 +86,11 @@ pub(super) async fn note_failing_sources(channel: Channel) -> Result<(), ClientE
     // The notes are optional, so the command does not wait for the rate limit. The kubelet does not have this call.
     let answer = timeout(NOTE_TIMEOUT, NodeClient::new(channel).status(StatusRequest {})).await;
     let Ok(Ok(answer)) = answer else { return Ok(()) };
-    notes(&answer.into_inner().into()).try_for_each(print_note)
+    let status: ServerStatus = answer.into_inner().into();
+    for note in notes(&status) {
+        print_note(note)?;
+    }
+    Ok(())
 }
 
 /// Says for each failing source what can be wrong in the pods.

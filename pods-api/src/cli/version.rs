@@ -36,7 +36,10 @@ impl Version {
                 print_note(&format!("commit of the {name}: {}", build.commit))?;
             }
         }
-        status.map(drop).or_else(|error| print_note(&with_causes(&error)))
+        if let Err(error) = status {
+            print_note(&with_causes(&error))?;
+        }
+        Ok(())
     }
 }
 

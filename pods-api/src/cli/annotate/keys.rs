@@ -73,7 +73,8 @@ impl LineKeys {
 
     /// Finds UIDs, container IDs and numbers with a name. Returns whether the line has the path of a cgroup.
     fn find_words(&mut self, line: &[u8]) -> bool {
-        let (mut rest, mut has_cgroup_path) = (line, false);
+        let mut rest = line;
+        let mut has_cgroup_path = false;
         while let Some(start) = rest.iter().position(u8::is_ascii_alphanumeric) {
             let before = &line[..line.len() - rest.len() + start];
             rest = &rest[start..];
@@ -89,7 +90,7 @@ impl LineKeys {
                     self.lasting.clear();
                     has_cgroup_path = true;
                 }
-                Some(b':') => has_cgroup_path |= after.starts_with(b"::/") && word == b"0",
+                Some(b':') if after.starts_with(b"::/") && word == b"0" => has_cgroup_path = true,
                 _ => {}
             }
             let (id, length) = identifier(rest, word).unzip();

@@ -77,7 +77,9 @@ async fn annotate(
 ) -> Result<(), ClientError> {
     let mut input = BufReader::with_capacity(SEARCHED_BYTES, input);
     let mut output = BufWriter::with_capacity(SEARCHED_BYTES, output);
-    let (mut line, mut keys, mut added) = (Vec::new(), LineKeys::default(), String::new());
+    let mut line = Vec::new();
+    let mut keys = LineKeys::default();
+    let mut added = String::new();
     // `None` once the note is needless or printed.
     let mut bare_lines = Some(0);
     while read_part(&mut input, &mut line, &mut output)? {
@@ -110,9 +112,10 @@ async fn annotate(
         }
         let text =
             line.strip_suffix(b"\n").map_or(&line[..], |text| text.strip_suffix(b"\r").unwrap_or(text));
-        [text, added.as_bytes(), &line[text.len()..]]
-            .into_iter()
-            .try_for_each(|part| output.write_all(part))?;
+        let line_end = &line[text.len()..];
+        output.write_all(text)?;
+        output.write_all(added.as_bytes())?;
+        output.write_all(line_end)?;
         line.clear();
     }
     output.flush()?;

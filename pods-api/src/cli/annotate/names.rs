@@ -63,10 +63,14 @@ impl PodNames {
         let socket = address.socket.clone().unwrap_or_else(|| DEFAULT_SOCKET.into());
         let options = Options::default().socket(socket).fields(["metadata.name"]);
         let may_watch = grant.allows(Operation::Watch);
-        let containers = (may_watch && grant.require_container_ids().is_ok())
-            .then(|| ContainerCache::start(options.clone()));
-        let pods = containers.as_ref().map(|containers| containers.pods().clone());
-        let pods = pods.or_else(|| may_watch.then(|| Cache::start(options.clone())));
+        let may_watch_containers = may_watch && grant.require_container_ids().is_ok();
+        let containers =
+            if may_watch_containers { Some(ContainerCache::start(options.clone())) } else { None };
+        let pods = match &containers {
+            Some(containers) => Some(containers.pods().clone()),
+            None if may_watch => Some(Cache::start(options.clone())),
+            None => None,
+        };
         let client = grant.allows(Operation::Lookup).then(|| Client::new(options));
         match (&pods, &client) {
             (None, None) => return Err(ClientError::NoMethodForKeys),

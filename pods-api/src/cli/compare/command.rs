@@ -56,7 +56,8 @@ pub(in crate::cli) async fn compare(
     let mut is_noted = false;
     loop {
         let (kubelet, ours) = tokio::join!(list(&kubelet), list(&ours));
-        let (kubelet, ours) = (kubelet.map_err(of_kubelet)?, ours?);
+        let kubelet = kubelet.map_err(of_kubelet)?;
+        let ours = ours?;
         let found = compare_lists(&kubelet, &ours);
         let differences = match lasting {
             Some(before) => before.into_iter().filter(|difference| found.contains(difference)).collect(),
@@ -138,7 +139,8 @@ impl ComparisonReport {
             let _ = writeln!(text, "  {field}\n    kubelet   {kubelet}\n    pods-api  {ours}");
         }
         let separator = if text.is_empty() { "" } else { "\n" };
-        let (pods, unexpected) = (self.pods, self.unexpected());
+        let pods = self.pods;
+        let unexpected = self.unexpected();
         let _ = writeln!(text, "{separator}pods compared: {pods}, unexpected differences: {unexpected}");
         if !expected.is_empty() {
             text.push_str("\nExpected differences:\n");

@@ -95,9 +95,10 @@ fn compare_elements(field: &str, kubelet: &[Value], ours: &[Value], found: &mut 
             elements.iter().filter(|(name, _)| find(others, name).is_some()).map(|(name, _)| *name).collect(),
         )
     };
-    let (kubelet, ours) = (common_names(&kubelet, &ours), common_names(&ours, &kubelet));
-    if kubelet != ours {
-        found.push(Difference { field: format!("{field} (order)"), kubelet, ours });
+    let kubelet_order = common_names(&kubelet, &ours);
+    let our_order = common_names(&ours, &kubelet);
+    if kubelet_order != our_order {
+        found.push(Difference { field: format!("{field} (order)"), kubelet: kubelet_order, ours: our_order });
     }
 }
 

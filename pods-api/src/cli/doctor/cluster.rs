@@ -65,7 +65,9 @@ pub(super) async fn refuse_moved_pods(
 }
 
 async fn problems() -> Result<Vec<String>, String> {
-    let (client, mut problems, mut served) = (client()?, Vec::new(), BTreeSet::new());
+    let client = client()?;
+    let mut problems = Vec::new();
+    let mut served = BTreeSet::new();
     visit_pods(&client, &format!("{}={}", SERVER_LABEL.0, SERVER_LABEL.1), |pod| {
         // The clock of the pod's node is unknown. Either of these two can be fast.
         let now = cluster_time().min(SystemTime::now());
@@ -87,7 +89,8 @@ async fn problems() -> Result<Vec<String>, String> {
 async fn moved_pods(client: &Client, removed_release: Option<&str>) -> Result<Vec<(String, String)>, String> {
     let mut pods = Vec::new();
     visit_pods(client, VIEW_LABEL, |pod| {
-        let (metadata, spec) = (&pod["metadata"], &pod["spec"]);
+        let metadata = &pod["metadata"];
+        let spec = &pod["spec"];
         let is_injected =
             spec["volumes"].as_array().into_iter().flatten().any(|volume| volume["name"] == DIRECTORY_VOLUME);
         if is_injected && metadata["deletionTimestamp"].is_null() {
@@ -100,7 +103,8 @@ async fn moved_pods(client: &Client, removed_release: Option<&str>) -> Result<Ve
         }
     })
     .await?;
-    let (mut release, mut staying) = (RemovedRelease::new(removed_release.unwrap_or_default()), Vec::new());
+    let mut release = RemovedRelease::new(removed_release.unwrap_or_default());
+    let mut staying = Vec::new();
     for (name, node, origin) in pods {
         match origin {
             Some(origin) if release.has(client, &origin).await => {}
@@ -118,7 +122,9 @@ async fn visit_pods(client: &Client, labels: &str, mut visit: impl FnMut(&Value)
     loop {
         let request = Request::new("/api/v1/pods").list(&options).map_err(|error| with_causes(&error))?;
         let page: Value = client.request(request).await.map_err(|error| with_causes(&error))?;
-        page["items"].as_array().into_iter().flatten().for_each(&mut visit);
+        for pod in page["items"].as_array().into_iter().flatten() {
+            visit(pod);
+        }
         match page["metadata"]["continue"].as_str() {
             None | Some("") => return Ok(()),
             Some(next) => options = options.continue_token(next),

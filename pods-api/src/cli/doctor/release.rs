@@ -51,7 +51,8 @@ impl<'a> RemovedRelease<'a> {
 }
 
 async fn read_owner(client: &Client, namespace: &Value, owner: &Value) -> Option<Value> {
-    let (version, kind) = (owner["apiVersion"].as_str()?, owner["kind"].as_str()?.to_lowercase());
+    let version = owner["apiVersion"].as_str()?;
+    let kind = owner["kind"].as_str()?.to_lowercase();
     let request = Request::new(format!("/apis/{version}/namespaces/{}/{kind}s", namespace.as_str()?));
     let request = request.get_metadata(owner["name"].as_str()?, &GetParams::default()).ok()?;
     let mut object: Value = client.request(request).await.ok()?;

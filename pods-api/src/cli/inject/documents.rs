@@ -91,13 +91,15 @@ impl Document<'_> {
 /// Checks the syntax of all documents, and returns those that can matter for pods.
 pub(super) fn parse<'a>(input: &'a str, budget: &mut Budget) -> Result<Vec<Document<'a>>, Remark> {
     let mut documents = Vec::new();
-    let (mut counted, mut lines_before) = (0, 0);
+    let mut counted = 0;
+    let mut lines_before = 0;
     for (text, is_json) in split(input) {
         let start = text.as_ptr().addr() - input.as_ptr().addr();
         lines_before += input[counted..start].matches('\n').count();
         counted = start;
         let notation = Notation { is_json, newline: if text.contains("\r\n") { "\r\n" } else { "\n" } };
-        let (range, mut text) = (start..start + text.len(), Cow::Borrowed(text));
+        let range = start..start + text.len();
+        let mut text = Cow::Borrowed(text);
         let parsed = parse_one(&mut text, notation, budget);
         let parsed = parsed.map_err(|error| Remark::new(lines_before + error.line, error.message))?;
         if let Some((tree, value)) = parsed {
@@ -110,7 +112,8 @@ pub(super) fn parse<'a>(input: &'a str, budget: &mut Budget) -> Result<Vec<Docum
 /// Returns the text of each document, and whether it is JSON.
 fn split(input: &str) -> impl Iterator<Item = (&str, bool)> {
     let mut parts = Vec::new();
-    let (mut start, mut offset) = (0, 0);
+    let mut start = 0;
+    let mut offset = 0;
     for line in input.split_inclusive('\n') {
         // `cat` leaves the byte order mark of each file in its output.
         let rest = line.trim_start_matches('\u{FEFF}').strip_prefix("---");

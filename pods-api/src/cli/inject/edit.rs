@@ -49,7 +49,8 @@ pub(super) fn apply(
     let mut editor = Editor { text, notation, is_added, anchors: HashMap::new(), edits: Vec::new() };
     editor.value(root, None, old, new)?;
     editor.edits.sort_by_key(|(range, _)| (range.start, range.end));
-    let (mut edited, mut copied) = (String::new(), 0);
+    let mut edited = String::new();
+    let mut copied = 0;
     for (range, replacement) in &editor.edits {
         edited.push_str(text.get(copied..range.start)?);
         edited.push_str(replacement);
@@ -94,9 +95,11 @@ impl<'a> Editor<'a> {
 
     fn list(&mut self, entries: &[LayoutEntry], old: &[Value], new: &'a [Value]) -> Option<EntryChanges<'a>> {
         let mut changes = EntryChanges::default();
-        let (mut from, mut to) = (0, 0);
+        let mut from = 0;
+        let mut to = 0;
         while from < old.len() || to < new.len() {
-            let (old_left, new_left) = (old.len() - from, new.len() - to);
+            let old_left = old.len() - from;
+            let new_left = new.len() - to;
             if old_left > new_left && (new_left == 0 || (self.is_added)(&old[from])) {
                 changes.deleted.push(from);
                 from += 1;
@@ -105,7 +108,8 @@ impl<'a> Editor<'a> {
                 to += 1;
             } else {
                 self.value(&entries.get(from)?.value, None, &old[from], &new[to])?;
-                (from, to) = (from + 1, to + 1);
+                from += 1;
+                to += 1;
             }
         }
         Some(changes)
@@ -170,8 +174,10 @@ impl<'a> Editor<'a> {
             return None;
         }
         for run in changes.deleted.chunk_by(|a, b| a + 1 == *b) {
-            let (first, last) = (*run.first()?, *run.last()?);
-            let (start, end) = (entries.get(first)?.start, entries.get(last)?.value.range.end);
+            let first = *run.first()?;
+            let last = *run.last()?;
+            let start = entries.get(first)?.start;
+            let end = entries.get(last)?.value.range.end;
             let range = match entries.get(last + 1) {
                 Some(next) if *is_flow => start..next.start,
                 None if *is_flow => entries[first - 1].value.range.end..end,

@@ -227,10 +227,11 @@ impl<'a> LayoutReader<'a> {
     /// If `indicator` comes next, moves the cursor after it and returns its offset.
     fn skip(&mut self, indicator: u8) -> Option<usize> {
         let at = self.peek(b"");
-        (self.byte(at) == Some(indicator)).then(|| {
-            self.cursor = at + 1;
-            at
-        })
+        if self.byte(at) != Some(indicator) {
+            return None;
+        }
+        self.cursor = at + 1;
+        Some(at)
     }
 
     /// Returns the offset of the token after the cursor.

@@ -45,7 +45,9 @@ pub(super) fn remove(container: &mut Value) {
     env.dedup_by(|variable, previous| {
         let name =
             NAMES.into_iter().find(|name| previous["name"] == replaced(name) && *variable == extension(name));
-        name.inspect(|name| previous["name"] = (*name).into()).is_some()
+        let Some(name) = name else { return false };
+        previous["name"] = name.into();
+        true
     });
 }
 

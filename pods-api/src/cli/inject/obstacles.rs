@@ -34,7 +34,8 @@ pub(super) fn of_pod(pod: &Value) -> Option<&'static str> {
              annotation vault.hashicorp.com/agent-service-account-token-volume-name to pods-api-serviceaccount-token",
         );
     }
-    let (spec, selector) = (&pod["spec"], &pod["spec"]["nodeSelector"]);
+    let spec = &pod["spec"];
+    let selector = &spec["nodeSelector"];
     let required = &spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
     let terms = items(&required["nodeSelectorTerms"]);
     let has_no_server = spec["os"]["name"] == "windows"

@@ -215,7 +215,8 @@ fn inject(
     let is_automounted = spec["automountServiceAccountToken"].as_bool().unwrap_or(account_has_token);
     let tokens = items(&spec["volumes"]).iter().filter(|volume| obstacles::is_movable(volume));
     let tokens: HashSet<_> = tokens.map(|volume| volume["name"].clone()).collect();
-    let (mut is_moved, mut needs_token) = (false, false);
+    let mut is_moved = false;
+    let mut needs_token = false;
     for &(list, index) in containers {
         let container = &mut spec[list][index];
         let mounts = items(&container["volumeMounts"]);
@@ -237,7 +238,9 @@ fn inject(
         set_address(&mut container["env"], port);
         no_proxy::add(container);
         is_moved = true;
-        needs_token |= own.is_none();
+        if own.is_none() {
+            needs_token = true;
+        }
     }
     if needs_token {
         push(&mut spec["volumes"], token_volume());

@@ -53,7 +53,8 @@ impl Notation {
             let entries: Vec<_> = entries.into_iter().map(|entry| self.flow(entry, None)).collect();
             return format!("{key}{open}{}{close}", entries.join(", "));
         };
-        let (inner, newline) = (format!("{outer}{step}"), self.newline);
+        let inner = format!("{outer}{step}");
+        let newline = self.newline;
         let lines = Some(Indentation { entry: &inner, step });
         let entries = entries.into_iter().map(|entry| format!("{newline}{inner}{}", self.flow(entry, lines)));
         format!("{key}{open}{}{newline}{outer}{close}", entries.collect::<Vec<_>>().join(","))

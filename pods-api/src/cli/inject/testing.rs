@@ -26,9 +26,11 @@ pub fn check(input: &[u8]) -> bool {
             None
         }
     };
-    let (Some(injected), Some(original)) = (run(input, INJECT), run(input, Change::Remove)) else {
-        return false;
-    };
+    // `run` checks each error, so both changes run even if the first fails.
+    let injected = run(input, INJECT);
+    let original = run(input, Change::Remove);
+    let Some(injected) = injected else { return false };
+    let Some(original) = original else { return false };
     assert_eq!(run(&injected, INJECT).as_ref(), Some(&injected));
     let Some(removed) = run(&injected, Change::Remove) else { return false };
     assert_eq!(objects(&removed), objects(&original));
