@@ -238,7 +238,8 @@ impl Cluster {
     /// Restores the pods from a backup with an older version.
     pub fn restore(&mut self, version: u64, pods: Vec<Object>) {
         self.log.clear();
-        (self.compacted, self.version) = (version, version);
+        self.compacted = version;
+        self.version = version;
         self.objects.retain(|key, _| key.0 != "pods");
         self.objects.extend(pods.into_iter().map(|pod| (("pods", pod.id("pods")), pod)));
     }

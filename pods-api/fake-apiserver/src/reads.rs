@@ -135,7 +135,8 @@ impl Read {
 
     /// Returns the first events of a watch, and the version after which it goes on.
     fn first_events(&self, cluster: &Cluster) -> Result<(Vec<Vec<u8>>, u64), Box<Response>> {
-        let (encoding, is_list) = (self.encoding, self.query.contains_key("sendInitialEvents"));
+        let encoding = self.encoding;
+        let is_list = self.query.contains_key("sendInitialEvents");
         if is_list && cluster.no_streaming_lists {
             let message =
                 "sendInitialEvents is forbidden for watch unless the WatchList feature gate is enabled";
@@ -203,7 +204,8 @@ impl FakeApiServer {
         let (events, version) = read.first_events(&cluster)?;
         let seconds = read.parameter("timeoutSeconds").map_or(u32::MAX.into(), |it| it.parse().unwrap());
         let is_due = |(at, event): &(u64, Event)| *at > version && matches!(event, Event::Change { .. });
-        let (encoding, now) = (read.encoding, Instant::now());
+        let encoding = read.encoding;
+        let now = Instant::now();
         let watch = OpenWatch {
             server: self.clone(),
             changes: self.0.changes.subscribe(),
@@ -247,7 +249,8 @@ impl OpenWatch {
 
     /// Enqueues the new events. Returns whether there were any.
     fn read_log(&mut self) -> bool {
-        let (cluster, encoding) = (self.server.lock(), self.read.encoding);
+        let cluster = self.server.lock();
+        let encoding = self.read.encoding;
         // The log is shorter after a restore.
         for (version, event) in cluster.log.iter().skip(self.position).take_while(|_| !cluster.holds_events) {
             self.position += 1;

@@ -49,11 +49,13 @@ impl FakeApiServer {
     pub fn listen(&self) -> TlsListener {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-        let (url, server, tls) =
-            (format!("https://{}", listener.local_addr().unwrap()), self.clone(), acceptor());
+        let url = format!("https://{}", listener.local_addr().unwrap());
+        let server = self.clone();
+        let tls = acceptor();
         runtime.spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
-                let (server, tls) = (server.clone(), tls.clone());
+                let server = server.clone();
+                let tls = tls.clone();
                 tokio::spawn(async move {
                     let _ = socket.set_nodelay(true);
                     if !server.is_unreachable()
@@ -74,7 +76,8 @@ impl FakeApiServer {
             cluster.connections += 1;
             cluster.connections - 1
         };
-        let (server, mut is_unreachable) = (self.clone(), self.0.is_unreachable.subscribe());
+        let server = self.clone();
+        let mut is_unreachable = self.0.is_unreachable.subscribe();
         tokio::spawn(async move {
             let mut connection = pin!(server.serve(socket, version, number));
             tokio::select! {
@@ -93,7 +96,9 @@ impl FakeApiServer {
         version: Version,
         number: usize,
     ) {
-        let (socket, go_away, close) = (TokioIo::new(socket), Notify::new(), CloseConnection::default());
+        let socket = TokioIo::new(socket);
+        let go_away = Notify::new();
+        let close = CloseConnection::default();
         let answer = hyper::service::service_fn(|mut request: Request<Incoming>| {
             if self.lock().sends_go_away {
                 go_away.notify_one();
