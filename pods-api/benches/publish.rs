@@ -61,7 +61,8 @@ impl Node {
 
     /// Applies a change of one pod. Returns the time that this takes.
     fn publish(&mut self) -> Duration {
-        let (update, now) = (self.change(), Now::read());
+        let update = self.change();
+        let now = Now::read();
         time(|| self.writer.apply([update], now))
     }
 
@@ -122,7 +123,8 @@ fn measure(name: &str, mut round: impl FnMut() -> Duration) {
     if std::env::args().skip(1).any(|filter| !filter.starts_with('-') && !name.contains(&filter)) {
         return;
     }
-    let (start, mut times) = (Instant::now(), Vec::new());
+    let start = Instant::now();
+    let mut times = Vec::new();
     while times.len() < MIN_ROUNDS || start.elapsed() < DURATION {
         times.push(round());
     }

@@ -15,8 +15,16 @@ fn check(node: &TreeNode, depth: usize) {
     assert!(depth <= 128);
     match &node.value {
         Value::Number(text) => assert!(parse_json(format!("[{text}]").as_bytes()).is_ok(), "{text}"),
-        Value::Array(items) => items.iter().for_each(|item| check(item, depth + 1)),
-        Value::Object(members) => members.iter().for_each(|member| check(&member.value, depth + 1)),
+        Value::Array(items) => {
+            for item in items {
+                check(item, depth + 1);
+            }
+        }
+        Value::Object(members) => {
+            for member in members {
+                check(&member.value, depth + 1);
+            }
+        }
         Value::Null | Value::Bool(_) | Value::String(_) => {}
     }
 }
