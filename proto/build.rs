@@ -33,7 +33,9 @@ fn main() -> anyhow::Result<()> {
     let (mut schemas, dropped) = generate(SCHEMAS, "schemas.rs")?;
     declare_pods(&mut schemas);
     let (mut runtime_schemas, _) = generate(RUNTIME_SCHEMAS, "runtime_schemas.rs")?;
-    runtime_schemas.file.iter_mut().for_each(|file| file.source_code_info = None);
+    for file in &mut runtime_schemas.file {
+        file.source_code_info = None;
+    }
     let out = std::path::PathBuf::from(std::env::var_os("OUT_DIR").context("OUT_DIR is not set")?);
     let pod_schema = std::fs::read_to_string(POD_SCHEMA)?;
     let minor = pod_schema.lines().find_map(|line| line.strip_prefix("// +version v0.")?.split('.').next());
@@ -93,7 +95,8 @@ fn declare_pods(schemas: &mut FileDescriptorSet) {
 /// Writes the code for these schemas to `file`. Returns their descriptors, and the fields that the code lacks.
 fn generate(schemas: &[&str], file: &str) -> anyhow::Result<(FileDescriptorSet, Vec<(String, String)>)> {
     let set = protox::compile(schemas, ["."]).with_context(|| format!("compiling {schemas:?}"))?;
-    let (mut frozen, mut released) = (set.clone(), ReleasedTypes::read());
+    let mut frozen = set.clone();
+    let mut released = ReleasedTypes::read();
     for schema in &mut frozen.file {
         let package = schema.package().to_owned();
         released.freeze(&package, &mut schema.message_type, &mut schema.enum_type);
@@ -175,7 +178,9 @@ impl ReleasedTypes {
 
     fn numbers_of(&mut self, name: &str) -> Option<Vec<i32>> {
         let numbers = self.numbers.get(name).cloned();
-        self.new.extend(numbers.is_none().then(|| name.to_owned()));
+        if numbers.is_none() {
+            self.new.push(name.to_owned());
+        }
         numbers
     }
 }
