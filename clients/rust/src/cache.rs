@@ -133,8 +133,11 @@ impl Cache {
 
     /// Returns a stream with [`Change::Added`] for each pod, and then with the changes.
     pub fn changes(&self) -> Changes {
-        let (mut state, mut queue) = (self.state.write(), ChangeQueue::default());
-        state.store.pods().for_each(|pod| queue.push(Change::Added(pod)));
+        let mut state = self.state.write();
+        let mut queue = ChangeQueue::default();
+        for pod in state.store.pods() {
+            queue.push(Change::Added(pod));
+        }
         if state.has_synced {
             queue.end_initial_pods();
         }

@@ -63,7 +63,8 @@ impl ContainerMatch {
     /// The container's image, as the pod's spec names it. `None` for a sandbox, and until the container has its name. The cache
     /// adds the six fields for it to a field mask that has room for them.
     pub fn image(&self) -> Option<&str> {
-        let (name, spec) = (Some(&*self.container.as_ref()?.name), self.pod.spec.as_ref()?);
+        let name = Some(&*self.container.as_ref()?.name);
+        let spec = self.pod.spec.as_ref()?;
         let lasting = spec.containers.iter().chain(&spec.init_containers).map(|it| (&it.name, &it.image));
         let ephemeral = spec.ephemeral_containers.iter().flat_map(|it| &it.ephemeral_container_common);
         let mut images = lasting.chain(ephemeral.map(|it| (&it.name, &it.image)));
@@ -97,7 +98,8 @@ impl ContainerCache {
         let (sender, problem) = watch::channel(Some(Error::NotSynced));
         let writer =
             StoreWriter { store: Arc::default(), problem: sender.clone(), changed: watch::Sender::new(()) };
-        let (store, changed) = (writer.store.clone(), writer.changed.clone());
+        let store = writer.store.clone();
+        let changed = writer.changed.clone();
         (Self { pods, store, problem, changed, resolver: None, _sender: Some(sender) }, writer)
     }
 

@@ -50,7 +50,8 @@ impl PodBuilder {
     pub fn new(namespace: &str, name: &str) -> Self {
         let mut pod = Pod::default();
         let metadata = pod.metadata.get_or_insert_default();
-        (metadata.namespace, metadata.name) = (Some(namespace.into()), Some(name.into()));
+        metadata.namespace = Some(namespace.into());
+        metadata.name = Some(name.into());
         pod.status.get_or_insert_default().phase = Some("Running".into());
         Self(pod).uid(&format!("{namespace}/{name}"))
     }
@@ -130,7 +131,9 @@ pub fn container_cache(
 ) -> (ContainerCache, ContainerWriter) {
     let (cache, writer) = ContainerCache::without_task(pods);
     let writer = ContainerWriter(writer);
-    containers.into_iter().for_each(|container| writer.put(container));
+    for container in containers {
+        writer.put(container);
+    }
     writer.set_stale(None);
     (cache, writer)
 }

@@ -52,7 +52,8 @@ impl Pacer {
 
     /// Takes the next turn if it has come. Otherwise, returns its time.
     fn take_turn(&self) -> Option<Instant> {
-        let (mut pace, now) = (self.pace(), Instant::now());
+        let mut pace = self.pace();
+        let now = Instant::now();
         pace.take_if(|pace| pace.next + SLACK < now);
         let pace = pace.as_mut()?;
         if now < pace.next {

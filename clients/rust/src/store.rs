@@ -152,7 +152,9 @@ impl Store {
 fn set<K: Hash + Eq>(index: &mut Entries<K>, key: K, entry: &Arc<Entry>, is_present: bool) {
     let mut entries = index.remove(&key).unwrap_or_default();
     entries.retain(|other| !Arc::ptr_eq(other, entry));
-    entries.extend(is_present.then(|| entry.clone()));
+    if is_present {
+        entries.push(entry.clone());
+    }
     if !entries.is_empty() {
         index.insert(key, entries);
     }

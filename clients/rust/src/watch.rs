@@ -137,7 +137,8 @@ impl Watch {
                 Ok(None) => continue,
                 Err(error) => error,
             };
-            (self.call, self.last_of_kubelet) = (None, None);
+            self.call = None;
+            self.last_of_kubelet = None;
             if matches!(&error, Error::Call(status) if status.code() == Code::OutOfRange)
                 && self.resume_after != 0
             {
@@ -171,7 +172,8 @@ impl Watch {
             *hidden =
                 if revision.is_some() { read_hidden_fields(channel).await? } else { HiddenFields::default() };
         }
-        let (last, mut of_kubelet) = (self.last_of_kubelet.take(), None);
+        let last = self.last_of_kubelet.take();
+        let mut of_kubelet = None;
         if revision.is_none() {
             let created = socket.metadata().and_then(|file| file.modified()).ok();
             of_kubelet = Some(KubeletCall::new(self.options.selector()?, created, last));
@@ -213,10 +215,17 @@ impl Watch {
             self.has_api_pods = call.has_api_pods;
             return Ok(Some(Event::SyncDone));
         }
-        let pod = decode(message).inspect_err(|_| self.resume_after = 0).map_err(Error::Call)?;
-        let Some(pod) = pod else { return Ok(None) };
+        let pod = match decode(message) {
+            Ok(Some(pod)) => pod,
+            Ok(None) => return Ok(None),
+            Err(status) => {
+                self.resume_after = 0;
+                return Err(Error::Call(status));
+            }
+        };
         if kind == EventType::Added && !is_static(&pod) {
-            (self.has_api_pods, call.has_api_pods) = (true, true);
+            self.has_api_pods = true;
+            call.has_api_pods = true;
         }
         let kind = call.of_kubelet.as_mut().map_or(Some(kind), |kubelet| kubelet.translate(kind, &pod));
         Ok(kind.map(|kind| match kind {

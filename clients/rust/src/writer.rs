@@ -50,17 +50,17 @@ impl CacheWriter {
                 Ok(Event::SyncStarted) => synced.clear(),
                 Ok(Event::SyncPod(pod)) => synced.push(pod),
                 Ok(Event::SyncDone) => self.sync(take(&mut synced), &events.hidden_fields()),
-                Ok(Event::Resumed) => drop(self.set_problem(None)),
+                Ok(Event::Resumed) => {
+                    self.set_problem(None);
+                }
                 Ok(Event::Updated(pod)) => self.put(pod),
                 Ok(Event::Deleted(pod)) => self.delete(pod.uid()),
                 Err(error) => {
                     if matches!(error, Error::OnlyStaticPods) {
                         self.replace_static_pods(take(&mut synced));
                     }
-                    if self
-                        .set_problem(Some(error.clone()))
-                        .is_none_or(|last| last.to_string() != error.to_string())
-                    {
+                    let last = self.set_problem(Some(error.clone()));
+                    if last.is_none_or(|last| last.to_string() != error.to_string()) {
                         tracing::warn!(%error, "the cache of pods is stale");
                     }
                 }
@@ -107,16 +107,22 @@ impl CacheWriter {
         let mut state = self.state.write();
         if problem.is_none() && !state.has_synced {
             state.has_synced = true;
-            state.queues.values_mut().for_each(ChangeQueue::end_initial_pods);
+            for queue in state.queues.values_mut() {
+                queue.end_initial_pods();
+            }
         }
-        state.queues.values_mut().for_each(|queue| queue.set_problem(problem.as_ref()));
+        for queue in state.queues.values_mut() {
+            queue.set_problem(problem.as_ref());
+        }
         self.problem.send_replace(problem)
     }
 
     fn apply<C: IntoIterator<Item = Change>>(&self, update: impl FnOnce(&mut Store) -> C) {
         let mut state = self.state.write();
         for change in update(&mut state.store) {
-            state.queues.values_mut().for_each(|queue| queue.push(change.clone()));
+            for queue in state.queues.values_mut() {
+                queue.push(change.clone());
+            }
         }
     }
 }

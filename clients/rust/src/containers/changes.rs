@@ -38,9 +38,11 @@ pub(super) struct ContainerQueue {
 impl ContainerChanges {
     pub(super) fn new(mut cache: ContainerCache) -> Self {
         cache.problem.mark_changed();
-        let (mut store, mut queue) =
-            (cache.store.write().unwrap_or_else(PoisonError::into_inner), ContainerQueue::default());
-        store.list().for_each(|container| queue.push(StoredContainer { container, is_removed: false }));
+        let mut store = cache.store.write().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = ContainerQueue::default();
+        for container in store.list() {
+            queue.push(StoredContainer { container, is_removed: false });
+        }
         let number = store.queues.last_key_value().map_or(0, |(last, _)| last + 1);
         store.queues.insert(number, queue);
         drop(store);

@@ -49,7 +49,8 @@ pub struct EventQueue<E> {
 impl<E> EventQueue<E> {
     /// Creates an empty queue.
     pub fn new(cache: ContainerCache) -> Self {
-        let (changed, next_check) = (cache.changed.subscribe(), Instant::now());
+        let changed = cache.changed.subscribe();
+        let next_check = Instant::now();
         Self { cache, changed, ready: VecDeque::new(), held: HashMap::new(), held_count: 0, next_check }
     }
 
@@ -101,17 +102,25 @@ impl<E> EventQueue<E> {
     }
 
     fn release_due(&mut self) {
-        if !self.held.is_empty()
-            && (self.changed.has_changed().unwrap_or(false) || self.next_check <= Instant::now())
-        {
-            self.changed.mark_unchanged();
-            self.next_check = Instant::now() + RECHECK_INTERVAL;
-            let due = self.held.iter().filter_map(|(cgroup, (_, until))| {
-                let answer = self.cache.answer_for(*cgroup);
-                (held_until(&answer).is_none() || *until <= Instant::now())
-                    .then_some((*cgroup, answer.origin))
-            });
-            due.collect::<Vec<_>>().into_iter().for_each(|(cgroup, origin)| self.release(cgroup, &origin));
+        if self.held.is_empty() {
+            return;
+        }
+        let has_changed = self.changed.has_changed().unwrap_or(false);
+        if !has_changed && Instant::now() < self.next_check {
+            return;
+        }
+        self.changed.mark_unchanged();
+        self.next_check = Instant::now() + RECHECK_INTERVAL;
+
+        let mut due = Vec::new();
+        for (cgroup, (_, until)) in &self.held {
+            let answer = self.cache.answer_for(*cgroup);
+            if held_until(&answer).is_none() || *until <= Instant::now() {
+                due.push((*cgroup, answer.origin));
+            }
+        }
+        for (cgroup, origin) in due {
+            self.release(cgroup, &origin);
         }
     }
 

@@ -54,7 +54,8 @@ impl ContainerCache {
         let Some(resolver) = self.resolver.as_ref().filter(|_| !cached.as_ref().is_some_and(is_named)) else {
             return Ok(cached);
         };
-        let (end, mut changed) = (Instant::now() + RESOLVE_TIME, self.changed.subscribe());
+        let end = Instant::now() + RESOLVE_TIME;
+        let mut changed = self.changed.subscribe();
         loop {
             let Answer { origin, missed } = self.answer_for(cgroup_id);
             let (result, expected_until) = match origin {

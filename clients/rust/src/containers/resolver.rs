@@ -82,7 +82,8 @@ struct ResolverTask<S> {
 
 impl Resolver {
     pub(super) fn start(server: impl LookupServer, changed: watch::Sender<()>) -> Self {
-        let ((queue, cgroups), questions) = (mpsc::channel(MAX_QUEUED), Arc::<Mutex<_>>::default());
+        let (queue, cgroups) = mpsc::channel(MAX_QUEUED);
+        let questions = Arc::<Mutex<_>>::default();
         tokio::spawn(ResolverTask { server, questions: questions.clone(), changed }.run(cgroups));
         Self { queue, questions }
     }
@@ -116,9 +117,11 @@ impl Resolver {
 impl<S: LookupServer> ResolverTask<S> {
     /// After a failure, makes one attempt for each backoff, until the server answers again.
     async fn run(self, mut cgroups: mpsc::Receiver<u64>) {
-        let (mut retries, mut logged) = (RETRIES.build(), String::new());
+        let mut retries = RETRIES.build();
+        let mut logged = String::new();
         while let Some(cgroup) = cgroups.recv().await.filter(|_| !cgroups.is_closed()) {
-            let (start, mut lookups) = (Instant::now(), JoinSet::new());
+            let start = Instant::now();
+            let mut lookups = JoinSet::new();
             let result = match within(MARGIN, self.probe(cgroup)).await {
                 Ok(()) => self.ask_all(cgroup, &mut cgroups, &mut lookups).await,
                 Err(error) => Err(self.update(cgroup, |_| error)),
@@ -126,8 +129,12 @@ impl<S: LookupServer> ResolverTask<S> {
             let Err(error) = result else { return };
             self.set_failure(Some(error.clone()));
             // The watch reports a server that is down.
-            if error.is_refusal() && std::mem::replace(&mut logged, error.to_string()) != logged {
-                tracing::warn!(%error, "the cgroups of the host stay unknown");
+            if error.is_refusal() {
+                let message = error.to_string();
+                if message != logged {
+                    tracing::warn!(%error, "the cgroups of the host stay unknown");
+                    logged = message;
+                }
             }
             if start.elapsed() > LONGEST_RETRY {
                 retries = RETRIES.build();
@@ -145,7 +152,9 @@ impl<S: LookupServer> ResolverTask<S> {
             let message = format!("the access rule {rule:?} lacks the method lookup; add it to its methods");
             return Err(Error::Call(Status::permission_denied(message)));
         }
-        self.server.find(cgroup, Instant::now()).await.map(drop)
+        // It does not matter whether the server finds a pod.
+        let _ = self.server.find(cgroup, Instant::now()).await?;
+        Ok(())
     }
 
     /// Looks up a cgroup, and then those of the queue, until a call fails or the cache is dropped.
@@ -226,7 +235,8 @@ async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>
 fn convert(found: Match) -> ContainerMatch {
     let container = found.container_id.map(|id| {
         let mut container = Container::default();
-        (container.id, container.pod_uid) = (id.to_string(), found.pod.uid().to_owned());
+        container.id = id.to_string();
+        container.pod_uid = found.pod.uid().to_owned();
         found.container_name.as_deref().unwrap_or_default().clone_into(&mut container.name);
         Arc::new(container)
     });

@@ -48,15 +48,22 @@ impl ContainerStore {
     pub(super) fn replace(&mut self, containers: Vec<StoredContainer>, now: Instant) {
         let listed: HashSet<_> = containers.iter().map(|stored| &stored.container.id).collect();
         let gone: Vec<_> = self.list().filter(|container| !listed.contains(&container.id)).collect();
-        gone.iter().for_each(|container| self.remove(&container.id, now));
-        containers.into_iter().for_each(|stored| self.put(&stored, now));
+        for container in &gone {
+            self.remove(&container.id, now);
+        }
+        for stored in containers {
+            self.put(&stored, now);
+        }
     }
 
     pub(super) fn remove(&mut self, id: &str, now: Instant) {
         let Some(mut last) = self.ids.get(id).map(|stored| Container::clone(&stored.container)) else {
             return;
         };
-        (last.pid, last.mount_namespace, last.network_namespace, last.pid_namespace) = (0, 0, 0, 0);
+        last.pid = 0;
+        last.mount_namespace = 0;
+        last.network_namespace = 0;
+        last.pid_namespace = 0;
         self.put(&StoredContainer { container: last.into(), is_removed: true }, now);
     }
 
@@ -66,26 +73,41 @@ impl ContainerStore {
         if self.ids.get(id) == Some(new) {
             return;
         }
+
         let mut appeared = now;
         if let Some(old) = self.ids.insert(id.clone(), new.clone()) {
             if let Some((uid, mut containers)) = self.pods.remove_entry(&old.container.pod_uid) {
                 appeared = containers.remove(id).unwrap_or(now);
-                self.pods.extend((!containers.is_empty()).then_some((uid, containers)));
+                if !containers.is_empty() {
+                    self.pods.insert(uid, containers);
+                }
             }
             for key in namespaces(&old.container) {
                 let mut members = self.namespaces.remove(&key).unwrap_or_default();
                 members.retain(|member| member.container.id != *id);
-                self.namespaces.extend((!members.is_empty()).then_some((key, members)));
+                if !members.is_empty() {
+                    self.namespaces.insert(key, members);
+                }
             }
-            self.ended.extend((!cgroup_ids.starts_with(&old.container.cgroup_ids)).then_some((now, old)));
+            let keeps_cgroups = cgroup_ids.starts_with(&old.container.cgroup_ids);
+            if !keeps_cgroups {
+                self.ended.push_back((now, old));
+            }
         }
+
         if !new.is_removed {
             self.pods.entry(pod_uid.clone()).or_default().insert(id.clone(), appeared);
         }
-        namespaces(&new.container).for_each(|key| self.namespaces.entry(key).or_default().push(new.clone()));
+        for key in namespaces(&new.container) {
+            self.namespaces.entry(key).or_default().push(new.clone());
+        }
         self.cgroups.extend(cgroup_ids.iter().map(|id| (*id, new.clone())));
-        self.ended.extend(new.is_removed.then(|| (now, new.clone())));
-        self.queues.values_mut().for_each(|queue| queue.push(new.clone()));
+        if new.is_removed {
+            self.ended.push_back((now, new.clone()));
+        }
+        for queue in self.queues.values_mut() {
+            queue.push(new.clone());
+        }
     }
 
     /// Drops the keys that still lead to a state which has ended long ago.

@@ -43,7 +43,8 @@ impl StoreWriter {
     }
 
     pub(super) async fn follow(&self, options: &Options) {
-        let (connector, mut retries) = (Connector::new(options, Purpose::Calls), RETRIES.build());
+        let connector = Connector::new(options, Purpose::Calls);
+        let mut retries = RETRIES.build();
         loop {
             let start = Instant::now();
             let error = match self.call(&connector).await {
@@ -54,11 +55,8 @@ impl StoreWriter {
                 retries = RETRIES.build();
             }
             // The first failure can be an orderly upgrade of the server.
-            if self
-                .problem
-                .send_replace(Some(error.clone()))
-                .is_some_and(|last| last.to_string() != error.to_string())
-            {
+            let last = self.problem.send_replace(Some(error.clone()));
+            if last.is_some_and(|last| last.to_string() != error.to_string()) {
                 tracing::warn!(%error, "the cache of containers is stale");
             }
             tokio::time::sleep(retries.next().filter(|_| !error.is_refusal()).unwrap_or(RETRY_AFTER_REFUSAL))
