@@ -44,7 +44,8 @@ pub(crate) fn run(targets: &[String], seconds: u32) -> Result<()> {
     let targets = if targets.is_empty() { &known } else { targets };
     let programs = &build()?;
     let batches = targets.chunks(thread::available_parallelism().map_or(1, usize::from));
-    let (count, mut failed) = (batches.len(), Vec::new());
+    let count = batches.len();
+    let mut failed = Vec::new();
     for (number, batch) in (1..).zip(batches) {
         say(format_args!("{number} of {count}, for {seconds} s: {}", batch.join(", ")));
         thread::scope(|scope| {

@@ -73,7 +73,8 @@ fn changed_files(version: Option<&str>) -> Result<Vec<(PathBuf, String)>> {
 
 /// Updates the message Pod, and every message in it.
 fn update(files: &mut [SchemaFile], packages: &[UpstreamPackage]) -> Result<()> {
-    let (mut waiting, mut done) = (vec![(0, "Pod")], BTreeSet::new());
+    let mut waiting = vec![(0, "Pod")];
+    let mut done = BTreeSet::new();
     while let Some((index, message)) = waiting.pop() {
         if !done.insert((index, message)) {
             continue;

@@ -85,11 +85,16 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let mut all_passed = true;
     if runs_whole_tiers {
         for tier in tiers {
-            all_passed &= run_without_nextest(*tier)?;
+            if !run_without_nextest(*tier)? {
+                all_passed = false;
+            }
         }
     }
-    if arguments.runtimes == Runtimes::All {
-        all_passed &= run_with_other_runtimes().inspect_err(|error| say(format_args!("{error:#}"))).is_ok();
+    if arguments.runtimes == Runtimes::All
+        && let Err(error) = run_with_other_runtimes()
+    {
+        say(format_args!("{error:#}"));
+        all_passed = false;
     }
     if !all_passed {
         // Printed before nextest, whose summary should be the last output.
@@ -155,18 +160,25 @@ pub(crate) fn run_with_other_runtimes() -> Result<()> {
 /// Lets each Kubernetes judge the status of 500 generated pods, and runs 100,000 seeds of the model.
 pub(crate) fn run_generated_pods() -> Result<()> {
     setup::ensure(Purpose::Test)?;
-    OTHER_KUBERNETES.into_iter().try_for_each(setup::install_kubernetes)?;
+    for version in OTHER_KUBERNETES {
+        setup::install_kubernetes(version)?;
+    }
     let mut failed = Vec::new();
     for version in [programs::OLDEST_VERSION].into_iter().chain(OTHER_KUBERNETES).chain([programs::VERSION]) {
         let mut tests = system_tests("many_generated_pods");
-        tests
-            .arg("--run-ignored=only")
-            .envs((version != programs::VERSION).then_some((VERSION_VARIABLE, version)));
-        failed.extend((!status(&mut tests)?.success()).then_some(version));
+        tests.arg("--run-ignored=only");
+        if version != programs::VERSION {
+            tests.env(VERSION_VARIABLE, version);
+        }
+        if !status(&mut tests)?.success() {
+            failed.push(version);
+        }
     }
     let mut model = nextest();
     model.args(["--lib", "status_advances"]).env("MODEL_SEEDS", "0..100000");
-    failed.extend((!status(&mut model)?.success()).then_some("the model"));
+    if !status(&mut model)?.success() {
+        failed.push("the model");
+    }
     ensure!(failed.is_empty(), "a status is wrong with {}", failed.join(" and "));
     Ok(())
 }

@@ -57,7 +57,8 @@ fn dependencies(manifest: &str, package: &str) -> Result<Vec<(String, String)>> 
     let field = |package: &Value, name: &str| package[name].as_str().unwrap_or_default().to_owned();
     let mut found = Vec::new();
     for package in metadata["packages"].as_array().into_iter().flatten() {
-        let (name, version) = (field(package, "name"), field(package, "version"));
+        let name = field(package, "name");
+        let version = field(package, "version");
         // The packages of this repository have no source.
         if package["source"].is_null() || !linked.contains(&(name.clone(), version.clone())) {
             continue;

@@ -126,7 +126,10 @@ pub(crate) fn create_all(arguments: &Arguments) -> Result<()> {
     let names = files.iter().filter_map(|file| file.file_name());
     let sums = read_output(in_root("sha256sum").current_dir(&output).args(names))?;
     fs::write(&list, sums).with_context(|| format!("writing {}", list.display()))?;
-    files.iter().chain([&list]).try_for_each(|file| report(file))
+    for file in &files {
+        report(file)?;
+    }
+    report(&list)
 }
 
 /// Creates an archive with pods-bench and its licences.

@@ -32,13 +32,15 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<()> {
     ensure!(host.is_some(), "{registry:?} must begin with a host, as registry.example/team does");
     let files = ReleaseFiles::read(&arguments.files.clone().unwrap_or_else(|| target().join("packages")))?;
     setup::ensure(Purpose::Publish)?;
-    let (scratch, charts) = (tempfile::tempdir()?, format!("oci://{registry}/charts"));
+    let scratch = tempfile::tempdir()?;
+    let charts = format!("oci://{registry}/charts");
     let command = |program: &Path, words: &[&str]| {
         let mut command = in_root("timeout");
         command.args(["--foreground", "30m"]).arg(program).args(words).current_dir(&scratch);
         command
     };
-    let (skopeo, helm) = (|words: &[&str]| command("skopeo".as_ref(), words), helm());
+    let skopeo = |words: &[&str]| command("skopeo".as_ref(), words);
+    let helm = helm();
     let plain = format!("--plain-http={}", arguments.plain_http);
     let verify = format!("tls-verify={}", !arguments.plain_http);
     let manifest = |name: &str| {
@@ -66,7 +68,8 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<()> {
     // As a value, the digest would outlast `--reuse-values`, and override a user's own tag.
     let path = scratch.path().join("pods-api/Chart.yaml");
     fs::write(&path, format!("annotations:\n  pods-api/image: {pinned}\n{}", fs::read_to_string(&path)?))?;
-    let (published, has_chart) = (manifest(&image)?, manifest(&chart)?.is_some());
+    let published = manifest(&image)?;
+    let has_chart = manifest(&chart)?.is_some();
     let is_same = published.as_ref().is_none_or(|published| *published == packed);
     ensure!(is_same, "{image} has other bytes; raise the version");
     if has_chart {

@@ -34,7 +34,8 @@ fn build(commit: &str, parent: &Path, profile: &str, output: &str) -> Result<Pat
         say(format_args!("building the release {commit}, which takes some minutes, once"));
         cache::keep(&kept, |scratch, files| {
             let source = unpack(commit, scratch)?;
-            let (built, wrapper) = (scratch.join("target"), scratch.join("env"));
+            let built = scratch.join("target");
+            let wrapper = scratch.join("env");
             let mut build = cargo();
             build.current_dir(&source).env("CARGO_TARGET_DIR", &built).env("PODS_API_BUILD_EBPF", "require");
             // It shares the compiled dependencies with the version under test.
@@ -61,7 +62,8 @@ fn build(commit: &str, parent: &Path, profile: &str, output: &str) -> Result<Pat
 
 /// Writes the sources of a release into a new directory below `scratch`, and returns that.
 pub(super) fn unpack(commit: &str, scratch: &Path) -> Result<PathBuf> {
-    let (archive, source) = (scratch.join("source.tar"), scratch.join("source"));
+    let archive = scratch.join("source.tar");
+    let source = scratch.join("source");
     run(in_root("git").args(["archive", "--prefix=source/", "--output"]).arg(&archive).arg(commit))
         .context("the repository lacks the commit of the release; run `git fetch --unshallow`")?;
     run(in_root("tar").arg("-xf").arg(&archive).arg("-C").arg(scratch))?;

@@ -31,9 +31,13 @@ pub(crate) fn install_semver_checks() -> Result<()> {
 /// Compares each library, also after a failure.
 pub(super) fn run() -> Result<()> {
     setup::ensure(Purpose::Interfaces)?;
-    let ([.., last], scratch) = (RELEASES, tempfile::tempdir().context("creating a scratch directory")?);
+    let [.., last] = RELEASES;
+    let scratch = tempfile::tempdir().context("creating a scratch directory")?;
     let released = unpack(last, scratch.path())?;
-    let mut broken = Vec::from_iter(breaks_go(&released, scratch.path())?.then_some("the Go library"));
+    let mut broken = Vec::new();
+    if breaks_go(&released, scratch.path())? {
+        broken.push("the Go library");
+    }
     let [old, new] = ["old", "new"].map(|name| scratch.path().join(name));
     describe_crates(&released, &old)?;
     describe_crates(root(), &new)?;
@@ -42,7 +46,10 @@ pub(super) fn run() -> Result<()> {
         // Before 1.0, the version numbers would allow every break.
         let mut check = cargo();
         check.args(["semver-checks", "--release-type=minor", "--baseline-rustdoc"]).arg(old);
-        broken.extend((!status(check.arg("--current-rustdoc").arg(new))?.success()).then_some(name));
+        check.arg("--current-rustdoc").arg(new);
+        if !status(&mut check)?.success() {
+            broken.push(name);
+        }
     }
     ensure!(
         broken.is_empty(),
@@ -55,7 +62,8 @@ pub(super) fn run() -> Result<()> {
 /// Writes the JSON of rustdoc for each crate into `output`. cargo-semver-checks could do that, but would ignore
 /// `Cargo.lock`, and check the dependencies once for each crate and version.
 fn describe_crates(workspace: &Path, output: &Path) -> Result<()> {
-    let (rustdoc, written) = (output.join("rustdoc"), target().join("doc"));
+    let rustdoc = output.join("rustdoc");
+    let written = target().join("doc");
     fs::create_dir(output)
         .and_then(|()| fs::write(&rustdoc, RUSTDOC))
         .and_then(|()| fs::set_permissions(&rustdoc, Permissions::from_mode(0o755)))
@@ -70,9 +78,11 @@ fn describe_crates(workspace: &Path, output: &Path) -> Result<()> {
         .env("RUSTDOC", rustdoc)
         .env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
     shell::run(doc.args(["doc", "--locked", "--workspace", "--lib", "--examples", "--no-deps"]))?;
-    CRATES.map(|name| format!("{name}.json")).iter().try_for_each(|file| {
-        fs::copy(written.join(file), output.join(file)).map(drop).with_context(|| format!("copying {file}"))
-    })
+    for name in CRATES {
+        let file = format!("{name}.json");
+        fs::copy(written.join(&file), output.join(&file)).with_context(|| format!("copying {file}"))?;
+    }
+    Ok(())
 }
 
 fn breaks_go(released: &Path, scratch: &Path) -> Result<bool> {
@@ -85,6 +95,8 @@ fn breaks_go(released: &Path, scratch: &Path) -> Result<bool> {
     apidiff(released, "-w")?;
     // Its exit status is 0 in any case.
     let breaks = apidiff(root(), "-incompatible")?;
-    breaks.lines().for_each(say);
+    for line in breaks.lines() {
+        say(line);
+    }
     Ok(!breaks.trim().is_empty())
 }

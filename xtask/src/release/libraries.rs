@@ -65,7 +65,8 @@ fn build_agent(project: &Path, go_version: &str, client_go: &str) -> Result<()> 
     let after = versions()?;
     let changed: Vec<_> = before.lines().filter(|old| !after.lines().any(|new| new == *old)).collect();
     ensure!(changed.is_empty(), "the library has changed {changed:?}; the versions are now:\n{after}");
-    go(&["build", "-buildvcs=false"]).map(drop)
+    go(&["build", "-buildvcs=false"])?;
+    Ok(())
 }
 
 fn run_agent(project: &Path, server: &Path) -> Result<()> {

@@ -97,7 +97,9 @@ pub(crate) fn execute(arguments: &Arguments) -> ExitCode {
         run_steps(&arguments.only, arguments.scheduled, |step| step.run(&arguments.package))
     });
     say(bold("results:"));
-    summary.iter().for_each(say);
+    for line in &summary {
+        say(line);
+    }
     code
 }
 
@@ -109,7 +111,8 @@ fn run_steps(
 ) -> (Vec<String>, ExitCode) {
     let mut steps = Step::value_variants().to_vec();
     steps.retain(|step| only.contains(step) || only.is_empty() && (*step >= Step::Older) == is_scheduled);
-    let (mut summary, mut code) = (Vec::new(), ExitCode::SUCCESS);
+    let mut summary = Vec::new();
+    let mut code = ExitCode::SUCCESS;
     for (number, step) in (1..).zip(&steps) {
         let name = format!("{step:?}").to_lowercase();
         say(bold(format_args!("step {number} of {}: {name}", steps.len())));
@@ -165,8 +168,11 @@ impl Step {
                 test::run_ignored("test(cluster::tracer::)")?;
             }
             Self::Kernels => {
-                vm::run(&[Kernel::V6_1, Kernel::V6_12].map(MachineTest::Transport), None)
-                    .and(vm::run_on_arm64(None))?;
+                // Both run, even if the first fails.
+                let native = vm::run(&[Kernel::V6_1, Kernel::V6_12].map(MachineTest::Transport), None);
+                let arm64 = vm::run_on_arm64(None);
+                native?;
+                arm64?;
             }
             Self::Sanitizer => test::run_with_sanitizer()?,
             Self::Newcomer => newcomer::run()?,
@@ -183,7 +189,8 @@ impl Step {
 }
 
 fn check_registry(files: &package::ReleaseFiles) -> Result<()> {
-    [Purpose::Test, Purpose::Publish].into_iter().try_for_each(setup::ensure)?;
+    setup::ensure(Purpose::Test)?;
+    setup::ensure(Purpose::Publish)?;
     // An installation of the package would start a registry on this machine.
     let scratch = tempfile::tempdir()?;
     Release::fetch("bookworm", architecture(), scratch.path())?

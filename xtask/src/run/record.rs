@@ -52,16 +52,17 @@ pub(super) fn record() -> Result<()> {
     let events = BufReader::new(kubectl.stdout.take().expect("stdout is piped")).lines();
     thread::scope(|scope| {
         let steps = scope.spawn(|| {
-            STEPS.iter().try_for_each(|(pause, arguments)| {
-                thread::sleep(Duration::from_secs(*pause));
-                node.kubectl(arguments).map(drop)
-            })
+            for (pause, arguments) in STEPS {
+                thread::sleep(Duration::from_secs(pause));
+                node.kubectl(arguments)?;
+            }
+            anyhow::Ok(())
         });
         for event in events {
             let mut event: Value = serde_json::from_str(&event?)?;
             lines += &line(Timestamp::now(), event["type"].take(), event["object"].take());
         }
-        Ok::<_, anyhow::Error>(steps.join().expect("the thread does not panic")?)
+        steps.join().expect("the thread does not panic")
     })?;
     kubectl.wait()?;
     fs::write(PATH, lines).with_context(|| format!("writing {PATH}"))?;
@@ -75,8 +76,10 @@ fn line(time: Timestamp, kind: Value, mut pod: Value) -> String {
         metadata.shift_remove("managedFields");
     }
     // The items of a list lack both.
-    (pod["apiVersion"], pod["kind"]) = ("v1".into(), "Pod".into());
+    pod["apiVersion"] = "v1".into();
+    pod["kind"] = "Pod".into();
     let mut event = json!({"time": format!("{time:.3}")});
-    (event["type"], event["object"]) = (kind, pod);
+    event["type"] = kind;
+    event["object"] = pod;
     format!("{event}\n")
 }

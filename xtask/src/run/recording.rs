@@ -39,7 +39,8 @@ impl Event {
 impl Recording {
     /// Reads the recording that is a part of this program.
     pub(super) fn embedded() -> Result<Self> {
-        let (mut start, mut events) = (None, Vec::new());
+        let mut start = None;
+        let mut events = Vec::new();
         for line in include_str!("recording.jsonl").lines() {
             let mut event: Value = serde_json::from_str(line)?;
             let time: Timestamp = event["time"].as_str().context("an event has no time")?.parse()?;
@@ -87,8 +88,16 @@ fn shift_times(value: &mut Value, shift: SignedDuration) {
                 *text = format!("{:.0}", time + shift);
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| shift_times(item, shift)),
-        Value::Object(members) => members.values_mut().for_each(|member| shift_times(member, shift)),
+        Value::Array(items) => {
+            for item in items {
+                shift_times(item, shift);
+            }
+        }
+        Value::Object(members) => {
+            for member in members.values_mut() {
+                shift_times(member, shift);
+            }
+        }
         _ => {}
     }
 }

@@ -59,23 +59,28 @@ impl Replay {
     /// Sends the pods that exist now, and then each event at its time.
     fn watch(&self, mut send: impl FnMut(&str, &Value) -> io::Result<()>) -> io::Result<()> {
         let mut events = self.recording.repeat(self.start_time).peekable();
-        let (mut pods, mut version, now) = (BTreeMap::new(), Value::Null, self.start.elapsed());
+        let mut pods = BTreeMap::new();
+        let mut version = Value::Null;
+        let now = self.start.elapsed();
         while let Some(event) = events.next_if(|event| event.due <= now) {
             version = event.pod["metadata"]["resourceVersion"].clone();
             let uid = event.uid().to_owned();
             if event.kind == "DELETED" {
-                pods.remove(&uid)
+                pods.remove(&uid);
             } else {
-                pods.insert(uid, event.pod)
-            };
+                pods.insert(uid, event.pod);
+            }
         }
-        pods.values().try_for_each(|pod| send("ADDED", pod))?;
+        for pod in pods.values() {
+            send("ADDED", pod)?;
+        }
         let metadata =
             json!({"resourceVersion": version, "annotations": {"k8s.io/initial-events-end": "true"}});
         send("BOOKMARK", &json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata}))?;
-        events.try_for_each(|event| {
+        for event in events {
             thread::sleep(event.due.saturating_sub(self.start.elapsed()));
-            send(&event.kind, &event.pod)
-        })
+            send(&event.kind, &event.pod)?;
+        }
+        Ok(())
     }
 }

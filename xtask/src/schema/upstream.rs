@@ -59,10 +59,12 @@ impl UpstreamField {
     /// `tags` are the comments of the field, such as `+optional`.
     fn add_markers(&mut self, go: &GoField<'_>, tags: &[&str]) {
         if go.json[0].is_empty() {
-            return self.markers.push("+inline");
+            self.markers.push("+inline");
+            return;
         }
         go.json[0].clone_into(&mut self.name);
-        let (is_single, is_pointer) = (self.field_type.starts_with("optional "), go.go_type.starts_with('*'));
+        let is_single = self.field_type.starts_with("optional ");
+        let is_pointer = go.go_type.starts_with('*');
         let is_struct = is_single && !is_pointer && self.message().is_some();
         // `omitempty` has no effect on a struct.
         let is_omitted = go.json.contains(&"omitzero") || (go.json.contains(&"omitempty") && !is_struct);
@@ -90,14 +92,16 @@ fn blocks<'a>(text: &'a str, start: &'a str, end: &'a str) -> impl Iterator<Item
 
 fn read_fields(lines: &[&str], go_lines: &[&str]) -> Option<Vec<UpstreamField>> {
     let go_fields: HashMap<_, _> = go_lines.iter().filter_map(|line| read_go_field(line)).collect();
-    let (mut fields, mut tags) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut tags = Vec::new();
     for line in lines.iter().filter(|line| !line.is_empty()) {
         if let Some(comment) = line.strip_prefix("//") {
             tags.push(comment.trim());
             continue;
         }
         let (declaration, number) = line.strip_suffix(';')?.split_once(" = ")?;
-        let ((field_type, name), number) = (declaration.rsplit_once(' ')?, number.parse().ok()?);
+        let (field_type, name) = declaration.rsplit_once(' ')?;
+        let number = number.parse().ok()?;
         let mut field =
             UpstreamField { field_type: field_type.into(), name: name.into(), number, markers: Vec::new() };
         field.add_markers(go_fields.get(&number)?, &std::mem::take(&mut tags));

@@ -56,9 +56,10 @@ pub(super) fn install_programs(packages: &[String], programs: &[&str], directory
     cache::keep(directory, |scratch, files| {
         let environment = scratch.join("environment");
         create_environment(packages, &environment)?;
-        programs.iter().try_for_each(|program| {
+        for program in programs {
             fs::rename(environment.join("bin").join(program), files.join(program))
-                .with_context(|| format!("taking {program} from {}", packages.join(", ")))
-        })
+                .with_context(|| format!("taking {program} from {}", packages.join(", ")))?;
+        }
+        Ok(())
     })
 }

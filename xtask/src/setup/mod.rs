@@ -128,7 +128,10 @@ fn install_debian_packages(missing: &[&Prerequisite]) -> Result<()> {
     if !packages.is_empty() {
         apt::install(&packages)?;
     }
-    missing.iter().try_for_each(|prerequisite| prerequisite.check())
+    for prerequisite in missing {
+        prerequisite.check()?;
+    }
+    Ok(())
 }
 
 /// Prints the missing prerequisites and an estimate of the time to install them.

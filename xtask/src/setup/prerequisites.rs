@@ -283,7 +283,10 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         purposes: &[Purpose::Test, Purpose::Cluster],
         is_present: || crate::cache::is_recent(&programs::containerd_directory(programs::CONTAINERD_SUITE)),
         seconds: 15,
-        installation: Installation::Other(|| containerd::programs(programs::CONTAINERD_SUITE).map(drop)),
+        installation: Installation::Other(|| {
+            containerd::programs(programs::CONTAINERD_SUITE)?;
+            Ok(())
+        }),
     },
     Prerequisite {
         description: "rustfmt",

@@ -14,18 +14,28 @@ use crate::shell::{say, status};
 pub(super) fn run_and_report(nextest: &mut Command) -> Result<ExitStatus> {
     let file = NamedTempFile::new().context("creating a temporary file")?;
     let status = status(nextest.env(SKIPPED_TESTS, file.path()))?;
-    summarize(&fs::read_to_string(&file).context("reading the skipped tests")?).iter().for_each(say);
+    let skipped = fs::read_to_string(&file).context("reading the skipped tests")?;
+    for line in summarize(&skipped) {
+        say(line);
+    }
     Ok(status)
 }
 
 fn summarize(lines: &str) -> Vec<String> {
     // Each test has a process of its own, and can report more than once.
     let tests: BTreeMap<&str, &str> = lines.lines().filter_map(|line| line.split_once(' ')).collect();
+    if tests.is_empty() {
+        return Vec::new();
+    }
     let mut reasons = BTreeMap::<&str, usize>::new();
-    tests.values().for_each(|reason| *reasons.entry(reason).or_default() += 1);
-    let total = (!tests.is_empty())
-        .then(|| format!("{} of the passed tests could not run here, or only in part:", tests.len()));
-    total.into_iter().chain(reasons.iter().map(|(reason, count)| format!("{count:>4}: {reason}"))).collect()
+    for reason in tests.values() {
+        *reasons.entry(reason).or_default() += 1;
+    }
+
+    let mut summary =
+        vec![format!("{} of the passed tests could not run here, or only in part:", tests.len())];
+    summary.extend(reasons.iter().map(|(reason, count)| format!("{count:>4}: {reason}")));
+    summary
 }
 
 #[cfg(test)]

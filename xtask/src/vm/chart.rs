@@ -29,7 +29,8 @@ pub(super) fn run(binaries: &Binaries) -> Result<MachineRun> {
     cluster.kubectl(&["delete", "node", NODE_NAME])?;
     let scratch = tempfile::tempdir().context("creating a scratch directory")?;
     cluster.invite_machine(scratch.path())?;
-    let (credentials, disk) = (scratch.path().join("root"), scratch.path().join("disk"));
+    let credentials = scratch.path().join("root");
+    let disk = scratch.path().join("disk");
     shell::run(
         in_root("mkfs.ext4")
             .args(["-q", "-E", "lazy_itable_init=0", "-d"])

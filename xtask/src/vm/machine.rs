@@ -77,7 +77,8 @@ pub(super) fn run_with(
         _ => ("qemu-system-x86_64", "q35", "max", "ttyS0"),
     };
     let directory = tempfile::Builder::new().prefix("pods-api-vm-").tempdir()?;
-    let (archive, log) = (directory.path().join("initramfs"), directory.path().join("serial.log"));
+    let archive = directory.path().join("initramfs");
+    let log = directory.path().join("serial.log");
     fs::write(&archive, files).context("writing the machine's files")?;
     timeout
         // Without `--foreground`, Ctrl-C would not reach QEMU.

@@ -93,8 +93,10 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
 
 /// Runs the program of a package for arm64. Without one, does what `cargo xtask vm --arch arm64` does.
 pub(crate) fn run_on_arm64(package: Option<PathBuf>) -> Result<()> {
-    [Purpose::Vm, Purpose::Arm64Vm].into_iter().try_for_each(setup::ensure)?;
-    let (platform, kernel) = (Platform::prepare("arm64")?, system::KERNEL);
+    setup::ensure(Purpose::Vm)?;
+    setup::ensure(Purpose::Arm64Vm)?;
+    let platform = Platform::prepare("arm64")?;
+    let kernel = system::KERNEL;
     let has_passed = match package {
         Some(file) => {
             report(&machine::run(&platform, kernel, &unpacked::files(&platform, &file)?)?, "run the package")
@@ -170,10 +172,14 @@ impl<'a> Machines<'a> {
         let mut all_passed = true;
         for test in self.tests.iter().filter(|test| is_selected(test)) {
             // Run the others even if one fails.
-            all_passed &= test.run(&self.binaries).unwrap_or_else(|error| {
-                say(format_args!("cannot run a virtual machine: {error:#}"));
-                false
-            });
+            match test.run(&self.binaries) {
+                Ok(true) => {}
+                Ok(false) => all_passed = false,
+                Err(error) => {
+                    say(format_args!("cannot run a virtual machine: {error:#}"));
+                    all_passed = false;
+                }
+            }
         }
         all_passed
     }
