@@ -46,7 +46,8 @@ pub(crate) fn node(slot: Slot) -> Result<PathBuf, NodeError> {
 
 /// Creates the cgroup root of a numbered node in every hierarchy. The kubelet does not start without it.
 pub(crate) fn create_root(slot: Slot) -> Result<(), NodeError> {
-    let (mut hierarchies, unified) = (mounts("cgroup")?, mount()?);
+    let mut hierarchies = mounts("cgroup")?;
+    let unified = mount()?;
     if hierarchies.is_empty() {
         // In cgroup v2, a cgroup has only the controllers that its parent enables. The kubelet names any that it lacks.
         let controllers = fs::read_to_string(unified.join("cgroup.controllers")).unwrap_or_default();

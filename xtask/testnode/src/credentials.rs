@@ -59,7 +59,8 @@ fn write_kubeconfigs(authority: &Authority, state: &Path, node: &str) -> Result<
             write_private(&path, &(certificate + &key))?;
             format!("client-certificate: {KUBELET_CLIENT}, client-key: {KUBELET_CLIENT}")
         } else {
-            let (certificate, key) = (STANDARD.encode(certificate), STANDARD.encode(key));
+            let certificate = STANDARD.encode(certificate);
+            let key = STANDARD.encode(key);
             format!("client-certificate-data: {certificate}, client-key-data: {key}")
         };
         // Like kubeadm, keep these keys only in the kubeconfig files.
@@ -132,7 +133,8 @@ impl Authority {
         for extension in extensions {
             openssl.args(["-addext", extension]);
         }
-        succeed(&mut openssl).map(drop)
+        succeed(&mut openssl)?;
+        Ok(())
     }
 
     fn read(&self, file: &str) -> Result<String, NodeError> {

@@ -42,5 +42,6 @@ pub(crate) fn import_image(node: &TestNode, archive: &Path) -> Result<(), NodeEr
     let name = index["manifests"][0]["annotations"]["org.opencontainers.image.ref.name"].as_str();
     let from = format!("oci-archive:{}", archive.display());
     let to = format!("containers-storage:{}", name.unwrap_or_default());
-    succeed(node.command("skopeo")?.args(["copy", &from, &to]).env("STORAGE_DRIVER", "overlay")).map(drop)
+    succeed(node.command("skopeo")?.args(["copy", &from, &to]).env("STORAGE_DRIVER", "overlay"))?;
+    Ok(())
 }

@@ -46,7 +46,8 @@ impl Logind {
     ///
     /// The socket or the kubelet's configuration cannot be written.
     pub fn start(node: &TestNode) -> Result<Self, NodeError> {
-        let (socket, path) = (node.path(BUS), node.path("/var/lib/kubelet/config.yaml"));
+        let socket = node.path(BUS);
+        let path = node.path("/var/lib/kubelet/config.yaml");
         let listener = UnixListener::bind(&socket).map_err(NodeError::at("creating", &socket))?;
         let text = fs::read_to_string(&path).map_err(NodeError::at("reading", &path))?;
         fs::write(&path, format!("{text}{GRACE_PERIODS}")).map_err(NodeError::at("writing", &path))?;
@@ -125,7 +126,8 @@ fn serve(mut stream: UnixStream) -> io::Result<UnixStream> {
 fn message(kind: u8, mut fields: Vec<(u8, u8, Vec<u8>)>, value: Option<(u8, Vec<u8>)>) -> Vec<u8> {
     let (letter, body) = value.unzip();
     fields.extend(letter.map(|letter| (SIGNATURE, b'g', vec![1, letter, 0])));
-    let (mut header, body) = (Vec::new(), body.unwrap_or_default());
+    let mut header = Vec::new();
+    let body = body.unwrap_or_default();
     for (code, letter, value) in fields {
         header.resize(header.len().next_multiple_of(8), 0);
         header.extend([code, 1, letter, 0].into_iter().chain(value));

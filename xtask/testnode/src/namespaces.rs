@@ -155,5 +155,8 @@ fn make_directories(state: &Path) -> Result<(), NodeError> {
     let file = File::options().append(true).create(true).open(MOUNT_POINTS);
     file.and_then(|mut file| file.write_all(list.as_bytes()))
         .map_err(NodeError::at("writing", MOUNT_POINTS))?;
-    missing.iter().try_for_each(|path| fs::create_dir(path).map_err(NodeError::at("creating", path)))
+    for path in missing {
+        fs::create_dir(path).map_err(NodeError::at("creating", path))?;
+    }
+    Ok(())
 }

@@ -205,7 +205,8 @@ impl TestNode {
     /// Waits until one of the slots is free, and creates the namespaces and directories of a node there.
     fn create(slots: &[Slot], options: Options) -> Result<Self, NodeError> {
         let lock = NodeLock::acquire_any(slots)?;
-        let (slot, state) = (lock.slot, lock.slot.state());
+        let slot = lock.slot;
+        let state = slot.state();
         // If the machine was restarted, the running pods do not belong to the old node whose directory is removed
         // below.
         if !cgroups::node(slot)?.exists() {
@@ -315,8 +316,8 @@ impl TestNode {
         if self.runtime == Runtime::Crio {
             return crio::import_image(self, archive);
         }
-        succeed(self.command("ctr")?.args(["--namespace", "k8s.io", "images", "import"]).arg(archive))
-            .map(drop)
+        succeed(self.command("ctr")?.args(["--namespace", "k8s.io", "images", "import"]).arg(archive))?;
+        Ok(())
     }
 
     /// Puts a pods-api binary on the node's PATH. After a new build, restart [`Component::PodsApi`].
@@ -342,7 +343,10 @@ impl TestNode {
     /// Puts all programs of a directory on the node's PATH.
     fn link_all(&self, directory: &Path) -> Result<(), NodeError> {
         let entries = fs::read_dir(directory).map_err(NodeError::at("reading", directory))?;
-        entries.flatten().try_for_each(|program| self.link(&program.file_name(), &program.path()))
+        for program in entries.flatten() {
+            self.link(&program.file_name(), &program.path())?;
+        }
+        Ok(())
     }
 
     /// Removes the node, as dropping it does. No other node takes its place until the result is dropped. Returns `None`

@@ -196,8 +196,9 @@ pub fn build(mut report: impl FnMut(&str)) -> Result<(), NodeError> {
 
 fn compile(work: &Path, report: &mut impl FnMut(&str)) -> Result<(), NodeError> {
     let packages: Vec<_> = KUBERNETES.iter().map(|name| format!("k8s.io/kubernetes/cmd/{name}")).collect();
-    let mut minor = VERSION.split('.');
-    let (major, minor) = (minor.next().unwrap_or_default(), minor.next().unwrap_or_default());
+    let mut numbers = VERSION.split('.');
+    let major = numbers.next().unwrap_or_default();
+    let minor = numbers.next().unwrap_or_default();
     let variable = "-X k8s.io/component-base/version.git";
     let flags = format!("-s -w {variable}Version=v{VERSION} {variable}Major={major} {variable}Minor={minor}");
     let programs = work.join("programs");

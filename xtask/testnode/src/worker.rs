@@ -28,7 +28,8 @@ impl TestNode {
             Options { is_in_container: namespaces::is_in_container(self.slot), ..Options::default() };
         let containerd = programs::containerd_directory(programs::CONTAINERD_SUITE);
         let mut worker = Self::start_containerd_with(Some(&containerd), options)?;
-        (worker.name, worker.new_address) = (WORKER_NAME, Some(ADDRESS));
+        worker.name = WORKER_NAME;
+        worker.new_address = Some(ADDRESS);
         let network = worker.path("/etc/cni/net.d/10-pods.conflist");
         fs::read_to_string(&network)
             .and_then(|text| fs::write(&network, text.replace(POD_SUBNET, SUBNET)))
@@ -76,6 +77,7 @@ impl TestNode {
             "ip link set worker0 up
              ip route add {ADDRESS} dev worker0 src {NODE_ADDRESS}; ip route add {SUBNET} via {ADDRESS}"
         );
-        succeed(self.command("sh")?.args(["-ec", &script])).map(drop)
+        succeed(self.command("sh")?.args(["-ec", &script]))?;
+        Ok(())
     }
 }
