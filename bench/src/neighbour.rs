@@ -80,7 +80,9 @@ pub(crate) fn run_greedy_caller(socket: &Path) -> anyhow::Result<()> {
     let mut channels = Channels::connect(&target, CONNECTIONS)?;
     let calls = [EncodedCall::watch(), EncodedCall::list()];
     let start = Instant::now();
-    let (mut number, mut refused, mut is_reported) = (0, 0, false);
+    let mut number = 0;
+    let mut refused = 0;
+    let mut is_reported = false;
     loop {
         let is_full = number >= CONNECTIONS * CALLS;
         for _ in 0..if is_full { CALLS_PER_PAUSE } else { CONNECTIONS } {
@@ -109,7 +111,8 @@ pub(crate) fn neighbour(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     let node = setup.simulated_node(NODE, None)?;
     setup.step("starting the server")?;
     let server = node.start(&program)?;
-    let (mut memory, mut latencies) = (Figures::new("Memory"), Figures::new("Latency"));
+    let mut memory = Figures::new("Memory");
+    let mut latencies = Figures::new("Latency");
     let mut slowdown = Figures::new("Slowdown beside a greedy caller");
     let mut add_memory = |row: &str| -> anyhow::Result<()> {
         memory.add(row, "resident", Unit::Bytes, server.memory()?.resident as f64);
@@ -164,7 +167,8 @@ fn send_unfinished_requests(server: &RunningServer) -> anyhow::Result<Vec<RawCli
 fn measure_pings(server: &RunningServer) -> anyhow::Result<(LatencySummary, LatencySummary)> {
     let mut client = RawClient::connect(&server.target.socket)?;
     client.ping()?;
-    let (mut alone, mut beside) = (Latency::new(), Latency::new());
+    let mut alone = Latency::new();
+    let mut beside = Latency::new();
     for _ in 0..PINGS {
         alone.record(client.ping()?);
         let mut hostile = RawClient::connect(&server.target.socket)?;

@@ -33,9 +33,12 @@ impl RequestEncoder {
         self.field(block, 0, "te", "trailers");
         if call.resume.is_some() || call.fields.is_some() {
             let mut metadata = hpack::Encoder::default();
-            call.resume
-                .inspect(|revision| metadata.field(b"x-pods-api-resume", revision.to_string().as_bytes()));
-            call.fields.as_ref().inspect(|paths| metadata.field(b"x-kubernetes-fieldmask", paths.as_bytes()));
+            if let Some(revision) = call.resume {
+                metadata.field(b"x-pods-api-resume", revision.to_string().as_bytes());
+            }
+            if let Some(paths) = &call.fields {
+                metadata.field(b"x-kubernetes-fieldmask", paths.as_bytes());
+            }
             block.extend(metadata.finish());
         }
     }

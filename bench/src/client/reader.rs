@@ -40,6 +40,9 @@ impl FrameReader {
             return Some(Cow::Borrowed(taken));
         }
         self.partial.extend_from_slice(taken);
-        (self.partial.len() == length).then(|| Cow::Owned(std::mem::take(&mut self.partial)))
+        if self.partial.len() != length {
+            return None;
+        }
+        Some(Cow::Owned(std::mem::take(&mut self.partial)))
     }
 }

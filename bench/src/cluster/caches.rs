@@ -26,7 +26,8 @@ pub(super) fn caches(
     rounds: u16,
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
-    let (pods, sources) = (client.pods, Path::new(env!("CARGO_MANIFEST_DIR")));
+    let pods = client.pods;
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
     let paths = std::fs::read_to_string(sources.join("../examples/masks/log-shipper.txt"))?;
     let mask = &paths.trim_end().replace('\n', ",");
 
@@ -73,10 +74,14 @@ fn report_running(node: &TestNode, pods: usize) -> anyhow::Result<()> {
         std::fs::write(&file, json!({"apiVersion": "v1", "kind": "List", "items": pods}).to_string())?;
         let mut kubectl = node.command("kubectl")?;
         kubectl.args(["apply", "--server-side", "--force-conflicts", "--subresource=status", "--filename"]);
-        output(kubectl.arg(file.path())).map(drop)
+        output(kubectl.arg(file.path()))?;
+        anyhow::Ok(())
     };
     std::thread::scope(|scope| {
         let parts: Vec<_> = statuses.chunks(CHUNK).map(|part| scope.spawn(move || apply(part))).collect();
-        parts.into_iter().try_for_each(|part| part.join().expect("no thread panics"))
+        for part in parts {
+            part.join().expect("no thread panics")?;
+        }
+        Ok(())
     })
 }

@@ -45,12 +45,14 @@ pub(super) fn first_sight(
     count: usize,
     setup: &ExperimentSetup,
 ) -> anyhow::Result<[Figures; 2]> {
-    let (tracer, mut starts) = (Tracer::start(node, client)?, HashMap::new());
+    let tracer = Tracer::start(node, client)?;
+    let mut starts = HashMap::new();
     mknodat(CWD, node.path(FIFO), FileType::Fifo, Mode::RWXU, 0)?;
     // With a writer of its own, the FIFO has no end.
     let fifo = File::options().read(true).write(true).open(node.path(FIFO))?;
     let listener = listen_beside(kubelet.pid)?;
-    let (mut watch, mut sightings) = (EventWatch::open(kubelet, read_event)?, HashMap::new());
+    let mut watch = EventWatch::open(kubelet, read_event)?;
+    let mut sightings = HashMap::new();
     let mut figures = Figures::new("New containers");
     for number in 0..count {
         setup.check_for_signal()?;
@@ -95,7 +97,8 @@ fn time_lookup(
     let mut connection = Channels::connect(&server, 1)?;
     let ready = poll(&mut [PollFd::new(&event, PollFlags::IN)], Some(&TIMEOUT.try_into()?))?;
     ensure!(ready > 0, "the pod {name} has not started within {TIMEOUT:?}");
-    let (start, call) = (Instant::now(), EncodedCall::lookup(read_key()?));
+    let start = Instant::now();
+    let call = EncodedCall::lookup(read_key()?);
     // With `wait`, the call would also wait for the name of the container.
     let response = loop {
         match connection.call(&call) {
@@ -147,7 +150,8 @@ fn create_pod(node: &TestNode, name: &str, port: u16) -> anyhow::Result<()> {
 }
 
 fn read_event(_: EventType, pod: Pod, at: Instant) -> Vec<Sighting> {
-    let (metadata, status) = (pod.metadata.unwrap_or_default(), pod.status.unwrap_or_default());
+    let metadata = pod.metadata.unwrap_or_default();
+    let status = pod.status.unwrap_or_default();
     let has_container = status.container_statuses.iter().any(|entry| !entry.container_id().is_empty());
     let rows = [has_container.then_some(EXEC), (!status.pod_ip().is_empty()).then_some(PACKET)];
     rows.into_iter().flatten().map(|row| (row, metadata.name().to_owned(), at)).collect()

@@ -72,9 +72,11 @@ struct InformerCosts {
 /// Measures both servers in turn.
 pub(crate) fn informers(options: &InformerOptions, setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     let rounds = options.rounds.unwrap_or(if setup.is_quick { 1 } else { 3 });
-    let (pods, informers) = (usize::from(options.pods), usize::from(options.informers));
+    let pods = usize::from(options.pods);
+    let informers = usize::from(options.informers);
     let mut node = pods::start_node(pods, setup)?;
-    let (client, idle) = (GoClient::build(pods, setup)?, Duration::from_secs(options.idle_seconds.into()));
+    let client = GoClient::build(pods, setup)?;
+    let idle = Duration::from_secs(options.idle_seconds.into());
     let single_calls =
         SingleCalls::new(&node, &client, options.single_calls, setup)?.of_kubernetes_api(rounds, idle)?;
     node.start_component(Component::PodsApi)?;
@@ -190,7 +192,8 @@ impl KubectlProxy {
         let mut command = node.command("kubectl")?;
         command.args(["proxy", &format!("--unix-socket={PROXY_SOCKET}")]);
         let proxy = Self(command.stdin(Stdio::null()).stdout(Stdio::null()).spawn()?);
-        let (socket, start) = (node.path(PROXY_SOCKET), Instant::now());
+        let socket = node.path(PROXY_SOCKET);
+        let start = Instant::now();
         while !Path::exists(&socket) {
             ensure!(start.elapsed() < PROXY_TIMEOUT, "kubectl proxy does not listen after {PROXY_TIMEOUT:?}");
             std::thread::sleep(Duration::from_millis(20));

@@ -35,7 +35,8 @@ impl Latencies {
         setup: &ExperimentSetup,
     ) -> anyhow::Result<Self> {
         let client = GoClient::build(0, setup)?;
-        let (samples, cgroup) = (samples.to_string(), place_processes(node)?.display().to_string());
+        let samples = samples.to_string();
+        let cgroup = place_processes(node)?.display().to_string();
         let flags =
             ["--socket", socket, "--kubelet", KUBELET_SOCKET, "--samples", &samples, "--cgroup", &cgroup];
         let caller = client.caller(node, "latencies", &flags)?;
@@ -73,7 +74,9 @@ impl Latencies {
 /// Returns the percentiles for which there are enough samples.
 fn percentiles(micros: Vec<u64>) -> Vec<(&'static str, f64)> {
     let mut latency = Latency::new();
-    micros.into_iter().for_each(|micros| latency.record(Duration::from_micros(micros)));
+    for sample in micros {
+        latency.record(Duration::from_micros(sample));
+    }
     let summary = latency.summary();
     let all = [("p50", summary.p50, 2), ("p90", summary.p90, 10), ("p99", summary.p99, 100)];
     all.iter().filter(|it| it.2 <= summary.count).map(|it| (it.0, it.1 as f64 / 1e3)).collect()
@@ -86,7 +89,8 @@ fn place_processes(node: &TestNode) -> anyhow::Result<PathBuf> {
         if is_v1 { ("cpu", "cpu.shares", "102400") } else { ("", "cpu.weight", "10000") };
     let root = Path::new("/sys/fs/cgroup").join(mount).join(node.cgroup_root().strip_prefix("/")?);
     let [system, client] = ["system.slice", "client"].map(|name| root.join(name));
-    [&system, &client].into_iter().try_for_each(fs::create_dir)?;
+    fs::create_dir(&system)?;
+    fs::create_dir(&client)?;
     fs::write(client.join(file), high)?;
     for pid in node.processes() {
         let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();

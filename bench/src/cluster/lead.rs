@@ -185,7 +185,9 @@ pub(super) fn lead(
     node.kubectl(&["delete", "pods", "--selector=app=lead", "--wait=false"])?;
     wait_for(Change::PodRemoved, count)?;
     let [ours, kubelet, second] = &observations;
-    let (of_second, mut delay) = (leads(second, &read_informer(&mut informer)?), Figures::new("Readiness"));
+    let at_informer = read_informer(&mut informer)?;
+    let of_second = leads(second, &at_informer);
+    let mut delay = Figures::new("Readiness");
     let readiness = of_second.range(Change::Ready..=Change::NotReady).flat_map(|(_, micros)| micros);
     if let Some(lead) = Spread::of(&readiness.copied().collect::<Vec<_>>()) {
         delay.add("readiness, later than at an informer", "p50", Unit::Micros, -lead.median);
@@ -197,13 +199,16 @@ pub(super) fn lead(
 /// Returns what the informer of `bench/caches/events.go` has seen since the last call.
 fn read_informer(informer: &mut GoCaller) -> anyhow::Result<FirstObservations> {
     let events: Vec<(u64, bool, Value)> = informer.next_result()?;
-    let (mut observations, now, unix_now) =
-        (FirstObservations::default(), Instant::now(), UNIX_EPOCH.elapsed()?);
+    let mut observations = FirstObservations::default();
+    let now = Instant::now();
+    let unix_now = UNIX_EPOCH.elapsed()?;
     for (micros, is_deleted, pod) in events {
         let pod = Pod::decode(encode_pod(&parse_json(pod.to_string().as_bytes())?)?)?;
         let kind = if is_deleted { EventType::Deleted } else { EventType::Modified };
         let at = now - unix_now.saturating_sub(Duration::from_micros(micros));
-        read_event(kind, pod, at).into_iter().for_each(|observed| observations.add(observed));
+        for observed in read_event(kind, pod, at) {
+            observations.add(observed);
+        }
     }
     Ok(observations)
 }

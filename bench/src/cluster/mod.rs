@@ -64,14 +64,17 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     let rounds = options.rounds.unwrap_or(rounds);
     let period = Duration::from_secs(options.seconds.unwrap_or(seconds));
     let timed_pods = usize::from(options.timed_pods.unwrap_or(timed_pods));
-    let (pods, clients) = (usize::from(options.pods), usize::from(options.clients));
+    let pods = usize::from(options.pods);
+    let clients = usize::from(options.clients);
 
     let mut node = pods::start_node(pods, setup)?;
 
     // The watches of the kubelet, the scheduler and the controllers.
     let other_watches = metrics::pod_watches(&node)?;
-    let (mut starts, mut rest) = (Figures::new("Start"), Figures::new("At rest"));
-    let (mut pods_bytes, mut notes) = (0, Vec::new());
+    let mut starts = Figures::new("Start");
+    let mut rest = Figures::new("At rest");
+    let mut pods_bytes = 0;
+    let mut notes = Vec::new();
     for round in 1..=rounds {
         let step = |what: &str| setup.step(&format!("round {round} of {rounds}: {what}"));
         step("starting pods-api")?;
@@ -102,22 +105,23 @@ pub(crate) fn cluster(options: &ClusterOptions, setup: &ExperimentSetup) -> anyh
     let single_calls = SingleCalls::new(&node, &client, options.single_calls, setup)?.of_grpc(rounds)?;
 
     // If one of these fails, the results above are still valid.
-    let (mut leads, mut sights) = (None, None);
-    let mut note = |what: &str, result: anyhow::Result<()>| {
-        notes.extend(result.err().map(|error| format!("{what}: not measured to the end: {error:#}")));
+    let mut note = |what: &str, failure: Option<&anyhow::Error>| {
+        if let Some(error) = failure {
+            notes.push(format!("{what}: not measured to the end: {error:#}"));
+        }
         setup.check_for_signal()
     };
     node.start_component(Component::PodsApi)?;
     let servers = targets(&node)?;
     setup.step(&format!("changes of {timed_pods} pods with containers"))?;
-    let result = lead::lead(&node, &servers, &client, timed_pods, setup).map(|figures| leads = Some(figures));
-    note("changes", result)?;
+    let leads = lead::lead(&node, &servers, &client, timed_pods, setup);
+    note("changes", leads.as_ref().err())?;
     setup.step(&format!("lookups of {timed_pods} new containers"))?;
-    let result = first_sight::first_sight(&node, &servers, &client, timed_pods, setup);
-    note("new containers", result.map(|figures| sights = Some(figures)))?;
+    let sights = first_sight::first_sight(&node, &servers, &client, timed_pods, setup);
+    note("new containers", sights.as_ref().err())?;
     setup.step("starts in an outage")?;
-    let result = start_in_outage(&mut node, &mut starts, rounds, setup);
-    note("starts in an outage", result)?;
+    let outage = start_in_outage(&mut node, &mut starts, rounds, setup);
+    note("starts in an outage", outage.as_ref().err())?;
 
     let title = format!("On a Kubernetes node with {pods} pods of {} in all", bytes(pods_bytes as f64));
     let mut experiment = Experiment::new("cluster", title);

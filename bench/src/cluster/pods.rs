@@ -67,7 +67,9 @@ pub(super) fn create_running(
         setup.step(&format!("starting pods {} to {end} of {}", first + 1, numbers.end))?;
         let mut pods: Vec<_> =
             (first..end).map(|number| sleeping_pod(&running_name(number), 86_400)).collect();
-        pods.iter_mut().for_each(change);
+        for pod in &mut pods {
+            change(pod);
+        }
         create(node, &pods, "Running", end, setup)?;
     }
     Ok(())
@@ -102,8 +104,8 @@ pub(super) fn delete_jobs(node: &TestNode) -> anyhow::Result<()> {
 }
 
 fn sleeping_pod(name: &str, seconds: u32) -> Value {
-    let (command, env) =
-        (["sleep", &seconds.to_string()], generate::variables(VARIABLES).collect::<Vec<_>>());
+    let command = ["sleep", &seconds.to_string()];
+    let env = generate::variables(VARIABLES).collect::<Vec<_>>();
     json!({
         "apiVersion": "v1",
         "kind": "Pod",
@@ -136,7 +138,10 @@ fn create(
 ) -> anyhow::Result<()> {
     std::thread::scope(|scope| {
         let parts: Vec<_> = pods.chunks(CHUNK).map(|part| scope.spawn(|| create_part(node, part))).collect();
-        parts.into_iter().try_for_each(|part| part.join().expect("no thread panics"))
+        for part in parts {
+            part.join().expect("no thread panics")?;
+        }
+        anyhow::Ok(())
     })?;
     let deadline = Instant::now() + TIMEOUT;
     loop {

@@ -42,7 +42,9 @@ pub(crate) fn compare_latencies(node: &TestNode, setup: &ExperimentSetup) -> any
             let is_spinning = |line: String| line.ends_with(&format!("{SPIN}\0"));
             let mut spinning = node.processes();
             spinning.retain(|pid| fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(is_spinning));
-            spinning.into_iter().try_for_each(|pid| kill_process(pid, signal))?;
+            for pid in spinning {
+                kill_process(pid, signal)?;
+            }
             setup.wait(Duration::from_secs(10))?;
             latencies.measure(condition)?;
         }
@@ -56,5 +58,6 @@ fn resize_server(node: &TestNode, request: &str) -> anyhow::Result<()> {
     let spec = json!({"containers": [{"name": "pods-api", "resources": {"requests": {"cpu": request}}}]});
     kubectl(&["patch", pod.trim(), "--subresource=resize", "--patch", &json!({"spec": spec}).to_string()])?;
     let resized = format!("--for=jsonpath={{.status.containerStatuses[0].resources.requests.cpu}}={request}");
-    Ok(kubectl(&["wait", pod.trim(), &resized, "--timeout=120s"]).map(drop)?)
+    kubectl(&["wait", pod.trim(), &resized, "--timeout=120s"])?;
+    Ok(())
 }

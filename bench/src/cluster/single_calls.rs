@@ -63,7 +63,8 @@ impl<'a> SingleCalls<'a> {
     /// Compares the gRPC API with the kubelet.
     pub(super) fn of_grpc(mut self, rounds: u16) -> anyhow::Result<Figures> {
         for name in (0..rounds).flat_map(|_| [SERVER, server::COPYING]) {
-            let (server, socket) = (self.start_server(name)?, server::socket(name));
+            let server = self.start_server(name)?;
+            let socket = server::socket(name);
             let kubelet = pid(self.node, Component::Kubelet)?;
             let servers = [
                 CalledServer { name: PODS_API, address: &["--socket", &socket], pid: server.target.pid },
@@ -83,7 +84,8 @@ impl<'a> SingleCalls<'a> {
     /// Compares the Kubernetes API with the API server. Also measures the heap of the last server after it was `idle`.
     pub(super) fn of_kubernetes_api(mut self, rounds: u16, idle: Duration) -> anyhow::Result<[Figures; 2]> {
         let kubeconfig = format!("{}/kubeconfig", server::state_directory(SERVER));
-        let (socket, mut memory) = (server::kubernetes_socket(SERVER), Figures::new("Memory after lists"));
+        let socket = server::kubernetes_socket(SERVER);
+        let mut memory = Figures::new("Memory after lists");
         self.node.kubectl(&["create", "role", "get", "--verb=get", "--resource=pods"])?;
         self.node.kubectl(&[
             "create",
@@ -162,7 +164,8 @@ impl<'a> SingleCalls<'a> {
         let start = |index: usize| self.client.caller(self.node, ROW, servers[index].address);
         let mut callers = [start(0)?, start(1)?];
         let usage = || anyhow::Ok([Usage::of(servers[0].pid)?, Usage::of(servers[1].pid)?]);
-        let ([mut busy, mut idle], mut switches) = (<[[Vec<f64>; 2]; 2]>::default(), Vec::new());
+        let [mut busy, mut idle] = <[[Vec<f64>; 2]; 2]>::default();
+        let mut switches = Vec::new();
         for _ in 0..=self.calls {
             for (index, caller) in callers.iter_mut().enumerate() {
                 let before = usage()?;
@@ -171,7 +174,9 @@ impl<'a> SingleCalls<'a> {
                 let [called, other] = [index, 1 - index].map(|server| after[server].since(&before[server]));
                 busy[index].push(called.micros_per(calls as u64));
                 idle[1 - index].push(other.micros_per(calls as u64));
-                switches.extend((index == 0).then(|| called.context_switches as f64 / calls as f64));
+                if index == 0 {
+                    switches.push(called.context_switches as f64 / calls as f64);
+                }
             }
         }
         self.add(
@@ -212,7 +217,8 @@ impl<'a> SingleCalls<'a> {
     ) -> anyhow::Result<[(Vec<f64>, Vec<f64>); 2]> {
         self.setup.step(&format!("single calls: {row}"))?;
         let start = |index: usize| self.client.caller(self.node, call, servers[index].address);
-        let (mut callers, mut costs) = ([start(0)?, start(1)?], <[(Vec<_>, Vec<_>); 2]>::default());
+        let mut callers = [start(0)?, start(1)?];
+        let mut costs = <[(Vec<_>, Vec<_>); 2]>::default();
         let mut idle = [Vec::new(), Vec::new()];
         for _ in 0..=self.calls {
             self.change_pods()?;
@@ -235,7 +241,9 @@ impl<'a> SingleCalls<'a> {
             }
         }
         for ((micros, _), idle) in costs.iter_mut().zip(&idle) {
-            micros.iter_mut().for_each(|micros| *micros -= later_median(idle));
+            for sample in micros {
+                *sample -= later_median(idle);
+            }
         }
         Ok(costs)
     }

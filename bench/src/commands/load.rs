@@ -102,7 +102,8 @@ fn request(
 }
 
 pub(super) fn sync(options: &SyncOptions) -> anyhow::Result<()> {
-    let (target, calls) = (options.target.target()?, options.target.with_fields(vec![EncodedCall::watch()]));
+    let target = options.target.target()?;
+    let calls = options.target.with_fields(vec![EncodedCall::watch()]);
     let caller = || SingleCaller::new(&target, calls.clone(), true);
     options.target.run(&target, "initial sync of WatchPods", caller, |observer| {
         let mut outcome = LoadOutcome::start(&target)?;
@@ -116,7 +117,8 @@ pub(super) fn connect(options: &TargetOptions) -> anyhow::Result<()> {
     let calls = options.with_fields(load::get_calls(&target)?);
     let caller = || SingleCaller::new(&target, calls[..1].to_vec(), true);
     options.run(&target, "GetPod on a new connection", caller, |observer| {
-        let (mut caller, mut outcome) = (caller()?, LoadOutcome::start(&target)?);
+        let mut caller = caller()?;
+        let mut outcome = LoadOutcome::start(&target)?;
         for _ in 0..CONNECTIONS {
             caller.call(&mut outcome)?;
             if !observer(&outcome) {
@@ -145,10 +147,13 @@ impl TargetOptions {
         caller: impl Fn() -> anyhow::Result<SingleCaller>,
         load: impl FnOnce(Observer<'_>) -> anyhow::Result<(LoadOutcome, Option<u64>)>,
     ) -> anyhow::Result<()> {
-        let (interrupted, start, mut shown) = (catch_signals()?, Instant::now(), 0);
+        let interrupted = catch_signals()?;
+        let start = Instant::now();
+        let mut shown = 0;
         let (outcome, pods) = load(&mut |outcome| {
             let seconds = start.elapsed().as_secs();
-            if std::mem::replace(&mut shown, seconds) < seconds {
+            if shown < seconds {
+                shown = seconds;
                 let failed: u64 = outcome.failed.values().sum();
                 progress(&format!(
                     "{seconds} s: {} calls answered, {failed} rejected or failed",

@@ -37,14 +37,15 @@ impl LoadReport {
         pods: Option<u64>,
         sees_server: bool,
     ) -> Self {
-        let (operations, seconds) = (pods.unwrap_or(load.answered), load.elapsed.as_secs_f64());
+        let operations = pods.unwrap_or(load.answered);
+        let seconds = load.elapsed.as_secs_f64();
         let measured =
             Some(slow.unwrap_or(load)).filter(|it| sees_server && it.answered > 0 && it.failed.is_empty());
         let per_call = |total: fn(&LoadOutcome) -> u64| {
             measured.map_or(f64::NAN, |it| total(it) as f64 / it.answered as f64)
         };
-        let (micros, calls_per_operation) =
-            (per_call(|it| it.costs.server.cpu_nanos) / 1e3, load.answered as f64 / operations as f64);
+        let micros = per_call(|it| it.costs.server.cpu_nanos) / 1e3;
+        let calls_per_operation = load.answered as f64 / operations as f64;
         let cpu = match (measured, slow) {
             (Some(_), None) => format!("{} for a call", Unit::Micros.format(micros)),
             (Some(_), Some(slow)) => format!(

@@ -70,7 +70,8 @@ pub(super) fn node(options: &NodeOptions) -> anyhow::Result<()> {
             "The kubelet is left out: {error:#}.\nIt serves the Pods API to root, from Kubernetes 1.37 on."
         )),
     }
-    let (interrupted, start) = (catch_signals()?, Instant::now());
+    let interrupted = catch_signals()?;
+    let start = Instant::now();
     let mut all: Vec<_> = servers.iter_mut().flat_map(|(_, series)| series).collect();
     let mut order = Vec::from_iter((0..all.len()).flat_map(|it| vec![it; CALLS_OF_ROUND[it % CALLS.len()]]));
     let mut random = Random::new(1);
@@ -78,8 +79,12 @@ pub(super) fn node(options: &NodeOptions) -> anyhow::Result<()> {
         progress(&format!("{} of {} s", start.elapsed().as_secs(), options.seconds));
         let round = Instant::now();
         // The first call after the pause finds cold CPU caches, so the order is random.
-        (1..order.len()).for_each(|last| order.swap(last, random.below(last + 1)));
-        order.iter().try_for_each(|index| all[*index].measure())?;
+        for last in 1..order.len() {
+            order.swap(last, random.below(last + 1));
+        }
+        for index in &order {
+            all[*index].measure()?;
+        }
         std::thread::sleep(ROUND.saturating_sub(round.elapsed()));
     }
     progress_done();
@@ -87,7 +92,9 @@ pub(super) fn node(options: &NodeOptions) -> anyhow::Result<()> {
         servers.iter().map(|(name, series)| (*name, series.each_ref().map(Series::medians))).collect();
     if options.target.json {
         let by_call = |medians| CALLS.into_iter().zip(medians).collect::<BTreeMap<_, _>>();
-        notes.iter().for_each(|note| progress(&format!("{note}\n")));
+        for note in &notes {
+            progress(&format!("{note}\n"));
+        }
         return print_json(
             &results.iter().map(|(name, medians)| (name, by_call(medians))).collect::<BTreeMap<_, _>>(),
         );

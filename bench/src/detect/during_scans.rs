@@ -31,7 +31,9 @@ pub(super) fn measure(setup: &ExperimentSetup) -> anyhow::Result<Figures> {
         ContainerKiller::new(Node::start(), setup.pods_api()?, &["--ebpf=require", "--runtime-events=off"])?;
     setup.wait(SETTLE)?;
     let server = killer.target().clone();
-    let (mut scans, mut last_scan, mut began) = (0, Duration::ZERO, None);
+    let mut scans = 0;
+    let mut last_scan = Duration::ZERO;
+    let mut began = None;
     let mut begin_scan = || {
         setup.step(&format!("exits during scans: {scans} of {KILLS}"))?;
         setup.wait(Duration::from_secs(1))?;
@@ -41,8 +43,8 @@ pub(super) fn measure(setup: &ExperimentSetup) -> anyhow::Result<Figures> {
         let cgroup = cgroups.create(0, &format!("{:064x}/{scans:0250}/{scans:0250}", 0))?;
         let _ = Channels::connect(&server, 1)?
             .call(&EncodedCall::lookup(Key::CgroupId(cgroup.metadata()?.ino())));
-        let (progress, deadline) =
-            (Duration::from_millis(10) + last_scan * scans / (KILLS + 2), Instant::now() + TIMEOUT);
+        let progress = Duration::from_millis(10) + last_scan * scans / (KILLS + 2);
+        let deadline = Instant::now() + TIMEOUT;
         while kernel_time(&server)? < before + progress {
             ensure!(Instant::now() < deadline, "the server has not scanned within {TIMEOUT:?}");
             std::thread::sleep(Duration::from_millis(1));
@@ -53,7 +55,8 @@ pub(super) fn measure(setup: &ExperimentSetup) -> anyhow::Result<Figures> {
     killer.round(KILLS as usize, &mut begin_scan)?;
     let (missing, latency) = killer.reports.outcome();
     ensure!(missing == 0, "{missing} exits were not reported");
-    let (mut figures, slowest) = (Figures::new("During a scan"), Duration::from_nanos(latency.max));
+    let mut figures = Figures::new("During a scan");
+    let slowest = Duration::from_nanos(latency.max);
     for (column, unit, value) in [
         ("scan", Unit::Micros, last_scan.as_secs_f64() * 1e6),
         ("slowest exit", Unit::Micros, slowest.as_secs_f64() * 1e6),

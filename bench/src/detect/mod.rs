@@ -61,18 +61,27 @@ pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     let program = setup.pods_api()?;
     let title = "From the end of a container to the event at a watch";
     let mut experiment = Experiment::new("detect", title.to_owned());
-    let (mut figures, mut lines) = (Figures::new("Noticed by"), Vec::new());
+    let mut figures = Figures::new("Noticed by");
+    let mut lines = Vec::new();
     let mut after_end = Figures::new("After the pidfd has reported the end (negative: before)");
     let mut medians = HashMap::new();
     for Detection { name, arguments, kills } in DETECTIONS {
         let kills = if setup.is_quick { kills / 3 } else { kills };
-        let result = start(name, program, arguments, setup).and_then(|run| {
-            measure(name, run, kills, setup).inspect_err(|_| experiment.is_incomplete = true)
-        });
+        let result = match start(name, program, arguments, setup) {
+            Ok(run) => {
+                let measured = measure(name, run, kills, setup);
+                if measured.is_err() {
+                    experiment.is_incomplete = true;
+                }
+                measured
+            }
+            Err(error) => Err(error),
+        };
         setup.check_for_signal()?;
         match result {
             Ok(reports) => {
-                let ((missing, latency), false_reports) = (reports.outcome(), &reports.false_reports);
+                let (missing, latency) = reports.outcome();
+                let false_reports = &reports.false_reports;
                 figures.add(name, "containers", Unit::Count, kills as f64);
                 for (percentile, nanos) in
                     [(50, latency.p50), (90, latency.p90), (99, latency.p99), (100, latency.max)]
@@ -86,12 +95,15 @@ pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
                     );
                     after_end.add(name, &format!("p{percentile}"), Unit::Micros, micros);
                 }
-                medians.extend(reports.micros_after_end(50).map(|median| (name, median)));
+                if let Some(median) = reports.micros_after_end(50) {
+                    medians.insert(name, median);
+                }
                 figures.add(name, "not reported", Unit::Count, missing as f64);
                 figures.add(name, "false reports", Unit::Count, false_reports.len() as f64);
                 lines.push(PlotLine::percentiles(name, &latency));
-                let first = false_reports.first().map(|report| format!("false report: {report}"));
-                experiment.notes.extend(first);
+                if let Some(report) = false_reports.first() {
+                    experiment.notes.push(format!("false report: {report}"));
+                }
             }
             Err(error) => experiment.notes.push(format!("{name} was not measured: {error:#}")),
         }

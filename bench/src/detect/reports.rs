@@ -46,7 +46,8 @@ pub(super) struct Reports {
 impl Reports {
     pub(super) fn record_kill(&mut self, container: &str, killed: Instant, ended: Instant) {
         let history = self.containers.entry(container.to_owned()).or_default();
-        (history.killed, history.ended) = (Some(killed), Some(ended));
+        history.killed = Some(killed);
+        history.ended = Some(ended);
         // The report can arrive before this call, but not before the kill.
         if history.end_reported.is_some_and(|reported| reported < killed) {
             self.false_reports.push(format!("container {container} has ended before it was killed"));
@@ -82,7 +83,8 @@ impl Reports {
 
     /// Returns the number of killed containers whose end was not reported, and the latency of the others from the kill.
     pub(super) fn outcome(&self) -> (usize, LatencySummary) {
-        let (mut missing, mut latency) = (0, Latency::new());
+        let mut missing = 0;
+        let mut latency = Latency::new();
         for history in self.containers.values() {
             let Some(killed) = history.killed else { continue };
             match history.end_reported {

@@ -108,7 +108,8 @@ impl Agents {
             list["metadata"]["resourceVersion"].as_str().context("a list has no resource version")?;
         let path = format!("{path}&watch=true&allowWatchBookmarks=true&resourceVersion={version}");
         let mut connection = server.connect(kind, token).await?;
-        let (events, deliveries) = (connection.stream(&path).await?, self.deliveries.clone());
+        let events = connection.stream(&path).await?;
+        let deliveries = self.deliveries.clone();
         self.watches.spawn(async move {
             let _connection = connection;
             count_changes(events, &deliveries).await.with_context(|| format!("watching {path}"))

@@ -28,11 +28,13 @@ impl PodChanges {
 
     /// Replaces the [`message`] of the pod `NAMESPACE/NAME`.
     pub(super) async fn change(&mut self, pod: &str, sequence: usize) -> anyhow::Result<()> {
-        let (key, message) = (STANDARD.encode(format!("/registry/pods/{pod}")), message(sequence));
+        let key = STANDARD.encode(format!("/registry/pods/{pod}"));
+        let message = message(sequence);
         let found = self.0.create("/v3/kv/range", &json!({"key": key})).await?;
         let mut stored = STANDARD.decode(found["kvs"][0]["value"].as_str().context("etcd lacks a pod")?)?;
         let start = memmem::find(&stored, CHANGE_MARK.as_bytes()).context("a pod lacks its message")?;
         stored[start..start + message.len()].copy_from_slice(message.as_bytes());
-        self.0.create("/v3/kv/put", &json!({"key": key, "value": STANDARD.encode(stored)})).await.map(drop)
+        self.0.create("/v3/kv/put", &json!({"key": key, "value": STANDARD.encode(stored)})).await?;
+        Ok(())
     }
 }

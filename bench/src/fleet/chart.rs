@@ -36,7 +36,8 @@ pub(crate) fn chart(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     let mut at_rest = Figures::new("At rest, with the probes");
     let processes = [process(&node, "serve")?, process(&node, "standby")?];
     setup.wait(SETTLE_TIME)?;
-    let (before, start) = (processes.map(container_cpu_time), Instant::now());
+    let before = processes.map(container_cpu_time);
+    let start = Instant::now();
     setup.wait(duration)?;
     for ((row, pid), before) in ["server", "standby"].into_iter().zip(processes).zip(before) {
         let share = container_cpu_time(pid)?.saturating_sub(before?).div_duration_f64(start.elapsed());

@@ -101,7 +101,8 @@ impl ControlPlane {
     /// Makes the API server collect its garbage. A collection costs more than the watches of several seconds, so each
     /// measurement must begin equally far from the next one.
     pub(super) async fn collect_garbage(&self) -> anyhow::Result<()> {
-        self.administrator().await?.get("/debug/pprof/heap?gc=1").await.map(drop)
+        self.administrator().await?.get("/debug/pprof/heap?gc=1").await?;
+        Ok(())
     }
 }
 

@@ -57,7 +57,9 @@ pub(super) async fn lists(server: &TlsEndpoint, token: &str, list_bytes: usize) 
     let mut connection = server.connect(ClientKind::Json, token).await?;
     connection.get(&format!("{OBJECTS}?{NOTHING}")).await?;
     let mut list = async |query: &str| {
-        let (start, mut bytes, mut ends) = (Instant::now(), 0, MarkCounter::of("k8s.io/initial-events-end"));
+        let start = Instant::now();
+        let mut bytes = 0;
+        let mut ends = MarkCounter::of("k8s.io/initial-events-end");
         let mut body = connection.stream(&format!("{OBJECTS}?{query}")).await?;
         while let Some(frame) = timeout(LIST_TIMEOUT, body.frame()).await.context("reading a list")? {
             let piece = frame?.into_data().unwrap_or_default();
@@ -74,9 +76,12 @@ pub(super) async fn lists(server: &TlsEndpoint, token: &str, list_bytes: usize) 
 
 async fn relay(listener: TcpListener) -> anyhow::Result<()> {
     loop {
-        let (client, server) = (listener.accept().await?.0, TcpStream::connect(API_SERVER).await?);
-        client.set_nodelay(true).and(server.set_nodelay(true))?;
-        let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
+        let (client, _) = listener.accept().await?;
+        let server = TcpStream::connect(API_SERVER).await?;
+        client.set_nodelay(true)?;
+        server.set_nodelay(true)?;
+        let (from_client, to_client) = client.into_split();
+        let (from_server, to_server) = server.into_split();
         delay(from_client, to_server);
         delay(from_server, to_client);
     }

@@ -89,7 +89,8 @@ pub(crate) fn moved(options: &MovedOptions, setup: &ExperimentSetup) -> anyhow::
         drop(server);
 
         setup.step("lists from a distant API server")?;
-        let (token, bytes) = (&node.tokens.collector, usize::from(options.list_size) * 1_000_000);
+        let token = &node.tokens.collector;
+        let bytes = usize::from(options.list_size) * 1_000_000;
         let api_server = distant::prepare(&control_plane, bytes).await?;
         let server = NodeServer::start(&api_server, node, setup)?;
         let lists = async |endpoint| {
@@ -98,7 +99,8 @@ pub(crate) fn moved(options: &MovedOptions, setup: &ExperimentSetup) -> anyhow::
             distant::lists(endpoint, token, bytes).await
         };
         for _ in 0..rounds {
-            let (forwarded, direct) = (lists(&server.endpoint).await?, lists(&api_server).await?);
+            let forwarded = lists(&server.endpoint).await?;
+            let direct = lists(&api_server).await?;
             add("large list, 20 ms away", [forwarded[0], direct[0]]);
             add("large streaming list, 20 ms away", [forwarded[1], direct[1]]);
         }
@@ -128,7 +130,8 @@ impl MovedAgent<'_> {
         let mut command = launch::command(&self.informer, None);
         command.args(["--node", &self.node.name, "--kubeconfig"]).arg(kubeconfig);
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
-        let (pid, mut output) = (child.id(), BufReader::new(child.stdout.take().expect("it is a pipe")));
+        let pid = child.id();
+        let mut output = BufReader::new(child.stdout.take().expect("it is a pipe"));
         let (sender, synced) = std::sync::mpsc::channel();
         let result = std::thread::scope(|scope| {
             scope.spawn(|| {
@@ -154,7 +157,8 @@ impl MovedAgent<'_> {
         let token = &self.node.tokens.collector;
         let mut connections =
             [self.endpoints[0].connect(kind, token).await?, self.endpoints[1].connect(kind, token).await?];
-        let [forwarded, direct] = [connections[0].get(SETTINGS).await?, connections[1].get(SETTINGS).await?];
+        let forwarded = connections[0].get(SETTINGS).await?;
+        let direct = connections[1].get(SETTINGS).await?;
         ensure!(forwarded == direct, "pods-api answers {forwarded:?}, and the API server {direct:?}");
         let mut latencies = [Latency::new(), Latency::new()];
         for _ in 0..self.options.gets {

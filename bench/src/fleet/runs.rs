@@ -51,7 +51,8 @@ struct FleetRuns<'a> {
 /// Starts the API server, measures, and removes it.
 pub(crate) fn fleet(options: &FleetOptions, setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     let (rounds, seconds) = if setup.is_quick { (1, 5) } else { (5, 10) };
-    let (rounds, seconds) = (options.rounds.unwrap_or(rounds), options.seconds.unwrap_or(seconds));
+    let rounds = options.rounds.unwrap_or(rounds);
+    let seconds = options.seconds.unwrap_or(seconds);
     let FleetOptions { nodes, pods, .. } = *options;
     setup.pods_api()?;
     let measured = super::block_on(async {
@@ -106,7 +107,8 @@ impl FleetRuns<'_> {
         agents.close().await;
 
         step("access reviews")?;
-        let (review, health_check) = (self.review().await?, self.health_check().await?);
+        let review = self.review().await?;
+        let health_check = self.health_check().await?;
         Ok(FleetRound {
             without_watches,
             without_fluentd,
@@ -121,7 +123,8 @@ impl FleetRuns<'_> {
 
     /// Starts pods-api and the agents on each node. Returns the load of a second, and the reviews of a node.
     async fn run_moved(&mut self) -> anyhow::Result<(ApiServerLoad, f64)> {
-        let (ControlPlane { endpoint, nodes, .. }, setup) = (self.control_plane, self.setup);
+        let ControlPlane { endpoint, nodes, .. } = self.control_plane;
+        let setup = self.setup;
         let servers = nodes.iter().map(|node| NodeServer::start(endpoint, node, setup));
         let servers = servers.collect::<anyhow::Result<Vec<_>>>()?;
         let mut agents = Agents::default();
@@ -166,7 +169,8 @@ impl FleetRuns<'_> {
 
     /// Changes the status of one pod after the other, each on the next node.
     async fn change_pods(&mut self, pods: &mut PodChanges, changes: u32) -> anyhow::Result<()> {
-        let (nodes, start) = (&self.control_plane.nodes, Instant::now());
+        let nodes = &self.control_plane.nodes;
+        let start = Instant::now();
         for change in 1..=changes {
             self.setup.check_for_signal()?;
             self.sequence += 1;
@@ -215,7 +219,8 @@ impl FleetRuns<'_> {
 
 /// Returns what a process spends while `work` runs.
 async fn measure(pid: u32, work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<ApiServerLoad> {
-    let (usage, written) = (Usage::of(pid)?, written_bytes(pid)?);
+    let usage = Usage::of(pid)?;
+    let written = written_bytes(pid)?;
     work.await?;
     let cpu_seconds = Usage::of(pid)?.since(&usage).cpu_nanos as f64 / 1e9;
     Ok(ApiServerLoad { cpu_seconds, sent_bytes: (written_bytes(pid)? - written) as f64 })

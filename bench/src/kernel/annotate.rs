@@ -32,7 +32,9 @@ pub(super) fn compare(
         ]);
     }
     let table = tempfile::NamedTempFile::new()?;
-    keys.iter().try_for_each(|key| writeln!(&table, "{key} namespace-1/some-pod-7d9c5b-x2k4q"))?;
+    for key in &keys {
+        writeln!(&table, "{key} namespace-1/some-pod-7d9c5b-x2k4q")?;
+    }
     let lines = keys
         .iter()
         .cycle()
@@ -65,7 +67,8 @@ fn filter(command: &mut Command, input: &str) -> anyhow::Result<(f64, f64)> {
                 .and_then(|()| writer.write_all(&[b'\n'; 1 << 14]))
                 .map(|()| writer)
         });
-        let (mut lines, mut early) = (BufReader::new(reader).split(b'\n'), 0);
+        let mut lines = BufReader::new(reader).split(b'\n');
+        let mut early = 0;
         for number in 0..LINES {
             let line = lines.next().context("the filter has ended")??;
             ensure!(line.contains(&b'\t'), "line {number} has no pod");

@@ -25,7 +25,8 @@ pub(super) fn sync_containers(
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
     let mut figures = Figures::new("First watch of containers");
-    let (mut containers, mut costs) = (Vec::new(), Vec::new());
+    let mut containers = Vec::new();
+    let mut costs = Vec::new();
     for (row, count) in [("a tenth of the containers", uids.len() / 10), ("all containers", uids.len())] {
         for uid in &uids[containers.len()..count] {
             let cgroup = first.sibling(uid)?;

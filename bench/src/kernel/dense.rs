@@ -58,7 +58,8 @@ fn use_up_pipes() -> anyhow::Result<Vec<PipeWriter>> {
 
 /// Compares scrapes beside 1,000 and 10,000 processes of ten pods.
 pub(super) fn compare_scrapes(ratios: &mut Figures, server: &RunningServer) -> anyhow::Result<()> {
-    let (pods, mut costs) = (PodCgroups::new()?, Vec::new());
+    let pods = PodCgroups::new()?;
+    let mut costs = Vec::new();
     for (added, all) in [(100, 1_000.0), (900, 10_000.0)] {
         for pod in 0..10 {
             let mut start = cgroups::command_in(&pods.create(pod, "main")?);
@@ -71,7 +72,9 @@ pub(super) fn compare_scrapes(ratios: &mut Figures, server: &RunningServer) -> a
         );
         for _ in 0..ROUNDS {
             let before = Usage::of(server.target.pid)?;
-            (0..SCRAPES).try_for_each(|_| server.scrape().map(drop))?;
+            for _ in 0..SCRAPES {
+                server.scrape()?;
+            }
             costs.push(Usage::of(server.target.pid)?.since(&before).micros_per(SCRAPES));
         }
     }

@@ -43,7 +43,8 @@ pub(super) fn look_up(
         if row == OF_HOST {
             outcome.answered = outcome.failed.remove(&Code::NotFound).unwrap_or_default();
         }
-        let (latency, sample) = (outcome.latency.summary(), outcome.sample()?);
+        let latency = outcome.latency.summary();
+        let sample = outcome.sample()?;
         // Only calls that succeed have a latency.
         if row != OF_HOST {
             figures.add(row, "p50", Unit::Micros, latency.p50 as f64 / 1e3);

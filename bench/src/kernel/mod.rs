@@ -111,7 +111,8 @@ fn start_processes(
     drop(statistics);
     let processes = output.stdout.len() as f64;
     ensure!(processes > 0.0, "no process was started: {}", String::from_utf8_lossy(&output.stderr));
-    let (programs, usage) = (after.0.since(&before.0), after.1.since(&before.1));
+    let programs = after.0.since(&before.0);
+    let usage = after.1.since(&before.1);
     let share = programs.nanos as f64 / usage.elapsed().as_nanos() as f64;
     for (column, unit, value) in [
         ("processes a second", Unit::Count, processes / seconds),

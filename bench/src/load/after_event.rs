@@ -27,7 +27,8 @@ pub(crate) fn list_after_event(
     let mut channels = Channels::connect(target, 1)?;
     channels.call(&EncodedCall::list())?;
     let meter = target.meter()?;
-    let (mut lists, mut events) = (Latency::new(), Latency::new());
+    let mut lists = Latency::new();
+    let mut events = Latency::new();
     for _ in 0..rounds {
         let staged = changer.stage()?;
         let sequence = staged.sequence;

@@ -88,7 +88,9 @@ impl TlsEndpoint {
     pub(crate) async fn connect(&self, kind: ClientKind, token: &str) -> anyhow::Result<ApiConnection> {
         let Self { address, .. } = *self;
         let mut config = self.config.clone();
-        config.alpn_protocols.extend((kind == ClientKind::Go).then(|| b"h2".to_vec()));
+        if kind == ClientKind::Go {
+            config.alpn_protocols.push(b"h2".to_vec());
+        }
         config.alpn_protocols.push(b"http/1.1".to_vec());
         let socket = TcpStream::connect(address).await.with_context(|| format!("connecting to {address}"))?;
         socket.set_nodelay(true)?;
@@ -162,11 +164,13 @@ impl ApiConnection {
 
     pub(crate) async fn patch(&mut self, path: &str, patch: &Value) -> anyhow::Result<()> {
         let content = Some(("application/strategic-merge-patch+json", patch));
-        read(self.send(Method::PATCH, path, content).await?).await.map(drop)
+        read(self.send(Method::PATCH, path, content).await?).await?;
+        Ok(())
     }
 
     pub(crate) async fn delete(&mut self, path: &str) -> anyhow::Result<()> {
-        read(self.send(Method::DELETE, path, None).await?).await.map(drop)
+        read(self.send(Method::DELETE, path, None).await?).await?;
+        Ok(())
     }
 
     /// Sends a request, with a content type and its content. Fails unless the server reports success.

@@ -104,7 +104,8 @@ impl Channels {
     pub(crate) fn call(&mut self, call: &EncodedCall) -> anyhow::Result<Bytes> {
         ensure!(self.start(0, call, 0), "the server allows no call on a new connection");
         self.flush(0)?;
-        let (mut response, mut end) = (Bytes::new(), None);
+        let mut response = Bytes::new();
+        let mut end = None;
         while end.is_none() {
             if self.wait(None)?.is_empty() {
                 continue;

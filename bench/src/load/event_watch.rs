@@ -74,7 +74,8 @@ fn run<T>(
     observations: &Sender<T>,
 ) -> anyhow::Result<()> {
     let mut channels = Channels::connect(target, 1)?;
-    let (channel, tag) = (0, 0);
+    let channel = 0;
+    let tag = 0;
     ensure!(channels.start(channel, &EncodedCall::watch(), tag), "the server allows no watch");
     channels.flush(channel)?;
     while !stop.load(Ordering::Relaxed) {

@@ -88,7 +88,8 @@ fn publish(
         if due <= now
             && let Some(change) = staged.pop_front()
         {
-            let (sequence, pod) = (change.sequence, change.pod);
+            let sequence = change.sequence;
+            let pod = change.pod;
             let at = change.publish()?;
             published.insert(sequence, PublishedChange { at, received: 0, last_received: at });
             last_changes.insert(pod, sequence);

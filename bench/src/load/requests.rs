@@ -112,7 +112,9 @@ impl<'a> RequestLoop<'a> {
 
     fn run(mut self, observer: Observer<'_>) -> anyhow::Result<LoadOutcome> {
         // Reading the costs takes a while, which must not delay the first calls.
-        self.outcome = self.plan.warm_up.is_zero().then(|| LoadOutcome::start(self.target)).transpose()?;
+        if self.plan.warm_up.is_zero() {
+            self.outcome = Some(LoadOutcome::start(self.target)?);
+        }
         let start = Instant::now();
         self.measure_from = start + self.plan.warm_up;
         let end = self.measure_from + self.plan.duration;
@@ -172,7 +174,8 @@ impl<'a> RequestLoop<'a> {
 
     /// Sends as many due requests as the connections allow.
     fn send_backlog(&mut self) -> anyhow::Result<()> {
-        let (mut full_channels, mut unflushed) = (0, Vec::new());
+        let mut full_channels = 0;
+        let mut unflushed = Vec::new();
         while let Some(due) = self.backlog.front().copied()
             && full_channels < self.channels.len()
         {
@@ -197,7 +200,10 @@ impl<'a> RequestLoop<'a> {
                 unflushed.push(channel);
             }
         }
-        unflushed.into_iter().try_for_each(|channel| self.channels.flush(channel))
+        for channel in unflushed {
+            self.channels.flush(channel)?;
+        }
+        Ok(())
     }
 
     /// Reads from a connection. Moves each request that has ended to `ended`, with its status.

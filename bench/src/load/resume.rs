@@ -31,7 +31,8 @@ pub(crate) fn resume(
     changes: u64,
 ) -> anyhow::Result<[WatchStartCost; 2]> {
     let start = |revision: u64, receive: &dyn Fn(&mut Watchers) -> anyhow::Result<()>| {
-        let (meter, started) = (target.meter()?, Instant::now());
+        let meter = target.meter()?;
+        let started = Instant::now();
         let call = EncodedCall::resumed_watch(revision);
         let mut watchers = Watchers::open_with(target, connections, streams, &call)?;
         receive(&mut watchers)?;

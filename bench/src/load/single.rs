@@ -20,16 +20,18 @@ pub(crate) struct SingleCaller {
 
 impl SingleCaller {
     pub(crate) fn new(target: &Target, calls: Vec<EncodedCall>, reconnects: bool) -> anyhow::Result<Self> {
-        let connection = (!reconnects).then(|| Channels::connect(target, 1)).transpose()?;
+        let connection = if reconnects { None } else { Some(Channels::connect(target, 1)?) };
         Ok(Self { target: target.clone(), calls: calls.into_iter().cycle(), connection })
     }
 
     /// Makes the next call, and adds it to `outcome`. A watch ends after its initial sync.
     pub(crate) fn call(&mut self, outcome: &mut LoadOutcome) -> anyhow::Result<()> {
-        let (call, start) = (self.calls.next().expect("there is a call"), Instant::now());
+        let call = self.calls.next().expect("there is a call");
+        let start = Instant::now();
         let result = match &mut self.connection {
             _ if call.method == PodsMethod::Watch => {
-                return initial_sync(&self.target, &call, 1, outcome, &mut |_| true).map(drop);
+                initial_sync(&self.target, &call, 1, outcome, &mut |_| true)?;
+                return Ok(());
             }
             Some(connection) => connection.call(&call),
             None => Channels::connect(&self.target, 1)?.call(&call),

@@ -21,7 +21,8 @@ pub(crate) fn initial_sync(
     outcome: &mut LoadOutcome,
     observer: Observer<'_>,
 ) -> anyhow::Result<u64> {
-    let (mut watchers, start) = (Watchers::open_with(target, watches, 1, call)?, Instant::now());
+    let mut watchers = Watchers::open_with(target, watches, 1, call)?;
+    let start = Instant::now();
     while watchers.all().iter().any(|watch| watch.synced_after.is_none() && watch.ended.is_none())
         && observer(outcome)
     {

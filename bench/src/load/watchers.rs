@@ -121,7 +121,8 @@ impl Watchers {
     /// Waits for events at most for the timeout. Passes those after the initial sync to `on`.
     pub(crate) fn receive(&mut self, timeout: Duration, on: &mut dyn FnMut(Delivery)) -> anyhow::Result<()> {
         for channel in self.channels.wait(Some(timeout))? {
-            let (watches, opened) = (&mut self.watches, self.opened);
+            let watches = &mut self.watches;
+            let opened = self.opened;
             let mut at = None;
             self.channels.read(channel, &mut |event| {
                 // All events of one read have arrived at the same time.

@@ -47,8 +47,9 @@ impl Usage {
         let cpu_ticks = if name.is_none() { process.stat().map(|stat| stat.utime + stat.stime)? } else { 0 };
         let mut usage = Self { at: Instant::now(), cpu_ticks, cpu_nanos: 0, switches: 0 };
         for task in process.tasks()?.flatten() {
-            // This fails if the thread has ended.
-            let (Ok(scheduled), Ok(status)) = (task.schedstat(), task.status()) else { continue };
+            // These fail if the thread has ended.
+            let Ok(scheduled) = task.schedstat() else { continue };
+            let Ok(status) = task.status() else { continue };
             if name == Some(&status.name) {
                 continue;
             }

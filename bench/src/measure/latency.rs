@@ -39,14 +39,19 @@ impl Latency {
 
     /// Returns the counts of at most ten ranges from the shortest latency to the longest, each with its upper bound.
     pub(crate) fn histogram(&self) -> Vec<(u64, u64)> {
-        let (shortest, longest) = (self.0.min().max(1) as f64, self.0.max() as f64);
-        let (ranges, mut below) = (self.0.len().min(10), 0);
-        let bounds = (1..=ranges)
-            .map(|step| (shortest * (longest / shortest).powf(step as f64 / ranges as f64)).round() as u64);
-        let mut count = |bound| {
-            self.0.count_between(0, bound) - std::mem::replace(&mut below, self.0.count_between(0, bound))
-        };
-        bounds.map(|bound| (bound, count(bound))).collect()
+        let shortest = self.0.min().max(1) as f64;
+        let longest = self.0.max() as f64;
+        let ranges = self.0.len().min(10);
+
+        let mut histogram = Vec::new();
+        let mut below = 0;
+        for step in 1..=ranges {
+            let bound = (shortest * (longest / shortest).powf(step as f64 / ranges as f64)).round() as u64;
+            let up_to_bound = self.0.count_between(0, bound);
+            histogram.push((bound, up_to_bound - below));
+            below = up_to_bound;
+        }
+        histogram
     }
 
     pub(crate) fn summary(&self) -> LatencySummary {

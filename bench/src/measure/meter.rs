@@ -23,7 +23,7 @@ pub(crate) struct Costs {
 impl Meter {
     pub(crate) fn start(server_pid: u32, ignored_thread: Option<&'static str>) -> anyhow::Result<Self> {
         let server =
-            (server_pid != 0).then(|| Usage::without_thread(server_pid, ignored_thread)).transpose()?;
+            if server_pid == 0 { None } else { Some(Usage::without_thread(server_pid, ignored_thread)?) };
         Ok(Self { server_pid, ignored_thread, server, client: Usage::of_this_process()? })
     }
 

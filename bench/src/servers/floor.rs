@@ -69,7 +69,9 @@ pub(super) fn run(listener: &UnixListener, pods: &Arc<ServedPods>) -> anyhow::Re
                 LISTENER => floor.accept(listener.accept()?.0)?,
                 CHANGES => {
                     let _ = (&woken).read(&mut [0; 64])?;
-                    changes.try_iter().for_each(|pod| floor.fan_out(pod));
+                    for pod in changes.try_iter() {
+                        floor.fan_out(pod);
+                    }
                 }
                 key => floor.serve(key),
             }

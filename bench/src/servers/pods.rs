@@ -54,7 +54,9 @@ impl ServedPods {
     /// Stores new and changed pods. The bench removes none.
     pub(super) fn apply(&self, update: Update) {
         if let Update::Set { pods, .. } | Update::Changes { pods, .. } = update {
-            pods.into_iter().for_each(|pod| self.change(pod.uid.as_str(), pod.pod));
+            for pod in pods {
+                self.change(pod.uid.as_str(), pod.pod);
+            }
         }
     }
 

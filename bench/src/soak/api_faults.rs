@@ -66,7 +66,9 @@ impl ApiFaults {
         let mut has_lost = false;
         retry(SILENCE_TIMEOUT, || {
             let losing = self.relay.losing_connections();
-            has_lost |= losing > 0;
+            if losing > 0 {
+                has_lost = true;
+            }
             ensure!(has_lost, "no connection of the server passes the load balancer");
             ensure!(losing == 0, "the server still waits on {losing} silent connections");
             Ok(())
@@ -102,7 +104,8 @@ impl ApiFaults {
         let token = new_token(node)?;
         let reconnected = retry(TIMEOUT, || {
             self.poll(&mut earlier);
-            self.runtime.block_on(fetch(self.pods_api.clone(), token.clone(), "/api/v1/pods")).map(drop)
+            self.runtime.block_on(fetch(self.pods_api.clone(), token.clone(), "/api/v1/pods"))?;
+            Ok(())
         });
 
         let polls = self.runtime.block_on(later.join_all());
@@ -152,7 +155,8 @@ impl ApiFaults {
             request.kill()?;
             request.wait()?;
         }
-        Ok(node.kubectl(&["delete", "--wait=false", "--filename", FLOW_CONTROL]).map(drop)?)
+        node.kubectl(&["delete", "--wait=false", "--filename", FLOW_CONTROL])?;
+        Ok(())
     }
 
     /// Waits until the API server says that it is ready, or that it is not.
@@ -166,8 +170,10 @@ impl ApiFaults {
 
     /// Fails if an agent could not start now.
     pub(super) fn check_agent(&self) -> anyhow::Result<()> {
-        let start =
-            || ["/livez", "/api/v1/pods"].into_iter().try_for_each(|path| self.get(&self.pods_api, path));
+        let start = || {
+            self.get(&self.pods_api, "/livez")?;
+            self.get(&self.pods_api, "/api/v1/pods")
+        };
         retry(TIMEOUT, start).context("an agent cannot start")
     }
 
@@ -199,16 +205,20 @@ impl ApiFaults {
         let start = || {
             let connect = self.pods_api.connect(ClientKind::Json, &self.tokens.writer);
             self.runtime.block_on(async { timeout(TIMEOUT / 2, connect).await.context("connecting")? })?;
-            ["/version", "/api/v1/pods?resourceVersion=0"]
-                .into_iter()
-                .take_while(|path| self.get(&self.api_server, path).is_ok())
-                .try_for_each(|path| self.get(&self.pods_api, path))
+            for path in ["/version", "/api/v1/pods?resourceVersion=0"] {
+                if self.get(&self.api_server, path).is_err() {
+                    break;
+                }
+                self.get(&self.pods_api, path)?;
+            }
+            anyhow::Ok(())
         };
         retry(TIMEOUT, start).context("an agent is worse off than without pods-api")
     }
 
     fn get(&self, server: &TlsEndpoint, path: &str) -> anyhow::Result<()> {
-        self.runtime.block_on(fetch(server.clone(), self.tokens.writer.clone(), path)).map(drop)
+        self.runtime.block_on(fetch(server.clone(), self.tokens.writer.clone(), path))?;
+        Ok(())
     }
 }
 

@@ -172,15 +172,18 @@ impl ApiServer {
 impl Changer {
     async fn step(&mut self) -> anyhow::Result<()> {
         self.version += 1;
-        let (kind, name) = (self.random.below(20), format!("pod-{}", self.random.below(NAMES)));
+        let kind = self.random.below(20);
+        let name = format!("pod-{}", self.random.below(NAMES));
         if kind == 0 && std::mem::take(&mut self.may_change_manifest) {
             return self.change_manifest();
         }
-        let (mut api, path) = (self.api.connect().await?, format!("{PODS}/{name}"));
+        let mut api = self.api.connect().await?;
+        let path = format!("{PODS}/{name}");
         match kind {
             0..=7 => {
                 let (policy, script) = PROGRAMS[self.random.below(PROGRAMS.len())];
-                api.create(PODS, &pod(&name, policy, script)).await.map(drop)
+                api.create(PODS, &pod(&name, policy, script)).await?;
+                Ok(())
             }
             8..=11 => api.delete(&path).await,
             12..=13 => api.delete(&format!("{path}?gracePeriodSeconds=0")).await,

@@ -84,7 +84,8 @@ impl Clients {
         server: &SoakServer,
         tokens: AgentTokens,
     ) -> anyhow::Result<Self> {
-        let (shared, mut clients) = (Arc::<SharedRecord>::default(), Vec::new());
+        let shared = Arc::<SharedRecord>::default();
+        let mut clients = Vec::new();
         let socket = node.path("/run/pods-api/pods-api.sock");
         let grpc = |configure: fn(_) -> _| Protocol::Grpc(GrpcWatch::new(socket.clone(), configure));
         let endpoint = Box::new(TlsEndpoint::new(TLS_ADDRESS.parse()?, server.authority())?);
@@ -182,7 +183,9 @@ impl Client {
             is_from_standby: view.is_from_standby,
             ..ClientView::default()
         };
-        pods.values().for_each(|pod| self.check_status(&mut view, pod));
+        for pod in pods.values() {
+            self.check_status(&mut view, pod);
+        }
         view.pods = pods;
     }
 

@@ -157,7 +157,8 @@ impl Soak<'_> {
             let (faults, duration) =
                 plan.next_round(may_replace_server, self.duration.saturating_sub(self.started.elapsed()));
             let names: Vec<_> = faults.iter().map(Fault::to_string).collect();
-            let (names, seconds) = (names.join(", "), self.started.elapsed().as_secs());
+            let names = names.join(", ");
+            let seconds = self.started.elapsed().as_secs();
             self.setup.step(&format!(
                 "{}:{:02} of {} minutes, after {} faults: {names}",
                 seconds / 60,
@@ -215,7 +216,8 @@ impl Soak<'_> {
 
     /// Waits until the node is at rest, and every client has the pods of the API server.
     fn quiet_moment(&mut self) -> anyhow::Result<QuietMoment> {
-        let (start, mut next_progress) = (Instant::now(), PROGRESS_INTERVAL);
+        let start = Instant::now();
+        let mut next_progress = PROGRESS_INTERVAL;
         let mut silent_since = start;
         while let Some(problem) = self.problem(start.elapsed() < SETTLE_TIMEOUT) {
             self.setup.check_for_signal()?;

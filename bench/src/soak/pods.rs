@@ -38,7 +38,8 @@ impl PartialEq for PodState {
 
 impl PodState {
     pub(super) fn read(pod: &Value) -> Self {
-        let (metadata, status) = (&pod["metadata"], &pod["status"]);
+        let metadata = &pod["metadata"];
+        let status = &pod["status"];
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let items = |value: &'_ Value| value.as_array().cloned().unwrap_or_default();
         let annotations = &metadata["annotations"];

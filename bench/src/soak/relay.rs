@@ -105,16 +105,23 @@ async fn serve(
     tokio::select! {
         biased;
         _ = failures.changed() => {}
-        copied = copy_bidirectional(&mut client, &mut backend) => return copied.map(drop),
+        copied = copy_bidirectional(&mut client, &mut backend) => {
+            copied?;
+            return Ok(());
+        }
     }
-    let (failure, mut nowhere) = (*failures.borrow(), sink());
+    let failure = *failures.borrow();
+    let mut nowhere = sink();
     let lose = async {
         let _held = backend.read_u8().await.map(|_| losing.upgrade());
         std::future::pending().await
     };
     match failure {
         Failure::Silence => tokio::select! {
-            copied = copy(&mut client, &mut nowhere) => copied.map(drop),
+            copied = copy(&mut client, &mut nowhere) => {
+                copied?;
+                Ok(())
+            }
             never = lose => never,
         },
         // A client that only reads must notice the end, too.

@@ -76,11 +76,13 @@ impl SoakServer {
 
     pub(super) fn kill(&mut self) -> anyhow::Result<()> {
         self.current.child.kill()?;
-        Ok(self.current.child.wait().map(drop)?)
+        self.current.child.wait()?;
+        Ok(())
     }
 
     pub(super) fn restart(&mut self, node: &TestNode) -> anyhow::Result<()> {
-        self.start_next(node).map(drop)
+        self.start_next(node)?;
+        Ok(())
     }
 
     /// Cuts the power of the node, and starts the runtime and the next server.
@@ -88,12 +90,14 @@ impl SoakServer {
         self.kill()?;
         node.power_off()?;
         node.start_component(Component::Containerd)?;
-        self.start_next(node).map(drop)
+        self.start_next(node)?;
+        Ok(())
     }
 
     /// Limits the size of the server's files, so that the kernel kills it in the middle of the next save of its pods.
     pub(super) fn kill_in_save(&mut self, node: &TestNode) -> anyhow::Result<()> {
-        let (pid, pods) = (Pid::from_child(&self.current.child), self.state("pods"));
+        let pid = Pid::from_child(&self.current.child);
+        let pods = self.state("pods");
         wait_for("saved pods", || Ok(pods.exists()))?;
         let journal = self.state("pods.journal");
         let journal_bytes = || journal.metadata().map_or(0, |file| file.len());
@@ -108,7 +112,8 @@ impl SoakServer {
             journal_bytes() >= limit || self.unfinished_file()?.is_some(),
             "the server was not killed in a save"
         );
-        self.start_next(node).map(drop)
+        self.start_next(node)?;
+        Ok(())
     }
 
     /// Begins a handover.

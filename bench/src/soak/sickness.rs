@@ -49,7 +49,9 @@ impl Sickness {
 
     /// Keeps these processes from starting threads. Without any, ends the shortage.
     pub(super) fn exhaust_pids(&self, processes: &[u32]) -> anyhow::Result<()> {
-        processes.iter().try_for_each(|pid| self.pids.write("cgroup.procs", &pid.to_string()))?;
+        for pid in processes {
+            self.pids.write("cgroup.procs", &pid.to_string())?;
+        }
         self.pids.write("pids.max", if processes.is_empty() { "max" } else { "0" })
     }
 

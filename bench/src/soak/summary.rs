@@ -107,9 +107,13 @@ impl SoakSummary {
 impl fmt::Display for SoakSummary {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut counts = BTreeMap::<_, usize>::new();
-        self.faults.iter().for_each(|fault| *counts.entry(fault.to_string()).or_default() += 1);
+        for fault in &self.faults {
+            *counts.entry(fault.to_string()).or_default() += 1;
+        }
         let mut faults = TextTable::new("", &["fault", "times"]);
-        counts.into_iter().for_each(|(name, times)| faults.row(vec![name, times.to_string()]));
+        for (name, times) in counts {
+            faults.row(vec![name, times.to_string()]);
+        }
         writeln!(formatter, "{faults}")?;
         if let Some([first, last]) = self.compared() {
             let head = ["quiet moment", &minutes(first.at), &minutes(last.at), "highest of all"];

@@ -36,7 +36,8 @@ pub(super) fn measure(
     rounds: u16,
 ) -> anyhow::Result<[Figures; 2]> {
     // No container is killed twice, because the kubelet would delay its restart.
-    let (setup, samples) = (dense.setup, 15 * (dense.pods / usize::from(rounds)).clamp(1, 7));
+    let setup = dense.setup;
+    let samples = 15 * (dense.pods / usize::from(rounds)).clamp(1, 7);
     pods::create_rejected(&dense.node, rejected, setup)?;
     dense.pods += rejected.pods;
     dense.wait_for_last_change(dense.period / 6)?;
@@ -83,7 +84,9 @@ impl Footprint<'_, '_> {
         let cost = self.cost_of(|| self.dense.setup.wait(self.dense.period))?;
         let [kubelet, runtime, cpu_without] =
             before.map(|(pid, before)| anyhow::Ok(Usage::of(pid)?.since(&before?).utilisation()));
-        let (kubelet, runtime, cpu_without) = (kubelet?, runtime?, cpu_without?);
+        let kubelet = kubelet?;
+        let runtime = runtime?;
+        let cpu_without = cpu_without?;
         let added = RuntimeCalls::of(&self.server)?.share_since(&calls[0], call_costs);
         let added_without = RuntimeCalls::of(without_events)?.share_since(&calls[1], call_costs);
         self.costs.add(PODS_API, "added to containerd at rest", Unit::Percent, added * 1e2);

@@ -59,12 +59,16 @@ pub(super) fn measure(
     let lists = metrics::kubelet_lists(&node.node)?;
     let kubelet = target(&node.node, KUBELET_SOCKET)?.pid;
     let kubelet_before = Usage::of(kubelet)?;
-    let (runtime_before, before) = (Usage::of(runtime)?, read_server()?);
+    let runtime_before = Usage::of(runtime)?;
+    let before = read_server()?;
     let state = server.as_ref().map(|server| node.node.path(state_directory(server.name)));
     let (created, pods) = mpsc::channel();
     let age = std::thread::spawn(move || state.map(|state| longest_unsaved(&state, &pods)));
-    run_jobs(node, row, move |pod| drop(created.send(pod)))?;
-    let (runtime, after) = (Usage::of(runtime)?.since(&runtime_before), read_server()?);
+    run_jobs(node, row, move |pod| {
+        let _ = created.send(pod);
+    })?;
+    let runtime = Usage::of(runtime)?.since(&runtime_before);
+    let after = read_server()?;
     let kubelet = Usage::of(kubelet)?.since(&kubelet_before).micros_per(1);
     let age = age.join().expect("the thread does not panic");
     let lists = metrics::kubelet_lists(&node.node)? - lists;
@@ -76,7 +80,10 @@ pub(super) fn measure(
         ("CPU of the kubelet", Unit::Micros, kubelet),
         ("lists at the kubelet", Unit::Count, lists),
     ];
-    if let (Some((cpu_before, stored_before)), Some((cpu, stored)), Some(age)) = (before, after, age) {
+    if let Some((cpu_before, stored_before)) = before
+        && let Some((cpu, stored)) = after
+        && let Some(age) = age
+    {
         costs.server = cpu.since(&cpu_before).micros_per(1);
         figures.extend([
             ("CPU of the server", Unit::Micros, costs.server),
@@ -84,7 +91,9 @@ pub(super) fn measure(
             ("age of the saved pods", Unit::Micros, age.as_secs_f64() * 1e6),
         ]);
     }
-    figures.iter().for_each(|&(column, unit, value)| node.job_costs.add(row, column, unit, value));
+    for &(column, unit, value) in &figures {
+        node.job_costs.add(row, column, unit, value);
+    }
     let shown: Vec<_> =
         figures.iter().map(|(column, unit, value)| format!("{column} {}", unit.format(*value))).collect();
     node.setup.step(&format!("{row}: {}", shown.join(", ")))?;
@@ -115,7 +124,8 @@ fn wait_for_garbage_collection(node: &DenseNode<'_>) -> anyhow::Result<()> {
 fn run_jobs(node: &DenseNode<'_>, row: &str, on_created: impl Fn(CreatedPod)) -> anyhow::Result<()> {
     let name = |number: u16| format!("short-job-{number:03}");
     // A short period is for a check that everything works.
-    let (start, interval) = (Instant::now(), INTERVAL.min(node.period));
+    let start = Instant::now();
+    let interval = INTERVAL.min(node.period);
     for step in 0..node.jobs + LIFE_INTERVALS {
         if step < node.jobs {
             node.setup.step(&format!("{row}: job {} of {}", step + 1, node.jobs))?;

@@ -71,7 +71,8 @@ struct DenseNode<'a> {
 /// Starts a node, measures, and removes the node.
 pub(crate) fn dense(options: &DenseOptions, setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     let (running, jobs, rounds) = if setup.is_quick { (100, 5, 1) } else { (400, 20, 4) };
-    let (running, jobs) = (usize::from(options.running.unwrap_or(running)), options.jobs.unwrap_or(jobs));
+    let running = usize::from(options.running.unwrap_or(running));
+    let jobs = options.jobs.unwrap_or(jobs);
     let rounds = options.rounds.unwrap_or(rounds);
     let rejected = PodPlan { pods: options.pods.into(), pod_bytes: REJECTED_POD_BYTES };
     let mut node = DenseNode {
@@ -122,7 +123,8 @@ impl DenseNode<'_> {
         self.run_pods(running)?;
         for round in 1..=rounds {
             self.setup.step(&format!("jobs, round {round} of {rounds}"))?;
-            let (mut without, mut ours) = (None, None);
+            let mut without = None;
+            let mut ours = None;
             let mut series = [(&mut without, "no server", None), (&mut ours, PODS_API, Some("all"))];
             // The order alternates, so that a drift in the machine's speed favours neither side.
             series.rotate_left(usize::from((round - 1) % 2));
@@ -198,12 +200,15 @@ impl DenseNode<'_> {
     fn wait_for_last_change(&self, quiet: Duration) -> anyhow::Result<()> {
         let versions =
             || self.node.kubectl(&["get", "pods", "--output=jsonpath={.items[*].metadata.resourceVersion}"]);
-        let (deadline, mut last) = (Instant::now() + CHANGE_TIMEOUT, versions()?);
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        let mut last = versions()?;
         loop {
             self.setup.wait(quiet)?;
-            if std::mem::replace(&mut last, versions()?) == last {
+            let current = versions()?;
+            if current == last {
                 return Ok(());
             }
+            last = current;
             ensure!(Instant::now() < deadline, "pods still change after {CHANGE_TIMEOUT:?}");
         }
     }

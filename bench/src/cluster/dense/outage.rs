@@ -29,7 +29,9 @@ const CHANGED_PODS: usize = 20;
 type ShownReadiness = (String, bool, Instant);
 
 pub(super) fn measure(dense: &mut DenseNode<'_>, running: usize, rounds: u16) -> anyhow::Result<Figures> {
-    let (setup, period, files) = (dense.setup, dense.period.max(PERIOD), dense.node.path(FILES));
+    let setup = dense.setup;
+    let period = dense.period.max(PERIOD);
+    let files = dense.node.path(FILES);
     let kubelet = target(&dense.node, KUBELET_SOCKET)?;
     let cost_at_rest = |pid| {
         let before = Usage::of(pid)?;
@@ -45,7 +47,9 @@ pub(super) fn measure(dense: &mut DenseNode<'_>, running: usize, rounds: u16) ->
     pods::delete_running(&dense.node, running, setup)?;
     fs::create_dir(&files)?;
     let names: Vec<_> = (0..running).map(pods::running_name).collect();
-    names.iter().try_for_each(|name| fs::write(files.join(name), ""))?;
+    for name in &names {
+        fs::write(files.join(name), "")?;
+    }
     pods::create_running(&dense.node, 0..running, add_probe, setup)?;
     let mut server = server::start(&dense.node, "outage", &[server::WITHOUT_KUBELET], setup)?;
     server.wait_for_pods(dense.pods)?;
@@ -62,11 +66,13 @@ pub(super) fn measure(dense: &mut DenseNode<'_>, running: usize, rounds: u16) ->
         ensure!(Instant::now() < deadline, "the server does not probe all pods{}", server.log_tail());
         setup.wait(Duration::from_secs(1))?;
     }
-    let (mut figures, changed) = (Figures::new("In an outage"), &names[..running.min(CHANGED_PODS)]);
+    let mut figures = Figures::new("In an outage");
+    let changed = &names[..running.min(CHANGED_PODS)];
     for (with, without) in with_probes.into_iter().zip(without_probes) {
         setup.step("probes in an outage")?;
         let probes = || server.metric("pods_api_readiness_probes_total{outcome=\"success\"}");
-        let (before, cost) = (probes()?, cost_at_rest(server.target.pid)?);
+        let before = probes()?;
+        let cost = cost_at_rest(server.target.pid)?;
         let ours = cost.micros_per((probes()? - before) as u64);
         let theirs = (with - without) * PERIOD.as_secs_f64() * 1e6 / running as f64;
         figures.add(PODS_API, "CPU of a probe", Unit::Micros, ours);
@@ -76,10 +82,15 @@ pub(super) fn measure(dense: &mut DenseNode<'_>, running: usize, rounds: u16) ->
         let mut longest = Duration::ZERO;
         for is_ready in [false, true] {
             for file in changed.iter().map(|name| files.join(name)) {
-                if is_ready { fs::write(file, "") } else { fs::remove_file(file) }?;
+                if is_ready {
+                    fs::write(file, "")?;
+                } else {
+                    fs::remove_file(file)?;
+                }
             }
             let [ours, theirs] = watches.each_mut().map(|watch| times(watch, changed, is_ready));
-            let (ours, theirs) = (ours?, theirs?);
+            let ours = ours?;
+            let theirs = theirs?;
             longest = changed.iter().map(|name| ours[name] - theirs[name]).fold(longest, Duration::max);
         }
         figures.add(PODS_API, "longest delay after the kubelet", Unit::Micros, longest.as_secs_f64() * 1e6);
@@ -114,7 +125,8 @@ fn times(
     names: &[String],
     is_ready: bool,
 ) -> anyhow::Result<HashMap<String, Instant>> {
-    let (deadline, mut times) = (Instant::now() + CHANGE_TIMEOUT, HashMap::new());
+    let deadline = Instant::now() + CHANGE_TIMEOUT;
+    let mut times = HashMap::new();
     while times.len() < names.len() {
         let (name, shown, at) = watch.next(deadline)?.context("a watch has missed a change of readiness")?;
         if shown == is_ready && names.contains(&name) {

@@ -44,16 +44,19 @@ pub(super) fn costs(node: &TestNode) -> anyhow::Result<[Duration; 2]> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let channel = Endpoint::from_shared(socket)?.timeout(Duration::from_secs(60)).connect().await?;
         let mut client = RuntimeServiceClient::new(channel).max_decoding_message_size(usize::MAX);
-        let (before, mut containers) = (Usage::of(containerd)?, Vec::new());
+        let before = Usage::of(containerd)?;
+        let mut containers = Vec::new();
         for _ in 0..LISTS {
             client.list_pod_sandbox(ListPodSandboxRequest::default()).await?;
             containers =
                 client.list_containers(ListContainersRequest::default()).await?.into_inner().containers;
         }
-        let (list, before) = (since(before)? / LISTS, Usage::of(containerd)?);
+        let list = since(before)? / LISTS;
+        let before = Usage::of(containerd)?;
         // Each pod has one container.
         for container in &containers {
-            let (container_id, pod_sandbox_id) = (container.id.clone(), container.pod_sandbox_id.clone());
+            let container_id = container.id.clone();
+            let pod_sandbox_id = container.pod_sandbox_id.clone();
             client.container_status(ContainerStatusRequest { container_id, verbose: false }).await?;
             client.pod_sandbox_status(PodSandboxStatusRequest { pod_sandbox_id, verbose: false }).await?;
         }

@@ -18,7 +18,8 @@ pub(super) struct CreatedPod {
 /// Returns the longest time from the creation of a pod until the state directory had that pod or a later one. Ends when
 /// the channel closes.
 pub(super) fn longest_unsaved(directory: &Path, created: &Receiver<CreatedPod>) -> Duration {
-    let (mut unsaved, mut longest) = (Vec::new(), Duration::ZERO);
+    let mut unsaved = Vec::new();
+    let mut longest = Duration::ZERO;
     // The time and the length with which each file was last searched.
     let mut searched = HashMap::new();
     loop {

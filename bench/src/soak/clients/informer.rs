@@ -42,7 +42,9 @@ impl Informer {
                     let pod = PodState::read(&event["object"]);
                     match event["type"].as_str() {
                         // This API shows one pod of a name, so an older one can return when a newer one has left.
-                        Some("ADDED" | "MODIFIED") => drop(client.put(pod)),
+                        Some("ADDED" | "MODIFIED") => {
+                            client.put(pod);
+                        }
                         Some("DELETED") => client.remove(&pod.uid),
                         _ => bail!("the watch has ended with {event}"),
                     }
