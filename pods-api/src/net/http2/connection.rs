@@ -229,7 +229,9 @@ impl Connection {
     /// only a GOAWAY may fail instead of connecting again.
     pub(crate) fn shutdown_after_first_request(&mut self, now: Instant) {
         let is_new = self.last_stream == 0 && self.shutdown_stage == ShutdownStage::Running;
-        match self.idle_since.map(|opened| opened + FIRST_REQUEST_TIMEOUT) {
+        // A connection that has never had a stream is idle since it was opened.
+        let first_request_until = self.idle_since.map(|opened| opened + FIRST_REQUEST_TIMEOUT);
+        match first_request_until {
             Some(until) if is_new && now < until => self.shutdown_stage = ShutdownStage::Deferred { until },
             _ => self.shutdown(now),
         }
@@ -268,31 +270,45 @@ impl Connection {
         if self.phase == ConnectionPhase::Closed {
             return None;
         }
-        let block = self.block.as_ref().map(|block| block.since + self.config.header_timeout);
-        let (shutdown, idle) = match self.shutdown_stage {
-            ShutdownStage::Running => (None, self.idle_since.zip(self.config.idle_timeout)),
-            ShutdownStage::Deferred { until } | ShutdownStage::Announced { until } => (Some(until), None),
-            ShutdownStage::LastStreamFixed => (None, None),
+        let next_shutdown_step = match self.shutdown_stage {
+            ShutdownStage::Running => self.idle_deadline(),
+            ShutdownStage::Deferred { until } | ShutdownStage::Announced { until } => Some(until),
+            ShutdownStage::LastStreamFixed => None,
         };
-        let idle = idle.map(|(since, timeout)| since + timeout);
-        [self.handshake_until, block, shutdown, idle, self.next_stall_check()].into_iter().flatten().min()
+        let deadlines =
+            [self.handshake_until, self.block_deadline(), next_shutdown_step, self.next_stall_check()];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// When the incomplete field block must be complete, if there is one.
+    fn block_deadline(&self) -> Option<Instant> {
+        self.block.as_ref().map(|block| block.since + self.config.header_timeout)
+    }
+
+    /// When the connection shuts down because it has no streams. `None` if it has some, or may stay idle.
+    fn idle_deadline(&self) -> Option<Instant> {
+        Some(self.idle_since? + self.config.idle_timeout?)
     }
 
     /// Handles the deadlines that have passed.
     pub fn timeout(&mut self, now: Instant) {
         self.now = now;
-        if self.deadline().is_none_or(|deadline| deadline > now) {
+        let has_passed = |deadline: Option<Instant>| deadline.is_some_and(|deadline| deadline <= now);
+        if !has_passed(self.deadline()) {
             return;
         }
-        if self.next_stall_check().is_some_and(|until| until <= now) {
+
+        if has_passed(self.next_stall_check()) {
             self.reset_stalled();
-        } else if self.handshake_until.is_some_and(|until| until <= now) {
+        } else if has_passed(self.handshake_until) {
             self.fail(ConnectionError::new(ErrorCode::SETTINGS_TIMEOUT, "the handshake took too long"));
-        } else if self.block.as_ref().is_some_and(|block| block.since + self.config.header_timeout <= now) {
+        } else if has_passed(self.block_deadline()) {
             self.fail(ConnectionError::calm("a field block took too long"));
         } else if matches!(self.shutdown_stage, ShutdownStage::Announced { .. }) {
+            // The client has not answered the PING of the shutdown.
             self.fix_last_stream();
         } else {
+            // The connection was idle for too long, or a deferred shutdown has waited long enough.
             self.shutdown(now);
         }
     }

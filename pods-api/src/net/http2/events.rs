@@ -138,7 +138,8 @@ impl<'a> Iterator for FieldIter<'a> {
         if self.rest.is_empty() {
             return None;
         }
-        let (name_len, value_len) = (self.rest.get_u32_ne() as usize, self.rest.get_u32_ne() as usize);
+        let name_len = self.rest.get_u32_ne() as usize;
+        let value_len = self.rest.get_u32_ne() as usize;
         let (name, rest) = self.rest.split_at(name_len);
         let (value, rest) = rest.split_at(value_len);
         self.rest = rest;

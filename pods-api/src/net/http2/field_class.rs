@@ -35,16 +35,20 @@ impl FieldClass {
             _ if !name.is_empty() && name.iter().all(|byte| is_name_byte(*byte)) => Self::Regular,
             _ => return Self::Malformed,
         };
+
         // Section 8.2.1.
-        let is_padded = |byte: Option<&u8>| matches!(byte, Some(b' ' | b'\t'));
+        let has_forbidden_byte = value.iter().any(|byte| matches!(byte, 0 | b'\r' | b'\n'));
         let may_be_padded = class == Self::Authority || name == b"host";
-        if value.iter().any(|byte| matches!(byte, 0 | b'\r' | b'\n'))
-            || (!may_be_padded && (is_padded(value.first()) || is_padded(value.last())))
-        {
+        if has_forbidden_byte || (!may_be_padded && is_padded(value)) {
             return Self::Malformed;
         }
         class
     }
+}
+
+/// Whether a value begins or ends with white space.
+fn is_padded(value: &[u8]) -> bool {
+    matches!(value, [b' ' | b'\t', ..] | [.., b' ' | b'\t'])
 }
 
 /// Whether a name can contain this byte: a token (RFC 9110 section 5.6.2) without upper case (RFC 9113 section 8.2.1).

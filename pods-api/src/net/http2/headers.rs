@@ -82,14 +82,18 @@ impl<'a> FieldCollector<'a> {
 
     /// Returns the request if it has the pseudo-header fields that section 8.3.1, or 8.5 for CONNECT, requires.
     fn into_request(self, arena: &mut BytesMut) -> Option<RequestHead> {
-        let (method, path) = (self.method?, self.path.unwrap_or_default());
+        let method = self.method?;
+        let path = self.path.unwrap_or_default();
         let is_valid = match (method.of(self.buffer), path.of(self.buffer)) {
             (b"", _) => false,
             (b"CONNECT", _) => self.scheme.is_none() && self.path.is_none() && self.authority.is_some(),
             (b"OPTIONS", b"*") => self.scheme.is_some(),
             (_, path) => self.scheme.is_some() && path.starts_with(b"/"),
         };
-        is_valid.then(|| RequestHead {
+        if !is_valid {
+            return None;
+        }
+        Some(RequestHead {
             buffer: writer::copy_into(arena, self.buffer),
             method,
             path,
@@ -105,8 +109,10 @@ impl<'a> FieldCollector<'a> {
             FieldClass::Authority => &mut self.authority,
             _ => &mut self.path,
         };
-        // Each at most once, before the regular fields, and not in trailers (section 8.3).
-        if span.is_some() || self.fields.is_some() || self.kind == BlockKind::Trailers {
+        // Each may occur once, before the regular fields, and not in trailers (section 8.3).
+        let is_repeated = span.is_some();
+        let follows_regular_field = self.fields.is_some();
+        if is_repeated || follows_regular_field || self.kind == BlockKind::Trailers {
             self.is_malformed = true;
             return;
         }
@@ -125,17 +131,24 @@ impl<'a> FieldCollector<'a> {
 
     /// Reads a content-length. A client may repeat the same value (RFC 9110 section 8.6).
     fn set_content_length(&mut self, value: &[u8]) {
-        let length = std::str::from_utf8(value)
-            .ok()
-            .filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))
-            .and_then(|text| text.parse().ok());
-        match length {
-            Some(length) if self.content_length.is_none_or(|earlier| earlier == length) => {
-                self.content_length = Some(length);
-            }
-            _ => self.is_malformed = true,
+        let Some(length) = parse_digits(value) else {
+            self.is_malformed = true;
+            return;
+        };
+        if self.content_length.is_some_and(|earlier| earlier != length) {
+            self.is_malformed = true;
+            return;
         }
+        self.content_length = Some(length);
     }
+}
+
+/// Parses a number that consists only of digits. `str::parse` alone would also accept a plus sign.
+fn parse_digits(text: &[u8]) -> Option<u64> {
+    if !text.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 impl FieldSink for FieldCollector<'_> {

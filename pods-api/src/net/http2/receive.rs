@@ -10,7 +10,7 @@ use super::events::{ConnectionEvent, StreamId};
 use super::frame::{self, FrameHeader, FrameKind, HEADER_LEN, PREFACE, flag};
 use super::sender::{BANDWIDTH_PING, PING_DELAY_WRITES};
 use super::settings;
-use super::streams::{SendState, StreamEnd};
+use super::streams::StreamEnd;
 use super::writer::copy_into;
 
 /// The buffer of an incomplete frame is kept for the next one up to this size.
@@ -36,6 +36,8 @@ impl Connection {
         }
     }
 
+    /// Handles the preface and each complete frame. Stores the beginning of an incomplete frame for the next
+    /// call.
     fn read(&mut self, mut input: &[u8]) -> Result<(), ConnectionError> {
         if let ConnectionPhase::Preface(matched) = self.phase {
             input = self.preface(matched, input)?;
@@ -57,7 +59,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Compares the input with the rest of the client's preface. Returns the bytes after it.
+    /// Compares the input with the rest of the client's preface, of which `matched` bytes have arrived
+    /// before. Returns the bytes after it.
     fn preface<'a>(&mut self, matched: usize, input: &'a [u8]) -> Result<&'a [u8], ConnectionError> {
         let expected = &PREFACE[matched..];
         let same = input.iter().zip(expected).take_while(|(byte, expected)| byte == expected).count();
@@ -67,11 +70,14 @@ impl Connection {
             return Ok(&input[same..]);
         }
         let Some(&wrong) = input.get(same) else {
+            // The input ends within the preface.
             self.phase = ConnectionPhase::Preface(matched + same);
             return Ok(&[]);
         };
+
         // An HTTP/1.1 request begins with a method in capital letters, where HTTP/2 has "PRI".
-        if matched + same <= 3 && wrong.is_ascii_uppercase() {
+        let is_http1 = matched + same <= 3 && wrong.is_ascii_uppercase();
+        if is_http1 {
             self.send.control.extend_from_slice(HTTP1_ANSWER);
             self.close(ErrorCode::HTTP_1_1_REQUIRED, "the client speaks HTTP/1.1");
             return Ok(&[]);
@@ -79,29 +85,31 @@ impl Connection {
         Err(ConnectionError::protocol("the client preface is wrong"))
     }
 
-    /// Completes the incomplete frame, and handles it. Returns the bytes after it.
-    fn complete_partial<'a>(&mut self, mut input: &'a [u8]) -> Result<&'a [u8], ConnectionError> {
+    /// Adds bytes to the incomplete frame, and handles the frame if it is complete then. Returns the rest of
+    /// the input.
+    fn complete_partial<'a>(&mut self, input: &'a [u8]) -> Result<&'a [u8], ConnectionError> {
         let mut partial = std::mem::take(&mut self.partial);
-        let mut needed = HEADER_LEN;
-        loop {
-            let missing = needed.saturating_sub(partial.len()).min(input.len());
-            partial.extend_from_slice(&input[..missing]);
-            input = &input[missing..];
-            let Some(header) = partial.first_chunk().filter(|_| partial.len() >= needed) else {
-                self.partial = partial;
-                return Ok(input);
-            };
-            let header = self.frame_header(header)?;
-            needed = HEADER_LEN + header.length;
-            if partial.len() == needed {
-                self.frame(header, &partial[HEADER_LEN..])?;
-                if partial.capacity() <= KEPT_PARTIAL {
-                    partial.clear();
-                    self.partial = partial;
-                }
-                return Ok(input);
-            }
+
+        let after_header = fill_up(&mut partial, HEADER_LEN, input);
+        let Some(header_bytes) = partial.first_chunk() else {
+            self.partial = partial;
+            return Ok(after_header);
+        };
+        let header = self.frame_header(header_bytes)?;
+
+        let frame_len = HEADER_LEN + header.length;
+        let after_frame = fill_up(&mut partial, frame_len, after_header);
+        if partial.len() < frame_len {
+            self.partial = partial;
+            return Ok(after_frame);
         }
+        self.frame(header, &partial[HEADER_LEN..])?;
+
+        if partial.capacity() <= KEPT_PARTIAL {
+            partial.clear();
+            self.partial = partial;
+        }
+        Ok(after_frame)
     }
 
     /// Reads a frame header. Rejects a frame that is too large before any of its payload is stored (section 4.2).
@@ -113,6 +121,7 @@ impl Connection {
         Ok(header)
     }
 
+    /// Checks that a complete frame may come now, and handles it by its type.
     fn frame(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         let is_settings = header.kind == FrameKind::SETTINGS && !header.has(flag::ACK);
         if self.phase == ConnectionPhase::Settings && !is_settings {
@@ -121,6 +130,7 @@ impl Connection {
         if self.block.is_some() && header.kind != FrameKind::CONTINUATION {
             return Err(ConnectionError::protocol("a frame interrupts a field block"));
         }
+
         match header.kind {
             FrameKind::PING | FrameKind::SETTINGS | FrameKind::GOAWAY if header.stream != 0 => {
                 return Err(ConnectionError::protocol("a frame for the connection has a stream"));
@@ -137,6 +147,7 @@ impl Connection {
             FrameKind::PUSH_PROMISE => return Err(ConnectionError::protocol("a client cannot push")),
             _ => self.count_no_op_frame()?,
         }
+
         if self.send.control.len() > self.config.max_queued_control {
             return Err(ConnectionError::calm("the client does not read the answers to its frames"));
         }
@@ -187,6 +198,7 @@ impl Connection {
         Ok(stream)
     }
 
+    /// Handles a DATA frame: counts it in the windows, and reports its bytes to the owner.
     fn data(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         let stream = self.stream_of(header)?;
         if !self.receive_window.receive(payload.len()) {
@@ -197,40 +209,20 @@ impl Connection {
         // Padding uses up the windows, too.
         let flow_len = payload.len() as u32;
 
-        let Some((stream, open)) = stream.and_then(|id| self.streams.get_mut(id).map(|open| (id, open)))
-        else {
-            self.return_window(flow_len);
-            self.count_no_op_frame()?;
-            // The peer may have sent the frame before it knew that the stream was reset (section 5.1).
-            return match self.streams.end_of(header.stream) {
-                Some(StreamEnd::ByServer) => Ok(()),
-                _ => self.stream_error(header.stream, ErrorCode::STREAM_CLOSED),
-            };
+        let Some(stream) = stream else { return self.data_on_closed_stream(header.stream, flow_len) };
+        let Some(open) = self.streams.get_mut(stream) else {
+            return self.data_on_closed_stream(header.stream, flow_len);
         };
-        let length = data.len() as u64;
-        let contradicts_content_length =
-            open.content_left.is_some_and(|left| length > left || (end_stream && length < left));
-        let violation = if !open.is_receiving {
-            Some(ErrorCode::STREAM_CLOSED)
-        } else if !open.receive_window.receive(payload.len()) {
-            Some(ErrorCode::FLOW_CONTROL_ERROR)
-        } else if contradicts_content_length {
-            Some(ErrorCode::PROTOCOL_ERROR) // section 8.1.1
-        } else {
-            None
-        };
-        if let Some(code) = violation {
+        if let Err(code) = open.count_data(data.len() as u64, flow_len, end_stream) {
             self.return_window(flow_len);
             return self.stream_error(header.stream, code);
         }
 
-        open.content_left = open.content_left.map(|left| left - length);
-        open.is_receiving = !end_stream;
-        open.unconsumed += flow_len;
         let is_reported = open.is_reported;
         // The owner receives neither padding nor data of a stream that was not reported, so it cannot consume them.
-        let unseen = payload.len() - if is_reported { data.len() } else { 0 };
-        self.consume(stream, unseen);
+        let reported_len = if is_reported { data.len() } else { 0 };
+        self.consume(stream, payload.len() - reported_len);
+
         if data.is_empty() && !end_stream {
             return self.count_no_op_frame();
         }
@@ -241,6 +233,19 @@ impl Connection {
         Ok(())
     }
 
+    /// Drops a DATA frame whose stream has closed, and returns its size to the connection's window.
+    fn data_on_closed_stream(&mut self, number: u32, flow_len: u32) -> Result<(), ConnectionError> {
+        self.return_window(flow_len);
+        self.count_no_op_frame()?;
+        match self.streams.end_of(number) {
+            // The peer may have sent the frame before it knew that the stream was reset (section 5.1).
+            Some(StreamEnd::ByServer) => Ok(()),
+            Some(StreamEnd::ByPeer) | None => self.stream_error(number, ErrorCode::STREAM_CLOSED),
+        }
+    }
+
+    /// Handles a WINDOW_UPDATE frame, which widens the send window of a stream, or with stream 0 of the
+    /// connection.
     fn window_update(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         let increment = frame::u32_payload(payload, "a WINDOW_UPDATE frame is not four bytes")? & 0x7fff_ffff;
         self.meters.window_updates.take(self.now, "too many WINDOW_UPDATE frames")?;
@@ -250,15 +255,17 @@ impl Connection {
             }
             return self.send.widen(increment, &mut self.streams);
         }
+
         let Some(stream) = self.stream_of(header)? else { return Ok(()) };
         if increment == 0 {
             return self.stream_error(header.stream, ErrorCode::PROTOCOL_ERROR);
         }
         let Some(open) = self.streams.get_mut(stream) else { return Ok(()) };
-        if !open.send_window.change(i64::from(increment)) {
+        let is_within_maximum = open.send_window.change(i64::from(increment));
+        if !is_within_maximum {
             return self.stream_error(header.stream, ErrorCode::FLOW_CONTROL_ERROR);
         }
-        if open.send_state == SendState::Blocked && open.send_window.available() > 0 {
+        if open.can_unblock() {
             self.send.make_ready(stream, open);
         }
         Ok(())
@@ -272,21 +279,24 @@ impl Connection {
         Ok(())
     }
 
+    /// Handles a PING frame: answers the peer's PING, or continues a shutdown that waits for this answer.
     fn ping(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         if payload.len() != 8 {
             return Err(ConnectionError::frame_size("a PING is not eight bytes"));
         }
         if header.has(flag::ACK) {
-            return match self.shutdown_stage {
-                ShutdownStage::Announced { .. } if payload == SHUTDOWN_PING => {
-                    self.fix_last_stream();
-                    Ok(())
-                }
-                _ => self.count_no_op_frame(),
-            };
+            let is_awaited =
+                matches!(self.shutdown_stage, ShutdownStage::Announced { .. }) && payload == SHUTDOWN_PING;
+            if !is_awaited {
+                return self.count_no_op_frame();
+            }
+            self.fix_last_stream();
+            return Ok(());
         }
+
         self.meters.pings.take(self.now, "too many pings")?;
-        if payload == BANDWIDTH_PING && self.queued == 0 && self.send.owed_ping.is_none() {
+        let can_answer_wait = payload == BANDWIDTH_PING && self.queued == 0 && self.send.owed_ping.is_none();
+        if can_answer_wait {
             self.send.owed_ping = Some(PING_DELAY_WRITES);
         } else {
             frame::append(&mut self.send.control, FrameKind::PING, flag::ACK, 0, payload);
@@ -294,17 +304,10 @@ impl Connection {
         Ok(())
     }
 
+    /// Handles a SETTINGS frame: applies the peer's settings, and acknowledges them.
     fn settings(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         if header.has(flag::ACK) {
-            if !payload.is_empty() {
-                return Err(ConnectionError::frame_size("an acknowledgement of SETTINGS has a payload"));
-            }
-            if self.handshake_until.is_none() {
-                return Err(ConnectionError::protocol("an acknowledgement without SETTINGS"));
-            }
-            self.handshake_until = None;
-            self.decoder.set_limit(self.config.header_table_size);
-            return Ok(());
+            return self.settings_acknowledgement(payload);
         }
         self.meters.settings.take(self.now, "too many SETTINGS frames")?;
         self.send.apply_settings(payload, &mut self.streams)?;
@@ -312,6 +315,19 @@ impl Connection {
         if self.phase == ConnectionPhase::Settings {
             self.phase = ConnectionPhase::Open;
         }
+        Ok(())
+    }
+
+    /// Handles the acknowledgement of the server's SETTINGS, which ends the handshake.
+    fn settings_acknowledgement(&mut self, payload: &[u8]) -> Result<(), ConnectionError> {
+        if !payload.is_empty() {
+            return Err(ConnectionError::frame_size("an acknowledgement of SETTINGS has a payload"));
+        }
+        if self.handshake_until.is_none() {
+            return Err(ConnectionError::protocol("an acknowledgement without SETTINGS"));
+        }
+        self.handshake_until = None;
+        self.decoder.set_limit(self.config.header_table_size);
         Ok(())
     }
 
@@ -339,4 +355,12 @@ impl Connection {
         self.fix_last_stream();
         Ok(())
     }
+}
+
+/// Appends bytes of `input` to `buffer` until that has `length` bytes. Returns the rest of the input.
+fn fill_up<'a>(buffer: &mut Vec<u8>, length: usize, input: &'a [u8]) -> &'a [u8] {
+    let missing = length.saturating_sub(buffer.len());
+    let (taken, rest) = input.split_at(missing.min(input.len()));
+    buffer.extend_from_slice(taken);
+    rest
 }

@@ -36,6 +36,7 @@ impl IncompleteBlock {
 }
 
 impl Connection {
+    /// Handles a HEADERS frame. If its field block continues in other frames, stores the beginning.
     pub(super) fn headers(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         let number = header.stream;
         if number.is_multiple_of(2) {
@@ -47,6 +48,7 @@ impl Connection {
                 .get(5..)
                 .ok_or(ConnectionError::frame_size("HEADERS is too short for its priority"))?;
         }
+
         let end_stream = header.has(flag::END_STREAM);
         if header.has(flag::END_HEADERS) {
             return self.field_block(number, end_stream, fragment);
@@ -56,6 +58,7 @@ impl Connection {
         Ok(())
     }
 
+    /// Adds a CONTINUATION frame to the incomplete field block, and handles the block after its last frame.
     pub(super) fn continuation(
         &mut self,
         header: FrameHeader,
@@ -71,6 +74,7 @@ impl Connection {
         if header.has(flag::END_HEADERS) {
             return self.field_block(block.stream, block.end_stream, &block.bytes);
         }
+
         self.block = Some(block);
         // Ordinary clients fill every frame but the last.
         if payload.len() < 1024 { self.count_no_op_frame() } else { Ok(()) }
@@ -86,6 +90,8 @@ impl Connection {
         if let Some(stream) = self.streams.find(number) {
             return self.trailers(stream, end_stream, block);
         }
+
+        // The stream has closed, or the client has skipped its number.
         self.decode(BlockKind::Discarded, block)?;
         match self.streams.end_of(number) {
             Some(StreamEnd::ByServer) => self.count_no_op_frame(),
@@ -97,10 +103,13 @@ impl Connection {
         }
     }
 
+    /// Handles the field block of a new stream: reports the request to the owner, or rejects it.
     fn request(&mut self, number: u32, end_stream: bool, block: &[u8]) -> Result<(), ConnectionError> {
+        // A deferred shutdown has waited for this request.
         if matches!(self.shutdown_stage, ShutdownStage::Deferred { .. }) {
             self.shutdown(self.now);
         }
+
         let is_refused = self.streams.len() >= self.config.max_concurrent_streams as usize
             || self.pending_heads > self.config.max_pending_heads
             || self.shutdown_stage == ShutdownStage::LastStreamFixed;
@@ -108,27 +117,34 @@ impl Connection {
             self.decode(BlockKind::Discarded, block)?;
             return self.stream_error(number, ErrorCode::REFUSED_STREAM);
         }
+
         let generation = self.decoder.generation();
         if let Some(head) = self.request_cache.get(block, generation).cloned() {
             return self.open_request(number, end_stream, head);
         }
         match self.decode(BlockKind::Request, block)? {
             DecodedBlock::Request(head) => {
-                if self.decoder.generation() == generation {
+                let is_table_unchanged = self.decoder.generation() == generation;
+                if is_table_unchanged {
                     self.request_cache.store(block, generation, &head);
                 }
                 self.open_request(number, end_stream, head)
             }
-            DecodedBlock::TooLarge => {
-                self.count_reset()?;
-                let (stream, _) = self.open(number, end_stream);
-                let answer = self.config.too_large.clone();
-                // Cannot fail, because the stream has just been opened.
-                let _ = self.send_headers(stream, answer, true);
-                Ok(())
+            DecodedBlock::TooLarge => self.answer_too_large(number, end_stream),
+            DecodedBlock::Malformed | DecodedBlock::Other => {
+                self.stream_error(number, ErrorCode::PROTOCOL_ERROR)
             }
-            _ => self.stream_error(number, ErrorCode::PROTOCOL_ERROR),
         }
+    }
+
+    /// Answers a request whose header section is too large, without reporting it to the owner.
+    fn answer_too_large(&mut self, number: u32, end_stream: bool) -> Result<(), ConnectionError> {
+        self.count_reset()?;
+        let (stream, _) = self.open(number, end_stream);
+        let answer = self.config.too_large.clone();
+        // Cannot fail, because the stream has just been opened.
+        let _ = self.send_headers(stream, answer, true);
+        Ok(())
     }
 
     /// Opens the stream of a valid request, and reports the request.
@@ -159,24 +175,25 @@ impl Connection {
         (stream, open)
     }
 
+    /// Handles a field block on an open stream. It must be valid trailers that end the request. The owner
+    /// learns only that the request has ended.
     fn trailers(&mut self, stream: StreamId, end_stream: bool, block: &[u8]) -> Result<(), ConnectionError> {
         let decoded = self.decode(BlockKind::Trailers, block)?;
         let Some(open) = self.streams.get_mut(stream) else { return Ok(()) };
         if !open.is_receiving {
             return self.stream_error(stream.number, ErrorCode::STREAM_CLOSED); // section 5.1
         }
-        let is_short = open.content_left.is_some_and(|left| left > 0);
-        match decoded {
-            DecodedBlock::Other if end_stream && !is_short => {
-                open.is_receiving = false;
-                if open.is_reported {
-                    let data = Bytes::new();
-                    self.events.push_back(ConnectionEvent::Data { stream, data, end_stream });
-                }
-                Ok(())
-            }
-            _ => self.stream_error(stream.number, ErrorCode::PROTOCOL_ERROR), // sections 8.1, 8.1.1
+        let are_fields_valid = matches!(decoded, DecodedBlock::Other);
+        let is_body_short = open.content_left.is_some_and(|left| left > 0);
+        if !are_fields_valid || !end_stream || is_body_short {
+            return self.stream_error(stream.number, ErrorCode::PROTOCOL_ERROR); // sections 8.1, 8.1.1
         }
+
+        open.is_receiving = false;
+        if open.is_reported {
+            self.events.push_back(ConnectionEvent::Data { stream, data: Bytes::new(), end_stream });
+        }
+        Ok(())
     }
 
     fn decode(&mut self, kind: BlockKind, block: &[u8]) -> Result<DecodedBlock, ConnectionError> {
@@ -186,8 +203,12 @@ impl Connection {
         if self.fields.capacity() > KEPT_FIELDS {
             self.fields = Vec::new();
         }
-        result.map(|()| decoded).map_err(|_| {
-            ConnectionError::new(ErrorCode::COMPRESSION_ERROR, "a field block cannot be decoded")
-        })
+        if result.is_err() {
+            return Err(ConnectionError::new(
+                ErrorCode::COMPRESSION_ERROR,
+                "a field block cannot be decoded",
+            ));
+        }
+        Ok(decoded)
     }
 }

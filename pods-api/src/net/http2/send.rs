@@ -46,6 +46,7 @@ impl Connection {
         self.queue(stream, SendItem::Shared(frame), false)
     }
 
+    /// Appends an item to the queue of a stream, and gives an idle stream a turn to send it.
     fn queue(&mut self, id: StreamId, item: SendItem, end_stream: bool) -> Result<(), StreamClosed> {
         let stream = self.streams.get_mut(id).filter(|stream| !stream.is_ending).ok_or(StreamClosed)?;
         stream.is_ending = end_stream;
@@ -54,13 +55,15 @@ impl Connection {
             // Empty data only carries END_STREAM, and any other queued item can do that.
             SendItem::Data(data) => !data.is_empty() || (end_stream && stream.queue.is_empty()),
         };
-        if is_needed {
-            stream.queued += item.body_len();
-            self.queued += item.body_len();
-            stream.queue.push_back(item);
-            if stream.send_state == SendState::Idle {
-                self.send.make_ready(id, stream);
-            }
+        if !is_needed {
+            return Ok(());
+        }
+
+        stream.queued += item.body_len();
+        self.queued += item.body_len();
+        stream.queue.push_back(item);
+        if stream.send_state == SendState::Idle {
+            self.send.make_ready(id, stream);
         }
         Ok(())
     }
@@ -107,33 +110,53 @@ impl Connection {
         let mut writer = FrameWriter::new(&mut buffer, out);
         writer.copy(&self.send.control);
         self.send.control.clear();
+
         while writer.len() < budget
             && let Some(id) = self.send.next_stream(&self.streams)
         {
-            let Some(stream) = self.streams.get_mut(id) else { continue };
-            let before = stream.queued;
-            self.send.take_turn(id, stream, &mut writer, &mut self.meters);
-            self.queued -= before - stream.queued;
-            let low_water = self.config.send_low_water;
-            if before > low_water && stream.queued <= low_water && !stream.is_ending {
-                self.events.push_back(ConnectionEvent::Writable { stream: id });
-            }
-            if !stream.queue.is_empty() {
-                self.stalls.schedule(id, stream, now);
-            } else if stream.is_ending {
-                self.end_stream(id);
-            }
+            self.write_stream(id, &mut writer, now);
         }
-        self.send.owed_ping =
-            self.send.owed_ping.map(|writes| writes.saturating_sub((writer.len() > 0).into()));
-        if self.send.owed_ping.take_if(|writes| *writes == 0 || self.queued > 0).is_some() {
-            frame::append(&mut self.send.control, FrameKind::PING, flag::ACK, 0, &BANDWIDTH_PING);
-        }
+        self.count_down_owed_ping(writer.len() > 0);
+
         // Ending a stream can add a reset.
         writer.copy(&self.send.control);
         self.send.control.clear();
         writer.finish();
         self.send.buffer = buffer;
+    }
+
+    /// Gives a stream one turn to send. Tells the owner if the stream's queue has become short, and closes
+    /// the stream if its response is complete.
+    fn write_stream(&mut self, id: StreamId, writer: &mut FrameWriter<'_>, now: Instant) {
+        let Some(stream) = self.streams.get_mut(id) else { return };
+        let queued_before = stream.queued;
+        self.send.take_turn(id, stream, writer, &mut self.meters);
+        self.queued -= queued_before - stream.queued;
+
+        let low_water = self.config.send_low_water;
+        let has_become_writable = queued_before > low_water && stream.queued <= low_water;
+        if has_become_writable && !stream.is_ending {
+            self.events.push_back(ConnectionEvent::Writable { stream: id });
+        }
+
+        if !stream.queue.is_empty() {
+            self.stalls.schedule(id, stream, now);
+        } else if stream.is_ending {
+            self.end_stream(id);
+        }
+    }
+
+    /// Queues the answer to a [`BANDWIDTH_PING`] if it has waited for enough writes, or if data has to wait.
+    fn count_down_owed_ping(&mut self, has_written: bool) {
+        let Some(writes_left) = &mut self.send.owed_ping else { return };
+        if has_written {
+            *writes_left = writes_left.saturating_sub(1);
+        }
+        let is_due = *writes_left == 0 || self.queued > 0;
+        if is_due {
+            self.send.owed_ping = None;
+            frame::append(&mut self.send.control, FrameKind::PING, flag::ACK, 0, &BANDWIDTH_PING);
+        }
     }
 
     /// Closes a stream after its response. If its request is incomplete, asks the peer to stop (RFC 9113 section 8.1).
@@ -142,6 +165,7 @@ impl Connection {
         if is_receiving {
             frame::append_reset(&mut self.send.control, id.number, ErrorCode::NO_ERROR);
         }
-        self.close_stream(id, if is_receiving { StreamEnd::ByServer } else { StreamEnd::ByPeer });
+        let end = if is_receiving { StreamEnd::ByServer } else { StreamEnd::ByPeer };
+        self.close_stream(id, end);
     }
 }

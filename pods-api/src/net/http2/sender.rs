@@ -86,11 +86,13 @@ impl Sender {
         if change == 0 {
             return Ok(());
         }
+
         for (id, stream) in streams.iter_mut() {
-            if !stream.send_window.change(change) {
+            let is_within_maximum = stream.send_window.change(change);
+            if !is_within_maximum {
                 return Err(ConnectionError::flow_control("SETTINGS_INITIAL_WINDOW_SIZE overflows a window"));
             }
-            if stream.send_state == SendState::Blocked && stream.send_window.available() > 0 {
+            if stream.can_unblock() {
                 self.make_ready(id, stream);
             }
         }
@@ -99,7 +101,8 @@ impl Sender {
 
     /// Widens the connection's window. The streams that waited for it can send again.
     pub(super) fn widen(&mut self, increment: u32, streams: &mut Streams) -> Result<(), ConnectionError> {
-        if !self.window.change(i64::from(increment)) {
+        let is_within_maximum = self.window.change(i64::from(increment));
+        if !is_within_maximum {
             return Err(ConnectionError::flow_control("the connection's window overflows"));
         }
         if self.window.available() > 0 {
@@ -180,7 +183,8 @@ impl Sender {
         }
     }
 
-    /// Writes the frames of a turn. Returns the state of the stream after it.
+    /// Writes the frames of a turn: at most one DATA frame, and the field blocks before and after it. Returns
+    /// the state of the stream after the turn.
     fn write(
         &mut self,
         number: u32,
@@ -194,8 +198,8 @@ impl Sender {
             match stream.queue.front() {
                 None => return SendState::Idle,
                 Some(SendItem::Headers(block)) => {
-                    let is_last = stream.queue.len() == 1;
-                    self.write_block(number, block, is_last && stream.is_ending, writer);
+                    let end_stream = stream.queue.len() == 1 && stream.is_ending;
+                    self.write_block(number, block, end_stream, writer);
                     stream.queue.pop_front();
                     // gRPC clients may send a PING for each frame that they receive, to estimate the bandwidth.
                     meters.pings.earn(1);
@@ -203,35 +207,41 @@ impl Sender {
                 Some(_) if has_sent_data => return SendState::Ready,
                 Some(_) => {
                     let window = stream.send_window.available().min(self.window.available());
-                    let Some((length, is_last)) = next_frame(&stream.queue, frame_size.min(window)) else {
-                        return match stream.send_window.available() {
-                            0 => SendState::Blocked,
-                            _ => SendState::Starved,
-                        };
+                    let Some(frame) = next_frame(&stream.queue, frame_size.min(window)) else {
+                        let is_own_window_closed = stream.send_window.available() == 0;
+                        return if is_own_window_closed { SendState::Blocked } else { SendState::Starved };
                     };
-                    self.write_data(number, length, is_last && stream.is_ending, stream, writer);
+                    let end_stream = frame.empties_queue && stream.is_ending;
+                    self.write_data(number, frame.length, end_stream, stream, writer);
+                    has_sent_data = true;
+
                     meters.pings.earn(1);
                     // The client opens the windows of the stream and of the connection again, perhaps after each
                     // kilobyte that it reads.
-                    meters.window_updates.earn(4 + 2 * (length >> 10) as u32);
-                    has_sent_data = true;
+                    let kilobytes = (frame.length / 1024) as u32;
+                    meters.window_updates.earn(4 + 2 * kilobytes);
                 }
             }
         }
     }
 
     /// Writes a HEADERS frame, and CONTINUATION frames if the block is larger than a frame.
-    fn write_block(&mut self, number: u32, block: &[u8], end: bool, writer: &mut FrameWriter<'_>) {
+    fn write_block(&mut self, number: u32, block: &[u8], end_stream: bool, writer: &mut FrameWriter<'_>) {
         // A table size update to zero (RFC 7541 section 4.2), because this server uses no table.
-        let update: &[u8] = if std::mem::take(&mut self.peer.must_shrink_table) { &[0x20] } else { &[] };
+        let size_update: &[u8] = if self.peer.must_shrink_table { &[0x20] } else { &[] };
+        self.peer.must_shrink_table = false;
+
         let frame_size = self.peer.max_frame_size as usize;
-        let (first, mut rest) = block.split_at(block.len().min(frame_size - update.len()));
-        let mut flags = if end { flag::END_STREAM } else { 0 };
-        flags |= if rest.is_empty() { flag::END_HEADERS } else { 0 };
-        let length = update.len() + first.len();
+        let (first, mut rest) = block.split_at(block.len().min(frame_size - size_update.len()));
+        let mut flags = if end_stream { flag::END_STREAM } else { 0 };
+        if rest.is_empty() {
+            flags |= flag::END_HEADERS;
+        }
+        let length = size_update.len() + first.len();
         writer.copy(&FrameHeader { length, kind: FrameKind::HEADERS, flags, stream: number }.encode());
-        writer.copy(update);
+        writer.copy(size_update);
         writer.copy(first);
+
         while !rest.is_empty() {
             let (part, after) = rest.split_at(rest.len().min(frame_size));
             let flags = if after.is_empty() { flag::END_HEADERS } else { 0 };
@@ -248,25 +258,31 @@ impl Sender {
         &mut self,
         number: u32,
         length: usize,
-        end: bool,
+        end_stream: bool,
         stream: &mut Stream,
         writer: &mut FrameWriter<'_>,
     ) {
         stream.send_window.take(length);
         self.window.take(length);
         stream.queued -= length;
-        let is_shared_frame = matches!(
-            stream.queue.front(), Some(SendItem::Shared(frame)) if !end && frame.is_frame_of(number, length)
-        );
+
+        // A shared frame has its own header. If that is the right one, send the frame as it is.
+        let is_shared_frame = match stream.queue.front() {
+            Some(SendItem::Shared(frame)) => !end_stream && frame.is_frame_of(number, length),
+            _ => false,
+        };
         if is_shared_frame && let Some(SendItem::Shared(frame)) = stream.queue.pop_front() {
             stream.parts_sent = stream.parts_sent.wrapping_add(1);
-            return writer.share(frame.into_bytes());
+            writer.share(frame.into_bytes());
+            return;
         }
-        let flags = if end { flag::END_STREAM } else { 0 };
+
+        let flags = if end_stream { flag::END_STREAM } else { 0 };
         writer.copy(&FrameHeader { length, kind: FrameKind::DATA, flags, stream: number }.encode());
         let mut left = length;
         while let Some(data) = stream.queue.front_mut().and_then(SendItem::data_mut) {
             if data.len() > left {
+                // The rest of this part stays in the queue.
                 if left > 0 {
                     writer.share(data.split_to(left));
                 }
@@ -280,16 +296,25 @@ impl Sender {
     }
 }
 
-/// Returns the length of the next DATA frame, and whether it sends the rest of the queue. `None` if the limit is 0 and
-/// there is data.
-fn next_frame(queue: &ShortQueue<SendItem>, limit: usize) -> Option<(usize, bool)> {
+/// The next DATA frame of a stream.
+struct NextFrame {
+    length: usize,
+    /// Whether nothing is left in the stream's queue after this frame.
+    empties_queue: bool,
+}
+
+/// Plans a DATA frame of at most `limit` bytes, from the data before the next field block. `None` if the
+/// limit is 0 and there is data.
+fn next_frame(queue: &ShortQueue<SendItem>, limit: usize) -> Option<NextFrame> {
     let mut length = 0;
     for item in queue.iter() {
-        match item {
-            SendItem::Headers(_) => return Some((length, false)),
-            _ if length + item.body_len() > limit => return (limit > 0).then_some((limit, false)),
-            _ => length += item.body_len(),
+        if matches!(item, SendItem::Headers(_)) {
+            return Some(NextFrame { length, empties_queue: false });
+        }
+        length += item.body_len();
+        if length > limit {
+            return (limit > 0).then_some(NextFrame { length: limit, empties_queue: false });
         }
     }
-    Some((length, true))
+    Some(NextFrame { length, empties_queue: true })
 }

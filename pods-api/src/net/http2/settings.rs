@@ -15,6 +15,7 @@ const MAX_HEADER_LIST_SIZE: u16 = 0x6;
 
 /// Appends the server's SETTINGS, and the WINDOW_UPDATE that sets the window of the connection.
 pub(crate) fn append_settings(config: &Http2Config, out: &mut Vec<u8>) {
+    // Each has its identifier, its value, and its default, which need not be sent.
     let settings = [
         (HEADER_TABLE_SIZE, config.header_table_size as u32, hpack::DEFAULT_TABLE_SIZE as u32),
         // By default, there is no limit.
@@ -31,9 +32,10 @@ pub(crate) fn append_settings(config: &Http2Config, out: &mut Vec<u8>) {
         }
     }
     frame::append(out, FrameKind::SETTINGS, 0, 0, &payload);
-    let more = config.connection_window.saturating_sub(DEFAULT_WINDOW);
-    if more > 0 {
-        frame::append_window_update(out, 0, more);
+
+    let increment = config.connection_window.saturating_sub(DEFAULT_WINDOW);
+    if increment > 0 {
+        frame::append_window_update(out, 0, increment);
     }
 }
 
@@ -61,7 +63,9 @@ impl PeerSettings {
         for &[i0, i1, v0, v1, v2, v3] in settings {
             let value = u32::from_be_bytes([v0, v1, v2, v3]);
             match u16::from_be_bytes([i0, i1]) {
-                HEADER_TABLE_SIZE => self.must_shrink_table |= value < hpack::DEFAULT_TABLE_SIZE as u32,
+                HEADER_TABLE_SIZE if value < hpack::DEFAULT_TABLE_SIZE as u32 => {
+                    self.must_shrink_table = true;
+                }
                 ENABLE_PUSH if value > 1 => {
                     return Err(ConnectionError::protocol("SETTINGS_ENABLE_PUSH is neither 0 nor 1"));
                 }

@@ -27,7 +27,9 @@ impl SharedFrame {
         let mut frame = Vec::with_capacity(HEADER_LEN + length);
         let header = FrameHeader { length, kind: FrameKind::DATA, flags: 0, stream: FIRST_STREAM };
         frame.extend_from_slice(&header.encode());
-        parts.iter().for_each(|part| frame.extend_from_slice(part));
+        for part in parts {
+            frame.extend_from_slice(part);
+        }
         // `Bytes::from` would allocate the reference count only when the first connection clones the frame.
         Some(Self(Bytes::from_owner(frame)))
     }

@@ -29,6 +29,7 @@ struct StallCheck {
     /// When the check was scheduled.
     since: Instant,
     parts_sent: u32,
+    /// Whether the end of the response was queued, so that everything must be sent when the check is due.
     is_complete: bool,
     /// The number of checks in a row that the stream has failed.
     failed: u8,
@@ -37,7 +38,8 @@ struct StallCheck {
 impl StallChecks {
     /// Schedules a check of a stream that has data to send, unless one is already scheduled.
     pub(super) fn schedule(&mut self, id: StreamId, stream: &mut Stream, now: Instant) {
-        if !std::mem::replace(&mut stream.has_stall_check, true) {
+        if !stream.has_stall_check {
+            stream.has_stall_check = true;
             self.push(id, stream, now, 0);
         }
     }
@@ -67,7 +69,9 @@ impl StallChecks {
                 stream.has_stall_check = false;
                 continue;
             }
-            let failed = if stream.parts_sent == check.parts_sent { check.failed + 1 } else { 0 };
+
+            let has_progressed = stream.parts_sent != check.parts_sent;
+            let failed = if has_progressed { 0 } else { check.failed + 1 };
             if check.is_complete || failed > MAX_FAILED {
                 stalled.push(check.stream);
             } else {
@@ -79,7 +83,9 @@ impl StallChecks {
 
     /// Removes the checks of closed streams: those at the front, and the others when there are many.
     pub(super) fn remove_closed(&mut self, streams: &Streams) {
-        while self.checks.pop_front_if(|check| streams.get(check.stream).is_none()).is_some() {}
+        while self.checks.front().is_some_and(|check| streams.get(check.stream).is_none()) {
+            self.checks.pop_front();
+        }
         if self.checks.len() > SWEEP_FROM.max(2 * streams.len()) {
             self.checks.retain(|check| streams.get(check.stream).is_some());
         }

@@ -8,6 +8,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::error::ErrorCode;
 use super::events::StreamId;
 use super::flow::{ReceiveWindow, SendWindow};
 use super::shared_frame::SharedFrame;
@@ -93,6 +94,46 @@ pub(crate) struct Stream {
     pub(crate) has_stall_check: bool,
 }
 
+impl Stream {
+    /// Counts a DATA frame with `length` bytes of the body, and `flow_len` bytes including its padding.
+    ///
+    /// # Errors
+    /// If the peer was not allowed to send the frame, returns the code with which to reset the stream.
+    #[inline]
+    pub(super) fn count_data(
+        &mut self,
+        length: u64,
+        flow_len: u32,
+        end_stream: bool,
+    ) -> Result<(), ErrorCode> {
+        if !self.is_receiving {
+            return Err(ErrorCode::STREAM_CLOSED);
+        }
+        let is_within_window = self.receive_window.receive(flow_len as usize);
+        if !is_within_window {
+            return Err(ErrorCode::FLOW_CONTROL_ERROR);
+        }
+        if let Some(left) = self.content_left {
+            // The body must have the size that content-length has announced (section 8.1.1).
+            let is_too_long = length > left;
+            let is_too_short = end_stream && length < left;
+            if is_too_long || is_too_short {
+                return Err(ErrorCode::PROTOCOL_ERROR);
+            }
+            self.content_left = Some(left - length);
+        }
+
+        self.is_receiving = !end_stream;
+        self.unconsumed += flow_len;
+        Ok(())
+    }
+
+    /// Whether the stream waits for its own window, although that has opened.
+    pub(super) fn can_unblock(&self) -> bool {
+        self.send_state == SendState::Blocked && self.send_window.available() > 0
+    }
+}
+
 /// How a stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamEnd {
@@ -152,8 +193,10 @@ impl Streams {
             parts_sent: 0,
             has_stall_check: false,
         };
+
         let slot = match self.free.pop() {
             Some(slot) => {
+                // Keep the memory of the slot's queue.
                 let free = &mut self.slots[slot as usize];
                 *free = new(std::mem::take(&mut free.queue));
                 slot
@@ -189,7 +232,9 @@ impl Streams {
         self.index.remove(&id.number);
         self.free.push(id.slot);
         if self.index.is_empty() && self.slots.len() > KEPT_SLOTS {
-            (self.slots, self.free, self.index) = Default::default();
+            self.slots = SmallVec::new();
+            self.free = Vec::new();
+            self.index = HashMap::default();
         }
         self.remember(id.number, end);
         unconsumed

@@ -40,7 +40,8 @@ impl<'a> FrameWriter<'a> {
             // Use the whole buffer again if the socket has taken its bytes, otherwise the rest of it.
             let _ = self.buffer.try_reclaim(BUFFER_SIZE);
         }
-        if self.buffer.capacity() - self.buffer.len() < bytes.len() {
+        let free_bytes = self.buffer.capacity() - self.buffer.len();
+        if free_bytes < bytes.len() {
             // Begin another chunk, because moving the bytes to a larger buffer would cost more.
             self.is_burst = !self.buffer.is_empty();
             self.flush();

@@ -41,6 +41,22 @@ pub struct Decoder<M> {
     value: Vec<u8>,
 }
 
+/// Whether a literal field enters the dynamic table (section 6.2).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Indexing {
+    Incremental,
+    Without,
+}
+
+/// Where the name of a literal field is.
+#[derive(Clone, Copy)]
+enum LiteralName<'a> {
+    /// In the block or in the static table.
+    Text(&'a [u8]),
+    /// In the entry of the dynamic table with this index, which may not exist.
+    Dynamic(usize),
+}
+
 impl<M: Copy> Decoder<M> {
     /// Creates a decoder whose dynamic table may have `limit` bytes. The default size is always allowed, because the
     /// encoder may use it until it has received the SETTINGS.
@@ -84,17 +100,20 @@ impl<M: Copy> Decoder<M> {
     pub fn decode<S: FieldSink<Mark = M>>(&mut self, block: &[u8], sink: &mut S) -> Result<(), HpackError> {
         let mut input = self.size_updates(block)?;
         while let Some(&first) = input.first() {
+            // The highest bit that is set says what follows (section 6).
             input = if first & 0x80 != 0 {
                 self.indexed(input, sink)?
             } else if first & 0x40 != 0 {
-                self.literal(input, 6, true, sink)?
+                self.literal(input, Indexing::Incremental, sink)?
             } else if first & 0x20 != 0 {
+                // Only the beginning of a block can have a size update.
                 return Err(HpackError::SizeUpdate);
             } else {
                 // A never-indexed literal (0x10) differs only for proxies, which encode the field again.
-                self.literal(input, 4, false, sink)?
+                self.literal(input, Indexing::Without, sink)?
             };
         }
+
         for buffer in [&mut self.name, &mut self.value] {
             if buffer.capacity() > KEPT_BUFFER {
                 *buffer = Vec::new();
@@ -104,7 +123,7 @@ impl<M: Copy> Decoder<M> {
     }
 
     /// Applies the size updates at the beginning of a block. There can be two: the smallest size since the last block,
-    /// and the current one (section 4.2).
+    /// and the current one (section 4.2). Returns the bytes after them.
     fn size_updates<'a>(&mut self, mut input: &'a [u8]) -> Result<&'a [u8], HpackError> {
         let mut updates = 0;
         while let Some(&first) = input.first()
@@ -123,6 +142,7 @@ impl<M: Copy> Decoder<M> {
         if self.must_shrink { Err(HpackError::SizeUpdate) } else { Ok(input) }
     }
 
+    /// Passes a field of one of the tables to the sink (section 6.1). Returns the bytes after its index.
     #[inline]
     fn indexed<'a, S: FieldSink<Mark = M>>(
         &mut self,
@@ -134,6 +154,7 @@ impl<M: Copy> Decoder<M> {
             let (name, value, mark) = self.table.get(dynamic).ok_or(HpackError::Index)?;
             sink.field(name, value, mark);
         } else {
+            // The index 0 is invalid. It wraps around, so it finds no entry.
             let at = index.wrapping_sub(1);
             let &(name, value) = STATIC.get(at).ok_or(HpackError::Index)?;
             let mark = *self.static_marks[at].get_or_insert_with(|| sink.examine(name, value));
@@ -142,39 +163,59 @@ impl<M: Copy> Decoder<M> {
         Ok(rest)
     }
 
+    /// Passes a field whose value is in the block to the sink (section 6.2). Returns the bytes after the
+    /// field.
     fn literal<'a, S: FieldSink<Mark = M>>(
         &mut self,
         input: &'a [u8],
-        prefix_bits: u32,
-        insert: bool,
+        indexing: Indexing,
         sink: &mut S,
     ) -> Result<&'a [u8], HpackError> {
-        let (index, mut rest) = integer::decode(input, prefix_bits)?;
-        // `None` if the name is in the dynamic table.
-        let outside = if index == 0 {
-            let (name, tail) = string(rest, &mut self.name)?;
-            rest = tail;
-            Some(name)
-        } else {
-            STATIC.get(index - 1).map(|&(name, _)| name)
+        let prefix_bits = match indexing {
+            Indexing::Incremental => 6,
+            Indexing::Without => 4,
         };
-        let (value, rest) = string(rest, &mut self.value)?;
-        let dynamic = index.wrapping_sub(STATIC.len() + 1);
-        let name = match outside {
-            Some(name) => name,
-            None => self.table.get(dynamic).ok_or(HpackError::Index)?.0,
+        let (name_source, after_name) = literal_name(input, prefix_bits, &mut self.name)?;
+        let (value, rest) = string(after_name, &mut self.value)?;
+        let name = match name_source {
+            LiteralName::Text(name) => name,
+            LiteralName::Dynamic(index) => {
+                let (name, _, _) = self.table.get(index).ok_or(HpackError::Index)?;
+                name
+            }
         };
+
         let mark = sink.examine(name, value);
         sink.field(name, value, mark);
-        if insert {
+
+        if indexing == Indexing::Incremental {
             self.generation += 1;
-            match outside {
-                Some(name) => self.table.insert(name, value, mark),
-                None => self.table.insert_with_name_of(dynamic, value, mark),
+            match name_source {
+                LiteralName::Text(name) => self.table.insert(name, value, mark),
+                LiteralName::Dynamic(index) => self.table.insert_with_name_of(index, value, mark),
             }
         }
         Ok(rest)
     }
+}
+
+/// Reads the name of a literal field: an index, or 0 and a string. Returns it and the bytes after it.
+#[inline]
+fn literal_name<'s, 'a: 's>(
+    input: &'a [u8],
+    prefix_bits: u32,
+    buffer: &'s mut Vec<u8>,
+) -> Result<(LiteralName<'s>, &'a [u8]), HpackError> {
+    let (index, after_index) = integer::decode(input, prefix_bits)?;
+    if index == 0 {
+        let (name, after_name) = string(after_index, buffer)?;
+        return Ok((LiteralName::Text(name), after_name));
+    }
+    let name = match STATIC.get(index - 1) {
+        Some(&(name, _)) => LiteralName::Text(name),
+        None => LiteralName::Dynamic(index - 1 - STATIC.len()),
+    };
+    Ok((name, after_index))
 }
 
 /// Reads a string (section 5.2). Returns it and the bytes after it. Decodes a Huffman-coded string into `buffer`.

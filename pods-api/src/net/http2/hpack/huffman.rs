@@ -47,6 +47,7 @@ struct HuffmanTables {
 
 static TABLES: HuffmanTables = compute_tables();
 
+/// Assigns consecutive codes to the symbols, by the length of their codes and then by their values.
 const fn compute_tables() -> HuffmanTables {
     let mut tables = HuffmanTables {
         codes: [0; 257],
@@ -55,7 +56,10 @@ const fn compute_tables() -> HuffmanTables {
         limits: [0; LONGEST + 1],
         offsets: [0; LONGEST + 1],
     };
-    let (mut code, mut index, mut length) = (0u32, 0usize, 1usize);
+    // The code that the next symbol gets, and its index in `sorted`.
+    let mut code = 0u32;
+    let mut index = 0usize;
+    let mut length = 1usize;
     while length <= LONGEST {
         code <<= 1;
         tables.offsets[length] = (index as u32).wrapping_sub(code);
@@ -65,12 +69,7 @@ const fn compute_tables() -> HuffmanTables {
                 tables.codes[symbol] = code;
                 tables.sorted[index] = symbol as u16;
                 if length <= FAST_BITS as usize {
-                    let spare = FAST_BITS as usize - length;
-                    let mut fill = 0;
-                    while fill < 1 << spare {
-                        tables.fast[((code as usize) << spare) + fill] = (symbol as u8, length as u8);
-                        fill += 1;
-                    }
+                    add_short_code(&mut tables, symbol as u8, code, length);
                 }
                 code += 1;
                 index += 1;
@@ -85,53 +84,97 @@ const fn compute_tables() -> HuffmanTables {
     tables
 }
 
-/// Appends the decoded string, which has at most 8/5 of the length of the input.
-pub(super) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), HpackError> {
-    out.reserve(input.len() * 8 / 5);
-    let mut rest = input;
-    // The next bits, left-aligned. Only the first `held` bits are valid, and the others are 0.
-    let (mut bits, mut held) = (0u64, 0u32);
-    loop {
-        // Read enough for the longest code, unless the input ends.
-        while held < LONGEST as u32 {
-            if let Some((word, tail)) = rest.split_first_chunk() {
-                bits |= u64::from(u32::from_be_bytes(*word)) << (32 - held);
-                held += 32;
-                rest = tail;
-            } else if let Some((&byte, tail)) = rest.split_first() {
-                bits |= u64::from(byte) << (56 - held);
-                held += 8;
-                rest = tail;
+/// Enters a symbol into [`HuffmanTables::fast`], at each index that begins with its code.
+const fn add_short_code(tables: &mut HuffmanTables, symbol: u8, code: u32, length: usize) {
+    let spare_bits = FAST_BITS as usize - length;
+    let first = (code as usize) << spare_bits;
+    let mut suffix = 0;
+    while suffix < 1 << spare_bits {
+        tables.fast[first + suffix] = (symbol, length as u8);
+        suffix += 1;
+    }
+}
+
+/// The input of [`decode`], as bits.
+struct BitReader<'a> {
+    /// The bytes that are not in `bits` yet.
+    rest: &'a [u8],
+    /// The next bits, left-aligned. Only the first `held` bits are valid, and the others are 0.
+    bits: u64,
+    held: u32,
+}
+
+impl BitReader<'_> {
+    /// Reads enough for the longest code, unless the input ends.
+    fn refill(&mut self) {
+        while self.held < LONGEST as u32 {
+            if let Some((word, tail)) = self.rest.split_first_chunk() {
+                self.bits |= u64::from(u32::from_be_bytes(*word)) << (32 - self.held);
+                self.held += 32;
+                self.rest = tail;
+            } else if let Some((&byte, tail)) = self.rest.split_first() {
+                self.bits |= u64::from(byte) << (56 - self.held);
+                self.held += 8;
+                self.rest = tail;
             } else {
                 break;
             }
         }
-        while held >= FAST_BITS {
-            let (symbol, length) = TABLES.fast[(bits >> (64 - FAST_BITS)) as usize];
+    }
+
+    /// Whether [`BitReader::refill`] would read more.
+    fn needs_refill(&self) -> bool {
+        self.held < LONGEST as u32 && !self.rest.is_empty()
+    }
+
+    /// The next symbol and the length of its code. The length is 0 if the code is longer than [`FAST_BITS`].
+    fn short_code(&self) -> (u8, u8) {
+        TABLES.fast[(self.bits >> (64 - FAST_BITS)) as usize]
+    }
+
+    /// The next symbol and the length of its code. At the end of the input, that can exceed the held bits.
+    fn any_code(&self) -> (u16, u32) {
+        match self.short_code() {
+            (_, 0) => long_code((self.bits >> 32) as u32),
+            (symbol, length) => (u16::from(symbol), u32::from(length)),
+        }
+    }
+
+    fn skip(&mut self, length: u32) {
+        self.bits <<= length;
+        self.held -= length;
+    }
+}
+
+/// Appends the decoded string, which has at most 8/5 of the length of the input.
+pub(super) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), HpackError> {
+    out.reserve(input.len() * 8 / 5);
+    let mut reader = BitReader { rest: input, bits: 0, held: 0 };
+    loop {
+        reader.refill();
+        // Most codes are short, and need no checks.
+        while reader.held >= FAST_BITS {
+            let (symbol, length) = reader.short_code();
             if length == 0 {
                 break;
             }
             out.push(symbol);
-            bits <<= length;
-            held -= u32::from(length);
+            reader.skip(u32::from(length));
         }
-        // Next is a long code or, at the end of the input, the last short one or padding.
-        if held < LONGEST as u32 && !rest.is_empty() {
+        if reader.needs_refill() {
             continue;
         }
-        let (symbol, length) = match TABLES.fast[(bits >> (64 - FAST_BITS)) as usize] {
-            (_, 0) => long_code((bits >> 32) as u32),
-            (symbol, length) => (u16::from(symbol), u32::from(length)),
-        };
-        if length > held {
-            return check_padding(bits, held);
+
+        // Next is a long code or, at the end of the input, the last short one or padding.
+        let (symbol, length) = reader.any_code();
+        if length > reader.held {
+            return check_padding(reader.bits, reader.held);
         }
         if symbol == EOS {
             return Err(HpackError::Huffman);
         }
         out.push(symbol as u8);
-        bits <<= length;
-        held -= length;
+        reader.skip(length);
     }
 }
 
@@ -161,7 +204,9 @@ pub fn encoded_len(input: &[u8]) -> usize {
 
 /// Appends the encoded string, padded with ones.
 pub fn encode(input: &[u8], out: &mut Vec<u8>) {
-    let (mut bits, mut held) = (0u64, 0u32);
+    // The last `held` bits have not been appended yet.
+    let mut bits = 0u64;
+    let mut held = 0u32;
     for &byte in input {
         let length = u32::from(LENGTHS[usize::from(byte)]);
         bits = bits << length | u64::from(TABLES.codes[usize::from(byte)]);

@@ -90,7 +90,8 @@ impl<M: Copy> DynamicTable<M> {
     /// Adds an entry with the name of an older one. Can evict the older one.
     pub(super) fn insert_with_name_of(&mut self, index: usize, value: &[u8], mark: M) {
         let Some(entry) = self.entries.get(index) else { return };
-        let (start, name_len) = (entry.start as usize, entry.name_len as usize);
+        let start = entry.start as usize;
+        let name_len = entry.name_len as usize;
         // The bytes of evicted entries remain in the buffer until `close_gap`, which is called later.
         if self.make_room(name_len, value.len()) {
             self.bytes.extend_from_within(start..start + name_len);
