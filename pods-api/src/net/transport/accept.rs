@@ -112,24 +112,39 @@ impl ClientAcceptor {
         self.has_clients && self.retry_at.is_none()
     }
 
-    /// Accepts a client, if one waits.
+    /// Accepts a client, if one waits and accepting is not paused.
     pub(super) fn accept(&mut self, now: Instant, driver: &mut impl Driver) -> Option<OwnedFd> {
-        let is_paused = self.retry_at.is_some_and(|at| !self.state.take_released() && now < at);
-        if is_paused || !self.has_clients {
+        if self.stays_paused(now) || !self.has_clients {
             return None;
         }
         if !self.is_listening {
             self.start(driver);
             return None;
         }
+        self.try_sockets(now)
+    }
+
+    /// Whether accepting is paused, and it is too early to try again. It is never too early if a connection
+    /// has closed since the last call.
+    fn stays_paused(&self, now: Instant) -> bool {
+        let Some(retry_at) = self.retry_at else { return false };
+        let has_released = self.state.take_released();
+        !has_released && now < retry_at
+    }
+
+    /// Tries the listening sockets in turn, and returns the first client. Pauses if accepting fails.
+    fn try_sockets(&mut self, now: Instant) -> Option<OwnedFd> {
         for _ in 0..self.sockets.len() {
             let listening = self.sockets.pop_front()?;
             // `splice` has no flag that keeps a socket from blocking.
             let accepted =
                 rustix::net::accept_with(&listening.socket, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK);
-            if !(listening.is_replaced && matches!(accepted, Err(Errno::AGAIN))) {
+            // A replaced socket is kept only until no more clients wait there.
+            let is_obsolete = listening.is_replaced && matches!(accepted, Err(Errno::AGAIN));
+            if !is_obsolete {
                 self.sockets.push_back(listening);
             }
+
             match accepted {
                 Err(Errno::AGAIN) => {}
                 // The client has gone. Others may be waiting.
@@ -144,6 +159,8 @@ impl ClientAcceptor {
                 }
             }
         }
+
+        // No socket has a client.
         self.has_clients = false;
         self.resume();
         None
@@ -158,13 +175,16 @@ impl ClientAcceptor {
     /// Accepts nothing for a while, because there are no descriptors or no memory.
     fn pause(&mut self, cause: Errno, now: Instant) {
         self.retry_at = Some(now + RETRY_INTERVAL);
-        if !self.state.set_accepting(false) {
+        let was_accepting = self.state.set_accepting(false);
+        if !was_accepting {
             return;
         }
+
         self.state.workers[0].counters.accept_pauses.add(1);
         // At the limit, each connection that closes lets another one in. This ends one pause and starts the next, so do
         // not warn each time.
-        if self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL) {
+        let is_warning_due = self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
+        if is_warning_due {
             self.warned_at = Some(now);
             tracing::warn!(
                 error = %cause,
@@ -183,10 +203,11 @@ impl ClientAcceptor {
             counters.refused.add(1);
             return None;
         }
+
         let workers = self.state.workers.len();
-        let candidates = (0..workers).map(|offset| (self.next_worker + offset) % workers);
-        let candidates = candidates.filter(|worker| self.state.is_running(*worker));
-        let worker = candidates.min_by_key(|worker| self.state.open_at(*worker))?;
+        let in_turn = (0..workers).map(|offset| (self.next_worker + offset) % workers);
+        let running = in_turn.filter(|worker| self.state.is_running(*worker));
+        let worker = running.min_by_key(|worker| self.state.open_at(*worker))?;
         self.next_worker = (worker + 1) % workers;
         self.state.count_opened(worker);
         Some(worker)

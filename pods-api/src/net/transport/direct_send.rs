@@ -21,12 +21,14 @@ pub(super) fn send_directly(
     let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
     while !outgoing.is_empty() {
         let mut vectors = [IoSlice::new(&[]); VECTORS];
-        let (mut count, mut offered) = (0, 0);
+        let mut count = 0;
+        let mut offered = 0;
         for (vector, chunk) in vectors.iter_mut().zip(outgoing.chunks()) {
             *vector = IoSlice::new(chunk);
             count += 1;
             offered += chunk.len();
         }
+
         counters.system_calls.add(1);
         let mut no_control = SendAncillaryBuffer::default();
         match rustix::net::sendmsg(socket, &vectors[..count], &mut no_control, flags) {

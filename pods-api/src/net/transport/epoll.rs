@@ -47,12 +47,19 @@ struct EpollSocket {
     is_blocked: bool,
     /// Whether epoll reports when the socket is writable.
     is_write_reported: bool,
-    /// Whether the peer has closed its side. The socket may still have bytes that it sent before.
-    is_ending: bool,
-    /// Whether the peer has closed both sides.
-    is_closed: bool,
+    peer: RemoteEnd,
     /// Whether the worker has received everything that the peer sent.
     has_ended: bool,
+}
+
+/// How much of a connection the peer has closed. The socket may still have bytes that the peer sent before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RemoteEnd {
+    Open,
+    /// The peer sends no more, but may still read.
+    HalfClosed,
+    /// The peer has closed both sides, or the socket has failed.
+    Closed,
 }
 
 impl EpollSocket {
@@ -62,8 +69,7 @@ impl EpollSocket {
             is_write_reported: !outgoing.is_empty(),
             socket,
             outgoing,
-            is_ending: false,
-            is_closed: false,
+            peer: RemoteEnd::Open,
             has_ended: false,
         }
     }
@@ -78,14 +84,15 @@ impl EpollSocket {
         interest
     }
 
-    /// Sends `outgoing` until everything is sent or the socket is full.
+    /// Sends `outgoing` until everything is sent or the socket is full. Returns the number of sent bytes.
     fn send(
         &mut self,
         pages: &mut PageSender,
         counters: &TransportCounters<WorkerCounter>,
     ) -> Result<usize, Errno> {
         let before = self.outgoing.len();
-        if pages.send(self.socket.as_fd(), &mut self.outgoing, counters) == UnsentBytes::Copy {
+        let unsent = pages.send(self.socket.as_fd(), &mut self.outgoing, counters);
+        if unsent == UnsentBytes::Copy {
             send_directly(self.socket.as_fd(), &mut self.outgoing, counters)?;
         }
         self.is_blocked = !self.outgoing.is_empty();
@@ -115,17 +122,15 @@ impl EpollDriver {
     /// Continues with the connections of a driver that has failed. They keep their slots. This driver must not have any
     /// connections yet.
     pub(super) fn adopt(&mut self, orphans: Vec<OrphanedConnection>) {
-        let sockets = orphans.into_iter().filter_map(|orphan| {
+        let mut registered = Vec::new();
+        for orphan in orphans {
             let socket = EpollSocket::new(orphan.socket, orphan.outgoing);
             match socket.register(&self.set, orphan.slot) {
-                Ok(()) => Some((orphan.slot.index(), socket)),
-                Err(error) => {
-                    tracing::warn!(%error, "could not keep a connection");
-                    None
-                }
+                Ok(()) => registered.push((orphan.slot.index(), socket)),
+                Err(error) => tracing::warn!(%error, "could not keep a connection"),
             }
-        });
-        self.sockets = sockets.collect();
+        }
+        self.sockets = registered.into_iter().collect();
     }
 
     pub(super) fn contains(&self, slot: Slot) -> bool {
@@ -146,16 +151,21 @@ impl EpollDriver {
     /// Handles an event that reports received bytes, or that the peer has closed one side or both.
     fn report_readable(&mut self, slot: Slot, flags: EventFlags, handler: &mut impl Handler) {
         let socket = &mut self.sockets[slot.index()];
-        socket.is_ending |= flags.intersects(EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR);
-        socket.is_closed |= flags.intersects(EventFlags::HUP | EventFlags::ERR);
+        if flags.intersects(EventFlags::HUP | EventFlags::ERR) {
+            socket.peer = RemoteEnd::Closed;
+        } else if flags.contains(EventFlags::RDHUP) && socket.peer == RemoteEnd::Open {
+            socket.peer = RemoteEnd::HalfClosed;
+        }
+
         if !socket.has_ended {
             handler.on_readable(slot);
-        } else if socket.is_closed {
+        } else if socket.peer == RemoteEnd::Closed {
             handler.on_end(slot, CloseReason::PeerGone);
         }
     }
 
-    /// Sends the rest of the bytes after the socket was full.
+    /// Handles an event that reports a writable socket. Sends the bytes that had to wait. If there are none,
+    /// stops these events.
     fn resume_send(&mut self, slot: Slot, handler: &mut impl Handler) {
         let socket = &mut self.sockets[slot.index()];
         if !socket.is_blocked {
@@ -203,13 +213,14 @@ impl Driver for EpollDriver {
         match rustix::net::recv(&socket.socket, &mut buffer[..], RecvFlags::DONTWAIT) {
             Ok((_, 0)) => {
                 socket.has_ended = true;
-                Ok(if socket.is_closed { Received::Closed } else { Received::End })
+                Ok(if socket.peer == RemoteEnd::Closed { Received::Closed } else { Received::End })
             }
             Ok((_, length)) => {
                 self.counters.bytes_received.add(length);
                 // If the buffer is not full, the socket is empty, and epoll will report the next bytes. But epoll does
                 // not report the end again.
-                Ok(Received::Bytes { length, has_more: length == buffer.len() || socket.is_ending })
+                let has_more = length == buffer.len() || socket.peer != RemoteEnd::Open;
+                Ok(Received::Bytes { length, has_more })
             }
             Err(Errno::INTR) => Ok(Received::Bytes { length: 0, has_more: true }),
             Err(Errno::AGAIN) => Ok(Received::Nothing),
@@ -234,7 +245,8 @@ impl Driver for EpollDriver {
 
     fn detach(&mut self, slot: Slot) -> Option<OwnedFd> {
         let socket = self.sockets.try_remove(slot.index())?.socket;
-        epoll::delete(&self.set, &socket).ok().map(|()| socket)
+        epoll::delete(&self.set, &socket).ok()?;
+        Some(socket)
     }
 
     fn remove(&mut self, slot: Slot) {

@@ -133,7 +133,9 @@ impl Listener {
     /// Finds out why the path no longer leads to this socket. `None` if it still does.
     fn find_loss(&self) -> Result<Option<Rebound>, BindError> {
         let path = &self.files.path;
-        if !SocketPath::find(&self.path)?.is_some_and(|found| found.has_same_directory(path)) {
+        let has_same_directory =
+            SocketPath::find(&self.path)?.is_some_and(|found| found.has_same_directory(path));
+        if !has_same_directory {
             return Ok(Some(Rebound::DirectoryReplaced));
         }
         Ok(match path.stat(path.name())? {
@@ -152,7 +154,8 @@ impl Listener {
         let Some(reason) = self.find_loss()? else { return Ok(None) };
         let ListenerFiles { path, lock, .. } = &self.files;
         // If the lock file was deleted, another server could create and lock a new one. So take the lock again.
-        let (socket, files) = if reason == Rebound::DirectoryReplaced || !lock.is_in_place()? {
+        let needs_new_lock = reason == Rebound::DirectoryReplaced || !lock.is_in_place()?;
+        let (socket, files) = if needs_new_lock {
             bind(&self.path, self.access)?
         } else {
             bind_at(path.clone(), Arc::clone(lock), self.access)?
@@ -166,7 +169,9 @@ impl Listener {
 impl Drop for ListenerFiles {
     fn drop(&mut self) {
         // No other file can have this inode number, because the socket still exists.
-        if !matches!(self.path.stat(self.path.name()), Ok(Some(found)) if found.id == self.socket) {
+        let is_in_place =
+            matches!(self.path.stat(self.path.name()), Ok(Some(found)) if found.id == self.socket);
+        if !is_in_place {
             // The lock file would make the socket of another server look like one of pods-api.
             self.lock.set_keeps_files(false);
         } else if !self.lock.keeps_files() {
@@ -190,19 +195,26 @@ fn bind_at(
 ) -> Result<(OwnedFd, ListenerFiles), BindError> {
     let stale = match examine(&path, STALE_AFTER)? {
         SocketState::Missing => None,
-        SocketState::EmptyDirectory => path.remove_directory().map(|()| None)?,
+        SocketState::EmptyDirectory => {
+            path.remove_directory()?;
+            None
+        }
         SocketState::Stale(id) => Some(id),
         SocketState::Served(owner) => return Err(BindError::Served { path: path.full().into(), owner }),
     };
+
     let temporary = path.temporary_name();
     // A server that was killed between bind and rename can have left this file. No running server uses it, because this
     // one holds the lock.
     path.remove(&temporary);
-    let created = create_socket(&path, &temporary, access).and_then(|(socket, id)| {
-        path.publish(&temporary, stale)?;
-        Ok((socket, id))
-    });
-    let (socket, id) = created.inspect_err(|_| path.remove(&temporary))?;
+    let (socket, id) = match create_and_publish(&path, &temporary, access, stale) {
+        Ok(published) => published,
+        Err(error) => {
+            path.remove(&temporary);
+            return Err(error);
+        }
+    };
+
     if path.is_too_long_for_clients() {
         tracing::warn!(
             path = %path.full().display(),
@@ -212,6 +224,19 @@ fn bind_at(
         );
     }
     Ok((socket, ListenerFiles { path, socket: id, lock }))
+}
+
+/// Creates a listening socket with a temporary name, and then gives it its final name, in place of the
+/// `stale` socket. After an error, the temporary file can remain.
+fn create_and_publish(
+    path: &SocketPath,
+    temporary: &OsStr,
+    access: SocketAccess,
+    stale: Option<FileId>,
+) -> Result<(OwnedFd, FileId), BindError> {
+    let (socket, id) = create_socket(path, temporary, access)?;
+    path.publish(temporary, stale)?;
+    Ok((socket, id))
 }
 
 /// Creates a listening socket with a temporary name, and its final owner and mode.

@@ -38,7 +38,8 @@ impl WorkerNotifier {
 
     /// Notifies the worker. It then sees everything that this thread has written before.
     pub(super) fn notify(&self) {
-        if self.state.notify() {
+        let was_sleeping = self.state.notify();
+        if was_sleeping {
             // Nothing reads the count of the eventfd, because the drivers wait for changes of it. The count would
             // overflow only after many years.
             let written = rustix::io::write(&self.event, &1_u64.to_ne_bytes());
@@ -160,8 +161,9 @@ mod loom_models {
             let values: Arc<[AtomicU32]> = (0..threads).map(|_| AtomicU32::new(0)).collect();
             let threads: Vec<_> = (0..threads)
                 .map(|index| {
-                    let (state, event, values) =
-                        (Arc::clone(&state), Arc::clone(&event), Arc::clone(&values));
+                    let state = Arc::clone(&state);
+                    let event = Arc::clone(&event);
+                    let values = Arc::clone(&values);
                     thread::spawn(move || {
                         values[index].store(7, Ordering::Relaxed);
                         if state.notify() {

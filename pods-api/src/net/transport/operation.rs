@@ -218,10 +218,12 @@ impl RingSocket {
         let mut chunks = self.outgoing.chunks();
         let first = chunks.next().expect("there is something to send");
         let Some(second) = chunks.next() else {
-            // Several operations send a chunk that is longer than the length field allows.
+            // If the chunk is longer than the length field allows, later operations send its rest.
             let length = u32::try_from(first.len()).unwrap_or(u32::MAX);
             return opcode::Send::new(fd, first.as_ptr(), length).flags(libc::MSG_NOSIGNAL).build();
         };
+
+        // Several chunks need a message with a vector for each.
         let message = self.message.get_or_insert_with(VectoredMessage::new);
         let mut count = 0;
         for chunk in [first, second].into_iter().chain(chunks).take(VECTORS) {

@@ -59,6 +59,20 @@ pub(super) enum UnsentBytes {
     Wait,
 }
 
+/// The state of a socket's send buffer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SendBufferUsage {
+    /// The size as the kernel counts it, which doubles the value of SO_SNDBUF.
+    size_bytes: usize,
+    pub(super) used_bytes: usize,
+}
+
+impl SendBufferUsage {
+    pub(super) fn free_bytes(self) -> usize {
+        self.size_bytes.saturating_sub(self.used_bytes)
+    }
+}
+
 /// Why a worker sends no pages.
 #[derive(Debug, thiserror::Error)]
 enum PagesUnavailable {
@@ -131,6 +145,8 @@ impl PageSender {
         }
     }
 
+    /// Moves bytes through the pipe into the socket, until the socket is full or the next bytes must be
+    /// copied.
     fn fill_socket(
         &mut self,
         socket: BorrowedFd<'_>,
@@ -138,13 +154,15 @@ impl PageSender {
         counters: &TransportCounters<WorkerCounter>,
     ) -> Result<UnsentBytes, Errno> {
         // Only the few connections with a larger buffer may keep pages. The kernel doubles the size.
-        let (buffer, used) = send_buffer(socket)?;
-        if buffer < 2 * MEDIUM_BYTES {
+        let buffer = send_buffer(socket)?;
+        if buffer.size_bytes < 2 * MEDIUM_BYTES {
             return Ok(UnsentBytes::Copy);
         }
+
         // Offer only what the socket takes, because the rest must be read from the pipe. A sixteenth is for the kernel's
         // own structures. A socket is writable when three quarters are free, so one without room is not.
-        let mut room = (buffer - buffer / 16).saturating_sub(used);
+        let usable_bytes = buffer.size_bytes - buffer.size_bytes / 16;
+        let mut room = usable_bytes.saturating_sub(buffer.used_bytes);
         while room >= MIN_BYTES {
             counters.system_calls.add(2);
             let offered = self.fill_pipe(outgoing, room.min(PIPE_BYTES))?;
@@ -152,33 +170,43 @@ impl PageSender {
             outgoing.advance(sent);
             counters.bytes_sent.add(sent);
             counters.bytes_sent_as_pages.add(sent);
+
             if sent == 0 || !starts_with_pages(outgoing) {
                 return Ok(UnsentBytes::Copy);
             }
-            room = if sent < offered { 0 } else { room - sent };
+            let is_full = sent < offered;
+            if is_full {
+                break;
+            }
+            room -= sent;
         }
         Ok(UnsentBytes::Wait)
     }
 
-    /// Puts at most `limit` bytes into the pipe. Returns how many.
+    /// Puts references to at most `limit` bytes from the start of `outgoing` into the pipe. Returns how many.
+    /// Bytes that are not in sealed pages are first copied to [`PageSender::copies`].
     fn fill_pipe(&mut self, outgoing: &Outgoing, limit: usize) -> Result<usize, Errno> {
-        if self.copies.as_ref().is_none_or(|copies| copies.free_bytes() < max_copied(limit)) {
+        let has_room = self.copies.as_ref().is_some_and(|copies| copies.free_bytes() >= max_copied(limit));
+        if !has_room {
             self.copies = AppendOnlyPages::new(COPIES_BYTES);
         }
-        let (Some((_, pipe)), Some(copies)) = (&self.pipe, &mut self.copies) else {
-            return Err(Errno::NOMEM);
-        };
+        let Some((_, pipe)) = &self.pipe else { return Err(Errno::NOMEM) };
+        let Some(copies) = &mut self.copies else { return Err(Errno::NOMEM) };
+
         let mut vectors = smallvec::SmallVec::<[libc::iovec; VECTORS]>::new();
         for (piece, is_sealed) in pieces(outgoing, limit).take(VECTORS) {
             let piece = if is_sealed { piece } else { copies.append(piece).ok_or(Errno::NOMEM)? };
-            match vectors.last_mut() {
-                Some(last) if last.iov_base.addr() + last.iov_len == piece.as_ptr().addr() => {
-                    last.iov_len += piece.len();
-                }
-                _ => vectors
-                    .push(libc::iovec { iov_base: piece.as_ptr().cast_mut().cast(), iov_len: piece.len() }),
+            // Pieces that are adjacent in memory share a vector.
+            if let Some(last) = vectors.last_mut()
+                && last.iov_base.addr() + last.iov_len == piece.as_ptr().addr()
+            {
+                last.iov_len += piece.len();
+            } else {
+                vectors
+                    .push(libc::iovec { iov_base: piece.as_ptr().cast_mut().cast(), iov_len: piece.len() });
             }
         }
+
         // SAFETY: the vectors refer to `outgoing` and `copies`, which outlive the call. This is the pipe's end for
         // writing, so the kernel only reads them.
         count(unsafe {
@@ -199,6 +227,7 @@ impl PageSender {
     }
 }
 
+/// Whether at least the first [`MIN_BYTES`] can be sent as pages.
 fn starts_with_pages(outgoing: &Outgoing) -> bool {
     outgoing.len() >= MIN_BYTES
         && pieces(outgoing, MIN_BYTES).map(|(piece, _)| piece.len()).sum::<usize>() == MIN_BYTES
@@ -209,22 +238,59 @@ fn starts_with_pages(outgoing: &Outgoing) -> bool {
 /// Ends early if too many bytes are not, or if the pages of the pieces are more than twice as large as the pieces. The
 /// socket counts only the bytes, but keeps whole pages, and a client can ask for small pieces with its windows.
 fn pieces(outgoing: &Outgoing, limit: usize) -> impl Iterator<Item = (&[u8], bool)> {
-    let (sealed, page) = (SealedPages::load(), rustix::param::page_size());
-    let (mut bytes, mut copied, mut kept, mut last_page) = (0, 0, 0, 0);
+    let sealed = SealedPages::load();
+    let page_bytes = rustix::param::page_size();
+    let mut totals = PieceTotals::default();
     outgoing.chunks().map_while(move |chunk| {
-        let piece = Some(&chunk[..chunk.len().min(limit - bytes)]).filter(|piece| !piece.is_empty())?;
-        let (is_sealed, start) = (sealed.contains(piece), piece.as_ptr().addr());
-        bytes += piece.len();
-        if is_sealed {
-            let (first, last) = (start / page, (start + piece.len() - 1) / page);
-            kept += (last - first + usize::from(first != last_page)) * page;
-            last_page = last;
-        } else {
-            copied += piece.len();
+        let piece = &chunk[..chunk.len().min(limit - totals.bytes)];
+        if piece.is_empty() {
+            return None;
         }
-        (copied <= max_copied(bytes) && kept + copied <= 2 * bytes + MIN_BYTES / 2)
-            .then_some((piece, is_sealed))
+        let is_sealed = sealed.contains(piece);
+        if is_sealed {
+            totals.add_sealed(piece, page_bytes);
+        } else {
+            totals.add_copied(piece);
+        }
+        totals.is_within_limits().then_some((piece, is_sealed))
     })
+}
+
+/// The sizes of the pieces of one send, and the memory that a socket would keep for them.
+#[derive(Default)]
+struct PieceTotals {
+    bytes: usize,
+    /// The size of the pieces that are not in sealed pages.
+    copied_bytes: usize,
+    /// The size of the whole pages that the other pieces are in.
+    kept_bytes: usize,
+    /// The number of the page in which the last sealed piece ends.
+    last_page: usize,
+}
+
+impl PieceTotals {
+    fn add_sealed(&mut self, piece: &[u8], page_bytes: usize) {
+        let start = piece.as_ptr().addr();
+        let first_page = start / page_bytes;
+        let last_page = (start + piece.len() - 1) / page_bytes;
+        let is_first_page_new = first_page != self.last_page;
+        let new_pages = last_page - first_page + usize::from(is_first_page_new);
+
+        self.bytes += piece.len();
+        self.kept_bytes += new_pages * page_bytes;
+        self.last_page = last_page;
+    }
+
+    fn add_copied(&mut self, piece: &[u8]) {
+        self.bytes += piece.len();
+        self.copied_bytes += piece.len();
+    }
+
+    fn is_within_limits(&self) -> bool {
+        let copies_little = self.copied_bytes <= max_copied(self.bytes);
+        let keeps_little = self.kept_bytes + self.copied_bytes <= 2 * self.bytes + MIN_BYTES / 2;
+        copies_little && keeps_little
+    }
 }
 
 /// How many of so many bytes may be outside of sealed pages. Their copy needs new pages, which cost more than the socket's.
@@ -239,11 +305,13 @@ fn open_checked_pipe(release: &str) -> Result<(PipeReader, PipeWriter), PagesUna
     if version.lt(MIN_KERNEL) {
         return Err(PagesUnavailable::OldKernel);
     }
+
     let pipe = open_pipe().map_err(PagesUnavailable::Pipe)?;
-    if passes_references(&pipe.0, &pipe.1).map_err(PagesUnavailable::Refused)? {
-        Ok(pipe)
-    } else {
-        Err(PagesUnavailable::Copied)
+    let (reader, writer) = &pipe;
+    match passes_references(reader, writer) {
+        Ok(true) => Ok(pipe),
+        Ok(false) => Err(PagesUnavailable::Copied),
+        Err(error) => Err(PagesUnavailable::Refused(error)),
     }
 }
 
@@ -269,16 +337,17 @@ fn open_pipe() -> io::Result<(PipeReader, PipeWriter)> {
 }
 
 /// Returns the size of a socket's send buffer, and how much of it is in use.
-pub(super) fn send_buffer(socket: BorrowedFd<'_>) -> Result<(usize, usize), Errno> {
+pub(super) fn send_buffer(socket: BorrowedFd<'_>) -> Result<SendBufferUsage, Errno> {
+    let fd = socket.as_raw_fd();
     let mut memory = [0_u32; 4];
-    let (fd, mut length) = (socket.as_raw_fd(), size_of_val(&memory) as libc::socklen_t);
+    let mut length = size_of_val(&memory) as libc::socklen_t;
     // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes.
     count(unsafe {
         libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_MEMINFO, memory.as_mut_ptr().cast(), &raw mut length)
     })?;
     // SK_MEMINFO_WMEM_ALLOC and SK_MEMINFO_SNDBUF of linux/sock_diag.h.
     let [_, _, used, size] = memory;
-    Ok((size as usize, used as usize))
+    Ok(SendBufferUsage { size_bytes: size as usize, used_bytes: used as usize })
 }
 
 /// Converts the result of a system call.

@@ -96,36 +96,46 @@ impl RingError {
 }
 
 /// A ring that belongs to no thread yet.
-pub(super) struct DisabledRing(IoUring, RingSleep);
+pub(super) struct DisabledRing {
+    ring: IoUring,
+    sleep: RingSleep,
+}
 
 impl DisabledRing {
+    /// Creates a ring for so many connections. It sleeps with [`RingSleep::Enter`] if that is preferred and
+    /// the kernel supports it, and otherwise with [`RingSleep::Poll`].
     pub(super) fn new(connections: usize, preferred: RingSleep) -> Result<Self, RingError> {
-        let completions = (COMPLETIONS_PER_CONNECTION * connections + 64).next_power_of_two();
-        // The kernel requires at least as many completions as submissions.
-        let completions = (completions.min(MAX_COMPLETIONS) as u32).max(SUBMISSIONS);
         let mut builder = IoUring::builder();
-        builder.setup_r_disabled().setup_submit_all().setup_cqsize(completions);
+        builder.setup_r_disabled().setup_submit_all().setup_cqsize(completion_entries(connections));
         builder.setup_single_issuer().setup_taskrun_flag();
+
         // Only a ring can report the features of the kernel.
         if preferred == RingSleep::Enter
             && let Ok(ring) = builder.clone().setup_defer_taskrun().build(SUBMISSIONS)
             && ring.params().is_feature_no_iowait()
         {
-            return Ok(Self(ring, RingSleep::Enter));
+            return Ok(Self { ring, sleep: RingSleep::Enter });
         }
         match builder.setup_coop_taskrun().build(SUBMISSIONS) {
-            Ok(ring) => Ok(Self(ring, RingSleep::Poll)),
+            Ok(ring) => Ok(Self { ring, sleep: RingSleep::Poll }),
             Err(error) => Err(RingError::explain("io_uring_setup", errno(&error))),
         }
     }
 
     /// Makes the calling thread the only one that can use the ring. Also returns how it must sleep.
     pub(super) fn enable(self) -> Result<(IoUring, RingSleep), RingError> {
-        let enabled = self.0.submitter().register_enable_rings();
+        let enabled = self.ring.submitter().register_enable_rings();
         enabled.map_err(|error| RingError::explain("io_uring_register", errno(&error)))?;
-        check_operations(&self.0)?;
-        Ok((self.0, self.1))
+        check_operations(&self.ring)?;
+        Ok((self.ring, self.sleep))
     }
+}
+
+/// The size of the completion queue for so many connections.
+fn completion_entries(connections: usize) -> u32 {
+    let wanted = (COMPLETIONS_PER_CONNECTION * connections + 64).next_power_of_two();
+    // The kernel requires at least as many completions as submissions.
+    (wanted.min(MAX_COMPLETIONS) as u32).max(SUBMISSIONS)
 }
 
 /// Checks that the kernel supports every operation that the driver uses.

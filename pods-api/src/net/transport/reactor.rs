@@ -118,7 +118,8 @@ impl ReactorMonitor {
     /// Returns a function for each worker that makes it run a round, and returns the number of its rounds before that.
     pub(crate) fn pings(&self) -> impl Iterator<Item = (String, impl FnMut() -> u64 + use<>)> {
         self.0.workers.iter().enumerate().map(|(index, worker)| {
-            let (notifier, counters) = (worker.notifier.clone(), worker.counters.clone());
+            let notifier = worker.notifier.clone();
+            let counters = worker.counters.clone();
             let ping = move || {
                 let rounds = counters.read().rounds;
                 notifier.notify();
@@ -153,6 +154,8 @@ impl Reactor {
         Self::spawn_workers(&[], accept, resources)
     }
 
+    /// Starts a thread for each worker, and waits until all have started. The first worker accepts the
+    /// clients of `sockets`. After an error, dropping the reactor stops the threads that already run.
     fn spawn_workers<A: Accept>(
         sockets: &[Arc<OwnedFd>],
         accept: A,
@@ -165,6 +168,7 @@ impl Reactor {
         let (end, ends) = bounded(1);
         let mut reactor =
             Self { sockets: Mutex::default(), workers: Vec::new(), ends, state: Arc::clone(&state) };
+
         let (started, starts) = bounded(state.workers.len());
         for (index, resources) in workers.into_iter().enumerate() {
             let worker = WorkerThread {
@@ -178,12 +182,17 @@ impl Reactor {
             let thread = spawn_thread(&thread_name(index), move || worker.run(resources));
             reactor.workers.push(thread.map_err(StartError::Worker)?);
         }
+
         // Now only the workers have senders. So `starts` closes when all workers have started, and `ends` when all have
         // ended.
         drop(end);
         drop(started);
-        let starts = starts.into_iter().collect::<Result<Vec<()>, _>>()?;
-        if starts.len() < state.workers.len() {
+        let mut running = 0;
+        for start in starts {
+            start?;
+            running += 1;
+        }
+        if running < state.workers.len() {
             return Err(StartError::Worker(std::io::Error::other("a worker has panicked")));
         }
         Ok(reactor)
@@ -208,17 +217,20 @@ impl Reactor {
     pub(crate) fn stop_accepting(&self, deadline: Instant) {
         // Remove the socket first, so that no new client connects to a server that stops.
         drop(std::mem::take(&mut *self.sockets()));
+
         // A worker that drains ends with its last connection, so it must not get another one afterwards.
         if matches!(self.state.phase.load(), ReactorPhase::Running) {
             self.state.set_phase(ReactorPhase::NotAccepting);
         }
-        while !self.state.has_stopped_accepting.load(Ordering::Acquire)
-            && self.state.is_running(0)
-            && Instant::now() < deadline
-        {
+        while self.can_still_accept() && Instant::now() < deadline {
             std::thread::sleep(STOP_POLL_INTERVAL);
         }
         self.state.set_phase(ReactorPhase::Draining);
+    }
+
+    /// Whether the accepting worker runs, and has not stopped accepting for good.
+    fn can_still_accept(&self) -> bool {
+        !self.state.has_stopped_accepting.load(Ordering::Acquire) && self.state.is_running(0)
     }
 
     /// Creates a monitor, which works even after the reactor has stopped.
@@ -261,20 +273,30 @@ impl Reactor {
     fn stop(&mut self, timeout: Duration) -> ShutdownOutcome {
         let deadline = Instant::now() + timeout;
         self.stop_accepting(deadline);
-        let in_time = loop {
-            match self.ends.recv_deadline(deadline) {
-                Ok(()) => {}
-                Err(RecvTimeoutError::Disconnected) => break true,
-                Err(RecvTimeoutError::Timeout) => {
-                    self.state.set_phase(ReactorPhase::Closing);
-                    break false;
-                }
+        let in_time = self.wait_for_workers(deadline);
+        if !in_time {
+            self.state.set_phase(ReactorPhase::Closing);
+        }
+
+        let mut has_panicked = false;
+        for worker in self.workers.drain(..) {
+            if worker.join().is_err() {
+                has_panicked = true;
             }
-        };
-        let has_panicked =
-            self.workers.drain(..).map(JoinHandle::join).fold(false, |any, end| any | end.is_err());
+        }
         self.state.close_unopened();
         ShutdownOutcome { in_time, has_panicked }
+    }
+
+    /// Waits until all workers have ended. Returns false if one still runs at `deadline`.
+    fn wait_for_workers(&self, deadline: Instant) -> bool {
+        loop {
+            match self.ends.recv_deadline(deadline) {
+                Ok(()) => {}
+                Err(RecvTimeoutError::Disconnected) => return true,
+                Err(RecvTimeoutError::Timeout) => return false,
+            }
+        }
     }
 }
 

@@ -27,11 +27,17 @@ impl ReactorResources {
     /// Never fails. A worker that lacks one of its objects uses the fallback, and reports why.
     pub(crate) fn new(config: ReactorConfig) -> Self {
         let copy_reason = Arc::<CopyReason>::default();
-        let worker = |_| WorkerResources {
-            pages: PageSender::new(copy_reason.clone()),
-            ring: (config.transport != TransportMode::Epoll)
-                .then(|| DisabledRing::new(config.max_connections, RingSleep::preferred())),
-        };
-        Self { workers: (0..config.workers.max(1)).map(worker).collect(), config, copy_reason }
+        let mut workers = Vec::new();
+        for _ in 0..config.workers.max(1) {
+            let pages = PageSender::new(copy_reason.clone());
+            let ring = match config.transport {
+                TransportMode::Epoll => None,
+                TransportMode::Auto | TransportMode::IoUring => {
+                    Some(DisabledRing::new(config.max_connections, RingSleep::preferred()))
+                }
+            };
+            workers.push(WorkerResources { pages, ring });
+        }
+        Self { config, workers, copy_reason }
     }
 }

@@ -60,6 +60,15 @@ pub(super) struct UringDriver {
     counters: SharedCounters,
 }
 
+/// How the bytes that cannot be sent as pages get into a socket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CopyMode {
+    /// With a system call of their own. An operation of the ring sends what the socket does not take.
+    AtOnce,
+    /// With an operation of the ring, which shares its submission with others.
+    InRing,
+}
+
 impl UringDriver {
     /// Gives a ring to the calling thread. No other thread can use it. Takes `pages` only if that succeeds.
     pub(super) fn new(
@@ -103,11 +112,8 @@ impl UringDriver {
             self.ring.submitter().register_sync_cancel(Some(CANCEL_TIMEOUT), CancelBuilder::any());
         tracing::debug!(?cancelled, "cancelled the operations of a failed ring");
         self.dispatch(handler);
-        // The kernel cannot cancel what it has never got.
-        let unsubmitted = self.ring.submission().len() + self.backlog.len();
-        for operation in self.queued.split_off(self.queued.len().saturating_sub(unsubmitted)) {
-            self.complete(Completion { operation, result: Err(Errno::CANCELED), has_more: false }, handler);
-        }
+        self.cancel_unsubmitted(handler);
+
         let mut orphans = Vec::new();
         for (index, socket) in std::mem::take(&mut self.sockets) {
             // A deferred operation transfers bytes only in `enter`, which has failed. The completions of all earlier
@@ -120,6 +126,17 @@ impl UringDriver {
             }
         }
         orphans
+    }
+
+    /// Completes the operations that were never submitted, as cancelled. The kernel cannot cancel them,
+    /// because it does not know them.
+    fn cancel_unsubmitted(&mut self, handler: &mut impl Handler) {
+        let unsubmitted = self.ring.submission().len() + self.backlog.len();
+        // They are the last ones that were queued.
+        let first = self.queued.len().saturating_sub(unsubmitted);
+        for operation in self.queued.split_off(first) {
+            self.complete(Completion { operation, result: Err(Errno::CANCELED), has_more: false }, handler);
+        }
     }
 
     fn poll_notifier(&mut self) {
@@ -142,10 +159,11 @@ impl UringDriver {
             return;
         }
         self.backlog.push_back(entry);
-        // The next `wait` returns the same error.
+        // Submit, to make room. If that fails, the next `wait` returns the same error.
         let _ = self.enter(0, None);
     }
 
+    /// Adds an entry to the submission queue. Returns false if the queue is full.
     fn try_push(&mut self, entry: &squeue::Entry) -> bool {
         let mut submission = self.ring.submission();
         // SAFETY: entries point only to memory of a `RingSocket`: its receive buffer, its outgoing bytes and its
@@ -167,18 +185,9 @@ impl UringDriver {
     fn enter(&mut self, wanted: usize, timeout: Option<Timespec>) -> Result<(), Errno> {
         loop {
             self.counters.system_calls.add(1);
-            let submitter = self.ring.submitter();
             // Do not wait before the whole backlog has been submitted.
-            let wanted = if self.backlog.is_empty() { wanted } else { 0 };
-            let wait = |arguments: &SubmitArgs<'_, '_>| {
-                submitter.submit_with_args_and_flags(wanted, arguments, EnterFlags::NO_IOWAIT)
-            };
-            let entered = match &timeout {
-                _ if wanted == 0 => submitter.submit(),
-                Some(timeout) => wait(&SubmitArgs::new().timespec(timeout)),
-                None => wait(&SubmitArgs::new()),
-            };
-            match entered.map_err(|error| errno(&error)) {
+            let wanted_now = if self.backlog.is_empty() { wanted } else { 0 };
+            match self.enter_once(wanted_now, timeout.as_ref()) {
                 Ok(_) if self.backlog.is_empty() => {
                     self.queued.clear();
                     return Ok(());
@@ -189,6 +198,21 @@ impl UringDriver {
                 Err(cause) => return Err(cause),
             }
         }
+    }
+
+    /// Submits what is in the submission queue, and waits for `wanted` completions, with one system call.
+    fn enter_once(&self, wanted: usize, timeout: Option<&Timespec>) -> Result<usize, Errno> {
+        let submitter = self.ring.submitter();
+        let entered = if wanted == 0 {
+            submitter.submit()
+        } else {
+            let arguments = match timeout {
+                Some(timeout) => SubmitArgs::new().timespec(timeout),
+                None => SubmitArgs::new(),
+            };
+            submitter.submit_with_args_and_flags(wanted, &arguments, EnterFlags::NO_IOWAIT)
+        };
+        entered.map_err(|error| errno(&error))
     }
 
     /// Submits the queued operations, and sleeps unless there are completions. So a busy worker makes no second call.
@@ -215,13 +239,19 @@ impl UringDriver {
     /// waits with a timeout of zero while the flag IORING_SQ_TASKRUN is set. Another thread can set the flag after this
     /// one has already done the work, so this also stops after a call that adds no completion.
     fn finish_deferred_work(&mut self) -> Result<(), Errno> {
-        let mut completions = None;
+        let mut completions_before = None;
         while self.ring.submission().taskrun() {
-            let before = completions.replace(self.ring.completion().len());
-            if completions == before {
+            let completions = self.ring.completion().len();
+            if completions_before == Some(completions) {
                 break;
             }
-            self.enter(usize::from(self.sleep == RingSleep::Enter), Some(Timespec::new()))?;
+            completions_before = Some(completions);
+
+            let wanted = match self.sleep {
+                RingSleep::Enter => 1,
+                RingSleep::Poll => 0,
+            };
+            self.enter(wanted, Some(Timespec::new()))?;
         }
         Ok(())
     }
@@ -242,16 +272,19 @@ impl UringDriver {
         self.start(slot, RingOperation::Send(slot), RingSocket::send_entry);
     }
 
-    /// Sends pages at once, because the ring would need another thread for that. Starts an operation for the rest.
-    fn send_outgoing(&mut self, slot: Slot, copies_at_once: bool) -> Result<Sending, Errno> {
+    /// Sends the outgoing bytes of a connection. Sends pages at once, because the ring would need another
+    /// thread for that. Copies the other bytes as `mode` says.
+    fn send_outgoing(&mut self, slot: Slot, mode: CopyMode) -> Result<Sending, Errno> {
         let socket = &mut self.sockets[slot.index()];
         debug_assert!(!socket.is_sending, "the kernel still reads the outgoing bytes");
-        if self.pages.send(socket.socket.as_fd(), &mut socket.outgoing, &self.counters) == UnsentBytes::Wait {
+        let unsent = self.pages.send(socket.socket.as_fd(), &mut socket.outgoing, &self.counters);
+        if unsent == UnsentBytes::Wait {
             socket.is_sending = true;
             self.start(slot, RingOperation::Writable(slot), |socket| socket.writable_entry());
             return Ok(Sending::Started);
         }
-        if copies_at_once {
+
+        if mode == CopyMode::AtOnce {
             send_directly(socket.socket.as_fd(), &mut socket.outgoing, &self.counters)?;
         }
         if socket.outgoing.is_empty() {
@@ -300,6 +333,7 @@ impl UringDriver {
         }
     }
 
+    /// Handles the end of a receive. Its bytes stay in the socket's buffer until [`Driver::receive`].
     fn complete_receive(&mut self, slot: Slot, result: Result<u32, Errno>, handler: &mut impl Handler) {
         let socket = &mut self.sockets[slot.index()];
         socket.is_receiving = false;
@@ -312,13 +346,14 @@ impl UringDriver {
                 handler.on_readable(slot);
             }
             Err(Errno::INTR | Errno::AGAIN) => self.start_receive(slot),
-            // By `abandon`, so the connection may continue.
+            // `abandon` has cancelled the operation, and the connection may continue with another driver.
             Err(Errno::CANCELED) => {}
             Err(error) => handler.on_end(slot, CloseReason::of_error(error)),
         }
         self.finish_operation(slot);
     }
 
+    /// Handles the end of a send, and starts another one if bytes are left.
     fn complete_send(&mut self, slot: Slot, result: Result<u32, Errno>, handler: &mut impl Handler) {
         let socket = &mut self.sockets[slot.index()];
         socket.is_sending = false;
@@ -336,7 +371,7 @@ impl UringDriver {
                 }
             }
             Err(_) if socket.is_removed => {}
-            // By `abandon`, so the connection may continue.
+            // `abandon` has cancelled the operation, and the connection may continue with another driver.
             Err(Errno::CANCELED) => {}
             Err(Errno::INTR | Errno::AGAIN) => self.start_send(slot),
             Err(error) => handler.on_end(slot, CloseReason::of_error(error)),
@@ -344,27 +379,35 @@ impl UringDriver {
         self.finish_operation(slot);
     }
 
+    /// Handles the end of the poll with which a connection has waited for room for more pages.
     fn complete_writable(&mut self, slot: Slot, result: Result<u32, Errno>, handler: &mut impl Handler) {
         let socket = &mut self.sockets[slot.index()];
         socket.is_sending = false;
-        let before = socket.outgoing.len();
         match result {
             _ if socket.is_removed => {}
-            // By `abandon`, so the connection may continue.
+            // `abandon` has cancelled the operation, and the connection may continue with another driver.
             Err(Errno::CANCELED) => {}
-            Ok(events) if events & libc::POLLOUT as u32 != 0 => match self.send_outgoing(slot, true) {
-                Ok(sending) => {
-                    let sent = before - self.sockets[slot.index()].outgoing.len();
-                    handler.on_sent(slot, sent, sending == Sending::Done);
-                }
-                Err(error) => handler.on_end(slot, CloseReason::of_error(error)),
-            },
+            Ok(events) if events & libc::POLLOUT as u32 != 0 => self.resume_send(slot, handler),
             // After the peer has closed its side, each poll completes at once. A send still waits.
             _ => self.start_send(slot),
         }
         self.finish_operation(slot);
     }
 
+    /// Sends more bytes to a socket that has become writable, and reports the progress.
+    fn resume_send(&mut self, slot: Slot, handler: &mut impl Handler) {
+        let before = self.sockets[slot.index()].outgoing.len();
+        match self.send_outgoing(slot, CopyMode::AtOnce) {
+            Ok(sending) => {
+                let sent = before - self.sockets[slot.index()].outgoing.len();
+                handler.on_sent(slot, sent, sending == Sending::Done);
+            }
+            Err(error) => handler.on_end(slot, CloseReason::of_error(error)),
+        }
+    }
+
+    /// Handles a report of the poll that waits until a half-closed connection is closed completely.
+    /// `has_more` is false if the kernel has ended this poll.
     fn complete_hangup(
         &mut self,
         slot: Slot,
@@ -390,7 +433,9 @@ impl Driver for UringDriver {
             let entry = opcode::AsyncCancel::new(RingOperation::Listen(number).encode()).build();
             self.push(entry, RingOperation::StopListening);
         }
-        sockets.iter().for_each(|socket| self.poll_listening(Arc::clone(socket)));
+        for socket in sockets {
+            self.poll_listening(Arc::clone(socket));
+        }
         Ok(())
     }
 
@@ -426,14 +471,15 @@ impl Driver for UringDriver {
     }
 
     fn send(&mut self, slot: Slot) -> Result<Sending, Errno> {
-        self.send_outgoing(slot, false)
+        self.send_outgoing(slot, CopyMode::InRing)
     }
 
     /// A plain system call costs less than one that submits a single operation, and its completion needs no round of the
     /// worker's loop. But before a `poll`, the next receive needs a submission anyway, and the send can share that.
     fn send_alone(&mut self, slot: Slot) -> Result<Sending, Errno> {
         let shares_submission = self.sleep == RingSleep::Poll && self.must_enter();
-        self.send_outgoing(slot, !shares_submission)
+        let mode = if shares_submission { CopyMode::InRing } else { CopyMode::AtOnce };
+        self.send_outgoing(slot, mode)
     }
 
     fn remove(&mut self, slot: Slot) {
@@ -451,10 +497,13 @@ impl Driver for UringDriver {
     }
 
     fn wait(&mut self, timeout: Option<Duration>) -> Result<(), Errno> {
-        match timeout {
-            Some(Duration::ZERO) => self.submit()?,
-            _ if self.sleep == RingSleep::Poll => self.submit_and_poll(timeout)?,
-            _ => self.enter(1, timeout.map(Timespec::from))?,
+        if timeout == Some(Duration::ZERO) {
+            self.submit()?;
+        } else {
+            match self.sleep {
+                RingSleep::Poll => self.submit_and_poll(timeout)?,
+                RingSleep::Enter => self.enter(1, timeout.map(Timespec::from))?,
+            }
         }
         self.finish_deferred_work()
     }
@@ -481,6 +530,8 @@ impl Drop for UringDriver {
     fn drop(&mut self) {
         // No more completions will arrive, so never free the memory that the kernel may still use. There are sockets
         // only if the ring has failed, or if the kernel did not complete their operations in time.
-        std::mem::take(&mut self.sockets).into_iter().for_each(|(_, socket)| socket.leak());
+        for (_, socket) in std::mem::take(&mut self.sockets) {
+            socket.leak();
+        }
     }
 }

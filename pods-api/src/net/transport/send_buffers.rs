@@ -107,10 +107,22 @@ impl SendBuffers {
         if length <= 2 * self.usual_bytes {
             return;
         }
+
+        // Try the largest size first, down to the size that the connection already has.
         let mut pools = self.pools.iter_mut();
-        while let Some(pool) = pools.next().filter(|pool| !pool.holders.contains(&slot)) {
-            if length > pool.from && pool.assign(slot, self.usual_bytes, now, driver) {
-                return pools.for_each(|smaller| smaller.holders.retain(|holder| *holder != slot));
+        while let Some(pool) = pools.next() {
+            if pool.holders.contains(&slot) {
+                return;
+            }
+            if length <= pool.from {
+                continue;
+            }
+            let is_assigned = pool.assign(slot, self.usual_bytes, now, driver);
+            if is_assigned {
+                for smaller in pools {
+                    smaller.holders.retain(|holder| *holder != slot);
+                }
+                return;
             }
         }
     }
@@ -118,11 +130,11 @@ impl SendBuffers {
     /// Removes a connection that closes. Call this before [`Driver::remove`].
     pub(super) fn remove(&mut self, slot: Slot, driver: &mut impl Driver) {
         for pool in &mut self.pools {
-            let index = pool.holders.iter().position(|holder| *holder == slot);
-            if index.and_then(|index| pool.holders.remove(index)).is_some() && pool.bytes > MEDIUM_BYTES {
-                // After the shutdown, the client sees the end of the connection.
-                pool.unread
-                    .extend(driver.detach(slot).filter(|socket| shutdown(socket, Shutdown::Both).is_ok()));
+            if let Some(index) = pool.holders.iter().position(|holder| *holder == slot) {
+                pool.holders.remove(index);
+                if pool.bytes > MEDIUM_BYTES {
+                    pool.keep_until_read(slot, driver);
+                }
             }
             pool.close_read_sockets();
         }
@@ -132,11 +144,27 @@ impl SendBuffers {
 impl BufferPool {
     /// Gives a buffer to a connection. Returns whether one was available.
     fn assign(&mut self, slot: Slot, usual_bytes: usize, now: Instant, driver: &impl Driver) -> bool {
-        let is_assigned = self.bytes > usual_bytes
-            && (self.has_room() || self.make_room(usual_bytes, now, driver))
-            && set_socket_send_buffer_size(driver.socket(slot), self.bytes).is_ok();
-        self.holders.extend(is_assigned.then_some(slot));
-        is_assigned
+        if self.bytes <= usual_bytes {
+            return false;
+        }
+        let is_available = self.has_room() || self.make_room(usual_bytes, now, driver);
+        if !is_available {
+            return false;
+        }
+        if set_socket_send_buffer_size(driver.socket(slot), self.bytes).is_err() {
+            return false;
+        }
+        self.holders.push_back(slot);
+        true
+    }
+
+    /// Keeps the socket of a connection that closes, so that its buffer counts until the client has read it.
+    fn keep_until_read(&mut self, slot: Slot, driver: &mut impl Driver) {
+        let Some(socket) = driver.detach(slot) else { return };
+        // After the shutdown, the client sees the end of the connection.
+        if shutdown(&socket, Shutdown::Both).is_ok() {
+            self.unread.push(socket);
+        }
     }
 
     fn has_room(&self) -> bool {
@@ -145,19 +173,24 @@ impl BufferPool {
 
     /// Closes the sockets in `unread` that no longer keep more than a medium buffer does.
     fn close_read_sockets(&mut self) {
-        self.unread
-            .retain(|socket| send_buffer(socket.as_fd()).is_ok_and(|(_, used)| used > 2 * MEDIUM_BYTES));
+        self.unread.retain(|socket| {
+            send_buffer(socket.as_fd()).is_ok_and(|buffer| buffer.used_bytes > 2 * MEDIUM_BYTES)
+        });
     }
 
-    /// Takes an empty buffer from its holder. Returns whether it found one.
+    /// Frees a buffer: that of a closed connection whose client has read it, or else an empty one of an open
+    /// connection. Returns whether it found one.
     fn make_room(&mut self, usual_bytes: usize, now: Instant, driver: &impl Driver) -> bool {
-        if self.exhausted_at.is_some_and(|at| now < at + SEARCH_INTERVAL) {
+        let has_just_searched = self.exhausted_at.is_some_and(|at| now < at + SEARCH_INTERVAL);
+        if has_just_searched {
             return false;
         }
+
         self.close_read_sockets();
         if self.has_room() {
             return true;
         }
+
         for _ in 0..MAX_SEARCHED {
             let Some(holder) = self.holders.pop_front() else { break };
             if self.reclaim(driver.socket(holder), usual_bytes) == Ok(true) {
@@ -175,7 +208,8 @@ impl BufferPool {
         set_socket_send_buffer_size(socket, usual_bytes)?;
         // A UNIX socket is writable while at most a quarter of its buffer is in use. The buffer is small now, so the
         // larger one was nearly empty.
-        let is_empty = poll(&mut [PollFd::new(&socket, PollFlags::OUT)], Some(&Timespec::default()))? == 1;
+        let writable_sockets = poll(&mut [PollFd::new(&socket, PollFlags::OUT)], Some(&Timespec::default()))?;
+        let is_empty = writable_sockets == 1;
         if !is_empty {
             set_socket_send_buffer_size(socket, self.bytes)?;
         }

@@ -26,16 +26,19 @@ pub(super) const SENDS_PER_SUBMISSION: usize = 16;
 impl<A: Accept> Worker<A> {
     /// Serves the queued connections of each caller until the caller's budget is spent.
     pub(super) fn take_turns(&mut self, driver: &mut impl Driver) -> Result<(), Errno> {
-        let mut started = 0;
+        let mut unsubmitted_sends = 0;
         for _ in 0..self.table.queued_callers() {
             let mut budget = WorkBudget::default();
             while !budget.is_spent()
                 && let Some(slot) = self.table.next_connection()
             {
-                let is_alone = started == 0 && !self.table.has_next();
-                started += usize::from(self.serve(slot, is_alone, &mut budget, driver));
-                if started == SENDS_PER_SUBMISSION {
-                    started = 0;
+                let is_alone = unsubmitted_sends == 0 && !self.table.has_next();
+                let has_started_send = self.serve(slot, is_alone, &mut budget, driver);
+                if has_started_send {
+                    unsubmitted_sends += 1;
+                }
+                if unsubmitted_sends == SENDS_PER_SUBMISSION {
+                    unsubmitted_sends = 0;
                     driver.submit()?;
                 }
             }
@@ -44,8 +47,11 @@ impl<A: Accept> Worker<A> {
         Ok(())
     }
 
-    /// Serves a connection. Returns whether a send has started, which the next submission includes.
-    /// `is_alone` is whether that submission has no other send.
+    /// Gives a connection its turn: receives bytes, lets the protocol work, and sends the result. Closes the
+    /// connection if it has ended, and queues it again if it has more to do.
+    ///
+    /// Returns whether a send has started, which the next submission includes. `is_alone` is whether that
+    /// submission has no other send.
     fn serve(
         &mut self,
         slot: Slot,
@@ -57,8 +63,10 @@ impl<A: Accept> Worker<A> {
         let Some(connection) = self.table.get_mut(slot) else { return false };
         // Spent at the end, so that every connection can do a part of its work in each of its turns.
         let mut cost = TURN_COST;
-        if connection.is_readable && connection.closing.is_none() && connection.protocol.accepts_bytes() {
-            cost += RECEIVED_BYTE_COST * receive(connection, slot, &mut self.received, now, driver);
+
+        if connection.can_receive() {
+            let received_bytes = receive(connection, slot, &mut self.received, now, driver);
+            cost += RECEIVED_BYTE_COST * received_bytes;
         }
         if let Some(reason) = connection.closing {
             // The protocol may have to end a thousand watches.
@@ -66,44 +74,43 @@ impl<A: Accept> Worker<A> {
             self.close(slot, reason, driver);
             return false;
         }
-        if std::mem::take(&mut connection.is_woken) {
-            connection.protocol.wake();
+
+        connection.process(driver.outgoing(slot), budget, now);
+        let mut has_more_work = connection.is_readable || connection.protocol.is_behind();
+
+        // This is `None` while the driver still sends earlier bytes.
+        let bytes_to_send = driver.outgoing(slot).map(|outgoing| outgoing.len());
+        if bytes_to_send == Some(0) && connection.protocol.is_done() {
+            budget.spend(cost);
+            self.close(slot, CloseReason::Finished, driver);
+            return false;
         }
-        connection.protocol.process(driver.outgoing(slot), budget, now);
-        connection.waits_for_socket = connection.protocol.waits_for_socket();
-        let mut has_more = connection.is_readable || connection.protocol.is_behind();
-        let mut has_started = false;
-        match driver.outgoing(slot).map(|outgoing| outgoing.len()) {
-            Some(0) if connection.protocol.is_done() => {
-                budget.spend(cost);
-                self.close(slot, CloseReason::Finished, driver);
-                return false;
-            }
-            // There is nothing to send, or the driver still sends earlier bytes.
-            Some(0) | None => {}
-            Some(length) => {
-                cost += length;
-                self.send_buffers.assign(slot, length, now, driver);
-                let sending = if is_alone { driver.send_alone(slot) } else { driver.send(slot) };
-                match sending {
-                    Ok(Sending::Done) => has_more |= connection.waits_for_socket,
-                    Ok(Sending::Started) => {
-                        connection.sending_since = Some(now);
-                        has_started = true;
-                    }
-                    Err(error) => {
-                        self.close(slot, CloseReason::of_error(error), driver);
-                        return false;
-                    }
+
+        let mut has_started_send = false;
+        if let Some(length @ 1..) = bytes_to_send {
+            cost += length;
+            self.send_buffers.assign(slot, length, now, driver);
+            let sending = if is_alone { driver.send_alone(slot) } else { driver.send(slot) };
+            match sending {
+                Ok(Sending::Done) if connection.waits_for_socket => has_more_work = true,
+                Ok(Sending::Done) => {}
+                Ok(Sending::Started) => {
+                    connection.sending_since = Some(now);
+                    has_started_send = true;
+                }
+                Err(error) => {
+                    self.close(slot, CloseReason::of_error(error), driver);
+                    return false;
                 }
             }
         }
+
         budget.spend(cost);
-        if has_more {
+        if has_more_work {
             self.table.enqueue(slot);
         }
         self.table.update(slot);
-        has_started
+        has_started_send
     }
 }
 

@@ -17,7 +17,7 @@ use super::reactor::TransportMode;
 use super::resources::WorkerResources;
 use super::ring::UringDriver;
 use super::state::{ReactorState, WorkerState};
-use super::worker::Worker;
+use super::worker::{AdoptedConnections, Worker};
 
 /// The reactor could not be started.
 #[derive(Debug, thiserror::Error)]
@@ -57,11 +57,14 @@ impl<A: Accept> WorkerThread<A> {
     pub(super) fn run(mut self, WorkerResources { mut pages, ring }: WorkerResources) {
         crate::util::scheduling::ask_for_short_slice();
         let Some(ring) = ring else { return self.run_epoll(pages, None) };
+
         let WorkerState { notifier, counters, .. } = &self.state.workers[self.index];
-        match ring
-            .and_then(|ring| UringDriver::new(ring, &mut pages, Arc::clone(notifier), Arc::clone(counters)))
-        {
-            Ok(ring) => self.run_ring(ring),
+        let driver = match ring {
+            Ok(ring) => UringDriver::new(ring, &mut pages, Arc::clone(notifier), Arc::clone(counters)),
+            Err(refusal) => Err(refusal),
+        };
+        match driver {
+            Ok(driver) => self.run_ring(driver),
             Err(refusal) if self.state.config.transport == TransportMode::Auto => {
                 self.run_epoll(pages, Some(Arc::new(refusal)));
             }
@@ -69,9 +72,12 @@ impl<A: Accept> WorkerThread<A> {
         }
     }
 
+    /// Runs the worker with io_uring. If the ring fails, continues with epoll, and keeps the connections that
+    /// have lost no bytes.
     fn run_ring(&mut self, mut ring: UringDriver) {
         let mut worker = self.start_worker(&mut ring, DriverKind::IoUring, None);
         let Err(cause) = worker.run(&mut ring) else { return };
+
         let refusal = Arc::new(RingError::explain("io_uring_enter", cause));
         let pages = ring.take_pages();
         // Close the ring before epoll gets the sockets. Otherwise, the ring could still receive some of their bytes.
@@ -80,7 +86,7 @@ impl<A: Accept> WorkerThread<A> {
             Ok(epoll) => epoll,
             Err(cause) => return self.log_failure(cause),
         };
-        let (kept, closed) = worker.adopt(orphans, &mut epoll);
+        let AdoptedConnections { kept, closed } = worker.adopt(orphans, &mut epoll);
         tracing::warn!(
             worker = self.index,
             %refusal,
@@ -89,27 +95,25 @@ impl<A: Accept> WorkerThread<A> {
             "io_uring failed; connections use epoll now"
         );
         self.state.set_driver(self.index, DriverKind::Epoll, Some(refusal));
+
         if let Err(cause) = worker.run(&mut epoll) {
             self.log_failure(cause);
         }
     }
 
+    /// Runs the worker with epoll from the start. `refusal` is why io_uring cannot be used, if it was tried.
     fn run_epoll(&mut self, pages: PageSender, refusal: Option<Arc<RingError>>) {
         let mut epoll = match self.create_epoll(pages) {
             Ok(epoll) => epoll,
             Err(cause) => return self.report_start(Err(StartError::Epoll(cause))),
         };
         // The reason is the same for all workers, so log it once.
-        if let Some(refusal) = refusal.as_ref().filter(|_| self.index == 0) {
-            const MESSAGE: &str = "io_uring is not available; connections use epoll";
-            match **refusal {
-                RingError::NoMemory { .. } | RingError::Failed { .. } => {
-                    tracing::warn!(%refusal, "{MESSAGE}");
-                }
-                // The container runtime or the operator has chosen this, or the kernel is older.
-                _ => tracing::info!(%refusal, "{MESSAGE}"),
-            }
+        if self.index == 0
+            && let Some(refusal) = &refusal
+        {
+            log_refusal(refusal);
         }
+
         let mut worker = self.start_worker(&mut epoll, DriverKind::Epoll, refusal);
         if let Err(cause) = worker.run(&mut epoll) {
             self.log_failure(cause);
@@ -145,5 +149,14 @@ impl<A: Accept> WorkerThread<A> {
 
     fn log_failure(&self, cause: Errno) {
         tracing::error!(worker = self.index, error = %cause, "a worker failed; closing its connections");
+    }
+}
+
+fn log_refusal(refusal: &RingError) {
+    const MESSAGE: &str = "io_uring is not available; connections use epoll";
+    match refusal {
+        RingError::NoMemory { .. } | RingError::Failed { .. } => tracing::warn!(%refusal, "{MESSAGE}"),
+        // The container runtime or the operator has chosen this, or the kernel is older.
+        _ => tracing::info!(%refusal, "{MESSAGE}"),
     }
 }

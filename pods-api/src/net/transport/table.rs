@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::Protocol;
+use super::budget::WorkBudget;
 use super::counters::CloseReason;
 use super::driver::{Handler, Slot};
 use super::turns::{QueueId, Turns};
+use super::{Outgoing, Protocol};
 
 /// A peer that has freed so much of its send buffer has not stalled, although a huge buffer is not writable yet.
 const PROGRESS_BYTES: usize = 256 * 1024;
@@ -127,8 +128,9 @@ impl<P: Protocol> ConnectionTable<P> {
     /// Queues a connection, unless it is queued already.
     pub(super) fn enqueue(&mut self, slot: Slot) {
         if let Some(connection) = self.connections[slot.index()].as_mut()
-            && !std::mem::replace(&mut connection.is_queued, true)
+            && !connection.is_queued
         {
+            connection.is_queued = true;
             self.turns.push(connection.queue, slot);
         }
     }
@@ -153,8 +155,9 @@ impl<P: Protocol> ConnectionTable<P> {
             let slot = self.turns.pop()?;
             // The connection may have closed since it was queued.
             if let Some(connection) = self.get_mut(slot)
-                && std::mem::take(&mut connection.is_queued)
+                && connection.is_queued
             {
+                connection.is_queued = false;
                 return Some(slot);
             }
         }
@@ -179,11 +182,16 @@ impl<P: Protocol> ConnectionTable<P> {
     /// Updates a connection's entries in the lists of timers and of connections to wake, after its protocol has
     /// changed.
     pub(super) fn update(&mut self, slot: Slot) {
-        let (now, send_stall, next) = (self.now, self.send_stall, self.wakeable.len());
+        self.update_wakeable(slot);
+        self.update_timer(slot);
+    }
+
+    /// Adds a connection to [`ConnectionTable::wakeable`] or removes it, as its protocol wants.
+    fn update_wakeable(&mut self, slot: Slot) {
         let Some(connection) = self.connections[slot.index()].as_mut() else { return };
         match (connection.protocol.wants_wake(), connection.wakeable) {
             (true, None) => {
-                connection.wakeable = Some(next);
+                connection.wakeable = Some(self.wakeable.len());
                 // Another thread may have woken the worker since the protocol looked for new data. That wake-up did not
                 // include this connection, so wake it now.
                 connection.is_woken = true;
@@ -194,18 +202,25 @@ impl<P: Protocol> ConnectionTable<P> {
                 connection.wakeable = None;
                 self.remove_wakeable(index);
             }
-            _ => {}
+            (true, Some(_)) | (false, None) => {}
         }
+    }
+
+    /// Sets the timer of a connection to its next deadline, unless the timer expires by then anyway.
+    fn update_timer(&mut self, slot: Slot) {
         let Some(connection) = self.connections[slot.index()].as_mut() else { return };
-        let Some(deadline) = connection.next_deadline(send_stall) else { return };
+        let Some(deadline) = connection.next_deadline(self.send_stall) else { return };
         // If the deadline has moved to a later time, keep the timer. Most calls then need no change of the tree.
-        if connection.timer.is_none_or(|timer| deadline < timer) {
-            let deadline = deadline.max(now + TIMER_INTERVAL);
-            if let Some(timer) = connection.timer.replace(deadline) {
-                self.timers.remove(&(timer, slot));
-            }
-            self.timers.insert((deadline, slot));
+        if connection.timer.is_some_and(|timer| timer <= deadline) {
+            return;
         }
+
+        let timer = deadline.max(self.now + TIMER_INTERVAL);
+        if let Some(old_timer) = connection.timer {
+            self.timers.remove(&(old_timer, slot));
+        }
+        connection.timer = Some(timer);
+        self.timers.insert((timer, slot));
     }
 
     fn remove_wakeable(&mut self, index: usize) {
@@ -233,16 +248,10 @@ impl<P: Protocol> ConnectionTable<P> {
             let send_stall = self.send_stall;
             let Some(connection) = self.get_mut(slot) else { continue };
             connection.timer = None;
-            if connection.closing.is_none()
-                && connection.stalls_at(send_stall).is_some_and(|deadline| deadline <= now)
-            {
-                let before = std::mem::replace(&mut connection.free_bytes, free_bytes(slot));
-                if connection.free_bytes >= before + PROGRESS_BYTES {
-                    connection.sending_since = Some(now);
-                } else {
-                    connection.closing = Some(CloseReason::Stalled);
-                    connection.protocol.record_stall();
-                }
+            let is_send_overdue = connection.closing.is_none()
+                && connection.stalls_at(send_stall).is_some_and(|deadline| deadline <= now);
+            if is_send_overdue {
+                connection.check_progress(free_bytes(slot), now);
             }
             self.enqueue(slot);
         }
@@ -250,6 +259,35 @@ impl<P: Protocol> ConnectionTable<P> {
 }
 
 impl<P: Protocol> WorkerConnection<P> {
+    /// Whether the driver has something for the protocol, and the protocol takes it now.
+    pub(super) fn can_receive(&self) -> bool {
+        self.is_readable && self.closing.is_none() && self.protocol.accepts_bytes()
+    }
+
+    /// Passes a wake-up on to the protocol, and lets it do its work. See [`Protocol::process`].
+    #[inline]
+    pub(super) fn process(&mut self, out: Option<&mut Outgoing>, budget: &mut WorkBudget, now: Instant) {
+        if self.is_woken {
+            self.is_woken = false;
+            self.protocol.wake();
+        }
+        self.protocol.process(out, budget, now);
+        self.waits_for_socket = self.protocol.waits_for_socket();
+    }
+
+    /// Handles a send that is overdue. If the peer has freed enough of the send buffer, it gets more time.
+    /// Otherwise, the connection must close.
+    fn check_progress(&mut self, free_bytes: usize, now: Instant) {
+        let has_progressed = free_bytes >= self.free_bytes + PROGRESS_BYTES;
+        self.free_bytes = free_bytes;
+        if has_progressed {
+            self.sending_since = Some(now);
+        } else {
+            self.closing = Some(CloseReason::Stalled);
+            self.protocol.record_stall();
+        }
+    }
+
     fn stalls_at(&self, send_stall: Duration) -> Option<Instant> {
         self.sending_since.map(|since| since + send_stall)
     }
@@ -276,12 +314,14 @@ impl<P: Protocol> Handler for ConnectionTable<P> {
         let now = self.now;
         let Some(connection) = self.get_mut(slot) else { return };
         if is_complete {
-            (connection.sending_since, connection.free_bytes) = (None, 0);
+            connection.sending_since = None;
+            connection.free_bytes = 0;
             if connection.waits_for_socket {
                 self.enqueue(slot);
             }
         } else if bytes > 0 {
-            (connection.sending_since, connection.free_bytes) = (Some(now), 0);
+            connection.sending_since = Some(now);
+            connection.free_bytes = 0;
         }
     }
 

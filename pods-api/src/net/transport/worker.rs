@@ -15,7 +15,7 @@ use super::counters::{CloseReason, SharedCounters};
 use super::driver::{Driver, OrphanedConnection, RECEIVE_BYTES, Slot};
 use super::epoll::EpollDriver;
 use super::notifier::WorkerNotifier;
-use super::page_send::send_buffer;
+use super::page_send::{SendBufferUsage, send_buffer};
 use super::ring::UringDriver;
 use super::send_buffers::SendBuffers;
 use super::state::{ReactorPhase, ReactorState};
@@ -40,6 +40,12 @@ pub(super) struct Worker<A: Accept> {
     /// For received bytes, between the driver and a protocol.
     pub(super) received: Vec<u8>,
     is_draining: bool,
+}
+
+/// How many connections of a failed ring continue with epoll, and how many were closed.
+pub(super) struct AdoptedConnections {
+    pub(super) kept: usize,
+    pub(super) closed: usize,
 }
 
 impl<A: Accept> Worker<A> {
@@ -83,21 +89,29 @@ impl<A: Accept> Worker<A> {
             driver.wait(timeout)?;
             self.table.now = Instant::now();
             self.counters.rounds.add(1);
+
+            // Queue the connections that have something to do.
             driver.dispatch(&mut self.table);
-            if self.notifier.take_notification() {
+            let is_notified = self.notifier.take_notification();
+            if is_notified {
                 self.counters.wakes.add(1);
                 self.read_messages(driver);
                 self.table.wake();
             }
             self.accept_client(driver);
-            self.table.expire(|slot| {
-                send_buffer(driver.socket(slot)).map_or(0, |(size, used)| size.saturating_sub(used))
-            });
+            self.table.expire(|slot| send_buffer(driver.socket(slot)).map_or(0, SendBufferUsage::free_bytes));
+
             self.take_turns(driver)?;
-            if self.is_draining && self.table.open() == 0 && !self.state.has_connection(self.index) {
+            if self.is_drained() {
                 return self.finish(driver);
             }
         }
+    }
+
+    /// Whether the reactor stops, and this worker has no connection left, not even one that it has yet to
+    /// open.
+    fn is_drained(&self) -> bool {
+        self.is_draining && self.table.open() == 0 && !self.state.has_connection(self.index)
     }
 
     /// Decides how long to sleep. If this is not zero, other threads must wake this one from now on.
@@ -141,9 +155,10 @@ impl<A: Accept> Worker<A> {
 
     /// Stops accepting, and asks every connection to finish.
     fn drain(&mut self, driver: &mut impl Driver) {
-        if std::mem::replace(&mut self.is_draining, true) {
+        if self.is_draining {
             return;
         }
+        self.is_draining = true;
         self.stop_accepting(driver);
         let now = self.table.now;
         for slot in self.table.slots() {
@@ -157,26 +172,39 @@ impl<A: Accept> Worker<A> {
     /// Accepts one client, and opens one connection. Opening takes longer than most calls, because the server reads in
     /// /proc who the peer is. So a round opens no more than one.
     fn accept_client(&mut self, driver: &mut impl Driver) {
-        if let Some(acceptor) = &mut self.acceptor {
-            acceptor.has_clients |= std::mem::take(&mut self.table.has_clients);
-            if let Some(socket) = acceptor.accept(self.table.now, driver) {
-                match acceptor.choose_worker() {
-                    Some(worker) if worker == self.index => return self.open(socket, driver),
-                    Some(worker) => self.state.give_connection(worker, socket),
-                    None => drop(socket),
-                }
-            }
-        }
-        if let Some(socket) = self.state.take_connection(self.index) {
+        if let Some(socket) = self.accept_and_distribute(driver) {
+            self.open(socket, driver);
+        } else if let Some(socket) = self.state.take_connection(self.index) {
             self.open(socket, driver);
         }
+    }
+
+    /// Accepts one client, if this is the accepting worker, and chooses a worker for it. Returns its socket
+    /// only if this worker was chosen.
+    fn accept_and_distribute(&mut self, driver: &mut impl Driver) -> Option<OwnedFd> {
+        let acceptor = self.acceptor.as_mut()?;
+        if self.table.has_clients {
+            self.table.has_clients = false;
+            acceptor.has_clients = true;
+        }
+
+        let socket = acceptor.accept(self.table.now, driver)?;
+        // If there are too many connections, dropping the socket refuses the client.
+        let worker = acceptor.choose_worker()?;
+        if worker == self.index {
+            return Some(socket);
+        }
+        self.state.give_connection(worker, socket);
+        None
     }
 
     /// Starts to serve a socket. It already counts as a connection of this worker.
     fn open(&mut self, socket: OwnedFd, driver: &mut impl Driver) {
         if matches!(self.state.phase.load(), ReactorPhase::Closing) {
-            return self.state.count_closed(self.index);
+            self.state.count_closed(self.index);
+            return;
         }
+
         let send_buffer = self.state.config.send_buffer_bytes;
         if let Err(error) = rustix::net::sockopt::set_socket_send_buffer_size(&socket, send_buffer) {
             tracing::debug!(%error, "could not set the send buffer of a connection");
@@ -185,6 +213,7 @@ impl<A: Accept> Worker<A> {
         if self.is_draining {
             protocol.shutdown(self.table.now);
         }
+
         match driver.add(socket) {
             Ok(slot) => {
                 self.table.insert(slot, protocol);
@@ -231,12 +260,12 @@ impl<A: Accept> Worker<A> {
         ring.abandon(&mut self.table)
     }
 
-    /// Continues with the connections of a failed ring, and closes the others. Returns the number of both.
+    /// Continues with the `orphans` of a failed ring, and closes the ring's other connections.
     pub(super) fn adopt(
         &mut self,
         orphans: Vec<OrphanedConnection>,
         epoll: &mut EpollDriver,
-    ) -> (usize, usize) {
+    ) -> AdoptedConnections {
         let now = self.table.now;
         for orphan in &orphans {
             if let Some(connection) = self.table.get_mut(orphan.slot) {
@@ -245,12 +274,14 @@ impl<A: Accept> Worker<A> {
             self.table.enqueue(orphan.slot);
         }
         epoll.adopt(orphans);
-        let mut slots = self.table.slots();
-        slots.retain(|slot| !epoll.contains(*slot));
-        for slot in &slots {
+
+        let mut lost = self.table.slots();
+        lost.retain(|slot| !epoll.contains(*slot));
+        for slot in &lost {
             self.close(*slot, CloseReason::DriverFailed, epoll);
         }
+
         self.start_accepting(epoll);
-        (self.table.open(), slots.len())
+        AdoptedConnections { kept: self.table.open(), closed: lost.len() }
     }
 }

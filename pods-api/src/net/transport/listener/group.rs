@@ -31,28 +31,31 @@ impl SocketGroup {
     /// # Errors
     /// /etc/group does not have the name, or cannot be read.
     pub fn resolve(&self) -> Result<Gid, BindError> {
-        match self {
-            Self::Id(id) => Ok(Gid::from_raw(*id)),
-            Self::Name(name) => {
-                let path = Path::new("/etc/group");
-                let table = match std::fs::read_to_string(path) {
-                    // The container image has no groups.
-                    Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => String::new(),
-                    table => {
-                        table.map_err(|cause| BindError::Io { action: "read", path: path.into(), cause })?
-                    }
-                };
-                find(&table, name).ok_or_else(|| BindError::UnknownGroup { name: name.clone() })
-            }
-        }
+        let name = match self {
+            Self::Id(id) => return Ok(Gid::from_raw(*id)),
+            Self::Name(name) => name,
+        };
+        let path = Path::new("/etc/group");
+        let table = match std::fs::read_to_string(path) {
+            Ok(table) => table,
+            // The container image has no groups.
+            Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => String::new(),
+            Err(cause) => return Err(BindError::Io { action: "read", path: path.into(), cause }),
+        };
+        find(&table, name).ok_or_else(|| BindError::UnknownGroup { name: name.clone() })
     }
 }
 
 /// Finds a group in the text of a group(5) file.
 fn find(table: &str, name: &str) -> Option<Gid> {
     table.lines().find_map(|line| {
+        // A line is `name:password:ID:members`.
         let mut fields = line.split(':');
-        (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok().map(Gid::from_raw)).flatten()
+        if fields.next() != Some(name) {
+            return None;
+        }
+        let id = fields.nth(1)?.parse().ok()?;
+        Some(Gid::from_raw(id))
     })
 }
 

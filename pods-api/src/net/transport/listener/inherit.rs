@@ -12,8 +12,11 @@ use super::start_lock::StartLock;
 use super::{BACKLOG, BindError, Listener, ListenerConfig, ListenerFiles, SocketAccess, SocketGroup};
 
 impl Listener {
-    /// Continues with the socket that is at the configured path, if `take` has one of its name. Gives it the configured
-    /// mode and group. The previous server must have dropped its listener.
+    /// Continues with the previous server's socket at the configured path, and gives it the configured mode
+    /// and group. The previous server must have dropped its listener.
+    ///
+    /// `take` returns the inherited socket with a name, see [`Listener::name`]. The result is `None` if there
+    /// is no file at the path, or no inherited socket for that file.
     pub(crate) fn adopt(
         config: ListenerConfig,
         take: impl FnOnce(&str) -> Option<OwnedFd>,
@@ -21,13 +24,14 @@ impl Listener {
         let Some(path) = SocketPath::find(&config.path)? else { return Ok(None) };
         let Some(found) = path.stat(path.name())? else { return Ok(None) };
         let Some(socket) = take(&found.id.name()) else { return Ok(None) };
+
         let group = config.group.as_ref().map(SocketGroup::resolve).transpose()?;
         let lock = StartLock::wait_for(&path, || Ok(()))?;
         path.set_owner_and_mode(path.name(), config.mode, group.or_else(|| path.default_group()))?;
+
         // After another `listen`, clients see this process as their peer.
-        rustix::net::listen(&socket, BACKLOG)
-            .and_then(|()| rustix::io::ioctl_fionbio(&socket, true))
-            .map_err(|cause| path.error("listen at", cause))?;
+        rustix::net::listen(&socket, BACKLOG).map_err(|cause| path.error("listen at", cause))?;
+        rustix::io::ioctl_fionbio(&socket, true).map_err(|cause| path.error("listen at", cause))?;
         Ok(Some(Self {
             path: config.path,
             access: SocketAccess { mode: config.mode, group },
@@ -44,7 +48,8 @@ impl Listener {
     /// The name of the socket at a path, if there is a file.
     pub(crate) fn name_at(path: &Path) -> Option<String> {
         let path = SocketPath::find(path).ok()??;
-        Some(path.stat(path.name()).ok()??.id.name())
+        let found = path.stat(path.name()).ok()??;
+        Some(found.id.name())
     }
 
     /// Leaves the files in place when this listener is dropped, because another process has the socket.
@@ -54,7 +59,8 @@ impl Listener {
 
     /// Whether a running pods-api has this path.
     pub(crate) fn is_locked(path: &Path) -> bool {
-        SocketPath::find(path).is_ok_and(|path| path.is_some_and(|path| StartLock::is_held(&path)))
+        let Ok(Some(path)) = SocketPath::find(path) else { return false };
+        StartLock::is_held(&path)
     }
 
     /// Closes the connections that wait to be accepted.

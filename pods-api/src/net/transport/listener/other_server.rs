@@ -87,6 +87,7 @@ impl fmt::Display for SocketOwner {
 /// refuses two connections, the second one after `stale_after`. If that is zero, the socket of a server that is
 /// starting can seem stale.
 pub(super) fn examine(path: &SocketPath, stale_after: Duration) -> Result<SocketState, BindError> {
+    // The socket file that has refused the last connection.
     let mut refused = None;
     loop {
         let Some(found) = path.stat(path.name())? else { return Ok(SocketState::Missing) };
@@ -99,6 +100,7 @@ pub(super) fn examine(path: &SocketPath, stale_after: Duration) -> Result<Socket
             FileType::Symlink => return Err(BindError::Symlink { path: path.full().into() }),
             other => return Err(BindError::OtherFile { path: path.full().into(), kind: describe(other) }),
         }
+
         match connect(path)? {
             // The socket was removed since the call of `stat`, so look again.
             ConnectResult::Missing => refused = None,
@@ -132,6 +134,7 @@ enum ConnectResult {
     Missing,
 }
 
+/// Connects to the socket at a path once, without waiting, to find out whether a process listens there.
 fn connect(path: &SocketPath) -> Result<ConnectResult, BindError> {
     let failed = |cause| path.error("connect to", cause);
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
@@ -155,13 +158,24 @@ fn connect(path: &SocketPath) -> Result<ConnectResult, BindError> {
 
 fn find_owner(pid: i32) -> SocketOwner {
     let Some(pid) = u32::try_from(pid).ok().filter(|pid| *pid > 0) else { return SocketOwner::default() };
-    let executable = std::fs::read_link(format!("/proc/{pid}/exe"))
-        .or_else(|_| std::fs::read_to_string(format!("/proc/{pid}/comm")).map(|name| name.trim_end().into()))
-        .ok();
-    let root = |path: &str| std::fs::metadata(path).map(|root| (root.dev(), root.ino())).ok();
+    SocketOwner { pid: Some(pid), executable: executable_of(pid), has_other_root: has_other_root(pid) }
+}
+
+/// The executable of a process, or its name if the executable cannot be read.
+fn executable_of(pid: u32) -> Option<PathBuf> {
+    if let Ok(executable) = std::fs::read_link(format!("/proc/{pid}/exe")) {
+        return Some(executable);
+    }
+    let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+    Some(name.trim_end().into())
+}
+
+/// Whether a process has another root directory than this one.
+fn has_other_root(pid: u32) -> bool {
+    let id_of = |path: &str| std::fs::metadata(path).map(|root| (root.dev(), root.ino())).ok();
     // If the root directory of that process cannot be read, assume that it is the same.
-    let has_other_root = root(&format!("/proc/{pid}/root/")).is_some_and(|other| Some(other) != root("/"));
-    SocketOwner { pid: Some(pid), executable, has_other_root }
+    let Some(root) = id_of(&format!("/proc/{pid}/root/")) else { return false };
+    Some(root) != id_of("/")
 }
 
 fn describe(kind: FileType) -> &'static str {

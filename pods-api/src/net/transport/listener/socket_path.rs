@@ -30,6 +30,12 @@ const DIRECTORY_MODE: u32 = 0o750;
 /// The search permission of users who are neither the owner of a directory nor in its group.
 const OTHERS_SEARCH: u32 = 0o001;
 
+/// The write permission of those users. They need it to connect to a socket.
+const OTHERS_WRITE: u32 = 0o002;
+
+/// The search permission of a directory's group.
+const GROUP_SEARCH: u32 = 0o010;
+
 /// Identifies an existing file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FileId {
@@ -68,25 +74,30 @@ impl SocketPath {
             return Ok(found);
         }
         let path = absolute(path)?;
-        let others = if socket_mode & 0o002 == 0 { 0 } else { OTHERS_SEARCH };
+        let others = if socket_mode & OTHERS_WRITE == 0 { 0 } else { OTHERS_SEARCH };
         make_directory(parent(&path), group, Mode::from_raw_mode(DIRECTORY_MODE | others))?;
         Self::find(&path)?.ok_or_else(|| BindError::io("open", parent(&path), Errno::NOENT))
     }
 
-    /// Warns if users who may connect to the socket cannot search its directory. It can be from a start with other
-    /// permissions.
+    /// Warns if users who may connect to the socket cannot search its directory. An earlier server can have
+    /// created the directory with other permissions.
     fn warn_if_closed(&self, group: Option<Gid>, socket_mode: u32) {
         let Ok(status) = rustix::fs::fstat(&self.directory) else { return };
         if status.st_mode & OTHERS_SEARCH != 0 {
             return;
         }
+
         let directory = parent(&self.path).display();
-        let command = match group {
-            _ if socket_mode & 0o002 != 0 => format!("chmod o+x {directory}"),
-            Some(group) if status.st_gid != group.as_raw() || status.st_mode & 0o010 == 0 => {
-                format!("chgrp {} {directory} && chmod g+x {directory}", group.as_raw())
-            }
-            _ => return,
+        let may_everyone_connect = socket_mode & OTHERS_WRITE != 0;
+        let may_search = |group: Gid| status.st_gid == group.as_raw() && status.st_mode & GROUP_SEARCH != 0;
+        let command = if may_everyone_connect {
+            format!("chmod o+x {directory}")
+        } else if let Some(group) = group
+            && !may_search(group)
+        {
+            format!("chgrp {} {directory} && chmod g+x {directory}", group.as_raw())
+        } else {
+            return;
         };
         tracing::warn!(
             "clients that may connect to {} cannot reach it, because they may not search its directory; run {command}",
@@ -211,11 +222,13 @@ impl SocketPath {
         if FileType::from_raw_mode(status.st_mode) != FileType::Socket {
             return Err(self.error("find the new socket for", Errno::NOTSOCK));
         }
+
         // Set the group first. Otherwise, the wrong group could connect for a moment.
         if group.is_some() {
             rustix::fs::chownat(&file, "", None, group, AtFlags::EMPTY_PATH)
                 .map_err(|cause| self.error(SET_GROUP, cause))?;
         }
+
         // Before Linux 6.6, chmod does not accept an O_PATH descriptor, but it accepts its name in /proc.
         let own_name = format!("/proc/self/fd/{}", file.as_raw_fd());
         rustix::fs::chmod(own_name, Mode::from_raw_mode(mode))
@@ -225,24 +238,30 @@ impl SocketPath {
 
     /// Renames the new socket to its final name. Replaces the `stale` socket, but no other file.
     pub(super) fn publish(&self, temporary: &OsStr, stale: Option<FileId>) -> Result<(), BindError> {
-        let (directory, name) = (&self.directory, self.name());
-        let rename = || rustix::fs::renameat(directory, temporary, directory, name);
         let renamed = match stale {
-            None => {
-                let flags = RenameFlags::NOREPLACE;
-                match rustix::fs::renameat_with(directory, temporary, directory, name, flags) {
-                    // Some file systems, such as NFS, do not support this flag. The lock still excludes other pods-api
-                    // servers.
-                    Err(Errno::INVAL | Errno::NOSYS) => rename(),
-                    result => result,
-                }
+            None => self.rename_unless_taken(temporary),
+            Some(stale) => {
+                let is_other_file = self.stat(self.name())?.is_some_and(|found| found.id != stale);
+                if is_other_file { Err(Errno::EXIST) } else { self.rename(temporary) }
             }
-            Some(id) => match self.stat(name)? {
-                Some(found) if found.id != id => Err(Errno::EXIST),
-                _ => rename(),
-            },
         };
         renamed.map_err(|cause| self.error("rename the new socket to", cause))
+    }
+
+    /// Gives a file the name of the socket, and replaces a file that has this name.
+    fn rename(&self, from: &OsStr) -> Result<(), Errno> {
+        rustix::fs::renameat(&self.directory, from, &self.directory, self.name())
+    }
+
+    /// Gives a file the name of the socket, but fails if another file has this name.
+    fn rename_unless_taken(&self, from: &OsStr) -> Result<(), Errno> {
+        let directory = &self.directory;
+        match rustix::fs::renameat_with(directory, from, directory, self.name(), RenameFlags::NOREPLACE) {
+            // Some file systems, such as NFS, do not support this flag. The lock still excludes other
+            // pods-api servers.
+            Err(Errno::INVAL | Errno::NOSYS) => self.rename(from),
+            result => result,
+        }
     }
 
     /// Creates an error about the socket's path.
@@ -293,6 +312,7 @@ fn make_directory(path: &Path, group: Option<Gid>, mode: Mode) -> Result<(), Bin
         Err(Errno::EXIST) => return Ok(()),
         Err(cause) => return Err(failed("create the directory", cause)),
     }
+
     let directory = open_directory(path)?.ok_or_else(|| failed("open the directory", Errno::NOENT))?;
     let directory = directory.as_fd();
     if group.is_some() {

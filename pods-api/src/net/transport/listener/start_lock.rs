@@ -61,7 +61,7 @@ impl StartLock {
         }
     }
 
-    /// Takes the lock. `None` if another process has it.
+    /// Takes the lock. `None` if another process has it, or has just removed its file.
     fn try_take(path: &SocketPath) -> Result<Option<Self>, BindError> {
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
         let name = path.lock_name();
@@ -72,6 +72,7 @@ impl StartLock {
             }
             Err(cause) => return Err(path.error("open the lock of", cause)),
         };
+
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
             Err(Errno::WOULDBLOCK) => return Ok(None),
@@ -80,11 +81,13 @@ impl StartLock {
         let status = rustix::fs::fstat(&file).map_err(|cause| path.error("stat the lock of", cause))?;
         let lock =
             Self { path: path.clone(), id: file_id(&status), file, keeps_files: AtomicBool::new(false) };
+
         // A server that ends removes the file before it releases the lock. A lock on a removed file excludes no other
         // server, because the next one creates a new file.
         if !lock.is_in_place()? {
             return Ok(None);
         }
+
         // The process ID is only for error messages, so ignore errors such as a full disk.
         if let Err(error) = lock.write_pid() {
             tracing::debug!(%error, "could not write the process ID to the lock file");
@@ -94,15 +97,14 @@ impl StartLock {
 
     /// Whether a process holds the lock of this path.
     pub(super) fn is_held(path: &SocketPath) -> bool {
-        open_for_reading(path).is_some_and(|file| {
-            rustix::fs::flock(file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)
-        })
+        let Some(file) = open_for_reading(path) else { return false };
+        rustix::fs::flock(file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)
     }
 
     /// Whether the lock file of this path exists, but no process holds the lock.
     pub(super) fn is_abandoned(path: &SocketPath) -> bool {
-        open_for_reading(path)
-            .is_some_and(|file| rustix::fs::flock(file, FlockOperation::NonBlockingLockShared).is_ok())
+        let Some(file) = open_for_reading(path) else { return false };
+        rustix::fs::flock(file, FlockOperation::NonBlockingLockShared).is_ok()
     }
 
     pub(super) fn set_keeps_files(&self, keeps_files: bool) {
