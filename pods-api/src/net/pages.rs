@@ -97,6 +97,7 @@ impl Drop for AppendOnlyPages {
 }
 
 impl SealedMapping {
+    /// Joins the parts in a new mapping. `None` if there are too many mappings, or the kernel refuses.
     fn new(parts: &[impl AsRef<[u8]>]) -> Option<Self> {
         let length = parts.iter().map(|part| part.as_ref().len()).sum();
         if SEALED.load().len() >= MAX_SEALED {
@@ -107,10 +108,12 @@ impl SealedMapping {
         for part in parts {
             pages.append(part.as_ref())?;
         }
+
         let start = pages.start.addr();
         SEALED.rcu(|sealed| {
             let mut sealed = sealed.to_vec();
-            sealed.insert(sealed.partition_point(|other| other.start < start), start..start + length);
+            let index = sealed.partition_point(|other| other.start < start);
+            sealed.insert(index, start..start + length);
             sealed
         });
         SEALED_BYTES.fetch_add(length, Ordering::Relaxed);

@@ -75,6 +75,7 @@ impl TcpPort {
         Ok(())
     }
 
+    /// Creates the socket, binds it, and listens.
     fn listen(&self) -> io::Result<TcpListener> {
         let socket = Socket::new(Domain::for_address(self.address), Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
@@ -85,30 +86,37 @@ impl TcpPort {
         if self.is_shared && self.address.is_ipv6() {
             socket.set_only_v6(true)?;
         }
+
+        // Bind without `SO_REUSEPORT` first. With it, the kernel would also let a second server take half of
+        // the connections.
         let bound = socket.bind(&self.address.into());
         if self.is_shared {
             socket.set_reuse_port(true)?;
         }
-        match bound {
-            // With `SO_REUSEPORT`, the kernel would also let a second server take half of the connections.
-            Err(error)
-                if self.is_shared
-                    && error.kind() == io::ErrorKind::AddrInUse
-                    && (self.may_join || !has_listener(self.address).unwrap_or(true)) =>
-            {
-                socket.bind(&self.address.into())?;
+        if let Err(error) = bound {
+            let may_retry = error.kind() == io::ErrorKind::AddrInUse && self.may_bind_port_in_use();
+            if !may_retry {
+                return Err(error);
             }
-            bound => bound?,
+            socket.bind(&self.address.into())?;
         }
+
         socket.listen(BACKLOG)?;
         Ok(socket.into())
+    }
+
+    /// Whether this may bind although another socket has the port. A standby always may. A server may if it
+    /// shares its port, and is sure that nothing listens at exactly its address.
+    fn may_bind_port_in_use(&self) -> bool {
+        self.is_shared && (self.may_join || matches!(has_listener(self.address), Ok(false)))
     }
 
     /// Uses the socket of another server if it has this address. Otherwise closes it, and returns its address.
     pub(crate) fn adopt(&self, socket: OwnedFd) -> Option<SocketAddr> {
         let socket = TcpListener::from(socket);
         let bound = socket.local_addr().ok()?;
-        if bound.ip() != self.address.ip() || ![0, bound.port()].contains(&self.address.port()) {
+        let is_right_port = self.address.port() == 0 || self.address.port() == bound.port();
+        if bound.ip() != self.address.ip() || !is_right_port {
             return Some(bound);
         }
         if self.is_shared {
@@ -164,26 +172,40 @@ pub(crate) fn has_listener(address: SocketAddr) -> io::Result<bool> {
 /// Returns the inode numbers of the sockets in this network namespace that listen at exactly this address.
 pub(crate) fn listeners(address: SocketAddr) -> io::Result<Vec<u64>> {
     const LISTEN: &str = "0A";
-    let (table, octets) = match address.ip() {
-        IpAddr::V4(ip) => ("/proc/thread-self/net/tcp", ip.octets().to_vec()),
-        IpAddr::V6(ip) => ("/proc/thread-self/net/tcp6", ip.octets().to_vec()),
-    };
-    let words: Vec<_> =
-        octets.as_chunks().0.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word))).collect();
-    let wanted = format!("{}:{:04X}", words.concat(), address.port());
+    let table = if address.is_ipv4() { "/proc/thread-self/net/tcp" } else { "/proc/thread-self/net/tcp6" };
+    let wanted = address_in_table(address);
+
     let mut inodes = Vec::new();
     // Listening sockets come first. With small reads, the kernel does not go through all connections of the node.
     for line in BufReader::with_capacity(128, File::open(table)?).lines().skip(1) {
-        match line?.split_whitespace().take(10).collect::<Vec<_>>()[..] {
-            [_, local, _, LISTEN, .., inode] if local == wanted => inodes.extend(inode.parse::<u64>()),
-            [_, _, _, LISTEN, ..] => {}
-            _ => break,
+        let line = line?;
+        let columns: Vec<_> = line.split_whitespace().take(10).collect();
+        // The fourth column is the state, and the tenth is the inode number.
+        let [_, local_address, _, LISTEN, ref later @ ..] = columns[..] else { break };
+        if local_address == wanted
+            && let Some(last_column) = later.last()
+            && let Ok(inode) = last_column.parse::<u64>()
+        {
+            inodes.push(inode);
         }
     }
+
     // The table can repeat a socket if it changes between two reads.
     inodes.sort_unstable();
     inodes.dedup();
     Ok(inodes)
+}
+
+/// Formats an address as the kernel's tables of sockets do: in hexadecimal, the IP address as 32-bit words in
+/// the byte order of this machine, and then the port.
+fn address_in_table(address: SocketAddr) -> String {
+    let octets = match address.ip() {
+        IpAddr::V4(ip) => ip.octets().to_vec(),
+        IpAddr::V6(ip) => ip.octets().to_vec(),
+    };
+    let (words, _) = octets.as_chunks();
+    let ip: String = words.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word))).collect();
+    format!("{ip}:{:04X}", address.port())
 }
 
 #[cfg(test)]
