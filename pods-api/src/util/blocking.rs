@@ -39,7 +39,7 @@ struct Pool {
 }
 
 impl Blocking {
-    /// Starts the threads of this kind.
+    /// Starts the threads of this kind, unless they have been started before.
     pub(crate) fn start(self) -> io::Result<()> {
         let (name, threads) = match self {
             Self::Disk => ("disk", 1),
@@ -48,11 +48,20 @@ impl Blocking {
             Self::Other => ("blocking", 3),
         };
         let (calls, queue) = channel::unbounded::<Call>();
-        if POOLS[self as usize].set(Pool { calls, permits: Semaphore::new(threads).into() }).is_err() {
+        let pool = Pool { calls, permits: Semaphore::new(threads).into() };
+        let was_started = POOLS[self as usize].set(pool).is_err();
+        if was_started {
             return Ok(());
         }
-        std::iter::repeat_n(queue, threads)
-            .try_for_each(|queue| spawn_thread(name, move || queue.iter().for_each(|call| call())).map(drop))
+
+        for queue in std::iter::repeat_n(queue, threads) {
+            spawn_thread(name, move || {
+                for call in queue {
+                    call();
+                }
+            })?;
+        }
+        Ok(())
     }
 
     /// Runs a call, and returns its result. If the call panics, this never returns, and the supervisor ends the process.
@@ -81,6 +90,8 @@ impl Blocking {
         Some(permit.expect("nothing closes the semaphore"))
     }
 
+    /// Runs a call on the thread that [`Blocking::free_thread`] has reserved, or on a new one if this kind
+    /// has no threads. The reservation lasts until the call ends, even if the caller no longer waits.
     async fn run_on<T: Send + 'static>(
         self,
         thread: Option<OwnedSemaphorePermit>,
@@ -95,6 +106,7 @@ impl Blocking {
         });
         match result.await {
             Ok(result) => result,
+            // The call has panicked, and the supervisor ends the process.
             Err(_) => std::future::pending().await,
         }
     }
@@ -103,8 +115,10 @@ impl Blocking {
     /// at once.
     pub(crate) fn submit(self, call: impl FnOnce() + Send + 'static) {
         match POOLS[self as usize].get() {
-            // This fails only if all threads have panicked.
-            Some(pool) => drop(pool.calls.send(Box::new(call))),
+            Some(pool) => {
+                // This fails only if all threads have panicked.
+                let _ = pool.calls.send(Box::new(call));
+            }
             None => call(),
         }
     }

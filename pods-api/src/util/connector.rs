@@ -72,7 +72,9 @@ impl AnonymousConnector {
     /// Gives a request of HTTP/1.1 the host and the base path of the server.
     pub(crate) fn address_http1<B>(&self, mut request: Request<B>) -> Option<Request<B>> {
         let url = self.url(request.uri())?.into_parts();
-        let host = HeaderValue::from_str(url.authority?.as_str().rsplit('@').next()?).ok()?;
+        let authority = url.authority?;
+        let without_user = authority.as_str().rsplit('@').next()?;
+        let host = HeaderValue::from_str(without_user).ok()?;
         request.headers_mut().insert(header::HOST, host);
         *request.uri_mut() = url.path_and_query?.into();
         Some(request)

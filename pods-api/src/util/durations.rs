@@ -6,21 +6,37 @@ use std::time::{Duration, Instant};
 pub(crate) fn format_duration(seconds: i64) -> String {
     // A timestamp lies in the future if the clock that made it is ahead of this one.
     let seconds = seconds.max(0);
-    let two = |whole: i64, unit: char, part: i64, part_unit: char| match part {
+    let minutes = seconds / 60;
+    let hours = minutes / 60;
+    let days = hours / 24;
+    let years = days / 365;
+
+    if minutes < 2 {
+        format!("{seconds}s")
+    } else if minutes < 10 {
+        two_units(minutes, 'm', seconds % 60, 's')
+    } else if hours < 3 {
+        format!("{minutes}m")
+    } else if hours < 8 {
+        two_units(hours, 'h', minutes % 60, 'm')
+    } else if days < 2 {
+        format!("{hours}h")
+    } else if days < 8 {
+        two_units(days, 'd', hours % 24, 'h')
+    } else if years < 2 {
+        format!("{days}d")
+    } else if years < 8 {
+        two_units(years, 'y', days % 365, 'd')
+    } else {
+        format!("{years}y")
+    }
+}
+
+/// Formats a duration such as `2d3h`. Omits the smaller part if it is zero.
+fn two_units(whole: i64, unit: char, part: i64, part_unit: char) -> String {
+    match part {
         0 => format!("{whole}{unit}"),
         _ => format!("{whole}{unit}{part}{part_unit}"),
-    };
-    let (minutes, hours, days) = (seconds / 60, seconds / 3_600, seconds / 86_400);
-    match seconds {
-        0..120 => format!("{seconds}s"),
-        120..600 => two(minutes, 'm', seconds % 60, 's'),
-        600..10_800 => format!("{minutes}m"),
-        10_800..28_800 => two(hours, 'h', minutes % 60, 'm'),
-        28_800..172_800 => format!("{hours}h"),
-        172_800..691_200 => two(days, 'd', hours % 24, 'h'),
-        691_200..63_072_000 => format!("{days}d"),
-        63_072_000..252_288_000 => two(days / 365, 'y', days % 365, 'd'),
-        _ => format!("{}y", days / 365),
     }
 }
 
@@ -31,14 +47,13 @@ pub(crate) fn format_age(earlier: Instant, now: Instant) -> String {
 
 /// Describes when the next attempt follows a failure. `at` is `None` or in the past during an attempt.
 pub(crate) fn describe_next_attempt(at: Option<Instant>, now: Instant) -> String {
-    match at.map(|at| at.saturating_duration_since(now)).filter(|delay| !delay.is_zero()) {
-        // Rounded up, so that the attempt is not later than announced.
-        Some(delay) => {
-            let seconds = whole_seconds(delay) + i64::from(delay.subsec_nanos() > 0);
-            format!("next attempt in {}", format_duration(seconds))
-        }
-        None => "trying now".to_owned(),
+    let delay = at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
+    if delay.is_zero() {
+        return "trying now".to_owned();
     }
+    // Rounded up, so that the attempt is not later than announced.
+    let seconds = whole_seconds(delay) + i64::from(delay.subsec_nanos() > 0);
+    format!("next attempt in {}", format_duration(seconds))
 }
 
 fn whole_seconds(duration: Duration) -> i64 {

@@ -34,10 +34,12 @@ impl DurationHistogram {
         let mut recorded = RecordedDurations::default();
         for thread in &self.0 {
             recorded.sum += Duration::from_nanos(thread.nanoseconds.load(Ordering::Relaxed));
-            let counts = thread.counts.iter().map(|count| count.load(Ordering::Relaxed)).enumerate();
-            recorded.buckets.extend(
-                counts.filter(|(_, count)| *count > 0).map(|(bucket, count)| (upper_bound(bucket), count)),
-            );
+            for (bucket, counter) in thread.counts.iter().enumerate() {
+                let count = counter.load(Ordering::Relaxed);
+                if count > 0 {
+                    recorded.buckets.push((upper_bound(bucket), count));
+                }
+            }
         }
         recorded
     }
@@ -60,7 +62,9 @@ impl RecordedDurations {
     pub(crate) fn counts_by(&self, bounds_seconds: &[f64]) -> Vec<u64> {
         let mut counts = vec![0; bounds_seconds.len() + 1];
         for &(nanoseconds, count) in &self.buckets {
-            counts[bounds_seconds.partition_point(|bound| *bound < nanoseconds as f64 / 1e9)] += count;
+            let seconds = nanoseconds as f64 / 1e9;
+            let exceeded_bounds = bounds_seconds.partition_point(|bound| *bound < seconds);
+            counts[exceeded_bounds] += count;
         }
         counts
     }
@@ -98,17 +102,22 @@ fn add(counter: &AtomicU64, amount: u64) {
     counter.store(counter.load(Ordering::Relaxed).wrapping_add(amount), Ordering::Relaxed);
 }
 
+/// The first bucket whose upper bound a duration does not exceed, or else the last one.
 fn bucket_of(nanoseconds: u64) -> usize {
-    let (mut digits, mut decade) = ((nanoseconds.max(101) - 1) / 10, 0);
+    // Find the first two digits, from 10 to 99. Subtracting 1 keeps an upper bound in its own bucket.
+    let mut digits = (nanoseconds.max(101) - 1) / 10;
+    let mut decade = 0;
     while digits >= 100 {
-        (digits, decade) = (digits / 10, decade + 1);
+        digits /= 10;
+        decade += 1;
     }
     (decade * BUCKETS_PER_DECADE + digits as usize - 10).min(BUCKETS - 1)
 }
 
 /// The longest duration of a bucket, in nanoseconds.
 fn upper_bound(bucket: usize) -> u64 {
-    let (decade, step) = (bucket / BUCKETS_PER_DECADE, bucket % BUCKETS_PER_DECADE);
+    let decade = bucket / BUCKETS_PER_DECADE;
+    let step = bucket % BUCKETS_PER_DECADE;
     (step as u64 + 11) * 10_u64.pow(decade as u32 + 1)
 }
 

@@ -68,7 +68,9 @@ impl AsyncThread {
 impl Drop for AsyncThread {
     fn drop(&mut self) {
         drop(self.stop.take());
-        // The panic hook has reported a panic.
-        drop(self.thread.take().map(JoinHandle::join));
+        if let Some(thread) = self.thread.take() {
+            // If the thread has panicked, the panic hook has reported that.
+            let _ = thread.join();
+        }
     }
 }

@@ -123,7 +123,8 @@ fn leave_running(next: State) {
 /// Logs a new task. Returns whether it should run.
 fn begin(name: &str) -> bool {
     tracing::debug!(task = name, "supervising");
-    let chosen = std::env::var(TEST_VARIABLE).ok().filter(|_| cfg!(debug_assertions)).unwrap_or_default();
+    let chosen =
+        if cfg!(debug_assertions) { std::env::var(TEST_VARIABLE).unwrap_or_default() } else { String::new() };
     assert!(chosen.strip_suffix(":panic") != Some(name), "{TEST_VARIABLE} asks for this");
     chosen != name
 }

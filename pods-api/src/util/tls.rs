@@ -66,23 +66,25 @@ impl Acceptor {
         let mut groups = self.usual.crypto_provider().kx_groups.iter().map(|group| group.name());
         let offered = start.client_hello().named_groups();
         let is_usual = offered.is_some_and(|offered| groups.any(|group| offered.contains(&group)));
-        start.into_stream(if is_usual { &self.usual } else { &self.with_p384 }.clone()).await
+        let config = if is_usual { &self.usual } else { &self.with_p384 };
+        start.into_stream(Arc::clone(config)).await
     }
 }
 
 impl SupportedKxGroup for X25519MlKem768 {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
-        let (ml_kem, x25519) = (DecapsulationKey768::from_seed(random::<64>()?.into()), X25519.start()?);
+        let ml_kem = DecapsulationKey768::from_seed(random::<64>()?.into());
+        let x25519 = X25519.start()?;
         let share = [&ml_kem.encapsulation_key().to_bytes()[..], x25519.pub_key()].concat();
         Ok(Box::new(ClientKeys { ml_kem, x25519, share }))
     }
 
     fn start_and_complete(&self, client_share: &[u8]) -> Result<CompletedKeyExchange, Error> {
-        let (key, x25519) = split(client_share)?;
-        let key = EncapsulationKey768::new(key.try_into().map_err(|_| INVALID_SHARE)?)
+        let (ml_kem_share, x25519_share) = split(client_share)?;
+        let key = EncapsulationKey768::new(ml_kem_share.try_into().map_err(|_| INVALID_SHARE)?)
             .map_err(|_| INVALID_SHARE)?;
         let (ciphertext, secret) = key.encapsulate();
-        let x25519 = X25519.start_and_complete(x25519)?;
+        let x25519 = X25519.start_and_complete(x25519_share)?;
         Ok(CompletedKeyExchange {
             group: self.name(),
             pub_key: [&ciphertext[..], &x25519.pub_key].concat(),
@@ -124,8 +126,10 @@ impl ActiveKeyExchange for ClientKeys {
     }
 }
 
+/// Splits a key share into its parts for ML-KEM and for X25519.
 fn split(share: &[u8]) -> Result<(&[u8], &[u8]), Error> {
-    Ok(share.split_at(share.len().checked_sub(X25519_BYTES).ok_or(INVALID_SHARE)?))
+    let ml_kem_bytes = share.len().checked_sub(X25519_BYTES).ok_or(INVALID_SHARE)?;
+    Ok(share.split_at(ml_kem_bytes))
 }
 
 fn random<const N: usize>() -> Result<[u8; N], Error> {
