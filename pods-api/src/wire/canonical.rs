@@ -66,7 +66,11 @@ fn put_message(
     for same_number in fields.chunk_by(|a, b| a.number == b.number) {
         match message.by_number(same_number[0].number) {
             // The field is not in the schema.
-            None => same_number.iter().for_each(|field| put_value(out, field.number, field.value)),
+            None => {
+                for field in same_number {
+                    put_value(out, field.number, field.value);
+                }
+            }
             Some(field) => match field.cardinality {
                 Cardinality::Singular => put_singular(out, field, same_number)?,
                 Cardinality::Repeated => put_repeated(out, field, same_number)?,
@@ -154,7 +158,8 @@ fn put_repeated(
 fn put_map(out: &mut Vec<u8>, field: &FieldSchema, occurrences: &[Field<'_>]) -> Result<(), DecodeError> {
     let mut entries: SmallVec<[(Cow<'_, str>, Parts<'_>); 12]> = SmallVec::new();
     for occurrence in occurrences {
-        let (mut key, mut values) = (&[][..], Parts::new());
+        let mut key: &[u8] = &[];
+        let mut values = Parts::new();
         for part in Fields::new(content(field, occurrence)?) {
             let part = part?;
             match part.number {

@@ -31,7 +31,9 @@ fn complete(object: &mut Map<String, Value>, message: &MessageSchema) {
         match object.get_mut(&*field.name) {
             Some(Value::Object(member)) => complete(member, inner),
             Some(Value::Array(items)) => {
-                items.iter_mut().filter_map(Value::as_object_mut).for_each(|item| complete(item, inner));
+                for item in items.iter_mut().filter_map(Value::as_object_mut) {
+                    complete(item, inner);
+                }
             }
             _ => {}
         }

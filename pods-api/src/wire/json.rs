@@ -47,7 +47,9 @@ fn read_message(
             }
             (Cardinality::Repeated, _) => {
                 let list = object.entry(&*field.name).or_insert_with(|| Value::Array(Vec::new()));
-                if let (Value::Array(items), Some(value)) = (list, read_value(field, &wire)?) {
+                if let Some(value) = read_value(field, &wire)?
+                    && let Value::Array(items) = list
+                {
                     items.push(value);
                 }
             }
@@ -64,7 +66,8 @@ fn read_message(
 }
 
 fn read_entry(field: &FieldSchema, entry: &[u8]) -> Result<(String, Value), DecodeError> {
-    let (mut key, mut value) = (String::new(), Value::Null);
+    let mut key = String::new();
+    let mut value = Value::Null;
     for part in valid_fields(entry) {
         match part.number {
             1 => key = text(&part),
@@ -84,7 +87,8 @@ fn read_value(field: &FieldSchema, wire: &Field<'_>) -> Result<Option<Value>, De
         FieldType::Int32 | FieldType::Int64 => number.cast_signed().into(),
         FieldType::String | FieldType::Bytes => text(wire).into(),
         FieldType::Message(id) => {
-            let (message, bytes) = (id.get(), wire.bytes().unwrap_or_default());
+            let message = id.get();
+            let bytes = wire.bytes().unwrap_or_default();
             match message.leaf {
                 Some(Leaf::Time) => return read_time(bytes)?.map(format_time).transpose(),
                 Some(Leaf::Quantity) => read_quantity(bytes),

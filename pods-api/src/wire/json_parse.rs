@@ -87,13 +87,18 @@ impl<'a> JsonParser<'a> {
     }
 
     fn read_string(&mut self) -> Result<Box<str>, TextError> {
-        let (bytes, mut end, mut has_escapes) = (self.rest.as_bytes(), 1, false);
+        let bytes = self.rest.as_bytes();
+        // The search begins after the opening quote.
+        let mut end = 1;
+        let mut has_escapes = false;
         while let Some(found) = bytes.get(end..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
             end += found + 1;
             if bytes[end - 1] == b'"' {
                 break;
             }
-            (end, has_escapes) = (end + 1, true);
+            // Skip the byte after the backslash, which can be a quote.
+            end += 1;
+            has_escapes = true;
         }
         let quoted = self.take(end);
         if has_escapes { self.parse(quoted) } else { Ok(quoted.trim_matches('"').into()) }
@@ -101,9 +106,14 @@ impl<'a> JsonParser<'a> {
 
     /// Skips white space, commas and colons. Returns the next byte.
     fn skip_separators(&mut self) -> Option<u8> {
-        let separators =
-            self.rest.bytes().take_while(|byte| byte.is_ascii_whitespace() || b",:".contains(byte));
-        let length = separators.inspect(|byte| self.line += u32::from(*byte == b'\n')).count();
+        let is_separator = |byte: &u8| byte.is_ascii_whitespace() || b",:".contains(byte);
+        let mut length = 0;
+        for separator in self.rest.bytes().take_while(is_separator) {
+            length += 1;
+            if separator == b'\n' {
+                self.line += 1;
+            }
+        }
         self.take(length);
         self.rest.bytes().next()
     }

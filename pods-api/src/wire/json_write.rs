@@ -19,16 +19,29 @@ use super::view::read_time;
 ///
 /// Returns `None` and appends nothing if the field is malformed, or contains a time that RFC 3339 cannot express.
 pub(crate) fn put_pod_member(out: &mut Vec<u8>, pod: &[u8], number: u32) -> Option<()> {
-    let (field, start) = (schema::pod().by_number(number)?, out.len());
-    let mut put = |pod: &[u8]| {
-        let mut parts = values_of(pod, number);
-        out.extend_from_slice(field.json_prefix.as_bytes());
-        let value = FieldValue::Length(parts.next().unwrap_or_default());
-        let written = put_value(out, field, value).filter(|()| parts.next().is_none());
-        out.truncate(if written.is_some() { out.len() - 1 } else { start });
-        written
-    };
-    put(pod).or_else(|| put(&canonical_pod(&pod.to_vec().into()).ok()?))
+    let field = schema::pod().by_number(number)?;
+    if put_canonical_member(out, pod, field).is_some() {
+        return Some(());
+    }
+    let canonical = canonical_pod(&pod.to_vec().into()).ok()?;
+    put_canonical_member(out, &canonical, field)
+}
+
+/// Like [`put_pod_member`], but also returns `None` if the field has several parts, or is not in canonical
+/// order.
+fn put_canonical_member(out: &mut Vec<u8>, pod: &[u8], field: &FieldSchema) -> Option<()> {
+    let start = out.len();
+    let mut parts = values_of(pod, field.number);
+    out.extend_from_slice(field.json_prefix.as_bytes());
+    let value = FieldValue::Length(parts.next().unwrap_or_default());
+    let is_written = put_value(out, field, value).is_some();
+    if !is_written || parts.next().is_some() {
+        out.truncate(start);
+        return None;
+    }
+    // Remove the comma after the value.
+    out.pop();
+    Some(())
 }
 
 /// Appends the members of a canonical Pod whose fields follow the field `number`, each after a comma.
@@ -39,7 +52,9 @@ pub(crate) fn put_pod_members_after(out: &mut Vec<u8>, pod: &[u8], number: u32) 
     let required = &message.required[message.required.partition_point(|it| it.number <= number)..];
     out.push(b',');
     put_fields(out, message, required, &later)?;
-    out.pop().map(drop)
+    // Remove the last comma.
+    out.pop()?;
+    Some(())
 }
 
 /// Writes a value. Escapes the line separators of Unicode as the API server does, because some clients split the events
@@ -61,13 +76,15 @@ fn put_fields(
     mut required: &[RequiredField],
     bytes: &[u8],
 ) -> Option<()> {
-    let (mut last_number, mut last_key) = (0, None);
+    let mut last_number = 0;
+    let mut last_key = None;
     // The bracket that ends the list or the map of the last field.
     let mut bracket = None;
     let mut fields = Fields::new(bytes);
     while fields.offset() < bytes.len() {
         let (number, value) = next_field(&mut fields).filter(|(number, _)| *number >= last_number)?;
-        let is_first = std::mem::replace(&mut last_number, number) != number;
+        let is_first = number != last_number;
+        last_number = number;
         let Some(field) = message.by_number(number) else { continue };
         if is_first {
             if is_omitted(field, value) {
@@ -107,7 +124,10 @@ fn put_fields(
     if let Some(bracket) = bracket {
         close(out, bracket);
     }
-    required.iter().try_for_each(|missing| put_missing(out, message, *missing))
+    for missing in required {
+        put_missing(out, message, *missing)?;
+    }
+    Some(())
 }
 
 #[inline(always)]
@@ -141,10 +161,8 @@ fn put_missing(out: &mut Vec<u8>, message: &MessageSchema, missing: RequiredFiel
 fn put_entry<'a>(out: &mut Vec<u8>, field: &FieldSchema, entry: FieldValue<'a>) -> Option<&'a [u8]> {
     let FieldValue::Length(entry) = entry else { return None };
     let mut parts = Fields::new(entry);
-    let ((1, FieldValue::Length(key)), (2, value)) = (next_field(&mut parts)?, next_field(&mut parts)?)
-    else {
-        return None;
-    };
+    let (1, FieldValue::Length(key)) = next_field(&mut parts)? else { return None };
+    let (2, value) = next_field(&mut parts)? else { return None };
     put_text(out, key);
     out.push(b':');
     put_value(out, field, value)?;
@@ -164,7 +182,9 @@ fn put_value(out: &mut Vec<u8>, field: &FieldSchema, value: FieldValue<'_>) -> O
             None if field.is_inlined => return put_members(out, id.get(), bytes),
             None => {
                 out.push(b'{');
-                return put_members(out, id.get(), bytes).map(|()| close(out, b'}'));
+                put_members(out, id.get(), bytes)?;
+                close(out, b'}');
+                return Some(());
             }
         },
         _ => return None,

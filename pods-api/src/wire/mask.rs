@@ -83,7 +83,8 @@ impl Mask {
     /// The fields that at least one of the masks selects.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
-        let (Self::Some(a), Self::Some(b)) = (self, other) else { return Self::All };
+        let Self::Some(a) = self else { return Self::All };
+        let Self::Some(b) = other else { return Self::All };
         let mut fields = a.fields.clone();
         selected::unite(&mut fields, &b.fields);
         Self::from_fields(fields)
@@ -130,7 +131,9 @@ impl Mask {
     fn from_paths(paths: Option<Vec<Vec<PathStep>>>) -> Self {
         let Some(paths) = paths else { return Self::All };
         let mut fields = SelectedFields::new();
-        paths.iter().for_each(|steps| selected::select(&mut fields, steps));
+        for steps in &paths {
+            selected::select(&mut fields, steps);
+        }
         Self::from_fields(fields)
     }
 

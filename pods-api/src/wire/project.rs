@@ -54,7 +54,11 @@ impl Projection {
     /// Appends the selected fields of an encoded message to `out`. On an error `out` is unchanged.
     pub(super) fn project(&self, message: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
         let before = out.len();
-        self.append(message, out).inspect_err(|_| out.truncate(before))
+        let result = self.append(message, out);
+        if result.is_err() {
+            out.truncate(before);
+        }
+        result
     }
 
     fn append(&self, message: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {

@@ -47,12 +47,11 @@ impl KeySet {
     }
 
     fn intersect(&self, other: &Self) -> Self {
-        let (a, b) = (&self.keys, &other.keys);
         let keys = match (self.are_hidden, other.are_hidden) {
-            (false, false) => a & b,
-            (false, true) => a - b,
-            (true, false) => b - a,
-            (true, true) => a | b,
+            (false, false) => &self.keys & &other.keys,
+            (false, true) => &self.keys - &other.keys,
+            (true, false) => &other.keys - &self.keys,
+            (true, true) => &self.keys | &other.keys,
         };
         Self { keys, are_hidden: self.are_hidden && other.are_hidden }
     }
@@ -82,7 +81,9 @@ pub(super) fn select(fields: &mut SelectedFields, path: &[PathStep]) {
 
 /// Adds the fields of `other`.
 pub(super) fn unite(fields: &mut SelectedFields, other: &SelectedFields) {
-    other.iter().for_each(|(number, selected)| unite_field(fields, *number, selected));
+    for (number, selected) in other {
+        unite_field(fields, *number, selected);
+    }
 }
 
 fn unite_field(fields: &mut SelectedFields, number: u32, other: &Selected) {

@@ -127,7 +127,9 @@ impl<'a> PodEdit<'a> {
             .flat_map(|metadata| values_of(metadata, number::META_OWNER_REFERENCES))
             .filter(|owner| text_of(owner, number::OWNER_KIND) != kind);
         let mut kept = Vec::new();
-        owners.for_each(|owner| put_length_field(&mut kept, number::META_OWNER_REFERENCES, owner));
+        for owner in owners {
+            put_length_field(&mut kept, number::META_OWNER_REFERENCES, owner);
+        }
         self.replace(number::META_OWNER_REFERENCES, "", kept)
     }
 
@@ -200,7 +202,9 @@ impl<'a> PodEdit<'a> {
                     out.extend_from_slice(field.raw);
                 }
             }
-            replacements.for_each(|(_, encoded)| out.extend_from_slice(encoded));
+            for (_, encoded) in replacements {
+                out.extend_from_slice(encoded);
+            }
             Ok(())
         })
     }

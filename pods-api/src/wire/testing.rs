@@ -174,7 +174,8 @@ pub(crate) fn renumbered(pod: &[u8], new: &dyn Fn(&str, u32) -> u32) -> Bytes {
     fn copy(message: &MessageSchema, bytes: &[u8], new: &dyn Fn(&str, u32) -> u32) -> Vec<u8> {
         let mut out = Vec::new();
         for wire in Fields::new(bytes).map(Result::unwrap) {
-            let (number, field) = (new(&message.name, wire.number), message.by_number(wire.number).unwrap());
+            let number = new(&message.name, wire.number);
+            let field = message.by_number(wire.number).unwrap();
             match (wire.bytes(), field.message().filter(|_| field.cardinality != Cardinality::Map)) {
                 (Some(value), Some(inner)) => put_length_field(&mut out, number, &copy(inner, value, new)),
                 (Some(value), None) => put_length_field(&mut out, number, value),

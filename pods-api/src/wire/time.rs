@@ -56,7 +56,8 @@ fn offset_seconds(offset: &[u8]) -> Option<i64> {
         _ => return None,
     };
     let [h1, h2, b':', m1, m2] = *rest else { return None };
-    let (hours, minutes) = (digits(&[h1, h2])?, digits(&[m1, m2])?);
+    let hours = digits(&[h1, h2])?;
+    let minutes = digits(&[m1, m2])?;
     (hours <= 24 && minutes < 60).then(|| sign * (i64::from(hours) * 3600 + i64::from(minutes) * 60))
 }
 

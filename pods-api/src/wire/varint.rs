@@ -164,7 +164,7 @@ impl<'a> Iterator for Fields<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        (self.offset < self.message.len()).then(|| self.read_field())
+        if self.offset < self.message.len() { Some(self.read_field()) } else { None }
     }
 }
 

@@ -161,7 +161,9 @@ impl<'a> PodView<'a> {
         self.spec = spec;
         for field in Fields::new(spec) {
             let field = field?;
-            if let (number::SPEC_HOST_NETWORK, Some(value)) = (field.number, field.varint()) {
+            if field.number == number::SPEC_HOST_NETWORK
+                && let Some(value) = field.varint()
+            {
                 self.host_network = value != 0;
             }
         }
@@ -188,8 +190,10 @@ impl<'a> PodView<'a> {
                 _ => {}
             }
         }
-        if self.pod_ips.is_empty() {
-            self.pod_ips.extend(pod_ip);
+        if self.pod_ips.is_empty()
+            && let Some(address) = pod_ip
+        {
+            self.pod_ips.push(address);
         }
         Ok(())
     }
@@ -208,7 +212,8 @@ pub(crate) fn without_scheme(id: &str) -> &str {
 
 /// Reads the key and the value of a `map<string, string>` entry. A missing one is empty.
 pub(crate) fn read_entry(entry: &[u8]) -> Result<(Cow<'_, str>, Cow<'_, str>), DecodeError> {
-    let (mut key, mut value) = (Cow::default(), Cow::default());
+    let mut key = Cow::default();
+    let mut value = Cow::default();
     for field in Fields::new(entry) {
         let field = field?;
         match (field.number, field.bytes()) {
@@ -225,7 +230,9 @@ pub(super) fn read_time(time: &[u8]) -> Result<Option<i64>, DecodeError> {
     let mut seconds = (!time.is_empty()).then_some(0);
     for field in Fields::new(time) {
         let field = field?;
-        if let (1, Some(value)) = (field.number, field.varint()) {
+        if field.number == 1
+            && let Some(value) = field.varint()
+        {
             seconds = Some(value.cast_signed());
         }
     }

@@ -11,22 +11,27 @@ pub(super) fn is_canonical(
     message: &[u8],
     is_checked: &dyn Fn(&Field<'_>) -> bool,
 ) -> bool {
-    let (mut last_number, mut last_key) = (0, None);
+    let mut last_number = 0;
+    let mut last_key = None;
     Fields::new(message).all(|field| {
         let Some(field) = field.ok().filter(|field| field.number >= last_number && is_shortest(field)) else {
             return false;
         };
-        let is_first = std::mem::replace(&mut last_number, field.number) != field.number;
+        let is_first = field.number != last_number;
+        last_number = field.number;
+
         let Some(known) = schema.by_number(field.number) else { return true };
         match known.cardinality {
             Cardinality::Singular => {
                 is_first && (is_checked(&field) || is_canonical_value(known, field.value))
             }
             Cardinality::Repeated => is_canonical_value(known, field.value),
-            Cardinality::Map => canonical_key(known, &field).is_some_and(|key| {
-                let before = last_key.replace(key);
-                is_first || before < Some(key)
-            }),
+            Cardinality::Map => {
+                let Some(key) = canonical_key(known, &field) else { return false };
+                let is_in_order = is_first || last_key < Some(key);
+                last_key = Some(key);
+                is_in_order
+            }
         }
     })
 }
@@ -57,7 +62,8 @@ fn is_canonical_value(schema: &FieldSchema, value: FieldValue<'_>) -> bool {
 fn canonical_key<'a>(schema: &FieldSchema, entry: &Field<'a>) -> Option<&'a [u8]> {
     let mut parts = Fields::new(entry.bytes()?);
     let mut next = |number| parts.next()?.ok().filter(|part| part.number == number && is_shortest(part));
-    let (key, value) = (next(1)?.bytes()?, next(2)?);
+    let key = next(1)?.bytes()?;
+    let value = next(2)?;
     (is_text(key) && is_canonical_value(schema, value.value) && parts.next().is_none()).then_some(key)
 }
 

@@ -19,7 +19,8 @@ const POD: &str = "k8s.io.api.core.v1.Pod";
 pub(super) fn read() -> Vec<MessageSchema> {
     let encoded = encoded_messages();
     // Breadth-first search from Pod. The index of a message in `found` is its ID.
-    let (mut found, mut messages) = (vec![POD.to_owned()], Vec::new());
+    let mut found = vec![POD.to_owned()];
+    let mut messages = Vec::new();
     while let Some(name) = found.get(messages.len()) {
         let message = DescriptorProto::decode(encoded[name]).expect("the build wrote a descriptor set");
         let leaf = LEAVES.iter().find(|(leaf, _)| leaf == name).map(|(_, leaf)| *leaf);
@@ -52,7 +53,8 @@ fn read_field(
     field: &FieldDescriptorProto,
     found: &mut Vec<String>,
 ) -> FieldSchema {
-    let (map_value, names) = (map_value(message, field), (message.name(), field.name()));
+    let map_value = map_value(message, field);
+    let names = (message.name(), field.name());
     let is_inlined = INLINED.contains(&names);
     FieldSchema {
         name: field.name().into(),
