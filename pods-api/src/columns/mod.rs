@@ -58,11 +58,13 @@ impl PodRow {
     /// Computes the cells of `pod`. `now` is in seconds since the Unix epoch. Cells that need fields outside of
     /// `visible` show `-`.
     pub(crate) fn new(pod: &Pod, now: i64, visible: &Mask) -> Self {
-        let (default_meta, default_spec, default_status) =
-            (ObjectMeta::default(), PodSpec::default(), PodStatus::default());
+        let default_meta = ObjectMeta::default();
+        let default_spec = PodSpec::default();
+        let default_status = PodStatus::default();
         let meta = pod.metadata.as_ref().unwrap_or(&default_meta);
         let spec = pod.spec.as_ref().unwrap_or(&default_spec);
         let status = pod.status.as_ref().unwrap_or(&default_status);
+
         let summary = PodSummary::new(meta, spec, status);
         let cell = |fields: &[&str], text: String| {
             if fields.iter().all(|field| visible.contains(field)) { text } else { HIDDEN.to_owned() }
@@ -134,7 +136,8 @@ impl PodSummary {
             restarts: Restarts::default(),
         };
         let is_initialized = is_true(status, "Initialized");
-        if summary.add_init_containers(spec, status, is_initialized) || is_initialized {
+        let are_init_containers_done = summary.add_init_containers(spec, status, is_initialized);
+        if are_init_containers_done || is_initialized {
             summary.add_containers(status);
         }
         if meta.deletion_timestamp.is_some() {
@@ -184,7 +187,8 @@ impl PodSummary {
 
     /// Adds the regular containers. STATUS becomes the reason of the first one that waits or has exited.
     fn add_containers(&mut self, status: &PodStatus) {
-        let (mut is_running, mut failure) = (false, None);
+        let mut is_running = false;
+        let mut failure = None;
         for container in status.container_statuses.iter().rev() {
             self.restarts.add(container);
             if let Some(reason) = waiting_reason(container) {
@@ -267,14 +271,27 @@ fn is_true(status: &PodStatus, condition: &str) -> bool {
 /// A static pod has no `creationTimestamp`. It was created when the kubelet read its manifest. But a restarted kubelet
 /// reads the manifest again: if a container started before that time, the earliest known start counts instead.
 pub(crate) fn creation_time(pod: &Pod) -> Option<i64> {
-    let (metadata, status) = (pod.metadata.as_ref(), pod.status.as_ref());
-    let created = seconds(metadata.and_then(|metadata| metadata.creation_timestamp.as_ref()));
-    let started = seconds(status.and_then(|status| status.start_time.as_ref()));
+    let metadata = pod.metadata.as_ref();
+    if let Some(created) = seconds(metadata.and_then(|metadata| metadata.creation_timestamp.as_ref())) {
+        return Some(created);
+    }
+
+    let status = pod.status.as_ref();
     let first_container = status.and_then(first_container_start);
-    let seen = metadata.and_then(|metadata| metadata.annotations.get(CONFIG_SEEN)?.parse().ok());
-    let seen = seen.map(|seen: jiff::Timestamp| seen.as_second());
-    let seen = seen.filter(|seen| first_container.is_none_or(|start| start >= *seen));
-    created.or(seen).or_else(|| started.into_iter().chain(first_container).min())
+    if let Some(seen) = metadata.and_then(config_seen)
+        && first_container.is_none_or(|start| start >= seen)
+    {
+        return Some(seen);
+    }
+
+    let started = seconds(status.and_then(|status| status.start_time.as_ref()));
+    started.into_iter().chain(first_container).min()
+}
+
+/// When the kubelet read the pod, in seconds since the Unix epoch.
+fn config_seen(metadata: &ObjectMeta) -> Option<i64> {
+    let seen: jiff::Timestamp = metadata.annotations.get(CONFIG_SEEN)?.parse().ok()?;
+    Some(seen.as_second())
 }
 
 /// The earliest start of a container in the status.
