@@ -57,7 +57,9 @@ impl StandbyArgs {
         let mut command =
             Self::augment_args(clap::Command::new("standby").version(env!("CARGO_PKG_VERSION")));
         command.build();
-        let (mut given, mut unknown) = (arguments.split_off(2).into_iter().peekable(), Vec::new());
+
+        let mut given = arguments.split_off(2).into_iter().peekable();
+        let mut unknown = Vec::new();
         while let Some(argument) = given.next() {
             let text = argument.to_string_lossy().into_owned();
             let name = text.split('=').next().unwrap_or_default();
@@ -65,10 +67,14 @@ impl StandbyArgs {
                 name.strip_prefix("--") == flag.get_long()
                     || flag.get_short().is_some_and(|short| name == format!("-{short}"))
             });
+            // Without a `=`, the next argument is the value, unless it is a flag.
             let value = given.next_if(|next| name == text && !next.as_encoded_bytes().starts_with(b"-"));
             match flag {
                 Some(flag) if !flag.is_hide_set() || flag.get_id() == "check" => {
-                    arguments.extend([argument].into_iter().chain(value));
+                    arguments.push(argument);
+                    if let Some(value) = value {
+                        arguments.push(value);
+                    }
                 }
                 Some(_) => {}
                 None => unknown.push(name.to_owned()),
