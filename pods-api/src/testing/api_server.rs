@@ -57,7 +57,11 @@ pub(crate) fn client(server: &FakeApiServer, token: &'static str) -> Client {
     let send = move |mut request: Request<kube_client::client::Body>| {
         request.headers_mut().insert(header::USER_AGENT, HeaderValue::from_static("pods-api/test"));
         request.headers_mut().insert(header::AUTHORIZATION, format!("Bearer {token}").parse().unwrap());
-        let response = (!server.is_unreachable()).then(|| server.clone().answer(request.map(Body::new), 0));
+        let response = if server.is_unreachable() {
+            None
+        } else {
+            Some(server.clone().answer(request.map(Body::new), 0))
+        };
         async { io::Result::Ok(response.ok_or(io::ErrorKind::ConnectionRefused)?.await) }
     };
     Client::new(tower::service_fn(send), "default")
