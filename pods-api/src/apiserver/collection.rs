@@ -1,11 +1,14 @@
 //! The requests for the objects of one resource: lists, streaming lists and watches.
 
+mod page_splitter;
+
 use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 
+use self::page_splitter::PageSplitter;
 use super::request::{ACCEPT_PODS, RESPONSE_TIMEOUT, ResponseBody};
 use super::response::{ListPage, read_event, read_page};
 use super::{
@@ -74,22 +77,23 @@ impl<T: Object> Collection<T> {
         api: &Requests,
         freshness: Freshness,
     ) -> Result<(Vec<T>, ResourceVersion, Option<OpenWatch>), ApiServerError> {
-        let version = match freshness {
+        let version_query = match freshness {
             Freshness::Cached => "&resourceVersion=0".to_owned(),
             Freshness::NotOlderThan(version) => format!("&resourceVersion={version}"),
             Freshness::Latest => String::new(),
         };
         if self.is_listed_from_cache() {
-            match self.streaming_list(api, &version).await {
+            match self.streaming_list(api, &version_query).await {
                 Err(error) if error.suggests_ordinary_list() => tracing::debug!(%error, "no streaming list"),
                 result => return result,
             }
         }
+
         let limit = if self.is_listed_from_cache() { "limit=500" } else { "limit=250" };
         let query = match freshness {
             // With a limit, the API server would read the list from etcd instead of its cache.
-            Freshness::NotOlderThan(_) => format!("resourceVersionMatch=NotOlderThan{version}"),
-            _ => format!("{limit}{version}"),
+            Freshness::NotOlderThan(_) => format!("resourceVersionMatch=NotOlderThan{version_query}"),
+            Freshness::Cached | Freshness::Latest => format!("{limit}{version_query}"),
         };
         let mut objects = Vec::new();
         let mut budget = self.list_limit.budget();
@@ -124,14 +128,34 @@ impl<T: Object> Collection<T> {
         budget: &mut ListBudget,
         objects: &mut Vec<T>,
     ) -> Result<ListPage, ApiServerError> {
-        let response = self.get(api, "list", query).await?;
+        let mut response = self.get(api, "list", query).await?;
         let media_type = response.media_type;
-        let body = response.read_up_to(budget.remaining_bytes()).await?.ok_or(budget.exceeded())?;
-        let mut page = read_page(media_type, &body)?;
+        let mut add = |item: Bytes, budget: &mut ListBudget| -> Result<(), ApiServerError> {
+            if let Some(object) = self.decode_listed(media_type, &item, budget)? {
+                objects.push((self.compact)(object));
+            }
+            Ok(())
+        };
+
+        let mut splitter = PageSplitter::new(media_type);
+        while let Some(piece) = response.next_piece(RESPONSE_TIMEOUT).await? {
+            splitter.push(&piece);
+            while let Some(item) = splitter.next_item() {
+                add(item, budget)?;
+            }
+            if splitter.unreturned_bytes() > budget.remaining_bytes() {
+                return Err(budget.exceeded().into());
+            }
+        }
+
+        // A page in JSON still has its items.
+        let unreturned_bytes = splitter.unreturned_bytes();
+        let mut page = read_page(media_type, &splitter.finish()?)?;
+        let item_bytes: usize = page.items.iter().map(Bytes::len).sum();
         // The bytes around the items count, too, so that a list of empty pages ends.
-        budget.spend(body.len().saturating_sub(page.items.iter().map(Bytes::len).sum()))?;
+        budget.spend(unreturned_bytes.saturating_sub(item_bytes))?;
         for item in page.items.drain(..) {
-            objects.extend(self.decode_listed(media_type, &item, budget)?.map(&self.compact));
+            add(item, budget)?;
         }
         Ok(page)
     }
@@ -152,9 +176,9 @@ impl<T: Object> Collection<T> {
     async fn streaming_list(
         &self,
         api: &Requests,
-        version: &str,
+        version_query: &str,
     ) -> Result<(Vec<T>, ResourceVersion, Option<OpenWatch>), ApiServerError> {
-        let query = format!("sendInitialEvents=true&resourceVersionMatch=NotOlderThan{version}");
+        let query = format!("sendInitialEvents=true&resourceVersionMatch=NotOlderThan{version_query}");
         let mut watch = self.watch(api, &query).await?;
         let media_type = watch.body.media_type;
         let mut objects = HashMap::new();
@@ -168,7 +192,9 @@ impl<T: Object> Collection<T> {
                         }
                     }
                     WatchEvent::Deleted(object) => {
-                        (self.decode)(media_type, &object)?.and_then(|it| objects.remove(it.id()));
+                        if let Some(object) = (self.decode)(media_type, &object)? {
+                            objects.remove(object.id());
+                        }
                     }
                     WatchEvent::Bookmark { version, ends_initial_events: true } => {
                         return Ok((objects.into_values().collect(), version, Some(watch)));
@@ -189,9 +215,11 @@ impl<T: Object> Collection<T> {
         } else {
             ("metadata.name", ACCEPT_JSON)
         };
-        let selector =
-            self.selected.as_ref().map(|value| format!("fieldSelector={field}%3D{}&", encode(value)));
-        let target = format!("/api/v1/{}?{}{query}", self.resource, selector.unwrap_or_default());
+        let selector = match &self.selected {
+            Some(value) => format!("fieldSelector={field}%3D{}&", encode(value)),
+            None => String::new(),
+        };
+        let target = format!("/api/v1/{}?{selector}{query}", self.resource);
         api.get(&target, accept, &format!("{verb} {}", self.resource)).await
     }
 }
@@ -203,7 +231,8 @@ impl OpenWatch {
             if let Some(event) = self.splitter.next_event()? {
                 return Ok(read_event(self.body.media_type, &event)?);
             }
-            match self.body.next_piece(SILENCE_LIMIT.saturating_sub(self.last_piece.elapsed())).await {
+            let time_left = SILENCE_LIMIT.saturating_sub(self.last_piece.elapsed());
+            match self.body.next_piece(time_left).await {
                 Ok(Some(piece)) => {
                     self.last_piece = Instant::now();
                     self.splitter.push(&piece);
