@@ -47,6 +47,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     quick: bool,
     /// Write the results into docs/performance.md and its plot. All results of the day must be of one build.
+    /// The tables of other experiments stay.
     #[arg(long)]
     publish: bool,
     /// Compare with the older results in this directory.
@@ -76,11 +77,12 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let commit =
         read_output(in_root("git").args(["describe", "--always", "--dirty", "--abbrev=8", "--exclude=*"]));
     let commit = if arguments.publish { Some(commit?) } else { commit.ok() };
-    let release =
-        ((is_wanted("compare") || is_root && is_wanted("kernel")) && commit.is_some() && !arguments.quick)
-            .then(release::last_optimised);
-    let release = release.transpose()?;
-    let (started, mut failed) = (SystemTime::now(), None);
+    let has_comparison = is_wanted("compare") || (is_root && is_wanted("kernel"));
+    let needs_last_release = has_comparison && commit.is_some() && !arguments.quick;
+    let release = if needs_last_release { Some(release::last_optimised()?) } else { None };
+
+    let started = SystemTime::now();
+    let mut failed = None;
     for (name, needs_root) in EXPERIMENTS.into_iter().filter(|(name, _)| is_wanted(name)) {
         if needs_root && !is_root {
             say(format_args!("skipping {name}, which needs root"));

@@ -27,6 +27,7 @@ pub(super) struct ReportOptions {
     #[arg(long, value_name = "FILE")]
     budgets: Option<PathBuf>,
     /// Markdown document whose tables to replace with those of the results, which must be of one build.
+    /// The tables of other experiments stay.
     #[arg(long, value_name = "FILE")]
     document: Option<PathBuf>,
     /// File that chooses the figures of the document and of its plot.
@@ -63,9 +64,13 @@ pub(super) fn report(options: &ReportOptions) -> anyhow::Result<ExitCode> {
         publish(path, &run, &published).with_context(|| format!("updating {}", path.display()))?;
     }
     let mut totals = BTreeMap::<_, usize>::new();
-    findings.iter().for_each(|finding| *totals.entry(finding.outcome).or_default() += 1);
+    for finding in &findings {
+        *totals.entry(finding.outcome).or_default() += 1;
+    }
     print("\n");
-    totals.iter().for_each(|(outcome, budgets)| print(&format!("{budgets:>4}  {outcome}\n")));
+    for (outcome, budgets) in &totals {
+        print(&format!("{budgets:>4}  {outcome}\n"));
+    }
     let mut has_failed = totals.contains_key(&BudgetOutcome::Missed);
     for experiment in shown.experiments.iter().filter(|experiment| experiment.has_failed()) {
         print(&format!("A part of {} has FAILED. Its note has the error.\n", experiment.name));
@@ -74,14 +79,21 @@ pub(super) fn report(options: &ReportOptions) -> anyhow::Result<ExitCode> {
     Ok(if has_failed && options.budgets.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// Updates a document and its plot. Changes neither if a figure is missing.
+/// Updates a document and its plot, as far as the run has their experiments. Changes neither if one of these
+/// experiments lacks a figure.
 fn publish(document: &Path, run: &Run, published: &Published) -> anyhow::Result<()> {
-    let updated = report::update_document(&std::fs::read_to_string(document)?, run, published)?;
-    if let Some(plot) = &published.plot {
+    let old_text = std::fs::read_to_string(document)?;
+    let updated = report::update_document(&old_text, run, published)?;
+    if let Some(plot) = &published.plot
+        && plot.is_measured_in(run)
+    {
         let path = document.with_file_name(&plot.file);
         std::fs::write(&path, plot.draw(run)?).with_context(|| format!("writing {}", path.display()))?;
     }
-    Ok(std::fs::write(document, updated)?)
+    if !updated.kept.is_empty() {
+        print(&format!("These places keep the figures of an earlier run: {}\n", updated.kept.join("; ")));
+    }
+    Ok(std::fs::write(document, updated.text)?)
 }
 
 #[cfg(test)]

@@ -57,7 +57,8 @@ pub(crate) fn compare(options: &CompareOptions, setup: &ExperimentSetup) -> anyh
     };
     let rounds = options.rounds.unwrap_or(rounds).max(1);
     let mut memory = Figures::new("Memory after all workloads");
-    let (mut workloads, mut pods_bytes) = (Vec::new(), 0);
+    let mut workloads = Vec::new();
+    let mut pods_bytes = 0;
     for uses_few_pods in [false, true] {
         let wanted = options.workloads(uses_few_pods);
         if wanted.is_empty() {
@@ -71,8 +72,11 @@ pub(crate) fn compare(options: &CompareOptions, setup: &ExperimentSetup) -> anyh
         pods_bytes =
             load::list_pods(&servers[0].target)?.iter().map(Bytes::len).sum::<usize>().max(pods_bytes);
         for mut workload in wanted {
-            let quota = options.cpu_quota.zip(servers.iter_mut().find(|server| server.name == "tonic"));
-            quota.map_or(Ok(()), |(cpus, tonic)| workload.exceed(cpus, tonic, scale))?;
+            if let Some(cpus) = options.cpu_quota
+                && let Some(tonic) = servers.iter_mut().find(|server| server.name == "tonic")
+            {
+                workload.exceed(cpus, tonic, scale)?;
+            }
             workloads.push(measure(setup, workload, &mut servers, rounds, scale)?);
         }
         for server in &servers {
@@ -161,14 +165,16 @@ fn compare_with_epoll(workloads: &[WorkloadResult], server: &str, transport: &st
         for (round, ratio) in ratio.rounds.into_iter().enumerate() {
             figures.add(&workload.title, &column, Unit::Factor, ratio);
             // A cost from which another one was subtracted can be negative.
-            logarithms.entry(round).or_default().extend((ratio > 0.0).then(|| ratio.ln()));
+            if ratio > 0.0 {
+                logarithms.entry(round).or_default().push(ratio.ln());
+            }
         }
     }
-    for round in logarithms.values().filter(|round| !round.is_empty()) {
+    for round in logarithms.values() {
         let mean = round.iter().sum::<f64>() / round.len() as f64;
         figures.add("geometric mean", &column, Unit::Factor, mean.exp());
     }
-    (!logarithms.is_empty()).then_some(figures)
+    (!figures.cells.is_empty()).then_some(figures)
 }
 
 /// Adds the memory of the process, and the peak of its cgroup. That has the socket buffers, but not the pages of files

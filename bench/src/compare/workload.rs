@@ -188,12 +188,18 @@ impl Workload {
             Load::FanOut { connections, streams } => {
                 let has_few_watches = connections * streams <= FEW_WATCHES;
                 let (more, faster) = if has_few_watches { (4, 2.0) } else { (1, 1.0) };
-                let (changes, rate) = (scale.changes * more, CHANGE_RATE * faster);
+                let changes = scale.changes * more;
+                let rate = CHANGE_RATE * faster;
                 fan_out(server, FanoutPlan { connections, streams, changes, rate })
             }
             Load::Burst => {
-                let (connections, changes) = (scale.watches, scale.burst);
-                fan_out(server, FanoutPlan { connections, streams: 1, changes, rate: f64::INFINITY })
+                let plan = FanoutPlan {
+                    connections: scale.watches,
+                    streams: 1,
+                    changes: scale.burst,
+                    rate: f64::INFINITY,
+                };
+                fan_out(server, plan)
             }
         }
     }

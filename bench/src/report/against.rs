@@ -42,7 +42,8 @@ pub(crate) fn compare_runs(new: &Run, old: &Run) -> TextTable {
 
 /// Describes a change if the ranges of both runs do not overlap.
 fn change(old: &Ratio, new: &Ratio) -> String {
-    let (old, new) = (old.spread, new.spread);
+    let old = old.spread;
+    let new = new.spread;
     if new.min <= old.max && old.min <= new.max {
         return "within noise".to_owned();
     }

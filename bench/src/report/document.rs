@@ -4,10 +4,13 @@
 //! a block of [`Published`], or `EXPERIMENT: TITLE` for a whole table. The title is that of a table of the experiment,
 //! the ID of a workload, `costs` for the CPU time by workload and server, `p50` or `p99` for the latency, or
 //! `conditions` for the machine and its load.
+//!
+//! A place stays as it is unless the run has all its experiments. So the tables of a document can be from
+//! different runs, and each block should name its own.
 
 use anyhow::{Context as _, ensure};
 
-use super::published::{Published, experiment, fill};
+use super::published::{Published, fill, is_measured};
 use super::ratio::ComparedFigure;
 use super::results::{Experiment, Run};
 use super::units::Unit;
@@ -15,24 +18,51 @@ use super::units::Unit;
 const BEGIN: &str = "<!-- bench ";
 const END: &str = "<!-- end -->";
 
-/// Replaces all marked places. Fails unless the run has each figure, and has measured only one build.
-pub(crate) fn update_document(document: &str, run: &Run, published: &Published) -> anyhow::Result<String> {
+/// A document with the figures of a run.
+#[derive(Debug)]
+pub(crate) struct UpdatedDocument<'a> {
+    pub(crate) text: String,
+    /// The markers of the places that need an experiment which the run lacks.
+    pub(crate) kept: Vec<&'a str>,
+}
+
+/// Replaces the marked places whose experiments the run has. Fails if there is no such place, if an
+/// experiment lacks a figure, or if the run has measured more than one build.
+pub(crate) fn update_document<'a>(
+    document: &'a str,
+    run: &Run,
+    published: &Published,
+) -> anyhow::Result<UpdatedDocument<'a>> {
     ensure_one_build(run)?;
     let mut parts = document.split(BEGIN);
-    let mut updated = parts.next().unwrap_or_default().to_owned();
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    let mut kept = Vec::new();
+    let mut has_replaced = false;
     for part in parts {
         let (marker, rest) = part.split_once(" -->\n").context("a marker has no end")?;
-        let (_, rest) = rest.split_once(END).with_context(|| format!("{marker:?} has no {END}"))?;
-        let new = match marker.split_once(": ") {
-            Some((name, title)) => whole_table(run, experiment(run, name)?, title)?,
-            None => {
-                let block = published.blocks.get(marker);
-                fill(block.with_context(|| format!("the file of --published has no block {marker:?}"))?, run)?
-            }
-        };
-        updated.extend([BEGIN, marker, " -->\n", &new, END, rest]);
+        let (old, rest) = rest.split_once(END).with_context(|| format!("{marker:?} has no {END}"))?;
+        let new = new_text(marker, run, published)?;
+        match new {
+            Some(_) => has_replaced = true,
+            None => kept.push(marker),
+        }
+        text.extend([BEGIN, marker, " -->\n", new.as_deref().unwrap_or(old), END, rest]);
     }
-    Ok(updated)
+    ensure!(has_replaced || kept.is_empty(), "the results lack the experiments of all its tables");
+    Ok(UpdatedDocument { text, kept })
+}
+
+/// Returns the text for a marked place, or `None` if the run lacks one of its experiments.
+fn new_text(marker: &str, run: &Run, published: &Published) -> anyhow::Result<Option<String>> {
+    if let Some((name, title)) = marker.split_once(": ") {
+        return run.experiment(name).map(|experiment| whole_table(run, experiment, title)).transpose();
+    }
+    let block = published.blocks.get(marker);
+    let block = block.with_context(|| format!("the file of --published has no block {marker:?}"))?;
+    if !is_measured(block, run) {
+        return Ok(None);
+    }
+    fill(block, run).map(Some)
 }
 
 fn ensure_one_build(run: &Run) -> anyhow::Result<()> {
@@ -82,15 +112,29 @@ mod tests {
         let published = toml::from_str(r#"blocks.rest = "{cluster; no clients; CPU}\n""#).unwrap();
         let document = "a\n<!-- bench cluster: At rest -->\nold\n<!-- end -->\nb\n\
                         <!-- bench rest -->\nold\n<!-- end -->\nc\n";
-        let updated = update_document(document, &example(), &published).unwrap();
+        let updated = update_document(document, &example(), &published).unwrap().text;
         let table = "|  | CPU | watches |\n|---|---|---|\n| no clients | 0.10% | 1 |\n";
         assert!(updated.starts_with(&format!("a\n<!-- bench cluster: At rest -->\n{table}")), "{updated}");
         assert!(updated.ends_with("b\n<!-- bench rest -->\n0.10%\n<!-- end -->\nc\n"), "{updated}");
-        assert_eq!(update_document(&updated, &example(), &published).unwrap(), updated);
+        assert_eq!(update_document(&updated, &example(), &published).unwrap().text, updated);
     }
 
     #[test]
-    fn figures_of_another_run_are_not_kept() {
+    fn place_stays_unless_the_run_has_all_its_experiments() {
+        let blocks = r#"blocks.new = "{cluster}\n"
+                        blocks.mixed = "{cluster} {other; row; column}"
+                        blocks.caption = "{run of cluster, other}""#;
+        let place = |marker, text| format!("<!-- bench {marker} -->\n{text}\n<!-- end -->\n");
+        let kept = ["mixed", "caption", "other: costs"];
+        let old_places = kept.map(|marker| place(marker, "old")).concat();
+        let document = place("new", "old") + &old_places;
+        let updated = update_document(&document, &example(), &toml::from_str(blocks).unwrap()).unwrap();
+        assert_eq!(updated.text, place("new", "On a Kubernetes node") + &old_places);
+        assert_eq!(updated.kept, kept);
+    }
+
+    #[test]
+    fn document_that_the_run_cannot_update_is_an_error() {
         for marker in ["cluster: No such table", "other: costs", "no such block"] {
             let document = format!("<!-- bench {marker} -->\nold\n<!-- end -->");
             assert!(update_document(&document, &example(), &Published::default()).is_err(), "{marker}");
@@ -103,7 +147,7 @@ mod tests {
         let update = |built| {
             let mut run = example();
             (run.experiments[0].conditions.built, run.experiments[1].conditions.built) = (new, built);
-            update_document("", &run, &Published::default())
+            update_document("", &run, &Published::default()).map(|updated| updated.text)
         };
         assert!(update(new).is_ok());
         for built in [old, None] {
@@ -119,5 +163,8 @@ mod tests {
         let mut names: Vec<_> = markers.filter(|marker| !marker.contains(": ")).collect();
         names.sort_unstable();
         assert_eq!(names, published.blocks.keys().collect::<Vec<_>>());
+        for (name, block) in &published.blocks {
+            assert!(block.contains("{run"), "{name} does not name its commit and its machine");
+        }
     }
 }

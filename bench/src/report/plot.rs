@@ -51,7 +51,9 @@ impl DrawnPlot {
             PlotAxis::Pods => format!("{} pods", Unit::Count.format(value)),
         });
         let mut y_ticks = y.ticks(|value| plot.unit.format(value));
-        y_ticks.iter_mut().for_each(|tick| tick.position = HEIGHT - tick.position);
+        for tick in &mut y_ticks {
+            tick.position = HEIGHT - tick.position;
+        }
         Some(Self { title: plot.title, x_ticks, y_ticks, lines })
     }
 }

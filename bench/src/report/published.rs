@@ -14,6 +14,9 @@ use super::results::{Experiment, PODS_API, Run, WorkloadResult};
 use super::units::Unit;
 use crate::measure::Spread;
 
+/// Begins the name of a run in a text without figures. The experiments follow, as in `{run of compare, chart}`.
+const RUN_OF: &str = "run of ";
+
 /// The figures that a document shows.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -48,6 +51,12 @@ impl Published {
 }
 
 impl BarPlot {
+    /// Whether the run has the experiments of all bars.
+    pub(crate) fn is_measured_in(&self, run: &Run) -> bool {
+        let mut bars = self.panels.iter().flat_map(|panel| &panel.bars);
+        bars.all(|[_, name]| has_experiments_of(name, run))
+    }
+
     /// Returns the plot as SVG.
     pub(crate) fn draw(&self, run: &Run) -> anyhow::Result<String> {
         let mut panels = Vec::new();
@@ -67,13 +76,30 @@ impl BarPlot {
     }
 }
 
+/// Whether the run has each experiment that the text names in braces.
+pub(super) fn is_measured(text: &str, run: &Run) -> bool {
+    let mut names = text.split('{').skip(1).filter_map(|part| Some(part.split_once('}')?.0));
+    names.all(|name| has_experiments_of(name, run))
+}
+
+fn has_experiments_of(name: &str, run: &Run) -> bool {
+    if name == "run" {
+        return true;
+    }
+    let experiments = match name.strip_prefix(RUN_OF) {
+        Some(experiments) => experiments,
+        None => name.split(';').next().unwrap_or(name),
+    };
+    experiments.split(", ").all(|experiment| run.experiment(experiment).is_some())
+}
+
 /// Replaces each name in braces with its value.
 pub(super) fn fill(text: &str, run: &Run) -> anyhow::Result<String> {
     let mut parts = text.split('{');
     let mut filled = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let (name, rest) = part.split_once('}').with_context(|| format!("{part:?} has no closing brace"))?;
-        let value = if name == "run" {
+        let value = if name == "run" || name.starts_with(RUN_OF) {
             describe(run)?
         } else if name.contains(';') {
             let (unit, spread) = figure(run, name)?;
@@ -91,10 +117,12 @@ pub(super) fn fill(text: &str, run: &Run) -> anyhow::Result<String> {
 /// Describes a cost that was negative in a round, because the load that is subtracted from it varies by more.
 /// Noise also decides a ratio that is twice as high in one round as in another.
 fn upper_bound(unit: Unit, cost: &Spread, format: impl Fn(f64) -> String) -> Option<String> {
-    let bound = || {
-        if cost.max > 0.0 { format!("at most {}", format(cost.max)) } else { "too small to measure".into() }
-    };
-    (cost.min < 0.0 || (unit == Unit::Factor && cost.max > 2.0 * cost.min)).then(bound)
+    let is_noisy_ratio = unit == Unit::Factor && cost.max > 2.0 * cost.min;
+    let is_noise = cost.min < 0.0 || is_noisy_ratio;
+    if !is_noise {
+        return None;
+    }
+    Some(if cost.max > 0.0 { format!("at most {}", format(cost.max)) } else { "too small to measure".into() })
 }
 
 /// Names the commit and the machine. Fails unless the bench was a release build.
@@ -107,7 +135,7 @@ fn describe(run: &Run) -> anyhow::Result<String> {
     Ok(format!("a release build of commit {commit}, on {}, with {}", run.machine, run.machine.settings))
 }
 
-pub(super) fn experiment<'a>(run: &'a Run, name: &str) -> anyhow::Result<&'a Experiment> {
+fn experiment<'a>(run: &'a Run, name: &str) -> anyhow::Result<&'a Experiment> {
     run.experiment(name).with_context(|| format!("the results lack {name}: run that experiment, too"))
 }
 

@@ -114,7 +114,8 @@ impl Figures {
     }
 
     pub(super) fn table_with(&self, format: fn(Unit, &Spread) -> String) -> TextTable {
-        let (mut rows, mut columns): (Vec<&str>, Vec<&str>) = (Vec::new(), Vec::new());
+        let mut rows: Vec<&str> = Vec::new();
+        let mut columns: Vec<&str> = Vec::new();
         for cell in &self.cells {
             for (names, name) in [(&mut rows, &cell.row), (&mut columns, &cell.column)] {
                 if !names.contains(&name.as_str()) {

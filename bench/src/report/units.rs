@@ -33,8 +33,8 @@ impl Unit {
 
     /// Formats a median and its range for a document. They get a third digit only if the rounds agree in the second.
     pub(crate) fn format_rounded(self, spread: &Spread) -> String {
-        let (width, second_place) =
-            (spread.max - spread.min, 10_f64.powf(spread.median.abs().log10().floor() - 1.0));
+        let width = spread.max - spread.min;
+        let second_place = 10_f64.powf(spread.median.abs().log10().floor() - 1.0);
         let is_exact = self == Self::Count || (width > 0.0 && width < second_place);
         with_range(spread, |value| if is_exact { self.format(value) } else { self.format_two_digits(value) })
     }
