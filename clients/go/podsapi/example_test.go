@@ -1,0 +1,100 @@
+package podsapi_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"net/netip"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"pods-api/clients/go/podsapi"
+)
+
+// An agent starts one cache, and then finds the pod of each packet in memory.
+func ExampleStartCache() {
+	// The cache follows the node until this context ends.
+	pods := podsapi.StartCache(context.Background(), podsapi.Options{Fields: []string{"metadata.labels"}})
+
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	if err := pods.WaitForSync(ctx); err != nil {
+		log.Fatal(err)
+	}
+
+	found, ok := pods.ByIP(netip.MustParseAddr("10.244.1.7"))
+	if ok && !found.AddressReleased {
+		fmt.Println(found.Pod.Namespace, found.Pod.Name, found.Pod.Labels["app"])
+	}
+}
+
+// A handler gets each existing pod as an addition, and then the changes.
+func ExampleCache_Handle() {
+	ctx := context.Background()
+	pods := podsapi.StartCache(ctx, podsapi.Options{})
+	err := pods.Handle(ctx, podsapi.Handler{
+		OnAdd:    func(pod *corev1.Pod) { fmt.Println("added", pod.Name) },
+		OnUpdate: func(_, pod *corev1.Pod) { fmt.Println("modified", pod.Name) },
+		OnDelete: func(pod *corev1.Pod) { fmt.Println("deleted", pod.Name) },
+	})
+	log.Fatal(err)
+}
+
+// A unit test needs no server. The cache still finds a deleted pod for a minute, and says that it was deleted.
+func ExampleNewFakeCache() {
+	web := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "1"}}
+	pods, writer := podsapi.NewFakeCache(web)
+
+	found, ok := pods.ByName("shop", "web")
+	fmt.Println(ok, found.Deleted)
+
+	writer.Delete(web.UID)
+	found, ok = pods.ByName("shop", "web")
+	fmt.Println(ok, found.Deleted)
+	// Output:
+	// true false
+	// true true
+}
+
+// Only the server knows the pod of a process. An agent in a pod needs hostPID to name a process of the node.
+func ExampleClient_Lookup() {
+	client, err := podsapi.NewClient(podsapi.Options{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	found, err := client.Lookup(ctx, podsapi.PID(6120), 0)
+	switch {
+	case errors.Is(err, podsapi.ErrNotFound):
+		fmt.Println("the process is in no pod")
+	case err != nil:
+		log.Fatal(err)
+	default:
+		fmt.Println(found.Pod.Namespace, found.Pod.Name, found.ContainerName)
+	}
+}
+
+// A watch has every state of the selected pods, for example for an audit log.
+func ExampleWatch() {
+	options := podsapi.Options{Fields: []string{"status.phase"}}
+	for event, err := range podsapi.Watch(context.Background(), options, podsapi.Selector{Namespace: "shop"}) {
+		if podsapi.IsRefusal(err) {
+			log.Fatal(err)
+		}
+		if err != nil {
+			log.Print("the watch will connect again: ", err)
+			continue
+		}
+		switch event.Type {
+		case podsapi.SyncPod, podsapi.Updated:
+			fmt.Println(event.Pod.Name, "is", event.Pod.Status.Phase)
+		case podsapi.Deleted:
+			fmt.Println(event.Pod.Name, "has left the node")
+		}
+	}
+}
