@@ -9,7 +9,8 @@ use pods_api_client::{Cache, Change, Options, PodExt as _};
 async fn main() -> anyhow::Result<()> {
     let pods = Cache::start(Options::default());
     pods.wait_for_sync(Duration::from_secs(30)).await?;
-    let (mut changes, mut names) = (pods.changes(), HashMap::new());
+    let mut changes = pods.changes();
+    let mut names = HashMap::new();
     while let Some(change) = changes.recv_initial().await? {
         println!("{}", apply(&mut names, &change));
     }
