@@ -40,36 +40,57 @@ impl RuntimeUse {
 
 /// Connects to the runtime that is most in use. Of several equal ones, this is the first.
 pub(super) async fn connect(sockets: &[PathBuf], timeout: Duration) -> Result<CriClient, CriError> {
-    let (mut best, mut errors) = (None::<(RuntimeUse, CriClient)>, Vec::new());
+    let mut best: Option<(RuntimeUse, CriClient)> = None;
+    let mut errors = Vec::new();
     for socket in sockets {
-        match CriClient::connect(socket, timeout).await {
-            Ok(client) if sockets.len() == 1 => return Ok(client),
-            Ok(client) => match usage(&client).await {
-                RuntimeUse::Running => return Ok(client),
-                usage if best.as_ref().is_none_or(|(most, _)| usage > *most) => best = Some((usage, client)),
-                _ => {}
-            },
-            Err(error) => errors.push(error),
+        let client = match CriClient::connect(socket, timeout).await {
+            Ok(client) => client,
+            Err(error) => {
+                errors.push(error);
+                continue;
+            }
+        };
+        // There is nothing to choose from, so no list is needed.
+        if sockets.len() == 1 {
+            return Ok(client);
+        }
+
+        let runtime_use = usage(&client).await;
+        if runtime_use == RuntimeUse::Running {
+            return Ok(client);
+        }
+        let is_best_so_far = best.as_ref().is_none_or(|(best_use, _)| runtime_use > *best_use);
+        if is_best_so_far {
+            best = Some((runtime_use, client));
         }
     }
-    best.map(|(_, client)| client).ok_or_else(|| CriError::most_relevant(errors))
+
+    match best {
+        Some((_, client)) => Ok(client),
+        None => Err(CriError::most_relevant(errors)),
+    }
 }
 
 /// Waits until another runtime is more in use than the chosen one has ever been, and returns its socket. Never returns
 /// once the chosen one has had running pods.
 pub(super) async fn wait_for_better(config: &RuntimeConfig, status: &RuntimeStatus) -> PathBuf {
     let chosen_use = || *status.usage();
-    while config.sockets.len() > 1 && chosen_use() < RuntimeUse::Running {
+    let is_choice_certain = || chosen_use() == RuntimeUse::Running;
+    // False for all sockets until the reconciler has chosen one.
+    let is_alternative = |socket: &PathBuf| {
+        status.update(|report| report.socket.as_ref().is_some_and(|chosen| chosen != socket))
+    };
+
+    while config.sockets.len() > 1 && !is_choice_certain() {
         tokio::time::sleep(SEARCH_INTERVAL).await;
         for socket in &config.sockets {
-            let is_other = || status.update(|report| report.socket.as_ref().is_some_and(|it| it != socket));
-            if is_other()
-                && chosen_use() < RuntimeUse::Running
-                && let Ok(client) = CriClient::connect(socket, config.call_timeout).await
-                && usage(&client).await > chosen_use()
-                // The reconciler may have connected to it during these calls.
-                && is_other()
-            {
+            if !is_alternative(socket) || is_choice_certain() {
+                continue;
+            }
+            let Ok(client) = CriClient::connect(socket, config.call_timeout).await else { continue };
+            let is_more_in_use = usage(&client).await > chosen_use();
+            // The reconciler may have connected to this socket during these calls.
+            if is_more_in_use && is_alternative(socket) {
                 tracing::info!(socket = %socket.display(), "another container runtime has the pods of this node");
                 return socket.clone();
             }

@@ -81,8 +81,8 @@ pub(super) enum StreamMessage {
 
 /// The event sources to try with a runtime, in order of preference.
 pub(super) fn sources(version: &RuntimeVersion) -> &'static [EventSource] {
-    let major = version.version.trim_start_matches('v').split('.').next();
-    let major: u32 = major.and_then(|major| major.parse().ok()).unwrap_or_default();
+    let major_text = version.version.trim_start_matches('v').split('.').next();
+    let major: u32 = major_text.and_then(|text| text.parse().ok()).unwrap_or_default();
     match &*version.name {
         CONTAINERD if major >= 2 => &[EventSource::Containerd, EventSource::Cri],
         CONTAINERD => &[EventSource::Containerd],
@@ -115,10 +115,16 @@ pub(super) async fn follow(
         }
         EventSource::None => Ok(()),
     };
-    result.err().unwrap_or_else(|| Status::unavailable("the runtime ended the stream"))
+    match result {
+        Ok(()) => Status::unavailable("the runtime ended the stream"),
+        Err(status) => status,
+    }
 }
 
-/// Forwards the events of one subscription. Returns `Ok` if the runtime or the reconciler ends the stream.
+/// Sends [`StreamMessage::Subscribed`] once a subscription counts as open, and then forwards its events.
+///
+/// Returns `Ok` if the runtime or the reconciler ends the stream, and an error if the stream fails or is
+/// refused.
 async fn forward<T>(
     source: EventSource,
     subscription: impl Future<Output = Result<tonic::Response<tonic::Streaming<T>>, Status>>,
@@ -127,7 +133,11 @@ async fn forward<T>(
 ) -> Result<(), Status> {
     let requested_at = Instant::now();
     let mut subscription = std::pin::pin!(subscription);
-    let early_response = tokio::time::timeout(REFUSAL_WINDOW, &mut subscription).await.ok().transpose()?;
+    let early_response = match tokio::time::timeout(REFUSAL_WINDOW, &mut subscription).await {
+        Ok(response) => Some(response?),
+        // The runtime has not refused, and may answer only with its first event.
+        Err(_) => None,
+    };
     if messages.send(StreamMessage::Subscribed(source)).await.is_err() {
         return Ok(());
     }
@@ -135,6 +145,7 @@ async fn forward<T>(
         Some(response) => response,
         None => subscription.await?,
     };
+
     let mut stream = response.into_inner();
     let mut is_empty = true;
     while let Some(message) = stream.message().await? {
@@ -144,7 +155,9 @@ async fn forward<T>(
             return Ok(());
         }
     }
-    if is_empty && requested_at.elapsed() < REFUSAL_WINDOW {
+
+    let is_refused = is_empty && requested_at.elapsed() < REFUSAL_WINDOW;
+    if is_refused {
         return Err(Status::unimplemented("the runtime ended the stream at once"));
     }
     Ok(())
@@ -186,7 +199,10 @@ fn task_exit(task: TaskExit) -> Option<RuntimeEvent> {
 /// Converts the deletion of a task. containerd deletes it after the exit, and CRI's status calls then show the exit.
 fn task_delete(task: TaskDelete) -> Option<RuntimeEvent> {
     let is_first_process = task.id.is_empty() || task.id == task.container_id;
-    is_first_process.then(|| RuntimeEvent::Stopped(task.container_id.into()))
+    if !is_first_process {
+        return None;
+    }
+    Some(RuntimeEvent::Stopped(task.container_id.into()))
 }
 
 /// Returns the container's ID, which is field 1 of every event.

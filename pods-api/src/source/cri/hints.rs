@@ -47,9 +47,12 @@ impl DecisionSink for RuntimeHints {
             Some(error) => self.status.undecodable_pods.record(uid, error),
             None => self.status.undecodable_pods.resolve(uid),
         }
+
         if decision.needs_read {
             self.send(RuntimeHint::UnknownContainer(uid.into()));
         }
+
+        // The store has compared the kubelet's status with the derived one. Count the fields that differ.
         if let Some(fields) = decision.comparison {
             self.status.update(|report| {
                 report.counts.comparisons += 1;

@@ -75,7 +75,10 @@ impl PodTracker {
         Self { asks_for_first_processes, ..Self::default() }
     }
 
-    /// Applies the result of a read. Returns the pod if it has changed.
+    /// Applies the result of a read, and schedules the further reads that it calls for.
+    ///
+    /// Returns the pod if it has changed, or if the store has asked for it. Ignores the result if the known
+    /// state of the pod was requested later.
     pub(super) fn apply_read(
         &mut self,
         uid: &PodUid,
@@ -86,12 +89,17 @@ impl PodTracker {
         let is_initial = matches!(self.initial_reads, InitialReads::Pending(_));
         self.finish_initial_read(uid);
         self.add_facts(&mut pod);
+
         let tracked = self.pods.entry(uid.clone()).or_default();
         tracked.failure_delays = None;
-        if tracked.requested_at().is_some_and(|newer| newer > pod.requested_at()) {
+        let is_outdated = tracked.requested_at().is_some_and(|known| known > pod.requested_at());
+        if is_outdated {
             return None;
         }
-        if tracked.apply_list(uid, &listed, pod.listed_at(), &mut self.owners) && tracked.plan.needs_list {
+
+        // Read the pod again if its IDs are in doubt, a container has failed, or a part is still unsettled.
+        let ids_differ = tracked.apply_list(uid, &listed, pod.listed_at(), &mut self.owners);
+        if ids_differ && tracked.plan.needs_list {
             tracked.enqueue(uid, ChangedPart::Anything, &mut self.queue);
         }
         // Exits before the initial read are old, and their reasons no longer change.
@@ -99,27 +107,41 @@ impl PodTracker {
         if !has_only_old_exits && has_new_failure(tracked.pod.as_ref(), &pod) {
             self.timers.extend(late_reason_reads(uid, now));
         }
-        let retry = tracked.schedule_unsettled_retry(&pod, self.has_events, now);
-        self.timers.extend(retry.map(|(at, changed)| (at, uid.clone(), changed)));
-        let has_changed = !tracked.pod.as_ref().is_some_and(|old| old.has_same_state(&pod));
-        let is_reported = std::mem::take(&mut tracked.needs_report) || has_changed;
-        let report = is_reported.then(|| (uid.clone(), Some(pod.clone())));
+        if let Some((at, changed)) = tracked.schedule_unsettled_retry(&pod, self.has_events, now) {
+            self.timers.insert((at, uid.clone(), changed));
+        }
+
+        let has_changed = tracked.pod.as_ref().is_none_or(|old| !old.has_same_state(&pod));
+        let is_reported = has_changed || tracked.needs_report;
+        let report = if is_reported { Some((uid.clone(), Some(pod.clone()))) } else { None };
+        tracked.needs_report = false;
         tracked.pod = Some(pod);
+
         self.settle_first_processes(uid);
         self.drop_visible_changes();
         report
     }
 
-    /// Keeps the pod as it was after a failed read, and schedules a retry. Returns the pod if this was its first read.
+    /// Keeps the pod as it was after a failed read, and schedules a retry.
+    ///
+    /// If the pod's state is unknown, the first failure in a row returns the pod without a state.
     pub(super) fn fail_read(&mut self, uid: &PodUid, now: Instant) -> Option<ChangedPod> {
         self.queue.fail(uid);
         self.finish_initial_read(uid);
+
         let tracked = self.pods.get_mut(uid)?;
         let is_first_failure = tracked.failure_delays.is_none();
-        self.timers.insert((now + tracked.record_failure(), uid.clone(), ChangedPart::Anything));
-        // The pod was missing in an earlier list.
-        tracked.pod.take_if(|pod| pod.is_absent());
-        (tracked.pod.is_none() && is_first_failure).then(|| (uid.clone(), None))
+        let retry_delay = tracked.record_failure();
+        self.timers.insert((now + retry_delay, uid.clone(), ChangedPart::Anything));
+
+        // The pod was missing in an earlier list. After the failure, its state counts as unknown.
+        if tracked.pod.as_ref().is_some_and(RuntimePod::is_absent) {
+            tracked.pod = None;
+        }
+        if tracked.pod.is_some() || !is_first_failure {
+            return None;
+        }
+        Some((uid.clone(), None))
     }
 
     /// Requests a full list.
@@ -136,9 +158,13 @@ impl PodTracker {
     pub(super) fn next_lookup(&mut self) -> Option<Lookup> {
         loop {
             let lookup = self.lookups.next()?;
-            let Some(uid) = self.owners.get(&lookup.0).cloned() else { return Some(lookup) };
+            let (id, _) = &lookup;
+            let Some(uid) = self.owners.get(id).cloned() else { return Some(lookup) };
+
+            // The pod has become known while the lookup was queued, so a read is enough.
             self.lookups.finish(&lookup);
-            self.request_read(&uid, ChangedPart::Id(lookup.0));
+            let (id, _) = lookup;
+            self.request_read(&uid, ChangedPart::Id(id));
         }
     }
 
@@ -146,19 +172,23 @@ impl PodTracker {
     /// been removed.
     pub(super) fn apply_lookup(&mut self, lookup: &Lookup, found: Option<(PodUid, ListedPod)>, now: Instant) {
         self.lookups.finish(lookup);
-        let Some((uid, found)) = found else { return };
-        self.owners.extend(found.ids().map(|id| (id, uid.clone())));
+        let Some((uid, listed)) = found else { return };
+        let (id, scope) = lookup;
+
+        // A new sandbox replaces the others, so the whole pod has to be read.
+        let is_sandbox = !listed.sandboxes.is_empty();
+        let changed = if is_sandbox { ChangedPart::Anything } else { ChangedPart::Id(id.clone()) };
+
+        self.owners.extend(listed.ids().map(|listed_id| (listed_id, uid.clone())));
         let plan = &mut self.pods.entry(uid.clone()).or_default().plan;
-        // A new sandbox replaces the others.
-        let changed = if found.sandboxes.is_empty() {
-            ChangedPart::Id(lookup.0.clone())
-        } else {
-            ChangedPart::Anything
-        };
-        plan.add(found, self.last_list, now);
-        // If the start of this one was missed, so may others be.
-        plan.needs_list |=
-            lookup.1 == LookupScope::All && self.expected.get(&lookup.0) != Some(ExpectedChange::Started);
+        plan.add(listed, self.last_list, now);
+
+        // If the start of this container or sandbox was missed, the starts of others may have been, too.
+        let was_start_missed =
+            *scope == LookupScope::All && self.expected.get(id) != Some(ExpectedChange::Started);
+        if was_start_missed {
+            plan.needs_list = true;
+        }
         self.request_read(&uid, changed);
     }
 
@@ -171,7 +201,8 @@ impl PodTracker {
     /// Lists and reads a pod as soon as possible, and returns the result even if the pod has not changed.
     fn force_report(&mut self, uid: &PodUid) {
         let tracked = self.pods.entry(uid.clone()).or_default();
-        (tracked.needs_report, tracked.plan.needs_list) = (true, true);
+        tracked.needs_report = true;
+        tracked.plan.needs_list = true;
         self.request_read(uid, ChangedPart::Anything);
     }
 
@@ -185,7 +216,10 @@ impl PodTracker {
     /// has to list it.
     pub(super) fn next_read(&mut self) -> Option<(PodUid, Option<KnownPod>)> {
         let uid = self.queue.next()?;
-        let known = self.pods.get_mut(&uid).and_then(|tracked| tracked.plan.begin(tracked.pod.as_ref()));
+        let known = match self.pods.get_mut(&uid) {
+            Some(tracked) => tracked.plan.begin(tracked.pod.as_ref()),
+            None => None,
+        };
         Some((uid, known))
     }
 
@@ -195,18 +229,21 @@ impl PodTracker {
         self.lookups.clear();
         self.first_requests.clear();
         self.expected.clear();
-        (self.is_starting_over, self.is_list_requested) = (true, true);
+        self.is_starting_over = true;
+        self.is_list_requested = true;
     }
 
     /// Enqueues the reads that have become due.
     pub(super) fn advance(&mut self, now: Instant) {
         while let Some((at, uid, changed)) = self.timers.pop_first() {
             if at > now {
+                // The earliest timer is not due, so put it back.
                 self.timers.insert((at, uid, changed));
                 break;
             }
             self.request_read(&uid, changed);
         }
+
         for (id, change) in self.expected.take_due(now) {
             // The runtime lists a sandbox only after its start.
             let scope =
@@ -223,7 +260,8 @@ impl PodTracker {
 
     /// Returns all pods, once, as soon as every pod of the first list has been read or its read has failed.
     pub(super) fn take_initial_pods(&mut self) -> Option<Vec<ChangedPod>> {
-        if !matches!(&self.initial_reads, InitialReads::Pending(uids) if uids.is_empty()) {
+        let are_all_read = matches!(&self.initial_reads, InitialReads::Pending(uids) if uids.is_empty());
+        if !are_all_read {
             return None;
         }
         self.initial_reads = InitialReads::Done;
@@ -238,10 +276,10 @@ impl PodTracker {
 
     /// Stops expecting the changes that the pods now show.
     fn drop_visible_changes(&mut self) {
-        let (owners, pods) = (&self.owners, &self.pods);
         self.expected.retain(|id, change| {
-            let pod = owners.get(id).and_then(|uid| pods.get(uid)?.pod.as_ref());
-            !pod.is_some_and(|pod| change.is_visible(pod, id))
+            let pod = self.owners.get(id).and_then(|uid| self.pods.get(uid)?.pod.as_ref());
+            let is_visible = pod.is_some_and(|pod| change.is_visible(pod, id));
+            !is_visible
         });
     }
 }
@@ -249,12 +287,12 @@ impl PodTracker {
 /// Whether a container has failed since the last read, and may still get the reason OOMKilled. If it has succeeded
 /// although the kernel killed one of its processes, the event of that kill causes the reads.
 fn has_new_failure(last: Option<&RuntimePod>, pod: &RuntimePod) -> bool {
-    let old = last.map_or(&[][..], RuntimePod::containers);
+    let old_containers = last.map_or(&[][..], RuntimePod::containers);
+    let had_exited =
+        |id: &ContainerId| old_containers.iter().any(|old| old.id == *id && old.state == RunState::Exited);
     pod.containers().iter().any(|container| {
-        container.state == RunState::Exited
-            && container.exit_code != 0
-            && &*container.reason != "OOMKilled"
-            && !old.iter().any(|old| old.id == container.id && old.state == RunState::Exited)
+        let has_failed = container.state == RunState::Exited && container.exit_code != 0;
+        has_failed && &*container.reason != "OOMKilled" && !had_exited(&container.id)
     })
 }
 

@@ -62,6 +62,7 @@ impl<K: Clone + Eq + Hash> ReadQueue<K> {
         self.enqueue(key, true);
     }
 
+    /// Puts a key into the queue of retries or of new requests, so that it is queued at most once.
     fn enqueue(&mut self, key: K, is_retry: bool) {
         match self.requests.get_mut(&key) {
             // A queued retry keeps its position.
@@ -71,12 +72,14 @@ impl<K: Clone + Eq + Hash> ReadQueue<K> {
                 self.new.remove(ticket);
                 self.retries.remove(ticket);
             }
+            // The key enters a queue only when the read in progress has ended.
             Some(reading) => {
                 reading.state = ReadState::InProgressAndQueued;
                 return;
             }
             None => {}
         }
+
         self.last_ticket += 1;
         let queue = if is_retry { &mut self.retries } else { &mut self.new };
         queue.insert(self.last_ticket, key.clone());
@@ -85,11 +88,13 @@ impl<K: Clone + Eq + Hash> ReadQueue<K> {
 
     /// Starts the next read. Returns `None` if nothing is queued or all slots are in use.
     pub(super) fn next(&mut self) -> Option<K> {
-        if self.requests.len() - self.len() >= MAX_READS {
+        let reads_in_progress = self.requests.len() - self.len();
+        if reads_in_progress >= MAX_READS {
             return None;
         }
-        let retry = if self.retries_in_progress < MAX_RETRIES { self.retries.pop_first() } else { None };
-        let (_, key) = retry.or_else(|| self.new.pop_last())?;
+
+        let can_retry = !self.retries.is_empty() && self.retries_in_progress < MAX_RETRIES;
+        let (_, key) = if can_retry { self.retries.pop_first()? } else { self.new.pop_last()? };
         let request = self.requests.get_mut(&key)?;
         request.state = ReadState::InProgress;
         self.retries_in_progress += usize::from(request.is_retry);

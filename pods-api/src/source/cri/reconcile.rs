@@ -12,7 +12,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::mpsc;
 
 use super::choice;
-use super::client::{CriClient, CriError};
+use super::client::{CriClient, CriError, Listing};
 use super::events::{EventSource, StreamMessage};
 use super::hints::RuntimeHints;
 use super::pod_tracker::{ChangedPod, PodTracker};
@@ -21,7 +21,7 @@ use super::report::RuntimeStatus;
 use super::session::{MAX_RETRY_DELAY, RuntimeSession, STABLE_STREAM, TaskResult, retry_delays};
 use super::source::{NodeView, RuntimeConfig};
 use crate::pod::status::RuntimeFacts;
-use crate::pod::{RuntimeHint, RuntimeLink, SourceId, Update};
+use crate::pod::{PodUid, RuntimeHint, RuntimeLink, SourceId, Update};
 use crate::util::causes::with_causes;
 use crate::util::scheduling::ask_for_short_slice;
 
@@ -76,7 +76,8 @@ impl<S: FnMut(Update)> Reconciler<S> {
     /// Follows the runtime with the node's pods until the future is dropped.
     pub(super) async fn run(mut self) {
         ask_for_short_slice();
-        let (config, status) = (self.config.clone(), self.status.clone());
+        let config = self.config.clone();
+        let status = self.status.clone();
         loop {
             tokio::select! {
                 () = self.stay_connected() => {}
@@ -93,8 +94,9 @@ impl<S: FnMut(Update)> Reconciler<S> {
             let error = match self.wait_disconnected(choice::connect(&sockets, call_timeout)).await {
                 Ok(client) => {
                     self.report_connected(&client);
-                    let (since, error) = (Instant::now(), self.follow(client).await);
-                    if since.elapsed() >= STABLE_STREAM {
+                    let connected_at = Instant::now();
+                    let error = self.follow(client).await;
+                    if connected_at.elapsed() >= STABLE_STREAM {
                         delays = retry_delays();
                     }
                     tracing::warn!(
@@ -103,24 +105,36 @@ impl<S: FnMut(Update)> Reconciler<S> {
                     );
                     error
                 }
-                Err(error) => match (error, self.status.report().socket) {
-                    (CriError::NoSocket { .. }, Some(socket)) => CriError::Stopped { socket },
-                    (error, _) => error,
-                },
+                Err(error) => self.explain_failed_connection(error),
             };
             self.report_disconnected(&error);
             self.limit_start_delay();
-            let next_attempt = Instant::now() + delays.next().unwrap_or(MAX_RETRY_DELAY);
+
+            let delay = delays.next().unwrap_or(MAX_RETRY_DELAY);
+            let next_attempt = Instant::now() + delay;
             self.status.update(|report| report.next_attempt = Some(next_attempt));
             self.wait_disconnected(tokio::time::sleep_until(next_attempt.into())).await;
         }
     }
 
-    fn report_connected(&mut self, client: &CriClient) {
-        if self.status.report().socket.is_some_and(|last| last != client.socket) {
-            // The store must get the pods of another runtime at once. Those that are not read yet would count as absent.
-            (self.pods, self.has_sent_all) = (PodTracker::new(self.config.exit_watcher.is_some()), false);
+    /// If a runtime has answered before, a missing socket means that it has stopped. Other errors stay.
+    fn explain_failed_connection(&self, error: CriError) -> CriError {
+        let last_socket = self.status.report().socket;
+        match (error, last_socket) {
+            (CriError::NoSocket { .. }, Some(socket)) => CriError::Stopped { socket },
+            (error, _) => error,
         }
+    }
+
+    /// Logs and reports a new connection. If it leads to another runtime than the last, forgets all pods.
+    fn report_connected(&mut self, client: &CriClient) {
+        let is_other_runtime = self.status.report().socket.is_some_and(|last| last != client.socket);
+        if is_other_runtime {
+            // The store must get the pods of another runtime at once. Those that are not read yet would count as absent.
+            self.pods = PodTracker::new(self.config.exit_watcher.is_some());
+            self.has_sent_all = false;
+        }
+
         let version = &client.version;
         tracing::info!(
             socket = %client.socket.display(),
@@ -140,7 +154,8 @@ impl<S: FnMut(Update)> Reconciler<S> {
     fn report_disconnected(&self, error: &CriError) {
         let text = with_causes(error);
         self.status.update(|report| {
-            if report.runtime.is_none() && report.error.as_ref() != Some(&text) {
+            let was_connected = report.runtime.is_some();
+            if !was_connected && report.error.as_ref() != Some(&text) {
                 tracing::warn!(error = text, "no container runtime answers; retrying until one does");
             }
             report.runtime = None;
@@ -173,17 +188,12 @@ impl<S: FnMut(Update)> Reconciler<S> {
 
     /// Follows the runtime until the connection is lost. Returns the error.
     async fn follow(&mut self, client: CriClient) -> CriError {
-        let facts = RuntimeFacts {
-            name: client.version.name.clone(),
-            had_pods: self.former_socket.as_ref() == Some(&client.socket),
-            booted: Duration::try_from(clock_gettime(ClockId::Boottime))
-                .ok()
-                .and_then(|uptime| Instant::now().checked_sub(uptime)),
-        };
+        let facts = self.facts_of(&client);
         self.live = Arc::new(RuntimeLink { facts, decisions: self.live.decisions.clone() });
         let mut session = RuntimeSession::new(client, &self.config);
         self.status.update(|report| report.expects_events = session.expects_events());
         self.pods.start_over();
+
         loop {
             let now = Instant::now();
             self.start_due_work(&mut session, now);
@@ -194,27 +204,43 @@ impl<S: FnMut(Update)> Reconciler<S> {
                 Some(message) = session.stream_messages.recv() => {
                     self.apply_stream_message(&mut session, message);
                 }
-                Some(result) = session.tasks.join_next() => {
-                    let Ok(result) = result else { return CriError::Panicked };
+                Some(joined) = session.tasks.join_next() => {
+                    let Ok(result) = joined else { return CriError::Panicked };
                     if let Err(error) = self.apply_result(&mut session, result) {
-                        let text = with_causes(&error);
-                        let last_error = self.status.update(|report| {
-                            report.counts.failures += 1;
-                            report.error.replace(text.clone())
-                        });
+                        self.report_failed_call(&error);
                         if error.is_connection_lost() {
                             return error;
-                        }
-                        // A successful list clears the last error.
-                        if last_error.is_none() {
-                            tracing::warn!(error = text, "a call to the container runtime failed");
                         }
                         self.limit_start_delay();
                     }
                 }
                 Some(hint) = self.hints.recv() => self.apply_hint(Some(session.events()), hint),
+                // The next turn of the loop starts the work that has become due.
                 () = tokio::time::sleep_until(next_due.unwrap_or(now).into()), if next_due.is_some() => {}
             }
+        }
+    }
+
+    /// What the status rules need to know about the runtime of a new connection.
+    fn facts_of(&self, client: &CriClient) -> RuntimeFacts {
+        let uptime = Duration::try_from(clock_gettime(ClockId::Boottime)).ok();
+        RuntimeFacts {
+            booted: uptime.and_then(|uptime| Instant::now().checked_sub(uptime)),
+            name: client.version.name.clone(),
+            had_pods: self.former_socket.as_ref() == Some(&client.socket),
+        }
+    }
+
+    /// Counts a failed call, and logs it if it is the first since the last successful list.
+    fn report_failed_call(&self, error: &CriError) {
+        let text = with_causes(error);
+        let last_error = self.status.update(|report| {
+            report.counts.failures += 1;
+            report.error.replace(text.clone())
+        });
+        // A successful list clears the last error. `stay_connected` logs a lost connection.
+        if last_error.is_none() && !error.is_connection_lost() {
+            tracing::warn!(error = text, "a call to the container runtime failed");
         }
     }
 
@@ -223,12 +249,17 @@ impl<S: FnMut(Update)> Reconciler<S> {
         self.pods.has_events = session.events() != EventSource::None;
         self.pods.advance(now);
         session.subscribe_if_due(now);
+
+        // A full list finds what the dropped hints were about.
         let dropped_hints = self.status.update(|report| report.counts.hints_dropped);
-        let has_new_drops = std::mem::replace(&mut self.dropped_hints, dropped_hints) != dropped_hints;
-        if self.pods.take_list_request() || has_new_drops {
+        let has_new_drops = dropped_hints != self.dropped_hints;
+        self.dropped_hints = dropped_hints;
+        let is_list_requested = self.pods.take_list_request();
+        if is_list_requested || has_new_drops {
             session.request_list(now);
         }
         session.list_if_due(now, || self.can_skip_relist(now));
+
         while let Some((uid, known)) = self.pods.next_read() {
             self.status.update(|report| report.counts.reads += 1);
             session.start_read(uid, known);
@@ -239,21 +270,21 @@ impl<S: FnMut(Update)> Reconciler<S> {
         while let Some(id) = self.pods.next_first_process() {
             session.ask_for_first_process(id);
         }
+
         self.status.update(|report| report.kernel_exits.clone_from(self.pods.kernel_exits()));
         self.send_all_when_read(session);
     }
 
+    /// Whether the relist that is due can be skipped, because the kernel watches a quiet node.
     fn can_skip_relist(&mut self, now: Instant) -> bool {
         let Some(NodeView { served, kernel }) = &self.node else { return false };
         let is_watched = || {
-            kernel.watched_containers().is_some_and(|watched| self.pods.is_watched(|id| watched.contains(id)))
+            let Some(watched) = kernel.watched_containers() else { return false };
+            self.pods.is_watched(|id| watched.contains(id))
         };
-        self.relist.can_skip(
-            &served.load(),
-            self.status.update(|report| report.counts.hints),
-            is_watched,
-            now,
-        )
+        let snapshot = served.load();
+        let hints = self.status.update(|report| report.counts.hints);
+        self.relist.can_skip(&snapshot, hints, is_watched, now)
     }
 
     fn apply_stream_message(&mut self, session: &mut RuntimeSession, message: StreamMessage) {
@@ -271,26 +302,14 @@ impl<S: FnMut(Update)> Reconciler<S> {
         }
     }
 
+    /// Applies the result of a task, and sends the store the pods that it changes.
+    ///
+    /// Returns the error of a failed list, read or lookup, after it has arranged for another attempt.
     fn apply_result(&mut self, session: &mut RuntimeSession, result: TaskResult) -> Result<(), CriError> {
         let now = Instant::now();
         self.status.record_result(&result);
         match result {
-            TaskResult::List(Ok(list)) => {
-                session.record_list();
-                if !list.pods.is_empty() {
-                    // This runtime has pods, so an empty one must not take its place while it is away.
-                    self.config.sockets = vec![session.client.socket.clone()];
-                }
-                let removed = self.pods.apply_list(&list, session.refresh_interval());
-                self.status.update(|report| {
-                    report.counts.lists += 1;
-                    report.last_list = Some(now);
-                    report.last_list_took = now.duration_since(list.requested_at);
-                    report.pods = list.pods.len();
-                    report.error = None;
-                });
-                self.send(removed);
-            }
+            TaskResult::List(Ok(list)) => self.apply_list(session, &list, now),
             TaskResult::List(Err(error)) => {
                 session.record_failed_list(now);
                 return Err(error);
@@ -300,12 +319,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
                 self.send(change);
             }
             TaskResult::Read(uid, Err(error)) => {
-                let change = self.pods.fail_read(&uid, now);
-                self.send(change);
-                if matches!(error, CriError::Timeout { .. }) {
-                    let change = self.pods.show_ends(&uid);
-                    self.send(change);
-                }
+                self.fail_read(&uid, &error, now);
                 return Err(error);
             }
             TaskResult::Lookup(lookup, Ok(found)) => self.pods.apply_lookup(&lookup, found, now),
@@ -315,8 +329,10 @@ impl<S: FnMut(Update)> Reconciler<S> {
             }
             TaskResult::FirstProcess(id, Ok(first)) => {
                 self.pods.apply_first_process(&id, first.is_some(), now);
-                if let Some((first, watcher)) = first.zip(self.config.exit_watcher.as_ref()) {
-                    watcher.watch(id, first);
+                if let Some(pid) = first
+                    && let Some(watcher) = &self.config.exit_watcher
+                {
+                    watcher.watch(id, pid);
                 }
             }
             // The container may be gone. If the runtime is in trouble, lists and reads report that.
@@ -333,6 +349,36 @@ impl<S: FnMut(Update)> Reconciler<S> {
         Ok(())
     }
 
+    /// Applies a full list, and sends the store the pods that are gone.
+    fn apply_list(&mut self, session: &mut RuntimeSession, list: &Listing, now: Instant) {
+        session.record_list();
+        if !list.pods.is_empty() {
+            // This runtime has pods, so an empty one must not take its place while it is away.
+            self.config.sockets = vec![session.client.socket.clone()];
+        }
+
+        let removed = self.pods.apply_list(list, session.refresh_interval());
+        self.status.update(|report| {
+            report.counts.lists += 1;
+            report.last_list = Some(now);
+            report.last_list_took = now.duration_since(list.requested_at);
+            report.pods = list.pods.len();
+            report.error = None;
+        });
+        self.send(removed);
+    }
+
+    /// Applies a failed read. If the runtime has not answered, shows the ends that the kernel has reported.
+    fn fail_read(&mut self, uid: &PodUid, error: &CriError, now: Instant) {
+        let change = self.pods.fail_read(uid, now);
+        self.send(change);
+        if matches!(error, CriError::Timeout { .. }) {
+            let ended = self.pods.show_ends(uid);
+            self.send(ended);
+        }
+    }
+
+    /// `events` is `None` while there is no connection.
     fn apply_hint(&mut self, events: Option<EventSource>, hint: RuntimeHint) {
         let change = self.pods.apply_hint(hint, events, Instant::now(), SystemTime::now());
         self.send(change);
@@ -352,6 +398,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
         self.has_sent_all = true;
         tracing::info!(pods = pods.len(), "read every pod in the container runtime");
         let pods = pods.into_iter().map(|(uid, pod)| (uid, self.live.wrap(pod))).collect();
-        (self.sink)(Update::LiveSet { pods, absent: self.live.wrap(Some(session.absent_pod())) });
+        let absent = self.live.wrap(Some(session.absent_pod()));
+        (self.sink)(Update::LiveSet { pods, absent });
     }
 }

@@ -42,17 +42,34 @@ impl Relist {
     ) -> bool {
         let news = Some((served.revision(), hints));
         if news != self.news {
-            (self.news, self.news_at, self.awaits_start) = (news, now, None);
+            self.news = news;
+            self.news_at = now;
+            self.awaits_start = None;
         }
-        self.is_pausing = now >= self.news_at + QUIET_TIME
-            && now < self.last_relist + self.max_pause
-            && !*self
-                .awaits_start
-                .get_or_insert_with(|| served.iter().any(|pod| awaits_start(pod.pod_bytes())))
-            && (self.is_pausing || is_watched());
+
+        self.is_pausing = self.may_pause(served, is_watched, now);
         if !self.is_pausing {
             self.last_relist = now;
         }
         self.is_pausing
+    }
+
+    /// Whether a pause of the relists may begin or continue. The cheap checks come first.
+    fn may_pause(&mut self, served: &Snapshot, is_watched: impl FnOnce() -> bool, now: Instant) -> bool {
+        let has_recent_news = now < self.news_at + QUIET_TIME;
+        if has_recent_news {
+            return false;
+        }
+        let is_pause_too_long = now >= self.last_relist + self.max_pause;
+        if is_pause_too_long {
+            return false;
+        }
+        let find_pending_start = || served.iter().any(|pod| awaits_start(pod.pod_bytes()));
+        let has_pending_start = *self.awaits_start.get_or_insert_with(find_pending_start);
+        if has_pending_start {
+            return false;
+        }
+        // The kernel is asked only when a pause begins.
+        self.is_pausing || is_watched()
     }
 }

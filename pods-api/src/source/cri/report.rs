@@ -6,8 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use super::choice::RuntimeUse;
-use super::client::CriError;
-use super::client::RuntimeVersion;
+use super::client::{CriError, Listing, RuntimeVersion};
 use super::events::EventSource;
 use super::session::TaskResult;
 use crate::pod::Undecodable;
@@ -54,27 +53,26 @@ impl RuntimeReport {
 
     /// Describes the connection in one line.
     pub fn summary(&self, now: Instant) -> String {
-        let error = self.error.as_deref().map_or(String::new(), |error| format!("; {error}"));
-        let age = self
-            .last_list
-            .map_or("never listed".to_owned(), |at| format!("listed {} ago", format_age(at, now)));
-        match &self.runtime {
-            Some(RuntimeVersion { name, version }) => {
-                let events = match self.events {
-                    EventSource::None if self.expects_events => "connecting",
-                    source => source.as_str(),
-                };
-                let socket = self.socket.clone().unwrap_or_default();
-                format!(
-                    "{name} {version}, events: {events}, {} pods at {}, {age}{error}",
-                    self.pods,
-                    socket.display()
-                )
-            }
-            None => {
-                format!("no runtime answers, {age}, {}{error}", describe_next_attempt(self.next_attempt, now))
-            }
-        }
+        let error = match &self.error {
+            Some(error) => format!("; {error}"),
+            None => String::new(),
+        };
+        let age = match self.last_list {
+            Some(at) => format!("listed {} ago", format_age(at, now)),
+            None => "never listed".to_owned(),
+        };
+        let Some(RuntimeVersion { name, version }) = &self.runtime else {
+            let next_attempt = describe_next_attempt(self.next_attempt, now);
+            return format!("no runtime answers, {age}, {next_attempt}{error}");
+        };
+
+        let events = match self.events {
+            EventSource::None if self.expects_events => "connecting",
+            source => source.as_str(),
+        };
+        let socket = self.socket.clone().unwrap_or_default();
+        let pods = self.pods;
+        format!("{name} {version}, events: {events}, {pods} pods at {}, {age}{error}", socket.display())
     }
 }
 
@@ -152,9 +150,10 @@ impl RuntimeStatus {
     pub(crate) fn hanging_pods(&self, served: &Snapshot, now: Instant) -> Vec<String> {
         const MAX_NAMED: usize = 10;
         let describe = |(uid, since): (&PodUid, &Instant)| {
-            let pod = served
-                .get(uid.as_str())
-                .map_or(uid.to_string(), |pod| format!("{}/{}", pod.namespace(), pod.name()));
+            let pod = match served.get(uid.as_str()) {
+                Some(pod) => format!("{}/{}", pod.namespace(), pod.name()),
+                None => uid.to_string(),
+            };
             format!(
                 "{}: its reads at the runtime have timed out for {}, so its status can be outdated; check its shim",
                 pod.escape_debug(),
@@ -168,34 +167,37 @@ impl RuntimeStatus {
         lock(&self.usage)
     }
 
-    /// Records what the result of a call shows of the runtime's use, and whether it could be decoded.
+    /// Records what the result of a call shows: whether reads hang, how much the runtime is in use, and
+    /// whether its responses can be decoded.
     pub(super) fn record_result(&self, result: &TaskResult) {
         match result {
+            TaskResult::List(Ok(list)) => self.record_list(list),
+            TaskResult::Read(uid, Ok(_)) => {
+                lock(&self.hanging_reads).remove(uid);
+                self.undecodable_responses.resolve(uid.as_str());
+            }
             TaskResult::Read(uid, Err(CriError::Timeout { .. })) => {
                 lock(&self.hanging_reads).entry(uid.clone()).or_insert_with(Instant::now);
             }
-            TaskResult::Read(uid, Ok(_)) => drop(lock(&self.hanging_reads).remove(uid)),
-            TaskResult::List(Ok(list)) => {
-                lock(&self.hanging_reads).retain(|uid, _| list.pods.contains_key(uid));
-            }
-            _ => {}
-        }
-        let responses = &self.undecodable_responses;
-        match result {
-            TaskResult::List(Ok(list)) => {
-                let mut usage = self.usage();
-                *usage = RuntimeUse::of(list).max(*usage);
-                responses.retain(|uid| list.pods.contains_key(uid));
-                self.undecodable_pods.retain(|uid| list.pods.contains_key(uid));
-            }
-            TaskResult::Read(uid, Ok(_)) => responses.resolve(uid.as_str()),
             TaskResult::Read(uid, Err(error)) if error.is_undecodable() => {
-                responses.record(uid.as_str(), &with_causes(error));
+                self.undecodable_responses.record(uid.as_str(), &with_causes(error));
             }
+            // These responses belong to no known pod, so they have an empty UID.
             TaskResult::List(Err(error)) | TaskResult::Lookup(_, Err(error)) if error.is_undecodable() => {
-                responses.record("", &with_causes(error));
+                self.undecodable_responses.record("", &with_causes(error));
             }
             _ => {}
         }
+    }
+
+    /// Records the runtime's use, and forgets the problems of pods that the list lacks.
+    fn record_list(&self, list: &Listing) {
+        lock(&self.hanging_reads).retain(|uid, _| list.pods.contains_key(uid));
+
+        let mut usage = self.usage();
+        *usage = RuntimeUse::of(list).max(*usage);
+
+        self.undecodable_responses.retain(|uid| list.pods.contains_key(uid));
+        self.undecodable_pods.retain(|uid| list.pods.contains_key(uid));
     }
 }

@@ -110,7 +110,7 @@ impl RuntimeSession {
 
     /// When the next list or the next attempt to subscribe is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
-        let list = (!self.is_listing).then(|| self.next_list_start());
+        let list = if self.is_listing { None } else { Some(self.next_list_start()) };
         let stream = match self.stream {
             StreamState::RetryAt(at) => Some(at),
             _ => None,
@@ -133,15 +133,21 @@ impl RuntimeSession {
         self.next_list.max(self.no_list_before)
     }
 
-    /// Starts a full list if one is due and none is in progress. `can_skip` decides about the relists without events.
+    /// Starts a full list if one is due and none is in progress.
+    ///
+    /// If only the interval has made the list due, and no event stream is open, `can_skip` may leave it out.
     pub(super) fn list_if_due(&mut self, now: Instant, can_skip: impl FnOnce() -> bool) {
         if self.is_listing || self.next_list_start() > now {
             return;
         }
         self.next_list = now + self.list_interval(now);
-        if !std::mem::take(&mut self.is_list_requested) && self.subscribed_at().is_none() && can_skip() {
+
+        let was_requested = std::mem::take(&mut self.is_list_requested);
+        let has_events = self.subscribed_at().is_some();
+        if !was_requested && !has_events && can_skip() {
             return;
         }
+
         self.is_listing = true;
         self.last_list = now;
         self.no_list_before = now + MIN_LIST_INTERVAL;
@@ -149,6 +155,7 @@ impl RuntimeSession {
         self.spawn(async move { TaskResult::List(client.list().await) });
     }
 
+    /// The time from a list that starts `now` to the next one.
     fn list_interval(&self, now: Instant) -> Duration {
         let RuntimeConfig { list_interval, list_interval_with_events, second_list, .. } = self.config;
         match self.subscribed_at() {
@@ -225,7 +232,8 @@ impl RuntimeSession {
 
     /// Subscribes to the preferred event source if an attempt is due.
     pub(super) fn subscribe_if_due(&mut self, now: Instant) {
-        if !matches!(self.stream, StreamState::RetryAt(at) if at <= now) {
+        let is_due = matches!(self.stream, StreamState::RetryAt(at) if at <= now);
+        if !is_due {
             return;
         }
         let Some(source) = self.sources.first().copied() else {
@@ -248,11 +256,14 @@ impl RuntimeSession {
     pub(super) fn record_ended_stream(&mut self, source: EventSource, status: &Status) {
         let now = Instant::now();
         let source = source.as_str();
-        if self.subscribed_at().is_some_and(|at| now.duration_since(at) >= STABLE_STREAM) {
+        let was_stable = self.subscribed_at().is_some_and(|at| now.duration_since(at) >= STABLE_STREAM);
+        if was_stable {
             self.stream_delays = retry_delays();
         }
+
         if events::is_refusal(status) {
             tracing::info!(source, code = ?status.code(), "the container runtime refused its event stream");
+            // The refused source is the first one. Try the next one at once.
             self.sources = self.sources.get(1..).unwrap_or_default();
             self.stream = StreamState::RetryAt(now);
         } else {
@@ -261,8 +272,10 @@ impl RuntimeSession {
                 error = status.message(),
                 "the event stream of the container runtime ended; retrying"
             );
-            self.stream = StreamState::RetryAt(now + self.stream_delays.next().unwrap_or(MAX_RETRY_DELAY));
+            let delay = self.stream_delays.next().unwrap_or(MAX_RETRY_DELAY);
+            self.stream = StreamState::RetryAt(now + delay);
         }
+
         // A list finds the changes that the stream has not reported.
         self.request_list(now);
     }

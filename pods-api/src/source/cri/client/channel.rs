@@ -56,9 +56,12 @@ impl tower::Service<Request<tonic::body::Body>> for Channel {
         Box::pin(async move {
             let (mut head, body) = request.into_parts();
             let mut uri = head.uri.into_parts();
+            uri.scheme = Some(Scheme::HTTP);
             // Some servers reject the path of a socket as the authority.
-            (uri.scheme, uri.authority) = (Some(Scheme::HTTP), Some(Authority::from_static("localhost")));
+            uri.authority = Some(Authority::from_static("localhost"));
             head.uri = Uri::from_parts(uri)?;
+
+            // With the whole message at hand, the headers and the message leave in one write.
             let message = body.collect().await?.to_bytes();
             let mut sender = sender.ready().await?;
             let (response, mut stream) = sender.send_request(Request::from_parts(head, ()), false)?;
@@ -76,14 +79,17 @@ impl http_body::Body for ResponseBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        let Some(data) = ready!(self.0.poll_data(context)).transpose()? else {
-            return self
-                .0
-                .poll_trailers(context)
-                .map(|trailers| Some(trailers.transpose()?.map(Frame::trailers)));
-        };
-        // This fails only after the end of the stream.
-        let _ = self.0.flow_control().release_capacity(data.len());
-        Poll::Ready(Some(Ok(Frame::data(data))))
+        if let Some(data) = ready!(self.0.poll_data(context)) {
+            let data = data?;
+            // This fails only after the end of the stream.
+            let _ = self.0.flow_control().release_capacity(data.len());
+            return Poll::Ready(Some(Ok(Frame::data(data))));
+        }
+
+        // The data has ended, so only trailers can follow.
+        match ready!(self.0.poll_trailers(context))? {
+            Some(trailers) => Poll::Ready(Some(Ok(Frame::trailers(trailers)))),
+            None => Poll::Ready(None),
+        }
     }
 }

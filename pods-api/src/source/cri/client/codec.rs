@@ -115,12 +115,21 @@ impl<T, U: Message + Default> Decoder for CriCodec<T, U> {
 
     fn decode(&mut self, input: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         let bytes = input.copy_to_bytes(input.remaining());
-        let repair = || {
-            let mut repaired = Vec::with_capacity(bytes.len());
-            repair_message(&response_schema(self.method)?, &bytes, &mut repaired).ok()?;
-            U::decode(&*repaired).ok()
+        let error = match U::decode(&*bytes) {
+            Ok(response) => return Ok(Some(response)),
+            Err(error) => error,
         };
-        let response = U::decode(&*bytes).or_else(|error| repair().ok_or(error));
-        response.map(Some).map_err(|error| Status::internal(format!("{UNDECODABLE}: {error}")))
+        match decode_repaired(self.method, &bytes) {
+            Some(response) => Ok(Some(response)),
+            None => Err(Status::internal(format!("{UNDECODABLE}: {error}"))),
+        }
     }
+}
+
+/// Repairs the text in a response that is not UTF-8, and decodes it. Returns `None` if that does not help.
+fn decode_repaired<U: Message + Default>(method: &str, response: &[u8]) -> Option<U> {
+    let schema = response_schema(method)?;
+    let mut repaired = Vec::with_capacity(response.len());
+    repair_message(&schema, response, &mut repaired).ok()?;
+    U::decode(&*repaired).ok()
 }

@@ -19,6 +19,8 @@ const CONTAINER_NAME_LABEL: &str = "io.kubernetes.container.name";
 const RESTART_COUNT_ANNOTATION: &str = "io.kubernetes.container.restartCount";
 
 /// The identity that the kubelet gave to a static pod. `None` for pods from the API server.
+///
+/// The identity takes the labels and annotations out of `sandbox`.
 fn kubelet_identity(sandbox: &mut cri::PodSandboxStatus) -> Option<Box<KubeletIdentity>> {
     let source = sandbox.annotations.get(CONFIG_SOURCE)?;
     if source == "api" {
@@ -44,25 +46,32 @@ pub(super) fn pod_uid(labels: &BTreeMap<String, String>) -> Option<PodUid> {
 
 pub(super) fn sandbox(mut status: cri::PodSandboxStatus) -> Sandbox {
     let kubelet_identity = kubelet_identity(&mut status);
-    let options = status.linux.and_then(|linux| linux.namespaces).and_then(|namespaces| namespaces.options);
-    let network = options.and_then(|options| match cri::NamespaceMode::try_from(options.network) {
-        Ok(cri::NamespaceMode::Pod) => Some(SandboxNetwork::Pod),
-        Ok(cri::NamespaceMode::Node) => Some(SandboxNetwork::Node),
-        _ => None,
-    });
+    let network = status.linux.and_then(sandbox_network);
+    let is_on_node_network = network == Some(SandboxNetwork::Node);
+    let ips = match &status.network {
+        Some(network_status) if !is_on_node_network => addresses(network_status),
+        _ => Vec::new(),
+    };
     Sandbox {
         id: status.id.into(),
         attempt: status.metadata.map_or(0, |metadata| metadata.attempt),
         created_at: UnixNanos::new(status.created_at),
         is_ready: status.state == cri::PodSandboxState::SandboxReady as i32,
-        is_on_host: HOST_HANDLERS.contains(&&*status.runtime_handler),
+        is_on_host: HOST_HANDLERS.contains(&status.runtime_handler.as_str()),
         network,
         has_network_status: status.network.is_some(),
-        ips: status
-            .network
-            .filter(|_| network != Some(SandboxNetwork::Node))
-            .map_or_else(Vec::new, |n| addresses(&n)),
+        ips,
         kubelet_identity,
+    }
+}
+
+/// Whose network namespace a sandbox uses. `None` unless the runtime names that of the pod or of the node.
+fn sandbox_network(linux: cri::LinuxPodSandboxStatus) -> Option<SandboxNetwork> {
+    let options = linux.namespaces?.options?;
+    match cri::NamespaceMode::try_from(options.network) {
+        Ok(cri::NamespaceMode::Pod) => Some(SandboxNetwork::Pod),
+        Ok(cri::NamespaceMode::Node) => Some(SandboxNetwork::Node),
+        _ => None,
     }
 }
 
@@ -75,24 +84,22 @@ fn addresses(network: &cri::PodSandboxNetworkStatus) -> Vec<IpAddr> {
     all.map(|ip| ip.parse()).collect::<Result<_, _>>().unwrap_or_default()
 }
 
+/// Converts the status of a container in `sandbox`. `message` is its termination message.
 pub(super) fn container(status: cri::ContainerStatus, sandbox: SandboxId, message: String) -> Container {
-    let (metadata_name, attempt) = status.metadata.map_or_else(Default::default, |m| (m.name, m.attempt));
-    let name = status.labels.get(CONTAINER_NAME_LABEL).unwrap_or(&metadata_name).as_str().into();
-    let restart_count = status.annotations.get(RESTART_COUNT_ANNOTATION);
-    let restart_count = restart_count.and_then(|count| count.parse().ok()).filter(|count| *count >= 0);
-    let stop_signal = cri::Signal::try_from(status.stop_signal).ok();
+    let metadata = status.metadata.unwrap_or_default();
+    let name = status.labels.get(CONTAINER_NAME_LABEL).unwrap_or(&metadata.name).as_str().into();
+    // `into_iter` would keep the allocation of the much larger mounts of CRI.
+    let mounts = status.mounts.iter().map(|mount| ContainerMount {
+        path: mount.container_path.as_str().into(),
+        is_recursive_read_only: mount.recursive_read_only,
+    });
     Container {
         id: status.id.into(),
         sandbox,
         name,
-        attempt,
-        restart_count: restart_count.unwrap_or_else(|| attempt.try_into().unwrap_or(i32::MAX)),
-        state: match cri::ContainerState::try_from(status.state) {
-            Ok(cri::ContainerState::ContainerCreated) => RunState::Created,
-            Ok(cri::ContainerState::ContainerRunning) => RunState::Running,
-            Ok(cri::ContainerState::ContainerExited) => RunState::Exited,
-            Ok(cri::ContainerState::ContainerUnknown) | Err(_) => RunState::Unknown,
-        },
+        attempt: metadata.attempt,
+        restart_count: restart_count(&status.annotations, metadata.attempt),
+        state: run_state(status.state),
         created_at: UnixNanos::new(status.created_at),
         started_at: UnixNanos::new(status.started_at),
         finished_at: UnixNanos::new(status.finished_at),
@@ -103,20 +110,36 @@ pub(super) fn container(status: cri::ContainerStatus, sandbox: SandboxId, messag
         image_ref: status.image_ref.into(),
         resources: status.resources.and_then(|resources| resources.linux),
         user: status.user.and_then(|user| user.linux),
-        // `into_iter` would keep the allocation of the much larger mounts of CRI.
-        mounts: status
-            .mounts
-            .iter()
-            .map(|mount| ContainerMount {
-                path: mount.container_path.as_str().into(),
-                is_recursive_read_only: mount.recursive_read_only,
-            })
-            .collect(),
-        stop_signal: stop_signal
-            .filter(|signal| *signal != cri::Signal::RuntimeDefault)
-            .map(|signal| signal.as_str_name().trim_start_matches("SIGNAL_").into()),
+        mounts: mounts.collect(),
+        stop_signal: stop_signal_name(status.stop_signal).map(Into::into),
         unconfirmed_exit: None,
         had_oom_kill: false,
+    }
+}
+
+/// The restart count in the kubelet's annotation. Without a valid one, the attempt takes its place.
+fn restart_count(annotations: &BTreeMap<String, String>, attempt: u32) -> i32 {
+    let annotated = annotations.get(RESTART_COUNT_ANNOTATION).and_then(|count| count.parse::<i32>().ok());
+    match annotated {
+        Some(count) if count >= 0 => count,
+        _ => attempt.try_into().unwrap_or(i32::MAX),
+    }
+}
+
+fn run_state(state: i32) -> RunState {
+    match cri::ContainerState::try_from(state) {
+        Ok(cri::ContainerState::ContainerCreated) => RunState::Created,
+        Ok(cri::ContainerState::ContainerRunning) => RunState::Running,
+        Ok(cri::ContainerState::ContainerExited) => RunState::Exited,
+        Ok(cri::ContainerState::ContainerUnknown) | Err(_) => RunState::Unknown,
+    }
+}
+
+/// The name of a stop signal, such as `SIGTERM`. `None` for the runtime's default and for an unknown signal.
+fn stop_signal_name(signal: i32) -> Option<&'static str> {
+    match cri::Signal::try_from(signal) {
+        Ok(cri::Signal::RuntimeDefault) | Err(_) => None,
+        Ok(signal) => Some(signal.as_str_name().trim_start_matches("SIGNAL_")),
     }
 }
 

@@ -91,15 +91,13 @@ impl CriError {
     /// Connecting to a server of another protocol, such as Docker's, succeeds. Only the first call fails, and tonic
     /// then reports the unreadable response as an internal error.
     pub(super) fn from_first_call(socket: &Path, error: Self) -> Self {
-        match error {
-            Self::Call { source, .. }
-                if source.code() == Code::Unimplemented
-                    || source.code() == Code::Internal && source.source().is_some() =>
-            {
-                Self::NoCri { socket: socket.to_owned(), reason: source.message().to_owned() }
-            }
-            other => other,
+        let Self::Call { source: status, .. } = &error else { return error };
+        let lacks_service = status.code() == Code::Unimplemented;
+        let is_other_protocol = status.code() == Code::Internal && status.source().is_some();
+        if lacks_service || is_other_protocol {
+            return Self::NoCri { socket: socket.to_owned(), reason: status.message().to_owned() };
         }
+        error
     }
 
     /// Selects the error to report after all sockets failed: that of the first socket that exists. It most likely

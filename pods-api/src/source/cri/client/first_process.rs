@@ -43,7 +43,11 @@ impl CriClient {
 
 fn parse(info: &str) -> Option<Pid> {
     let VerboseInfo { pid, runtime_type } = serde_json::from_str(info).ok()?;
-    Pid::new(pid).filter(|_| runtime_type.is_none_or(|shim| shim.starts_with(HOST_SHIM)))
+    let has_other_shim = runtime_type.is_some_and(|shim| !shim.starts_with(HOST_SHIM));
+    if has_other_shim {
+        return None;
+    }
+    Pid::new(pid)
 }
 
 /// Returns the status of a sandbox, with its runtime handler.

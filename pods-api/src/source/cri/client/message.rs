@@ -29,26 +29,36 @@ const MAX_RAW_LOG_BYTES: u64 = 16 << 10;
 /// Joins the runtime's message and the container's own message. Omits the container's message if it cannot be read
 /// within the timeout.
 pub(super) async fn termination_message(status: &cri::ContainerStatus, timeout: Duration) -> String {
-    let runtime = status.message.clone();
+    let runtime_message = status.message.clone();
     if status.state != cri::ContainerState::ContainerExited as i32 {
-        return runtime;
+        return runtime_message;
     }
     let file = message_file(status);
-    let log = may_use_log(status).then(|| PathBuf::from(&status.log_path));
+    let log = if may_use_log(status) { Some(PathBuf::from(&status.log_path)) } else { None };
     if file.is_none() && log.is_none() {
-        return runtime;
+        return runtime_message;
     }
-    let reading = Blocking::Other.run_within(timeout, move || {
-        let message = file.and_then(|file| tail(&file, MAX_MESSAGE_BYTES).ok()).unwrap_or_default();
-        if !message.is_empty() {
-            return repair_text(&message).into_owned();
-        }
-        let log = log.and_then(|log| tail(&log, MAX_RAW_LOG_BYTES).ok()).unwrap_or_default();
-        last_lines(&log)
-    });
-    let own = reading.await.unwrap_or_default();
-    let messages: Vec<_> = [runtime, own].into_iter().filter(|message| !message.is_empty()).collect();
+
+    let reading =
+        Blocking::Other.run_within(timeout, move || read_own_message(file.as_deref(), log.as_deref()));
+    let own_message = reading.await.unwrap_or_default();
+    let messages: Vec<_> =
+        [runtime_message, own_message].into_iter().filter(|message| !message.is_empty()).collect();
     messages.join(": ")
+}
+
+/// Reads the container's message file, or else the end of its log. A file that cannot be read counts as
+/// empty. Blocks.
+fn read_own_message(file: Option<&Path>, log: Option<&Path>) -> String {
+    if let Some(file) = file
+        && let Ok(message) = tail(file, MAX_MESSAGE_BYTES)
+        && !message.is_empty()
+    {
+        return repair_text(&message).into_owned();
+    }
+    let Some(log) = log else { return String::new() };
+    let end_of_log = tail(log, MAX_RAW_LOG_BYTES).unwrap_or_default();
+    last_lines(&end_of_log)
 }
 
 /// The host's path of the container's message file. The kubelet mounts it at the path that the pod spec names.
@@ -85,10 +95,13 @@ fn tail(path: &Path, max: u64) -> io::Result<Vec<u8>> {
 /// The last lines of a log, without the runtime's prefixes (`TIME STREAM TAG CONTENT`).
 fn last_lines(log: &[u8]) -> String {
     let lines: Vec<_> = log.strip_suffix(b"\n").unwrap_or(log).split(|byte| *byte == b'\n').collect();
+    let first_kept = lines.len().saturating_sub(MAX_LOG_LINES);
     let mut bytes = Vec::new();
-    for line in &lines[lines.len().saturating_sub(MAX_LOG_LINES)..] {
+    for line in &lines[first_kept..] {
         let mut parts = line.splitn(4, |byte| *byte == b' ');
-        let is_partial = parts.nth(2).is_some_and(|tag| tag.starts_with(b"P"));
+        // The tag `P` marks a part of a long line, which the next line continues.
+        let tag = parts.nth(2);
+        let is_partial = tag.is_some_and(|tag| tag.starts_with(b"P"));
         // The first line may be cut off, and is then too short.
         let Some(content) = parts.next() else { continue };
         bytes.extend_from_slice(content);
@@ -96,7 +109,8 @@ fn last_lines(log: &[u8]) -> String {
             bytes.push(b'\n');
         }
     }
-    // Only now, because the runtime can split a long line within a letter.
+
+    // The text is repaired after the parts are joined, because the runtime can split a line within a letter.
     let mut text = repair_text(&bytes).into_owned();
     let start = text.ceil_char_boundary(text.len().saturating_sub(MAX_LOG_BYTES));
     text.split_off(start)

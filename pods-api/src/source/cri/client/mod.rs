@@ -187,28 +187,32 @@ impl CriClient {
         &self,
         (id, scope): &Lookup,
     ) -> Result<Option<(PodUid, ListedPod)>, CriError> {
-        let find = |sandboxes, containers| {
+        let find_owner = |sandboxes, containers| {
             by_pod(&sandboxes, &containers).into_iter().find(|(_, pod)| pod.contains(id))
         };
+
         if *scope == LookupScope::All {
             let filter = cri::PodSandboxFilter { id: id.to_string(), ..Default::default() };
-            if let Some(found) = find(self.list_sandboxes(filter).await?, ContainerList::default()) {
+            let sandboxes = self.list_sandboxes(filter).await?;
+            if let Some(found) = find_owner(sandboxes, ContainerList::default()) {
                 return Ok(Some(found));
             }
         }
+
         let filter = cri::ContainerFilter { id: id.to_string(), ..Default::default() };
-        Ok(find(SandboxList::default(), self.list_containers(filter).await?))
+        let containers = self.list_containers(filter).await?;
+        Ok(find_owner(SandboxList::default(), containers))
     }
 
     async fn list_pods(
         &self,
         label_selector: BTreeMap<String, String>,
     ) -> Result<BTreeMap<PodUid, ListedPod>, CriError> {
-        let sandboxes =
+        let sandbox_filter =
             cri::PodSandboxFilter { label_selector: label_selector.clone(), ..Default::default() };
-        let containers = cri::ContainerFilter { label_selector, ..Default::default() };
+        let container_filter = cri::ContainerFilter { label_selector, ..Default::default() };
         let (sandboxes, containers) =
-            tokio::try_join!(self.list_sandboxes(sandboxes), self.list_containers(containers))?;
+            tokio::try_join!(self.list_sandboxes(sandbox_filter), self.list_containers(container_filter))?;
         Ok(by_pod(&sandboxes, &containers))
     }
 
@@ -236,10 +240,14 @@ impl CriClient {
             Some(known) => known,
             None => KnownPod::new(self.list_pod(uid).await?, requested_at),
         };
+
         let mut unread = known.unread();
         let containers = self.read_containers(&unread).await?;
-        // Sandboxes come last, so that one which is shown as ready was so after each exit.
-        unread.sandboxes.extend(known.take_outdated_sandboxes(&containers).sandboxes);
+
+        // Sandboxes are read last. So a sandbox that the result shows as ready was still ready after each
+        // exit in the result.
+        let outdated = known.take_outdated_sandboxes(&containers);
+        unread.sandboxes.extend(outdated.sandboxes);
         let sandboxes = self.read_sandboxes(&unread).await?;
         Ok(known.complete(requested_at, (sandboxes, containers)))
     }
@@ -251,8 +259,8 @@ impl CriClient {
             let request = cri::PodSandboxStatusRequest { pod_sandbox_id: id.to_string(), verbose };
             let response: Result<cri::PodSandboxStatusResponse, _> =
                 call(&self.channel, self.timeout, "PodSandboxStatus", request).await;
-            let status = if_found(response)?.and_then(first_process::with_handler);
-            sandboxes.extend(status.map(convert::sandbox));
+            let Some(status) = if_found(response)?.and_then(first_process::with_handler) else { continue };
+            sandboxes.push(convert::sandbox(status));
         }
         Ok(sandboxes)
     }

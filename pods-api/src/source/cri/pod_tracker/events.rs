@@ -6,7 +6,8 @@ use super::expected::{
     CONFIRMATION_LAG, CREATION_LAG, EXIT_LAG, ExpectedChange, MAX_EXPECTED, MIN_READ_INTERVAL,
 };
 use super::{ChangedPart, ChangedPod, PodTracker, late_reason_reads};
-use crate::pod::{ContainerId, RuntimeHint};
+use crate::pod::status::Exit;
+use crate::pod::{ContainerId, PodUid, RuntimeHint};
 use crate::source::cri::client::LookupScope;
 use crate::source::cri::events::{EventSource, RuntimeEvent};
 
@@ -25,33 +26,59 @@ impl PodTracker {
             }
             RuntimeEvent::Stopped(id) => self.read_until(id, ExpectedChange::Ended, now),
             RuntimeEvent::Updated(id) => {
-                self.request_read(&self.owners.get(&id)?.clone(), ChangedPart::Id(id));
-            }
-            RuntimeEvent::Removed(id) => {
-                self.expected.retain(|expected, _| *expected != id);
-                let uid = self.owners.remove(&id)?;
-                self.pods.get_mut(&uid)?.plan.remove(&id, now);
-                self.request_read(&uid, ChangedPart::Id(id));
-            }
-            RuntimeEvent::OutOfMemory(id) => {
-                // A container can cause any number of these events.
-                if !std::mem::replace(&mut self.facts_of(&id, now)?.had_oom_kill, true) {
-                    self.read_pod_of(&id, LookupScope::Containers);
-                    self.timers.extend(late_reason_reads(self.owners.get(&id)?, now));
+                if let Some(uid) = self.owners.get(&id).cloned() {
+                    self.request_read(&uid, ChangedPart::Id(id));
                 }
             }
-            RuntimeEvent::Exited(id, exit) => {
-                if let Some(facts) = self.facts_of(&id, now) {
-                    facts.exit = facts.exit.filter(|known| known.code == exit.code).or(Some(exit));
-                }
-                let Some(uid) = self.owners.get(&id).cloned() else {
-                    return self.apply_event(RuntimeEvent::Stopped(id), now);
-                };
-                self.expect(id, ExpectedChange::Ended, EXIT_LAG, now);
-                return self.show_facts(&uid);
-            }
+            RuntimeEvent::Removed(id) => self.apply_removal(id, now),
+            RuntimeEvent::OutOfMemory(id) => self.apply_oom_kill(&id, now),
+            RuntimeEvent::Exited(id, exit) => return self.apply_exit(id, exit, now),
         }
         None
+    }
+
+    /// Forgets a container or sandbox that the runtime has removed, and reads its pod.
+    fn apply_removal(&mut self, id: ContainerId, now: Instant) {
+        self.expected.retain(|expected, _| *expected != id);
+        let Some(uid) = self.owners.remove(&id) else { return };
+        let Some(tracked) = self.pods.get_mut(&uid) else { return };
+        tracked.plan.remove(&id, now);
+        self.request_read(&uid, ChangedPart::Id(id));
+    }
+
+    /// Records the first OOM kill in a container. Reads its pod now, and again later for a late reason.
+    fn apply_oom_kill(&mut self, id: &ContainerId, now: Instant) {
+        let Some(facts) = self.facts_of(id, now) else { return };
+        // A container can cause any number of these events.
+        if facts.had_oom_kill {
+            return;
+        }
+        facts.had_oom_kill = true;
+
+        self.read_pod_of(id, LookupScope::Containers);
+        if let Some(uid) = self.owners.get(id) {
+            self.timers.extend(late_reason_reads(uid, now));
+        }
+    }
+
+    /// Records the exit that the runtime reports for a container, and schedules the reads that confirm it.
+    /// Returns the pod if the exit changes it.
+    fn apply_exit(&mut self, id: ContainerId, exit: Exit, now: Instant) -> Option<ChangedPod> {
+        if let Some(facts) = self.facts_of(&id, now) {
+            // An exit that is known with the same code keeps its time.
+            let is_known = facts.exit.is_some_and(|known| known.code == exit.code);
+            if !is_known {
+                facts.exit = Some(exit);
+            }
+        }
+
+        let Some(uid) = self.owners.get(&id).cloned() else {
+            // The pod is unknown, so only a read can show the exit.
+            self.read_until(id, ExpectedChange::Ended, now);
+            return None;
+        };
+        self.expect(id, ExpectedChange::Ended, EXIT_LAG, now);
+        self.show_facts(&uid)
     }
 
     /// Applies a hint. Returns the pod if the hint itself changes it. `events` is `None` while the runtime is away.
@@ -63,12 +90,7 @@ impl PodTracker {
         time: SystemTime,
     ) -> Option<ChangedPod> {
         match hint {
-            RuntimeHint::Appeared(_, id) if self.owners.contains_key(&id) => {}
-            RuntimeHint::Appeared(pod, id) if self.pods.contains_key(&pod) => {
-                self.read_pod_of(&id, LookupScope::Containers);
-            }
-            // With an event stream, the runtime reports a new pod when it is visible.
-            RuntimeHint::Appeared(..) => self.is_list_requested |= events == Some(EventSource::None),
+            RuntimeHint::Appeared(uid, id) => self.apply_new_cgroup(&uid, &id, events),
             RuntimeHint::Ended(id) => {
                 self.record_empty_cgroup(&id, now, time);
                 return self.expect_end(id, events, now);
@@ -77,14 +99,31 @@ impl PodTracker {
                 self.record_kernel_exit(&id, code, now, time);
                 return self.expect_end(id, events, now);
             }
-            RuntimeHint::OutOfMemory(id) => return self.apply_event(RuntimeEvent::OutOfMemory(id), now),
+            RuntimeHint::OutOfMemory(id) => self.apply_oom_kill(&id, now),
             RuntimeHint::Everything => self.request_list(),
             RuntimeHint::UnknownContainer(uid) => self.force_report(&uid),
         }
         None
     }
 
-    /// Reads the pod of a container or sandbox that has ended until the pod shows it. Returns the pod if it has changed.
+    /// Asks the runtime about the container or sandbox of a new cgroup, unless it is known already.
+    fn apply_new_cgroup(&mut self, uid: &PodUid, id: &ContainerId, events: Option<EventSource>) {
+        if self.owners.contains_key(id) {
+            return;
+        }
+        if self.pods.contains_key(uid) {
+            self.read_pod_of(id, LookupScope::Containers);
+            return;
+        }
+        // The pod is new. With an event stream, the runtime reports it when it is visible.
+        let is_connected_without_events = events == Some(EventSource::None);
+        if is_connected_without_events {
+            self.request_list();
+        }
+    }
+
+    /// Follows up on the end of a container or sandbox that the kernel has reported: reads its pod until the
+    /// runtime shows the end. Returns the pod if the known facts change it.
     fn expect_end(
         &mut self,
         id: ContainerId,
@@ -92,18 +131,21 @@ impl PodTracker {
         now: Instant,
     ) -> Option<ChangedPod> {
         let Some(uid) = self.owners.get(&id).cloned() else {
-            // Only once, because it may have been removed already.
+            // Look the ID up only once, because the runtime may have removed it already.
             self.read_pod_of(&id, LookupScope::All);
             return None;
         };
         match events {
+            // The runtime is away, so the kernel's report is all there is.
             None => return self.show_ends(&uid),
+            // The read can wait: containerd sends an event when its status is about to show the end.
             Some(EventSource::Containerd) => self.expect(id, ExpectedChange::Ended, EXIT_LAG, now),
             Some(EventSource::Cri | EventSource::None) => self.read_until(id, ExpectedChange::Ended, now),
         }
         self.show_facts(&uid)
     }
 
+    /// Whether the container's pod is known, and shows an exit from an event or from the kernel.
     fn has_shown_exit(&self, id: &ContainerId) -> bool {
         self.owners.contains_key(id) && self.facts.get(id).is_some_and(|facts| facts.exit.is_some())
     }
@@ -114,10 +156,13 @@ impl PodTracker {
         self.expect(id, change, MIN_READ_INTERVAL, now);
     }
 
-    /// The same, but the first read comes after `delay`.
+    /// Reads the pod of a container or sandbox after `delay`, and from then on until it shows the change.
     fn expect(&mut self, id: ContainerId, change: ExpectedChange, delay: Duration, now: Instant) {
         let is_kept = self.expected.insert(id, change, delay, now);
-        self.is_list_requested |= !is_kept;
+        if !is_kept {
+            // Too many changes are expected. A full list finds this one.
+            self.request_list();
+        }
     }
 
     /// Reads the pod of a container or sandbox as soon as possible. Looks the pod up first if it is unknown.

@@ -82,8 +82,10 @@ impl ExpectedChanges {
         match self.by_id.entry(id) {
             Entry::Occupied(mut entry) => {
                 let old = entry.get_mut();
-                let is_sooner = old.change == ExpectedChange::Ended && old.next_read <= new.next_read;
-                if old.change > change || (old.change == change && is_sooner) {
+                let is_late_event = change < old.change;
+                let is_repeated_end = change == ExpectedChange::Ended && old.change == ExpectedChange::Ended;
+                let is_old_read_sooner = old.next_read <= new.next_read;
+                if is_late_event || (is_repeated_end && is_old_read_sooner) {
                     old.expires_at = new.expires_at;
                 } else {
                     *old = new;
@@ -97,19 +99,24 @@ impl ExpectedChanges {
         true
     }
 
-    /// Returns the containers and sandboxes whose pods are due for a read, and drops the expired changes.
+    /// Returns the containers and sandboxes whose pods are due for a read. Schedules the next read of each
+    /// after twice the delay, or drops the change if this read is its last.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<(ContainerId, ExpectedChange)> {
         let mut due = Vec::new();
         self.by_id.retain(|id, expected| {
-            // An expired change causes one last read. A creation causes only one, because the start has an event, too.
-            let is_creation = expected.change == ExpectedChange::Created;
-            let is_expired = expected.expires_at <= now || (is_creation && expected.next_read <= now);
-            if expected.next_read <= now || is_expired {
-                due.push((id.clone(), expected.change));
-                expected.delay = (expected.delay * 2).min(MAX_READ_INTERVAL);
-                expected.next_read = now + expected.delay;
+            // An expired change causes one last read.
+            let is_expired = expected.expires_at <= now;
+            let is_due = is_expired || expected.next_read <= now;
+            if !is_due {
+                return true;
             }
-            !is_expired
+            due.push((id.clone(), expected.change));
+            expected.delay = (expected.delay * 2).min(MAX_READ_INTERVAL);
+            expected.next_read = now + expected.delay;
+
+            // A creation causes only one read, because the start has an event, too.
+            let is_last_read = is_expired || expected.change == ExpectedChange::Created;
+            !is_last_read
         });
         due
     }

@@ -23,25 +23,34 @@ pub(super) struct ContainerFacts {
 }
 
 impl PodTracker {
-    /// The facts of a container. `None` if there are too many of unknown containers.
+    /// Returns the facts of a container, which are empty at first. Returns `None` if the container's pod is
+    /// unknown, and too many such containers have facts.
     pub(super) fn facts_of(&mut self, id: &ContainerId, now: Instant) -> Option<&mut ContainerFacts> {
         let has_room = self.owners.contains_key(id) || self.facts.len() < self.owners.len() + MAX_EXPECTED;
-        let new = ContainerFacts {
+        if !has_room {
+            return None;
+        }
+        let empty = ContainerFacts {
             known_since: now,
             first: FirstState::Unknown,
             exit: None,
             had_oom_kill: false,
             emptied: None,
         };
-        has_room.then(|| self.facts.entry(id.clone()).or_insert(new))
+        Some(self.facts.entry(id.clone()).or_insert(empty))
     }
 
     /// The container as last read, if it ran then, and on the host's kernel. Only for such a container, the kernel knows
     /// the end: before the start, the runtime's own processes exit in its cgroup.
     pub(super) fn running_on_host(&self, id: &ContainerId) -> Option<&Container> {
-        let pod = self.pods.get(self.owners.get(id)?)?.pod.as_ref()?;
-        let container = pod.container(id).filter(|container| container.state == RunState::Running)?;
-        pod.sandboxes().iter().any(|it| it.id == container.sandbox && it.is_on_host).then_some(container)
+        let uid = self.owners.get(id)?;
+        let pod = self.pods.get(uid)?.pod.as_ref()?;
+        let container = pod.container(id)?;
+        if container.state != RunState::Running {
+            return None;
+        }
+        let is_on_host = pod.sandboxes().iter().any(|it| it.id == container.sandbox && it.is_on_host);
+        is_on_host.then_some(container)
     }
 
     /// Whether all pods are read, and the kernel will report the end of each container that has not exited.
@@ -62,22 +71,31 @@ impl PodTracker {
         }
     }
 
-    /// Takes the empty cgroups of a pod for ends. Returns the pod if it has changed.
+    /// Treats each container of a pod whose cgroup is empty as ended. Returns the pod if it has changed.
     pub(in crate::source::cri) fn show_ends(&mut self, uid: &PodUid) -> Option<ChangedPod> {
         let pod = self.pods.get(uid)?.pod.as_ref()?;
         for container in pod.containers() {
-            if let Some(facts) = self.facts.get_mut(&container.id) {
-                facts.exit = facts.exit.or(facts.emptied.map(|(_, exit)| exit));
+            if let Some(facts) = self.facts.get_mut(&container.id)
+                && facts.exit.is_none()
+                && let Some((_, exit)) = facts.emptied
+            {
+                facts.exit = Some(exit);
             }
         }
         self.show_facts(uid)
     }
 
-    /// The same for all pods.
+    /// Calls [`Self::show_ends`] for each pod with an empty cgroup. Returns the pods that have changed.
     pub(in crate::source::cri) fn show_all_ends(&mut self) -> Vec<ChangedPod> {
         let emptied = self.facts.iter().filter(|(_, facts)| facts.emptied.is_some());
         let uids: Vec<_> = emptied.filter_map(|(id, _)| self.owners.get(id)).cloned().collect();
-        uids.iter().filter_map(|uid| self.show_ends(uid)).collect()
+        let mut changed = Vec::new();
+        for uid in &uids {
+            if let Some(pod) = self.show_ends(uid) {
+                changed.push(pod);
+            }
+        }
+        changed
     }
 
     /// Adds new facts to a pod. Returns the pod if it has changed.
@@ -85,18 +103,29 @@ impl PodTracker {
         let mut pod = self.pods.get(uid)?.pod.clone()?;
         self.add_facts(&mut pod);
         let old = self.pods.get_mut(uid)?.pod.replace(pod.clone())?;
-        (!old.has_same_state(&pod)).then(|| (uid.clone(), Some(pod)))
+        if old.has_same_state(&pod) {
+            return None;
+        }
+        Some((uid.clone(), Some(pod)))
     }
 
+    /// Copies the known exits and OOM kills into the containers of `pod` that do not show an exit yet.
     pub(super) fn add_facts(&mut self, pod: &mut RuntimePod) {
         let requested_at = pod.requested_at();
-        for container in
-            pod.containers_mut().iter_mut().filter(|container| container.state != RunState::Exited)
-        {
+        for container in pod.containers_mut() {
+            if container.state == RunState::Exited {
+                continue;
+            }
             let Some(facts) = self.facts.get_mut(&container.id) else { continue };
-            // The process has moved to another cgroup.
-            facts.emptied.take_if(|(at, _)| requested_at >= *at + MAX_STATUS_LAG);
-            (container.unconfirmed_exit, container.had_oom_kill) = (facts.exit, facts.had_oom_kill);
+
+            // If the runtime shows no exit long after the cgroup became empty, the process has moved to
+            // another cgroup.
+            let has_moved = facts.emptied.is_some_and(|(at, _)| requested_at >= at + MAX_STATUS_LAG);
+            if has_moved {
+                facts.emptied = None;
+            }
+            container.unconfirmed_exit = facts.exit;
+            container.had_oom_kill = facts.had_oom_kill;
         }
     }
 }

@@ -56,15 +56,20 @@ impl PodTracker {
         self.first_requests.finish(id);
     }
 
+    /// Records the exit code that the kernel reports for a container, if its first process is watched.
     pub(super) fn record_kernel_exit(&mut self, id: &ContainerId, code: i32, now: Instant, time: SystemTime) {
-        let Some(facts) = self.facts.get_mut(id).filter(|facts| facts.first == FirstState::Watched) else {
+        let Some(facts) = self.facts.get_mut(id) else { return };
+        if facts.first != FirstState::Watched {
             return;
-        };
+        }
         facts.first = FirstState::Exited { code, at: now };
-        // The runtime can be faster.
-        if facts.exit.is_none_or(|exit| exit.code.is_none()) {
+
+        // The runtime can be faster, and then its code stays.
+        let has_code = facts.exit.is_some_and(|exit| exit.code.is_some());
+        if !has_code {
             facts.exit = Some(Exit { code: Some(code), at: UnixNanos::from_system(time) });
         }
+
         if let Some(uid) = self.owners.get(id).cloned() {
             self.settle_first_processes(&uid);
         }
@@ -72,36 +77,41 @@ impl PodTracker {
 
     /// Compares the kernel's exits with the last read of their pod, and asks for the first processes of new containers.
     pub(super) fn settle_first_processes(&mut self, uid: &PodUid) {
-        let pod = self.pods.get(uid).and_then(|tracked| tracked.pod.as_ref());
-        let Some(pod) = pod.filter(|_| self.asks_for_first_processes) else { return };
+        if !self.asks_for_first_processes {
+            return;
+        }
+        let Some(pod) = self.pods.get(uid).and_then(|tracked| tracked.pod.as_ref()) else { return };
+
         for container in pod.containers() {
-            let mut unknown = FirstState::Unknown;
-            let first = self.facts.get_mut(&container.id).map_or(&mut unknown, |facts| &mut facts.first);
-            let count = match (*first, container.state) {
-                (FirstState::Exited { code, .. }, RunState::Exited) if code == container.exit_code => {
-                    &mut self.kernel_exits.confirmed
+            let facts = self.facts.get_mut(&container.id);
+            let first = facts.as_ref().map_or(FirstState::Unknown, |facts| facts.first);
+            if first == FirstState::Unknown && container.state == RunState::Running {
+                self.first_requests.push(container.id.clone());
+            }
+
+            if let Some(facts) = facts
+                && let FirstState::Exited { code, at } = first
+            {
+                match container.state {
+                    RunState::Exited if code == container.exit_code => self.kernel_exits.confirmed += 1,
+                    RunState::Exited => {
+                        tracing::warn!(
+                            container = %container.id,
+                            kernel = code,
+                            runtime = container.exit_code,
+                            "the container runtime reports another exit code than the kernel; showing the runtime's"
+                        );
+                        self.kernel_exits.other_code += 1;
+                    }
+                    RunState::Running if pod.requested_at() >= at + MAX_STATUS_LAG => {
+                        self.kernel_exits.still_running += 1;
+                    }
+                    // A later read may still show the exit.
+                    _ => continue,
                 }
-                (FirstState::Exited { code, .. }, RunState::Exited) => {
-                    tracing::warn!(
-                        container = %container.id,
-                        kernel = code,
-                        runtime = container.exit_code,
-                        "the container runtime reports another exit code than the kernel; showing the runtime's"
-                    );
-                    &mut self.kernel_exits.other_code
-                }
-                (FirstState::Exited { at, .. }, RunState::Running)
-                    if pod.requested_at() >= at + MAX_STATUS_LAG =>
-                {
-                    &mut self.kernel_exits.still_running
-                }
-                (FirstState::Unknown, RunState::Running) => {
-                    self.first_requests.push(container.id.clone());
-                    continue;
-                }
-                _ => continue,
-            };
-            (*count, *first) = (*count + 1, FirstState::Done);
+                // Each exit is counted once.
+                facts.first = FirstState::Done;
+            }
         }
     }
 

@@ -29,52 +29,73 @@ impl PodTracker {
             InitialReads::Pending(uids) => uids.retain(|uid| list.pods.contains_key(uid)),
             InitialReads::Done => {}
         }
+
         let removed = self.remove_missing_pods(list);
+        // Facts about a container without a pod stay only if the list may be too old to have the container.
         self.facts.retain(|id, facts| self.owners.contains_key(id) || facts.known_since >= list.requested_at);
         self.last_list = Some(list.requested_at);
         self.drop_visible_changes();
         removed
     }
 
+    /// Enqueues reads of the pods that are new or have changed, and of some that are due for a refresh.
     fn enqueue_listed_pods(&mut self, list: &Listing, refresh: Duration) {
-        let requested_at = list.requested_at;
-        let (mut unchanged, reads_all) = (Vec::new(), std::mem::take(&mut self.is_starting_over));
+        let reads_all = std::mem::take(&mut self.is_starting_over);
+        let mut due_for_refresh = Vec::new();
         for (uid, listed) in &list.pods {
             let tracked = self.pods.entry(uid.clone()).or_default();
-            let has_changed = tracked.apply_list(uid, listed, requested_at, &mut self.owners);
-            match tracked.requested_at().filter(|_| !has_changed && !reads_all) {
-                Some(read) if requested_at.duration_since(read) >= refresh / 2 => unchanged.push((read, uid)),
-                Some(_) => {}
-                None => tracked.enqueue(uid, ChangedPart::Anything, &mut self.queue),
+            let has_changed = tracked.apply_list(uid, listed, list.requested_at, &mut self.owners);
+            let last_read = tracked.requested_at();
+            if reads_all || has_changed || last_read.is_none() {
+                tracked.enqueue(uid, ChangedPart::Anything, &mut self.queue);
+            } else if let Some(read_at) = last_read
+                && list.requested_at.duration_since(read_at) >= refresh / 2
+            {
+                due_for_refresh.push((read_at, uid));
             }
         }
-        unchanged.sort_unstable();
-        for (_, uid) in unchanged.into_iter().take(list.pods.len().div_ceil(REFRESH_SHARE)) {
+
+        // Refresh the pods with the oldest reads. Later lists refresh the others.
+        due_for_refresh.sort_unstable();
+        let max_refreshes = list.pods.len().div_ceil(REFRESH_SHARE);
+        for (_, uid) in due_for_refresh.into_iter().take(max_refreshes) {
             self.request_read(uid, ChangedPart::Settings);
         }
     }
 
+    /// Removes the pods that the list lacks, unless their IDs are newer than the list. Returns those whose
+    /// absence the store has to learn.
     fn remove_missing_pods(&mut self, list: &Listing) -> Vec<ChangedPod> {
-        let missing = self.pods.iter().filter(|(uid, tracked)| {
+        let missing_pods = self.pods.iter().filter(|(uid, tracked)| {
             !list.pods.contains_key(*uid) && !tracked.plan.is_newer_than(list.requested_at)
         });
-        let missing: Vec<_> = missing.map(|(uid, _)| uid.clone()).collect();
-        missing.into_iter().filter_map(|uid| self.remove(uid, list.requested_at)).collect()
+        let missing_uids: Vec<_> = missing_pods.map(|(uid, _)| uid.clone()).collect();
+
+        let mut removed = Vec::new();
+        for uid in missing_uids {
+            if let Some(absent) = self.remove(uid, list.requested_at) {
+                removed.push(absent);
+            }
+        }
+        removed
     }
 
-    /// Removes a pod that is not in a list.
+    /// Removes a pod that is not in a list. Returns it as absent, unless the store knows that already.
     ///
     /// A read that is in progress may have started before that list. The pod therefore stays, without containers,
     /// until a later list, so that the result of such a read is recognized as older.
     fn remove(&mut self, uid: PodUid, requested_at: Instant) -> Option<ChangedPod> {
         let tracked = self.pods.get_mut(&uid)?;
         tracked.apply_list(&uid, &ListedPod::default(), requested_at, &mut self.owners);
-        if tracked.pod.as_ref().is_some_and(RuntimePod::is_absent) && !tracked.needs_report {
+
+        let was_absent = tracked.pod.as_ref().is_some_and(RuntimePod::is_absent);
+        if was_absent && !tracked.needs_report {
             if !self.queue.is_reading(&uid) {
                 self.pods.remove(&uid);
             }
             return None;
         }
+
         let absent = RuntimePod::absent(requested_at);
         tracked.needs_report = false;
         tracked.pod = Some(absent.clone());

@@ -39,21 +39,29 @@ pub(super) struct ReadPlan {
 impl ReadPlan {
     /// Takes the IDs from a list, unless newer ones are known. Returns whether the list shows something new.
     pub(super) fn apply_list(&mut self, ids: &ListedPod, requested_at: Instant) -> bool {
-        if self.listed_at >= Some(requested_at) {
+        let is_outdated = self.listed_at.is_some_and(|listed_at| listed_at >= requested_at);
+        if is_outdated {
             return false;
         }
+
         let differs = self.ids != *ids;
-        if self.is_newer_than(requested_at) {
-            self.needs_list |= differs;
-        } else {
-            self.listed_at = Some(requested_at);
+        let is_edited_since = self.is_newer_than(requested_at);
+        if is_edited_since {
+            // Either side may lack a change, so only another list can settle a difference.
             if differs {
-                self.ids.clone_from(ids);
+                self.needs_list = true;
             }
+            return differs;
+        }
+
+        self.listed_at = Some(requested_at);
+        if differs {
+            self.ids.clone_from(ids);
         }
         differs
     }
 
+    /// Whether the IDs were listed or edited after this time.
     pub(super) fn is_newer_than(&self, requested_at: Instant) -> bool {
         self.listed_at.max(self.edited_at) > Some(requested_at)
     }
@@ -61,10 +69,18 @@ impl ReadPlan {
     /// Adds what a lookup has found. `last_list` is when the last full list was requested.
     pub(super) fn add(&mut self, found: ListedPod, last_list: Option<Instant>, now: Instant) {
         self.ids.sandboxes.extend(found.sandboxes);
-        self.needs_list |=
+        let has_unknown_sandbox =
             found.containers.values().any(|(sandbox, _)| !self.ids.sandboxes.contains_key(sandbox));
+        if has_unknown_sandbox {
+            self.needs_list = true;
+        }
         self.ids.containers.extend(found.containers);
-        (self.listed_at, self.edited_at) = (self.listed_at.or(last_list), Some(now));
+
+        // A pod that no list has shown had no IDs at the time of the last full list.
+        if self.listed_at.is_none() {
+            self.listed_at = last_list;
+        }
+        self.edited_at = Some(now);
     }
 
     pub(super) fn remove(&mut self, id: &ContainerId, now: Instant) {
@@ -73,18 +89,30 @@ impl ReadPlan {
         self.edited_at = Some(now);
     }
 
-    /// Begins the read after the one that returned `last`. Returns `None` if it has to list the pod.
+    /// Begins a read, and resets the plan. `last` is the result of the read before.
+    ///
+    /// Returns the pod's IDs, and the statuses of `last` that the read does not ask for again. Returns `None`
+    /// if the read has to list the pod.
     pub(super) fn begin(&mut self, last: Option<&RuntimePod>) -> Option<KnownPod> {
-        let (needs_list, changed) = (std::mem::take(&mut self.needs_list), std::mem::take(&mut self.changed));
-        let mut known = KnownPod::new(self.ids.clone(), self.listed_at.filter(|_| !needs_list)?);
-        if let Some(last) = last.filter(|_| !changed.contains(&ChangedPart::Anything)) {
-            let is_kept = |id: ContainerId| self.ids.contains(&id) && !changed.contains(&ChangedPart::Id(id));
-            let ended = last.containers().iter().filter(|it| it.state == RunState::Exited);
-            known.containers.extend(ended.filter(|it| is_kept(it.id.clone())).cloned());
-            // A sandbox can become ready, and get its pod IP, without an event.
-            let ready = last.sandboxes().iter().filter(|it| it.is_ready && !it.lacks_ips());
-            known.sandboxes.extend(ready.filter(|it| is_kept(it.id.as_str().into())).cloned());
+        let needs_list = std::mem::take(&mut self.needs_list);
+        let changed = std::mem::take(&mut self.changed);
+        if needs_list {
+            return None;
         }
+        let listed_at = self.listed_at?;
+        let mut known = KnownPod::new(self.ids.clone(), listed_at);
+
+        let Some(last) = last else { return Some(known) };
+        if changed.contains(&ChangedPart::Anything) {
+            return Some(known);
+        }
+
+        let is_kept = |id: ContainerId| self.ids.contains(&id) && !changed.contains(&ChangedPart::Id(id));
+        let ended = last.containers().iter().filter(|it| it.state == RunState::Exited);
+        known.containers.extend(ended.filter(|it| is_kept(it.id.clone())).cloned());
+        // A sandbox can become ready, and get its pod IP, without an event.
+        let ready = last.sandboxes().iter().filter(|it| it.is_ready && !it.lacks_ips());
+        known.sandboxes.extend(ready.filter(|it| is_kept(it.id.as_str().into())).cloned());
         Some(known)
     }
 }

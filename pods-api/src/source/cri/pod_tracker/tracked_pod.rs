@@ -45,7 +45,12 @@ impl TrackedPod {
 
     pub(super) fn enqueue(&mut self, uid: &PodUid, changed: ChangedPart, queue: &mut ReadQueue<PodUid>) {
         self.plan.changed.insert(changed);
-        if self.failure_delays.is_some() { queue.retry(uid.clone()) } else { queue.push(uid.clone()) }
+        let has_last_read_failed = self.failure_delays.is_some();
+        if has_last_read_failed {
+            queue.retry(uid.clone());
+        } else {
+            queue.push(uid.clone());
+        }
     }
 
     /// Applies the pod's entry in a list to the plan and to the `owners` of IDs. Returns whether it shows something new.
@@ -59,7 +64,10 @@ impl TrackedPod {
         let missing: Vec<_> = self.plan.ids.ids().filter(|id| !listed.contains(id)).collect();
         let is_new = self.plan.apply_list(listed, requested_at);
         if is_new {
-            missing.iter().for_each(|id| drop(owners.remove(id)));
+            for id in &missing {
+                owners.remove(id);
+            }
+            // The plan may have kept its own IDs, if they are newer than the list.
             owners.extend(self.plan.ids.ids().map(|id| (id, uid.clone())));
         }
         is_new
@@ -71,30 +79,48 @@ impl TrackedPod {
         next_delay(&mut self.failure_delays, FIRST_FAILURE_RETRY)
     }
 
-    /// Schedules another read if a container or the sandbox is unsettled. Returns `None` if one is scheduled already.
+    /// Schedules another read if a container or the sandbox of `pod` is unsettled.
+    ///
+    /// Returns the time and the subject of that read, for which the caller sets a timer. Returns `None` if
+    /// everything is settled, or if a read is scheduled already.
     pub(super) fn schedule_unsettled_retry(
         &mut self,
         pod: &RuntimePod,
         has_events: bool,
         now: Instant,
     ) -> Option<(Instant, ChangedPart)> {
-        let is_unsettled = |state| matches!(state, RunState::Created | RunState::Unknown);
-        let container = pod.containers().iter().find(|container| is_unsettled(container.state));
-        let sandbox = pod.active_sandbox().filter(|sandbox| sandbox.lacks_ips());
-        let unsettled = container.map(|it| it.id.clone()).or_else(|| Some(sandbox?.id.as_str().into()));
-        if std::mem::replace(&mut self.unsettled, unsettled.clone()) != unsettled {
-            (self.unsettled_delays, self.unsettled_retry) = (None, None);
+        let unsettled = find_unsettled(pod);
+        if unsettled != self.unsettled {
+            // The delays start again for each container or sandbox.
+            self.unsettled.clone_from(&unsettled);
+            self.unsettled_delays = None;
+            self.unsettled_retry = None;
         }
-        let unsettled = unsettled?;
-        if self.unsettled_retry.is_some_and(|at| at > now) {
+        let id = unsettled?;
+
+        let is_scheduled = self.unsettled_retry.is_some_and(|at| at > now);
+        if is_scheduled {
             return None;
         }
-        let first = if has_events { FIRST_UNSETTLED_RETRY_WITH_EVENTS } else { FIRST_UNSETTLED_RETRY };
-        let at = self.unsettled_retry.insert(now + next_delay(&mut self.unsettled_delays, first));
-        Some((*at, ChangedPart::Id(unsettled)))
+        let first_delay = if has_events { FIRST_UNSETTLED_RETRY_WITH_EVENTS } else { FIRST_UNSETTLED_RETRY };
+        let at = now + next_delay(&mut self.unsettled_delays, first_delay);
+        self.unsettled_retry = Some(at);
+        Some((at, ChangedPart::Id(id)))
     }
 }
 
+/// Returns the first container that has not started or whose state is unknown, or else the active sandbox if
+/// it lacks a pod IP.
+fn find_unsettled(pod: &RuntimePod) -> Option<ContainerId> {
+    let is_unsettled = |state| matches!(state, RunState::Created | RunState::Unknown);
+    if let Some(container) = pod.containers().iter().find(|container| is_unsettled(container.state)) {
+        return Some(container.id.clone());
+    }
+    let sandbox = pod.active_sandbox().filter(|sandbox| sandbox.lacks_ips())?;
+    Some(sandbox.id.as_str().into())
+}
+
+/// Returns the next of `delays`. If there are none yet, they begin with `first`.
 fn next_delay(delays: &mut Option<ExponentialBackoff>, first: Duration) -> Duration {
     let builder =
         ExponentialBuilder::new().with_min_delay(first).with_max_delay(MAX_RETRY).without_max_times();
