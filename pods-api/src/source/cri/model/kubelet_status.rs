@@ -72,8 +72,10 @@ impl ModelKubelet {
         let for_sandbox = self.is_final() || (runtime.has_sandbox() && !has_begun);
         self.status.conditions[0].status = Some(if for_sandbox { "True" } else { "False" }.into());
         self.status.conditions[2].status = Some("False".into());
-        let reasons = self.status.conditions.iter_mut().map(|condition| &mut condition.reason);
-        reasons.chain([&mut self.status.reason]).for_each(|reason| *reason = Some(NEWER_REASON.into()));
+        for condition in &mut self.status.conditions {
+            condition.reason = Some(NEWER_REASON.into());
+        }
+        self.status.reason = Some(NEWER_REASON.into());
     }
 
     fn entry(&self, container: &ModelContainer, runtime: &ModelRuntime) -> v1::ContainerStatus {
@@ -83,19 +85,25 @@ impl ModelKubelet {
         let mut runs = runtime.named(container.name);
         let newest = runs.next();
         if let Some(newest) = newest {
-            (entry.container_id, entry.restart_count) = (Some(id_of(newest)), Some(newest.restart_count));
-            (entry.state, entry.last_state) =
-                (Some(state(newest)), runs.next().map(state).or(entry.last_state));
+            entry.container_id = Some(id_of(newest));
+            entry.restart_count = Some(newest.restart_count);
+            entry.state = Some(state(newest));
+            if let Some(previous) = runs.next() {
+                entry.last_state = Some(state(previous));
+            }
             if self.backing_off.contains(container.name) && self.ending.is_none() {
                 entry.last_state = entry.state.replace(waiting("CrashLoopBackOff"));
             }
         } else if self.is_restarting_all && old.waiting.is_none() {
             entry.last_state = Some(killed(RESTARTING_ALL));
-            (entry.state, entry.restart_count) =
-                (Some(waiting(RESTARTING_ALL)), Some(entry.restart_count() + 1));
-            entry.container_id.take_if(|_| old.terminated.is_none());
+            entry.state = Some(waiting(RESTARTING_ALL));
+            entry.restart_count = Some(entry.restart_count() + 1);
+            if old.terminated.is_none() {
+                entry.container_id = None;
+            }
         } else if old.terminated.is_none() {
-            (entry.state, entry.container_id) = (Some(waiting("PodInitializing")), None);
+            entry.state = Some(waiting("PodInitializing"));
+            entry.container_id = None;
             if old.running.is_some() && entry.last_state.is_none() {
                 entry.last_state = Some(killed("ContainerStatusUnknown"));
                 entry.restart_count = Some(entry.restart_count() + 1);
@@ -124,7 +132,9 @@ fn phase(
     entries: &[(&ModelContainer, v1::ContainerStatus)],
     has_stopped: bool,
 ) -> &'static str {
-    let (mut is_pending, mut continues, mut has_failed) = (false, false, false);
+    let mut is_pending = false;
+    let mut continues = false;
+    let mut has_failed = false;
     for (container, entry) in entries {
         let exit =
             exit(entry.state.as_ref()).or(exit(entry.last_state.as_ref())).filter(|_| !entry.started());

@@ -62,7 +62,9 @@ impl ModelNode {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Rng::with_seed(seed);
         let spec = ModelSpec::random(&mut random);
-        let (has_socket, has_events, has_ebpf) = (random.bool(), random.bool(), random.u8(..4) > 0);
+        let has_socket = random.bool();
+        let has_events = random.bool();
+        let has_ebpf = random.u8(..4) > 0;
         // A store reads the real clock when it starts. All simulated times are later.
         let now = Now { instant: Instant::now() + Duration::from_secs(3_600), unix_seconds: 1_000 };
         let mut node = Self {
@@ -119,11 +121,9 @@ impl ModelNode {
             }
             (ModelStep::ReceiveHint, _) => self.receive_hint()?,
             (ModelStep::ReceiveEvent, _) => {
-                self.runtime
-                    .events
-                    .pop_front()
-                    .into_iter()
-                    .for_each(|it| self.server.receive_event(it, self.now));
+                if let Some(event) = self.runtime.events.pop_front() {
+                    self.server.receive_event(event, self.now);
+                }
             }
             (ModelStep::Call, _) => self.server.call(&self.runtime, self.now),
             (ModelStep::ReceiveAnswer | ModelStep::FailRead, _) if !self.server.answers.is_empty() => {
@@ -154,7 +154,8 @@ impl ModelNode {
             }
             (ModelStep::Delete, _) if self.spec.is_static => {
                 let new_mirror = encode(&self.pod, &status("Pending").build());
-                [None, Some(new_mirror)].into_iter().for_each(|mirror| self.api_server.report(mirror));
+                self.api_server.report(None);
+                self.api_server.report(Some(new_mirror));
             }
             (ModelStep::Delete, _) => {
                 self.pod.metadata.get_or_insert_default().deletion_timestamp = Some(time(1));
@@ -232,13 +233,17 @@ impl ModelNode {
         let has_rebooted = self.boot.saved_in != self.runtime.boot;
         let saved: Vec<_> =
             self.served.iter().map(|pod| revise_saved(source_pod(pod), has_rebooted, self.now)).collect();
-        let pods =
-            self.spec.is_static.then(|| encode(&self.pod, &status("Pending").build())).into_iter().collect();
+        let pods = if self.spec.is_static {
+            vec![encode(&self.pod, &status("Pending").build())]
+        } else {
+            Vec::new()
+        };
         self.server.store.apply(
             [Update::Shown(saved.clone()), Update::Set { source: SourceId::Manifest, pods }],
             self.now,
         );
-        (self.socket.is_connected, self.socket.updates) = Default::default();
+        self.socket.is_connected = false;
+        self.socket.updates.clear();
         self.api_server.disconnect();
         if !saved.is_empty() && (self.boot.is_api_server_down || self.random.bool()) {
             self.api_server.updates.push_front(Update::Saved { pods: saved });

@@ -31,7 +31,7 @@ impl ReportWatch {
 
     pub(super) fn report(&mut self, pod: Option<SourcePod>) {
         if self.is_connected && self.current != pod {
-            let gone = pod.is_none().then(|| UID.into()).into_iter().collect();
+            let gone = if pod.is_none() { vec![UID.into()] } else { Vec::new() };
             self.updates.push_back(Update::Changes {
                 source: self.source,
                 pods: pod.iter().cloned().collect(),
@@ -50,7 +50,8 @@ impl ReportWatch {
 
     /// Ends the watch, which loses the events on their way.
     pub(super) fn disconnect(&mut self) {
-        (self.is_connected, self.updates) = (false, [Update::Disconnected(self.source)].into());
+        self.is_connected = false;
+        self.updates = [Update::Disconnected(self.source)].into();
     }
 }
 
@@ -60,7 +61,9 @@ pub(super) fn source_pod(pod: &[u8]) -> SourcePod {
 
 /// Encodes a pod with a status, as a kubelet of a later version would.
 pub(super) fn encode(pod: &v1::Pod, status: &v1::PodStatus) -> SourcePod {
-    let (mut pod, mut encoded, mut future) = (pod.encode_to_vec(), Vec::new(), Vec::new());
+    let mut pod = pod.encode_to_vec();
+    let mut encoded = Vec::new();
+    let mut future = Vec::new();
     if status.start_time.is_some() {
         put_length_field(&mut future, FUTURE_FIELD, b"new");
     }

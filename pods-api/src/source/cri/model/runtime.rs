@@ -72,7 +72,8 @@ impl ModelRuntime {
         }
         self.stop_sandbox();
         if wipes {
-            (self.sandboxes, self.containers) = Default::default();
+            self.sandboxes.clear();
+            self.containers.clear();
         }
         self.boot += 1;
     }
@@ -89,7 +90,8 @@ impl ModelRuntime {
 
     pub(super) fn stop_sandbox(&mut self) {
         if let Some(sandbox) = self.sandboxes.last_mut().filter(|sandbox| sandbox.is_ready) {
-            (sandbox.is_ready, sandbox.ips) = (false, Vec::new());
+            sandbox.is_ready = false;
+            sandbox.ips = Vec::new();
             self.events.push_back(RuntimeEvent::Stopped(sandbox.id.as_str().into()));
         }
     }
@@ -109,7 +111,8 @@ impl ModelRuntime {
         let Some(container) = self.containers.last_mut().filter(|it| it.state == RunState::Created) else {
             return;
         };
-        (container.state, container.started_at) = (RunState::Running, at(self.seconds));
+        container.state = RunState::Running;
+        container.started_at = at(self.seconds);
         self.hints.push_back(RuntimeHint::Appeared(UID.into(), container.id.clone()));
         self.events.push_back(RuntimeEvent::Started(container.id.clone()));
     }
@@ -134,8 +137,9 @@ impl ModelRuntime {
         let container = self.containers.iter_mut().find(|it| it.id == *id && it.state == RunState::Running);
         let Some((container, code)) = container.zip(self.dead.get(id)) else { return };
         let code = if has_lost_code { 255 } else { *code };
-        (container.state, container.exit_code, container.finished_at) =
-            (RunState::Exited, code, at(self.seconds));
+        container.state = RunState::Exited;
+        container.exit_code = code;
+        container.finished_at = at(self.seconds);
         container.reason = match code {
             _ if self.out_of_memory.contains(id) => "OOMKilled".into(),
             0 => "Completed".into(),

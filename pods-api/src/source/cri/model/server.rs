@@ -1,6 +1,6 @@
 //! The code under test: the tracker of the runtime and the store's writer, connected as the threads connect them.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -42,7 +42,8 @@ pub(super) struct ModelServer {
 
 impl ModelServer {
     pub(super) fn new(has_events: bool, has_ebpf: bool, booted_at: i64, now: Now) -> Self {
-        let (status, published) = (Arc::<RuntimeStatus>::default(), Arc::<ArcCell<Snapshot>>::default());
+        let status = Arc::<RuntimeStatus>::default();
+        let published = Arc::<ArcCell<Snapshot>>::default();
         let (hints, store_hints) = RuntimeHints::new(status);
         let facts = RuntimeFacts {
             name: "containerd".into(),
@@ -82,7 +83,8 @@ impl ModelServer {
     }
 
     pub(super) fn disconnect(&mut self) {
-        (self.is_connected, self.answers) = (false, Vec::new());
+        self.is_connected = false;
+        self.answers = Vec::new();
         let ended = self.tracker.show_all_ends();
         self.send(ended);
         if !self.has_sent_all {
@@ -116,8 +118,10 @@ impl ModelServer {
         self.tracker.advance(now.instant);
         let is_listing = self.answers.iter().any(|answer| matches!(answer, TaskResult::List(_)));
         if !is_listing && self.tracker.take_list_request() {
-            let pods =
-                (!runtime.sandboxes.is_empty()).then(|| (UID.into(), runtime.list())).into_iter().collect();
+            let mut pods = BTreeMap::new();
+            if !runtime.sandboxes.is_empty() {
+                pods.insert(UID.into(), runtime.list());
+            }
             self.answers.push(TaskResult::List(Ok(Listing { requested_at: now.instant, pods })));
             self.last_list = now;
         }

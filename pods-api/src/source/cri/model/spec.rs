@@ -57,7 +57,8 @@ impl ModelSpec {
                 });
             }
         }
-        let (policy, is_static) = (["Always", "OnFailure", "Never"][random.usize(..3)], random.u8(..4) == 0);
+        let policy = ["Always", "OnFailure", "Never"][random.usize(..3)];
+        let is_static = random.u8(..4) == 0;
         let has_deadline = !is_static && random.u8(..6) == 0;
         // A copy of the generator leaves the steps of the rare seeds as they are.
         Self {
@@ -106,8 +107,9 @@ impl ModelSpec {
         let mut pod = if self.is_on_host_network { builder.host_network() } else { builder }.build();
         pod.spec.get_or_insert_default().active_deadline_seconds = self.has_deadline.then_some(60);
         let metadata = pod.metadata.get_or_insert_default();
-        (metadata.uid, metadata.name, metadata.namespace) =
-            (Some(UID.into()), Some(UID.into()), Some(UID.into()));
+        metadata.uid = Some(UID.into());
+        metadata.name = Some(UID.into());
+        metadata.namespace = Some(UID.into());
         pod
     }
 }

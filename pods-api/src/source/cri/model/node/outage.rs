@@ -73,7 +73,9 @@ impl ProbeState {
     }
 
     pub(super) fn restart_server(&mut self) {
-        (self.down_since, self.outage_at, self.has_report) = (None, None, false);
+        self.down_since = None;
+        self.outage_at = None;
+        self.has_report = false;
     }
 
     fn advance(&mut self, now: Instant) {
@@ -120,14 +122,21 @@ impl ModelNode {
     pub(super) fn probe_for(&mut self, seconds: u8) -> Checked {
         self.now.instant += Duration::from_secs(seconds.into());
         self.now.unix_seconds += i64::from(seconds);
-        (0..=THRESHOLD).try_for_each(|_| self.run_probes())
+        for _ in 0..=THRESHOLD {
+            self.run_probes()?;
+        }
+        Ok(())
     }
 
     /// Stops the reports of a quiet node in each way, and changes its pod meanwhile.
     pub(super) fn live_without_reports(&mut self) -> Checked {
         let of_kubelet = if self.probes.random.bool() { Cut::Kubelet } else { Cut::KubeletOfUnreadNode };
-        let cuts = [Cut::Node, of_kubelet, Cut::Mirror];
-        cuts.into_iter().take(2 + usize::from(self.spec.is_static)).try_for_each(|cut| self.live_through(cut))
+        self.live_through(Cut::Node)?;
+        self.live_through(of_kubelet)?;
+        if self.spec.is_static {
+            self.live_through(Cut::Mirror)?;
+        }
+        Ok(())
     }
 
     fn live_through(&mut self, cut: Cut) -> Checked {
@@ -143,7 +152,8 @@ impl ModelNode {
             return Ok(());
         }
         self.trace.push(format!("{cut:?} is cut off, firewall: {}", self.probes.has_firewall));
-        let (mut marked, before) = (self.written.clone(), readiness(&self.shown));
+        let before = readiness(&self.shown);
+        let mut marked = self.written.clone();
         marked.conditions[2].status = Some("False".into());
         if cut == Cut::Node {
             self.socket.disconnect();
@@ -229,11 +239,13 @@ impl ModelNode {
         }
         self.finish_kubelet_plan();
         for _ in 0..2 {
-            [List, Call].into_iter().try_for_each(|step| self.take(step))?;
+            self.take(List)?;
+            self.take(Call)?;
             self.deliver_all()?;
             self.probe_for(if cut == Cut::Mirror { 30 } else { 5 })?;
         }
-        let ((_, shown), (_, healthy)) = (readiness(&self.shown), readiness(&self.kubelet.status));
+        let (_, shown) = readiness(&self.shown);
+        let (_, healthy) = readiness(&self.kubelet.status);
         if before.iter().any(|id| healthy.contains(id) && !shown.contains(id)) {
             return Err("a healthy container is no longer ready".into());
         }

@@ -21,7 +21,8 @@ impl ModelNode {
         let shown = std::mem::take(&mut self.shown);
 
         self.trace.push("a server without saved state starts".into());
-        (self.served, self.history) = (None, StatusHistory::default());
+        self.served = None;
+        self.history = StatusHistory::default();
         self.restart_server();
         self.read_all_sources()?;
         compare(&shown, &self.shown, "that of a server without saved state")?;
@@ -40,7 +41,9 @@ impl ModelNode {
 
     pub(super) fn finish_kubelet_plan(&mut self) {
         loop {
-            self.runtime.running().iter().for_each(|id| self.runtime.notice_end(id, false));
+            for id in self.runtime.running() {
+                self.runtime.notice_end(&id, false);
+            }
             if !self.run_kubelet() && !self.is_report_early() {
                 break;
             }
@@ -79,7 +82,9 @@ impl ModelNode {
             self.take(Connect)?;
             self.deliver_all()?;
             self.pass_dispute_end()?;
-            [Wait, Wait, List, Call].into_iter().try_for_each(|step| self.take(step))?;
+            for step in [Wait, Wait, List, Call] {
+                self.take(step)?;
+            }
         }
         self.deliver_all()
     }
@@ -90,9 +95,9 @@ impl ModelNode {
                 .iter()
                 .all(|it| it.is_empty()))
         {
-            [FromKubelet, FromApiServer, ReceiveAnswer, FromRuntime, Call]
-                .into_iter()
-                .try_for_each(|step| self.take(step))?;
+            for step in [FromKubelet, FromApiServer, ReceiveAnswer, FromRuntime, Call] {
+                self.take(step)?;
+            }
         }
         Ok(())
     }

@@ -54,7 +54,8 @@ impl ModelNode {
 
     /// Starts all parts that are down.
     pub(super) fn finish_boot(&mut self) {
-        (self.boot.is_kubelet_down, self.boot.is_api_server_down) = (false, false);
+        self.boot.is_kubelet_down = false;
+        self.boot.is_api_server_down = false;
         self.start_server();
     }
 
@@ -93,8 +94,9 @@ impl ModelNode {
     }
 
     fn reboot(&mut self) {
-        let (wipes, is_in_outage, is_blocked) =
-            (self.random.bool(), self.random.bool(), self.random.u8(..4) == 0);
+        let wipes = self.random.bool();
+        let is_in_outage = self.random.bool();
+        let is_blocked = self.random.u8(..4) == 0;
         self.trace.push(format!("REBOOT, wiped: {wipes}, outage: {is_in_outage}, blocked: {is_blocked}"));
         self.runtime.reboot(wipes);
         if wipes && self.random.bool() {
@@ -123,7 +125,9 @@ impl ModelNode {
         self.socket.report(Some(encode(&self.pod, &status("Pending").build())));
 
         let boot = &mut self.boot;
-        (boot.is_kubelet_down, boot.is_server_down, boot.is_api_server_down) = (true, true, is_in_outage);
+        boot.is_kubelet_down = true;
+        boot.is_server_down = true;
+        boot.is_api_server_down = is_in_outage;
         boot.booted_at = self.now.unix_seconds;
         boot.may_run_again |= !self.kubelet.is_final();
         boot.may_count_again |= wipes || self.runtime.has_lost_last_attempt();

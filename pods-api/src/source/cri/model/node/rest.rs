@@ -43,14 +43,16 @@ impl ModelNode {
     }
 
     fn count_relists(&mut self, relist: &mut Relist, seconds: u64) -> Result<u64, String> {
-        let (start, mut count) = (self.now.instant, 0);
+        let start = self.now.instant;
+        let mut count = 0;
         for second in 1..=seconds {
             self.now.instant = self.now.instant.max(start + Duration::from_secs(second));
             self.now.unix_seconds += 1;
             let is_watched = || self.server.tracker.is_watched(|_| self.has_ebpf);
             if !relist.can_skip(&self.server.published.load(), 0, is_watched, self.now.instant) {
                 count += 1;
-                [List, Call].into_iter().try_for_each(|step| self.take(step))?;
+                self.take(List)?;
+                self.take(Call)?;
                 self.deliver_all()?;
             }
         }
