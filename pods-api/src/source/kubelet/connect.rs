@@ -28,9 +28,12 @@ pub(super) fn socket_version(socket: &Path) -> Result<FileVersion, UpstreamError
 pub(super) async fn connect(socket: &Path, timeout: Duration) -> Result<Channel, UpstreamError> {
     let stream = UnixStream::connect(socket).await.map_err(|source| connect_error(socket, source))?;
     let endpoint = dial::endpoint().initial_stream_window_size(WINDOW).initial_connection_window_size(WINDOW);
-    let channel = within("connecting", timeout, dial::connect(endpoint, stream)).await?;
-    let channel = channel.map_err(|source| UpstreamError::Handshake { socket: socket.to_owned(), source })?;
-    // Only pods-api implements this service. The server can also be this process.
+    let handshake = within("connecting", timeout, dial::connect(endpoint, stream)).await?;
+    let channel =
+        handshake.map_err(|source| UpstreamError::Handshake { socket: socket.to_owned(), source })?;
+
+    // Only pods-api implements this service, so a kubelet answers `Unimplemented`. Any other answer comes
+    // from a pods-api, which can also be this process.
     let mut node = NodeClient::new(channel.clone());
     match within("WhoAmI", timeout, node.who_am_i(WhoAmIRequest {})).await? {
         Err(status) if status.code() == Code::Unimplemented => Ok(channel),

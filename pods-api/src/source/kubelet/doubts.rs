@@ -10,19 +10,30 @@ const DELAYS: [Duration; 3] = [Duration::from_millis(100), Duration::from_secs(1
 /// For more pods, one list takes less of the kubelet's rate limit, which all its clients share.
 const MAX_PODS: usize = 16;
 
-/// For each pod, the time of its next get, and the index of that in [`DELAYS`].
+/// The next get of each pod.
 #[derive(Debug, Default)]
-pub(super) struct Doubts(HashMap<PodUid, (Instant, usize)>);
+pub(super) struct Doubts(HashMap<PodUid, NextGet>);
+
+#[derive(Debug)]
+struct NextGet {
+    due: Instant,
+    /// The index of this get in [`DELAYS`].
+    index: usize,
+}
 
 impl Doubts {
     /// Schedules the gets of a pod. Returns false if there are too many pods.
     pub(super) fn add(&mut self, uid: PodUid, now: Instant) -> bool {
-        let has_room = self.0.len() < MAX_PODS;
-        if has_room {
-            let due = self.0.get(&uid).map_or(now + DELAYS[0], |(due, _)| (now + DELAYS[0]).min(*due));
-            self.0.insert(uid, (due, 0));
+        if self.0.len() >= MAX_PODS {
+            return false;
         }
-        has_room
+        // The gets start again, but one that is scheduled already is not postponed.
+        let mut due = now + DELAYS[0];
+        if let Some(scheduled) = self.0.get(&uid) {
+            due = due.min(scheduled.due);
+        }
+        self.0.insert(uid, NextGet { due, index: 0 });
+        true
     }
 
     /// Records that a pod has left the list.
@@ -32,13 +43,15 @@ impl Doubts {
 
     /// The pod that is due first, and when.
     pub(super) fn first(&self) -> Option<(Instant, PodUid)> {
-        self.0.iter().map(|(uid, (due, _))| (*due, uid.clone())).min()
+        self.0.iter().map(|(uid, get)| (get.due, uid.clone())).min()
     }
 
-    /// Records that a get begins, and schedules the next one.
+    /// Records that a get begins, and schedules the next one, unless it is the last.
     pub(super) fn advance(&mut self, uid: &PodUid, now: Instant) {
-        if let Some((_, index)) = self.0.remove(uid) {
-            self.0.extend(DELAYS.get(index + 1).map(|delay| (uid.clone(), (now + *delay, index + 1))));
+        let Some(current) = self.0.remove(uid) else { return };
+        let index = current.index + 1;
+        if let Some(delay) = DELAYS.get(index) {
+            self.0.insert(uid.clone(), NextGet { due: now + *delay, index });
         }
     }
 }

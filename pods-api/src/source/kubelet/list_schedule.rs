@@ -46,7 +46,8 @@ impl ListSchedule {
     pub(super) fn list_soon(&mut self, now: Instant) {
         self.record_change(now);
         self.interval = self.min_interval;
-        self.next = self.next.min((now + CHANGE_DELAY).max(self.last + self.min_interval));
+        let earliest = (now + CHANGE_DELAY).max(self.last + self.min_interval);
+        self.next = self.next.min(earliest);
     }
 
     /// Records a change that needs no early list. The next ones find what the kubelet's watch has dropped, or has sent
@@ -74,7 +75,8 @@ impl ListSchedule {
     /// Schedules the next list after one that ended at `now`.
     pub(super) fn listed(&mut self, now: Instant, duration: Duration) {
         let interval = self.interval.max(duration * MIN_INTERVAL_FACTOR);
-        (self.last, self.listed) = (now, now);
+        self.last = now;
+        self.listed = now;
         self.next = now + interval;
         self.interval = (interval * 2).min(self.max_interval);
     }

@@ -49,8 +49,10 @@ impl ListSplitter {
                 continue;
             }
             let pod = field.bytes().ok_or(UpstreamError::MalformedList("a pod has the wrong wire type"))?;
+            // The pod follows the tag and the length of its field.
             let pod_at = field_bytes - pod.len();
-            return Ok(Some(self.buffer.split_to(field_bytes).freeze().slice(pod_at..)));
+            let whole_field = self.buffer.split_to(field_bytes).freeze();
+            return Ok(Some(whole_field.slice(pod_at..)));
         }
         Ok(None)
     }

@@ -37,8 +37,11 @@ impl KubeletPod {
     fn read(pod: &Bytes, served: &Snapshot) -> Result<Self, DecodeError> {
         let pod = served.canonical_pod(pod)?;
         let view = PodView::parse(&pod)?;
-        let seen = || view.annotation(CONFIG_SEEN).unwrap_or_default().into();
-        let static_seen: Option<Box<str>> = view.is_static().then(seen);
+        let static_seen: Option<Box<str>> = if view.is_static() {
+            Some(view.annotation(CONFIG_SEEN).unwrap_or_default().into())
+        } else {
+            None
+        };
         Ok(Self {
             uid: PodUid::from(&*view.uid),
             namespace: Namespace::from(&*view.namespace),
@@ -53,8 +56,13 @@ impl KubeletPod {
     pub(super) fn to_source_pod(&self, static_seen: Option<&str>) -> SourcePod {
         let has_this_time = static_seen == self.static_seen.as_deref();
         let pod = if has_this_time { self.pod.clone() } else { served_form(&self.pod, static_seen) };
-        let (namespace, name) = (self.namespace.clone(), self.name.clone());
-        SourcePod { uid: self.uid.clone(), namespace, name, is_uid_provisional: false, pod }
+        SourcePod {
+            uid: self.uid.clone(),
+            namespace: self.namespace.clone(),
+            name: self.name.clone(),
+            is_uid_provisional: false,
+            pod,
+        }
     }
 }
 

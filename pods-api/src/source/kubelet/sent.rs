@@ -36,8 +36,11 @@ impl SentKubeletPods {
     /// These events have the type MODIFIED. If the pod has no deletion timestamp, such as a static pod or one that was
     /// deleted by force, they can have the type ADDED.
     pub(super) fn is_proven(&self, pod: &KubeletPod, is_added: bool) -> bool {
-        self.pods.contains_key(&pod.uid)
-            || is_added && pod.static_seen.is_none() && !self.unlisted.contains(&pod.uid)
+        if self.pods.contains_key(&pod.uid) {
+            return true;
+        }
+        let is_static = pod.static_seen.is_some();
+        is_added && !is_static && !self.unlisted.contains(&pod.uid)
     }
 
     /// Replaces all pods with those of a list, except the pods in `newer`: they had an event after the list was
@@ -47,8 +50,14 @@ impl SentKubeletPods {
         let is_gone = |uid: &PodUid| !uids.contains(uid) && !newer.contains(uid);
         let gone: Vec<_> = self.pods.extract_if(|uid, _| is_gone(uid)).map(|(uid, _)| uid).collect();
         self.record_unlisted(&gone);
-        let pods =
-            listed.iter().filter(|pod| !newer.contains(&pod.uid)).map(|pod| self.record(pod)).collect();
+
+        let mut pods = Vec::new();
+        for pod in listed {
+            if !newer.contains(&pod.uid) {
+                pods.push(self.record(pod));
+            }
+        }
+
         if newer.is_empty() {
             Update::Set { source: SourceId::Upstream, pods }
         } else {
@@ -59,14 +68,16 @@ impl SentKubeletPods {
 
     /// Handles a pod that the kubelet no longer has.
     pub(super) fn remove(&mut self, uid: &PodUid) -> Option<Update> {
-        let gone = vec![self.pods.remove_entry(uid)?.0];
+        let (removed, _) = self.pods.remove_entry(uid)?;
+        let gone = vec![removed];
         self.record_unlisted(&gone);
         Some(Update::Changes { source: SourceId::Upstream, pods: Vec::new(), gone })
     }
 
     fn record_unlisted(&mut self, gone: &[PodUid]) {
         self.unlisted.extend(gone.iter().cloned());
-        self.unlisted.drain(..self.unlisted.len().saturating_sub(MAX_UNLISTED));
+        let excess = self.unlisted.len().saturating_sub(MAX_UNLISTED);
+        self.unlisted.drain(..excess);
     }
 
     /// Records a pod and returns it for the store. A static pod keeps the time when the kubelet first saw it, because

@@ -62,7 +62,7 @@ impl UpstreamReport {
 
     /// Describes the source in one line.
     pub(crate) fn summary(&self, now: Instant) -> String {
-        let (is_connected, since) = match self.link {
+        let (connection, since) = match self.link {
             UpstreamLink::Connected(since) => ("connected", since),
             UpstreamLink::Failing(since) => ("not connected", since),
             UpstreamLink::Absent => {
@@ -73,7 +73,8 @@ impl UpstreamReport {
                 );
             }
         };
-        let mut text = format!("{} pods, {is_connected} for {}", self.pods, format_age(since, now));
+
+        let mut text = format!("{} pods, {connection} for {}", self.pods, format_age(since, now));
         if let Some(last) = self.last_list {
             text = format!("{text}, last list {} ago", format_age(last, now));
         }

@@ -45,8 +45,9 @@ impl KubeletWatch {
         config: &UpstreamConfig,
     ) -> Result<(ListedPods, Self), UpstreamError> {
         let mut list = IncomingList::new(WATCH, config);
-        let stream = list.wait_for(client(channel).watch_pods(WatchPodsRequest {})).await?;
-        let mut watch = Self(stream.map_err(|status| UpstreamError::call(WATCH, status))?.into_inner());
+        let answer = list.wait_for(client(channel).watch_pods(WatchPodsRequest {})).await?;
+        let response = answer.map_err(|status| UpstreamError::call(WATCH, status))?;
+        let mut watch = Self(response.into_inner());
 
         let mut budget = config.list_limit.budget();
         loop {
@@ -132,8 +133,10 @@ async fn read_list(response: http::Response<Body>, list: &mut IncomingList<'_>) 
     while status.is_none()
         && let Some(frame) = list.wait_for(body.frame()).await?
     {
-        let frame = frame.map_err(|status| UpstreamError::call(LIST, status))?;
-        status = frame.trailers_ref().and_then(Status::from_header_map);
+        let frame = frame.map_err(|error| UpstreamError::call(LIST, error))?;
+        if let Some(trailers) = frame.trailers_ref() {
+            status = Status::from_header_map(trailers);
+        }
         if let Some(piece) = frame.data_ref() {
             splitter.push(piece);
         }

@@ -43,6 +43,15 @@ pub(super) struct KubeletWatcher<S> {
     retry_delays: backon::ExponentialBackoff,
 }
 
+/// The gets and lists on one connection. They show which pods exist, which the watch does not.
+struct KubeletChecks {
+    /// When to get which pod.
+    doubts: Doubts,
+    call: KubeletCall,
+    /// When to list all pods.
+    schedule: ListSchedule,
+}
+
 /// The latest call of `ListPods` or `GetPod`. There is one at a time, so their answers are in order.
 struct KubeletCall {
     /// Empty after the call has ended.
@@ -52,10 +61,42 @@ struct KubeletCall {
     newer: HashSet<PodUid>,
 }
 
+enum KubeletRequest {
+    Get(PodUid),
+    List,
+}
+
 enum KubeletAnswer {
     /// `None` if the kubelet does not have the pod.
     Get(PodUid, Option<Bytes>),
     List(ListedPods),
+}
+
+impl KubeletChecks {
+    /// Starts after a list that ended at `now`.
+    fn new(config: &UpstreamConfig, now: Instant) -> Self {
+        Self {
+            doubts: Doubts::default(),
+            call: KubeletCall { task: JoinSet::new(), started: now, newer: HashSet::new() },
+            schedule: ListSchedule::new(config, now),
+        }
+    }
+
+    /// The request that is due first, and when.
+    fn next_request(&self) -> (Instant, KubeletRequest) {
+        match self.doubts.first() {
+            Some((due, uid)) if due < self.schedule.next => (due, KubeletRequest::Get(uid)),
+            _ => (self.schedule.next, KubeletRequest::List),
+        }
+    }
+
+    /// Schedules the gets of a pod that may not exist, or a list if there are too many such pods.
+    fn doubt(&mut self, uid: PodUid, now: Instant) {
+        let is_scheduled = self.doubts.add(uid, now);
+        if !is_scheduled {
+            self.schedule.list_soon(now);
+        }
+    }
 }
 
 impl<S: FnMut(Update)> KubeletWatcher<S> {
@@ -81,7 +122,8 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
     pub(super) async fn run(mut self) {
         loop {
             let Err(error) = self.watch().await;
-            self.end(&error);
+            self.report_disconnected(&error);
+
             let delay = match error {
                 // Each attempt makes the kubelet encode all those pods.
                 UpstreamError::TooLarge(_) => self.config.max_list_interval,
@@ -96,60 +138,84 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
 
     /// Connects and handles events until the connection ends. Returns the reason.
     async fn watch(&mut self) -> Result<Infallible, UpstreamError> {
-        let timeout = self.config.call_timeout;
         let channel = self.connect().await?;
         let (pods, mut watch) = KubeletWatch::open(channel.clone(), &self.config).await?;
         self.apply_list(pods, &HashSet::new());
         self.report_connected();
-        let mut schedule = ListSchedule::new(&self.config, Instant::now());
-        let mut call = KubeletCall { task: JoinSet::new(), started: Instant::now(), newer: HashSet::new() };
-        let (hints, mut doubts) = (Arc::clone(&self.hints), Doubts::default());
+
+        let mut checks = KubeletChecks::new(&self.config, Instant::now());
+        let hints = Arc::clone(&self.hints);
         loop {
-            let (due, doubted) = doubts.first().filter(|(due, _)| *due < schedule.next).unzip();
+            let (due, request) = checks.next_request();
+            let can_call = checks.call.task.is_empty();
             tokio::select! {
                 event = watch.next_event() => {
-                    schedule.record_change(Instant::now());
-                    let doubted = self.apply_event(&event?, &mut call.newer);
-                    if doubted.is_some_and(|uid| !doubts.add(uid, Instant::now())) {
-                        schedule.list_soon(Instant::now());
+                    checks.schedule.record_change(Instant::now());
+                    if let Some(doubted) = self.apply_event(&event?, &mut checks.call.newer) {
+                        checks.doubt(doubted, Instant::now());
                     }
                 }
-                () = hints.notified() => schedule.list_soon(Instant::now()),
-                () = tokio::time::sleep_until(due.unwrap_or(schedule.next).into()), if call.task.is_empty() => {
-                    call.started = Instant::now();
-                    call.newer = HashSet::new();
-                    let channel = channel.clone();
-                    if let Some(uid) = doubted {
-                        doubts.advance(&uid, call.started);
-                        call.task.spawn(async move {
-                            let pod = watch::get(channel, &uid, timeout).await?;
-                            Ok(KubeletAnswer::Get(uid, pod))
-                        });
-                    } else if !self.skip_list(&mut schedule) {
-                        let config = self.config.clone();
-                        call.task.spawn(async move {
-                            let pods = watch::list(channel, &config).await?;
-                            Ok(KubeletAnswer::List(pods))
-                        });
-                    }
+                () = hints.notified() => checks.schedule.list_soon(Instant::now()),
+                () = tokio::time::sleep_until(due.into()), if can_call => {
+                    self.start_call(request, channel.clone(), &mut checks);
                 }
-                Some(result) = call.task.join_next() => {
-                    match result.expect("the task neither panics nor is aborted") {
-                        Ok(KubeletAnswer::Get(uid, _)) if call.newer.contains(&uid) => {}
-                        Ok(KubeletAnswer::Get(uid, pod)) => self.apply_get(&uid, pod.as_ref(), &mut doubts),
-                        Ok(KubeletAnswer::List(pods)) => {
-                            self.apply_list(pods, &call.newer);
-                            schedule.listed(Instant::now(), call.started.elapsed());
-                        }
-                        // Other clients can exhaust the kubelet's rate limit.
-                        Err(UpstreamError::Call { status, .. }) if status.code() == Code::ResourceExhausted => {
-                            schedule.rejected(Instant::now());
-                        }
-                        Err(error) => return Err(error),
-                    }
+                Some(joined) = checks.call.task.join_next() => {
+                    let answer = joined.expect("the task neither panics nor is aborted");
+                    self.apply_answer(answer, &mut checks)?;
                 }
             }
         }
+    }
+
+    /// Starts the get or the list that is due, in a task. Leaves out a list while the node is at rest.
+    fn start_call(&mut self, request: KubeletRequest, channel: Channel, checks: &mut KubeletChecks) {
+        let KubeletChecks { doubts, call, schedule } = checks;
+        call.started = Instant::now();
+        call.newer = HashSet::new();
+        match request {
+            KubeletRequest::Get(uid) => {
+                doubts.advance(&uid, call.started);
+                let timeout = self.config.call_timeout;
+                call.task.spawn(async move {
+                    let pod = watch::get(channel, &uid, timeout).await?;
+                    Ok(KubeletAnswer::Get(uid, pod))
+                });
+            }
+            KubeletRequest::List => {
+                if self.skip_list(schedule) {
+                    return;
+                }
+                let config = self.config.clone();
+                call.task.spawn(async move {
+                    let pods = watch::list(channel, &config).await?;
+                    Ok(KubeletAnswer::List(pods))
+                });
+            }
+        }
+    }
+
+    /// Applies the answer to the latest get or list. Returns the call's error if it ends the connection.
+    fn apply_answer(
+        &mut self,
+        answer: Result<KubeletAnswer, UpstreamError>,
+        checks: &mut KubeletChecks,
+    ) -> Result<(), UpstreamError> {
+        let KubeletChecks { doubts, call, schedule } = checks;
+        match answer {
+            // The pod had an event during the call, so the answer may be outdated.
+            Ok(KubeletAnswer::Get(uid, _)) if call.newer.contains(&uid) => {}
+            Ok(KubeletAnswer::Get(uid, pod)) => self.apply_get(&uid, pod.as_ref(), doubts),
+            Ok(KubeletAnswer::List(pods)) => {
+                self.apply_list(pods, &call.newer);
+                schedule.listed(Instant::now(), call.started.elapsed());
+            }
+            // Other clients can exhaust the kubelet's rate limit.
+            Err(UpstreamError::Call { status, .. }) if status.code() == Code::ResourceExhausted => {
+                schedule.rejected(Instant::now());
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     /// Returns whether the list that is due is left out, because nothing has changed since the last one.
@@ -166,6 +232,7 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         is_skipped
     }
 
+    /// Connects to the kubelet. Remembers the socket of another pods-api, and fails at once while it stays.
     async fn connect(&mut self) -> Result<Channel, UpstreamError> {
         let socket = &self.config.socket;
         let version = socket_version(socket)?;
@@ -179,13 +246,18 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         channel
     }
 
-    /// Returns the event's pod if the event does not show whether it exists. The kubelet may still list a pod after
-    /// DELETED, for example that of a finished job.
+    /// Sends the store the pod of an event, and adds its UID to `newer`.
+    ///
+    /// If the event does not show whether the pod exists, sends nothing and returns the UID. The kubelet may
+    /// still list a pod after DELETED, for example that of a finished job. Skips an invalid pod.
     fn apply_event(&mut self, event: &WatchPodsEvent, newer: &mut HashSet<PodUid>) -> Option<PodUid> {
         let is_added = event.r#type() == EventType::Added;
-        if !is_added && event.r#type() != EventType::Modified {
-            return Some(PodUid::from(&*PodView::parse(&event.pod).ok()?.uid));
+        let is_modified = event.r#type() == EventType::Modified;
+        if !is_added && !is_modified {
+            let view = PodView::parse(&event.pod).ok()?;
+            return Some(PodUid::from(&*view.uid));
         }
+
         let pod = read_or_skip(&event.pod, &self.config)?;
         if !self.sent.is_proven(&pod, is_added) {
             return Some(pod.uid);
@@ -196,12 +268,20 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         None
     }
 
+    /// Applies the answer to a get. `pod` is `None` if the kubelet does not have the pod.
     fn apply_get(&mut self, uid: &PodUid, pod: Option<&Bytes>, doubts: &mut Doubts) {
         let update = match pod {
-            Some(pod) => read_or_skip(pod, &self.config).map(|pod| self.sent.change(&pod)),
-            None => self.sent.remove(uid).inspect(|_| doubts.remove(uid)),
+            Some(encoded) => {
+                let Some(pod) = read_or_skip(encoded, &self.config) else { return };
+                self.sent.change(&pod)
+            }
+            None => {
+                let Some(removal) = self.sent.remove(uid) else { return };
+                doubts.remove(uid);
+                removal
+            }
         };
-        update.into_iter().for_each(|update| self.send(update));
+        self.send(update);
     }
 
     fn apply_list(&mut self, pods: ListedPods, newer: &HashSet<PodUid>) {
@@ -230,28 +310,33 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
     }
 
     /// Reports that the connection ended, or could not be established.
-    fn end(&mut self, error: &UpstreamError) {
-        let had_kubelet = self.report.had_kubelet(Instant::now());
-        let error = if error.is_absence() && had_kubelet { &UpstreamError::Left } else { error };
+    fn report_disconnected(&mut self, error: &UpstreamError) {
+        let has_kubelet_left = error.is_absence() && self.report.had_kubelet(Instant::now());
+        let error = if has_kubelet_left { &UpstreamError::Left } else { error };
         let problem = error.to_string();
+
+        let is_new_problem = self.report.problem.as_ref() != Some(&problem);
         if let UpstreamLink::Connected(since) = self.report.link {
             if since.elapsed() >= HEALTHY_AFTER {
                 self.retry_delays = retry_delays(self.config.first_delay, self.config.max_delay);
             }
             (self.sink)(Update::Disconnected(SourceId::Upstream));
             tracing::info!("disconnected from the kubelet's Pods API: {problem}");
-        } else if self.report.problem.as_ref() != Some(&problem) {
+        } else if is_new_problem {
             if error.is_expected() {
                 tracing::debug!("no connection to the kubelet's Pods API: {problem}");
             } else {
                 tracing::warn!("no connection to the kubelet's Pods API: {problem}");
             }
         }
-        self.report.link = match self.report.link {
-            _ if error.is_absence() => UpstreamLink::Absent,
-            UpstreamLink::Failing(since) => UpstreamLink::Failing(since),
-            UpstreamLink::Connected(_) | UpstreamLink::Absent => UpstreamLink::Failing(Instant::now()),
-        };
+
+        // A link that was failing already keeps the time of its first failure.
+        let was_failing = matches!(self.report.link, UpstreamLink::Failing(_));
+        if error.is_absence() {
+            self.report.link = UpstreamLink::Absent;
+        } else if !was_failing {
+            self.report.link = UpstreamLink::Failing(Instant::now());
+        }
         self.report.problem = Some(problem);
     }
 
