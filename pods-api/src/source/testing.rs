@@ -24,30 +24,35 @@ pub(super) struct StoredPods {
 impl StoredPods {
     /// Applies an update. Like the store, ignores pods that have not changed.
     pub(super) fn apply(&mut self, update: Update) {
-        let is_first_set = !self.has_set;
-        let (pods, gone) = match update {
+        match update {
             Update::Set { pods, .. } | Update::Saved { pods } => {
-                self.has_set = true;
                 let uids: BTreeSet<_> = pods.iter().map(|pod| pod.uid.as_str()).collect();
                 let gone = self.pods.keys().filter(|uid| !uids.contains(uid.as_str())).cloned().collect();
-                (pods, gone)
+                self.change_pods(pods, gone);
+                self.has_set = true;
             }
             Update::Changes { pods, gone, .. } => {
                 assert!(self.has_set, "changes before the first set");
-                (pods, gone.iter().map(ToString::to_string).collect::<Vec<_>>())
+                self.change_pods(pods, gone.iter().map(ToString::to_string).collect());
             }
-            Update::Connected(_) => return self.is_connected = true,
-            Update::Disconnected(_) => return self.is_connected = false,
-            Update::NodeAddresses(addresses) => return self.addresses.push(addresses),
+            Update::Connected(_) => self.is_connected = true,
+            Update::Disconnected(_) => self.is_connected = false,
+            Update::NodeAddresses(addresses) => self.addresses.push(addresses),
             other @ (Update::Shown(_)
             | Update::Terminating(_)
             | Update::Live { .. }
             | Update::LiveSet { .. }) => {
                 panic!("unexpected: {other:?}")
             }
-        };
+        }
+    }
+
+    /// Removes the pods with the UIDs in `gone`, stores `pods`, and counts the update if it is a change.
+    fn change_pods(&mut self, pods: Vec<SourcePod>, gone: Vec<String>) {
         let uids: BTreeSet<_> = pods.iter().map(|pod| pod.uid.as_str()).collect();
         assert_eq!(uids.len(), pods.len(), "an update has a UID twice");
+
+        let is_first_set = !self.has_set;
         let mut is_change = is_first_set || !gone.is_empty();
         for uid in gone {
             assert!(self.pods.remove(&uid).is_some(), "{uid} did not exist");
@@ -57,7 +62,9 @@ impl StoredPods {
             let view = PodView::parse(&pod.pod).unwrap();
             let encoded = (&*view.uid, &*view.namespace, &*view.name);
             assert_eq!(encoded, (pod.uid.as_str(), pod.namespace.as_str(), pod.name.as_str()));
-            is_change |= self.pods.get(pod.uid.as_str()) != Some(&pod);
+            if self.pods.get(pod.uid.as_str()) != Some(&pod) {
+                is_change = true;
+            }
             self.pods.insert(pod.uid.to_string(), pod);
         }
         self.changes += usize::from(is_change);

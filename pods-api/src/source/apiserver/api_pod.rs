@@ -26,7 +26,7 @@ pub(super) struct ApiObject {
 
 impl ApiObject {
     pub(super) fn has_same_name(&self, other: &Self) -> bool {
-        (&self.namespace, &self.name) == (&other.namespace, &other.name)
+        self.namespace == other.namespace && self.name == other.name
     }
 }
 
@@ -43,18 +43,28 @@ pub(super) struct ApiPod {
 
 /// The pods of this node. An invalid pod is logged and skipped, so that it does not affect the others.
 pub(super) fn pods_of_node(config: &ApiServerConfig) -> Collection<ApiPod> {
-    let (undecodable, served) = (config.undecodable.clone(), config.served.clone());
+    let undecodable = config.undecodable.clone();
+    let served = config.served.clone();
     let decode = move |media_type, pod: &Bytes| {
         let pod = as_protobuf(media_type, pod)?;
-        let read = undecodable.check(&pod, ApiPod::read_after(&pod, &served.load()));
-        Ok(read.inspect_err(|error| tracing::warn!(%error, "skipped a pod of the API server")).ok())
+        let read = ApiPod::read_after(&pod, &served.load());
+        match undecodable.check(&pod, read) {
+            Ok(pod) => Ok(Some(pod)),
+            Err(error) => {
+                tracing::warn!(%error, "skipped a pod of the API server");
+                Ok(None)
+            }
+        }
     };
+
+    // A listed pod shares its bytes with an equal pod, so that a list needs little memory.
     let pool = config.pool.clone();
     let served = config.served.clone();
     let compact = move |listed: ApiPod| {
         let pod = pool.share_with_served(&listed.uid, &listed.pod, &served.load());
         ApiPod { pod, ..listed }
     };
+
     Collection {
         resource: "pods",
         list_limit: config.list_limit.clone(),
@@ -84,24 +94,28 @@ impl ApiPod {
         Self::read_after(pod, &Snapshot::default())
     }
 
+    /// Reads an encoded pod of the API server. That is cheaper if the pod in `served` has the same spec.
     fn read_after(pod: &Bytes, served: &Snapshot) -> Result<Self, MalformedResponse> {
         let pod = served.canonical_pod(pod)?;
         let view = PodView::parse(&pod)?;
         if view.uid.is_empty() {
             return Err(MalformedResponse::new("a pod without a UID"));
         }
-        let mirrored = view.annotation(CONFIG_MIRROR).filter(|uid| !uid.is_empty());
-        let uid = PodUid::from(&**mirrored.as_ref().unwrap_or(&view.uid));
+
+        // A mirror pod names its static pod in an annotation, and is served with that UID.
+        let static_uid = view.annotation(CONFIG_MIRROR).filter(|uid| !uid.is_empty());
+        let is_mirror = static_uid.is_some();
+        let uid = PodUid::from(static_uid.as_deref().unwrap_or(&view.uid));
         Ok(Self {
             object: ApiObject {
                 uid: PodUid::from(&*view.uid),
-                is_mirror: mirrored.is_some(),
+                is_mirror,
                 has_kubelet_status: has_kubelet_status(&pod),
                 namespace: Namespace::from(&*view.namespace),
                 name: PodName::from(&*view.name),
             },
             version: ResourceVersion::parse(text_of(view.metadata, META_RESOURCE_VERSION))?,
-            pod: served_form(&pod, mirrored.is_some().then_some(&uid)),
+            pod: served_form(&pod, is_mirror.then_some(&uid)),
             uid,
         })
     }

@@ -14,7 +14,7 @@ use super::api_pod::{ApiPod, pods_of_node};
 use super::node::{self, NodeFacts};
 use super::sent::SentApiPods;
 use super::{ApiServerConfig, ApiServerReport};
-use crate::apiserver::{ApiServerError, Connect, Event, Reflector, Requests, RestartReason};
+use crate::apiserver::{ApiServerError, Connect, Event, Reflector, Requests, ResourceVersion, RestartReason};
 use crate::pod::outage::NodeReadiness;
 use crate::pod::{ArcCell, PodFeed, SourceId, Update};
 use crate::state::SavedPods;
@@ -36,9 +36,27 @@ struct PodSource<S> {
     addresses: Vec<IpAddr>,
     /// Whether the last request for the Node has returned it.
     has_node: bool,
-    /// The checksum of the CA certificates, and the UID of the Node, at the last connection. The UID is empty if the cluster lacks
-    /// the Node. Resource versions belong to one cluster, so a change of either causes a list.
-    cluster: (Option<u32>, Option<String>),
+    /// The cluster of the last connection. Resource versions belong to one cluster, so a change of it
+    /// causes a list.
+    cluster: ClusterIdentity,
+}
+
+/// What tells one cluster from another. A field is `None` until it is known.
+#[derive(Default)]
+struct ClusterIdentity {
+    /// The checksum of the CA certificates.
+    authorities: Option<u32>,
+    /// The UID of the Node. It is empty if the cluster lacks the Node.
+    node_uid: Option<String>,
+}
+
+impl ClusterIdentity {
+    /// Whether a field that `old` knew has changed.
+    fn differs_from(&self, old: &Self) -> bool {
+        let has_other_authorities = old.authorities.is_some() && old.authorities != self.authorities;
+        let has_other_node = old.node_uid.is_some() && old.node_uid != self.node_uid;
+        has_other_authorities || has_other_node
+    }
 }
 
 /// Returns the report of a source, and the future that runs it. See [`spawn`](super::spawn).
@@ -47,95 +65,146 @@ pub(crate) fn follow(
     connect: Connect<Client>,
     sink: impl FnMut(Update) + Send,
 ) -> (Arc<ArcCell<ApiServerReport>>, impl Future<Output = ()> + Send) {
-    let (mut reflector, started) = (Reflector::new(connect, pods_of_node(&config)), Instant::now());
+    let mut reflector = Reflector::new(connect, pods_of_node(&config));
+    let started = Instant::now();
     let report = ApiServerReport::new(started.into());
-    let (status, sent) = (Arc::new(ArcCell::new(report.clone())), SentApiPods::default());
+    let status = Arc::new(ArcCell::new(report.clone()));
     let mut source = PodSource {
         config,
         started,
         sink,
         status: status.clone(),
         report,
-        sent,
+        sent: SentApiPods::default(),
         addresses: Vec::new(),
         has_node: false,
-        cluster: (None, None),
+        cluster: ClusterIdentity::default(),
     };
     source.send_feed(PodFeed::Connecting);
-    (status, async move {
+
+    let run = async move {
         loop {
             let Err(error) = source.attempt(&mut reflector).await;
-            source.end(&error, reflector.retry(&error));
+            let next_attempt = reflector.retry(&error);
+            source.end(&error, next_attempt);
         }
-    })
+    };
+    (status, run)
 }
 
 impl<S: FnMut(Update)> PodSource<S> {
+    /// Connects, lists if necessary, and applies the events of the watch. Returns the error that ends this.
     async fn attempt(&mut self, reflector: &mut Reflector<ApiPod>) -> Result<Infallible, ApiServerError> {
-        let (mut connection, mut is_watching) = (None, false);
+        let mut connection = None;
+        let mut is_watching = false;
         let mut node_polls = std::future::pending().boxed();
         loop {
-            let event = match connection.as_ref().filter(|_| is_watching) {
-                None => self.wait_for(reflector.next()).await?,
-                Some(requests) => tokio::select! {
-                    event = reflector.next() => event?,
-                    never = &mut node_polls => match never {},
-                    works = ping(requests) => {
-                        self.report_database(works?);
-                        continue;
-                    }
-                },
+            let event = match &connection {
+                Some(api) if is_watching => self.next_watch_event(reflector, api, &mut node_polls).await?,
+                _ => self.wait_for(reflector.next()).await?,
             };
-            let (count, version) = (self.sent.len(), event.version());
-            let update = match event {
-                Event::Connected { requests, will_list } => {
-                    node_polls = self.node_polls(&requests);
-                    let is_other_cluster = self.read_node(connection.insert(requests)).await?;
-                    is_other_cluster.then(|| reflector.list_again());
-                    (will_list || is_other_cluster).then(|| self.config.undecodable.clear());
-                    continue;
-                }
-                Event::Listed(pods, _) => {
-                    self.report.lists += 1;
-                    (self.config.saved_pods, self.report.saved_at) = (None, None);
-                    Some(self.sent.replace(pods))
-                }
-                Event::Watching => {
-                    is_watching = true;
-                    self.report_connected()
-                }
-                Event::Changed(pod) => self.sent.change(&pod),
-                Event::Deleted(pod) => self.sent.delete(&pod),
-                Event::Bookmark(_) => None,
-            };
-            if self.sent.len() != count || matches!(update, Some(Update::Set { .. })) {
-                let namespaces = self.sent.namespaces();
-                self.config
-                    .facts
-                    .send_if_modified(|facts| facts.namespaces.replace(namespaces) != facts.namespaces);
+
+            if let Event::Connected { requests, will_list } = event {
+                node_polls = self.node_polls(&requests);
+                let api = connection.insert(requests);
+                self.prepare_connection(reflector, api, will_list).await?;
+                continue;
             }
-            if let Some(update) = update {
-                (self.sink)(update);
-                is_watching.then(|| self.report_database(true));
+            if matches!(event, Event::Watching) {
+                is_watching = true;
             }
-            if let Some(version) = version {
-                self.config.facts.send_if_modified(|facts| {
-                    facts.pods_version = version.0;
-                    false
-                });
-            }
-            self.report.has_had_pods |= self.sent.len() > 0;
-            self.report.last_response = Some(Instant::now().into());
-            self.publish_report();
-            // A new cluster answers before the kubelet has registered its Node. The first pods come after that.
-            if let Some(requests) =
-                connection.as_ref().filter(|_| is_watching && !self.has_node && self.sent.len() > count)
-                && self.read_node(requests).await?
-            {
-                reflector.list_again();
-                is_watching = false;
+            let count_before = self.sent.len();
+            self.apply_event(event, is_watching);
+
+            // A new cluster answers before the kubelet has registered its Node. The first pods come after
+            // that, so a new pod is the time to ask for a missing Node again.
+            let has_new_pod = is_watching && self.sent.len() > count_before;
+            let may_find_node = has_new_pod && !self.has_node;
+            if may_find_node && let Some(api) = &connection {
+                let is_other_cluster = self.read_node(api).await?;
+                if is_other_cluster {
+                    reflector.list_again();
+                    is_watching = false;
+                }
             }
         }
+    }
+
+    /// Waits for the next event of the open watch. Meanwhile drives the polls of the Node, and asks whether
+    /// the API server works each time that the watch has been silent for [`PING_INTERVAL`].
+    async fn next_watch_event(
+        &mut self,
+        reflector: &mut Reflector<ApiPod>,
+        api: &Requests,
+        node_polls: &mut BoxFuture<'static, Infallible>,
+    ) -> Result<Event<ApiPod>, ApiServerError> {
+        loop {
+            tokio::select! {
+                event = reflector.next() => return event,
+                never = &mut *node_polls => match never {},
+                works = ping(api) => self.report_database(works?),
+            }
+        }
+    }
+
+    /// Reads the Node on a new connection, and makes the reflector list if this may be another cluster.
+    async fn prepare_connection(
+        &mut self,
+        reflector: &mut Reflector<ApiPod>,
+        api: &Requests,
+        will_list: bool,
+    ) -> Result<(), ApiServerError> {
+        let is_other_cluster = self.read_node(api).await?;
+        if is_other_cluster {
+            reflector.list_again();
+        }
+        // The list records each undecodable pod again.
+        if will_list || is_other_cluster {
+            self.config.undecodable.clear();
+        }
+        Ok(())
+    }
+
+    /// Sends the store what an event changes, and brings the cluster's facts and the report up to date.
+    fn apply_event(&mut self, event: Event<ApiPod>, is_watching: bool) {
+        let count_before = self.sent.len();
+        let version = event.version();
+        let update = match event {
+            Event::Listed(pods, _) => Some(self.apply_list(pods)),
+            Event::Watching => self.report_connected(),
+            Event::Changed(pod) => self.sent.change(&pod),
+            Event::Deleted(pod) => self.sent.delete(&pod),
+            Event::Connected { .. } | Event::Bookmark(_) => None,
+        };
+
+        let is_list = matches!(update, Some(Update::Set { .. }));
+        if is_list || self.sent.len() != count_before {
+            self.send_namespaces();
+        }
+        if let Some(update) = update {
+            (self.sink)(update);
+            // An update from the watch shows that the database works.
+            if is_watching {
+                self.report_database(true);
+            }
+        }
+        if let Some(version) = version {
+            self.send_version(version);
+        }
+
+        if self.sent.len() > 0 {
+            self.report.has_had_pods = true;
+        }
+        self.report.last_response = Some(Instant::now().into());
+        self.publish_report();
+    }
+
+    /// Replaces all pods, also the saved ones, with those of a list. Returns the update for the store.
+    fn apply_list(&mut self, pods: Vec<ApiPod>) -> Update {
+        self.report.lists += 1;
+        self.config.saved_pods = None;
+        self.report.saved_at = None;
+        self.sent.replace(pods)
     }
 
     /// Returns the future that keeps the Node's readiness current while the watch is open.
@@ -166,33 +235,38 @@ impl<S: FnMut(Update)> PodSource<S> {
             saved_seconds_ago = saved_at.elapsed().unwrap_or_default().as_secs(),
             "serving saved pods until the API server lists them: {problem}"
         );
-        (self.report.saved_at, self.report.problem) = (Some(saved_at), Some(problem));
-        // Before the store is ready with them, so that the server does not take the port from the standby.
+        self.report.saved_at = Some(saved_at);
+        self.report.problem = Some(problem);
+
+        // The failure is sent before the saved pods make the store ready, so that the server does not take
+        // the port from the standby.
         self.send_feed(PodFeed::Failed);
-        (self.sink)(self.sent.restore(pods));
+        let update = self.sent.restore(pods);
+        (self.sink)(update);
         self.publish_report();
     }
 
     /// Gets the Node, which shows that the API server knows its name. Sends its readiness, and its addresses if
     /// they have changed. Returns whether the cluster may be another one than before.
     async fn read_node(&mut self, api: &Requests) -> Result<bool, ApiServerError> {
-        (self.report.restriction, self.has_node) = (None, false);
-        let mut node_uid = self.cluster.1.clone();
+        self.report.restriction = None;
+        self.has_node = false;
         let name = self.config.node_name.clone();
         // Pods were listed for this name before, so an empty list would not mean that it is wrong.
         let is_name_known = self.report.is_synced() || self.config.saved_pods.is_some();
-        let node = self.wait_for(node::get(api, &name)).await;
+
+        let answer = self.wait_for(node::get(api, &name)).await;
         if let Some(link) = &self.config.node_readiness {
-            link.send(node.as_ref().map_or(NodeReadiness::Unread, |node| node.readiness));
+            let readiness = answer.as_ref().map_or(NodeReadiness::Unread, |node| node.readiness);
+            link.send(readiness);
         }
-        match node {
-            Ok(NodeFacts { uid, addresses, .. }) => {
-                (self.has_node, node_uid) = (true, uid.as_ref().map(ToString::to_string));
-                self.config.facts.send_modify(|facts| facts.node_uid = uid);
-                if addresses != self.addresses {
-                    self.addresses.clone_from(&addresses);
-                    (self.sink)(Update::NodeAddresses(addresses));
-                }
+
+        // The last UID stays if the answer says nothing about the Node.
+        let mut node_uid = self.cluster.node_uid.clone();
+        match answer {
+            Ok(node) => {
+                node_uid = node.uid.as_ref().map(ToString::to_string);
+                self.apply_node(node);
             }
             Err(ApiServerError::Forbidden { action, .. }) => {
                 self.report.restriction =
@@ -203,7 +277,7 @@ impl<S: FnMut(Update)> PodSource<S> {
                 node_uid = Some(String::new());
                 self.report.restriction = Some(format!("the cluster no longer has the node {name}"));
             }
-            // The pods do not depend on the addresses.
+            // The pods do not depend on the addresses, so go on, unless the API server asks for a pause.
             Err(error @ (ApiServerError::Refused { .. } | ApiServerError::Malformed(_)))
                 if is_name_known && error.retry_after().is_none() =>
             {
@@ -211,39 +285,72 @@ impl<S: FnMut(Update)> PodSource<S> {
             }
             Err(error) => return Err(error),
         }
-        let new = (Some(*self.config.authorities.load_full()), node_uid);
-        let old = std::mem::replace(&mut self.cluster, new.clone());
-        let is_other_cluster = (old.0.is_some() && old.0 != new.0) || (old.1.is_some() && old.1 != new.1);
+        Ok(self.record_cluster(node_uid))
+    }
+
+    /// Publishes the UID of the Node, and sends the store its addresses if they have changed.
+    fn apply_node(&mut self, node: NodeFacts) {
+        let NodeFacts { uid, addresses, .. } = node;
+        self.has_node = true;
+        self.config.facts.send_modify(|facts| facts.node_uid = uid);
+        if addresses != self.addresses {
+            self.addresses.clone_from(&addresses);
+            (self.sink)(Update::NodeAddresses(addresses));
+        }
+    }
+
+    /// Records the cluster of this connection. Returns whether it may be another one than before.
+    fn record_cluster(&mut self, node_uid: Option<String>) -> bool {
+        let cluster = ClusterIdentity { authorities: Some(*self.config.authorities.load_full()), node_uid };
+        let is_other_cluster = cluster.differs_from(&self.cluster);
+        self.cluster = cluster;
         if is_other_cluster {
             tracing::info!("the CA or the Node has changed, so this may be another cluster; listing again");
         }
-        Ok(is_other_cluster)
+        is_other_cluster
     }
 
-    /// Reports that the watch is open. Returns the update for the store.
+    /// Reports that the watch is open. Returns the update for the store, unless the source was connected and
+    /// has only reopened its watch.
     fn report_connected(&mut self) -> Option<Update> {
         self.report.watches += 1;
-        let was_connected = std::mem::replace(&mut self.report.is_connected, true);
-        if !was_connected {
-            (self.report.since, self.report.problem) = (Instant::now().into(), None);
-            tracing::info!(pods = self.sent.len(), "connected to the API server");
+        if self.report.is_connected {
+            self.send_feed(if self.report.problem.is_none() { PodFeed::Current } else { PodFeed::Stalled });
+            return None;
         }
-        self.send_feed(if self.report.problem.is_none() { PodFeed::Current } else { PodFeed::Stalled });
-        (!was_connected).then_some(Update::Connected(SourceId::ApiServer))
+
+        self.report.is_connected = true;
+        self.report.since = Instant::now().into();
+        self.report.problem = None;
+        tracing::info!(pods = self.sent.len(), "connected to the API server");
+        self.send_feed(PodFeed::Current);
+        Some(Update::Connected(SourceId::ApiServer))
     }
 
-    /// Reports why an attempt has ended.
+    /// Reports why an attempt has ended. If no list has arrived yet, sends the saved pods.
     fn end(&mut self, error: &ApiServerError, next_attempt: Instant) {
-        let (problem, reason) = (error.to_string(), error.reason());
+        let problem = error.to_string();
+        let reason = error.reason();
         self.use_saved_pods(problem.clone());
         self.report.restarts[reason as usize] += 1;
         self.report.next_attempt = Some(next_attempt.into());
-        if matches!(reason, RestartReason::Closed | RestartReason::Silent | RestartReason::Expired) {
+
+        // These reasons only call for a new watch. They are no outage, so the store is not told.
+        let is_routine =
+            matches!(reason, RestartReason::Closed | RestartReason::Silent | RestartReason::Expired);
+        if is_routine {
             tracing::debug!(reason = reason.as_str(), %error, "reconnecting to the API server");
             self.send_feed(PodFeed::Connecting);
-            return self.publish_report();
+        } else {
+            self.report_disconnected(problem, reason);
         }
-        if std::mem::take(&mut self.report.is_connected) {
+        self.publish_report();
+    }
+
+    /// Tells the store and the readers of the cluster's facts that an attempt has failed. Logs a new problem.
+    fn report_disconnected(&mut self, problem: String, reason: RestartReason) {
+        if self.report.is_connected {
+            self.report.is_connected = false;
             self.report.since = Instant::now().into();
         }
         if self.report.problem.as_ref() != Some(&problem) {
@@ -253,30 +360,53 @@ impl<S: FnMut(Update)> PodSource<S> {
         }
         self.send_feed(if reason.is_own_fault() { PodFeed::Rejected } else { PodFeed::Failed });
         (self.sink)(Update::Disconnected(SourceId::ApiServer));
-        self.publish_report();
     }
 
     /// Reports whether the API server can read its database while the watch is open.
     fn report_database(&mut self, works: bool) {
-        let problem =
-            (!works).then(|| "its database, etcd, does not work, so it sends no changes".to_owned());
+        const BROKEN: &str = "its database, etcd, does not work, so it sends no changes";
+        let problem = if works { None } else { Some(BROKEN.to_owned()) };
         if self.report.problem == problem {
             return;
         }
-        match &problem {
-            Some(problem) => tracing::warn!("a problem of the API server: {problem}"),
-            None => tracing::info!("the API server works again"),
-        }
         self.report.problem = problem;
-        self.send_feed(if works { PodFeed::Current } else { PodFeed::Stalled });
-        // Without etcd, the open watch brings no reports of the kubelet. For the store, that is an outage.
-        (self.sink)(if works { Update::Connected } else { Update::Disconnected }(SourceId::ApiServer));
+
+        if works {
+            tracing::info!("the API server works again");
+            self.send_feed(PodFeed::Current);
+            (self.sink)(Update::Connected(SourceId::ApiServer));
+        } else {
+            tracing::warn!("a problem of the API server: {BROKEN}");
+            self.send_feed(PodFeed::Stalled);
+            // Without etcd, the open watch brings no reports of the kubelet. For the store, that is an
+            // outage.
+            (self.sink)(Update::Disconnected(SourceId::ApiServer));
+        }
         self.publish_report();
+    }
+
+    /// Publishes the namespaces of the pods. Wakes the readers only if they have changed.
+    fn send_namespaces(&self) {
+        let namespaces = Some(self.sent.namespaces());
+        self.config.facts.send_if_modified(|facts| {
+            let has_changed = facts.namespaces != namespaces;
+            facts.namespaces = namespaces;
+            has_changed
+        });
+    }
+
+    /// Publishes the version up to which all changes have been sent. Wakes no reader.
+    fn send_version(&self, version: ResourceVersion) {
+        self.config.facts.send_if_modified(|facts| {
+            facts.pods_version = version.0;
+            false
+        });
     }
 
     fn send_feed(&self, feed: PodFeed) {
         self.config.facts.send_modify(|facts| {
-            (facts.feed, facts.attempts) = (feed, self.report.restarts.iter().sum());
+            facts.feed = feed;
+            facts.attempts = self.report.restarts.iter().sum();
             facts.has_only_saved_pods = self.report.saved_at.is_some();
         });
     }

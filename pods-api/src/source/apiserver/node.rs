@@ -67,9 +67,11 @@ fn host_ips(node: Node) -> Vec<IpAddr> {
         addresses.filter_map(|address| address.address.parse::<IpAddr>().ok())
     };
     let mut all = of_kind("InternalIP").chain(of_kind("ExternalIP"));
-    let first = all.next();
-    let second = all.find(|address| first.is_some_and(|first| first.is_ipv4() != address.is_ipv4()));
-    first.into_iter().chain(second).collect()
+    let Some(first) = all.next() else { return Vec::new() };
+    match all.find(|address| address.is_ipv4() != first.is_ipv4()) {
+        Some(of_other_version) => vec![first, of_other_version],
+        None => vec![first],
+    }
 }
 
 /// Returns the names of nodes that the user may have meant. Empty if the credentials do not allow listing nodes,

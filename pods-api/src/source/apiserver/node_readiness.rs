@@ -31,12 +31,14 @@ impl NodeReadinessLink {
         let _ = self.readings.send(readiness);
     }
 
-    /// Polls until the future is dropped.
+    /// Sends the store the Node's readiness at intervals, whenever it needs it, until the future is dropped.
     pub(super) async fn poll(mut self, api: Requests, name: NodeName) -> Infallible {
         loop {
-            if self.reports.wait_for(|report| report.needs_node).await.is_err() {
+            let has_store_stopped = self.reports.wait_for(|report| report.needs_node).await.is_err();
+            if has_store_stopped {
                 return std::future::pending().await;
             }
+
             let mut pause = INTERVAL;
             let readiness = match timeout(TIMEOUT, node::read(&api, &name)).await {
                 Ok(Ok(node)) => node.readiness,

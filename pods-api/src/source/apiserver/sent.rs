@@ -58,13 +58,20 @@ impl SentApiPods {
     /// Replaces all pods with those of a list.
     pub(super) fn replace(&mut self, mut pods: Vec<ApiPod>) -> Update {
         let before = std::mem::take(&mut self.0);
-        // If several pods have the same UID, the first one is accepted. Prefer the pod that was accepted before.
+        // If several pods have the same UID, the first one is accepted. So pods of the API server come before
+        // mirror pods, then those with a status of the kubelet, and then those that were accepted before.
         pods.sort_by_cached_key(|pod| {
             let is_new = before.get(&pod.uid).is_none_or(|sent| !sent.has_same_name(&pod.object));
             (pod.object.is_mirror, !pod.object.has_kubelet_status, is_new)
         });
-        let pods = pods.iter().filter_map(|pod| self.accept(pod)).collect();
-        Update::Set { source: SourceId::ApiServer, pods }
+
+        let mut accepted = Vec::new();
+        for pod in &pods {
+            if let Some(source_pod) = self.accept(pod) {
+                accepted.push(source_pod);
+            }
+        }
+        Update::Set { source: SourceId::ApiServer, pods: accepted }
     }
 
     /// Records a pod and returns it for the store. Returns `None` for a mirror pod with the UID of another pod.
@@ -77,7 +84,8 @@ impl SentApiPods {
             && let Some(sent) = self.0.get(&pod.uid)
         {
             let is_proven = pod.object.has_kubelet_status && !sent.has_kubelet_status;
-            if !sent.is_mirror || !(sent.has_same_name(&pod.object) || is_proven) {
+            let may_replace = sent.is_mirror && (sent.has_same_name(&pod.object) || is_proven);
+            if !may_replace {
                 return None;
             }
         }
