@@ -72,17 +72,27 @@ impl ExchangeError {
     /// What the error says about the container. It says nothing if the kubelet's probe may pass in the same situation.
     pub(super) fn outcome(&self) -> ProbeOutcome {
         match self {
-            Self::Connect(error) => match error.kind() {
-                ErrorKind::ConnectionRefused => Failure,
-                ErrorKind::HostUnreachable | ErrorKind::TimedOut => Inconclusive,
-                // For example, this process has no file descriptor left.
-                _ => Discarded,
-            },
+            Self::Connect(error) => outcome_of_connect(error),
+            // These are limits of this prober, which the kubelet may not have.
             Self::Unsupported | Self::TooLong => Discarded,
             Self::Handshake(error) if may_lack_cipher(error) => Discarded,
-            Self::Http2(error) if kubelet_retries(error) || is_our_strictness(error) => Discarded,
+            Self::Http2(error) if is_our_strictness(error) => Discarded,
+            // The kubelet's verdict would come from its second request.
+            Self::Http2(error) if kubelet_retries(error) => Discarded,
+            // The exchange has failed, but the container may not be the cause.
             Self::Handshake(_) | Self::Io(_) | Self::Http2(_) | Self::Malformed => Inconclusive,
         }
+    }
+}
+
+fn outcome_of_connect(error: &io::Error) -> ProbeOutcome {
+    match error.kind() {
+        // A refusal counts as the container's own answer.
+        ErrorKind::ConnectionRefused => Failure,
+        // The network may be the cause.
+        ErrorKind::HostUnreachable | ErrorKind::TimedOut => Inconclusive,
+        // For example, this process has no file descriptor left.
+        _ => Discarded,
     }
 }
 
@@ -101,11 +111,14 @@ fn kubelet_retries(error: &h2::Error) -> bool {
 
 /// Whether h2 has rejected a message that Go may accept, for example for a header `Connection`, or for its size.
 fn is_our_strictness(error: &h2::Error) -> bool {
-    if error.is_io() || error.is_remote() {
+    let is_rejected_by_h2 = !error.is_io() && !error.is_remote();
+    if !is_rejected_by_h2 {
         return false;
     }
-    // Frames that break the whole connection do so for Go, too.
-    !error.is_go_away() || error.reason() == Some(Reason::ENHANCE_YOUR_CALM)
+    // Frames that break the whole connection do so for Go, too, unless they only exceed a limit of h2.
+    let breaks_connection = error.is_go_away();
+    let exceeds_limit = error.reason() == Some(Reason::ENHANCE_YOUR_CALM);
+    !breaks_connection || exceeds_limit
 }
 
 /// Whether this network namespace has an address. Sends nothing.
@@ -114,6 +127,7 @@ pub(super) fn is_local(ip: IpAddr) -> bool {
     UdpSocket::bind((ip, 0)).and_then(|socket| socket.connect(socket.local_addr()?)).is_ok()
 }
 
+/// Connects to the address of `url`. For `localhost`, tries `::1` first.
 pub(super) async fn connect(url: &ProbeUrl) -> Result<TcpStream, ExchangeError> {
     if url.name == "localhost"
         && let Ok(stream) = connect_to((Ipv6Addr::LOCALHOST, url.address.port()).into()).await
@@ -123,8 +137,9 @@ pub(super) async fn connect(url: &ProbeUrl) -> Result<TcpStream, ExchangeError> 
     connect_to(url.address).await.map_err(ExchangeError::Connect)
 }
 
-/// Also returns a connection that the server has accepted and reset at once. Whether [`TcpStream::connect`] fails then
-/// depends on how fast this thread is.
+/// Opens a TCP connection. It also succeeds if the server has accepted the connection and reset it at once.
+///
+/// With [`TcpStream::connect`], the result in that case would depend on how fast this thread is.
 async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
     socket.set_tcp_nodelay(true)?;
@@ -134,6 +149,7 @@ async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
         return Err(error);
     }
 
+    // The socket becomes writable when the attempt has ended, and then holds its error.
     let stream = TcpStream::from_std(socket.into())?;
     stream.writable().await?;
     match stream.take_error()? {
@@ -145,16 +161,16 @@ async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
     }
 }
 
-/// Sends a request to the address of `url`, whatever the host of its URI is.
+/// Sends a request to the address of `url`, whatever the host of its URI is. Fills `response` as it arrives.
 pub(super) async fn exchange(
     url: &ProbeUrl,
     request: Request<Bytes>,
     response: &mut ProbeResponse,
 ) -> Result<(), ExchangeError> {
-    let mut stream = connect(url).await?;
+    let mut connection = connect(url).await?;
     response.is_accepted = true;
 
-    let (reader, writer) = stream.split();
+    let (reader, writer) = connection.split();
     let mut limited = reader.take(MAX_BYTES.into());
     let stream = tokio::io::join(&mut limited, writer);
     let result = if request.uri().scheme_str() == Some("https") {
@@ -164,13 +180,15 @@ pub(super) async fn exchange(
     } else {
         http1::exchange(stream, &request, response).await
     };
-    // The limit looks like a close.
+
+    // To the protocols, reaching the limit looks as if the server had closed the connection.
     if result.is_err() && limited.limit() == 0 {
         return Err(ExchangeError::TooLong);
     }
     result
 }
 
+/// Makes the TLS handshake, and then the exchange in the version of HTTP that the server has chosen.
 async fn exchange_in_tls(
     url: &ProbeUrl,
     stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -180,7 +198,7 @@ async fn exchange_in_tls(
     let needs_http2 = request.version() == Version::HTTP_2;
     let offered = if needs_http2 { vec![HTTP_2.into()] } else { vec![HTTP_2.into(), HTTP_1_1.into()] };
     let connector = TLS.as_ref().ok_or(ExchangeError::Unsupported)?;
-    let name = url.name.clone().try_into().or(Err(ExchangeError::Unsupported))?;
+    let name = url.name.clone().try_into().map_err(|_| ExchangeError::Unsupported)?;
     let stream =
         connector.with_alpn(offered).connect(name, stream).await.map_err(ExchangeError::Handshake)?;
 

@@ -44,14 +44,7 @@ pub(super) async fn exchange(
     }
 
     let mut reader = BufReader::new(stream);
-    let (head, body_end) = loop {
-        let head = read_head(&mut reader).await?;
-        let body_end = head.body_end().ok_or(ExchangeError::Malformed)?;
-        let is_interim = matches!(head.status, 100 | 102..=199);
-        if !is_interim {
-            break (head, body_end);
-        }
-    };
+    let (head, body_end) = read_final_head(&mut reader).await?;
     response.status = Some(head.status);
     if let Some(location) = head.values(LOCATION).next() {
         response.headers.insert(LOCATION, location.clone());
@@ -61,13 +54,14 @@ pub(super) async fn exchange(
         BodyEnd::Length(length) => read_part(&mut reader, length, &mut response.body).await,
         BodyEnd::LastChunk => read_chunks(&mut reader, &mut response.body).await,
         BodyEnd::Close => match read_part(&mut reader, u64::MAX, &mut response.body).await {
-            // That includes a close without the `close_notify` of TLS, which Go does not miss.
+            // The end of the stream ends this body. Like Go, accept that also without TLS's `close_notify`.
             Err(ExchangeError::Io(error)) if error.kind() == ErrorKind::UnexpectedEof => Ok(()),
             result => result,
         },
     }
 }
 
+/// Encodes a GET request without a body. The header `Host` comes from the URI.
 fn encode(request: &Request<Bytes>) -> Vec<u8> {
     let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
     let host = request.uri().authority().map_or("", |host| host.as_str());
@@ -88,6 +82,20 @@ fn encode(request: &Request<Bytes>) -> Vec<u8> {
     }
     text.extend_from_slice(b"Connection: close\r\n\r\n");
     text
+}
+
+/// Skips interim responses. Returns the head of the final response, and where its body ends.
+async fn read_final_head(
+    reader: &mut (impl AsyncBufRead + Unpin),
+) -> Result<(ResponseHead, BodyEnd), ExchangeError> {
+    loop {
+        let head = read_head(reader).await?;
+        let body_end = head.body_end().ok_or(ExchangeError::Malformed)?;
+        let is_interim = matches!(head.status, 100 | 102..=199);
+        if !is_interim {
+            return Ok((head, body_end));
+        }
+    }
 }
 
 async fn read_head(reader: &mut (impl AsyncBufRead + Unpin)) -> Result<ResponseHead, ExchangeError> {
@@ -121,11 +129,15 @@ async fn read_fields(
     let mut lines = Vec::<Vec<u8>>::new();
     loop {
         let line = read_line(reader).await?;
-        match (line.first(), lines.last_mut()) {
-            (None, _) => break,
-            (Some(b' ' | b'\t'), Some(folded)) => folded.extend(line),
-            (Some(b' ' | b'\t'), None) => return Err(ExchangeError::Malformed),
-            (Some(_), _) => lines.push(line),
+        if line.is_empty() {
+            break;
+        }
+        let continues_last_field = matches!(line.first(), Some(b' ' | b'\t'));
+        if continues_last_field {
+            let last = lines.last_mut().ok_or(ExchangeError::Malformed)?;
+            last.extend(line);
+        } else {
+            lines.push(line);
         }
     }
     lines.iter().map(|line| parse_field(line).ok_or(ExchangeError::Malformed)).collect()
@@ -145,16 +157,18 @@ impl ResponseHead {
         self.fields.iter().filter(move |field| field.0 == name).map(|field| &field.1)
     }
 
-    /// Returns `None` if Go rejects the headers about the body.
+    /// Returns where the body ends, or `None` if Go rejects the headers about the body.
     fn body_end(&self) -> Option<BodyEnd> {
         let encodings: Vec<_> = self.values(TRANSFER_ENCODING).collect();
         let is_chunked = match encodings[..] {
+            // Go ignores the header in older versions.
             _ if self.is_before_http_1_1 => false,
             [] => false,
             [only] if only.as_bytes().eq_ignore_ascii_case(b"chunked") => true,
             _ => return None,
         };
 
+        // The length may be repeated, but only with the same value.
         let mut lengths: Vec<_> = self.values(CONTENT_LENGTH).collect();
         lengths.dedup();
         let length = match lengths[..] {
@@ -172,32 +186,39 @@ impl ResponseHead {
             return None;
         }
 
-        Some(match (self.status, length) {
-            (100..=199 | 204 | 304, _) => BodyEnd::Length(0),
-            _ if is_chunked => BodyEnd::LastChunk,
-            (_, Some(length)) => BodyEnd::Length(length),
-            (_, None) => BodyEnd::Close,
-        })
+        let has_no_body = matches!(self.status, 100..=199 | 204 | 304);
+        if has_no_body {
+            Some(BodyEnd::Length(0))
+        } else if is_chunked {
+            Some(BodyEnd::LastChunk)
+        } else {
+            Some(length.map_or(BodyEnd::Close, BodyEnd::Length))
+        }
     }
 }
 
+/// Appends the chunks of a body to `body`, up to the last one, or until it has all that the kubelet reads.
 async fn read_chunks(
     reader: &mut (impl AsyncBufRead + Unpin),
     body: &mut Vec<u8>,
 ) -> Result<(), ExchangeError> {
     loop {
         let line = read_line(reader).await?;
-        let size = line.split(|byte| *byte == b';').next().unwrap_or_default();
-        let size = parse_number(size.trim_ascii_end(), 16).ok_or(ExchangeError::Malformed)?;
+        // Extensions follow the size after a semicolon, and are ignored.
+        let digits = line.split(|byte| *byte == b';').next().unwrap_or_default();
+        let size = parse_number(digits.trim_ascii_end(), 16).ok_or(ExchangeError::Malformed)?;
         if size == 0 {
+            // This is the last chunk. The trailer fields after it only have to be valid.
             read_fields(reader).await?;
             return Ok(());
         }
+
         read_part(reader, size, body).await?;
         if body.len() >= MAX_BODY_BYTES {
             return Ok(());
         }
-        if !read_line(reader).await?.is_empty() {
+        let after_chunk = read_line(reader).await?;
+        if !after_chunk.is_empty() {
             return Err(ExchangeError::Malformed);
         }
     }

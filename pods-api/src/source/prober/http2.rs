@@ -19,6 +19,7 @@ pub(super) async fn exchange(
     request: Request<Bytes>,
     response: &mut ProbeResponse,
 ) -> Result<(), ExchangeError> {
+    // Keep the first bytes that the server sends, up to the type of its first frame.
     let mut first_bytes = Vec::<u8>::new();
     let stream = InspectReader::new(stream, |bytes| {
         let missing = TYPE_OFFSET + 1 - first_bytes.len();
@@ -27,13 +28,16 @@ pub(super) async fn exchange(
     converse(stream, request, response).await?;
 
     // Go requires the server's preface (RFC 9113, section 3.4), and h2 does not.
-    if first_bytes.get(TYPE_OFFSET) != Some(&SETTINGS) {
+    let has_preface = first_bytes.get(TYPE_OFFSET) == Some(&SETTINGS);
+    if !has_preface {
+        // Go would not have got as far as the status.
         response.status = None;
         return Err(ExchangeError::Malformed);
     }
     Ok(())
 }
 
+/// Makes the handshake and sends the request. Then drives the connection while it reads the response.
 async fn converse(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<Bytes>,
@@ -46,15 +50,16 @@ async fn converse(
     let (mut head, message) = request.into_parts();
     head.headers.remove(CONNECTION);
     head.headers.remove(CONTENT_LENGTH);
-    let (answer, mut body) = sender.send_request(Request::from_parts(head, ()), message.is_empty())?;
-    if !message.is_empty() {
+    let ends_with_head = message.is_empty();
+    let (answer, mut body) = sender.send_request(Request::from_parts(head, ()), ends_with_head)?;
+    if !ends_with_head {
         body.send_data(message, true)?;
     }
 
     let mut reading = std::pin::pin!(read(answer, response));
     tokio::select! {
         result = &mut reading => result,
-        // The stream still has what has arrived, or else the connection's error.
+        // If the connection ends first, the stream still has what has arrived, or else the error.
         _ = connection => reading.await,
     }
 }

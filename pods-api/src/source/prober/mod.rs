@@ -39,39 +39,73 @@ const TIMEOUT_STEP: Duration = Duration::from_millis(100);
 /// A step that takes longer shows that the thread has stalled.
 const MAX_STEP: Duration = Duration::from_millis(300);
 
+/// The tasks that repeat the probes, one for each target.
+#[derive(Default)]
+struct ProbeTasks {
+    tasks: JoinSet<()>,
+    /// The key is the memory address of the target. The task keeps its target allocated, so no other target
+    /// can have that address.
+    running: HashMap<usize, AbortHandle>,
+    /// The limit of connections to each pod. Each task of the pod has a reference to it.
+    connections: HashMap<PodUid, Arc<Semaphore>>,
+}
+
+impl ProbeTasks {
+    /// Starts a task for each target that has none. Returns the tasks that belong to none of the targets.
+    fn start_missing(
+        &mut self,
+        targets: Vec<Arc<ProbeTarget>>,
+        sink: &(impl Fn(ProbeRun) + Clone + Send + 'static),
+    ) -> HashMap<usize, AbortHandle> {
+        let mut unwanted = std::mem::take(&mut self.running);
+        for target in targets {
+            let key = Arc::as_ptr(&target).addr();
+            let task = match unwanted.remove(&key) {
+                Some(task) => task,
+                None => self.spawn(target, sink.clone()),
+            };
+            self.running.insert(key, task);
+        }
+        unwanted
+    }
+
+    fn spawn(&mut self, target: Arc<ProbeTarget>, sink: impl Fn(ProbeRun) + Send + 'static) -> AbortHandle {
+        let new_limit = || Arc::new(Semaphore::new(MAX_POD_CONNECTIONS));
+        let limit = self.connections.entry(target.pod.clone()).or_insert_with(new_limit).clone();
+        self.tasks.spawn(isolated(repeat(target, limit, sink)))
+    }
+
+    /// Aborts these tasks and waits for their end. Then forgets the limits of pods that have no task.
+    async fn stop(&mut self, unwanted: HashMap<usize, AbortHandle>) {
+        for task in unwanted.values() {
+            task.abort();
+        }
+        for _ in unwanted {
+            self.tasks.join_next().await;
+        }
+        self.connections.retain(|_, limit| Arc::strong_count(limit) > 1);
+    }
+}
+
 /// Runs the probes of the newest report, until the store stops.
 pub(crate) async fn run(
     mut reports: watch::Receiver<OutageReport>,
     sink: impl Fn(ProbeRun) + Clone + Send + 'static,
 ) {
-    let mut tasks = JoinSet::new();
-    // By the address of the target. The task keeps its target allocated, so no other one can have that address.
-    let mut running = HashMap::<usize, AbortHandle>::new();
-    let mut connections = HashMap::<PodUid, Arc<Semaphore>>::new();
+    let mut probes = ProbeTasks::default();
     loop {
         let targets = reports.borrow_and_update().targets.clone();
-        match (running.len(), targets.len()) {
-            (0, containers @ 1..) => {
-                tracing::info!(containers, "probing pods whose reports of the kubelet do not arrive");
-            }
-            (1.., 0) => tracing::info!("stopped probing pods"),
-            _ => {}
+        let containers = targets.len();
+        let was_probing = !probes.running.is_empty();
+        if !was_probing && containers > 0 {
+            tracing::info!(containers, "probing pods whose reports of the kubelet do not arrive");
+        } else if was_probing && containers == 0 {
+            tracing::info!("stopped probing pods");
         }
-        let mut unwanted = std::mem::take(&mut running);
-        for target in targets {
-            let key = Arc::as_ptr(&target).addr();
-            let task = unwanted.remove(&key).unwrap_or_else(|| {
-                let of_pod = connections.entry(target.pod.clone());
-                let of_pod = of_pod.or_insert_with(|| Semaphore::new(MAX_POD_CONNECTIONS).into()).clone();
-                tasks.spawn(isolated(repeat(target, of_pod, sink.clone())))
-            });
-            running.insert(key, task);
-        }
-        unwanted.values().for_each(AbortHandle::abort);
-        for _ in unwanted {
-            tasks.join_next().await;
-        }
-        connections.retain(|_, of_pod| Arc::strong_count(of_pod) > 1);
+
+        let unwanted = probes.start_missing(targets, &sink);
+        probes.stop(unwanted).await;
+
         if reports.changed().await.is_err() {
             return;
         }
@@ -81,10 +115,12 @@ pub(crate) async fn run(
 /// Runs one probe with the timing of its spec, until the task is aborted.
 async fn repeat(target: Arc<ProbeTarget>, connections: Arc<Semaphore>, sink: impl Fn(ProbeRun)) {
     let probe = &target.probe;
-    let delay = probe.initial_delay.saturating_sub(probe.started_at.elapsed().unwrap_or_default());
-    let mut runs =
-        interval_at(Instant::now() + delay + FIRST_RUN_SPREAD.mul_f32(fastrand::f32()), probe.period);
+    let container_age = probe.started_at.elapsed().unwrap_or_default();
+    let delay = probe.initial_delay.saturating_sub(container_age);
+    let first_run = Instant::now() + delay + FIRST_RUN_SPREAD.mul_f32(fastrand::f32());
+    let mut runs = interval_at(first_run, probe.period);
     runs.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
     loop {
         runs.tick().await;
         let _permit = connections.acquire().await;
@@ -100,16 +136,30 @@ async fn discard_on_panic(run: impl Future<Output = ProbeOutcome>) -> ProbeOutco
     AssertUnwindSafe(run).catch_unwind().await.unwrap_or(ProbeOutcome::Discarded)
 }
 
+/// Runs a probe once, within its timeout.
+///
 /// Discards a failure if this server has not run for a while, because the pod may have given up on it.
 async fn run_once(probe: &ContainerProbe) -> ProbeOutcome {
-    let (mut last_step, mut has_stalled) = (Instant::now(), false);
+    let mut last_step = Instant::now();
+    let mut had_long_step = false;
+    // The timeout elapses in short steps, so that a step that takes too long shows a stall.
     let timeout = async {
-        for _ in 0..probe.timeout.as_millis().div_ceil(TIMEOUT_STEP.as_millis()) {
+        let steps = probe.timeout.as_millis().div_ceil(TIMEOUT_STEP.as_millis());
+        for _ in 0..steps {
             sleep(TIMEOUT_STEP).await;
-            has_stalled |= std::mem::replace(&mut last_step, Instant::now()).elapsed() > MAX_STEP;
+            let now = Instant::now();
+            if now.duration_since(last_step) > MAX_STEP {
+                had_long_step = true;
+            }
+            last_step = now;
         }
     };
     let outcome = protocols::send(probe, timeout).await;
-    has_stalled |= last_step.elapsed() > MAX_STEP;
-    if outcome != ProbeOutcome::Success && has_stalled { ProbeOutcome::Discarded } else { outcome }
+
+    // The outcome can also have arrived during a long step.
+    let has_stalled = had_long_step || last_step.elapsed() > MAX_STEP;
+    if has_stalled && outcome != ProbeOutcome::Success {
+        return ProbeOutcome::Discarded;
+    }
+    outcome
 }

@@ -44,9 +44,12 @@ impl ProbeUrl {
         let scheme = if has_tls { "https" } else { "http" }.to_owned();
         let name = if probe.is_localhost { "localhost".to_owned() } else { probe.address.ip().to_string() };
         // The kubelet takes a text that Go cannot parse as the path alone.
-        let path = escape(path).unwrap_or_else(|| escape_path(path.bytes()));
-        let target = as_whole_url(&scheme, &path).map_or(path, |url| target_of(&url));
-        let target = format!("/{}", target.strip_prefix('/').unwrap_or(&target));
+        let escaped = escape(path).unwrap_or_else(|| escape_path(path.bytes()));
+        let path_and_query = match as_whole_url(&scheme, &escaped) {
+            Some(url) => target_of(&url),
+            None => escaped,
+        };
+        let target = format!("/{}", path_and_query.strip_prefix('/').unwrap_or(&path_and_query));
         Self { address: probe.address, name, host: None, scheme, target }
     }
 
@@ -62,7 +65,7 @@ impl ProbeUrl {
         redirect.unwrap_or(Redirect::Invalid)
     }
 
-    /// `rest` begins with the authority. Returns `None` if the URL is invalid.
+    /// Resolves a URL with a host. `rest` begins with the authority. Returns `None` if the URL is invalid.
     fn follow_absolute(&self, scheme: &str, rest: &str) -> Option<Redirect> {
         let (authority, target) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let target = escape(target)?;
@@ -88,26 +91,34 @@ impl ProbeUrl {
         }))
     }
 
-    /// Returns `None` if the reference is invalid.
+    /// Resolves a reference without a scheme and a host. Returns `None` if it is invalid.
     fn follow_relative(&self, reference: &str) -> Option<Self> {
+        // A colon in the first segment would be the end of a scheme (RFC 3986, section 4.2).
         let first_segment = reference.split(['/', '?', '#']).next()?;
         if first_segment.contains(':') {
             return None;
         }
-        let reference = escape(reference)?;
+
+        let escaped = escape(reference)?;
+        let (path, query) = split_query(&escaped);
         let (old_path, _) = split_query(&self.target);
-        let (path, query) = split_query(&reference);
-        let path = match path.chars().next() {
-            None => old_path.to_owned(),
-            Some('/') => path.to_owned(),
-            Some(_) => format!("{}/{path}", old_path.rsplit_once('/')?.0),
+        let new_path = if path.is_empty() {
+            old_path.to_owned()
+        } else if path.starts_with('/') {
+            path.to_owned()
+        } else {
+            let (directory, _) = old_path.rsplit_once('/')?;
+            format!("{directory}/{path}")
         };
-        Some(Self { target: without_dot_segments(&path) + query, ..self.clone() })
+        Some(Self { target: without_dot_segments(&new_path) + query, ..self.clone() })
     }
 
     pub(super) fn text(&self) -> String {
         let name = if self.address.is_ipv6() { format!("[{}]", self.name) } else { self.name.clone() };
-        let host = self.host.as_ref().map_or(format!("{name}:{}", self.address.port()), Authority::to_string);
+        let host = match &self.host {
+            Some(host) => host.to_string(),
+            None => format!("{name}:{}", self.address.port()),
+        };
         format!("{}://{host}{}", self.scheme, self.target)
     }
 }
@@ -147,11 +158,18 @@ fn as_whole_url(scheme: &str, reference: &str) -> Option<Uri> {
 
 /// Escapes a reference as Go does, and removes its fragment. `None` if Go cannot parse it.
 fn escape(reference: &str) -> Option<String> {
-    let (path, query) = split_query(reference.split('#').next().unwrap_or_default());
-    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    if reference.contains(|it: char| it.is_ascii_control()) || !path.split('%').skip(1).all(is_escape) {
+    if reference.contains(|it: char| it.is_ascii_control()) {
         return None;
     }
+    let without_fragment = reference.split('#').next().unwrap_or_default();
+    let (path, query) = split_query(without_fragment);
+
+    let starts_with_hex_pair = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let are_escapes_valid = path.split('%').skip(1).all(starts_with_hex_pair);
+    if !are_escapes_valid {
+        return None;
+    }
+
     let is_escaped = path.is_ascii() && !path.contains(|it| INVALID_IN_PATH.contains(it));
     let path = if is_escaped { path.to_owned() } else { escape_path(percent_decode_str(path)) };
     Some(format!("{path}{}", utf8_percent_encode(query, IN_QUERY)))
@@ -170,16 +188,22 @@ fn split_query(target: &str) -> (&str, &str) {
     target.split_at(target.find('?').unwrap_or(target.len()))
 }
 
+/// Resolves the segments `.` and `..` in an absolute path.
 fn without_dot_segments(path: &str) -> String {
     let mut segments = Vec::new();
     for segment in path.split('/').skip(1) {
         match segment {
             "." => {}
-            ".." => _ = segments.pop(),
+            ".." => {
+                segments.pop();
+            }
             _ => segments.push(segment),
         }
     }
-    segments.extend((path.ends_with("/.") || path.ends_with("/..")).then_some(""));
+    let needs_trailing_slash = path.ends_with("/.") || path.ends_with("/..");
+    if needs_trailing_slash {
+        segments.push("");
+    }
     format!("/{}", segments.join("/"))
 }
 
