@@ -3,6 +3,8 @@
 //! Each of them can be late. But a container only advances, and a later attempt outranks every earlier one. So the one
 //! that is furthest counts, and the kubelet if there are several.
 
+use std::cmp::Ordering;
+
 use super::entry::{self, ContainerProgress};
 use super::forgotten::is_later;
 use super::view::{Container, RunState};
@@ -29,43 +31,63 @@ pub(super) struct Choice<'a> {
     pub(super) last: Option<&'a v1::ContainerStatus>,
 }
 
+/// Finds out who knows the newest state of the container with this name.
 pub(super) fn choose<'a>(inputs: &StatusInputs<'a>, name: &'a str) -> Choice<'a> {
-    let (reported, shown) = (entry::find(inputs.base, name), entry::find(inputs.previous, name));
-    let is_refuted = |entry: &&v1::ContainerStatus| {
-        entry::terminated(entry).is_some_and(exit::is_presumed)
-            && inputs
-                .runtime
-                .named(name)
-                .any(|it| it.state == RunState::Running && entry::is_about(entry, it))
+    let reported = entry::find(inputs.base, name).filter(|entry| !is_refuted(inputs, entry));
+    let shown = entry::find(inputs.previous, name).filter(|entry| !is_refuted(inputs, entry));
+    let is_shown_ahead = match (shown, reported) {
+        (Some(shown), Some(reported)) => is_ahead(shown, reported),
+        (Some(_), None) => true,
+        (None, _) => false,
     };
-    let [reported, shown] = [reported, shown].map(|entry| entry.filter(|entry| !is_refuted(entry)));
-    let ahead = shown.filter(|shown| reported.is_none_or(|reported| is_ahead(shown, reported)));
-    let last = ahead.or(reported);
-    let newest = inputs.runtime.named(name).next();
-    let newest = newest.filter(|newest| !last.is_some_and(|last| is_superseded(inputs, newest, last)));
+    let last = if is_shown_ahead { shown } else { reported };
+
+    let newest = match (inputs.runtime.named(name).next(), last) {
+        (Some(newest), Some(last)) if is_superseded(inputs, newest, last) => None,
+        (newest, _) => newest,
+    };
+
     let witness = match (newest, last) {
-        (Some(newest), _) => {
-            let progress = |entry: Option<_>| ContainerProgress::of_container_in(entry?, newest);
-            let in_runtime = Some(ContainerProgress::of_container(newest));
-            match (reported, shown) {
-                (Some(entry), _)
-                    if progress(reported) >= in_runtime.max(progress(shown))
-                        && !is_corrected(inputs, entry, newest) =>
-                {
-                    Witness::Kubelet(entry)
-                }
-                (_, Some(entry)) if outlasts(entry, newest) => Witness::Shown(entry),
-                _ => Witness::Runtime(newest),
-            }
-        }
+        (Some(newest), _) => witness_of(inputs, newest, reported, shown),
         // The runtime was listed after the last report, so it would have a container that runs.
         (None, Some(last)) if entry::is_running(last) && !inputs.is_base_newer => Witness::Nobody,
         (None, Some(last)) if reboot::ran_in_earlier_boot(inputs, last) => Witness::Nobody,
-        (None, Some(last)) if ahead.is_none() => Witness::Kubelet(last),
-        (None, Some(last)) => Witness::Shown(last),
+        (None, Some(last)) if is_shown_ahead => Witness::Shown(last),
+        (None, Some(last)) => Witness::Kubelet(last),
         (None, None) => Witness::Nobody,
     };
     Choice { witness, newest, last }
+}
+
+/// Whether an entry has an exit that this server only presumed, and the runtime shows that container as
+/// running.
+fn is_refuted(inputs: &StatusInputs<'_>, entry: &v1::ContainerStatus) -> bool {
+    let still_runs = |it: &Container| it.state == RunState::Running && entry::is_about(entry, it);
+    entry::terminated(entry).is_some_and(exit::is_presumed)
+        && inputs.runtime.named(entry.name()).any(still_runs)
+}
+
+/// Who knows the most about a container that the runtime has. The kubelet wins a tie.
+fn witness_of<'a>(
+    inputs: &StatusInputs<'_>,
+    container: &'a Container,
+    reported: Option<&'a v1::ContainerStatus>,
+    shown: Option<&'a v1::ContainerStatus>,
+) -> Witness<'a> {
+    if let Some(reported) = reported {
+        // An entry about another container has the progress `None`, which is the least.
+        let in_report = ContainerProgress::of_container_in(reported, container);
+        let in_shown = shown.and_then(|shown| ContainerProgress::of_container_in(shown, container));
+        let in_runtime = Some(ContainerProgress::of_container(container));
+        let is_furthest = in_report >= in_runtime && in_report >= in_shown;
+        if is_furthest && !is_corrected(inputs, reported, container) {
+            return Witness::Kubelet(reported);
+        }
+    }
+    match shown {
+        Some(shown) if outlasts(shown, container) => Witness::Shown(shown),
+        _ => Witness::Runtime(container),
+    }
 }
 
 /// Whether a report of the kubelet takes back something that was shown.
@@ -81,22 +103,36 @@ pub(super) fn is_behind(report: &v1::PodStatus, shown: &v1::PodStatus) -> bool {
 
 /// Whether a shown entry is about a later attempt than a reported one, or about a later state of the same.
 pub(super) fn is_ahead(shown: &v1::ContainerStatus, reported: &v1::ContainerStatus) -> bool {
-    // That an init container has completed was only a guess, and the kubelet now has a reason to wait for it.
-    if entry::terminated(shown).is_some_and(|exit| exit.message() == exit::INIT_REMOVED)
-        && entry::waiting(reported)
-            .is_some_and(|waiting| !["", "PodInitializing"].contains(&waiting.reason()))
-    {
+    if is_completion_disproved(shown, reported) {
         return false;
     }
-    let is_same = !shown.container_id().is_empty() && shown.container_id() == reported.container_id();
-    let position = |entry| {
-        let attempt = if is_same { entry::is_reset(entry).into() } else { entry.restart_count() };
-        (attempt, ContainerProgress::of_entry(entry))
+
+    let is_same_container =
+        !shown.container_id().is_empty() && shown.container_id() == reported.container_id();
+    let attempt_order = if is_same_container {
+        // An entry that was reset keeps its ID, but is about the next attempt.
+        entry::is_reset(shown).cmp(&entry::is_reset(reported))
+    } else {
+        match (follows(shown, reported), follows(reported, shown)) {
+            (true, false) => Ordering::Greater,
+            (false, true) => Ordering::Less,
+            _ => shown.restart_count().cmp(&reported.restart_count()),
+        }
     };
-    if !is_same && follows(reported, shown) != follows(shown, reported) {
-        return follows(shown, reported);
+    match attempt_order {
+        Ordering::Greater => true,
+        Ordering::Less => false,
+        Ordering::Equal => ContainerProgress::of_entry(shown) > ContainerProgress::of_entry(reported),
     }
-    position(shown) > position(reported)
+}
+
+/// Whether it was only a guess that an init container has completed, and the kubelet has a reason to wait for
+/// it.
+fn is_completion_disproved(shown: &v1::ContainerStatus, reported: &v1::ContainerStatus) -> bool {
+    let was_guessed = entry::terminated(shown).is_some_and(|exit| exit.message() == exit::INIT_REMOVED);
+    was_guessed
+        && entry::waiting(reported)
+            .is_some_and(|waiting| !["", "PodInitializing"].contains(&waiting.reason()))
 }
 
 /// Whether the container of one entry came after that of another. Restart counts do not always show that, because a
@@ -113,27 +149,35 @@ fn has_last_exit_of(entry: &v1::ContainerStatus, id: &str) -> bool {
 
 /// Whether `last` is about a later attempt than `container`: the runtime has not shown it yet, or has removed it first.
 fn is_superseded(inputs: &StatusInputs<'_>, container: &Container, last: &v1::ContainerStatus) -> bool {
-    if ContainerProgress::of_container_in(last, container).is_some() {
+    let is_about_container = ContainerProgress::of_container_in(last, container).is_some();
+    if is_about_container {
         return entry::is_reset(last);
     }
-    let shown = entry::find(inputs.previous, &container.name)
-        .filter(|shown| entry::is_about(shown, container) && !entry::is_reset(shown));
-    let count = shown.map_or(container.restart_count, v1::ContainerStatus::restart_count);
+
+    // The count that was shown for this container comes before the runtime's.
+    let restart_count = match entry::find(inputs.previous, &container.name) {
+        Some(shown) if entry::is_about(shown, container) && !entry::is_reset(shown) => shown.restart_count(),
+        _ => container.restart_count,
+    };
+    let is_created_after_last = is_later(convert::time(container.created_at), entry::started_at(last));
+    let precedes_last = !is_created_after_last || has_last_exit_of(last, container.id.as_str());
+    let is_earlier_attempt = restart_count < last.restart_count() && precedes_last;
+
+    // There must also be a reason why the runtime lacks the later attempt.
     let is_left_over =
         container.state == RunState::Exited && entry::names_unknown_container(last, inputs.runtime);
-    let is_earlier = !is_later(convert::time(container.created_at), entry::started_at(last))
-        || has_last_exit_of(last, container.id.as_str());
-    last.restart_count() > count && is_earlier && (inputs.is_base_newer || is_left_over)
+    is_earlier_attempt && (inputs.is_base_newer || is_left_over)
 }
 
 /// Whether a shown entry says more about a container than the runtime and the kernel do now.
 fn outlasts(shown: &v1::ContainerStatus, container: &Container) -> bool {
     match ContainerProgress::of_container_in(shown, container) {
         Some(ContainerProgress::Exited) => {
-            let shown =
-                entry::exit(shown).filter(|exit| !exit::is_made_up(exit)).map(|exit| exit.exit_code());
-            let code = container.unconfirmed_exit.and_then(|exit| exit.code);
-            container.state != RunState::Exited && (code.is_none() || code == shown)
+            let real_exit = entry::exit(shown).filter(|exit| !exit::is_made_up(exit));
+            let shown_code = real_exit.map(|exit| exit.exit_code());
+            let event_code = container.unconfirmed_exit.and_then(|exit| exit.code);
+            let has_event_other_code = event_code.is_some() && event_code != shown_code;
+            container.state != RunState::Exited && !has_event_other_code
         }
         Some(ContainerProgress::Running) => {
             container.state == RunState::Created && container.unconfirmed_exit.is_none()

@@ -31,23 +31,29 @@ pub(super) fn derive<'a>(
     context: &'a Context<'_>,
     choose: impl Fn(&'a str) -> Choice<'a>,
 ) -> Vec<DerivedContainer<'a>> {
-    let containers = context.facts.containers.iter();
-    let mut containers: Vec<_> =
-        containers.map(|spec| derive_one(context, spec, choose(spec.name))).collect();
-    // In a new sandbox, the init containers run again.
-    let sandbox = context.inputs.runtime.sandboxes().first().map(|sandbox| &sandbox.id);
-    let mut regular = containers.iter().filter(|it| it.spec.role == Role::Regular).filter_map(|it| it.newest);
-    let is_initialized = regular.any(|container| Some(&container.sandbox) == sandbox);
+    let specs = context.facts.containers.iter();
+    let mut containers: Vec<_> = specs.map(|spec| derive_one(context, spec, choose(spec.name))).collect();
+
     let is_base_behind = containers.iter().any(|it| it.differs_from_base);
-    if is_initialized && is_base_behind && !context.facts.can_restart_all() {
+    if is_base_behind && has_passed_init_containers(context, &containers) && !context.facts.can_restart_all()
+    {
         complete_removed_init_containers(&mut containers);
     }
     containers
 }
 
+/// Whether the newest sandbox has a regular container. In a new sandbox, the init containers run again.
+fn has_passed_init_containers(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> bool {
+    let Some(sandbox) = context.inputs.runtime.sandboxes().first() else { return false };
+    let mut regular = containers.iter().filter(|it| it.spec.role == Role::Regular).filter_map(|it| it.newest);
+    regular.any(|container| container.sandbox == sandbox.id)
+}
+
 /// Writes the derived statuses into the pod's status. The kubelet sorts them by name, except those of init containers.
 pub(super) fn set(status: &mut v1::PodStatus, containers: Vec<DerivedContainer<'_>>) {
-    let (mut init, mut regular, mut ephemeral) = (Vec::new(), Vec::new(), Vec::new());
+    let mut init = Vec::new();
+    let mut regular = Vec::new();
+    let mut ephemeral = Vec::new();
     for container in containers.into_iter().filter(|container| container.is_listed) {
         match container.spec.role {
             Role::Init | Role::Sidecar => init.push(container.status),
@@ -55,6 +61,7 @@ pub(super) fn set(status: &mut v1::PodStatus, containers: Vec<DerivedContainer<'
             Role::Ephemeral => ephemeral.push(container.status),
         }
     }
+
     regular.sort_by(|a, b| a.name.cmp(&b.name));
     ephemeral.sort_by(|a, b| a.name.cmp(&b.name));
     status.init_container_statuses = init;
@@ -62,6 +69,7 @@ pub(super) fn set(status: &mut v1::PodStatus, containers: Vec<DerivedContainer<'
     status.ephemeral_container_statuses = ephemeral;
 }
 
+/// Derives the status of one container from its witness, and from the results of this server's own probes.
 fn derive_one<'a>(
     context: &Context<'_>,
     spec: &'a SpecContainer<'_>,
@@ -72,17 +80,24 @@ fn derive_one<'a>(
     let mut status = match witness {
         Witness::Kubelet(entry) | Witness::Shown(entry) => with_late_reason(context, entry, newest),
         Witness::Runtime(newest) => from_runtime(context, spec, newest, reported, last),
-        Witness::Nobody => last.map_or_else(|| not_created(context, spec), lost),
+        Witness::Nobody => match last {
+            Some(last) => lost(last),
+            None => not_created(context, spec),
+        },
     };
-    let shown = entry::find(context.inputs.previous, spec.name);
-    if let Some(shown) = shown.filter(|shown| shown.restart_count() > status.restart_count()) {
+
+    // A restart count never falls.
+    if let Some(shown) = entry::find(context.inputs.previous, spec.name)
+        && shown.restart_count() > status.restart_count()
+    {
         status.restart_count = shown.restart_count;
     }
     probes::apply_own_result(context, spec, &mut status);
-    let is_listed = spec.role != Role::Ephemeral
-        || context.inputs.base.is_none()
-        || reported.is_some()
-        || !status.container_id().is_empty();
+
+    // An ephemeral container gets no entry while the kubelet's report omits it, and it was never created.
+    let is_omitted_by_kubelet = context.inputs.base.is_some() && reported.is_none();
+    let is_listed =
+        spec.role != Role::Ephemeral || !is_omitted_by_kubelet || !status.container_id().is_empty();
     DerivedContainer {
         spec,
         newest,
@@ -100,11 +115,11 @@ fn with_late_reason(
     newest: Option<&Container>,
 ) -> v1::ContainerStatus {
     let mut status = entry.clone();
-    for exit in
-        [&mut status.state, &mut status.last_state].into_iter().flatten().flat_map(|it| &mut it.terminated)
-    {
-        match newest.filter(|newest| bare_id(exit.container_id()) == newest.id.as_str()) {
-            Some(newest) if &*newest.reason == convert::OOM_KILLED => {
+    for state in [&mut status.state, &mut status.last_state].into_iter().flatten() {
+        let Some(exit) = &mut state.terminated else { continue };
+        let in_runtime = newest.filter(|newest| bare_id(exit.container_id()) == newest.id.as_str());
+        match in_runtime {
+            Some(container) if &*container.reason == convert::OOM_KILLED => {
                 exit.reason = Some(convert::OOM_KILLED.to_owned());
             }
             None if context.inputs.base.is_none() => convert::set_missing_reason(exit),
@@ -115,6 +130,9 @@ fn with_late_reason(
 }
 
 /// Derives a status from the runtime's newest container.
+///
+/// `reported` is the kubelet's entry for this name. `last` is the same, or the shown entry if that is
+/// further.
 fn from_runtime(
     context: &Context<'_>,
     spec: &SpecContainer<'_>,
@@ -125,33 +143,30 @@ fn from_runtime(
     let runtime_name = context.inputs.runtime_name;
     let mut restart_count = newest.restart_count.max(last.map_or(0, |last| last.restart_count()));
     let mut last_state = last_terminated(context, spec, newest, last);
-    let state = match (newest.state, newest.unconfirmed_exit) {
+    let mut state = match (newest.state, newest.unconfirmed_exit) {
         (RunState::Exited, _) => terminated_state(messages::terminated(context, newest)),
         (_, Some(exit)) => terminated_state(exit::unconfirmed(newest, exit, runtime_name)),
         (RunState::Running, None) => convert::running_state(newest),
+        // A container that ran, and whose state the runtime no longer knows, counts as lost.
         (RunState::Unknown, None) if last.is_some_and(entry::is_running) => {
             restart_count += 1;
             terminated_state(convert::exit(UNKNOWN_EXIT_CODE, UNKNOWN, LOST))
         }
         (RunState::Created | RunState::Unknown, None) => not_started_state(newest, last),
     };
+
     // Only the kubelet knows why it waits before a restart. Its reason stays until the runtime shows a newer container.
-    let waiting = reported
-        .filter(|reported| {
-            ContainerProgress::of_container_in(reported, newest) == Some(ContainerProgress::Exited)
-        })
-        .and_then(entry::waiting);
-    let state = match (waiting, state) {
-        (Some(waiting), v1::ContainerState { terminated: Some(terminated), .. }) => {
-            last_state = Some(terminated);
-            convert::waiting_state(waiting.reason(), waiting.message())
-        }
-        (_, state) => state,
-    };
+    if let Some(waiting) = reported.and_then(|reported| wait_after_exit(reported, newest))
+        && state.terminated.is_some()
+    {
+        last_state = state.terminated;
+        state = convert::waiting_state(waiting.reason(), waiting.message());
+    }
+
     let is_running = state.running.is_some();
     let probes = probes::started_and_ready(context, spec, newest, &state);
     let size = resources::size(context, spec, newest, is_running);
-    let has_user =
+    let shows_user =
         context.may_predict_settings() || context.entries_of(spec.name).any(|entry| entry.user.is_some());
     v1::ContainerStatus {
         name: Some(spec.name.to_owned()),
@@ -166,11 +181,21 @@ fn from_runtime(
         resources: size.resources,
         allocated_resources: size.allocated,
         volume_mounts: convert::volume_mounts(context, spec, &newest.mounts),
-        user: newest.user.as_ref().filter(|_| has_user).map(convert::user),
+        user: newest.user.as_ref().filter(|_| shows_user).map(convert::user),
         allocated_resources_status: last
             .map_or_else(Vec::new, |last| last.allocated_resources_status.clone()),
         stop_signal: newest.stop_signal.as_deref().filter(|_| spec.has_stop_signal).map(str::to_owned),
     }
+}
+
+/// The wait that the kubelet reports after the exit of this container, such as `CrashLoopBackOff`.
+fn wait_after_exit<'a>(
+    reported: &'a v1::ContainerStatus,
+    container: &Container,
+) -> Option<&'a v1::ContainerStateWaiting> {
+    let has_exited =
+        ContainerProgress::of_container_in(reported, container) == Some(ContainerProgress::Exited);
+    if has_exited { entry::waiting(reported) } else { None }
 }
 
 /// The content of `lastState`: how the second newest container ended, or else the end that the last status shows.
@@ -180,37 +205,57 @@ fn last_terminated(
     newest: &Container,
     last: Option<&v1::ContainerStatus>,
 ) -> Option<v1::ContainerStateTerminated> {
-    let second =
-        context.inputs.runtime.named(spec.name).nth(1).filter(|second| second.state == RunState::Exited);
-    if let Some(second) = second {
+    if let Some(second) = context.inputs.runtime.named(spec.name).nth(1)
+        && second.state == RunState::Exited
+    {
         return Some(messages::terminated(context, second));
     }
+
     // If a report of another container outranks the shown entry of this one, its exits can be those of later attempts.
+    let is_about_newest = |entry| ContainerProgress::of_container_in(entry, newest).is_some();
     let shown = entry::find(context.inputs.previous, spec.name);
-    let is_own = |entry: &&v1::ContainerStatus| ContainerProgress::of_container_in(entry, newest).is_some();
-    let last = last.filter(is_own).or(shown.filter(is_own)).or(last)?;
-    // `last` may be about a container that the runtime has removed. Its exit counts only if it ran before this one.
-    // After `crictl rm` of the newest container, it ran later.
-    let is_earlier = |exit: &&v1::ContainerStateTerminated| {
-        !entry::is_about(last, newest) && !is_later(exit.started_at, convert::time(newest.started_at))
+    let known = match (last, shown) {
+        (Some(last), _) if is_about_newest(last) => last,
+        (_, Some(shown)) if is_about_newest(shown) => shown,
+        _ => last?,
     };
-    let replaced = entry::terminated(last).filter(is_earlier);
-    let mut terminated = replaced.or_else(|| entry::last_terminated(last))?.clone();
+
+    let mut exit = exit_before(known, newest)?.clone();
     if context.inputs.base.is_none() {
-        convert::set_missing_reason(&mut terminated);
+        convert::set_missing_reason(&mut exit);
     }
+    Some(exit)
+}
+
+/// The exit in an entry that belongs to an attempt before `newest`.
+fn exit_before<'a>(
+    entry: &'a v1::ContainerStatus,
+    newest: &Container,
+) -> Option<&'a v1::ContainerStateTerminated> {
+    // The entry may be about a container that the runtime has removed. Its exit counts only if it ran before
+    // `newest`. After `crictl rm` of the newest container, it ran later.
+    let ran_earlier = |exit: &v1::ContainerStateTerminated| {
+        !entry::is_about(entry, newest) && !is_later(exit.started_at, convert::time(newest.started_at))
+    };
+    let exit = match entry::terminated(entry) {
+        Some(exit) if ran_earlier(exit) => exit,
+        _ => entry::last_terminated(entry)?,
+    };
     // The newest container itself is in `lastState` while the kubelet waits before a restart.
-    (bare_id(terminated.container_id()) != newest.id.as_str()).then_some(terminated)
+    let is_of_newest = bare_id(exit.container_id()) == newest.id.as_str();
+    if is_of_newest { None } else { Some(exit) }
 }
 
 /// The state of a container that has never run. It keeps a reason such as `ContainerCreating`, because it
 /// starts within milliseconds. An error from before it existed, such as `PostStartHookError`, is not its own.
 fn not_started_state(newest: &Container, last: Option<&v1::ContainerStatus>) -> v1::ContainerState {
     let is_own = last.is_some_and(|last| entry::is_about(last, newest) && !entry::is_reset(last));
-    let waiting = last.and_then(entry::waiting);
-    let waiting = waiting.filter(|waiting| is_own || [CREATING, INITIALIZING].contains(&waiting.reason()));
-    let (reason, message) = waiting.map(|it| (it.reason(), it.message())).unwrap_or_default();
-    convert::waiting_state(reason, message)
+    match last.and_then(entry::waiting) {
+        Some(waiting) if is_own || [CREATING, INITIALIZING].contains(&waiting.reason()) => {
+            convert::waiting_state(waiting.reason(), waiting.message())
+        }
+        _ => convert::waiting_state("", ""),
+    }
 }
 
 /// Derives the status of a container that ran, and is missing from the runtime. The kubelet may know how it has ended.
@@ -224,6 +269,7 @@ fn lost(last: &v1::ContainerStatus) -> v1::ContainerStatus {
     v1::ContainerStatus { state: Some(state), ready: Some(false), started, ..last.clone() }
 }
 
+/// The status of a container that neither the runtime nor any status has.
 fn not_created(context: &Context<'_>, spec: &SpecContainer<'_>) -> v1::ContainerStatus {
     let has_init_containers = !context.facts.spec.init_containers.is_empty();
     let reason = if has_init_containers { INITIALIZING } else { CREATING };

@@ -116,9 +116,13 @@ pub(super) fn volume_mounts(
     mounts: &[ContainerMount],
 ) -> Vec<v1::VolumeMountStatus> {
     let known = context.entries_of(container.name).find(|entry| !entry.volume_mounts.is_empty());
-    if known.is_some() || context.follows_kubelet() {
-        return known.map_or_else(Vec::new, |entry| entry.volume_mounts.clone());
+    if let Some(known) = known {
+        return known.volume_mounts.clone();
     }
+    if context.follows_kubelet() {
+        return Vec::new();
+    }
+
     let status = |mount: &v1::VolumeMount| {
         let is_recursive =
             mounts.iter().any(|actual| &*actual.path == mount.mount_path() && actual.is_recursive_read_only);

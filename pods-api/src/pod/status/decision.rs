@@ -80,79 +80,169 @@ pub(crate) fn decide(evidence: &PodEvidence<'_>) -> StatusDecision {
         .unwrap_or_else(|error| StatusDecision { error: Some(error), ..as_reported(evidence) })
 }
 
+/// The decision to serve the kubelet's status as it is. Without a `base`, the pod keeps that of its source.
 fn as_reported(evidence: &PodEvidence<'_>) -> StatusDecision {
     let status = evidence.base.and_then(|base| Some(base.pod.slice_ref(status_of(&base.pod)?)));
     StatusDecision { status, ..StatusDecision::default() }
 }
 
+/// Derives the status from the evidence. Fails if the pod or the kubelet's status cannot be decoded.
 fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError> {
-    let PodEvidence { runtime, origin, node_addresses, probing, now, .. } = *evidence;
-    let probe_results = probing.map(|probing| &*probing.results);
-    let report = evidence.base.map(|base| &*base.pod).or(runtime.is_none().then_some(evidence.pod));
-    let report = report.and_then(status_of);
-    let shown = evidence.shown.filter(|_| runtime.is_some() || report.is_some()).and_then(status_of);
-    if runtime.is_none() && report == shown && probe_results.is_none() {
+    let encoded = EncodedStatuses::of(evidence);
+    let has_own_facts = evidence.runtime.is_some() || evidence.probing.is_some();
+    if !has_own_facts && encoded.report == encoded.shown {
         return Ok(as_reported(evidence));
     }
-    let base = report.map(v1::PodStatus::decode).transpose()?;
-    let previous = shown.and_then(|shown| v1::PodStatus::decode(shown).ok());
-    let previous = previous.filter(|previous| !is_of_removed_manifest(evidence, base.as_ref(), previous));
-    let (reported, previous) = (base.as_ref(), previous.as_ref());
-    // Decoding the spec costs the most, and the rules need it only to compose a status.
-    let needs_spec = runtime.is_some()
-        || probe_results.is_some()
-        || reported.zip(previous).is_some_and(|(base, previous)| is_behind(base, previous));
-    let pod = v1::Pod::decode(if needs_spec { evidence.pod } else { &[] })?;
-    let mut unmarked = reported.filter(|_| probing.is_some_and(|probing| probing.ignores_mark)).cloned();
-    unmarked.iter_mut().for_each(|marked| node_controller::remove_mark(&pod, marked, previous));
-    let base = unmarked.as_ref().or(reported);
 
-    let unread =
-        StatusInputs { base, origin, previous, node_addresses, ..StatusInputs::without_runtime(&pod, now) };
-    let received = evidence.base.map(|base| base.received);
-    let read = runtime.map(|(runtime, facts)| StatusInputs {
+    let reported = encoded.report.map(v1::PodStatus::decode).transpose()?;
+    let previous = decode_previous(evidence, encoded.shown, reported.as_ref());
+    // Decoding the spec costs the most, and the rules need it only to compose a status.
+    let needs_spec = has_own_facts || is_report_behind(reported.as_ref(), previous.as_ref());
+    let pod = if needs_spec { v1::Pod::decode(evidence.pod)? } else { v1::Pod::default() };
+    let unmarked = report_without_mark(evidence, &pod, reported.as_ref(), previous.as_ref());
+
+    // The rules get the runtime's view only if that runtime can be the kubelet's.
+    let without_runtime = StatusInputs {
+        base: unmarked.as_ref().or(reported.as_ref()),
+        is_marked: unmarked.is_some(),
+        origin: evidence.origin,
+        previous: previous.as_ref(),
+        node_addresses: evidence.node_addresses,
+        ..StatusInputs::without_runtime(&pod, evidence.now)
+    };
+    let with_runtime = add_runtime(evidence, &without_runtime);
+    let inputs = match &with_runtime {
+        Some(with_runtime) if is_kubelets_runtime(evidence, with_runtime) => with_runtime,
+        _ => &without_runtime,
+    };
+
+    // If kubelet and runtime agree on another status, that one wins after a wait for a newer report.
+    let mut status = derive(inputs);
+    let mut dispute = None;
+    if let Some(agreed) = agreement::other_status(inputs, &status) {
+        if evidence.is_dispute_over {
+            status = agreed;
+        } else {
+            dispute = Some(agreement::wait(evidence.origin, &status, &agreed));
+        }
+    }
+
+    let is_as_reported = reported.as_ref() == Some(&status);
+    let served = if is_as_reported {
+        as_reported(evidence).status
+    } else {
+        encoded.encode(&status, reported.as_ref(), inputs)
+    };
+    Ok(StatusDecision {
+        status: served,
+        needs_read: with_runtime.as_ref().is_some_and(|inputs| needs_list(inputs, &status)),
+        dispute,
+        probes: evidence.probing.map(|_| probe_plan::plan(inputs, reported.as_ref(), &status)),
+        comparison: with_runtime.as_ref().and_then(|inputs| compare_new_report(evidence, inputs)),
+        error: None,
+    })
+}
+
+/// The two statuses that a decision starts from, each as an encoded PodStatus.
+struct EncodedStatuses<'a> {
+    /// The kubelet's report.
+    report: Option<&'a [u8]>,
+    /// The status that clients got last. It counts only together with a report or a runtime.
+    shown: Option<&'a [u8]>,
+}
+
+impl<'a> EncodedStatuses<'a> {
+    fn of(evidence: &PodEvidence<'a>) -> Self {
+        let report = match (evidence.base, evidence.runtime) {
+            (Some(base), _) => status_of(&base.pod),
+            // Without a runtime, the status that came with the pod is all there is.
+            (None, None) => status_of(evidence.pod),
+            (None, Some(_)) => None,
+        };
+        let counts_shown = report.is_some() || evidence.runtime.is_some();
+        let shown = if counts_shown { evidence.shown.and_then(status_of) } else { None };
+        Self { report, shown }
+    }
+
+    /// Encodes a `status` that differs from `reported`, which is the decoded report.
+    fn encode(
+        &self,
+        status: &v1::PodStatus,
+        reported: Option<&v1::PodStatus>,
+        inputs: &StatusInputs<'_>,
+    ) -> Option<Bytes> {
+        let keeps_shown_bytes = !inputs.has_runtime && inputs.previous == Some(status);
+        if keeps_shown_bytes {
+            return self.shown.map(Bytes::copy_from_slice);
+        }
+
+        let encoded = status.encode_to_vec();
+        // Decoding drops the fields of a newer Kubernetes, which changes the length of the report.
+        if let Some(report) = self.report
+            && reported.is_some_and(|reported| reported.encoded_len() != report.len())
+        {
+            return Some(with_future_fields(&encoded, report).into());
+        }
+        Some(encoded.into())
+    }
+}
+
+/// Decodes the status that clients got last. `None` if there is none, it is damaged, or it no longer counts.
+fn decode_previous(
+    evidence: &PodEvidence<'_>,
+    shown: Option<&[u8]>,
+    reported: Option<&v1::PodStatus>,
+) -> Option<v1::PodStatus> {
+    let previous = v1::PodStatus::decode(shown?).ok()?;
+    if is_of_removed_manifest(evidence, reported, &previous) {
+        return None;
+    }
+    Some(previous)
+}
+
+/// Whether there is a report, and it takes back something that was shown.
+fn is_report_behind(reported: Option<&v1::PodStatus>, previous: Option<&v1::PodStatus>) -> bool {
+    reported.zip(previous).is_some_and(|(reported, previous)| is_behind(reported, previous))
+}
+
+/// Returns the report without the node controller's mark. `None` if the report counts as it is.
+fn report_without_mark(
+    evidence: &PodEvidence<'_>,
+    pod: &v1::Pod,
+    reported: Option<&v1::PodStatus>,
+    previous: Option<&v1::PodStatus>,
+) -> Option<v1::PodStatus> {
+    if !evidence.probing?.ignores_mark {
+        return None;
+    }
+    let mut report = reported?.clone();
+    node_controller::remove_mark(pod, &mut report, previous);
+    Some(report)
+}
+
+/// Returns `inputs` with the runtime's view of the pod, and with the evidence that counts only together with
+/// that view. `None` if the runtime has not been read.
+fn add_runtime<'a>(evidence: &PodEvidence<'a>, inputs: &StatusInputs<'a>) -> Option<StatusInputs<'a>> {
+    let (runtime, facts) = evidence.runtime?;
+    let now = evidence.now;
+    let uptime = facts.booted.map(|booted| now.instant.duration_since(booted));
+    Some(StatusInputs {
         runtime,
         runtime_name: &facts.name,
         has_runtime: true,
-        is_base_newer: received > Some(runtime.listed_at()),
-        booted_at: facts
-            .booted
-            .map(|at| now.unix_seconds - now.instant.duration_since(at).as_secs().cast_signed()),
+        is_base_newer: evidence.base.is_some_and(|base| base.received > runtime.listed_at()),
+        booted_at: uptime.map(|uptime| now.unix_seconds - uptime.as_secs().cast_signed()),
         expects_report: evidence.expects_report,
         is_running_reported: evidence.is_running_reported,
-        probe_results,
-        is_marked: unmarked.is_some(),
-        ..unread
-    });
-    let inputs = read.filter(|read| is_kubelets_runtime(evidence, read)).unwrap_or(unread);
-
-    let status = derive(&inputs);
-    let (status, dispute) = match agreement::other_status(&inputs, &status) {
-        Some(agreed) if evidence.is_dispute_over => (agreed, None),
-        agreed => {
-            let wait = agreed.map(|agreed| agreement::wait(origin, &status, &agreed));
-            (status, wait)
-        }
-    };
-    let encoded = match reported.zip(report) {
-        Some((base, _)) if *base == status => as_reported(evidence).status,
-        _ if !inputs.has_runtime && previous == Some(&status) => shown.map(Bytes::copy_from_slice),
-        Some((base, report)) if base.encoded_len() != report.len() => {
-            Some(with_future_fields(&status.encode_to_vec(), report).into())
-        }
-        _ => Some(status.encode_to_vec().into()),
-    };
-    Ok(StatusDecision {
-        status: encoded,
-        needs_read: read.is_some_and(|read| needs_list(&read, &status)),
-        dispute,
-        probes: probe_results.map(|_| probe_plan::plan(&inputs, reported, &status)),
-        comparison: read
-            .filter(|read| received > Some(read.runtime.requested_at()))
-            .as_ref()
-            .and_then(divergence),
-        error: None,
+        probe_results: evidence.probing.map(|probing| &*probing.results),
+        ..*inputs
     })
+}
+
+/// Compares the rules with the kubelet's report, if that has arrived since the last read of the runtime.
+fn compare_new_report(evidence: &PodEvidence<'_>, inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12]> {
+    let is_new = evidence.base?.received > inputs.runtime.requested_at();
+    if is_new { divergence(inputs) } else { None }
 }
 
 /// Whether a saved status belongs to a static pod that was removed and created again while no server ran.
@@ -174,11 +264,15 @@ fn is_kubelets_runtime(evidence: &PodEvidence<'_>, inputs: &StatusInputs<'_>) ->
     if evidence.is_runtime_confirmed {
         return true;
     }
-    let mut entries = [inputs.base, inputs.previous].into_iter().flatten().flat_map(entry::all);
-    let may_have_dropped = evidence.runtime.is_some_and(|(_, facts)| facts.had_pods)
-        || entries.any(|entry| reboot::ran_in_earlier_boot(inputs, entry));
+
+    let had_pods = evidence.runtime.is_some_and(|(_, facts)| facts.had_pods);
+    let mut known_entries = [inputs.base, inputs.previous].into_iter().flatten().flat_map(entry::all);
+    let may_have_dropped_containers =
+        had_pods || known_entries.any(|entry| reboot::ran_in_earlier_boot(inputs, entry));
+
+    // Each container that the kubelet has reported must be one that this runtime may have dropped.
     let has_its_scheme =
         |id: &str| id.split_once("://").is_some_and(|(scheme, _)| scheme == inputs.runtime_name);
-    let mut ids = inputs.base.into_iter().flat_map(entry::all).map(v1::ContainerStatus::container_id);
-    ids.all(|id| id.is_empty() || (may_have_dropped && has_its_scheme(id)))
+    let reported_ids = inputs.base.into_iter().flat_map(entry::all).map(v1::ContainerStatus::container_id);
+    reported_ids.filter(|id| !id.is_empty()).all(|id| may_have_dropped_containers && has_its_scheme(id))
 }

@@ -19,15 +19,12 @@ pub(super) fn divergence(inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12
     if !shows_same_containers(base, inputs, &facts) {
         return None;
     }
-    // Takes the results of probes and the waiting reasons from `base`, and derives everything else from the runtime.
-    let inputs = StatusInputs { previous: None, probe_results: None, ..*inputs };
-    let context = Context { inputs, facts: &facts };
-    let derived = context.compose(containers::derive(&context, |name| {
-        let choice = choose(&inputs, name);
-        Choice { witness: choice.newest.map_or(choice.witness, Witness::Runtime), ..choice }
-    }));
-    let both = entry::all(&derived).filter_map(|entry| Some((entry, entry::find(Some(base), entry.name())?)));
-    let both: Vec<_> = both.collect();
+    let derived = derive_from_runtime(inputs, &facts);
+
+    // Each derived entry with the kubelet's entry of the same name.
+    let both: Vec<_> = entry::all(&derived)
+        .filter_map(|entry| Some((entry, entry::find(Some(base), entry.name())?)))
+        .collect();
     let is_missing = both.len() < facts.containers.len();
     let any_differs = |differs: fn(&v1::ContainerStatus, &v1::ContainerStatus) -> bool| {
         both.iter().any(|(derived, base)| differs(derived, base))
@@ -37,6 +34,7 @@ pub(super) fn divergence(inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12
         let newest = inputs.runtime.named(base.name()).next();
         newest.is_some_and(|newest| newest.restart_count != base.restart_count())
     });
+
     Some([
         ("phase", derived.phase() != base.phase()),
         ("podIPs", derived.pod_i_ps != base.pod_i_ps),
@@ -53,22 +51,40 @@ pub(super) fn divergence(inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12
     ])
 }
 
+/// Takes the results of probes and the waiting reasons from `base`, and derives everything else from the
+/// runtime.
+fn derive_from_runtime(inputs: &StatusInputs<'_>, facts: &PodFacts<'_>) -> v1::PodStatus {
+    let inputs = StatusInputs { previous: None, probe_results: None, ..*inputs };
+    let context = Context { inputs, facts };
+    let containers = containers::derive(&context, |name| {
+        let choice = choose(&inputs, name);
+        match choice.newest {
+            Some(newest) => Choice { witness: Witness::Runtime(newest), ..choice },
+            None => choice,
+        }
+    });
+    context.compose(containers)
+}
+
 /// Whether `base` and the runtime have the same newest container for each name, in the same state.
 fn shows_same_containers(base: &v1::PodStatus, inputs: &StatusInputs<'_>, facts: &PodFacts<'_>) -> bool {
-    !inputs.runtime.is_absent()
-        && facts.containers.iter().all(|container| {
-            let newest = inputs.runtime.named(container.name).next();
-            let entry = entry::find(Some(base), container.name);
-            match (newest, entry) {
-                (Some(newest), Some(entry)) => {
-                    newest.unconfirmed_exit.is_none()
-                        && ContainerProgress::of_container_in(entry, newest)
-                            == Some(ContainerProgress::of_container(newest))
-                }
-                (None, Some(entry)) => entry.container_id().is_empty(),
-                (newest, None) => newest.is_none(),
+    if inputs.runtime.is_absent() {
+        return false;
+    }
+    facts.containers.iter().all(|container| {
+        let newest = inputs.runtime.named(container.name).next();
+        let reported = entry::find(Some(base), container.name);
+        match (newest, reported) {
+            (Some(newest), Some(reported)) => {
+                let in_report = ContainerProgress::of_container_in(reported, newest);
+                let in_runtime = ContainerProgress::of_container(newest);
+                newest.unconfirmed_exit.is_none() && in_report == Some(in_runtime)
             }
-        })
+            (Some(_), None) => false,
+            (None, Some(reported)) => reported.container_id().is_empty(),
+            (None, None) => true,
+        }
+    })
 }
 
 /// The status of each condition that this server derives.

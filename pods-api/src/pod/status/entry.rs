@@ -70,14 +70,20 @@ pub(super) fn is_about(entry: &v1::ContainerStatus, container: &Container) -> bo
 
 /// How the container of an entry has ended. That is in `lastState` while the kubelet waits before a restart.
 pub(super) fn exit(entry: &v1::ContainerStatus) -> Option<&v1::ContainerStateTerminated> {
-    let is_own = |last: &&v1::ContainerStateTerminated| {
-        !last.container_id().is_empty() && ["", last.container_id()].contains(&entry.container_id())
-    };
-    terminated(entry).or_else(|| waiting(entry).and(last_terminated(entry)).filter(is_own))
+    if let Some(exit) = terminated(entry) {
+        return Some(exit);
+    }
+    let last = last_terminated(entry)?;
+    let is_own = !last.container_id().is_empty() && ["", last.container_id()].contains(&entry.container_id());
+    if waiting(entry).is_some() && is_own { Some(last) } else { None }
 }
 
+/// When the container of an entry has started, whether it still runs or not.
 pub(super) fn started_at(entry: &v1::ContainerStatus) -> Option<Time> {
-    exit(entry).map_or_else(|| entry.state.as_ref()?.running.as_ref()?.started_at, |exit| exit.started_at)
+    match exit(entry) {
+        Some(exit) => exit.started_at,
+        None => entry.state.as_ref()?.running.as_ref()?.started_at,
+    }
 }
 
 /// Whether the kubelet has removed the container to restart the whole pod. The entry can still have its ID, but counts

@@ -62,13 +62,14 @@ impl<'a> PodFacts<'a> {
             let role = if is_sidecar { Role::Sidecar } else { Role::Init };
             SpecContainer::new(container, role, spec.restart_policy())
         });
-        let regular = spec.containers.iter();
-        let regular = regular.map(|it| SpecContainer::new(it, Role::Regular, spec.restart_policy()));
+        let regular =
+            spec.containers.iter().map(|it| SpecContainer::new(it, Role::Regular, spec.restart_policy()));
         let ephemeral = spec
             .ephemeral_containers
             .iter()
             .filter_map(|container| container.ephemeral_container_common.as_ref())
             .map(SpecContainer::ephemeral);
+
         let metadata = pod.metadata.as_ref();
         let source = metadata.and_then(|metadata| metadata.annotations.get(CONFIG_SOURCE));
         Self {
@@ -82,7 +83,8 @@ impl<'a> PodFacts<'a> {
 
     /// Whether the spec is known to be that of the pod's creation. Before Kubernetes 1.33, pods have no generation to show that.
     pub(super) fn is_unedited(&self) -> bool {
-        self.is_static || (1..=1 + i64::from(self.is_deleted)).contains(&self.generation)
+        // The deletion of a pod can count as a generation.
+        self.is_static || self.generation == 1 || (self.is_deleted && self.generation == 2)
     }
 
     /// Whether the exit of one container can restart all of them.

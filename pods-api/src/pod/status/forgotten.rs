@@ -23,18 +23,25 @@ pub(super) fn restore<'a>(
 ) -> Cow<'a, v1::PodStatus> {
     let mut base = Cow::Borrowed(base);
     let Some(previous) = previous else { return base };
-    if phase::is_terminal(base.phase()) && base.pod_i_ps.is_empty() && !previous.pod_i_ps.is_empty() {
+
+    let has_lost_ips =
+        phase::is_terminal(base.phase()) && base.pod_i_ps.is_empty() && !previous.pod_i_ps.is_empty();
+    if has_lost_ips {
         let base = base.to_mut();
         base.pod_ip.clone_from(&previous.pod_ip);
         base.pod_i_ps.clone_from(&previous.pod_i_ps);
     }
-    // After a reboot, the pod does begin again, and its sandbox comes after the new start time.
+
+    // A restarted kubelet gives a later start time to the same run of a pod. But after a reboot, the pod does
+    // begin again, and its sandbox comes after the new start time.
     let is_same_run = phase::is_terminal(base.phase()) || is_later(base.start_time, sandbox_time);
-    let is_restarted =
+    let has_kubelet_restarted =
         is_same_run && is_later(base.start_time, previous.start_time) && shares_container(&base, previous);
-    if is_restarted {
+    if has_kubelet_restarted {
         base.to_mut().start_time = previous.start_time;
     }
+
+    // The first pass only reads, so that a status with all its mounts is not copied.
     if entry::all(&base).any(|container| lost_mounts(container, previous).is_some()) {
         for container in entry::all_mut(base.to_mut()) {
             if let Some(mounts) = lost_mounts(container, previous) {
@@ -42,23 +49,27 @@ pub(super) fn restore<'a>(
             }
         }
     }
+
     for index in 0..base.conditions.len() {
-        let earlier = earlier_time(&base.conditions[index], previous, is_restarted);
-        if earlier.is_some() {
-            base.to_mut().conditions[index].last_transition_time = earlier;
+        if let Some(earlier) = earlier_time(&base.conditions[index], previous, has_kubelet_restarted) {
+            base.to_mut().conditions[index].last_transition_time = Some(earlier);
         }
     }
     base
 }
 
-/// The time of the same condition in the previous status, if it is earlier.
-fn earlier_time(condition: &v1::PodCondition, previous: &v1::PodStatus, is_restarted: bool) -> Option<Time> {
+/// The time of the same condition in the previous status, if the kubelet has only noticed that change later.
+fn earlier_time(
+    condition: &v1::PodCondition,
+    previous: &v1::PodStatus,
+    has_kubelet_restarted: bool,
+) -> Option<Time> {
     let is_same =
-        |old: &&v1::PodCondition| (old.r#type(), old.status()) == (condition.r#type(), condition.status());
-    let old = previous.conditions.iter().find(is_same)?.last_transition_time?;
-    let lag = condition.last_transition_time?.seconds() - old.seconds();
-    let is_lag = lag > 0 && (is_restarted || lag <= MAX_LAG);
-    (is_lag && KUBELET_CONDITIONS.contains(&condition.r#type())).then_some(old)
+        |old: &&v1::PodCondition| old.r#type() == condition.r#type() && old.status() == condition.status();
+    let old_time = previous.conditions.iter().find(is_same)?.last_transition_time?;
+    let lag = condition.last_transition_time?.seconds() - old_time.seconds();
+    let is_same_change = lag > 0 && (has_kubelet_restarted || lag <= MAX_LAG);
+    if is_same_change && KUBELET_CONDITIONS.contains(&condition.r#type()) { Some(old_time) } else { None }
 }
 
 /// The volume mounts of a container in the previous status, if the new status has none.

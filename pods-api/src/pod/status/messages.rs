@@ -13,10 +13,12 @@ const MAX_POD_BYTES: usize = 12 * 1024;
 /// time. So the kubelet's message comes first, and one that was shown does not get shorter.
 pub(super) fn terminated(context: &Context<'_>, container: &Container) -> v1::ContainerStateTerminated {
     let mut terminated = convert::terminated(container, context.inputs.runtime_name);
-    let shown =
-        || message_in(context.inputs.previous, container).filter(|it| it.starts_with(&*container.message));
-    if let Some(message) = message_in(context.inputs.base, container).or_else(shown) {
-        terminated.message = Some(message.to_owned());
+    if let Some(reported) = message_in(context.inputs.base, container) {
+        terminated.message = Some(reported.to_owned());
+    } else if let Some(shown) = message_in(context.inputs.previous, container)
+        && shown.starts_with(&*container.message)
+    {
+        terminated.message = Some(shown.to_owned());
     }
     terminated
 }

@@ -126,41 +126,54 @@ impl<'a> StatusInputs<'a> {
 /// The same inputs give the same status, also if `previous` is that status.
 fn derive(inputs: &StatusInputs<'_>) -> v1::PodStatus {
     let facts = PodFacts::new(inputs.pod);
-    // The kubelet obeys a final phase in the API server, except that of a mirror.
-    let may_run_again = facts.is_static || inputs.origin != BaseOrigin::ApiServer;
-    let base =
-        inputs.base.filter(|base| may_run_again && reboot::runs_again(base, inputs.runtime, inputs.previous));
-    let previous = inputs.previous.filter(|previous| reboot::runs_again(previous, inputs.runtime, None));
-    let (base, previous) = (base.map(reboot::reopened), previous.map(reboot::reopened));
+
+    // A final phase no longer counts if the pod runs again.
+    let reopened_base = reboot::reopened_base(inputs, &facts);
+    let reopened_previous = reboot::reopened_previous(inputs);
     let inputs = StatusInputs {
-        base: base.as_ref().or(inputs.base),
-        previous: previous.as_ref().or(inputs.previous),
+        base: reopened_base.as_ref().or(inputs.base),
+        previous: reopened_previous.as_ref().or(inputs.previous),
         ..*inputs
     };
 
     let base = restored_base(&inputs, &facts);
-    let mut status =
-        Context { inputs: StatusInputs { base: base.as_deref(), ..inputs }, facts: &facts }.status();
-    if phase::is_terminal(status.phase()) && entry::all(&status).any(entry::is_running) {
-        if let Some(previous) = inputs.previous.filter(|previous| phase::is_terminal(previous.phase())) {
-            return derive(&StatusInputs { previous: Some(&reboot::reopened(previous)), ..inputs });
-        }
-        // The control plane can end the pod of a lost node, and then only the runtime would report an exit.
-        if inputs.has_runtime || inputs.origin != BaseOrigin::ApiServer {
-            phase::hold_back(&mut status, inputs.previous);
-        }
+    let context = Context { inputs: StatusInputs { base: base.as_deref(), ..inputs }, facts: &facts };
+    let mut status = context.status();
+    let runs_in_final_phase =
+        phase::is_terminal(status.phase()) && entry::all(&status).any(entry::is_running);
+    if !runs_in_final_phase {
+        return status;
+    }
+
+    // A container runs, so a final phase that was shown no longer holds. Start again without it.
+    if let Some(previous) = inputs.previous
+        && phase::is_terminal(previous.phase())
+    {
+        return derive(&StatusInputs { previous: Some(&reboot::reopened(previous)), ..inputs });
+    }
+    // The control plane can end the pod of a lost node, and then only the runtime would report an exit.
+    let will_learn_of_exit = inputs.has_runtime || inputs.origin != BaseOrigin::ApiServer;
+    if will_learn_of_exit {
+        phase::hold_back(&mut status, inputs.previous);
     }
     status
 }
 
 /// Returns the kubelet's status with what the kubelet has forgotten.
 fn restored_base<'a>(inputs: &StatusInputs<'a>, facts: &PodFacts<'_>) -> Option<Cow<'a, v1::PodStatus>> {
-    // After restarts of the kubelet and of this server, only the runtime shows how long a static pod has existed.
-    let forgotten = begins_after_its_sandbox(inputs, facts)
-        .then(|| Context { inputs: StatusInputs { base: None, previous: None, ..*inputs }, facts }.status());
-    let previous = forgotten.as_ref().or(inputs.previous).filter(|_| inputs.has_runtime);
-    let created = inputs.runtime.active_sandbox().and_then(|sandbox| convert::time(sandbox.created_at));
-    Some(forgotten::restore(inputs.base?, previous, created))
+    let base = inputs.base?;
+    if !inputs.has_runtime {
+        return Some(Cow::Borrowed(base));
+    }
+
+    let sandbox_created =
+        inputs.runtime.active_sandbox().and_then(|sandbox| convert::time(sandbox.created_at));
+    if begins_after_its_sandbox(inputs, facts) {
+        // After restarts of the kubelet and of this server, only the runtime shows how long a static pod has existed.
+        let only_runtime = Context { inputs: StatusInputs { base: None, previous: None, ..*inputs }, facts };
+        return Some(forgotten::restore(base, Some(&only_runtime.status()), sandbox_created));
+    }
+    Some(forgotten::restore(base, inputs.previous, sandbox_created))
 }
 
 /// Whether a static pod begins later than its sandbox, both in the kubelet's status and in the one that was served last.
@@ -179,15 +192,20 @@ fn sandbox_time(runtime: &RuntimePod, facts: &PodFacts<'_>) -> Option<Time> {
 
 /// Whether only a new list of the runtime can confirm the derived `status`, or the kubelet's.
 fn needs_list(inputs: &StatusInputs<'_>, status: &v1::PodStatus) -> bool {
-    let Some(base) = inputs.base.filter(|_| inputs.is_base_newer) else { return false };
-    let is_unlisted = |entry: &v1::ContainerStatus| {
+    let Some(base) = inputs.base else { return false };
+    if !inputs.is_base_newer {
+        return false;
+    }
+
+    // The kubelet removes the containers of a finished pod.
+    let may_lack_containers = phase::is_terminal(status.phase());
+    let differs_from_list = |entry: &v1::ContainerStatus| {
+        let is_missing = !may_lack_containers && entry::names_unknown_container(entry, inputs.runtime);
         let newest = inputs.runtime.named(entry.name()).next();
-        let is_unknown = entry::names_unknown_container(entry, inputs.runtime);
-        // The kubelet removes the containers of a finished pod.
-        (is_unknown && !phase::is_terminal(status.phase()))
-            || newest.is_some_and(|it| !entry::is_about(entry, it))
+        let is_other_attempt = newest.is_some_and(|newest| !entry::is_about(entry, newest));
+        is_missing || is_other_attempt
     };
-    runs_unknown_container(base, inputs.runtime) || entry::all(status).any(is_unlisted)
+    runs_unknown_container(base, inputs.runtime) || entry::all(status).any(differs_from_list)
 }
 
 /// Whether a status has a running container that the runtime does not.
@@ -203,19 +221,24 @@ struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
+    /// Returns the kubelet's status if nothing newer is known, and else a status with the newer facts.
     fn status(&self) -> v1::PodStatus {
-        if let Some(base) = self.inputs.base.filter(|base| self.has_nothing_to_add(base)) {
-            match self.inputs.previous.filter(|previous| is_behind(base, previous)) {
-                None => return base.clone(),
-                Some(previous) if !self.inputs.has_runtime && base.start_time.is_none() => {
-                    return previous.clone();
-                }
-                Some(_) => {}
+        if let Some(base) = self.inputs.base
+            && self.has_nothing_to_add(base)
+        {
+            let further_status = self.inputs.previous.filter(|previous| is_behind(base, previous));
+            let Some(further_status) = further_status else { return base.clone() };
+            // Without a runtime, a report from before the kubelet began the pod has nothing to build on.
+            if !self.inputs.has_runtime && base.start_time.is_none() {
+                return further_status.clone();
             }
         }
+
         let containers = containers::derive(self, |name| choice::choose(&self.inputs, name));
-        let current = self.inputs.base.filter(|base| self.is_base_current(base, &containers));
-        current.cloned().unwrap_or_else(|| self.compose(containers))
+        match self.inputs.base {
+            Some(base) if self.is_base_current(base, &containers) => base.clone(),
+            _ => self.compose(containers),
+        }
     }
 
     /// Whether the runtime has nothing to add to the kubelet's status.
@@ -235,24 +258,36 @@ impl<'a> Context<'a> {
         let mut status = self.inputs.base.cloned().unwrap_or_else(convert::empty_status);
         if status.phase() != phase {
             // Reason and message belong to the previous phase.
-            [status.phase, status.reason, status.message] = [phase, "", ""].map(convert::text);
+            status.reason = convert::text("");
+            status.message = convert::text("");
+            status.phase = convert::text(phase);
         }
         conditions::edit(&mut status.conditions, self, &containers, phase);
         status.start_time = self.start_time();
         status.observed_generation = self.observed_generation();
+
+        // Fill in what a report would have.
         if status.qos_class().is_empty() {
-            let shown = self.inputs.previous.map_or("", |previous| previous.qos_class());
-            status.qos_class = Some(if shown.is_empty() { qos::class(self.facts) } else { shown }.to_owned());
+            status.qos_class = convert::text(self.unreported_qos_class());
         }
         if !self.follows_kubelet() {
             let resources = pod_resources::pod_resources(self.facts);
             status.allocated_resources = resources.requests.clone();
             status.resources = Some(resources);
         }
+
         network::set(&mut status, self, network::pod_ips(self));
         containers::set(&mut status, containers);
         messages::limit(&mut status);
         status
+    }
+
+    /// The QoS class that was shown, or else the one that follows from the spec.
+    fn unreported_qos_class(&self) -> &'a str {
+        match self.inputs.previous {
+            Some(previous) if !previous.qos_class().is_empty() => previous.qos_class(),
+            _ => qos::class(self.facts),
+        }
     }
 
     /// Whether the kubelet's status can be served as it is, because the runtime shows nothing newer.

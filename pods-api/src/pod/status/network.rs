@@ -12,13 +12,21 @@ pub(super) fn pod_ips(context: &Context<'_>) -> Option<Vec<IpAddr>> {
     }
     // Without an active sandbox the pod keeps its addresses: it has ended, or its next sandbox is being created.
     let active = context.inputs.runtime.active_sandbox()?;
-    // The kubelet's choice and order depend on its flags. And a sandbox without addresses contradicts nothing.
-    let is_current = |ips: &Vec<IpAddr>| {
-        !ips.is_empty() && (active.ips.is_empty() || ips.iter().all(|ip| active.ips.contains(ip)))
-    };
-    let mut known = [context.inputs.base, context.inputs.previous].into_iter().flatten().map(ips_in);
-    let guess = || (!active.ips.is_empty()).then(|| one_per_family(&active.ips, host_ips.first()));
-    known.find(is_current).or_else(guess)
+
+    // The kubelet's choice and order depend on its flags, so known addresses stay while the sandbox has them.
+    for status in [context.inputs.base, context.inputs.previous].into_iter().flatten() {
+        let known = ips_in(status);
+        // A sandbox without addresses contradicts nothing.
+        let fits_sandbox = active.ips.is_empty() || known.iter().all(|ip| active.ips.contains(ip));
+        if !known.is_empty() && fits_sandbox {
+            return Some(known);
+        }
+    }
+
+    if active.ips.is_empty() {
+        return None;
+    }
+    Some(one_per_family(&active.ips, host_ips.first()))
 }
 
 /// The addresses of a pod on the node's network: those of the node.
@@ -28,7 +36,9 @@ fn host_network_ips(context: &Context<'_>, host_ips: &[IpAddr]) -> Option<Vec<Ip
     if ips.is_empty() {
         ips.push(*host_ips.first()?);
     }
-    if let ([first], Some(second)) = (&*ips, host_ips.get(1))
+    // On a dual-stack node, the pod also gets the address of the other family.
+    if let [first] = ips.as_slice()
+        && let Some(second) = host_ips.get(1)
         && first.is_ipv4() != second.is_ipv4()
     {
         ips.push(*second);

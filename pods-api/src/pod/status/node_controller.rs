@@ -22,13 +22,22 @@ pub(crate) fn is_marked(pod: &[u8]) -> bool {
 
 /// Turns a marked status into the one that the kubelet has written, unless a readiness gate has failed since.
 pub(super) fn remove_mark(pod: &v1::Pod, marked: &mut v1::PodStatus, shown: Option<&v1::PodStatus>) {
-    let holds = |kind: &str| find(&marked.conditions, kind).filter(|it| it.status() == "True");
     let mut gates = pod.spec.iter().flat_map(|spec| &spec.readiness_gates);
-    if gates.all(|gate| holds(gate.condition_type()).is_some()) {
-        let shown = shown.and_then(|shown| find(&shown.conditions, READY)).filter(|it| it.status() == "True");
-        let since = shown.or_else(|| holds(CONTAINERS_READY)).and_then(|it| it.last_transition_time);
-        for ready in marked.conditions.iter_mut().filter(|it| it.r#type() == READY) {
-            (ready.status, ready.last_transition_time) = (Some("True".to_owned()), since);
-        }
+    if !gates.all(|gate| find_true(marked, gate.condition_type()).is_some()) {
+        return;
     }
+
+    // The mark has replaced the time since which the pod is ready.
+    let shown_ready = shown.and_then(|shown| find_true(shown, READY));
+    let since =
+        shown_ready.or_else(|| find_true(marked, CONTAINERS_READY)).and_then(|it| it.last_transition_time);
+    for ready in marked.conditions.iter_mut().filter(|it| it.r#type() == READY) {
+        ready.status = Some("True".to_owned());
+        ready.last_transition_time = since;
+    }
+}
+
+/// The condition of this type, if it is true.
+fn find_true<'a>(status: &'a v1::PodStatus, kind: &str) -> Option<&'a v1::PodCondition> {
+    find(&status.conditions, kind).filter(|condition| condition.status() == "True")
 }

@@ -25,46 +25,85 @@ pub(super) fn is_terminal(phase: &str) -> bool {
 
 /// Returns the furthest phase that was reported or shown, or the next one if the containers prove it.
 pub(super) fn phase(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> &'static str {
-    let known = [context.inputs.base, context.inputs.previous].map(|it| it.map_or("", v1::PodStatus::phase));
-    let known_end = known.iter().find_map(|phase| [SUCCEEDED, FAILED].into_iter().find(|end| end == phase));
-    let proven_end = || final_phase(containers).filter(|end| is_end_certain(context, containers, end));
-    let runs = || known.contains(&RUNNING) || has_started(context, containers);
-    known_end.or_else(proven_end).unwrap_or_else(|| if runs() { RUNNING } else { PENDING })
+    let reported = context.inputs.base.map_or("", v1::PodStatus::phase);
+    let shown = context.inputs.previous.map_or("", v1::PodStatus::phase);
+    for known in [reported, shown] {
+        match known {
+            SUCCEEDED => return SUCCEEDED,
+            FAILED => return FAILED,
+            _ => {}
+        }
+    }
+
+    if let Some(end) = final_phase(containers)
+        && is_end_certain(context, containers, end)
+    {
+        return end;
+    }
+    if reported == RUNNING || shown == RUNNING || has_started(context, containers) {
+        RUNNING
+    } else {
+        PENDING
+    }
 }
 
-/// Whether all regular containers have run, and one of them in the newest sandbox. One whose end the kubelet has reported proves
-/// nothing, because the kubelet can have set the pod back since.
+/// Whether all regular containers have run, and one of them proves that the pod runs.
 fn has_started(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> bool {
-    let StatusInputs { base, runtime, .. } = context.inputs;
-    let is_proof = |it: &DerivedContainer<'_>| {
-        let newest =
-            it.newest.filter(|it| runtime.sandboxes().first().is_some_and(|new| new.id == it.sandbox));
-        let progress = |entry: Option<_>| ContainerProgress::of_container_in(entry?, newest?);
-        progress(Some(&it.status)) > Some(ContainerProgress::Waiting)
-            && progress(entry::find(base, it.spec.name)) < Some(ContainerProgress::Exited)
-    };
-    let mut regular = containers.iter().filter(|it| it.spec.role == Role::Regular);
-    regular.clone().all(|it| has_run(&it.status)) && regular.any(is_proof)
+    let regular = || containers.iter().filter(|it| it.spec.role == Role::Regular);
+    regular().all(|it| has_run(&it.status)) && regular().any(|it| proves_start(context, it))
+}
+
+/// Whether a container has run in the newest sandbox. One whose end the kubelet has reported proves nothing,
+/// because the kubelet can have set the pod back since.
+fn proves_start(context: &Context<'_>, container: &DerivedContainer<'_>) -> bool {
+    let Some(newest) = container.newest else { return false };
+    let Some(sandbox) = context.inputs.runtime.sandboxes().first() else { return false };
+    if newest.sandbox != sandbox.id {
+        return false;
+    }
+
+    let progress = ContainerProgress::of_container_in(&container.status, newest);
+    let reported = entry::find(context.inputs.base, container.spec.name);
+    let reported_progress = reported.and_then(|entry| ContainerProgress::of_container_in(entry, newest));
+    matches!(progress, Some(ContainerProgress::Running | ContainerProgress::Exited))
+        && reported_progress != Some(ContainerProgress::Exited)
 }
 
 fn has_run(entry: &v1::ContainerStatus) -> bool {
     ContainerProgress::of_entry(entry) > ContainerProgress::Waiting || entry::last_terminated(entry).is_some()
 }
 
-/// Whether serving `base` would undo a final phase, `Running` or `Initialized`. For example, the kubelet can miss the whole run of a
-/// short job, and still report `Pending`. The pod only returns to that phase if the kubelet has reported `Running` before.
+/// Whether serving `base` would undo a final phase, `Running` or `Initialized`. For example, the kubelet can
+/// miss the whole run of a short job, and still report `Pending`.
 pub(super) fn is_taken_back(
     context: &Context<'_>,
     base: &v1::PodStatus,
     containers: &[DerivedContainer<'_>],
 ) -> bool {
-    let Some(shown) = context.inputs.previous.filter(|_| !is_terminal(base.phase())) else { return false };
+    let Some(shown) = context.inputs.previous else { return false };
+    if is_terminal(base.phase()) {
+        return false;
+    }
+    if is_terminal(shown.phase()) {
+        return true;
+    }
+
+    let returns_to_pending = shown.phase() == RUNNING && base.phase() == PENDING;
+    if returns_to_pending && !may_be_pending_again(context, containers) {
+        return true;
+    }
+    is_initialized(shown) && !is_initialized(base)
+}
+
+/// Whether a report may take a running pod back to `Pending`. The kubelet must have reported `Running`
+/// before.
+fn may_be_pending_again(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> bool {
+    if !context.inputs.is_running_reported {
+        return false;
+    }
     // While the kubelet holds back a final phase, it leaves the API server's phase as it is. A new mirror pod stays `Pending`.
-    let is_held_back = || context.facts.is_static && final_phase(containers).is_some();
-    let may_return = || context.inputs.is_running_reported && !is_held_back();
-    is_terminal(shown.phase())
-        || (shown.phase() == RUNNING && base.phase() == PENDING && !may_return())
-        || (is_initialized(shown) && !is_initialized(base))
+    let is_ending_static_pod = context.facts.is_static && final_phase(containers).is_some();
+    !is_ending_static_pod
 }
 
 /// Whether the kubelet may start a container of this encoded Pod without any other change before.
@@ -80,62 +119,91 @@ pub(crate) fn awaits_start(pod: &[u8]) -> bool {
 
 /// The final phase that these containers give the pod, unless the kubelet starts one of them again.
 pub(super) fn final_phase(containers: &[DerivedContainer<'_>]) -> Option<&'static str> {
-    let last_code = |DerivedContainer { spec, status, .. }: &DerivedContainer<'_>| {
-        let is_left_waiting = spec.role == Role::Init || spec.restart_policy == "Never";
-        let before_wait =
-            entry::waiting(status).and(entry::last_terminated(status)).filter(|_| is_left_waiting);
-        let exit = entry::terminated(status).or(before_wait)?;
-        (!spec.restarts_after(exit)).then(|| exit.exit_code())
-    };
-    let codes = |role| containers.iter().filter(move |it| it.spec.role == role).map(last_code);
-    if codes(Role::Init).flatten().any(|code| code != 0) {
+    let with_role = |role| containers.iter().filter(move |it| it.spec.role == role);
+    let has_failed_init_container = with_role(Role::Init).filter_map(final_exit_code).any(|code| code != 0);
+    if has_failed_init_container {
         return Some(FAILED);
     }
-    let codes: Vec<_> = codes(Role::Regular).collect::<Option<_>>()?;
+
+    // Each regular container must have ended for good.
+    let codes: Vec<_> = with_role(Role::Regular).map(final_exit_code).collect::<Option<_>>()?;
     let runs = containers.iter().any(|it| it.spec.role != Role::Ephemeral && entry::is_running(&it.status));
-    let phase = if codes.iter().all(|code| *code == 0) { SUCCEEDED } else { FAILED };
-    (!runs && !codes.is_empty()).then_some(phase)
+    if runs || codes.is_empty() {
+        return None;
+    }
+    Some(if codes.iter().all(|code| *code == 0) { SUCCEEDED } else { FAILED })
+}
+
+/// The exit code of a container that has ended, and that the kubelet does not restart.
+fn final_exit_code(container: &DerivedContainer<'_>) -> Option<i32> {
+    let DerivedContainer { spec, status, .. } = container;
+    // Such a container can be shown as waiting, with its final exit in `lastState`.
+    let may_be_left_waiting = spec.role == Role::Init || spec.restart_policy == "Never";
+    let exit = match entry::terminated(status) {
+        Some(exit) => exit,
+        None if may_be_left_waiting && entry::waiting(status).is_some() => entry::last_terminated(status)?,
+        None => return None,
+    };
+    if spec.restarts_after(exit) { None } else { Some(exit.exit_code()) }
 }
 
 /// Whether the pod will end in the final phase that its containers give it now. If not, the kubelet's report decides.
 fn is_end_certain(context: &Context<'_>, containers: &[DerivedContainer<'_>], phase: &str) -> bool {
-    let (StatusInputs { runtime, base, origin, .. }, facts) = (context.inputs, context.facts);
+    let StatusInputs { runtime, has_runtime, base, origin, .. } = context.inputs;
+    let facts = context.facts;
     // The runtime can still correct an exit that only an event has reported.
-    if !context.inputs.has_runtime || runtime.containers().iter().any(|it| it.state != RunState::Exited) {
+    if !has_runtime || runtime.containers().iter().any(|it| it.state != RunState::Exited) {
         return false;
     }
-    // The kubelet acts on a state that can be a second old, and restarts what it has stopped itself, whatever the code.
-    let may_start = |DerivedContainer { spec, status, .. }: &DerivedContainer<'_>| match spec.role {
-        Role::Sidecar => true,
-        Role::Ephemeral => entry::terminated(status).is_none(),
-        Role::Init | Role::Regular => {
-            (spec.has_liveness_probe || spec.has_startup_probe) && spec.restart_policy != "Never"
-        }
-    };
-    let is_in_old_sandbox = |it: &DerivedContainer<'_>| {
-        it.newest.zip(runtime.active_sandbox()).is_some_and(|(it, active)| it.sandbox != active.id)
-    };
-    let may_continue = !facts.is_unedited()
-        || containers.iter().any(is_in_old_sandbox)
-        || facts.can_restart_all()
-        || containers.iter().any(may_start);
+
+    let may_continue = may_continue(context, containers);
     let has_sandbox = runtime.active_sandbox().is_some();
     if base.is_none() {
         // A read can miss a container that began just before the sandbox ended. But a static pod may never get a report.
         return !may_continue || (facts.is_static && !has_sandbox);
     }
+
     let may_start_over = !has_sandbox && facts.spec.restart_policy() != "Never";
+    if may_continue || may_start_over {
+        return false;
+    }
     // A pod that the kubelet stops has failed, whatever its exit codes. The API server learns of that only afterwards.
     let may_be_evicted = origin == BaseOrigin::ApiServer || facts.spec.active_deadline_seconds.is_some();
-    let is_unconfirmed = |it: &DerivedContainer<'_>| {
-        it.newest.is_none()
-            && entry::terminated(&it.status)
-                .is_some_and(|exit| it.differs_from_base || exit::is_presumed(exit))
+    if phase == SUCCEEDED && may_be_evicted {
+        return false;
+    }
+    !containers.iter().any(has_unconfirmed_exit)
+}
+
+/// Whether the kubelet may start another container of the pod, although the exit codes call for no restart.
+fn may_continue(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> bool {
+    let active_sandbox = context.inputs.runtime.active_sandbox();
+    let is_in_old_sandbox = |container: &DerivedContainer<'_>| {
+        container.newest.zip(active_sandbox).is_some_and(|(newest, active)| newest.sandbox != active.id)
     };
-    !(may_continue
-        || may_start_over
-        || (phase == SUCCEEDED && may_be_evicted)
-        || containers.iter().any(is_unconfirmed))
+    !context.facts.is_unedited()
+        || containers.iter().any(is_in_old_sandbox)
+        || context.facts.can_restart_all()
+        || containers.iter().any(may_be_started)
+}
+
+/// Whether the kubelet may start this container whatever its exit code. The kubelet acts on a state that can
+/// be a second old, and restarts what it has stopped itself.
+fn may_be_started(container: &DerivedContainer<'_>) -> bool {
+    let DerivedContainer { spec, status, .. } = container;
+    match spec.role {
+        Role::Sidecar => true,
+        Role::Ephemeral => entry::terminated(status).is_none(),
+        Role::Init | Role::Regular => {
+            (spec.has_liveness_probe || spec.has_startup_probe) && spec.restart_policy != "Never"
+        }
+    }
+}
+
+/// Whether a container shows an exit that neither the runtime nor the kubelet confirms.
+fn has_unconfirmed_exit(container: &DerivedContainer<'_>) -> bool {
+    let Some(exit) = entry::terminated(&container.status) else { return false };
+    container.newest.is_none() && (container.differs_from_base || exit::is_presumed(exit))
 }
 
 /// Replaces a final phase by the one before, with its reason and message, because a container still runs.
@@ -143,14 +211,23 @@ fn is_end_certain(context: &Context<'_>, containers: &[DerivedContainer<'_>], ph
 /// When the kubelet evicts a pod, or ends it after its deadline, it shows the final phase at once to callers on the
 /// node, but to the API server only after the last container has ended. The conditions change at once for both.
 pub(super) fn hold_back(status: &mut v1::PodStatus, previous: Option<&v1::PodStatus>) {
-    let Some(previous) = previous else { return set_unfinished(status) };
-    (status.phase, status.reason, status.message) =
-        (previous.phase.clone(), previous.reason.clone(), previous.message.clone());
+    let Some(previous) = previous else {
+        set_unfinished(status);
+        return;
+    };
+    status.phase = previous.phase.clone();
+    status.reason = previous.reason.clone();
+    status.message = previous.message.clone();
 }
 
 /// Replaces a final phase if the one before is not known.
 pub(super) fn set_unfinished(status: &mut v1::PodStatus) {
     let has_begun = status.container_statuses.iter().all(|entry| !entry.container_id().is_empty());
     status.phase = Some(if has_begun { RUNNING } else { PENDING }.to_owned());
-    status.reason.iter_mut().chain(&mut status.message).for_each(String::clear);
+    if let Some(reason) = &mut status.reason {
+        reason.clear();
+    }
+    if let Some(message) = &mut status.message {
+        message.clear();
+    }
 }

@@ -14,17 +14,19 @@ type Amounts = BTreeMap<String, Quantity>;
 /// The greatest amounts that the pod's containers need at the same time. Amounts in the spec of the pod itself replace
 /// them.
 pub(super) fn pod_resources(facts: &PodFacts<'_>) -> v1::ResourceRequirements {
-    let of = |list: fn(&v1::ResourceRequirements) -> &ResourceList| {
+    let total_of = |list: fn(&v1::ResourceRequirements) -> &ResourceList| {
         let mut total = needed(facts, list);
-        total.extend(facts.spec.resources.iter().flat_map(|resources| amounts(list(resources))));
+        if let Some(pod_level) = &facts.spec.resources {
+            total.extend(amounts(list(pod_level)));
+        }
         total
             .into_iter()
             .map(|(name, amount)| (name, ApiQuantity { string: Some(amount.to_string()) }))
             .collect()
     };
     v1::ResourceRequirements {
-        limits: of(|resources| &resources.limits),
-        requests: of(|resources| &resources.requests),
+        limits: total_of(|resources| &resources.limits),
+        requests: total_of(|resources| &resources.requests),
         ..Default::default()
     }
 }
@@ -33,20 +35,26 @@ pub(super) fn pod_resources(facts: &PodFacts<'_>) -> v1::ResourceRequirements {
 ///
 /// An init container runs together with the sidecars before it. The regular containers run together with all sidecars.
 fn needed(facts: &PodFacts<'_>, list: fn(&v1::ResourceRequirements) -> &ResourceList) -> Amounts {
-    let of = |container: &SpecContainer<'_>| {
-        container.resources.map(|resources| amounts(list(resources)).collect::<Amounts>()).unwrap_or_default()
+    let amounts_of = |container: &SpecContainer<'_>| match container.resources {
+        Some(resources) => amounts(list(resources)).collect(),
+        None => Amounts::new(),
     };
-    let (mut peak, mut sidecars) = (Amounts::new(), Amounts::new());
+
+    let mut peak = Amounts::new();
+    let mut sidecars = Amounts::new();
     for container in &facts.containers {
         match container.role {
-            Role::Init => merge(&mut peak, sum(&sidecars, of(container)), Quantity::max),
-            Role::Sidecar => sidecars = sum(&sidecars, of(container)),
+            Role::Init => merge(&mut peak, sum(&sidecars, amounts_of(container)), Quantity::max),
+            Role::Sidecar => sidecars = sum(&sidecars, amounts_of(container)),
             Role::Regular | Role::Ephemeral => {}
         }
     }
-    let regular =
-        facts.with_role(Role::Regular).fold(sidecars, |total, container| sum(&total, of(container)));
-    merge(&mut peak, regular, Quantity::max);
+
+    let mut after_init = sidecars;
+    for container in facts.with_role(Role::Regular) {
+        after_init = sum(&after_init, amounts_of(container));
+    }
+    merge(&mut peak, after_init, Quantity::max);
     peak
 }
 

@@ -3,7 +3,7 @@
 //! A container has one probe at a time: its startup probe until that has succeeded, and then its readiness probe. A
 //! probe goes only to a container that the runtime shows as running, at an address of its sandbox or of the node.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, SystemTime};
 
 use pods_api_proto::k8s::io::apimachinery::pkg::util::intstr::IntOrString;
@@ -69,28 +69,61 @@ pub(super) fn plan(
     // Of the init containers, only sidecars can have probes and hooks.
     for spec in facts.spec.init_containers.iter().chain(&facts.spec.containers) {
         let Some(served) = entry::find(Some(status), spec.name()) else { continue };
-        plan.is_confirmed &= entry::find(report, spec.name()).map(readiness) == Some(readiness(served));
-        let (kind, probe) = match (served.started(), &spec.readiness_probe) {
-            _ if !entry::is_running(served) => continue,
-            (true, None) => continue,
-            (true, probe) => (ProbeKind::Readiness, probe.as_ref()),
-            // The kubelet runs a startup probe only after the hook, and not in a terminating pod.
-            (false, _) => {
-                let has_hook = spec.lifecycle.as_ref().is_some_and(|it| it.post_start.is_some());
-                (ProbeKind::Startup, spec.startup_probe.as_ref().filter(|_| !has_hook && !facts.is_deleted))
+        let reported = entry::find(report, spec.name());
+        if !reported.is_some_and(|reported| has_same_readiness(reported, served)) {
+            plan.is_confirmed = false;
+        }
+
+        let Some(kind) = next_probe_kind(spec, served) else { continue };
+        let probe = spec_probe(spec, kind, &facts)
+            .and_then(|probe| RunningContainer::find(inputs, &facts, spec, status)?.probe(kind, probe));
+        match probe {
+            Some(probe) => {
+                let is_shown_passed = kind == ProbeKind::Readiness && served.ready();
+                plan.probes.push((probe, is_shown_passed));
             }
-        };
-        let running = RunningContainer::find(inputs, &facts, spec, status);
-        match running.zip(probe).and_then(|(running, probe)| running.probe(kind, probe)) {
-            Some(probe) => plan.probes.push((probe, kind == ProbeKind::Readiness && served.ready())),
             None => plan.unsupported += 1,
         }
     }
     plan
 }
 
-fn readiness(entry: &v1::ContainerStatus) -> (&str, bool, bool) {
-    (entry.container_id(), entry.started(), entry.ready())
+fn has_same_readiness(one: &v1::ContainerStatus, other: &v1::ContainerStatus) -> bool {
+    one.container_id() == other.container_id()
+        && one.started() == other.started()
+        && one.ready() == other.ready()
+}
+
+/// The kind of probe on which the readiness of a container depends now. `None` if it depends on none.
+fn next_probe_kind(spec: &v1::Container, served: &v1::ContainerStatus) -> Option<ProbeKind> {
+    if !entry::is_running(served) {
+        None
+    } else if !served.started() {
+        Some(ProbeKind::Startup)
+    } else if spec.readiness_probe.is_some() {
+        Some(ProbeKind::Readiness)
+    } else {
+        None
+    }
+}
+
+/// The probe of this kind in the spec. `None` if there is none, or the kubelet may not be running it.
+fn spec_probe<'a>(spec: &'a v1::Container, kind: ProbeKind, facts: &PodFacts<'_>) -> Option<&'a v1::Probe> {
+    let has_hook = spec.lifecycle.as_ref().is_some_and(|it| it.post_start.is_some());
+    match kind {
+        ProbeKind::Readiness => spec.readiness_probe.as_ref(),
+        // The kubelet runs a startup probe only after the hook, and not in a terminating pod.
+        ProbeKind::Startup if has_hook || facts.is_deleted => None,
+        ProbeKind::Startup => spec.startup_probe.as_ref(),
+    }
+}
+
+/// What the handler of a probe sends, and where.
+struct ProbeRequest<'a> {
+    action: ProbeAction,
+    /// Empty for the pod IP.
+    host: &'a str,
+    port: i32,
 }
 
 /// A container that runs in the ready sandbox of its pod.
@@ -103,66 +136,86 @@ struct RunningContainer<'a> {
 }
 
 impl<'a> RunningContainer<'a> {
+    /// Finds the container that `status` shows for `spec`. `None` unless it runs in the ready sandbox.
     fn find(
         inputs: &StatusInputs<'a>,
         facts: &PodFacts<'_>,
         spec: &'a v1::Container,
         status: &v1::PodStatus,
     ) -> Option<Self> {
-        let (sandbox, served) = (inputs.runtime.active_sandbox()?, entry::find(Some(status), spec.name())?);
+        let sandbox = inputs.runtime.active_sandbox()?;
+        let served = entry::find(Some(status), spec.name())?;
         let container = inputs.runtime.named(spec.name()).find(|container| {
             entry::is_about(served, container)
                 && container.state == RunState::Running
                 && container.sandbox == sandbox.id
         })?;
+
         let is_host_network = facts.spec.host_network() && sandbox.network != Some(SandboxNetwork::Pod);
-        let ips = status.pod_i_ps.iter().filter_map(|pod| pod.ip().parse().ok());
-        let ips = ips.filter(|ip| is_host_network || sandbox.ips.contains(ip)).collect();
+        let served_ips = status.pod_i_ps.iter().filter_map(|pod| pod.ip().parse().ok());
+        let ips = served_ips.filter(|ip| is_host_network || sandbox.ips.contains(ip)).collect();
         Some(Self { spec, container, ips, is_host_network })
     }
 
+    /// Turns a probe of the spec into one that this server can run, with the defaults of Kubernetes.
+    ///
     /// Returns `None` for an exec probe, for another host, and for a protocol of a later Kubernetes.
     fn probe(&self, kind: ProbeKind, probe: &v1::Probe) -> Option<ContainerProbe> {
-        let (action, host, port) = match probe.handler.as_ref()? {
-            v1::ProbeHandler { http_get: Some(get), .. } => {
-                let action = ProbeAction::Http {
-                    path: get.path().to_owned(),
-                    headers: get.http_headers.clone(),
-                    has_tls: is_second(get.scheme(), ["HTTP", "HTTPS"])?,
-                    is_http2: is_second(get.protocol(), ["HTTP1", "HTTP2"])?,
-                };
-                (action, get.host(), self.port(get.port.as_ref()?)?)
-            }
-            v1::ProbeHandler { tcp_socket: Some(tcp), .. } => {
-                (ProbeAction::Tcp, tcp.host(), self.port(tcp.port.as_ref()?)?)
-            }
-            v1::ProbeHandler { grpc: Some(grpc), .. } => {
-                let has_tls = is_second(grpc.mode(), ["Plaintext", "TLS"])?;
-                (ProbeAction::Grpc { service: grpc.service().to_owned(), has_tls }, "", grpc.port())
-            }
-            _ => return None,
-        };
+        let ProbeRequest { action, host, port } = self.request(probe.handler.as_ref()?)?;
+        let port = u16::try_from(port).ok().filter(|port| *port > 0)?;
+
         let pod_ip = *self.ips.first()?;
-        let is_own = |ip: &IpAddr| self.ips.contains(ip) || (self.is_host_network && ip.is_loopback());
         let is_localhost = host.eq_ignore_ascii_case("localhost");
-        let host = if is_localhost { "127.0.0.1" } else { host };
-        let ip = if host.is_empty() { pod_ip } else { host.parse().ok().filter(is_own)? };
+        let ip = match host {
+            "" => pod_ip,
+            _ if is_localhost => Ipv4Addr::LOCALHOST.into(),
+            _ => host.parse::<IpAddr>().ok()?,
+        };
+        let is_own_address = self.ips.contains(&ip) || (self.is_host_network && ip.is_loopback());
+        if !is_own_address {
+            return None;
+        }
+        let node_ip = if ip.is_loopback() { pod_ip } else { ip };
+
         let positive_or = |value: i32, default| if value > 0 { value.unsigned_abs() } else { default };
-        let seconds = |value, default| Duration::from_secs(positive_or(value, default).into());
+        let seconds_or = |value, default| Duration::from_secs(positive_or(value, default).into());
         Some(ContainerProbe {
             container: self.container.id.clone(),
             kind,
             action,
-            address: SocketAddr::new(ip, port.try_into().ok().filter(|port| *port > 0)?),
+            address: SocketAddr::new(ip, port),
             is_localhost,
-            node_ip: self.is_host_network.then_some(if ip.is_loopback() { pod_ip } else { ip }),
+            node_ip: self.is_host_network.then_some(node_ip),
             started_at: self.container.started_at?.to_system(),
-            initial_delay: seconds(probe.initial_delay_seconds(), 0),
-            period: seconds(probe.period_seconds(), 10),
-            timeout: seconds(probe.timeout_seconds(), 1),
+            initial_delay: seconds_or(probe.initial_delay_seconds(), 0),
+            period: seconds_or(probe.period_seconds(), 10),
+            timeout: seconds_or(probe.timeout_seconds(), 1),
             success_threshold: positive_or(probe.success_threshold(), 1),
             failure_threshold: positive_or(probe.failure_threshold(), 3),
         })
+    }
+
+    /// Reads the handler of a probe. `None` for an exec probe, an unknown port, or an unknown protocol.
+    fn request<'h>(&self, handler: &'h v1::ProbeHandler) -> Option<ProbeRequest<'h>> {
+        if let Some(get) = &handler.http_get {
+            let action = ProbeAction::Http {
+                path: get.path().to_owned(),
+                headers: get.http_headers.clone(),
+                has_tls: is_second(get.scheme(), ["HTTP", "HTTPS"])?,
+                is_http2: is_second(get.protocol(), ["HTTP1", "HTTP2"])?,
+            };
+            let port = self.port(get.port.as_ref()?)?;
+            Some(ProbeRequest { action, host: get.host(), port })
+        } else if let Some(tcp) = &handler.tcp_socket {
+            let port = self.port(tcp.port.as_ref()?)?;
+            Some(ProbeRequest { action: ProbeAction::Tcp, host: tcp.host(), port })
+        } else if let Some(grpc) = &handler.grpc {
+            let has_tls = is_second(grpc.mode(), ["Plaintext", "TLS"])?;
+            let action = ProbeAction::Grpc { service: grpc.service().to_owned(), has_tls };
+            Some(ProbeRequest { action, host: "", port: grpc.port() })
+        } else {
+            None
+        }
     }
 
     fn port(&self, port: &IntOrString) -> Option<i32> {
@@ -173,7 +226,8 @@ impl<'a> RunningContainer<'a> {
     }
 }
 
-/// Whether a field has the second of its two known values. The first one is the default.
+/// Whether a field has the second of its two known values. The first one is the default. `None` for any other
+/// value.
 fn is_second(value: &str, [first, second]: [&str; 2]) -> Option<bool> {
     ["", first, second].contains(&value).then_some(value == second)
 }

@@ -47,23 +47,24 @@ pub(super) fn started_and_ready(
     if !is_running {
         return Probes { is_started: Some(false), is_ready: false };
     }
-    let is_same_container =
+
+    let shows_newest_running =
         |entry: &&v1::ContainerStatus| entry::is_running(entry) && entry::is_about(entry, newest);
-    let previous = entry::find(context.inputs.previous, container.name).filter(is_same_container);
-    let reported = match entry::find(context.inputs.base, container.name) {
+    let previous = entry::find(context.inputs.previous, container.name).filter(shows_newest_running);
+    let with_results = match entry::find(context.inputs.base, container.name) {
         // After its outage, the API server can have a status from before this container. Keep the last results.
         Some(old) if !entry::is_about(old, newest) => previous,
         // A static pod without a mirror has only what the probes have found, also before a restart.
         None if context.inputs.expects_report => previous,
-        reported => reported.filter(is_same_container),
+        reported => reported.filter(shows_newest_running),
     };
+
     // A started container stays started until it exits.
     let was_started = previous.is_some_and(|previous| previous.started());
     // The kubelet does not report a container as running before its hook has ended.
-    let is_started = was_started
-        || reported.is_some_and(|entry| entry.started())
-        || !(container.has_startup_probe || container.has_start_hook);
-    let is_probed_ready = !container.has_readiness_probe || reported.is_some_and(|entry| entry.ready());
+    let starts_at_once = !container.has_startup_probe && !container.has_start_hook;
+    let is_started = was_started || starts_at_once || with_results.is_some_and(|entry| entry.started());
+    let is_probed_ready = !container.has_readiness_probe || with_results.is_some_and(|entry| entry.ready());
     Probes { is_started: Some(is_started), is_ready: is_started && is_probed_ready }
 }
 
@@ -73,22 +74,30 @@ pub(super) fn apply_own_result(
     container: &SpecContainer<'_>,
     status: &mut v1::ContainerStatus,
 ) {
-    let Some(results) = context.inputs.probe_results.filter(|_| entry::is_running(status)) else { return };
-    let own =
-        results.iter().find(|result| result.container.as_str() == entry::bare_id(status.container_id()));
-    let has_passed = |kind| own.filter(|own| own.kind == kind).map(|own| own.has_passed);
-    // A startup probe ends with its first success. From then on, only the served status has that result.
+    let Some(results) = context.inputs.probe_results else { return };
+    if !entry::is_running(status) {
+        return;
+    }
+    let result = results.iter().find(|it| it.container.as_str() == entry::bare_id(status.container_id()));
+    let result_of = |kind| result.filter(|result| result.kind == kind).map(|result| result.has_passed);
     let shown = entry::find(context.inputs.previous, container.name)
         .filter(|shown| shown.container_id == status.container_id);
+
+    // A startup probe ends with its first success. From then on, only the served status has that result.
     let was_started = shown.is_some_and(|shown| shown.started());
-    if !status.started() && (was_started || has_passed(ProbeKind::Startup) == Some(true)) {
+    let has_started = was_started || result_of(ProbeKind::Startup) == Some(true);
+    if has_started && !status.started() {
         status.started = Some(true);
         status.ready = Some(container.role != Role::Init && !container.has_readiness_probe);
     }
+
     // After a restart of this server, a marked report must not undo what the probes have found.
-    let earlier =
-        shown.filter(|it| context.inputs.is_marked && container.has_readiness_probe && it.started());
-    if let Some(is_ready) = has_passed(ProbeKind::Readiness).or(earlier.map(|shown| shown.ready())) {
-        (status.started, status.ready) = (Some(true), Some(is_ready));
-    }
+    let keeps_shown_readiness = context.inputs.is_marked && container.has_readiness_probe && was_started;
+    let is_ready = match (result_of(ProbeKind::Readiness), shown) {
+        (Some(has_passed), _) => has_passed,
+        (None, Some(shown)) if keeps_shown_readiness => shown.ready(),
+        (None, _) => return,
+    };
+    status.started = Some(true);
+    status.ready = Some(is_ready);
 }

@@ -25,24 +25,28 @@ pub(crate) fn revise_saved(saved: SourcePod, has_rebooted: bool, now: Now) -> So
         return saved;
     }
     let Ok(mut pod) = v1::Pod::decode(&*saved.pod) else { return saved };
-    let (mut status, facts) = (pod.status.take().unwrap_or_default(), PodFacts::new(&pod));
-    if facts.is_static && phase::is_terminal(status.phase()) {
-        status = reopened(&status);
-    } else if !has_rebooted {
+    let mut status = pod.status.take().unwrap_or_default();
+    let facts = PodFacts::new(&pod);
+
+    let has_old_final_phase = facts.is_static && phase::is_terminal(status.phase());
+    if !has_old_final_phase && !has_rebooted {
         return saved;
     }
+    if has_old_final_phase {
+        status = reopened(&status);
+    }
+
     // A boot says the same as a runtime that was just found empty.
-    let (has_runtime, is_base_newer) = (has_rebooted, !has_rebooted);
     let inputs = StatusInputs {
         base: Some(&status),
-        has_runtime,
-        is_base_newer,
+        has_runtime: has_rebooted,
+        is_base_newer: !has_rebooted,
         ..StatusInputs::without_runtime(&pod, now)
     };
     let context = Context { inputs, facts: &facts };
     let revised = context.compose(containers::derive(&context, |name| choose(&inputs, name)));
-    let revised = with_future_fields(&revised.encode_to_vec(), status_of(&saved.pod).unwrap_or_default());
-    saved.with_status(&revised)
+    let encoded = with_future_fields(&revised.encode_to_vec(), status_of(&saved.pod).unwrap_or_default());
+    saved.with_status(&encoded)
 }
 
 /// Whether an entry shows a container as running that started before the boot. The clock may have been set since, so ask
@@ -54,39 +58,74 @@ pub(super) fn ran_in_earlier_boot(inputs: &StatusInputs<'_>, entry: &v1::Contain
         && current.is_none_or(|current| current.container_id() != entry.container_id())
 }
 
+/// Returns the kubelet's status without its final phase, if the pod runs again.
+pub(super) fn reopened_base(inputs: &StatusInputs<'_>, facts: &PodFacts<'_>) -> Option<v1::PodStatus> {
+    let base = inputs.base?;
+    // The kubelet obeys a final phase in the API server, except that of a mirror.
+    let may_run_again = facts.is_static || inputs.origin != BaseOrigin::ApiServer;
+    if may_run_again && runs_again(base, inputs.runtime, inputs.previous) {
+        Some(reopened(base))
+    } else {
+        None
+    }
+}
+
+/// Returns the status that was served last without its final phase, if the pod runs again.
+pub(super) fn reopened_previous(inputs: &StatusInputs<'_>) -> Option<v1::PodStatus> {
+    let previous = inputs.previous?;
+    if runs_again(previous, inputs.runtime, None) { Some(reopened(previous)) } else { None }
+}
+
 /// Whether a status has a final phase, and the runtime or the `shown` status has a container of a later run.
-pub(super) fn runs_again(
-    status: &v1::PodStatus,
-    runtime: &RuntimePod,
-    shown: Option<&v1::PodStatus>,
-) -> bool {
-    let is_replaced = |last: &v1::ContainerStatus| {
-        let newest = runtime.named(last.name()).next();
-        let ended = newest.filter(|it| has_ended_with(status, it, runtime));
-        let newest = newest
-            .filter(|it| ended.is_none() && entry::ContainerProgress::of_container_in(last, it).is_none());
-        let shown = entry::find(shown.filter(|shown| !phase::is_terminal(shown.phase())), last.name())
-            .filter(|shown| !ended.is_some_and(|it| entry::is_about(shown, it)));
-        let is_first = last.container_id().is_empty()
-            && entry::waiting(last).is_some()
-            && entry::last_terminated(last).is_none();
-        newest.is_some_and(|newest| {
-            is_first
-                || newest.restart_count > last.restart_count()
-                || is_later(convert::time(newest.created_at), entry::started_at(last))
-        }) || shown.is_some_and(|shown| shown.container_id() != last.container_id() && is_ahead(shown, last))
-    };
-    phase::is_terminal(status.phase()) && entry::all(status).any(is_replaced)
+fn runs_again(status: &v1::PodStatus, runtime: &RuntimePod, shown: Option<&v1::PodStatus>) -> bool {
+    if !phase::is_terminal(status.phase()) {
+        return false;
+    }
+
+    let unfinished = shown.filter(|shown| !phase::is_terminal(shown.phase()));
+    for last in entry::all(status) {
+        let mut shown_entry = entry::find(unfinished, last.name());
+        if let Some(newest) = runtime.named(last.name()).next() {
+            if has_ended_with(status, newest, runtime) {
+                // This container belongs to the run that has ended, so its shown entry proves nothing either.
+                shown_entry = shown_entry.filter(|shown| !entry::is_about(shown, newest));
+            } else if is_later_attempt(newest, last) {
+                return true;
+            }
+        }
+        if let Some(shown) = shown_entry
+            && shown.container_id() != last.container_id()
+            && is_ahead(shown, last)
+        {
+            return true;
+        }
+    }
+    false
+}
+
+/// Whether a container came after everything that the entry `last` shows.
+fn is_later_attempt(container: &Container, last: &v1::ContainerStatus) -> bool {
+    let is_about_container = entry::ContainerProgress::of_container_in(last, container).is_some();
+    if is_about_container {
+        return false;
+    }
+    let was_never_created = last.container_id().is_empty()
+        && entry::waiting(last).is_some()
+        && entry::last_terminated(last).is_none();
+    was_never_created
+        || container.restart_count > last.restart_count()
+        || is_later(convert::time(container.created_at), entry::started_at(last))
 }
 
 /// Whether a container has ended no later than those of a status. The kubelet can omit a sidecar of an older sandbox. A read can also
 /// miss a container that starts just before the sandbox stops, and the kubelet never uses a stopped sandbox again.
 fn has_ended_with(status: &v1::PodStatus, container: &Container, runtime: &RuntimePod) -> bool {
     let is_named = |it: &Container| entry::all(status).any(|entry| entry::is_about(entry, it));
-    let mut newer = runtime.containers().iter().take_while(|it| it.sandbox != container.sandbox);
+    let mut in_newer_sandboxes = runtime.containers().iter().take_while(|it| it.sandbox != container.sandbox);
     let mut siblings = runtime.containers().iter().filter(|it| it.sandbox == container.sandbox);
     container.state == RunState::Exited
-        && (newer.any(is_named) || (runtime.active_sandbox().is_none() && siblings.any(is_named)))
+        && (in_newer_sandboxes.any(is_named)
+            || (runtime.active_sandbox().is_none() && siblings.any(is_named)))
 }
 
 /// Returns a status without its final phase, and without the reasons for it.

@@ -82,7 +82,18 @@ pub(super) fn size(
         return size;
     }
 
-    // The likeliest size comes first.
+    let fitting = candidate_sizes(context, spec, wanted, reported).into_iter().find(|size| size.fits(newest));
+    fitting.or_else(|| own_size(shown)).unwrap_or_default()
+}
+
+/// The sizes that a new container can have, the likeliest first: those that were reported and shown for its
+/// name, and `wanted`, which is that of the spec.
+fn candidate_sizes(
+    context: &Context<'_>,
+    spec: &SpecContainer<'_>,
+    wanted: ContainerSize,
+    reported: Option<&v1::ContainerStatus>,
+) -> Vec<ContainerSize> {
     let mut sizes: Vec<_> = context.entries_of(spec.name).filter_map(ContainerSize::of_entry).collect();
     match sizes.first() {
         Some(last) if last.is_changing_to(&wanted) => sizes.insert(0, wanted),
@@ -90,8 +101,7 @@ pub(super) fn size(
         None if may_predict_size(context, reported) => sizes.push(wanted),
         None => {}
     }
-    let fitting = sizes.into_iter().find(|size| size.fits(newest));
-    fitting.or_else(|| own_size(shown)).unwrap_or_default()
+    sizes
 }
 
 /// Whether the spec counts although the kubelet has reported no size for this container name.

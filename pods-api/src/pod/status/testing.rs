@@ -36,10 +36,9 @@ pub(crate) struct Scene {
 }
 
 pub(crate) fn scene(pod: PodBuilder, runtime: RuntimeView) -> Scene {
-    let (pod, runtime) = (pod.build(), runtime.build());
     Scene {
-        pod,
-        runtime,
+        pod: pod.build(),
+        runtime: runtime.build(),
         base: None,
         origin: BaseOrigin::Kubelet,
         is_base_newer: false,
