@@ -55,11 +55,14 @@ impl Chunk {
                 .parts()
                 .collect();
         }
-        vec![self.bodies.get_or_make(mask, || {
+        let encode = || {
             let mut body = Vec::new();
-            self.records.iter().for_each(|record| record.append_list_element(mask, &mut body));
+            for record in &self.records {
+                record.append_list_element(mask, &mut body);
+            }
             concat_in_pages(&[body])
-        })]
+        };
+        vec![self.bodies.get_or_make(mask, encode)]
     }
 
     /// Whether whole pods of this chunk have been listed recently.
@@ -70,7 +73,14 @@ impl Chunk {
     /// The messages of an initial sync in pages. `None` if copies into the socket cost less.
     pub(super) fn sync_pages(&self, layout: PageLayout) -> Option<Arc<PagedPods>> {
         let cache = &self.pages[layout as usize];
-        (self.bytes >= MIN_SEALED_BYTES && cache.count_sync()).then(|| cache.get(&self.records, layout))
+        if self.bytes < MIN_SEALED_BYTES {
+            return None;
+        }
+        let are_syncs_frequent = cache.count_sync();
+        if !are_syncs_frequent {
+            return None;
+        }
+        Some(cache.get(&self.records, layout))
     }
 
     /// Evicts idle caches. `is_listed` is whether clients have got the bodies from the snapshot since the last sweep.
@@ -80,7 +90,9 @@ impl Chunk {
             self.list_use().record_use();
         }
         self.bodies.sweep();
-        self.pages.iter().for_each(PageCache::sweep);
+        for cache in self.pages.iter() {
+            cache.sweep();
+        }
     }
 
     /// Inserts a record. Returns the previous record with the same UID.
@@ -123,22 +135,29 @@ impl Chunk {
     /// Splits off the upper half if the chunk exceeds its limits. The halves have about the same number of bytes,
     /// because pods can differ very much in size.
     fn split(&mut self) -> Option<Self> {
-        if self.records.len() < 2 || (self.records.len() <= MAX_PODS && self.bytes <= MAX_BYTES) {
+        let is_within_limits = self.records.len() <= MAX_PODS && self.bytes <= MAX_BYTES;
+        if is_within_limits || self.records.len() < 2 {
             return None;
         }
-        let mut lower = 0;
+
+        // Each half gets at least one pod.
         let mut middle = 0;
-        while middle < self.records.len() - 1 && (middle == 0 || lower < self.bytes / 2) {
-            lower += self.records[middle].list_element().len();
+        let mut lower_bytes = 0;
+        for record in self.records.iter().take(self.records.len() - 1) {
             middle += 1;
+            lower_bytes += record.list_element().len();
+            if lower_bytes >= self.bytes / 2 {
+                break;
+            }
         }
+
         let upper = Self {
             records: self.records.split_off(middle),
             prefixes: self.prefixes.split_off(middle),
-            bytes: self.bytes - lower,
+            bytes: self.bytes - lower_bytes,
             ..Self::default()
         };
-        self.bytes = lower;
+        self.bytes = lower_bytes;
         self.bodies = MaskCache::default();
         Some(upper)
     }

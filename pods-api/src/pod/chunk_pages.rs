@@ -72,15 +72,12 @@ impl PageCache {
     /// Returns the pages of these records, and writes those that are missing.
     pub(super) fn get(&self, records: &[Arc<Record>], layout: PageLayout) -> Arc<PagedPods> {
         self.idle.record_use();
-        let pages = match self.last.load_full() {
-            Some(last)
-                if last.pods.iter().map(|pod| pod.record.as_ptr()).eq(records.iter().map(Arc::as_ptr)) =>
-            {
-                return last;
-            }
-            last => last.and_then(|last| last.updated(records, layout)),
+        let updated = match self.last.load_full() {
+            Some(last) if last.has_exactly(records) => return last,
+            Some(last) => last.updated(records, layout),
+            None => None,
         };
-        let pages = Arc::new(pages.unwrap_or_else(|| PagedPods::new(records, layout)));
+        let pages = Arc::new(updated.unwrap_or_else(|| PagedPods::new(records, layout)));
         self.last.store(Some(pages.clone()));
         pages
     }
@@ -106,20 +103,36 @@ impl PagedPods {
         Self { first_bytes: pods.last().map_or(0, |pod| pod.range.end), added_bytes: 0, pods }
     }
 
+    /// Whether these are the pages of exactly these records.
+    fn has_exactly(&self, records: &[Arc<Record>]) -> bool {
+        self.pods.iter().map(|pod| pod.record.as_ptr()).eq(records.iter().map(Arc::as_ptr))
+    }
+
     /// Adds pages for the records that have none. `None` if more than a third of the memory could then be unused.
     fn updated(&self, records: &[Arc<Record>], layout: PageLayout) -> Option<Self> {
         let find = |record| self.pods.iter().find(|pod| pod.record.as_ptr() == Arc::as_ptr(record));
+        // For each record, its pages if it has any.
         let kept: Vec<_> = records.iter().map(find).collect();
         let changed: Vec<_> =
-            records.iter().zip(&kept).filter_map(|(record, kept)| kept.is_none().then_some(record)).collect();
+            records.iter().zip(&kept).filter(|(_, kept)| kept.is_none()).map(|(record, _)| record).collect();
+
         let changed_bytes: usize = changed.iter().map(|record| record.held_bytes()).sum();
-        let used_bytes = changed_bytes + kept.iter().flatten().map(|pod| pod.range.len()).sum::<usize>();
+        let kept_bytes: usize = kept.iter().flatten().map(|pod| pod.range.len()).sum();
+        let used_bytes = changed_bytes + kept_bytes;
         let added_bytes = self.added_bytes + changed_bytes.next_multiple_of(rustix::param::page_size());
-        if self.first_bytes + added_bytes > used_bytes + used_bytes / 2 {
+        let mapped_bytes = self.first_bytes + added_bytes;
+        if mapped_bytes > used_bytes + used_bytes / 2 {
             return None;
         }
+
         let mut written = write(&changed, layout).into_iter();
-        let pods = kept.into_iter().filter_map(|kept| kept.cloned().or_else(|| written.next())).collect();
+        let mut pods = Vec::with_capacity(records.len());
+        for kept in kept {
+            match kept {
+                Some(pod) => pods.push(pod.clone()),
+                None => pods.push(written.next()?),
+            }
+        }
         Some(Self { pods, added_bytes, first_bytes: self.first_bytes })
     }
 
@@ -152,13 +165,16 @@ fn bytes_of(run: &[PagedPod]) -> Bytes {
 /// Writes pods into one new mapping.
 fn write(records: &[&Arc<Record>], layout: PageLayout) -> Vec<PagedPod> {
     let parts: Vec<_> = records.iter().map(|record| layout.parts(record)).collect();
-    let (mapping, mut end) = (seal(parts.as_flattened()), 0);
-    let pods = records.iter().zip(&parts).map(|(record, [head, body])| {
-        let start = end;
-        end += head.len() + body.len();
-        PagedPod { record: Arc::downgrade(record), mapping: mapping.clone(), range: start..end }
-    });
-    pods.collect()
+    let mapping = seal(parts.as_flattened());
+
+    let mut pods = Vec::with_capacity(records.len());
+    let mut start = 0;
+    for (record, [head, body]) in records.iter().zip(&parts) {
+        let end = start + head.len() + body.len();
+        pods.push(PagedPod { record: Arc::downgrade(record), mapping: mapping.clone(), range: start..end });
+        start = end;
+    }
+    pods
 }
 
 #[cfg(test)]

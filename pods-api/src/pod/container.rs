@@ -28,6 +28,7 @@ pub(super) fn containers_of(
     live: &[ContainerRef],
     earlier: &[ContainerRef],
 ) -> Box<[ContainerRef]> {
+    // The name and the ID of each container in the status that the runtime lacks.
     let mut reported: SmallVec<[(&str, &str); 8]> = pod.containers().collect();
     reported.retain(|(_, id)| live.iter().all(|known| known.id.as_str() != *id));
     reported.sort_unstable_by_key(|(_, id)| *id);
@@ -35,6 +36,7 @@ pub(super) fn containers_of(
     let only_in_status =
         reported.into_iter().map(|(name, id)| ContainerRef { id: id.into(), name: Some(name.into()) });
     let mut containers: Vec<_> = only_in_status.chain(live.iter().cloned()).collect();
+
     let is_removed = |known: &&ContainerRef| containers.iter().all(|container| container.id != known.id);
     let removed: Vec<_> = earlier.iter().filter(is_removed).take(MAX_REMOVED).cloned().collect();
     containers.extend(removed);

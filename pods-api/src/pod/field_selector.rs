@@ -120,28 +120,36 @@ impl FieldSelector {
         let pod = LazyCell::new(|| PodView::parse(pod).unwrap_or_default());
         self.0.iter().all(|FieldRequirement { field, value, is_negated }| {
             let (path, has_value) = FIELDS[*field];
-            let known = if path == NODE_NAME { node_name() } else { None };
-            known.map_or_else(|| has_value(&pod, value), |name| name == value.as_bytes()) != *is_negated
+            let known_value = if path == NODE_NAME { node_name() } else { None };
+            let is_equal = match known_value {
+                Some(known_value) => known_value == value.as_bytes(),
+                None => has_value(&pod, value),
+            };
+            is_equal != *is_negated
         })
     }
 }
 
 impl FieldRequirement {
+    /// Parses `field=value`, `field==value` or `field!=value`.
     fn parse(term: &str) -> Result<Self, FieldSelectorError> {
-        let Some((path, value)) = term.split_once('=') else {
+        let Some((left, right)) = term.split_once('=') else {
             return Err(FieldSelectorError(format!("expected FIELD=VALUE or FIELD!=VALUE, found {term:?}")));
         };
-        let (path, value, is_negated) = match path.strip_suffix('!') {
-            Some(path) => (path, value, true),
-            None => (path, value.strip_prefix('=').unwrap_or(value), false),
+        let is_negated = left.ends_with('!');
+        let value = if is_negated { right } else { right.strip_prefix('=').unwrap_or(right) };
+        let path = match left.strip_suffix('!').unwrap_or(left) {
+            // The old name of the field, which the API server still accepts.
+            "spec.host" => NODE_NAME,
+            path => path,
         };
-        // The old name of the field, which the API server still accepts.
-        let path = if path == "spec.host" { NODE_NAME } else { path };
-        let field = FIELDS.iter().position(|(known, _)| *known == path);
-        let field = field.ok_or_else(|| {
+
+        let Some(field) = FIELDS.iter().position(|(known, _)| *known == path) else {
             let known = FIELDS.map(|(path, _)| path).join(", ");
-            FieldSelectorError(format!("pods cannot be selected by the field {path:?}, only by {known}"))
-        })?;
+            return Err(FieldSelectorError(format!(
+                "pods cannot be selected by the field {path:?}, only by {known}"
+            )));
+        };
         Ok(Self { field, value: unescape(value)?, is_negated })
     }
 }
@@ -161,17 +169,20 @@ fn unescape(value: &str) -> Result<Box<str>, FieldSelectorError> {
     let mut plain = String::with_capacity(value.len());
     let mut rest = value.chars();
     while let Some(c) = rest.next() {
-        plain.push(match c {
+        match c {
             '=' => {
-                return Err(FieldSelectorError(format!(
-                    "write \\= for an equals sign in the value {value:?}"
-                )));
+                let problem = format!("write \\= for an equals sign in the value {value:?}");
+                return Err(FieldSelectorError(problem));
             }
-            '\\' => rest.next().filter(|escaped| matches!(escaped, '\\' | ',' | '=')).ok_or_else(|| {
-                FieldSelectorError(format!("a backslash in the value {value:?} stands before none of \\ , ="))
-            })?,
-            _ => c,
-        });
+            '\\' => {
+                let Some(escaped @ ('\\' | ',' | '=')) = rest.next() else {
+                    let problem = format!("a backslash in the value {value:?} stands before none of \\ , =");
+                    return Err(FieldSelectorError(problem));
+                };
+                plain.push(escaped);
+            }
+            _ => plain.push(c),
+        }
     }
     Ok(plain.into())
 }

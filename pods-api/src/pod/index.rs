@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::container::ContainerRef;
 use super::id::{ContainerId, Namespace, PodName, PodUid};
 use super::injection::VIEW_LABEL;
 use super::record::Record;
@@ -32,19 +33,29 @@ impl Index {
         if old.is_none() {
             self.names.insert(name_entry(new));
         }
-        match (self.agents.contains(new.uid()), new.labels().contains_key(VIEW_LABEL)) {
-            (false, true) => drop(self.agents.insert(new.uid().clone())),
-            (true, false) => drop(self.agents.remove(new.uid())),
-            _ => {}
+
+        let was_agent = self.agents.contains(new.uid());
+        let is_agent = new.labels().contains_key(VIEW_LABEL);
+        if is_agent && !was_agent {
+            self.agents.insert(new.uid().clone());
+        } else if was_agent && !is_agent {
+            self.agents.remove(new.uid());
         }
-        let old_ips = old.map_or(&[][..], Record::pod_ips);
+
+        self.replace_ips(old.map_or(&[], Record::pod_ips), new);
+        self.replace_containers(old.map_or(&[], Record::containers), new);
+    }
+
+    fn replace_ips(&mut self, old_ips: &[IpAddr], new: &Record) {
         for ip in old_ips.iter().filter(|ip| !new.pod_ips().contains(ip)) {
             self.ips.remove(&(*ip, new.uid().clone()));
         }
         for ip in new.pod_ips().iter().filter(|ip| !old_ips.contains(ip)) {
             self.ips.insert((*ip, new.uid().clone()));
         }
-        let old_containers = old.map_or(&[][..], Record::containers);
+    }
+
+    fn replace_containers(&mut self, old_containers: &[ContainerRef], new: &Record) {
         if old_containers == new.containers() {
             return;
         }

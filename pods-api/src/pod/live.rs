@@ -90,16 +90,21 @@ impl LivePods {
 
     /// Stops waiting for the first list of the runtime, if other sources know the status of pods. Returns whether it did.
     pub(super) fn stop_waiting(&mut self) -> bool {
-        !self.reported.is_empty() && std::mem::take(&mut self.is_awaited)
+        if !self.is_awaited || self.reported.is_empty() {
+            return false;
+        }
+        self.is_awaited = false;
+        true
     }
 
     /// Records whether the runtime has one of these pods of the sources. Returns whether it does for the first time.
     pub(super) fn confirm<'a>(&mut self, mut pods: impl Iterator<Item = &'a SourcePod>) -> bool {
+        if self.is_confirmed {
+            return false;
+        }
         let is_present = |live: &Arc<dyn LiveStatus>| live.is_running() || !live.containers().is_empty();
-        let is_first =
-            !self.is_confirmed && pods.any(|pod| self.statuses.get(&pod.uid).is_some_and(is_present));
-        self.is_confirmed |= is_first;
-        is_first
+        self.is_confirmed = pods.any(|pod| self.statuses.get(&pod.uid).is_some_and(is_present));
+        self.is_confirmed
     }
 
     /// Updates the state of some pods. Returns their UIDs.
@@ -142,20 +147,11 @@ impl LivePods {
             self.leaving.remove(uid);
             return pod;
         }
-        let may_run = self.status(uid).is_some_and(|live| {
-            // On a busy node, the kubelet can report a new container before this server has read it.
-            live.is_running()
-                || self.reported.get(uid).is_some_and(|last| live.has_missed_start(&last.status))
-        });
-        if !may_run {
-            self.leaving.remove(uid);
-            self.reported.remove(uid);
-            self.decided.remove(uid);
-            if self.containers(uid).is_empty() {
-                self.statuses.remove(uid);
-            }
+        if !self.may_run(uid) {
+            self.forget(uid);
             return None;
         }
+
         if !self.leaving.contains_key(uid) {
             let served = served?;
             let pod = SourcePod {
@@ -168,6 +164,23 @@ impl LivePods {
             self.leaving.insert(uid.clone(), pod);
         }
         self.leaving.get(uid).cloned()
+    }
+
+    /// Whether a sandbox or a container of the pod may still run.
+    fn may_run(&self, uid: &PodUid) -> bool {
+        let Some(live) = self.status(uid) else { return false };
+        // On a busy node, the kubelet can report a new container before this server has read it.
+        live.is_running() || self.reported.get(uid).is_some_and(|last| live.has_missed_start(&last.status))
+    }
+
+    /// Forgets a pod that has ended. Its state in the runtime stays while that has containers or sandboxes.
+    fn forget(&mut self, uid: &PodUid) {
+        self.leaving.remove(uid);
+        self.reported.remove(uid);
+        self.decided.remove(uid);
+        if self.containers(uid).is_empty() {
+            self.statuses.remove(uid);
+        }
     }
 
     pub(super) fn base(&self, uid: &PodUid) -> Option<&Base> {
@@ -190,13 +203,18 @@ impl LivePods {
         served: Option<&Record>,
         now: Now,
     ) -> SourcePod {
-        let has_same_base = base.as_ref().zip(self.base(&pod.uid)).is_some_and(|(new, old)| {
-            (new.origin, new.status.received, status_of(&new.status.pod))
-                == (old.origin, old.status.received, status_of(&old.status.pod))
-        });
-        let origin = base.as_ref().map_or(BaseOrigin::LastKnown, |base| base.origin);
-        self.reported.extend(base.map(|base| (pod.uid.clone(), base)));
-        let (base, live) = (self.reported.get(&pod.uid), self.status(&pod.uid).cloned());
+        // Without a new base, the last one stays.
+        let mut origin = BaseOrigin::LastKnown;
+        let mut has_same_base = false;
+        if let Some(new) = base {
+            origin = new.origin;
+            has_same_base = self.base(&pod.uid).is_some_and(|old| new.is_same_report(old));
+            self.reported.insert(pod.uid.clone(), new);
+        }
+
+        // Collect what is known of the pod.
+        let base = self.reported.get(&pod.uid);
+        let live = self.status(&pod.uid).cloned();
         let state = live.as_ref().and_then(|live| live.runtime_state());
         let runtime = state.and_then(|state| state.evidence());
         let shown = match &self.saved {
@@ -204,10 +222,9 @@ impl LivePods {
             None => served.map(Record::pod_bytes),
         };
         let probing = self.outage.probing(&pod, base, shown, runtime.map(|(pod, _)| pod), now.instant);
-        let decided = self.decided.get(&pod.uid);
+        let last_inputs = self.decided.get(&pod.uid);
         let inputs = DecisionInputs {
-            is_running_reported: base.is_some_and(|base| is_running(&base.status.pod))
-                || (decided.is_none_or(|it| it.is_running_reported) && shown.is_some_and(is_running)),
+            is_running_reported: is_running_reported(base, shown, last_inputs),
             probing: probing.map(Box::new),
             live: live.clone().map(SameAllocation),
             is_runtime_confirmed: self.is_confirmed,
@@ -215,13 +232,16 @@ impl LivePods {
             expects_report,
             node_addresses: self.node_addresses.clone(),
         };
-        if has_same_base
-            && state.is_some()
-            && decided == Some(&inputs)
-            && let Some(status) = served.and_then(|served| status_if_relabelled(served, &pod.pod))
+
+        // If only labels or annotations have changed, the served status is still right.
+        let has_same_evidence = has_same_base && state.is_some() && last_inputs == Some(&inputs);
+        if has_same_evidence
+            && let Some(served) = served
+            && let Some(status) = status_if_relabelled(served, &pod.pod)
         {
             return pod.with_status(status);
         }
+
         let evidence = PodEvidence {
             pod: &pod.pod,
             base: base.map(|base| &base.status),
@@ -237,24 +257,37 @@ impl LivePods {
             node_addresses: &inputs.node_addresses,
             now,
         };
-        if let Some(status) = live.as_ref().and_then(|live| foreign_status(&**live, &evidence)) {
+        // A `LiveStatus` from outside this crate derives the status itself.
+        if let Some(live) = &live
+            && let Some(status) = foreign_status(&**live, &evidence)
+        {
             return pod.with_status(&status);
         }
         let decision = decide(&evidence);
+
+        // Act on the decision, and remember what it was made from.
         if let Some(state) = state {
             state.notify(&pod.pod, &decision);
         }
-        let ongoing = self.disputes.remove(&pod.uid).filter(|it| Some(it.length) == decision.dispute);
-        if let Some(length) = decision.dispute {
-            self.disputes
-                .insert(pod.uid.clone(), ongoing.unwrap_or(Dispute { length, end: now.instant + length }));
-        }
+        self.set_dispute(&pod.uid, decision.dispute, now.instant);
         self.outage.follow(&pod.uid, inputs.probing.as_deref(), decision.probes);
         self.decided.insert(pod.uid.clone(), inputs);
         match decision.status {
             Some(status) => pod.with_status(&status),
             None => pod,
         }
+    }
+
+    /// Starts the pod's wait for a newer report, or ends it if `length` is `None`. A wait of the same length
+    /// continues.
+    fn set_dispute(&mut self, uid: &PodUid, length: Option<Duration>, now: Instant) {
+        let ongoing = self.disputes.remove(uid);
+        let Some(length) = length else { return };
+        let dispute = match ongoing {
+            Some(ongoing) if ongoing.length == length => ongoing,
+            _ => Dispute { length, end: now + length },
+        };
+        self.disputes.insert(uid.clone(), dispute);
     }
 
     /// When the next wait for a newer report ends.
@@ -286,6 +319,16 @@ impl LivePods {
     }
 }
 
+/// Whether the kubelet has reported the phase `Running` since the pod was last shown as pending.
+fn is_running_reported(base: Option<&Base>, shown: Option<&[u8]>, last: Option<&DecisionInputs>) -> bool {
+    if base.is_some_and(|base| is_running(&base.status.pod)) {
+        return true;
+    }
+    // An earlier report counts while the pod is shown as running. Without an earlier decision, assume one.
+    let was_reported = last.is_none_or(|last| last.is_running_reported);
+    was_reported && shown.is_some_and(is_running)
+}
+
 /// Returns the served status, if `pod` has nothing new that a status depends on.
 fn status_if_relabelled<'a>(served: &'a Record, pod: &[u8]) -> Option<&'a [u8]> {
     fn other_metadata<'a>(pod: &PodView<'a>) -> impl Iterator<Item = &'a [u8]> {
@@ -294,11 +337,12 @@ fn status_if_relabelled<'a>(served: &'a Record, pod: &[u8]) -> Option<&'a [u8]> 
             .map(|field| field.raw)
     }
     let served = served.pod_bytes();
-    let (old, new) = (PodView::of_metadata(served), PodView::of_metadata(pod));
+    let old = PodView::of_metadata(served);
+    let new = PodView::of_metadata(pod);
     let is_same = values_of(served, number::POD_SPEC).eq(values_of(pod, number::POD_SPEC))
         && other_metadata(&old).eq(other_metadata(&new))
         && old.is_static() == new.is_static();
-    status_of(served).filter(|_| is_same)
+    if is_same { status_of(served) } else { None }
 }
 
 /// Returns the pod with a deletion timestamp. A pod without one gets the end of its grace period, which starts now.

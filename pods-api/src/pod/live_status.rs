@@ -96,7 +96,7 @@ impl LiveStatus for RuntimeState {
             now,
         });
         self.notify(pod, &decision);
-        decision.status.filter(|_| decision.error.is_none())
+        if decision.error.is_some() { None } else { decision.status }
     }
 
     fn runtime_state(&self) -> Option<&RuntimeState> {
@@ -108,10 +108,12 @@ impl LiveStatus for RuntimeState {
     }
 
     fn has_missed_start(&self, reported: &ReportedStatus) -> bool {
-        self.pod.as_ref().filter(|pod| reported.received > pod.listed_at()).is_some_and(|pod| {
-            let status = status_of(&reported.pod).and_then(|status| v1::PodStatus::decode(status).ok());
-            status.is_some_and(|status| runs_unknown_container(&status, pod))
-        })
+        let Some(pod) = &self.pod else { return false };
+        if reported.received <= pod.listed_at() {
+            return false;
+        }
+        let status = status_of(&reported.pod).and_then(|status| v1::PodStatus::decode(status).ok());
+        status.is_some_and(|status| runs_unknown_container(&status, pod))
     }
 
     fn containers(&self) -> Vec<ContainerRef> {
@@ -138,8 +140,12 @@ pub(super) fn foreign_status(live: &dyn LiveStatus, evidence: &PodEvidence<'_>) 
         return None;
     }
     let PodEvidence { pod, base, origin, shown: previous, node_addresses, now, .. } = *evidence;
-    live.status(&LiveInputs { pod, base, last_base: base, origin, previous, node_addresses, now })
-        .filter(|_| evidence.is_runtime_confirmed || !base.is_some_and(|base| names_container(&base.pod)))
+    let status =
+        live.status(&LiveInputs { pod, base, last_base: base, origin, previous, node_addresses, now });
+    // A runtime that has had none of the pods may not be the one in which the kubelet runs this pod.
+    let may_be_wrong_runtime =
+        !evidence.is_runtime_confirmed && base.is_some_and(|base| names_container(&base.pod));
+    if may_be_wrong_runtime { None } else { status }
 }
 
 #[cfg(test)]

@@ -32,11 +32,12 @@ impl<T: Clone> MaskCache<T> {
         if let Some((_, answer)) = cached.iter().find(|(known, _)| known == mask) {
             return answer.clone();
         }
+
         let answer = make();
         let mut answers: Vec<_> = cached.iter().cloned().chain([(mask.clone(), answer.clone())]).collect();
-        if let Some(oldest) =
-            (0..answers.len()).rev().filter(|index| !answers[*index].0.is_all()).nth(MAX_MASKS)
-        {
+        // Keep the newest answers with a mask. The answer with whole pods does not count, and always stays.
+        let mut masked_newest_first = (0..answers.len()).rev().filter(|index| !answers[*index].0.is_all());
+        if let Some(oldest) = masked_newest_first.nth(MAX_MASKS) {
             answers.remove(oldest);
         }
         // This may drop an answer that another reader has stored meanwhile. It is made again when it is needed.
@@ -56,7 +57,11 @@ impl<T: Clone> MaskCache<T> {
 
     /// Evicts the answers if the cache has become idle. Returns whether it did.
     pub(crate) fn sweep(&self) -> bool {
-        self.idle.count_sweep() == Some(0) && self.answers.swap(None).is_some()
+        let has_become_idle = self.idle.count_sweep() == Some(0);
+        if !has_become_idle {
+            return false;
+        }
+        self.answers.swap(None).is_some()
     }
 }
 

@@ -91,10 +91,14 @@ impl SourcePods {
         let new: BTreeSet<_> = pods.iter().map(|pod| &pod.uid).collect();
         let mut gone: Vec<_> =
             self.pods_of(source).keys().filter(|uid| !new.contains(uid)).cloned().collect();
+        if source == SourceId::ApiServer {
+            self.are_saved = false;
+        }
         if source != SourceId::Upstream {
-            self.are_saved &= source != SourceId::ApiServer;
             return self.change(source, pods, gone, now);
         }
+
+        // The kubelet's list can lack pods that still run, and it is newer than the saved pods.
         self.keep_unreceived(&pods, &mut gone);
         let mut affected = self.change(source, pods, gone, now);
         let unlisted = self.drop_unlisted_saved_pods();
@@ -109,7 +113,8 @@ impl SourcePods {
             pods.retain(|pod| is_static(&pod.pod) || self.pods_of(SourceId::Upstream).contains_key(&pod.uid));
         }
         let affected = self.set(SourceId::ApiServer, pods, started);
-        (self.are_saved, self.has_cluster) = (true, true);
+        self.are_saved = true;
+        self.has_cluster = true;
         affected
     }
 
@@ -122,28 +127,34 @@ impl SourcePods {
         now: Instant,
     ) -> AffectedPods {
         let mut changed = BTreeSet::new();
-        let mut has_new_state = !gone.is_empty();
+        let is_api_server = source == SourceId::ApiServer;
+        // Whether the API server shows that a pod has come or gone, or has another status.
+        let mut has_activity = is_api_server && !gone.is_empty();
         for uid in gone {
             if self.remove(source, &uid) {
                 changed.insert(uid);
             }
         }
+
         for pod in pods {
             let uid = pod.uid.clone();
             let old = self.known(source, &uid);
-            if old.is_none_or(|old| old.pod != pod) {
-                let is_new = old.is_none();
-                has_new_state |= source == SourceId::ApiServer
-                    && old.is_none_or(|old| status_of(&old.pod.pod) != status_of(&pod.pod));
-                let mut new = KnownPod::new(source, pod, old, now);
-                if is_new && !new.is_static {
-                    new.is_dropped = self.record_arrival(source, &uid, now);
-                }
-                self.pods[source as usize].insert(uid.clone(), Box::new(new));
-                changed.insert(uid);
+            if old.is_some_and(|old| old.pod == pod) {
+                continue;
             }
+            if is_api_server && old.is_none_or(|old| status_of(&old.pod.pod) != status_of(&pod.pod)) {
+                has_activity = true;
+            }
+
+            let mut new = KnownPod::new(source, pod, old, now);
+            if old.is_none() && !new.is_static {
+                new.is_dropped = self.record_arrival(source, &uid, now);
+            }
+            self.pods[source as usize].insert(uid.clone(), Box::new(new));
+            changed.insert(uid);
         }
-        if source == SourceId::ApiServer && has_new_state {
+
+        if has_activity {
             self.api_server_activity.record_change();
         }
         self.affected(changed)
@@ -162,12 +173,20 @@ impl SourcePods {
         is_dropped
     }
 
+    /// Removes a pod from a source, and records that for the other one of API server and kubelet. Returns
+    /// whether the source had the pod.
     fn remove(&mut self, source: SourceId, uid: &PodUid) -> bool {
         let Some(removed) = self.pods[source as usize].remove(uid) else { return false };
-        let Some(other) = other_source(source).filter(|_| !removed.is_static) else { return true };
-        let decides = source == SourceId::ApiServer || self.api_server != SourceConnection::Connected;
+        if removed.is_static {
+            return true;
+        }
+        let Some(other) = other_source(source) else { return true };
+
+        // The kubelet's list removes a pod only while the API server is not connected.
+        let is_authoritative =
+            source == SourceId::ApiServer || self.api_server != SourceConnection::Connected;
         match self.pods[other as usize].get_mut(uid) {
-            Some(known) => known.is_dropped = decides,
+            Some(known) => known.is_dropped = is_authoritative,
             // Both have dropped the pod. Only the API server can bring it back.
             None if removed.is_dropped => self.dropped.insert(uid, SourceId::ApiServer),
             None => self.dropped.insert(uid, source),
@@ -185,10 +204,15 @@ impl SourcePods {
     /// A pod that it still has exists, although the kubelet dropped it: a kubelet that has just started lists too few
     /// pods, and a watch that continues does not send them again. A pod that only a disconnected kubelet has is gone.
     pub(super) fn settle(&mut self, now: Instant) -> AffectedPods {
-        if self.settle_at.take_if(|at| *at <= now).is_none() || self.api_server != SourceConnection::Connected
-        {
+        let is_due = self.settle_at.is_some_and(|at| at <= now);
+        if !is_due {
             return AffectedPods::new();
         }
+        self.settle_at = None;
+        if self.api_server != SourceConnection::Connected {
+            return AffectedPods::new();
+        }
+
         let is_kubelet_away = matches!(self.kubelet, SourceConnection::Failed { .. });
         let [api_pods, listed] = self.api_and_listed_pods();
         let mut changed = BTreeSet::new();
@@ -205,13 +229,14 @@ impl SourcePods {
         self.affected(changed)
     }
 
-    /// Records that a source is connected and up to date.
+    /// Records that a source is connected and up to date. Returns the pods that this may have changed.
     pub(super) fn connect(&mut self, source: SourceId, now: Instant) -> AffectedPods {
         match source {
             SourceId::ApiServer => {
                 self.api_server = SourceConnection::Connected;
                 self.api_server_activity.set_connected(true);
-                (self.are_saved, self.has_cluster) = (false, true);
+                self.are_saved = false;
+                self.has_cluster = true;
                 self.settle_at = Some(now + CATCH_UP_TIME);
                 let mut uids = self.drop_unreceived();
                 // The bases that come from it are current again.
@@ -329,21 +354,31 @@ impl SourcePods {
 }
 
 impl KnownPod {
+    /// Creates the state of a pod that a source has sent. `old` is its state in that source before.
     fn new(source: SourceId, pod: SourcePod, old: Option<&Self>, now: Instant) -> Self {
         if source == SourceId::Manifest {
             return Self { pod, is_static: true, is_dropped: false, status: None, deleted_start_time: None };
         }
-        let deleted_start_time = old.and_then(|old| old.deleted_start_time.as_ref());
-        let deleted_start_time = deleted_start_time
-            .filter(|began| start_time(&pod.pod) == &***began && !shows_running_container(&pod.pod))
-            .cloned();
-        let old_status = old.and_then(|old| old.status.as_ref());
+
+        // The start time of a deleted pod is kept for as long as the source shows the status of that pod.
+        let deleted_start_time = match old.and_then(|old| old.deleted_start_time.as_ref()) {
+            Some(time) if start_time(&pod.pod) == &**time && !shows_running_container(&pod.pod) => {
+                Some(time.clone())
+            }
+            _ => None,
+        };
+        let is_of_deleted_pod = deleted_start_time.is_some();
         // The kubelet also lists pods whose containers it has not looked at.
         let is_reported = source == SourceId::ApiServer || has_kubelet_status(&pod.pod);
-        let status = if is_reported && deleted_start_time.is_none() {
-            // If only the metadata has changed, the status is as old as before.
-            let same = old_status.filter(|old| status_of(&old.pod) == status_of(&pod.pod));
-            Some(ReportedStatus { pod: pod.pod.clone(), received: same.map_or(now, |old| old.received) })
+
+        let old_status = old.and_then(|old| old.status.as_ref());
+        let status = if is_reported && !is_of_deleted_pod {
+            let received = match old_status {
+                // If only the metadata has changed, the status is as old as before.
+                Some(old) if status_of(&old.pod) == status_of(&pod.pod) => old.received,
+                _ => now,
+            };
+            Some(ReportedStatus { pod: pod.pod.clone(), received })
         } else {
             old_status.cloned()
         };

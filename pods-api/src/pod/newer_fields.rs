@@ -26,12 +26,14 @@ impl NewerFields {
         let mut is_first = false;
         for_each_future_field(pod.pod_bytes(), old, &mut |message, number| {
             let mut fields = lock(&self.0);
-            is_first |= fields.is_empty();
+            if fields.is_empty() {
+                is_first = true;
+            }
             if fields.len() < MAX_FIELDS {
                 fields.insert((message, number));
             }
         });
-        if let Some(problem) = is_first.then(|| self.problem()).flatten() {
+        if is_first && let Some(problem) = self.problem() {
             tracing::warn!("{problem}");
         }
     }
@@ -44,13 +46,14 @@ impl NewerFields {
     pub(crate) fn problem(&self) -> Option<String> {
         let name = |(message, number): &(_, _)| format!("field {number} of {message}");
         let names: Vec<_> = lock(&self.0).iter().take(NAMED_FIELDS).map(name).collect();
-        (!names.is_empty()).then(|| {
-            format!(
-                "pods have unknown fields, such as {}, so the cluster seems to be newer than Kubernetes \
-                 {KUBERNETES_VERSION}; protobuf has them, but JSON and field masks do not; upgrade pods-api",
-                names.join(", ")
-            )
-        })
+        if names.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "pods have unknown fields, such as {}, so the cluster seems to be newer than Kubernetes \
+             {KUBERNETES_VERSION}; protobuf has them, but JSON and field masks do not; upgrade pods-api",
+            names.join(", ")
+        ))
     }
 }
 

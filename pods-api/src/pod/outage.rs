@@ -153,13 +153,31 @@ impl Outage {
 
     /// Follows the sources and the time. Returns whether all pods must be decided again.
     pub(super) fn advance(&mut self, has_reports: bool, relies_on_api_server: bool, now: Instant) -> bool {
-        let before = (self.stage, self.relies_on_api_server);
+        let has_other_source = self.relies_on_api_server != relies_on_api_server;
         self.relies_on_api_server = relies_on_api_server;
+
         // The node controller has waited for the kubelet already, so this is no short interruption.
-        self.stage = if self.is_cut_off() { OutageStage::Active } else { self.stage.next(has_reports, now) };
-        self.has_changes |= self.stage != before.0;
-        let ended_waits = self.mirrorless.values_mut().filter_map(|end| end.take_if(|end| *end <= now));
-        ended_waits.count() > 0 || before != (self.stage, relies_on_api_server)
+        let stage = if self.is_cut_off() { OutageStage::Active } else { self.stage.next(has_reports, now) };
+        let has_new_stage = stage != self.stage;
+        if has_new_stage {
+            self.stage = stage;
+            self.has_changes = true;
+        }
+
+        let has_ended_wait = self.end_mirror_waits(now);
+        has_other_source || has_new_stage || has_ended_wait
+    }
+
+    /// Ends the waits for a mirror that are over. Returns whether there were any.
+    fn end_mirror_waits(&mut self, now: Instant) -> bool {
+        let mut has_ended_wait = false;
+        for wait in self.mirrorless.values_mut() {
+            if wait.is_some_and(|end| end <= now) {
+                *wait = None;
+                has_ended_wait = true;
+            }
+        }
+        has_ended_wait
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
@@ -234,7 +252,7 @@ impl Outage {
         }
     }
 
-    /// Also starts and ends the pod's wait for a mirror.
+    /// Finds out what the last report of a pod shows. Also starts and ends the pod's wait for a mirror.
     fn report_state(
         &mut self,
         pod: &SourcePod,
@@ -249,10 +267,13 @@ impl Outage {
         if is_stopped && shown.is_some_and(has_final_phase) {
             return ReportState::Finished;
         }
-        let Some(runtime) = runtime.filter(|_| self.lacks_mirror(pod, base)) else {
-            return if has_mark(base) { ReportState::Marked } else { ReportState::Plain };
+        let runtime = match runtime {
+            Some(runtime) if self.lacks_mirror(pod, base) => runtime,
+            _ if has_mark(base) => return ReportState::Marked,
+            _ => return ReportState::Plain,
         };
 
+        // The wait is `None` once it is over.
         let wait = earlier_wait.unwrap_or(Some(now + MIRROR_TIME));
         self.mirrorless.insert(pod.uid.clone(), wait);
         match wait {
@@ -278,7 +299,11 @@ impl Outage {
 
     /// Starts, replaces or stops the probes of a pod, after a decision that had `probing` and has made `plan`.
     pub(super) fn follow(&mut self, uid: &PodUid, probing: Option<&Probing>, plan: Option<ProbePlan>) {
-        let (Some(probing), Some(plan)) = (probing, plan) else {
+        let Some(probing) = probing else {
+            self.stop_probes(uid);
+            return;
+        };
+        let Some(plan) = plan else {
             self.stop_probes(uid);
             return;
         };
@@ -290,7 +315,7 @@ impl Outage {
         }
     }
 
-    /// The probes that stay the same keep their results.
+    /// Replaces the probes of a pod with those of `plan`. The probes that stay the same keep their results.
     fn replace_probes(&mut self, uid: &PodUid, plan: ProbePlan, cause: Option<MissingReport>) {
         let pod = self.pods.entry(uid.clone()).or_default();
         let mut old = std::mem::take(&mut pod.probes);
@@ -304,7 +329,9 @@ impl Outage {
         }
         pod.unsupported = plan.unsupported;
         pod.cause = cause;
-        pod.was_in_outage |= self.stage.probes_all_pods();
+        if self.stage.probes_all_pods() {
+            pod.was_in_outage = true;
+        }
         self.has_changes = true;
     }
 
@@ -322,11 +349,16 @@ impl Outage {
 
     /// Counts a run, unless its probe has been stopped. Returns whether the pod must be decided again.
     pub(super) fn record(&mut self, (target, outcome): &ProbeRun) -> bool {
-        let mut probes = self.pods.get_mut(&target.pod).into_iter().flat_map(|pod| &mut pod.probes);
-        let Some(tally) = probes.find(|tally| Arc::ptr_eq(&tally.target, target)) else { return false };
+        let Some(pod) = self.pods.get_mut(&target.pod) else { return false };
+        let Some(tally) = pod.probes.iter_mut().find(|tally| Arc::ptr_eq(&tally.target, target)) else {
+            return false;
+        };
+
         let was_frozen = tally.is_frozen();
         let has_new_result = tally.record(*outcome);
-        self.has_changes |= tally.is_frozen() != was_frozen;
+        if tally.is_frozen() != was_frozen {
+            self.has_changes = true;
+        }
         has_new_result
     }
 
@@ -341,7 +373,8 @@ impl Outage {
         let probes = self.pods.values().flat_map(|pod| &pod.probes);
         let targets: Vec<_> = probes.clone().map(|tally| tally.target.clone()).collect();
         let probed = probes.filter(|tally| !tally.is_frozen()).count();
-        let frozen = targets.len() - probed + self.pods.values().map(|pod| pod.unsupported).sum::<usize>();
+        let unsupported: usize = self.pods.values().map(|pod| pod.unsupported).sum();
+        let frozen = targets.len() - probed + unsupported;
         let unreported = self.pods.iter().filter_map(|(uid, pod)| Some((uid.clone(), pod.cause?))).collect();
         let stage = self.stage;
         self.report.send_replace(OutageReport { stage, targets, probed, frozen, unreported, needs_node });

@@ -32,7 +32,10 @@ impl PodPool {
     /// Returns the bytes of `pod` in a buffer that equal pods share.
     pub(crate) fn share(&self, uid: &PodUid, pod: &[u8]) -> Bytes {
         let mut buffers = lock(&self.0);
-        let buffer = find(&buffers, uid, pod).unwrap_or_else(|| insert(&mut buffers, uid, pod));
+        let buffer = match find(&buffers, uid, pod) {
+            Some(buffer) => buffer,
+            None => insert(&mut buffers, uid, pod),
+        };
         drop(buffers);
 
         let buffer = Bytes::from_owner(buffer);

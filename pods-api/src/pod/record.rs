@@ -269,7 +269,8 @@ impl Record {
     /// Appends the pod to a ListPodsResponse, with the fields in `mask` only.
     pub(super) fn append_list_element(&self, mask: &Mask, list: &mut Vec<u8>) {
         if mask.is_all() {
-            return list.extend_from_slice(self.list_element());
+            list.extend_from_slice(self.list_element());
+            return;
         }
         let Ok(()) = put_nested(list, 1, |pod| {
             self.append_projection(mask, pod);

@@ -54,6 +54,15 @@ pub enum BaseOrigin {
     LastKnown,
 }
 
+impl Base {
+    /// Whether both have the same status, from the same origin and time. The rest of their pods may differ.
+    pub(super) fn is_same_report(&self, other: &Self) -> bool {
+        self.origin == other.origin
+            && self.status.received == other.status.received
+            && status_of(&self.status.pod) == status_of(&other.status.pod)
+    }
+}
+
 impl ReportedStatus {
     /// Returns this status with what other programs have written to the API server. The kubelet's Pods API omits their fields, and
     /// has a change of their conditions only together with a change of its own.
@@ -115,29 +124,34 @@ pub(super) fn names_container(pod: &[u8]) -> bool {
 /// Returns the kubelet's pod with the conditions and fields that other programs have set in the API server. `None` if it has them
 /// already.
 fn merge(kubelet_pod: &Bytes, api_server_pod: &Bytes) -> Option<Bytes> {
-    let status = status_of(kubelet_pod).unwrap_or_default();
-    let written = status_of(api_server_pod).unwrap_or_default();
-    if written == status {
+    let kubelet_status = status_of(kubelet_pod).unwrap_or_default();
+    let api_status = status_of(api_server_pod).unwrap_or_default();
+    if api_status == kubelet_status {
         return None;
     }
-    let own: SmallVec<[Condition<'_>; 8]> = conditions(status).filter(Condition::is_set_by_kubelet).collect();
+
+    let own: SmallVec<[Condition<'_>; 8]> =
+        conditions(kubelet_status).filter(Condition::is_set_by_kubelet).collect();
     // Both can set a condition of the same type. Then the kubelet's counts.
     let is_from_others = |condition: &Condition<'_>| {
         !condition.is_set_by_kubelet() && own.iter().all(|own| own.kind != condition.kind)
     };
-    let newer: SmallVec<[Condition<'_>; 4]> = conditions(written).filter(is_from_others).collect();
+    let of_others: SmallVec<[Condition<'_>; 4]> = conditions(api_status).filter(is_from_others).collect();
     let claims = |status| valid_fields(status).filter(|field| number::STATUS_CLAIMS.contains(&field.number));
-    let old = conditions(status).filter(|old| !old.is_set_by_kubelet());
-    if old.map(|old| old.raw).eq(newer.iter().map(|new| new.raw))
-        && claims(status).map(|old| old.raw).eq(claims(written).map(|new| new.raw))
-    {
+
+    let known_of_others = conditions(kubelet_status).filter(|it| !it.is_set_by_kubelet());
+    let is_up_to_date = known_of_others.map(|it| it.raw).eq(of_others.iter().map(|it| it.raw))
+        && claims(kubelet_status).map(|it| it.raw).eq(claims(api_status).map(|it| it.raw));
+    if is_up_to_date {
         return None;
     }
+
+    // Replace the claims and the conditions, and restore the order of the fields.
     let is_kept = |number| number != number::STATUS_CONDITIONS && !number::STATUS_CLAIMS.contains(&number);
-    let fields = valid_fields(status).filter(|field| is_kept(field.number)).chain(claims(written));
-    let mut fields: Vec<_> = fields.map(|field| (field.number, field.raw)).collect();
+    let kept = valid_fields(kubelet_status).filter(|field| is_kept(field.number));
+    let mut fields: Vec<_> = kept.chain(claims(api_status)).map(|field| (field.number, field.raw)).collect();
     // Like the kubelet, put the conditions of other programs before its own.
-    fields.extend(newer.iter().chain(&own).map(|condition| (number::STATUS_CONDITIONS, condition.raw)));
+    fields.extend(of_others.iter().chain(&own).map(|condition| (number::STATUS_CONDITIONS, condition.raw)));
     fields.sort_by_key(|(number, _)| *number);
     let merged: Vec<_> = fields.into_iter().map(|(_, raw)| raw).collect();
     PodEdit::new(kubelet_pod).status(&merged.concat()).finish().ok()

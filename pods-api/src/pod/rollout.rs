@@ -20,33 +20,38 @@ pub(crate) fn stall(
     is_surge: bool,
     [node_time, cluster_time]: [SystemTime; 2],
 ) -> Option<String> {
-    let (metadata, container) = (&pod["metadata"], &pod["status"]["containerStatuses"][0]);
-    let age = |since: &Value, now: SystemTime| {
-        let since = u64::try_from(since.as_str()?.parse::<Timestamp>().ok()?.as_second()).ok()?;
-        now.duration_since(SystemTime::UNIX_EPOCH + Duration::from_secs(since)).ok()
-    };
+    let metadata = &pod["metadata"];
+    if metadata["deletionTimestamp"].is_string() {
+        return None;
+    }
+
+    let container = &pod["status"]["containerStatuses"][0];
     let age = match &container["state"]["running"]["startedAt"] {
-        Value::Null => age(&metadata["creationTimestamp"], cluster_time.min(node_time)),
-        started => age(started, node_time),
+        Value::Null => time_since(&metadata["creationTimestamp"], cluster_time.min(node_time)),
+        started => time_since(started, node_time),
     };
-    let is_late = age > Some(START_TIME);
+    let is_late = age.is_some_and(|age| age > START_TIME);
+    let has_crashed =
+        container["restartCount"].as_u64() > Some(0) || container["state"]["terminated"].is_object();
     let reason = match container["state"]["waiting"]["reason"].as_str() {
-        _ if metadata["deletionTimestamp"].is_string() => return None,
         Some(reason) if reason != "ContainerCreating" => format!("is in {}", reason.escape_debug()),
-        _ if is_surge
-            && (container["restartCount"].as_u64() > Some(0)
-                || container["state"]["terminated"].is_object()) =>
-        {
-            "has crashed".to_owned()
-        }
+        _ if is_surge && has_crashed => "has crashed".to_owned(),
         _ if is_late && container["ready"] != true => "does not become ready".to_owned(),
         _ => return None,
     };
-    let [namespace, name] =
-        ["namespace", "name"].map(|key| metadata[key].as_str().unwrap_or_default().escape_debug());
+
+    let namespace = metadata["namespace"].as_str().unwrap_or_default().escape_debug();
+    let name = metadata["name"].as_str().unwrap_or_default().escape_debug();
     Some(format!(
         "the server's pod {namespace}/{name} {reason}; read its events and its log, or run helm rollback"
     ))
+}
+
+/// The time since a timestamp in JSON. `None` if that is missing, invalid, or later than `now`.
+fn time_since(timestamp: &Value, now: SystemTime) -> Option<Duration> {
+    let timestamp: Timestamp = timestamp.as_str()?.parse().ok()?;
+    let unix_seconds = u64::try_from(timestamp.as_second()).ok()?;
+    now.duration_since(SystemTime::UNIX_EPOCH + Duration::from_secs(unix_seconds)).ok()
 }
 
 #[cfg(test)]

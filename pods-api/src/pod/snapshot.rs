@@ -107,8 +107,12 @@ impl Snapshot {
     /// The first list of whole pods after a pause refers to the records instead. To copy them into the socket costs less
     /// than new pages, which a client that lists rarely would never use again.
     pub fn list_message(&self, mask: &Mask) -> Arc<[Bytes]> {
-        if mask.is_all() && self.table.chunks().all(|chunk| chunk.list_use().is_idle()) {
-            self.table.chunks().for_each(|chunk| chunk.list_use().record_use());
+        let is_first_after_pause =
+            mask.is_all() && self.table.chunks().all(|chunk| chunk.list_use().is_idle());
+        if is_first_after_pause {
+            for chunk in self.table.chunks() {
+                chunk.list_use().record_use();
+            }
             return with_message_prefix(
                 self.iter().map(|record| record.get_message().slice_ref(record.list_element())),
             );
@@ -130,7 +134,9 @@ impl Snapshot {
     pub(crate) fn sweep(&self) {
         let is_listed = self.lists.idle.is_just_used();
         self.lists.sweep();
-        self.table.chunks().for_each(|chunk| chunk.sweep(is_listed));
+        for chunk in self.table.chunks() {
+            chunk.sweep(is_listed);
+        }
     }
 
     /// Brings a pod of a source into canonical form. This is cheaper if the served pod has the same spec.
@@ -187,24 +193,36 @@ impl SnapshotCursor {
         max_bytes: usize,
         spare_bytes: usize,
     ) -> Option<(Bytes, usize)> {
-        while self.index == self.chunk.as_ref()?.1.records().len() {
+        while self.index == self.current_chunk()?.records().len() {
             self.next_chunk();
         }
-        if self.index == 0
-            && sealed_bytes() <= PAGES_PER_POD_BYTE * self.snapshot.table.held_bytes() + spare_bytes
-        {
-            self.pages = self.chunk.as_ref()?.1.sync_pages(layout);
+
+        let is_start_of_chunk = self.index == 0;
+        if is_start_of_chunk && self.may_get_pages(spare_bytes) {
+            self.pages = self.current_chunk()?.sync_pages(layout);
         }
         let (messages, pods) = self.pages.as_ref()?.run(self.index, max_bytes)?;
         self.index += pods;
         Some((messages, pods))
     }
 
+    /// Whether the pages of the process exceed what the pods need by at most `spare_bytes`.
+    fn may_get_pages(&self, spare_bytes: usize) -> bool {
+        sealed_bytes() <= PAGES_PER_POD_BYTE * self.snapshot.table.held_bytes() + spare_bytes
+    }
+
+    /// `None` after the last chunk.
+    fn current_chunk(&self) -> Option<&Chunk> {
+        let (_, chunk) = self.chunk.as_ref()?;
+        Some(chunk.as_ref())
+    }
+
     fn next_chunk(&mut self) {
         let key = self.chunk.take().map(|(key, _)| key);
         self.chunk =
             self.snapshot.table.chunk_after(key.as_ref()).map(|(key, chunk)| (key.clone(), chunk.clone()));
-        (self.pages, self.index) = (None, 0);
+        self.pages = None;
+        self.index = 0;
     }
 }
 

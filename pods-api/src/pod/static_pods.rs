@@ -121,6 +121,7 @@ impl StaticPods {
                 self.dirty.push(key);
             }
         }
+
         for pod in pods {
             let key = (pod.namespace.clone(), pod.name.clone());
             match self.pods.get_mut(&key) {
@@ -131,33 +132,38 @@ impl StaticPods {
         }
     }
 
+    /// Records a manifest that is new, or that was edited and so has another UID.
     fn add_manifest(&mut self, key: &StaticPodKey, pod: SourcePod, now: Instant) {
         // A stated UID may have had another name before.
-        if let Some(old) = self.manifests.insert(pod.uid.clone(), key.clone())
-            && let Some(entry) = self.pods.get_mut(&old)
+        let old_key = self.manifests.insert(pod.uid.clone(), key.clone());
+        if let Some(old_key) = old_key
+            && let Some(entry) = self.pods.get_mut(&old_key)
         {
-            (entry.manifest, entry.edit_age) = (None, EditAge::New);
-            self.edits.remove(&old);
-            self.dirty.push(old);
+            entry.manifest = None;
+            entry.edit_age = EditAge::New;
+            self.edits.remove(&old_key);
+            self.dirty.push(old_key);
         }
+
         let entry = self.pods.entry(key.clone()).or_default();
         if pod.is_uid_provisional {
-            let awaits_sandbox = self.runtime != RuntimeEvidence::Missing
-                && PodView::parse(&pod.pod).is_ok_and(|pod| pod.host_network);
-            let factor = if entry.versions.is_empty() { 1 } else { EDITED_WAIT_FACTOR };
-            entry.uid_wait = self.uid_wait * if awaits_sandbox { HOST_NETWORK_WAIT_FACTOR } else { factor };
+            // The manifest waits for the kubelet's UID.
+            let is_edit = !entry.versions.is_empty();
+            entry.uid_wait = self.uid_wait * wait_factor(&pod, is_edit, self.runtime);
             let until = match self.first_set {
                 FirstSet::Waiting(until) => until,
                 FirstSet::Missing | FirstSet::Published => now + entry.uid_wait,
             };
             self.waiting.insert(key.clone(), Some(until));
-            if !entry.versions.is_empty() {
+            if is_edit {
                 self.edits.insert(key.clone(), Edit::new(now, entry.grace_period));
             }
         } else {
             self.waiting.remove(key);
             // Another manifest may have this UID from a sandbox. It belongs to the one that states it.
-            self.dirty.extend(self.published.get(&pod.uid).cloned());
+            if let Some(other_key) = self.published.get(&pod.uid) {
+                self.dirty.push(other_key.clone());
+            }
         }
         entry.replace_manifest(pod);
     }
@@ -185,13 +191,15 @@ impl StaticPods {
             self.end_waits(now);
         }
         self.age_edits(now);
-        self.dirty.extend(self.removed.advance(now));
+        self.removed.advance(now, &mut self.dirty);
+
         let mut changes = StaticChanges::default();
         while let Some(key) = self.dirty.pop() {
             self.publish(&key, &mut changes);
         }
         // A UID that is now published under another name is not gone.
         changes.gone.retain(|uid| !self.published.contains_key(uid));
+
         if let FirstSet::Waiting(until) = self.first_set
             && (self.waiting.is_empty() || until <= now)
         {
@@ -209,80 +217,105 @@ impl StaticPods {
         }
     }
 
+    /// Records the age that each edit has reached, and forgets the edits that the kubelet must have applied.
     fn age_edits(&mut self, now: Instant) {
-        let (pods, dirty) = (&mut self.pods, &mut self.dirty);
         self.edits.retain(|key, edit| {
-            let Some(entry) = pods.get_mut(key) else { return false };
+            let Some(entry) = self.pods.get_mut(key) else { return false };
             if let Some(age) = edit.advance(now) {
                 entry.edit_age = age;
-                dirty.push(key.clone());
+                self.dirty.push(key.clone());
             }
             entry.edit_age < EditAge::Applied
         });
     }
 
+    /// Ends the waits for a UID that are over, so that those manifests are published.
     fn end_waits(&mut self, now: Instant) {
-        let (pods, dirty) = (&mut self.pods, &mut self.dirty);
         self.waiting.retain(|key, until| {
-            let (Some(until), Some(entry)) = (until, pods.get_mut(key)) else { return true };
+            let Some(until) = until else { return true };
+            let Some(entry) = self.pods.get_mut(key) else { return true };
+
             // The kubelet starts the new version only after the old one has stopped, so the wait counts from then.
             let runs_older_version = entry.runs_older_version();
-            if std::mem::replace(&mut entry.ran_older_version, runs_older_version) || runs_older_version {
+            if runs_older_version || entry.ran_older_version {
                 *until = now + entry.uid_wait;
             }
-            if *until > now {
-                return true;
+            entry.ran_older_version = runs_older_version;
+
+            let is_over = *until <= now;
+            if is_over {
+                self.dirty.push(key.clone());
             }
-            dirty.push(key.clone());
-            false
+            !is_over
         });
     }
 
-    /// Publishes the pod with this name if it has changed.
+    /// Decides which pod to publish for this name, and adds it to `changes`, with the UID that it replaces.
     fn publish(&mut self, key: &StaticPodKey, changes: &mut StaticChanges) {
         let Some(entry) = self.pods.get_mut(key) else { return };
-        let (manifests, published) = (&self.manifests, &mut self.published);
-        let is_stated_elsewhere = |uid: &PodUid| manifests.get(uid).is_some_and(|other| other != key);
+
+        // Find out which pod the kubelet has made from the manifest.
         entry.drop_deleted_mirror();
         if !self.has_kubelet_list {
             entry.drop_superseded_listing();
         }
+        let is_stated_elsewhere = |uid: &PodUid| self.manifests.get(uid).is_some_and(|other| other != key);
         entry.update_kubelet_pod(self.has_kubelet_list, is_stated_elsewhere);
         if entry.has_kubelet_uid() {
             self.waiting.remove(key);
         }
+
+        // Choose the pod. Without a manifest, it must not belong to another name, nor be a removed one.
         let is_waiting = self.waiting.contains_key(key);
-        let pod = if self.is_path_guessed {
+        let mut pod = if self.is_path_guessed {
             entry.proven_pod(is_waiting, self.runtime)
         } else {
             entry.pod(is_waiting, self.runtime)
         };
-        let pod = pod.filter(|pod| {
+        if entry.manifest.is_none()
+            && let Some(found) = &pod
+        {
             // A mirror with the UID of another static pod is not the kubelet's.
-            let is_own = published.get(&pod.uid).is_none_or(|owner| owner == key);
-            entry.manifest.is_some()
-                || (is_own && !self.removed.hides(pod, entry.has_ready_sandbox(&pod.uid)))
-        });
-        if entry.published.as_ref() != pod.as_ref().map(|pod| &pod.uid) {
-            if let Some(old) = entry.published.take() {
+            let has_foreign_uid = self.published.get(&found.uid).is_some_and(|owner| owner != key);
+            if has_foreign_uid || self.removed.hides(found, entry.has_ready_sandbox(&found.uid)) {
+                pod = None;
+            }
+        }
+
+        // If the name had another UID before, that pod is gone.
+        let new_uid = pod.as_ref().map(|pod| &pod.uid);
+        if entry.published.as_ref() != new_uid {
+            if let Some(old_uid) = entry.published.take() {
                 // A manifest with this UID may have been published already.
-                if published.get(&old) == Some(key) {
-                    published.remove(&old);
+                if self.published.get(&old_uid) == Some(key) {
+                    self.published.remove(&old_uid);
                 }
-                changes.gone.push(old);
+                changes.gone.push(old_uid);
             }
-            if let Some(pod) = &pod {
-                published.insert(pod.uid.clone(), key.clone());
-                entry.published = Some(pod.uid.clone());
+            if let Some(new_uid) = new_uid {
+                self.published.insert(new_uid.clone(), key.clone());
+                entry.published = Some(new_uid.clone());
             }
         }
-        match pod {
-            Some(pod) => changes.pods.push(pod),
-            None if entry.is_empty() => {
-                self.pods.remove(key);
-            }
-            None => {}
+
+        if let Some(pod) = pod {
+            changes.pods.push(pod);
+        } else if entry.is_empty() {
+            self.pods.remove(key);
         }
+    }
+}
+
+/// How many times longer than usual this manifest waits for the kubelet's UID.
+fn wait_factor(manifest: &SourcePod, is_edit: bool, runtime: RuntimeEvidence) -> u32 {
+    let awaits_sandbox = runtime != RuntimeEvidence::Missing
+        && PodView::parse(&manifest.pod).is_ok_and(|pod| pod.host_network);
+    if awaits_sandbox {
+        HOST_NETWORK_WAIT_FACTOR
+    } else if is_edit {
+        EDITED_WAIT_FACTOR
+    } else {
+        1
     }
 }
 

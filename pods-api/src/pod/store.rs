@@ -132,26 +132,25 @@ impl PodStore {
         meter: ByteMeter,
         sink: S,
     ) -> (Self, StoreWriter<S>, StoreQueues) {
-        let (updates, queue) = channel::bounded(config.queue);
-        let (probe_runs, runs) = channel::bounded(config.queue);
-        let (node_readings, readings) = channel::bounded(config.queue);
+        let (updates, update_queue) = channel::bounded(config.queue);
+        let (probe_runs, probe_queue) = channel::bounded(config.queue);
+        let (node_readings, node_queue) = channel::bounded(config.queue);
+        let queues =
+            StoreQueues { updates: update_queue, probe_runs: probe_queue, node_readings: node_queue };
+
         let writer = StoreWriter::new(snapshot.clone(), meter, config, sink);
-        let (readiness, stats) = (writer.readiness.clone(), writer.stats.clone());
-        let (api_server_activity, tombstones_kept_for) =
-            (writer.api_server_activity.clone(), config.tombstones_kept_for);
-        let outage = Arc::new(AssertUnwindSafe(writer.outage_reports()));
         let store = Self {
             snapshot,
-            readiness,
-            stats,
-            api_server_activity,
+            readiness: writer.readiness.clone(),
+            stats: writer.stats.clone(),
+            api_server_activity: writer.api_server_activity.clone(),
             updates,
-            outage,
+            outage: Arc::new(AssertUnwindSafe(writer.outage_reports())),
             probe_runs,
             node_readings,
-            tombstones_kept_for,
+            tombstones_kept_for: config.tombstones_kept_for,
         };
-        (store, writer, StoreQueues { updates: queue, probe_runs: runs, node_readings: readings })
+        (store, writer, queues)
     }
 
     /// Borrows the newest snapshot, for one request.
@@ -223,9 +222,12 @@ impl StoreThread {
     }
 }
 
+/// The store's thread. Applies what the queues bring and what is due, until it is stopped or the queue of
+/// updates has no sender.
 fn run<S: EventSink>(mut writer: StoreWriter<S>, queues: &StoreQueues, stopped: &Receiver<()>) {
     crate::util::scheduling::ask_for_short_slice();
-    let (updates, mut probe_runs) = (&queues.updates, queues.probe_runs.clone());
+    let updates = &queues.updates;
+    let mut probe_runs = queues.probe_runs.clone();
     let mut node_readings = queues.node_readings.clone();
     loop {
         let due = writer.next_due().map_or_else(channel::never, channel::at);

@@ -113,7 +113,7 @@ impl PodTable {
         if self.chunks.is_empty() {
             self.chunks.insert(PodUid::from("").into(), Arc::default());
         }
-        self.held_bytes += record.held_bytes();
+
         let uid = record.uid().as_str();
         let (_, shared) = self
             .chunks
@@ -125,6 +125,8 @@ impl PodTable {
             let key = upper.records().first().expect("a split leaves pods on both sides").uid().clone();
             self.chunks.insert(key.into(), Arc::new(upper));
         }
+
+        self.held_bytes += record.held_bytes();
         match &old {
             Some(old) => self.held_bytes -= old.held_bytes(),
             None => self.len += 1,
@@ -136,6 +138,7 @@ impl PodTable {
     /// Removes a record.
     pub(super) fn remove(&mut self, uid: &str) -> Option<Arc<Record>> {
         let (key, shared) = self.chunks.get_prev_mut(&SearchedUid::new(uid))?;
+        // Look first, so that a chunk without the pod is not copied.
         shared.get(uid)?;
         let old = Arc::make_mut(shared).remove(uid)?;
         let key = key.clone();

@@ -114,6 +114,14 @@ impl PodSketch {
 
     /// The encoded core/v1 Pod.
     pub fn encode(&self) -> Bytes {
+        let mut pod = Vec::new();
+        put_length_field(&mut pod, 1, &self.encode_metadata());
+        put_length_field(&mut pod, 2, &self.encode_spec());
+        put_length_field(&mut pod, 3, &self.encode_status());
+        pod.into()
+    }
+
+    fn encode_metadata(&self) -> Vec<u8> {
         let mut metadata = Vec::new();
         put_length_field(&mut metadata, 1, self.name.as_bytes());
         put_length_field(&mut metadata, 3, self.namespace.as_bytes());
@@ -125,6 +133,10 @@ impl PodSketch {
             put_length_field(&mut entry, 2, value.as_bytes());
             put_length_field(&mut metadata, 11, &entry);
         }
+        metadata
+    }
+
+    fn encode_spec(&self) -> Vec<u8> {
         let mut container = Vec::new();
         put_length_field(&mut container, 1, b"main");
         put_length_field(&mut container, 2, &vec![b'i'; self.padding]);
@@ -134,6 +146,11 @@ impl PodSketch {
             put_length_field(&mut spec, 8, self.service_account.as_bytes());
         }
         put_varint_field(&mut spec, 11, u64::from(self.is_on_host_network));
+        spec
+    }
+
+    /// Encodes the phase, the sandbox's condition, the pod IPs and the containers.
+    fn encode_status(&self) -> Vec<u8> {
         let mut status = Vec::new();
         put_length_field(&mut status, 1, if self.finished_at.is_some() { b"Succeeded" } else { b"Running" });
         if !self.has_sandbox {
@@ -154,20 +171,17 @@ impl PodSketch {
             put_length_field(&mut status, 8, &container);
         }
         if let Some(seconds) = self.finished_at {
-            let mut time = Vec::new();
-            put_varint_field(&mut time, 1, seconds.cast_unsigned());
+            let mut field = Vec::new();
+            put_varint_field(&mut field, 1, seconds.cast_unsigned());
             // From the inside: finishedAt, terminated, state, containerStatuses.
-            status.extend([6, 3, 2, 8].into_iter().fold(time, |inner, number| {
+            for number in [6, 3, 2, 8] {
                 let mut outer = Vec::new();
-                put_length_field(&mut outer, number, &inner);
-                outer
-            }));
+                put_length_field(&mut outer, number, &field);
+                field = outer;
+            }
+            status.extend(field);
         }
-        let mut pod = Vec::new();
-        put_length_field(&mut pod, 1, &metadata);
-        put_length_field(&mut pod, 2, &spec);
-        put_length_field(&mut pod, 3, &status);
-        pod.into()
+        status
     }
 
     /// The pod as a source sends it to the store.

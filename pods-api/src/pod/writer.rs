@@ -15,6 +15,7 @@ use super::activity::ApiServerActivity;
 use super::arc_cell::ArcCell;
 use super::byte_meter::ByteMeter;
 use super::change::PodChange;
+use super::container::ContainerRef;
 use super::exit_delay::NewExits;
 use super::id::{PodUid, Revision};
 use super::live::LivePods;
@@ -146,6 +147,7 @@ impl<S: EventSink> StoreWriter<S> {
         if !self.readiness.is_ready() {
             self.exits.ignore_until(SystemTime::now());
         }
+
         for update in updates {
             let affected = self.apply_update(update, now);
             self.update_table(affected, now);
@@ -154,20 +156,21 @@ impl<S: EventSink> StoreWriter<S> {
         }
         // Do this also without an update, because all of these wait for a certain time.
         self.advance_outage(now);
-        let affected = self.sources.settle(now.instant);
-        self.update_table(affected, now);
-        if self.next_dispute_end().is_some_and(|end| end <= now.instant) {
-            self.update_table(self.sources.affected(self.live.overdue(now.instant)), now);
-            self.live.end_disputes(now.instant);
-        }
+        let settled = self.sources.settle(now.instant);
+        self.update_table(settled, now);
+        self.end_disputes(now);
         self.apply_static_pods(now);
-        let expired = self.tombstones.expire(now.instant, self.tombstones_kept_for);
-        if expired || !self.reindexed.is_empty() || !self.changes.is_empty() {
+        let has_expired_tombstones = self.tombstones.expire(now.instant, self.tombstones_kept_for);
+
+        if has_expired_tombstones || !self.reindexed.is_empty() || !self.changes.is_empty() {
             self.publish(start);
         }
         self.live.outage.publish();
+
         // Do this after publishing, so that a client finds all pods as soon as the server is ready.
-        self.delivered.drain(..).for_each(|source| self.readiness.record_delivery(source));
+        for source in self.delivered.drain(..) {
+            self.readiness.record_delivery(source);
+        }
         if self.readiness.is_ready() {
             self.live.saved = None;
         }
@@ -176,9 +179,12 @@ impl<S: EventSink> StoreWriter<S> {
     /// Counts runs of this server's own probes, and publishes the result once.
     pub(crate) fn apply_probes(&mut self, runs: impl IntoIterator<Item = ProbeRun>, now: Now) {
         for run in runs {
-            self.stats.count_probe(run.1);
-            let changed = self.live.outage.record(&run).then(|| run.0.pod.clone());
-            self.update_table(self.sources.affected(changed), now);
+            let (target, outcome) = &run;
+            self.stats.count_probe(*outcome);
+            let has_new_result = self.live.outage.record(&run);
+            if has_new_result {
+                self.update_table(self.sources.affected([target.pod.clone()]), now);
+            }
         }
         self.apply([], now);
     }
@@ -207,13 +213,21 @@ impl<S: EventSink> StoreWriter<S> {
         self.live.outage.report.subscribe()
     }
 
+    /// Lets the outage follow the sources and the time, and decides all pods again if that affects them.
     fn advance_outage(&mut self, now: Now) {
-        if self.live.outage.advance(
-            !self.sources.lacks_reports(),
-            self.sources.relies_on_api_server(),
-            now.instant,
-        ) {
+        let has_reports = !self.sources.lacks_reports();
+        let relies_on_api_server = self.sources.relies_on_api_server();
+        let affects_pods = self.live.outage.advance(has_reports, relies_on_api_server, now.instant);
+        if affects_pods {
             self.update_table(self.all_pods(), now);
+        }
+    }
+
+    /// Decides those pods again that have waited long enough for a newer report of the kubelet.
+    fn end_disputes(&mut self, now: Now) {
+        if self.next_dispute_end().is_some_and(|end| end <= now.instant) {
+            self.update_table(self.sources.affected(self.live.overdue(now.instant)), now);
+            self.live.end_disputes(now.instant);
         }
     }
 
@@ -266,31 +280,41 @@ impl<S: EventSink> StoreWriter<S> {
         if affected.is_empty() {
             return;
         }
-        let (mut added, mut modified) = (Vec::new(), Vec::new());
-        for (uid, pod) in self.confirm_runtime(affected) {
+
+        let mut added = Vec::new();
+        let mut modified = Vec::new();
+        for (uid, source_pod) in self.confirm_runtime(affected) {
             self.stats.rejected.resolve(uid.as_str());
             let served = self.table.get(uid.as_str()).cloned();
             let last = served.clone().or_else(|| self.deleted_while_starting(&uid));
-            let pod = self.live.keep_while_running(&uid, pod, last.as_deref(), now);
-            match (served, pod) {
+            let to_serve = self.live.keep_while_running(&uid, source_pod, last.as_deref(), now);
+            match (served, to_serve) {
                 (Some(_), None) => self.delete(&uid, now),
-                (Some(old), Some(pod)) if (old.namespace(), old.name()) == (&pod.namespace, &pod.name) => {
-                    modified.push((pod, Some(old)));
-                }
+                (Some(old), Some(pod)) if has_same_name(&old, &pod) => modified.push((pod, old)),
                 (Some(_), Some(pod)) => {
                     // With another name, it is another pod.
                     self.delete(&uid, now);
-                    added.push((pod, None));
+                    added.push(pod);
                 }
-                (None, Some(pod)) => added.push((pod, None)),
+                (None, Some(pod)) => added.push(pod),
                 (None, None) => {}
             }
         }
-        for (pod, served) in added.into_iter().chain(modified) {
-            let base = self.sources.base(&pod, self.live.base(&pod.uid));
-            let pod = self.live.with_live_status(pod, base, self.sources.has_cluster, served.as_deref(), now);
-            self.upsert(&pod, served.as_ref(), now);
+
+        for pod in added {
+            self.serve(pod, None, now);
         }
+        for (pod, old) in modified {
+            self.serve(pod, Some(&old), now);
+        }
+    }
+
+    /// Decides the status of a pod, and puts it into the table. `served` is its current record.
+    fn serve(&mut self, pod: SourcePod, served: Option<&Arc<Record>>, now: Now) {
+        let base = self.sources.base(&pod, self.live.base(&pod.uid));
+        let expects_report = self.sources.has_cluster;
+        let pod = self.live.with_live_status(pod, base, expects_report, served.map(Arc::as_ref), now);
+        self.upsert(&pod, served, now);
     }
 
     /// Notices when the runtime has one of the sources' pods for the first time. From then on, it also counts where it
@@ -318,24 +342,20 @@ impl<S: EventSink> StoreWriter<S> {
     /// Adds or modifies a pod. `served` is its current record. Without a difference, there is no change.
     fn upsert(&mut self, pod: &SourcePod, served: Option<&Arc<Record>>, now: Now) {
         let containers = self.live.containers(&pod.uid);
-        if let Some(old) = served.filter(|old| old.pod_bytes() == pod.pod) {
-            self.share(old);
-            if containers.iter().any(|container| !old.containers().contains(container)) {
-                // The status does not show these, such as a new sandbox. So only the index changes, without an event.
-                self.table.insert(&Arc::new(old.with_containers(&containers)));
-                self.reindexed.push(pod.uid.clone());
-            }
+        if let Some(served) = served
+            && served.pod_bytes() == pod.pod
+        {
+            self.share(served);
+            self.index_new_containers(served, &containers);
             return;
         }
-        let shares_name = (served.is_none() || self.namesakes > 0)
+
+        // A served pod can only share its name if the table has namesakes.
+        let may_share_name = served.is_none() || self.namesakes > 0;
+        let shares_name = may_share_name
             && self.table.by_name(&pod.namespace, &pod.name).any(|other| *other.uid() != pod.uid);
         let revision = self.next_revision(shares_name);
-        // A static pod can return with its UID.
-        let left = || {
-            let left = &self.tombstones.get(pod.uid.as_str())?.record;
-            ((left.namespace(), left.name()) == (&pod.namespace, &pod.name)).then_some(left)
-        };
-        let old = served.or_else(left).map(Arc::as_ref);
+        let old = served.or_else(|| self.deleted_record(pod)).map(Arc::as_ref);
         let buffer = self.pool.record_buffer(&pod.uid, &pod.pod);
         let record = match Record::with_buffer(buffer, pod, &containers, old, revision, &self.meter) {
             Ok(record) => Arc::new(record),
@@ -345,11 +365,13 @@ impl<S: EventSink> StoreWriter<S> {
                 return;
             }
         };
+
         if let Some(served) = served {
             self.exits.add(&self.live.last_exits(&pod.uid), served.pod_bytes(), &pod.pod);
+        } else if shares_name {
+            self.namesakes += 1;
         }
         self.revision = revision;
-        self.namesakes += usize::from(served.is_none() && shares_name);
         self.share(&record);
         self.tombstones.remove(record.uid());
         let change = match self.table.insert(&record) {
@@ -357,6 +379,21 @@ impl<S: EventSink> StoreWriter<S> {
             None => PodChange::added(record, now.unix_seconds),
         };
         self.record_change(change);
+    }
+
+    /// Adds the containers that the record of an unchanged pod lacks. The status does not show these, such as
+    /// a new sandbox. So only the index changes, without an event.
+    fn index_new_containers(&mut self, served: &Arc<Record>, containers: &[ContainerRef]) {
+        if containers.iter().any(|container| !served.containers().contains(container)) {
+            self.table.insert(&Arc::new(served.with_containers(containers)));
+            self.reindexed.push(served.uid().clone());
+        }
+    }
+
+    /// The last record of a deleted pod with the same UID and name. A static pod can return with its UID.
+    fn deleted_record(&self, pod: &SourcePod) -> Option<&Arc<Record>> {
+        let record = &self.tombstones.get(pod.uid.as_str())?.record;
+        has_same_name(record, pod).then_some(record)
     }
 
     /// Replaces all copies of a pod with the bytes of its record.
@@ -379,7 +416,9 @@ impl<S: EventSink> StoreWriter<S> {
         let Some(old) = self.table.remove(uid.as_str()) else { return };
         let shares_name =
             self.namesakes > 0 && self.table.by_name(old.namespace(), old.name()).next().is_some();
-        self.namesakes -= usize::from(shares_name);
+        if shares_name {
+            self.namesakes -= 1;
+        }
         self.revision = self.next_revision(shares_name);
         self.sources.record_deletion(uid);
         self.live.outage.remove(uid);
@@ -399,11 +438,18 @@ impl<S: EventSink> StoreWriter<S> {
         let snapshot = Arc::new(snapshot);
         self.published.store(snapshot.clone());
         self.sink.publish(&snapshot, &self.changes);
-        self.changes.iter().for_each(|change| self.stats.newer_fields.record(change));
+
+        for change in &self.changes {
+            self.stats.newer_fields.record(change);
+        }
         self.exits.record_delays(&self.stats.exit_delays);
         self.changes.clear();
         self.stats.count_publication(start.elapsed());
     }
+}
+
+fn has_same_name(record: &Record, pod: &SourcePod) -> bool {
+    *record.namespace() == pod.namespace && *record.name() == pod.name
 }
 
 #[cfg(test)]

@@ -15,10 +15,9 @@ impl SourcePods {
     /// Takes the pods out of `gone` that the kubelet does not list only because it has not received them.
     pub(super) fn keep_unreceived(&mut self, listed: &[SourcePod], gone: &mut Vec<PodUid>) {
         let was_waiting = !std::mem::take(&mut self.unreceived).is_empty();
-        if matches!(self.api_server, SourceConnection::Failed { .. })
-            && (was_waiting || self.kubelet != SourceConnection::Connected)
-            && listed.iter().all(|pod| is_static(&pod.pod))
-        {
+        let is_api_server_down = matches!(self.api_server, SourceConnection::Failed { .. });
+        let may_have_restarted = was_waiting || self.kubelet != SourceConnection::Connected;
+        if is_api_server_down && may_have_restarted && listed.iter().all(|pod| is_static(&pod.pod)) {
             let kept = gone.extract_if(.., |uid| self.static_pod(SourceId::Upstream, uid).is_none());
             self.unreceived = kept.collect();
         }
@@ -26,10 +25,13 @@ impl SourcePods {
 
     /// Removes these pods from the kubelet's list, because the API server decides again. Returns their UIDs.
     pub(super) fn drop_unreceived(&mut self) -> BTreeSet<PodUid> {
-        std::mem::take(&mut self.unreceived)
-            .into_iter()
-            .filter(|uid| self.remove(SourceId::Upstream, uid))
-            .collect()
+        let mut dropped = BTreeSet::new();
+        for uid in std::mem::take(&mut self.unreceived) {
+            if self.remove(SourceId::Upstream, &uid) {
+                dropped.insert(uid);
+            }
+        }
+        dropped
     }
 
     /// Whether the kubelet is connected, and its list covers the pods of the API server.
@@ -40,13 +42,11 @@ impl SourcePods {
 
     /// Whether the kubelet is connected, and has not restarted without the pods of the API server.
     pub(super) fn kubelet_reports_all_pods(&self) -> bool {
-        self.kubelet == SourceConnection::Connected
-            && self.unreceived.is_empty()
-            && (self.kubelet_has_api_pods()
-                || self
-                    .pods_of(SourceId::ApiServer)
-                    .values()
-                    .all(|known| known.is_static || known.is_dropped))
+        if self.kubelet != SourceConnection::Connected || !self.unreceived.is_empty() {
+            return false;
+        }
+        let mut api_pods = self.pods_of(SourceId::ApiServer).values();
+        self.kubelet_has_api_pods() || api_pods.all(|known| known.is_static || known.is_dropped)
     }
 
     /// Removes the saved pods that the kubelet no longer lists. Returns their UIDs.

@@ -26,6 +26,7 @@ pub(crate) enum OutageStage {
 }
 
 impl OutageStage {
+    /// Returns the stage that holds now. `has_reports` is whether a source brings the kubelet's reports.
     pub(super) fn next(self, has_reports: bool, now: Instant) -> Self {
         let is_over = self.end().is_some_and(|end| end <= now);
         match (self, has_reports) {

@@ -85,12 +85,23 @@ impl ProbeTally {
             }
         };
         self.uncounted = 0;
-        self.has_succeeded |= is_success;
-        let mut has_passed = self.has_passed.unwrap_or(self.is_shown_passed);
-        self.contradictions += 1;
-        if is_success == has_passed || self.contradictions >= threshold {
-            (has_passed, self.contradictions) = (is_success, 0);
+        if is_success {
+            self.has_succeeded = true;
         }
-        self.has_passed.replace(has_passed) != Some(has_passed)
+
+        // The result changes only after `threshold` outcomes in a row have contradicted it.
+        let old_result = self.has_passed;
+        let mut has_passed = old_result.unwrap_or(self.is_shown_passed);
+        if is_success == has_passed {
+            self.contradictions = 0;
+        } else {
+            self.contradictions += 1;
+            if self.contradictions >= threshold {
+                has_passed = is_success;
+                self.contradictions = 0;
+            }
+        }
+        self.has_passed = Some(has_passed);
+        self.has_passed != old_result
     }
 }

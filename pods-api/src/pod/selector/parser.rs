@@ -75,7 +75,8 @@ impl<'a> Parser<'a> {
     /// Takes the characters before the next operator, bracket, comma or blank. Returns them with their offset.
     fn word(&mut self) -> (usize, &'a str) {
         self.skip_blanks();
-        let (start, rest) = (self.offset, self.rest());
+        let start = self.offset;
+        let rest = self.rest();
         let end = rest
             .find(|c: char| c.is_ascii_whitespace() || matches!(c, ',' | '=' | '!' | '(' | ')' | '<' | '>'))
             .unwrap_or(rest.len());
@@ -93,6 +94,7 @@ impl<'a> Parser<'a> {
         Ok(Requirement { key: key.into(), operator })
     }
 
+    /// Parses what follows a key: an operator with its values, or nothing.
     fn operator(&mut self) -> Result<Operator, SelectorError> {
         if self.is_at_end() || self.rest().starts_with(',') {
             return Ok(Operator::Exists);
@@ -137,6 +139,7 @@ impl<'a> Parser<'a> {
         word.parse().map_err(|_| error_at(start, format!("{word:?} is not an integer")))
     }
 
+    /// Parses a list such as `(a,b)`. Returns its values sorted, each once.
     fn values(&mut self) -> Result<Vec<Box<str>>, SelectorError> {
         if !self.take("(") {
             return Err(self.error("expected `(` and a list of values".into()));

@@ -52,7 +52,11 @@ impl Edit {
         if self.applied_at <= now {
             return Some(EditAge::Applied);
         }
-        self.read_at.take_if(|at| *at <= now).map(|_| EditAge::Read)
+        if self.read_at.is_some_and(|at| at <= now) {
+            self.read_at = None;
+            return Some(EditAge::Read);
+        }
+        None
     }
 }
 

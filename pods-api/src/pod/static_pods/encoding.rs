@@ -19,9 +19,12 @@ pub(super) fn encoded_as_manifest(pod: &SourcePod) -> SourcePod {
     SourcePod { pod: bytes, ..pod.clone() }.with_status(status_of(&pod.pod).unwrap_or_default())
 }
 
+/// Encodes a pod again by way of JSON. `None` if that fails or would lose a field.
 fn encode_again(pod: &[u8]) -> Option<Bytes> {
-    if v1::Pod::decode(pod).ok()?.encoded_len() != pod.len() {
+    let has_unknown_fields = v1::Pod::decode(pod).ok()?.encoded_len() != pod.len();
+    if has_unknown_fields {
         return None;
     }
-    encode_pod(&parse_json(pod_to_json(pod).ok()?.to_string().as_bytes()).ok()?).ok()
+    let json = pod_to_json(pod).ok()?.to_string();
+    encode_pod(&parse_json(json.as_bytes()).ok()?).ok()
 }

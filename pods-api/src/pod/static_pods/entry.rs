@@ -1,11 +1,12 @@
 //! The static pod with one name: what the sources report, and the pod to publish.
 
-use std::cell::LazyCell;
+use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::time::Duration;
 
 use jiff::SignedDuration;
 use pods_api_proto::k8s::io::api::core::v1;
+use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use prost::Message as _;
 
 use super::edit::{EditAge, grace_period};
@@ -103,13 +104,14 @@ impl StaticPod {
     /// Removes the manifest. Copies the published pod first, so that it does not change if it stays after an edit.
     pub(super) fn remove_manifest(&mut self) {
         self.edit_age = EditAge::New;
-        if let Some(manifest) = self.manifest.as_ref().filter(|_| !self.versions.is_empty()) {
-            self.grace_period = self.grace_period.max(grace_period(manifest));
+        let Some(manifest) = self.manifest.take() else { return };
+        if !self.versions.is_empty() {
+            self.grace_period = self.grace_period.max(grace_period(&manifest));
         }
-        if let (Some(manifest), Some(KubeletPod { identity, pod })) =
-            (self.manifest.take(), &mut self.kubelet_pod)
+        if let Some(kubelet_pod) = &mut self.kubelet_pod
+            && kubelet_pod.pod.is_none()
         {
-            pod.get_or_insert_with(|| with_identity(&manifest, identity));
+            kubelet_pod.pod = Some(with_identity(&manifest, &kubelet_pod.identity));
         }
     }
 
@@ -117,8 +119,12 @@ impl StaticPod {
     /// states no UID.
     pub(super) fn replace_manifest(&mut self, manifest: SourcePod) {
         self.remove_manifest();
-        let listed = self.listed.as_ref().map(|listed| &listed.identity.uid);
-        self.kubelet_pod.take_if(|pod| !manifest.is_uid_provisional || listed != Some(&pod.identity.uid));
+        let is_listed =
+            self.kubelet_pod.as_ref().is_some_and(|pod| self.listed_pod(&pod.identity.uid).is_some());
+        let keeps_kubelet_pod = is_listed && manifest.is_uid_provisional;
+        if !keeps_kubelet_pod {
+            self.kubelet_pod = None;
+        }
         self.manifest = Some(manifest);
     }
 
@@ -126,6 +132,11 @@ impl StaticPod {
     pub(super) fn identities(&self) -> impl Iterator<Item = &KubeletIdentity> {
         let listed = self.listed.iter().map(|listed| &listed.identity);
         listed.chain(&self.sandboxes).chain(self.mirror.iter().map(|mirror| &mirror.identity))
+    }
+
+    /// The listed pod, if it has this UID.
+    fn listed_pod(&self, uid: &PodUid) -> Option<&Listed> {
+        self.listed.as_ref().filter(|listed| listed.identity.uid == *uid)
     }
 
     pub(super) fn has_sandbox(&self, uid: &PodUid) -> bool {
@@ -147,13 +158,11 @@ impl StaticPod {
     /// Drops what a disconnected kubelet has listed, once a pod that was first seen later has a ready sandbox. Another
     /// version of the kubelet gives the same manifest another UID, and may have no Pods API.
     pub(super) fn drop_superseded_listing(&mut self) {
-        let is_superseded = |Listed { identity, .. }: &Listed| {
-            let mut others =
-                self.sandboxes.iter().filter(|it| it.uid != identity.uid && it.rank.has_ready_sandbox);
-            others.any(|other| other.seen_at() > identity.seen_at())
-        };
-        if self.listed.as_ref().is_some_and(is_superseded) {
-            (self.listed, self.replaced) = (None, Vec::new());
+        let Some(Listed { identity: listed, .. }) = &self.listed else { return };
+        let mut others = self.sandboxes.iter().filter(|it| it.uid != listed.uid && it.rank.has_ready_sandbox);
+        if others.any(|other| other.seen_at() > listed.seen_at()) {
+            self.listed = None;
+            self.replaced = Vec::new();
         }
     }
 
@@ -183,28 +192,51 @@ impl StaticPod {
         has_kubelet_list: bool,
         is_stated_elsewhere: impl Fn(&PodUid) -> bool,
     ) {
-        if self.kubelet_pod.is_none() && self.versions.is_empty() && self.identities().next().is_none() {
+        let has_no_evidence =
+            self.kubelet_pod.is_none() && self.versions.is_empty() && self.identities().next().is_none();
+        if has_no_evidence {
             return;
         }
-        if let Some(manifest) = &self.manifest {
-            if !manifest.is_uid_provisional {
+
+        match &self.manifest {
+            Some(manifest) if manifest.is_uid_provisional => {
+                self.match_manifest(has_kubelet_list, &is_stated_elsewhere);
+            }
+            Some(manifest) => {
                 // The mirror has this UID, and remains for a while after the manifest.
                 self.versions.insert(manifest.uid.clone(), manifest.uid.clone());
-            } else if let Some(found) =
-                self.find_kubelet_pod(manifest, has_kubelet_list, &is_stated_elsewhere)
-            {
-                let version =
-                    self.versions.entry(found.identity.uid.clone()).or_insert_with(|| manifest.uid.clone());
-                if *version != manifest.uid && found.is_equal_to(manifest) {
-                    *version = manifest.uid.clone();
-                }
-                self.kubelet_pod = Some(found);
-            } else if !self.has_kubelet_uid() {
+            }
+            None => {}
+        }
+        if self.kubelet_pod.as_ref().is_some_and(|pod| is_stated_elsewhere(&pod.identity.uid)) {
+            self.kubelet_pod = None;
+        }
+        self.forget_unused_versions();
+    }
+
+    /// Looks for the kubelet's pod of a manifest that states no UID, and records to which version it belongs.
+    fn match_manifest(&mut self, has_kubelet_list: bool, is_stated_elsewhere: impl Fn(&PodUid) -> bool) {
+        let Some(manifest) = &self.manifest else { return };
+        let search = KubeletPodSearch { entry: self, manifest, has_kubelet_list, metadata: OnceCell::new() };
+        let Some(found) = search.find(is_stated_elsewhere) else {
+            // The last pod stays only if it belongs to this version of the manifest.
+            if !self.has_kubelet_uid() {
                 self.kubelet_pod = None;
             }
+            return;
+        };
+
+        let version = self.versions.entry(found.identity.uid.clone()).or_insert_with(|| manifest.uid.clone());
+        // If the kubelet read an edit before this server did, the pod was recorded for the earlier version.
+        if *version != manifest.uid && found.is_equal_to(manifest) {
+            *version = manifest.uid.clone();
         }
-        self.kubelet_pod.take_if(|pod| is_stated_elsewhere(&pod.identity.uid));
-        // A UID that no source shows any more cannot be mistaken for a new one.
+        self.kubelet_pod = Some(found);
+    }
+
+    /// Forgets the UIDs of earlier versions that no source shows any more. They cannot be mistaken for new
+    /// ones.
+    fn forget_unused_versions(&mut self) {
         let mut versions = std::mem::take(&mut self.versions);
         versions.retain(|uid, version| {
             self.has_manifest(version) || self.identities().any(|identity| identity.uid == *uid)
@@ -212,59 +244,8 @@ impl StaticPod {
         self.versions = versions;
     }
 
-    /// Finds the newest pod that the kubelet can have made from the manifest.
-    fn find_kubelet_pod(
-        &self,
-        manifest: &SourcePod,
-        has_kubelet_list: bool,
-        is_stated_elsewhere: impl Fn(&PodUid) -> bool,
-    ) -> Option<KubeletPod> {
-        let metadata = LazyCell::new(|| {
-            v1::Pod::decode(&*manifest.pod).ok().and_then(|pod| pod.metadata).unwrap_or_default()
-        });
-        let listed = |uid: &PodUid| self.listed.as_ref().filter(|listed| listed.identity.uid == *uid);
-        let is_of_manifest = |identity: &KubeletIdentity| {
-            self.versions.get(&identity.uid).is_none_or(|version| *version == manifest.uid)
-        };
-        // The pod was recorded for another version, but the kubelet started it at about the time of the edit or later,
-        // and has not stopped it.
-        let outlasts_edit = |identity: &KubeletIdentity| {
-            self.edit_age == EditAge::Applied
-                && identity.rank.has_ready_sandbox
-                && identity.is_seen_since(&metadata, MAX_KUBELET_LEAD)
-        };
-        let mut candidates = self.identities().filter(|identity| {
-            // A pod that is gone returns only if the kubelet has started it again.
-            let is_published = self.published.as_ref() == Some(&identity.uid);
-            let lead = if is_published { MAX_KUBELET_LEAD } else { SignedDuration::ZERO };
-            !is_stated_elsewhere(&identity.uid)
-                && match listed(&identity.uid) {
-                    // A listed pod has its own metadata and spec, so it need not match.
-                    Some(listed) => {
-                        is_of_manifest(identity)
-                            || listed.identity.is_seen_since(&metadata, lead)
-                            || (self.edit_age >= EditAge::Read && (has_kubelet_list || is_published))
-                    }
-                    None => {
-                        (is_of_manifest(identity) || outlasts_edit(identity))
-                            && identity.is_made_from(&metadata)
-                    }
-                }
-        });
-        let mut identity = candidates.next()?;
-        // The kubelet may have started the new version after its last list.
-        if !has_kubelet_list && !is_of_manifest(identity) && !outlasts_edit(identity) {
-            identity = candidates.find(|other| is_of_manifest(other)).unwrap_or(identity);
-        }
-        let old = self.kubelet_pod.as_ref().filter(|old| old.identity.uid == identity.uid);
-        if old.is_none() {
-            tracing::debug!(namespace = %identity.namespace, name = %identity.name, uid = %identity.uid, "using the UID that the kubelet gave to this static pod");
-        }
-        let pod = listed(&identity.uid).map(|listed| &listed.pod).or(old.and_then(|old| old.pod.as_ref()));
-        Some(KubeletPod { identity: identity.clone(), pod: pod.cloned() })
-    }
-
-    /// The pod to publish for this name.
+    /// The pod to publish for this name. `is_waiting` is whether the manifest still waits for the kubelet's
+    /// UID.
     pub(super) fn pod(&self, is_waiting: bool, runtime: RuntimeEvidence) -> Option<SourcePod> {
         if let Some(mirror) = self.outlasting_mirror() {
             return Some(encoded_as_manifest(mirror));
@@ -293,12 +274,15 @@ impl StaticPod {
     /// The mirror of a pod that continues to run after an edit, for example because the edit changed only fields that
     /// the kubelet does not know. `None` if the kubelet lists or runs the manifest's own pod.
     fn outlasting_mirror(&self) -> Option<&SourcePod> {
-        let mirror = self.mirror.as_ref().filter(|_| self.edit_age == EditAge::Applied)?;
+        if self.edit_age != EditAge::Applied {
+            return None;
+        }
+        let mirror = self.mirror.as_ref()?;
         let is_alive = |uid: &PodUid| {
             self.has_ready_sandbox(uid) || self.listed.as_ref().is_some_and(|it| it.pod.uid == *uid)
         };
         let has_own_pod = self.kubelet_pod.as_ref().is_some_and(|own| is_alive(&own.identity.uid));
-        (!has_own_pod && self.has_ready_sandbox(&mirror.pod.uid)).then_some(&mirror.pod)
+        if !has_own_pod && self.has_ready_sandbox(&mirror.pod.uid) { Some(&mirror.pod) } else { None }
     }
 
     /// Returns the pod with the time at which the kubelet first saw it. A restarted kubelet writes a new time to the pod,
@@ -317,27 +301,33 @@ impl StaticPod {
         }
     }
 
-    /// The pod of a manifest that this server cannot read.
+    /// The pod of a manifest that this server cannot read: the one that the kubelet lists, or else the
+    /// mirror.
+    fn pod_without_manifest(&self, runtime: RuntimeEvidence) -> Option<&SourcePod> {
+        let pod = match (&self.listed, &self.mirror) {
+            (Some(listed), _) => &listed.pod,
+            (None, Some(mirror)) if self.is_mirror_genuine(mirror, runtime) => &mirror.pod,
+            (None, _) => return None,
+        };
+        // After a manifest has gone, the kubelet and the API server show its pod for a while.
+        let had_manifest = self.versions.contains_key(&pod.uid);
+        if had_manifest { None } else { Some(pod) }
+    }
+
+    /// Whether a mirror counts as proof of its pod.
     ///
     /// Anyone who may create pods can create a mirror, so it needs a sandbox in the runtime, if there is a runtime. If
     /// that may be the wrong runtime, a container in its status is enough, which only the kubelet writes.
-    fn pod_without_manifest(&self, runtime: RuntimeEvidence) -> Option<&SourcePod> {
-        let listed = self.listed.as_ref().map(|listed| &listed.pod);
-        let has_sandbox = |mirror: &&Mirror| {
-            self.sandboxes.iter().any(|identity| {
-                identity.uid == mirror.pod.uid && (identity.rank.has_ready_sandbox || !mirror.is_deleted)
-            })
-        };
-        let mirror = self.mirror.as_ref().filter(|mirror| match runtime {
+    fn is_mirror_genuine(&self, mirror: &Mirror, runtime: RuntimeEvidence) -> bool {
+        let uid = &mirror.pod.uid;
+        let has_sandbox = if mirror.is_deleted { self.has_ready_sandbox(uid) } else { self.has_sandbox(uid) };
+        match runtime {
             RuntimeEvidence::Missing => true,
             RuntimeEvidence::Unconfirmed => {
-                has_sandbox(mirror) || (!mirror.is_deleted && names_container(&mirror.pod.pod))
+                has_sandbox || (!mirror.is_deleted && names_container(&mirror.pod.pod))
             }
-            RuntimeEvidence::Confirmed => has_sandbox(mirror),
-        });
-        let pod = listed.or_else(|| mirror.map(|mirror| &mirror.pod))?;
-        // After a manifest has gone, the kubelet and the API server show its pod for a while.
-        (!self.versions.contains_key(&pod.uid)).then_some(pod)
+            RuntimeEvidence::Confirmed => has_sandbox,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -346,6 +336,81 @@ impl StaticPod {
             && self.mirror.is_none()
             && self.sandboxes.is_empty()
             && self.published.is_none()
+    }
+}
+
+/// A search for the pod that the kubelet has made from a manifest.
+struct KubeletPodSearch<'a> {
+    entry: &'a StaticPod,
+    manifest: &'a SourcePod,
+    /// Whether the kubelet is connected and has listed its pods.
+    has_kubelet_list: bool,
+    /// The metadata of the manifest. It is decoded only if a rule needs it.
+    metadata: OnceCell<ObjectMeta>,
+}
+
+impl KubeletPodSearch<'_> {
+    /// Finds the newest pod that the kubelet can have made from the manifest. `is_stated_elsewhere` returns
+    /// whether a manifest with another name states a UID.
+    fn find(self, is_stated_elsewhere: impl Fn(&PodUid) -> bool) -> Option<KubeletPod> {
+        let mut candidates =
+            self.entry.identities().filter(|it| !is_stated_elsewhere(&it.uid) && self.is_candidate(it));
+        let mut identity = candidates.next()?;
+        // The kubelet may have started the new version after its last list.
+        let may_be_outdated =
+            !self.has_kubelet_list && !self.is_of_manifest(identity) && !self.outlasts_edit(identity);
+        if may_be_outdated && let Some(newer) = candidates.find(|other| self.is_of_manifest(other)) {
+            identity = newer;
+        }
+
+        let known = self.entry.kubelet_pod.as_ref().filter(|known| known.identity.uid == identity.uid);
+        if known.is_none() {
+            tracing::debug!(namespace = %identity.namespace, name = %identity.name, uid = %identity.uid, "using the UID that the kubelet gave to this static pod");
+        }
+        let pod = match self.entry.listed_pod(&identity.uid) {
+            Some(listed) => Some(listed.pod.clone()),
+            None => known.and_then(|known| known.pod.clone()),
+        };
+        Some(KubeletPod { identity: identity.clone(), pod })
+    }
+
+    /// Whether the kubelet can have made the pod with this identity from the manifest.
+    fn is_candidate(&self, identity: &KubeletIdentity) -> bool {
+        let Some(listed) = self.entry.listed_pod(&identity.uid) else {
+            let has_right_version = self.is_of_manifest(identity) || self.outlasts_edit(identity);
+            return has_right_version && identity.is_made_from(self.metadata());
+        };
+        // A listed pod has its own metadata and spec, so it need not match.
+        if self.is_of_manifest(identity) {
+            return true;
+        }
+
+        // The pod was recorded for another version. A pod that is gone returns only if the kubelet has
+        // started it again.
+        let is_published = self.entry.published.as_ref() == Some(&identity.uid);
+        let lead = if is_published { MAX_KUBELET_LEAD } else { SignedDuration::ZERO };
+        let is_listed_after_edit =
+            self.entry.edit_age >= EditAge::Read && (self.has_kubelet_list || is_published);
+        listed.identity.is_seen_since(self.metadata(), lead) || is_listed_after_edit
+    }
+
+    /// Whether the pod was recorded for this version of the manifest, or for none.
+    fn is_of_manifest(&self, identity: &KubeletIdentity) -> bool {
+        self.entry.versions.get(&identity.uid).is_none_or(|version| *version == self.manifest.uid)
+    }
+
+    /// Whether the kubelet started the pod at about the time of the edit or later, and has not stopped it.
+    /// Such a pod counts even if it was recorded for another version.
+    fn outlasts_edit(&self, identity: &KubeletIdentity) -> bool {
+        self.entry.edit_age == EditAge::Applied
+            && identity.rank.has_ready_sandbox
+            && identity.is_seen_since(self.metadata(), MAX_KUBELET_LEAD)
+    }
+
+    fn metadata(&self) -> &ObjectMeta {
+        self.metadata.get_or_init(|| {
+            v1::Pod::decode(&*self.manifest.pod).ok().and_then(|pod| pod.metadata).unwrap_or_default()
+        })
     }
 }
 

@@ -32,59 +32,77 @@ impl StaticPods {
     pub(in crate::pod) fn disconnect_kubelet(&mut self, now: Instant) {
         self.has_kubelet_list = false;
         for until in self.waiting.values_mut() {
-            until.take_if(|until| *until <= now);
+            if until.is_some_and(|until| until <= now) {
+                *until = None;
+            }
         }
     }
 
     /// Records the static pod with this UID as the kubelet lists it, or that it does not.
     pub(in crate::pod) fn set_listed(&mut self, uid: &PodUid, pod: Option<&SourcePod>) {
-        let old = match pod {
-            Some(pod) => self.listed.insert(uid.clone(), key_of(pod)),
-            None => self.listed.remove(uid),
-        };
-        if let Some(old) = old.filter(|old| pod.is_none_or(|pod| *old != key_of(pod))) {
-            if let Some(entry) = self.pods.get_mut(&old) {
-                entry.replaced.retain(|listed| listed.identity.uid != *uid);
-                if entry.listed.as_ref().is_some_and(|listed| listed.identity.uid == *uid) {
-                    entry.listed = entry.replaced.pop();
-                }
+        let Some(pod) = pod else {
+            if let Some(old_key) = self.listed.remove(uid) {
+                self.unlist(uid, old_key);
             }
-            self.dirty.push(old);
+            return;
+        };
+        let key = key_of(pod);
+        if let Some(old_key) = self.listed.insert(uid.clone(), key.clone())
+            && old_key != key
+        {
+            self.unlist(uid, old_key);
         }
-        let Some(pod) = pod else { return };
+
         // Static pods are published with an initial status. The kubelet's status is merged later.
         let pod = pod.clone().with_status(PENDING);
-        let entry = self.pods.entry(key_of(&pod)).or_default();
+        let entry = self.pods.entry(key.clone()).or_default();
         // After an edit, the kubelet still sends events of the old pod. They must not replace the new one.
         if let Some(replaced) = entry.replaced.iter_mut().find(|listed| listed.pod.uid == *uid) {
             *replaced = Listed { identity: KubeletIdentity::of(&pod), pod };
-        } else if entry.listed.as_ref().is_none_or(|listed| listed.pod != pod) {
-            self.dirty.push(key_of(&pod));
-            let old = entry.listed.replace(Listed { identity: KubeletIdentity::of(&pod), pod });
-            entry.replaced.extend(old.filter(|old| old.pod.uid != *uid));
+            return;
         }
+        if entry.listed.as_ref().is_some_and(|listed| listed.pod == pod) {
+            return;
+        }
+
+        let old = entry.listed.replace(Listed { identity: KubeletIdentity::of(&pod), pod });
+        if let Some(old) = old
+            && old.pod.uid != *uid
+        {
+            entry.replaced.push(old);
+        }
+        self.dirty.push(key);
+    }
+
+    /// Records that the kubelet no longer lists this UID under this name. The pod that it replaced counts
+    /// again.
+    fn unlist(&mut self, uid: &PodUid, key: StaticPodKey) {
+        if let Some(entry) = self.pods.get_mut(&key) {
+            entry.replaced.retain(|listed| listed.identity.uid != *uid);
+            if entry.listed.as_ref().is_some_and(|listed| listed.identity.uid == *uid) {
+                entry.listed = entry.replaced.pop();
+            }
+        }
+        self.dirty.push(key);
     }
 
     /// Records the mirror of the static pod with this UID, or that there is none.
     pub(in crate::pod) fn set_mirror(&mut self, uid: &PodUid, pod: Option<&SourcePod>) {
         let Some(pod) = pod else {
-            if let Some(key) = self.mirrors.remove(uid) {
-                let mirror = self.pods.get_mut(&key).and_then(|entry| entry.mirror.as_mut());
-                if let Some(mirror) = mirror.filter(|mirror| mirror.identity.uid == *uid) {
-                    mirror.is_deleted = true;
-                }
-                self.dirty.push(key);
-            }
+            self.delete_mirror(uid);
             return;
         };
         let key = key_of(pod);
-        let old = self.mirrors.insert(uid.clone(), key.clone());
-        if let Some(old) = old.filter(|old| *old != key) {
-            if let Some(entry) = self.pods.get_mut(&old) {
+        // The UID may have had another name before.
+        if let Some(old_key) = self.mirrors.insert(uid.clone(), key.clone())
+            && old_key != key
+        {
+            if let Some(entry) = self.pods.get_mut(&old_key) {
                 entry.mirror = None;
             }
-            self.dirty.push(old);
+            self.dirty.push(old_key);
         }
+
         let mirror = &mut self.pods.entry(key.clone()).or_default().mirror;
         // Saved pods can have the old version of an edited pod beside the new one. Only they have a deletion timestamp.
         let is_terminating = PodView::parse(&pod.pod).is_ok_and(|pod| pod.deletion_timestamp.is_some());
@@ -95,31 +113,53 @@ impl StaticPods {
         self.dirty.push(key);
     }
 
+    /// Marks the mirror with this UID as deleted.
+    fn delete_mirror(&mut self, uid: &PodUid) {
+        let Some(key) = self.mirrors.remove(uid) else { return };
+        if let Some(entry) = self.pods.get_mut(&key)
+            && let Some(mirror) = &mut entry.mirror
+            && mirror.identity.uid == *uid
+        {
+            mirror.is_deleted = true;
+        }
+        self.dirty.push(key);
+    }
+
     /// Records what the container runtime has of the static pod with this UID, or that it has nothing.
     pub(in crate::pod) fn set_sandbox(&mut self, uid: &PodUid, identity: Option<&KubeletIdentity>) {
         let Some(identity) = identity else {
-            if let Some(key) = self.sandboxes.remove(uid) {
-                if let Some(entry) = self.pods.get_mut(&key) {
-                    entry.sandboxes.retain(|known| known.uid != *uid);
-                    // A disconnected kubelet would list the pod for ever.
-                    entry.listed.take_if(|listed| !self.has_kubelet_list && listed.pod.uid == *uid);
-                }
-                self.dirty.push(key);
-            }
+            self.remove_sandbox(uid);
             return;
         };
         let key = (identity.namespace.clone(), identity.name.clone());
-        if self.sandboxes.get(uid).is_some_and(|old| *old != key) {
-            self.set_sandbox(uid, None);
+        let had_other_name = self.sandboxes.get(uid).is_some_and(|old_key| *old_key != key);
+        if had_other_name {
+            self.remove_sandbox(uid);
         }
+
         let sandboxes = &mut self.pods.entry(key.clone()).or_default().sandboxes;
         if sandboxes.contains(identity) {
             return;
         }
         sandboxes.retain(|known| known.uid != *uid);
         sandboxes.push(identity.clone());
+        // The greatest rank comes first.
         sandboxes.sort_by(|a, b| (b.rank, &b.uid).cmp(&(a.rank, &a.uid)));
         self.sandboxes.insert(uid.clone(), key.clone());
+        self.dirty.push(key);
+    }
+
+    /// Records that the container runtime has nothing of the pod with this UID.
+    fn remove_sandbox(&mut self, uid: &PodUid) {
+        let Some(key) = self.sandboxes.remove(uid) else { return };
+        if let Some(entry) = self.pods.get_mut(&key) {
+            entry.sandboxes.retain(|known| known.uid != *uid);
+            // A disconnected kubelet would list the pod for ever.
+            let is_listed = entry.listed.as_ref().is_some_and(|listed| listed.pod.uid == *uid);
+            if is_listed && !self.has_kubelet_list {
+                entry.listed = None;
+            }
+        }
         self.dirty.push(key);
     }
 
@@ -134,7 +174,7 @@ impl StaticPods {
             self.set_sandbox(&identity.uid, Some(identity));
         }
         for uid in gone {
-            self.set_sandbox(&uid, None);
+            self.remove_sandbox(&uid);
         }
         self.raise_runtime_evidence(RuntimeEvidence::Unconfirmed);
     }

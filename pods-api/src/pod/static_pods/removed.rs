@@ -44,11 +44,14 @@ impl RemovedPods {
         self.0.values().filter_map(|pod| pod.stops_by).min()
     }
 
-    /// Returns the names of the pods whose time to stop has ended since the last call.
-    pub(super) fn advance(&mut self, now: Instant) -> impl Iterator<Item = StaticPodKey> {
-        self.0
-            .values_mut()
-            .filter_map(move |pod| pod.stops_by.take_if(|at| *at <= now).map(|_| pod.key.clone()))
+    /// Adds the names of the pods to `dirty` whose time to stop has ended since the last call.
+    pub(super) fn advance(&mut self, now: Instant, dirty: &mut Vec<StaticPodKey>) {
+        for pod in self.0.values_mut() {
+            if pod.stops_by.is_some_and(|at| at <= now) {
+                pod.stops_by = None;
+                dirty.push(pod.key.clone());
+            }
+        }
     }
 
     /// Whether this pod of a source is one that was removed. Forgets it if it runs for too long to be one.

@@ -32,25 +32,21 @@ impl StatusHistory {
     /// # Errors
     /// Describes how the status goes back, or contradicts itself.
     pub fn add(&mut self, status: &v1::PodStatus, may_start_over: bool) -> Result<(), String> {
-        let is_final = |phase: &str| matches!(phase, "Succeeded" | "Failed");
         let holds = |kind| status.conditions.iter().any(|it| it.r#type() == kind && it.status() == "True");
-        let (before, phase) = (std::mem::replace(&mut self.phase, status.phase().to_owned()), status.phase());
+        let phase = status.phase();
+        let before = std::mem::replace(&mut self.phase, phase.to_owned());
         let was_initialized = std::mem::replace(&mut self.is_initialized, holds("Initialized"));
+
         let mut names = HashSet::new();
         for entry in status.init_container_statuses.iter().chain(&status.container_statuses) {
-            let (name, id, count) = (entry.name(), entry.container_id(), entry.restart_count());
-            let is_running = entry.state.as_ref().is_some_and(|state| state.running.is_some());
-            let exits = [&entry.state, &entry.last_state].into_iter().flatten().flat_map(|it| &it.terminated);
-            self.ended.extend(exits.map(|exit| exit.container_id().to_owned()));
-            let last_count = self.restart_counts.insert(name.to_owned(), count).unwrap_or_default();
-            forbid(is_running && self.ended.contains(id), format_args!("{id} runs after its end"))?;
-            forbid(is_running && is_final(phase), format_args!("{id} runs in a final phase"))?;
-            forbid(count < last_count, format_args!("the restart count of {name} falls"))?;
+            self.add_container(entry, phase)?;
+            let name = entry.name();
             forbid(!names.insert(name), format_args!("the container {name} comes twice"))?;
         }
         for kind in status.conditions.iter().map(v1::PodCondition::r#type) {
             forbid(!names.insert(kind), format_args!("the condition {kind} comes twice"))?;
         }
+
         let is_pending_again = before == "Running" && phase == "Pending" && !may_start_over;
         let leaves_final = is_final(&before) && phase != before;
         forbid(is_pending_again || leaves_final, format_args!("the phase goes from {before} to {phase}"))?;
@@ -61,6 +57,25 @@ impl StatusHistory {
             format_args!("the pod is no longer initialized"),
         )
     }
+
+    /// Adds the next entry of a container. `phase` is that of its pod.
+    fn add_container(&mut self, entry: &v1::ContainerStatus, phase: &str) -> Result<(), String> {
+        let name = entry.name();
+        let id = entry.container_id();
+        let count = entry.restart_count();
+        let exits = [&entry.state, &entry.last_state].into_iter().flatten().flat_map(|it| &it.terminated);
+        self.ended.extend(exits.map(|exit| exit.container_id().to_owned()));
+        let last_count = self.restart_counts.insert(name.to_owned(), count).unwrap_or_default();
+
+        let is_running = entry.state.as_ref().is_some_and(|state| state.running.is_some());
+        forbid(is_running && self.ended.contains(id), format_args!("{id} runs after its end"))?;
+        forbid(is_running && is_final(phase), format_args!("{id} runs in a final phase"))?;
+        forbid(count < last_count, format_args!("the restart count of {name} falls"))
+    }
+}
+
+fn is_final(phase: &str) -> bool {
+    matches!(phase, "Succeeded" | "Failed")
 }
 
 fn forbid(happens: bool, description: std::fmt::Arguments<'_>) -> Result<(), String> {

@@ -34,8 +34,8 @@ impl<S: EventSink> StoreWriter<S> {
                 if !pods.is_empty() {
                     self.live.outage.resume(now.instant);
                 }
-                self.live.saved =
-                    Some(pods.into_iter().map(SourcePod::canonical).map(|it| (it.uid, it.pod)).collect());
+                let canonical = pods.into_iter().map(SourcePod::canonical);
+                self.live.saved = Some(canonical.map(|it| (it.uid, it.pod)).collect());
                 AffectedPods::new()
             }
             Update::Terminating(pods) => {
@@ -69,9 +69,11 @@ impl<S: EventSink> StoreWriter<S> {
                     self.static_pods.disconnect_kubelet(now.instant);
                 }
                 self.accept_kubelet_list();
+                if source != SourceId::ApiServer {
+                    return AffectedPods::new();
+                }
                 // A final phase no longer waits for the API server.
-                self.sources
-                    .affected(self.live.based_on_api_server().filter(|_| source == SourceId::ApiServer))
+                self.sources.affected(self.live.based_on_api_server())
             }
             Update::Live { pods } => {
                 for (uid, live) in &pods {
