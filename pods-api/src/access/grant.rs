@@ -86,7 +86,10 @@ impl Grant {
         if self.visible_fields.is_all() {
             return Ok(());
         }
-        paths.into_iter().find(|path| !self.visible_fields.contains(path.as_ref())).map_or(Ok(()), Err)
+        match paths.into_iter().find(|path| !self.visible_fields.contains(path.as_ref())) {
+            Some(hidden) => Err(hidden),
+            None => Ok(()),
+        }
     }
 
     /// Like [`Grant::require_visible`], for a field of each kind of container status. A container appears before its kind is
@@ -104,8 +107,10 @@ impl Grant {
 
     /// Returns a field that identifies pods and that this rule hides in watches. `None` if there is none.
     pub fn hidden_identity(&self) -> Option<&'static str> {
-        let is_watched = self.allows(Operation::Watch);
-        is_watched.then(|| self.require_visible(IDENTITY).err()).flatten()
+        if !self.allows(Operation::Watch) {
+            return None;
+        }
+        self.require_visible(IDENTITY).err()
     }
 
     /// Restricts a selector to the visible pods. `None` selects all pods.
@@ -119,13 +124,10 @@ impl Grant {
             let fields = selector.fields().paths().map(str::to_owned);
             self.require_visible(namespace.into_iter().chain(labels).chain(fields))?;
         }
-        Ok(match &self.namespaces {
-            None => selector,
-            Some(shown) => {
-                let shown: Arc<[Namespace]> = shown.iter().cloned().collect();
-                Some(selector.unwrap_or_default().within(shown))
-            }
-        })
+
+        let Some(namespaces) = &self.namespaces else { return Ok(selector) };
+        let shown: Arc<[Namespace]> = namespaces.iter().cloned().collect();
+        Ok(Some(selector.unwrap_or_default().within(shown)))
     }
 }
 

@@ -87,14 +87,19 @@ impl Peer {
             return Self::unknown(OVERFLOW_ID, OVERFLOW_ID);
         };
         let [pid, uid, gid] = credentials;
+
         let mut peer = Self::unknown(uid, gid);
         peer.groups = read_groups(socket, policy);
         peer.pid = Pid::new(pid.cast_signed());
         let Some(pid) = peer.pid else { return peer };
+
         if let Some(identity) = identify.identify_in_kernel(socket, pid) {
+            // The executable is read by process ID, so it counts only if the peer has that ID afterwards.
             let executable = executable(pid).filter(|_| identify.has_peer_its_pid(socket));
             return Self { identity, executable, ..peer };
         }
+
+        // The kernel has no answer, so read `/proc`. If that fails too, the identity stays unknown.
         match find_process(socket, pid, identify).and_then(|process| process.read(identify)) {
             Some(info) => peer.with_process(info),
             None => peer,
@@ -104,16 +109,23 @@ impl Peer {
     /// Adds what the server has read about the process that connected.
     fn with_process(self, info: ProcessInfo) -> Self {
         let ProcessInfo { executable, name, identity, is_certain, has_mapped_users } = info;
-        // Only root on the host may choose its share by a name. It could also copy its executable.
-        let charged = name.filter(|_| self.uid == 0 && identity == Identity::Host).map(PeerKey::RootProgram);
-        let peer = Self { executable, identity, charged, ..self.clone() };
+        let is_on_host = identity == Identity::Host;
+        let charged = match name {
+            // Only root on the host may choose its share by a name. It could also copy its executable.
+            Some(name) if self.uid == 0 && is_on_host => Some(PeerKey::RootProgram(name)),
+            _ => None,
+        };
+        let identified = Self { executable, identity, charged, ..self.clone() };
+
         if !is_certain {
             // This may be another process. The caller uses its share, but gets none of its rights.
-            return Self { charged: Some(peer.key()), ..self };
+            return Self { charged: Some(identified.key()), ..self };
         }
-        // In a user namespace, a user can have thousands of IDs. They must not get a share each.
-        let has_many_ids = has_mapped_users && peer.identity == Identity::Host;
-        if has_many_ids { Self { charged: Some(PeerKey::Unidentified), ..peer } } else { peer }
+        if has_mapped_users && is_on_host {
+            // In a user namespace, a user can have thousands of IDs. They must not get a share each.
+            return Self { charged: Some(PeerKey::Unidentified), ..identified };
+        }
+        identified
     }
 
     /// Creates a peer of which only the user and the group are known.
@@ -169,12 +181,14 @@ impl Peer {
 
     /// The caller whose share this connection uses.
     pub fn key(&self) -> PeerKey {
-        match (&self.charged, &self.identity, &self.executable) {
-            (Some(charged), ..) => charged.clone(),
-            (_, Identity::Pod { uid, .. }, _) => PeerKey::Pod(uid.clone()),
-            (_, Identity::Host, Some(program)) if self.uid == 0 => PeerKey::RootProgram(program.clone()),
-            (_, Identity::Host, _) => PeerKey::User(self.uid),
-            (_, Identity::Unknown, _) => PeerKey::Unidentified,
+        if let Some(charged) = &self.charged {
+            return charged.clone();
+        }
+        match (&self.identity, &self.executable) {
+            (Identity::Pod { uid, .. }, _) => PeerKey::Pod(uid.clone()),
+            (Identity::Host, Some(program)) if self.uid == 0 => PeerKey::RootProgram(program.clone()),
+            (Identity::Host, _) => PeerKey::User(self.uid),
+            (Identity::Unknown, _) => PeerKey::Unidentified,
         }
     }
 }

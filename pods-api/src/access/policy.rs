@@ -43,7 +43,9 @@ impl Policy {
     /// Creates a policy that allows everything for root and for the user of the server.
     pub fn for_root_and(uid: u32) -> Self {
         let mut rules = vec![Rule::everything_for_uid(0)];
-        rules.extend((uid != 0).then(|| Rule::everything_for_uid(uid)));
+        if uid != 0 {
+            rules.push(Rule::everything_for_uid(uid));
+        }
         Self { rules }
     }
 
@@ -54,29 +56,25 @@ impl Policy {
 
     /// Describes rules that restrict less than they seem to.
     pub fn remarks(&self) -> Vec<String> {
+        let mut remarks = Vec::new();
         let after_root = self.rules.iter().skip_while(|rule| rule.subject != Subject::Uid(0));
-        let without_effect = after_root.filter(|rule| rule.is_about_pods() && !rule.grant.is_unrestricted());
-        without_effect
-            .map(|rule| {
-                format!(
+        for rule in after_root {
+            if rule.is_about_pods() && !rule.grant.is_unrestricted() {
+                remarks.push(format!(
                     "--allow {:?} does not restrict pods whose processes run as root, because uid=0 comes before it",
                     rule.grant.rule
-                )
-            })
-            .chain(self.unused_rules())
-            .collect()
+                ));
+            }
+        }
+        remarks.extend(self.unused_rules());
+        remarks
     }
 
     /// Describes the rules that never apply, because an earlier one is about all their callers.
     fn unused_rules(&self) -> impl Iterator<Item = String> {
         self.rules.iter().enumerate().filter_map(|(position, rule)| {
-            let earlier =
-                self.rules[..position].iter().find(|earlier| match (&earlier.subject, &rule.subject) {
-                    (Subject::Namespace(wide), Subject::ServiceAccount { namespace, .. }) => {
-                        wide == namespace
-                    }
-                    (earlier, later) => earlier == later,
-                })?;
+            let earlier_rules = &self.rules[..position];
+            let earlier = earlier_rules.iter().find(|earlier| includes(&earlier.subject, &rule.subject))?;
             Some(format!(
                 "--allow {:?} has no effect, because {:?} comes before it",
                 rule.grant.rule, earlier.grant.rule
@@ -108,12 +106,13 @@ impl Policy {
                 // The caller may run in that pod. A process can make itself unknown by exiting after it has connected.
                 (_, Identity::Unknown) => return Decision::Undecided(rule.grant.clone()),
                 (Subject::PodUid(wanted), Identity::Pod { uid, .. }) => wanted == uid,
+                // A rule about a namespace or a service account needs the pod itself.
                 (subject, Identity::Pod { uid, .. }) => {
                     let Some(pod) = pods.get(uid.as_str()) else {
                         return Decision::Undecided(rule.grant.clone());
                     };
-                    *subject == Subject::Namespace(pod.namespace().clone())
-                        || subject == account.get_or_init(|| account_of(pod))
+                    let names_its_namespace = *subject == Subject::Namespace(pod.namespace().clone());
+                    names_its_namespace || subject == account.get_or_init(|| account_of(pod))
                 }
             };
             if is_about {
@@ -126,7 +125,18 @@ impl Policy {
     /// Returns the subject of the narrowest rule that would be about a caller.
     pub fn narrowest_subject(peer: &Peer, pods: &Snapshot) -> Subject {
         let Some(uid) = peer.pod() else { return peer.user().map_or(Subject::Unknown, Subject::Uid) };
-        pods.get(uid.as_str()).map_or_else(|| Subject::PodUid(uid.clone()), |pod| account_of(pod))
+        match pods.get(uid.as_str()) {
+            Some(pod) => account_of(pod),
+            None => Subject::PodUid(uid.clone()),
+        }
+    }
+}
+
+/// Whether `wide` is the same subject as `narrow`, or the namespace of that service account.
+fn includes(wide: &Subject, narrow: &Subject) -> bool {
+    match (wide, narrow) {
+        (Subject::Namespace(wide), Subject::ServiceAccount { namespace, .. }) => wide == namespace,
+        _ => wide == narrow,
     }
 }
 

@@ -62,7 +62,7 @@ impl Process {
         }
         let executable = executable(self.pid);
         let info = ProcessInfo {
-            name: executable.is_none().then(|| name(self.pid)).flatten(),
+            name: if executable.is_none() { name(self.pid) } else { None },
             executable,
             identity: identify.identify(self.pid, self.pidfd.as_fd()),
             is_certain: self.is_certain,
@@ -92,16 +92,33 @@ pub(super) fn executable(pid: Pid) -> Option<Arc<str>> {
 
 /// The name of the process. Unlike the executable, it is readable without CAP_SYS_PTRACE.
 fn name(pid: Pid) -> Option<Arc<str>> {
-    Some(String::from_utf8_lossy(&std::fs::read(format!("/proc/{pid}/comm")).ok()?).trim_end().into())
+    let line = std::fs::read(format!("/proc/{pid}/comm")).ok()?;
+    Some(String::from_utf8_lossy(&line).trim_end().into())
 }
 
 /// Whether the process is in another user namespace than this server. If the server may not read the namespace, it
 /// compares the maps of user IDs.
 fn has_mapped_users(pid: Pid) -> bool {
-    let differs = |read: fn(&str) -> Option<Vec<u8>>| Some(read(&pid.to_string())? != read("self")?);
-    differs(|process| Some(rustix::fs::readlink(format!("/proc/{process}/ns/user"), Vec::new()).ok()?.into()))
-        .or_else(|| differs(|process| std::fs::read(format!("/proc/{process}/uid_map")).ok()))
-        .unwrap_or(false)
+    match differs_from_server(pid, user_namespace) {
+        Some(differs) => differs,
+        None => differs_from_server(pid, user_map).unwrap_or(false),
+    }
+}
+
+/// Whether `read` returns something else for the process than for this server. `None` if it fails for either.
+fn differs_from_server(pid: Pid, read: fn(&str) -> Option<Vec<u8>>) -> Option<bool> {
+    let of_process = read(&pid.to_string())?;
+    let of_server = read("self")?;
+    Some(of_process != of_server)
+}
+
+fn user_namespace(pid: &str) -> Option<Vec<u8>> {
+    let link = rustix::fs::readlink(format!("/proc/{pid}/ns/user"), Vec::new()).ok()?;
+    Some(link.into())
+}
+
+fn user_map(pid: &str) -> Option<Vec<u8>> {
+    std::fs::read(format!("/proc/{pid}/uid_map")).ok()
 }
 
 /// The start time of a process, in clock ticks since the boot. `pid` can be `self`.

@@ -126,22 +126,26 @@ impl RateLimits {
     /// Creates full buckets for a caller.
     pub(super) fn of_caller(&self) -> CallerBuckets {
         let RateConfig { scope, per_second, burst } = self.config;
+        // A bucket with these limits, or with the configured ones where those are higher.
         let at_least = |[rate, at_once]: [NonZeroU32; 2]| bucket(rate.max(per_second), at_once.max(burst));
+
+        let pods = match scope {
+            Scope::Peer => bucket(per_second, burst),
+            Scope::Server => self.shared.clone(),
+        };
+        let lookup_limits =
+            if self.is_default_rate { DEFAULT_LOOKUPS } else { [per_second, LOOKUPS_AT_ONCE] };
+        let lookups = at_least(lookup_limits);
+        let watches = bucket(per_second, self.watches.max(burst));
         // A client of the reflection service requests a dozen files at once.
-        let others = || bucket(per_second, per_second.max(burst));
-        let buckets = [
-            match scope {
-                Scope::Peer => bucket(per_second, burst),
-                Scope::Server => self.shared.clone(),
-            },
-            at_least(if self.is_default_rate { DEFAULT_LOOKUPS } else { [per_second, LOOKUPS_AT_ONCE] }),
-            bucket(per_second, self.watches.max(burst)),
-            others(),
-            at_least(HTTP_LISTS),
-            at_least(HTTP_GETS),
-            others(),
-        ];
-        CallerBuckets { buckets }
+        let other_burst = per_second.max(burst);
+        let others = bucket(per_second, other_burst);
+        let http_lists = at_least(HTTP_LISTS);
+        let http_gets = at_least(HTTP_GETS);
+        let unadmitted = bucket(per_second, other_burst);
+
+        // The order is that of the variants of `RateClass`.
+        CallerBuckets { buckets: [pods, lookups, watches, others, http_lists, http_gets, unadmitted] }
     }
 }
 

@@ -5,9 +5,9 @@
 //! ```
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::{fmt, iter};
 
 use super::grant::{Grant, Operation};
 use crate::pod::{Namespace, PodUid};
@@ -78,40 +78,38 @@ impl Rule {
 impl FromStr for Rule {
     type Err = RuleError;
 
+    /// Parses a subject, followed by options of the form `name=value`. Commas separate the parts.
     fn from_str(text: &str) -> Result<Self, RuleError> {
+        let error_at =
+            |part: &str, reason: String| RuleError { rule: text.into(), part: part.into(), reason };
         let mut parts = split_unquoted(text, ',').map(str::trim).peekable();
-        let at = |part: &str, reason: String| RuleError { rule: text.into(), part: part.into(), reason };
+
         let first = parts.next().unwrap_or_default();
-        let subject = subject(first).map_err(|reason| at(first, reason))?;
+        let subject = subject(first).map_err(|reason| error_at(first, reason))?;
+
         let mut grant = Grant::of_everything(text);
         let mut given = BTreeSet::new();
         while let Some(part) = parts.next() {
             let Some((name, value)) = part.split_once('=') else {
-                return Err(at(part, EXPECTED_OPTION.to_owned()));
+                return Err(error_at(part, EXPECTED_OPTION.to_owned()));
             };
             if !given.insert(name) {
-                return Err(at(part, format!("{name} is given twice; join the values by +")));
+                return Err(error_at(part, format!("{name} is given twice; join the values by +")));
             }
-            match name {
-                "methods" => operations(value).map(|operations| grant.operations = operations),
-                "fields" => {
-                    // Users paste field masks, whose paths are joined by commas.
-                    let more = iter::from_fn(|| parts.next_if(|part| !part.contains('=')));
-                    fields(&iter::once(value).chain(more).collect::<Vec<_>>().join("+"))
-                        .map(|fields| grant.visible_fields = grant.visible_fields.intersection(&fields))
+            let mut values = vec![value];
+            if name == "fields" {
+                // Users paste field masks, whose paths are joined by commas.
+                while let Some(path) = parts.next_if(|part| !part.contains('=')) {
+                    values.push(path);
                 }
-                "namespaces" => namespaces(value).map(|namespaces| grant.namespaces = Some(namespaces)),
-                "profile" if value == "no-env" => {
-                    grant.visible_fields = grant.visible_fields.difference(&environment());
-                    Ok(())
-                }
-                "profile" => Err("the one profile is no-env".to_owned()),
-                _ => Err(EXPECTED_OPTION.to_owned()),
             }
-            .map_err(|reason| at(part, reason))?;
+            restrict(&mut grant, name, &values.join("+")).map_err(|reason| error_at(part, reason))?;
         }
-        // A path needs the schema, whose memory the standby can do without.
-        if grant.require_visible(["spec"]).is_err() {
+
+        // Looking up a path needs the schema, whose memory the standby can do without. `require_visible`
+        // looks up nothing if all fields are visible.
+        let hides_part_of_spec = grant.require_visible(["spec"]).is_err();
+        if hides_part_of_spec {
             grant.visible_fields = grant.visible_fields.difference(&copies_of_the_spec());
         }
         Ok(Self { subject, grant: Arc::new(grant) })
@@ -150,6 +148,22 @@ fn copies_of_the_spec() -> Mask {
     Mask::parse(COPIES).expect("these are fields of a Pod")
 }
 
+/// Applies the option `name=value` of a rule to its grant. The error says what is wrong with the option.
+fn restrict(grant: &mut Grant, name: &str, value: &str) -> Result<(), String> {
+    match name {
+        "methods" => grant.operations = operations(value)?,
+        "fields" => grant.visible_fields = grant.visible_fields.intersection(&fields(value)?),
+        "namespaces" => grant.namespaces = Some(namespaces(value)?),
+        "profile" if value == "no-env" => {
+            grant.visible_fields = grant.visible_fields.difference(&environment());
+        }
+        "profile" => return Err("the one profile is no-env".to_owned()),
+        _ => return Err(EXPECTED_OPTION.to_owned()),
+    }
+    Ok(())
+}
+
+/// Parses the first part of a rule, such as `uid=0`. The error says what is wrong with it.
 fn subject(text: &str) -> Result<Subject, String> {
     if text == "unknown" {
         return Ok(Subject::Unknown);

@@ -129,9 +129,12 @@ impl KnownShares {
     /// Evicts the share that was looked up least recently, of those without a connection. The search takes about 10 µs,
     /// but happens only for new callers while there are thousands of shares.
     fn evict_one(&mut self) {
+        // If this map has the only reference to a share, no connection uses it.
         let idle = self.shares.iter().filter(|(_, (share, _))| Arc::strong_count(share) == 1);
         let oldest = idle.min_by_key(|(_, (_, used))| *used).map(|(caller, _)| caller.clone());
-        oldest.map(|caller| self.shares.remove(&caller));
+        if let Some(caller) = oldest {
+            self.shares.remove(&caller);
+        }
     }
 }
 
@@ -187,7 +190,8 @@ impl Share {
     /// # Errors
     /// When the caller has used up its share, or all callers together have used up the resource.
     pub fn take(self: &Arc<Self>, resource: Resource) -> Result<Taken, Exhausted> {
-        let (index, totals) = (resource as usize, &*self.totals);
+        let index = resource as usize;
+        let totals = &*self.totals;
         // The caller's own limit comes first, so that a caller beyond its share does not change the common counter.
         if !add_one(&self.held[index], totals.caller_limits[index]) {
             return Err(totals.exhaust(resource, Scope::Peer));
@@ -210,7 +214,8 @@ impl Share {
     /// # Errors
     /// When the caller has used up its share, or all callers together have used up the resource.
     pub fn check(&self, resource: Resource) -> Result<(), Exhausted> {
-        let (index, totals) = (resource as usize, &*self.totals);
+        let index = resource as usize;
+        let totals = &*self.totals;
         if self.held(resource) >= totals.caller_limits[index] {
             Err(totals.exhaust(resource, Scope::Peer))
         } else if totals.held[index].load(Ordering::Relaxed) >= totals.server_limits[index] {
