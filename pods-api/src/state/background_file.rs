@@ -33,10 +33,15 @@ impl BackgroundFile {
     /// Replaces the file soon. A failure is logged, and the next call tries again.
     pub(crate) fn save(&self, value: &impl Serialize) {
         let text = serde_json::to_vec(value).expect("all keys of saved values are strings");
-        if lock(&self.pending).replace(text).is_some() {
+        let is_write_queued = lock(&self.pending).replace(text).is_some();
+        if is_write_queued {
+            // That write takes the new content.
             return;
         }
-        let (directory, name, pending) = (self.directory.clone(), self.name, self.pending.clone());
+
+        let directory = self.directory.clone();
+        let name = self.name;
+        let pending = self.pending.clone();
         Blocking::Disk.submit(move || {
             let text = lock(&pending).take().unwrap_or_default();
             if let Err(error) = replace_file(&directory, name, |file| file.write_all(&text)) {

@@ -39,11 +39,14 @@ impl BootRecord {
         loaded.unwrap_or_default()
     }
 
+    /// Returns `None` if the file is damaged, and an empty record if it names another file than `pods`.
     fn parse(bytes: &[u8], pods: PodsFileId) -> Option<Self> {
         let lines: Vec<_> = str::from_utf8(bytes).ok()?.strip_suffix('\n')?.splitn(4, '\n').collect();
         let [FORMAT, of_pods, id, socket] = lines[..] else { return None };
-        let record = Self { id: non_empty(id), runtime_socket: non_empty(socket) };
-        Some(if of_pods == line_of(pods) { record } else { Self::default() })
+        if of_pods != line_of(pods) {
+            return Some(Self::default());
+        }
+        Some(Self { id: non_empty(id), runtime_socket: non_empty(socket) })
     }
 
     pub(super) fn save(&self, directory: &Path, pods: PodsFileId) -> io::Result<()> {

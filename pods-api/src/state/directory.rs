@@ -43,6 +43,7 @@ pub(crate) fn replace_file(
     unless_replaced(|| write_and_rename(directory, name, write))
 }
 
+/// Like [`replace_file`], for a caller that has passed the write gate already.
 pub(super) fn write_and_rename(
     directory: &Path,
     name: &str,
@@ -54,16 +55,29 @@ pub(super) fn write_and_rename(
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
     // Shows `remove_unfinished_files` that the writer lives. Not all file systems have locks.
     let _ = file.try_lock();
-    let mut output = BufWriter::new(file);
-    let replaced = write(&mut output).and_then(|()| {
-        let file = output.into_inner()?;
-        file.sync_all()?;
-        fs::rename(&new, directory.join(name))
-    });
-    replaced.inspect_err(|_| drop(fs::remove_file(&new)))?;
+
+    if let Err(error) = fill_and_rename(file, write, &new, &directory.join(name)) {
+        let _ = fs::remove_file(&new);
+        return Err(error);
+    }
     keep_file(directory, name);
     // Without this, a power failure could undo the rename.
     File::open(directory)?.sync_all()
+}
+
+/// Writes and syncs `file`, which is open at the path `from`, and renames it. The file stays open until then,
+/// and so keeps its lock.
+fn fill_and_rename(
+    file: File,
+    write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
+    from: &Path,
+    to: &Path,
+) -> io::Result<()> {
+    let mut output = BufWriter::new(file);
+    write(&mut output)?;
+    let file = output.into_inner()?;
+    file.sync_all()?;
+    fs::rename(from, to)
 }
 
 /// Appends to a file that has `length` bytes. After a crash, the file can have any part of the new ones. Does nothing
@@ -91,7 +105,10 @@ pub(super) fn remove_file(directory: &Path, name: &str) -> io::Result<()> {
     unless_replaced(|| {
         let removed = fs::remove_file(directory.join(name));
         keep_file(directory, name);
-        removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+        match removed {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            other => other,
+        }
     })
 }
 
@@ -112,7 +129,8 @@ pub(super) fn try_load_file<T, E: Display>(
     })
 }
 
-/// Like [`try_load_file`], but `load` reads the file itself.
+/// Like [`try_load_file`], but `load` reads the file itself. Returns `None` if there is no file. A file that
+/// `load` finds unusable is moved aside.
 pub(super) fn try_open_file<T>(
     directory: &Path,
     name: &str,
@@ -148,18 +166,23 @@ pub(crate) fn load_file<T, E: Display>(
 
 /// Logs that a file cannot be loaded, and returns `None` then.
 pub(super) fn or_warn<T>(loaded: Result<Option<T>, String>) -> Option<T> {
-    loaded.unwrap_or_else(|error| {
-        warn!(error, "cannot use a saved file; continuing without it");
-        None
-    })
+    match loaded {
+        Ok(content) => content,
+        Err(error) => {
+            warn!(error, "cannot use a saved file; continuing without it");
+            None
+        }
+    }
 }
 
 /// Removes the files that a server was writing when it was killed, in a directory and in those directly below it.
 /// Leaves those that a running server writes.
 pub(crate) fn remove_unfinished_files(directory: &Path) {
+    // Directories and entries that cannot be read are skipped.
     let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let is_directory = |entry: &DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
     let below = entries(directory).filter(is_directory).flat_map(|entry| entries(&entry.path()));
+
     for entry in entries(directory).chain(below).filter(is_abandoned) {
         let path = entry.path();
         // A new file has no lock for a moment. So look again when this server's own writes have ended.
@@ -176,13 +199,17 @@ pub(crate) fn remove_unfinished_files(directory: &Path) {
     }
 }
 
+/// Whether this is a file named `NAME.new-PID` that no process has locked.
 fn is_abandoned(entry: &DirEntry) -> bool {
     let name = entry.file_name();
-    let writer = name.to_str().and_then(|name| name.rsplit_once(UNFINISHED));
-    writer.is_some_and(|(_, pid)| pid.parse::<u32>().is_ok())
-        && entry.file_type().is_ok_and(|kind| kind.is_file())
-        && File::open(entry.path())
-            .is_ok_and(|file| !matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
+    let Some((_, pid)) = name.to_str().and_then(|name| name.rsplit_once(UNFINISHED)) else { return false };
+    let is_unfinished_file = pid.parse::<u32>().is_ok() && entry.file_type().is_ok_and(|kind| kind.is_file());
+    if !is_unfinished_file {
+        return false;
+    }
+    let Ok(file) = File::open(entry.path()) else { return false };
+    let has_writer = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+    !has_writer
 }
 
 #[cfg(test)]

@@ -56,6 +56,8 @@ impl CheckedFile {
         let Some(mut rest) = FileRange::after(FORMAT, file)? else {
             return Err(LoadError::unusable("not a file of saved pods, or one of another version"));
         };
+
+        // The content is everything but the checksum at the end.
         let mut content = rest.take(rest.len().saturating_sub(size_of::<u32>() as u64))?;
         let mut hasher = Hasher::new();
         hasher.update(FORMAT);
@@ -71,7 +73,8 @@ impl CheckedFile {
 impl PodsFileId {
     /// Reads only the end of the file.
     pub(super) fn read(directory: &Path) -> io::Result<Self> {
-        let (file, mut checksum) = (File::open(directory.join(FILE))?, [0; size_of::<u32>()]);
+        let file = File::open(directory.join(FILE))?;
+        let mut checksum = [0; size_of::<u32>()];
         let length = file.metadata()?.len().saturating_sub(checksum.len() as u64);
         file.read_exact_at(&mut checksum, length)?;
         Ok(Self { length, checksum: u32::from_be_bytes(checksum) })
@@ -87,17 +90,20 @@ pub(crate) fn save<'a>(
     let mut id = PodsFileId::default();
     replace_file(directory, FILE, |output| {
         let mut checksum = Hasher::new();
+        // Writes bytes that the checksum and the length in the ID cover.
         let mut write = |bytes: &[u8]| {
             checksum.update(bytes);
             id.length += bytes.len() as u64;
             output.write_all(bytes)
         };
+
         write(FORMAT)?;
         write(&unix_seconds().to_be_bytes())?;
         for block in std::iter::once(node.as_str().as_bytes()).chain(pods) {
             write(&(block.len() as u64).to_be_bytes())?;
             write(block)?;
         }
+
         id.checksum = checksum.finalize();
         output.write_all(&id.checksum.to_be_bytes())
     })?;
@@ -130,7 +136,9 @@ impl SavedPods {
         if let Some(journal) = journal {
             journal.apply(id, &mut saved, pool);
         }
-        let (boot, now) = (BootRecord::load(directory, id), Now::read());
+
+        let boot = BootRecord::load(directory, id);
+        let now = Now::read();
         let has_rebooted = boot.is_other_boot(&BootRecord::current());
         if has_rebooted {
             tracing::info!("the node has rebooted since the pods were saved, so their containers have ended");

@@ -66,7 +66,9 @@ impl JournalWriter {
         if PodsFileId::read(directory)? != self.base {
             return Err(io::Error::other("another process has replaced the saved pods"));
         }
-        if self.begun_at.is_some() {
+
+        let has_file = self.begun_at.is_some();
+        if has_file {
             append_to_file(directory, FILE, self.length, |file| write_entry(file, self.base, changed))?;
         } else {
             replace_file(directory, FILE, |file| {
@@ -90,6 +92,7 @@ impl SavedJournal {
 
     /// Applies the valid entries to the pods of the file `base`.
     pub(super) fn apply(mut self, base: PodsFileId, saved: &mut SavedPods, pool: &PodPool) {
+        // `None` stands for a pod that has left.
         let mut pods: BTreeMap<_, _> = saved.pods.drain(..).map(|pod| (pod.uid.clone(), Some(pod))).collect();
         while !self.0.is_empty() {
             let bytes = self.0.len();
@@ -120,10 +123,10 @@ impl SavedJournal {
 
         let mut entry = JournalEntry { saved_at: body.take_time()?, pods: Vec::new() };
         while !body.is_empty() {
-            let uid = body.take_block()?.read()?;
-            let uid = str::from_utf8(&uid).map_err(LoadError::unusable)?;
-            let pod = body.take_block()?;
-            let pod = if pod.is_empty() { None } else { Some(read_pod(&pod, pool)?) };
+            let uid_bytes = body.take_block()?.read()?;
+            let uid = str::from_utf8(&uid_bytes).map_err(LoadError::unusable)?;
+            let encoding = body.take_block()?;
+            let pod = if encoding.is_empty() { None } else { Some(read_pod(&encoding, pool)?) };
             entry.pods.push((uid.into(), pod));
         }
         Ok(entry)

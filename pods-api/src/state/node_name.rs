@@ -25,7 +25,9 @@ fn parse(bytes: &[u8]) -> Option<(String, NodeName)> {
 
 /// Saves the name. Writes nothing if the next start would use this name anyway.
 pub(crate) fn save_node_name(directory: &Path, host: &str, name: &NodeName) -> io::Result<()> {
-    if load_node_name(directory, host).as_ref().map_or(host, NodeName::as_str) == name.as_str() {
+    let saved = load_node_name(directory, host);
+    let at_next_start = saved.as_ref().map_or(host, NodeName::as_str);
+    if at_next_start == name.as_str() {
         return Ok(());
     }
     replace_file(directory, FILE, |file| write!(file, "{host}\n{name}\n"))

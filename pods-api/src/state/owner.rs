@@ -31,16 +31,16 @@ impl SecretsOwner {
         if !has_secrets && !needs_secrets {
             return Ok(());
         }
-        // Releases up to 0.2.0 have the name only in the saved pods.
-        let last = load_file(directory, FILE, |text| serde_json::from_slice(&text))
-            .unwrap_or_else(|| Self { node: SavedPods::node_in(directory), host: None });
+        let last = Self::load(directory);
         if last == *self {
             return Ok(());
         }
+
         if has_secrets && self.is_other_than(&last) {
             let kept_in = last.former(directory);
             // After a crash in this function, the directory can have the secrets of this node already.
             move_missing(directory, &kept_in)?;
+            // Secrets that were moved aside under the name of this node return.
             move_missing(&self.former(directory), directory)?;
             warn!(
                 ?kept_in,
@@ -48,31 +48,47 @@ impl SecretsOwner {
                  restart its clients over TLS; if this disk is a clone, delete the old ones"
             );
         }
+
         if let Err(error) = replace_file(directory, FILE, |file| Ok(serde_json::to_writer(file, self)?)) {
             warn!(%error, "cannot save which node the CA key belongs to");
         }
         Ok(())
     }
 
-    fn is_other_than(&self, other: &Self) -> bool {
-        let names =
-            self.node.as_ref().zip(other.node.as_ref()).or(self.host.as_ref().zip(other.host.as_ref()));
-        names.is_some_and(|(one, other)| one != other)
+    /// Reads the owner that the last server has recorded.
+    fn load(directory: &Path) -> Self {
+        match load_file(directory, FILE, |text| serde_json::from_slice(&text)) {
+            Some(owner) => owner,
+            // Releases up to 0.2.0 have the name only in the saved pods.
+            None => Self { node: SavedPods::node_in(directory), host: None },
+        }
     }
 
+    /// Whether the two are known to be different nodes. The host names count only if a node name is missing.
+    fn is_other_than(&self, other: &Self) -> bool {
+        match (&self.node, &other.node) {
+            (Some(node), Some(other_node)) => node != other_node,
+            _ => self.host.is_some() && other.host.is_some() && self.host != other.host,
+        }
+    }
+
+    /// The directory that keeps the secrets of this owner while the node has another name.
     fn former(&self, directory: &Path) -> PathBuf {
-        let name = self.node.as_deref().or(self.host.as_deref());
-        directory
-            .join(FORMER)
-            .join(name.filter(|name| crate::wire::names::is_dns_subdomain(name)).unwrap_or("unnamed"))
+        let name = match self.node.as_deref().or(self.host.as_deref()) {
+            Some(name) if crate::wire::names::is_dns_subdomain(name) => name,
+            _ => "unnamed",
+        };
+        directory.join(FORMER).join(name)
     }
 }
 
 /// Moves the secrets that `to` does not have.
 fn move_missing(from: &Path, to: &Path) -> io::Result<()> {
-    for name in SECRETS.iter().filter(|name| from.join(name).exists() && !to.join(name).exists()) {
-        fs::create_dir_all(to)?;
-        fs::rename(from.join(name), to.join(name))?;
+    for name in SECRETS {
+        if from.join(name).exists() && !to.join(name).exists() {
+            fs::create_dir_all(to)?;
+            fs::rename(from.join(name), to.join(name))?;
+        }
     }
     Ok(())
 }

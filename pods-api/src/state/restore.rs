@@ -67,7 +67,11 @@ pub(crate) fn keep_file(directory: &Path, name: &str) {
 
 /// Restores the removed files at once, because another server is about to read them. Also waits for the queued writes.
 pub(crate) async fn restore_files() {
-    let restore = Blocking::Disk.run(|| (!removed().is_empty()).then(restore_and_log));
+    let restore = Blocking::Disk.run(|| {
+        if !removed().is_empty() {
+            restore_and_log();
+        }
+    });
     let _ = tokio::time::timeout(super::MAX_DISK_WAIT, restore).await;
 }
 
@@ -75,30 +79,33 @@ fn restore_and_log() {
     // With no other write at the same time, old content cannot replace newer content.
     let result = alone_unless_replaced(restore);
     let has_failed_before = std::mem::replace(&mut kept().has_failed, result.is_err());
-    if let (Err(error), false) = (result, has_failed_before) {
+    if !has_failed_before && let Err(error) = result {
         warn!(%error, "cannot restore the removed files of --state-dir; free space, or if the directory of a mount was removed, restart the server and then its clients over TLS");
     }
 }
 
+/// Writes the removed files again, from the descriptors that keep their content. Stops at the first failure.
 fn restore() -> io::Result<()> {
     let mut removed = removed();
-    if !removed.iter().any(|(path, _)| path.ends_with(revision::FILE)) {
+    let is_revision_removed = removed.iter().any(|(path, _)| path.ends_with(revision::FILE));
+    if !is_revision_removed {
+        // A user who removes the token but not the revision withdraws the token, so forget its content.
         for (path, _) in removed.extract_if(.., |(path, _)| path.ends_with(HOST_TOKEN)) {
             kept().files.remove(&path);
         }
     }
-    // If space runs out, the keys are back, and the next attempt does not take the token for withdrawn.
+
+    // The token comes first, and then the smallest files. So if space runs out, the keys are back, and the
+    // next attempt does not take the token for withdrawn.
     removed.sort_by_cached_key(|(path, file)| {
-        (!path.ends_with(HOST_TOKEN), file.metadata().map_or(0, |it| it.len()))
+        let is_token = path.ends_with(HOST_TOKEN);
+        let length = file.metadata().map_or(0, |metadata| metadata.len());
+        (!is_token, length)
     });
     for (path, file) in &removed {
-        let Some((directory, name)) = path.parent().zip(path.file_name()) else { continue };
-        write_and_rename(directory, &name.to_string_lossy(), |output| {
-            let mut file = &**file;
-            file.rewind()?;
-            io::copy(&mut file, output).map(drop)
-        })?;
+        write_copy(file, path)?;
     }
+
     if !removed.is_empty() {
         let files: Vec<_> = removed.iter().map(|(path, _)| path).collect();
         warn!(?files, "restored removed files; to discard them, stop the server first");
@@ -106,6 +113,17 @@ fn restore() -> io::Result<()> {
     Ok(())
 }
 
+/// Writes the whole content of an open file to `path`.
+fn write_copy(mut file: &File, path: &Path) -> io::Result<()> {
+    let Some((directory, name)) = path.parent().zip(path.file_name()) else { return Ok(()) };
+    write_and_rename(directory, &name.to_string_lossy(), |output| {
+        file.rewind()?;
+        io::copy(&mut file, output)?;
+        Ok(())
+    })
+}
+
+/// The kept files whose paths are known not to exist.
 fn removed() -> Vec<(PathBuf, Arc<File>)> {
     let files = kept().files.clone();
     files.into_iter().filter(|(path, _)| matches!(path.try_exists(), Ok(false))).collect()

@@ -35,11 +35,15 @@ impl RevisionMark {
     pub(crate) fn new(directory: Option<PathBuf>, now: SystemTime) -> Self {
         let since_1970 = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let clock = Revision(u64::try_from(since_1970.as_micros()).unwrap_or_default());
-        let stored = directory.as_deref().map_or(Ok(None), read).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read the last revision, so this process starts at the clock");
-            None
-        });
-        let first = clock.max(stored.unwrap_or_default());
+        let first = match directory.as_deref().map(read) {
+            Some(Ok(Some(stored))) => clock.max(stored),
+            // There is no state directory, or it has no mark.
+            None | Some(Ok(None)) => clock,
+            Some(Err(error)) => {
+                tracing::warn!(%error, "cannot read the last revision, so this process starts at the clock");
+                clock
+            }
+        };
         Self { first, directory, mark: first, has_failed: false }
     }
 
@@ -62,12 +66,17 @@ impl RevisionMark {
     /// Writes a higher mark if the newest revision approaches the current one. Call this every few seconds.
     pub(crate) fn keep_ahead_of(&mut self, newest: Revision) {
         let Some(directory) = self.directory.as_deref() else { return };
-        if newest.0 + LEAD / 2 < self.mark.0 {
+        let is_far_ahead = newest.0 + LEAD / 2 < self.mark.0;
+        if is_far_ahead {
             return;
         }
+
         let mark = Revision(newest.0 + LEAD);
         match replace_file(directory, FILE, |file| file.write_all(content(mark).as_bytes())) {
-            Ok(()) => (self.mark, self.has_failed) = (mark, false),
+            Ok(()) => {
+                self.mark = mark;
+                self.has_failed = false;
+            }
             Err(error) if !self.has_failed => {
                 self.has_failed = true;
                 tracing::warn!(directory = %directory.display(), %error, "cannot save the revision, so clients could miss changes if the clock is set back and the server restarts; free space, make the directory writable, or set --state-dir");
@@ -82,7 +91,11 @@ fn read(directory: &Path) -> Result<Option<Revision>, String> {
     try_load_file(directory, FILE, |bytes| {
         let text = String::from_utf8_lossy(&bytes);
         let mark = text.split(' ').next().and_then(|number| number.parse().ok()).map(Revision);
-        mark.filter(|mark| text == content(*mark)).ok_or("it is damaged")
+        match mark {
+            // The content includes the checksum, so this verifies it.
+            Some(mark) if text == content(mark) => Ok(mark),
+            _ => Err("it is damaged"),
+        }
     })
 }
 

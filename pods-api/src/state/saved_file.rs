@@ -60,21 +60,27 @@ impl SavedFile {
                 () = self.changed.notified() => self.save(value(), has_failed).await,
             };
             has_failed = written.is_none();
-            let pause =
-                written.map_or(RETRY_DELAY, |bytes| PAUSE.max(Duration::from_secs(bytes / BYTES_PER_SECOND)));
+
+            let pause = match written {
+                Some(bytes) => PAUSE.max(Duration::from_secs(bytes / BYTES_PER_SECOND)),
+                None => RETRY_DELAY,
+            };
             tokio::select! {
                 () = &mut stopped => break,
                 () = sleep(pause) => {}
             }
         }
-        if self.changed.notified().now_or_never().is_some() {
+
+        let has_unsaved_change = self.changed.notified().now_or_never().is_some();
+        if has_unsaved_change {
             self.save(value(), has_failed).await;
         }
     }
 
     /// Returns the size of the file, or `None` after a failure. Logs only the first of several failures.
     async fn save(&self, value: impl Serialize + Send + 'static, has_failed_before: bool) -> Option<u64> {
-        let (directory, name) = (self.directory.clone(), self.name);
+        let directory = self.directory.clone();
+        let name = self.name;
         let write = move || {
             replace_file(&directory, name, |file| Ok(serde_json::to_writer(file, &value)?))?;
             io::Result::Ok(directory.join(name).metadata().map_or(0, |file| file.len()))
@@ -83,10 +89,12 @@ impl SavedFile {
             Ok(bytes) => return Some(bytes),
             Err(error) => error,
         };
+
         if !has_failed_before {
             let file = self.directory.join(name);
             tracing::warn!(file = %file.display(), %error, "cannot save what agents need in an outage; retrying");
         }
+        // This makes `keep_saved` try again.
         self.mark_changed();
         None
     }

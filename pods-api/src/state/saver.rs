@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam::channel::{self, Sender};
+use crossbeam::channel::{self, Receiver, Sender};
 use tokio::sync::oneshot;
 
 use super::boot::BootRecord;
@@ -65,7 +65,8 @@ impl SaveTrigger {
     /// Waits until the pods are saved, or that has failed. Returns at once if another request waits for the thread.
     pub(crate) async fn save(&self) {
         let (request, done) = oneshot::channel();
-        drop(self.0.try_send(request));
+        // If the queue is full, this drops the request, which completes `done`.
+        let _ = self.0.try_send(request);
         let _ = done.await;
     }
 }
@@ -95,42 +96,13 @@ impl StateSaver {
         is_complete: impl Fn() -> bool + Send + 'static,
         runtime_socket: impl Fn() -> Option<PathBuf> + Send + 'static,
     ) -> io::Result<Self> {
+        let (stop, stopped) = channel::bounded(0);
+        let (trigger, requests) = channel::bounded(1);
+        let inbox = SaverInbox { stopped, requests, publications: unsaved.publications.clone() };
+
         let mut saver = Saver::new(directory, node, snapshots, unsaved);
         let report = Arc::clone(&saver.report);
-        let (stop, stopped) = channel::bounded::<()>(0);
-        let (trigger, requests) = channel::bounded(1);
-        let thread = spawn_thread("state", move || {
-            let mut next_save = Instant::now() + DELAY;
-            let mut publications = saver.unsaved.publications.clone();
-            let mut is_stopping = false;
-            while !is_stopping {
-                let mut request = None;
-                let (changes, due) = if saver.unsaved.is_empty() {
-                    (publications.clone(), saver.fold_at().map(|at| at.max(next_save)))
-                } else {
-                    (channel::never(), Some(next_save))
-                };
-                channel::select! {
-                    recv(stopped) -> _ => is_stopping = true,
-                    recv(requests) -> received => request = received.ok(),
-                    recv(changes) -> received => {
-                        // The channel closes if the store's thread panics. The server stops soon then.
-                        if received.is_err() {
-                            publications = channel::never();
-                        }
-                        next_save = Instant::now() + DELAY;
-                        continue;
-                    }
-                    recv(due.map_or_else(channel::never, channel::at)) -> _ => {}
-                }
-                let now = Instant::now();
-                let must_fold =
-                    is_stopping || request.is_some() || saver.fold_at().is_some_and(|at| at <= now);
-                saver.set_runtime_socket(runtime_socket());
-                next_save = now + if is_complete() { saver.save(must_fold) } else { DELAY };
-                drop(request);
-            }
-        })?;
+        let thread = spawn_thread("state", move || saver.run(inbox, is_complete, runtime_socket))?;
         Ok(Self { report, trigger: SaveTrigger(trigger), stop: Some(stop), thread: Some(thread) })
     }
 
@@ -143,9 +115,31 @@ impl StateSaver {
 impl Drop for StateSaver {
     fn drop(&mut self) {
         drop(self.stop.take());
-        // The panic hook has reported a panic.
-        drop(self.thread.take().map(JoinHandle::join));
+        if let Some(thread) = self.thread.take() {
+            // The panic hook has reported a panic.
+            let _ = thread.join();
+        }
     }
+}
+
+/// The channels that wake the thread `state`.
+struct SaverInbox {
+    /// Closes when the [`StateSaver`] is dropped.
+    stopped: Receiver<()>,
+    /// The requests of the [`SaveTrigger`].
+    requests: Receiver<oneshot::Sender<()>>,
+    /// Has a message after the store has published a change.
+    publications: Receiver<()>,
+}
+
+/// Why the thread saves now.
+enum SaveReason {
+    /// Changes have waited long enough, or the journal is too old.
+    Due,
+    /// A [`SaveTrigger`] waits until this is dropped.
+    Request(oneshot::Sender<()>),
+    /// The server stops.
+    Stop,
 }
 
 struct Saver {
@@ -178,6 +172,68 @@ impl Saver {
         }
     }
 
+    /// Saves the pods whenever there is a reason, and a last time when the server stops. Skips each save for
+    /// which `is_complete` returns `false`.
+    fn run(
+        &mut self,
+        mut inbox: SaverInbox,
+        is_complete: impl Fn() -> bool,
+        runtime_socket: impl Fn() -> Option<PathBuf>,
+    ) {
+        let mut next_save = Instant::now() + DELAY;
+        loop {
+            let reason = self.wait(&mut inbox, next_save);
+
+            let now = Instant::now();
+            let must_fold = match reason {
+                SaveReason::Due => self.fold_at().is_some_and(|at| at <= now),
+                SaveReason::Request(_) | SaveReason::Stop => true,
+            };
+            self.set_runtime_socket(runtime_socket());
+            let delay = if is_complete() { self.save(must_fold) } else { DELAY };
+            next_save = now + delay;
+
+            match reason {
+                SaveReason::Due => {}
+                SaveReason::Request(request) => {
+                    // This ends the wait of the trigger.
+                    drop(request);
+                }
+                SaveReason::Stop => return,
+            }
+        }
+    }
+
+    /// Blocks until there is a reason to save. Unsaved pods are due at `next_save`. If there are none, the
+    /// next change is due [`DELAY`] after it arrives.
+    fn wait(&self, inbox: &mut SaverInbox, mut next_save: Instant) -> SaveReason {
+        loop {
+            let (changes, due_at) = if self.unsaved.is_empty() {
+                // Wait for a change, or until the journal is too old.
+                (inbox.publications.clone(), self.fold_at().map(|at| at.max(next_save)))
+            } else {
+                // Further changes must not postpone the save.
+                (channel::never(), Some(next_save))
+            };
+            let timer = due_at.map_or_else(channel::never, channel::at);
+            channel::select! {
+                recv(inbox.stopped) -> _ => return SaveReason::Stop,
+                recv(inbox.requests) -> received => match received {
+                    Ok(request) => return SaveReason::Request(request),
+                    Err(_) => return SaveReason::Due,
+                },
+                recv(timer) -> _ => return SaveReason::Due,
+                recv(changes) -> received => {
+                    // The channel closes if the store's thread panics. The server stops soon then.
+                    if received.is_err() {
+                        inbox.publications = channel::never();
+                    }
+                    next_save = Instant::now() + DELAY;
+                }
+            }
+        }
+    }
+
     fn set_runtime_socket(&mut self, socket: Option<PathBuf>) {
         if self.boot.runtime_socket != socket {
             self.boot.runtime_socket = socket;
@@ -193,12 +249,15 @@ impl Saver {
 
     /// Appends to the journal if possible, or else folds it. Returns the journal for the next save.
     fn write(&mut self, must_fold: bool) -> io::Result<JournalWriter> {
-        if let (Some(journal), Some(changed), false) = (self.journal.take(), self.unsaved.take(), must_fold) {
-            match journal.append(&self.directory, &changed) {
+        // Both are taken for a fold, too: it replaces the journal, and its snapshot has the changes.
+        match (self.journal.take(), self.unsaved.take()) {
+            (Some(journal), Some(changed)) if !must_fold => match journal.append(&self.directory, &changed) {
                 Ok(journal) => return Ok(journal),
                 Err(reason) => tracing::debug!(%reason, "folding the journal"),
-            }
+            },
+            _ => {}
         }
+
         let snapshot = self.snapshots.load_full();
         let id = file::save(&self.directory, &self.node, snapshot.iter().map(|pod| pod.pod_bytes()))?;
         self.boot.save(&self.directory, id)?;
@@ -207,15 +266,18 @@ impl Saver {
 
     /// Saves the pods. Returns how long to wait before the next save.
     fn save(&mut self, must_fold: bool) -> Duration {
-        if self.unsaved.is_empty() && !(must_fold && self.fold_at().is_some()) {
+        let has_journal_to_fold = must_fold && self.fold_at().is_some();
+        if self.unsaved.is_empty() && !has_journal_to_fold {
             return DELAY;
         }
+
         let mut report = (*self.report.load_full()).clone();
         let delay = match self.write(must_fold) {
             Ok(journal) => {
                 self.journal = Some(journal);
                 report.saved_at = Some(Instant::now());
-                if report.problem.take().is_some() {
+                let had_problem = report.problem.take().is_some();
+                if had_problem {
                     tracing::info!(directory = %self.directory.display(), "saved the pods again");
                 }
                 DELAY
@@ -223,7 +285,8 @@ impl Saver {
             Err(error) => {
                 self.unsaved.add_all();
                 let problem = error.to_string();
-                if report.problem.as_ref() != Some(&problem) {
+                let is_new_problem = report.problem.as_ref() != Some(&problem);
+                if is_new_problem {
                     tracing::warn!(directory = %self.directory.display(), %error, "cannot save the pods, so a restart without the API server would not have them; free space, make the directory writable, or set --state-dir");
                 }
                 report.problem = Some(problem);
