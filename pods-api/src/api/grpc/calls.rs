@@ -102,7 +102,7 @@ impl Calls {
         let state = match route {
             Route::Worker(api, method) => {
                 // If a lookup must wait, the service needs the head.
-                let head = (method == Method::Lookup).then(|| head.clone());
+                let head = if method == Method::Lookup { Some(head.clone()) } else { None };
                 CallState::Request(WorkerRequest::new(api, method, metadata, head))
             }
             Route::Tower(method) => {
@@ -165,9 +165,11 @@ impl Calls {
         match self.open.get_mut(stream).map(|call| &mut call.state) {
             Some(CallState::Request(request)) => {
                 let received = request.receive(data);
-                if received.is_ok() && !end_stream {
+                let awaits_more = received.is_ok() && !end_stream;
+                if awaits_more {
                     return;
                 }
+                // The request is complete or has failed, so the call leaves this state.
                 let Some(CallState::Request(request)) = self.remove_uncounted(stream) else { return };
                 match received {
                     Ok(()) => self.answer(http2, stream, request, budget),
@@ -241,8 +243,11 @@ impl Calls {
         }
     }
 
+    /// Sends the parts of the response that a tower service has ready, until enough data waits for the client
+    /// to read. The last part removes the call.
     fn pump_tower(&mut self, http2: &mut Connection, stream: StreamId, budget: &mut WorkBudget) {
         while http2.queued(stream) < QUEUE_LOW_WATER {
+            // The call is looked up each time, because the previous part may have removed it.
             let Some(CallState::Tower(call)) = self.open.get_mut(stream).map(|call| &mut call.state) else {
                 return;
             };
@@ -291,7 +296,9 @@ impl Calls {
     /// Removes all calls, because the client does not read from the connection.
     pub(super) fn remove_all_stalled(&mut self) {
         let open: Vec<StreamId> = self.open.iter_mut().map(|(stream, _)| stream).collect();
-        open.into_iter().for_each(|stream| self.remove_stalled(stream));
+        for stream in open {
+            self.remove_stalled(stream);
+        }
     }
 
     fn log_slow_watch(&self) {

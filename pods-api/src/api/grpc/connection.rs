@@ -46,7 +46,8 @@ impl GrpcConnection {
     /// Starts a connection of `caller`. If the caller has too many connections, this one rejects all calls with the
     /// reason. If the caller also has too many rejected connections, this one closes at once.
     pub(super) fn new(server: Arc<GrpcServer>, caller: Caller, waker: Waker, now: Instant) -> Self {
-        let (share, caller) = (server.service.open_connection(&caller), Arc::new(caller));
+        let share = server.service.open_connection(&caller);
+        let caller = Arc::new(caller);
         let config = if share.is_rejected() { &REJECTED_HTTP2_CONFIG } else { &HTTP2_CONFIG };
         let mut http2 = http2::Connection::server(Arc::clone(config), now);
         if share.must_close() {
@@ -76,12 +77,14 @@ impl GrpcConnection {
                 ConnectionEvent::Data { stream, data, end_stream } => {
                     http2.consume(stream, data.len());
                     if end_stream {
-                        // The call may be answered now. Many can end in one turn.
+                        // The call may be answered now, which checks the caller's memory. Many calls can
+                        // end in one turn, so the count from the end of the last turn is outdated.
                         self.count_bytes();
                     }
                     self.calls.receive_data(&mut self.http2, stream, &data, end_stream, budget);
                 }
                 ConnectionEvent::Writable { stream } => calls.pump(http2, stream, budget),
+                // HTTP/2 resets a stream with this code if the client does not read it.
                 ConnectionEvent::Reset { stream, code: ErrorCode::ENHANCE_YOUR_CALM } => {
                     calls.remove_stalled(stream);
                 }
@@ -101,19 +104,31 @@ impl GrpcConnection {
         if was_rejected || self.share.is_rejected() {
             self.http2.shutdown(now);
         }
+
         let call = match CallHead::read(head.method(), head.path(), head.fields()) {
             Ok(call) => call,
             Err(error) => return response::send_http_error(&mut self.http2, stream, error, head.method()),
         };
-        let admitted = call.route.and_then(|route| self.admit(route).map(|()| route));
-        let started = admitted.and_then(|route| self.calls.start(stream, route, call.metadata, head));
-        if let Err(status) = started {
-            budget.spend(REJECTION_COST);
-            return response::send_error(&mut self.http2, stream, &status);
+        let route = match call.route {
+            Ok(route) => route,
+            Err(status) => return self.reject(stream, &status, budget),
+        };
+        if let Err(status) = self.admit(route) {
+            return self.reject(stream, &status, budget);
         }
+        if let Err(status) = self.calls.start(stream, route, call.metadata, head) {
+            return self.reject(stream, &status, budget);
+        }
+
         if let Some(deadline) = call.timeout.and_then(|timeout| now.checked_add(timeout)) {
             self.calls.set_deadline(&self.http2, stream, deadline);
         }
+    }
+
+    /// Sends the error for a call that cannot start, and charges the budget for it.
+    fn reject(&mut self, stream: StreamId, status: &Status, budget: &mut WorkBudget) {
+        budget.spend(REJECTION_COST);
+        response::send_error(&mut self.http2, stream, status);
     }
 
     /// Checks the caller's share, then its rights and its rate limit.
@@ -123,6 +138,19 @@ impl GrpcConnection {
         service.check_share(&self.caller, &self.share)?;
         service.admit(&self.caller, route.call_kind())?;
         Ok(())
+    }
+
+    /// Moves frames to `out` until there are no more, or it has as many bytes as the budget allows.
+    fn gather_frames(&mut self, out: &mut Outgoing, budget: &mut WorkBudget, now: Instant) {
+        while self.http2.wants_write() && out.len() < budget.left().max(LEAST_SENT) {
+            let before = out.len();
+            self.http2.gather(out, budget.left().max(LEAST_SENT), now);
+            // A watch may have waited for the space that is free now.
+            self.take_events(budget, now);
+            if out.len() == before {
+                break;
+            }
+        }
     }
 
     #[cfg(any(test, fuzzing))]
@@ -165,6 +193,7 @@ impl Protocol for GrpcConnection {
     fn process(&mut self, out: Option<&mut Outgoing>, budget: &mut WorkBudget, now: Instant) {
         self.calls.expire(&mut self.http2, budget, now);
         self.http2.timeout(now);
+
         if self.serves_calls_first {
             self.calls.pump_ready(&mut self.http2, budget);
         }
@@ -172,16 +201,9 @@ impl Protocol for GrpcConnection {
         self.calls.pump_ready(&mut self.http2, budget);
         // New requests can use up the budget of every turn. If open calls still wait, the next turn begins with them.
         self.serves_calls_first = !self.serves_calls_first && self.calls.are_ready();
+
         if let Some(out) = out {
-            while self.http2.wants_write() && out.len() < budget.left().max(LEAST_SENT) {
-                let before = out.len();
-                self.http2.gather(out, budget.left().max(LEAST_SENT), now);
-                // A watch may have waited for the space that is free now.
-                self.take_events(budget, now);
-                if out.len() == before {
-                    break;
-                }
-            }
+            self.gather_frames(out, budget, now);
             self.sending = out.len();
         }
         self.count_bytes();

@@ -12,6 +12,7 @@ use crate::net::transport::WorkBudget;
 use crate::service::PodReader;
 use crate::watch::ContainerWatcher;
 
+/// Opens a watch of containers with the options in `metadata`.
 pub(super) fn watch(
     reader: PodReader<'_>,
     metadata: &Metadata,
@@ -20,12 +21,16 @@ pub(super) fn watch(
     if let Some(reason) = &metadata.invalid {
         return Err(Status::invalid_argument(&**reason));
     }
-    if metadata.field_mask.is_some() || metadata.field_mask_bin.is_some() || metadata.resume.is_some() {
+    let has_field_mask = metadata.field_mask.is_some() || metadata.field_mask_bin.is_some();
+    if has_field_mask || metadata.resume.is_some() {
         return Err(Status::invalid_argument(
             "a watch of containers has no field mask and cannot resume; remove that metadata",
         ));
     }
-    Ok(reader.watch_containers(metadata.selection(reader)?, metadata.coalesce()?, waker)?)
+
+    let selection = metadata.selection(reader)?;
+    let coalesce = metadata.coalesce()?;
+    Ok(reader.watch_containers(selection, coalesce, waker)?)
 }
 
 /// Reads the events that have been published, and queues the next messages.

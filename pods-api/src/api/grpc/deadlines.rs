@@ -37,7 +37,9 @@ impl Deadlines {
 
     /// Removes a deadline that has passed, and returns its call.
     pub(super) fn pop_due(&mut self, now: Instant) -> Option<StreamId> {
-        self.next().filter(|deadline| *deadline <= now)?;
+        if self.next()? > now {
+            return None;
+        }
         self.0.pop().map(|Reverse((_, stream))| stream)
     }
 

@@ -72,7 +72,8 @@ pub(super) struct Metadata {
 }
 
 impl CallHead {
-    /// Reads a header section.
+    /// Reads a header section. If the request is gRPC, but names an unknown method, a malformed timeout or an
+    /// unsupported encoding, the result has the first of these errors in `route`.
     pub(super) fn read<'a>(
         method: &[u8],
         path: &[u8],
@@ -140,7 +141,8 @@ impl Metadata {
             }
             _ => return,
         };
-        if field.replace(Box::from(value)).is_some() {
+        let earlier = field.replace(Box::from(value));
+        if earlier.is_some() {
             self.invalid.get_or_insert_with(|| format!("{name} is given more than once").into());
         }
     }
@@ -153,14 +155,20 @@ fn is_grpc_content_type(value: &[u8]) -> bool {
         && matches!(value.get(prefix.len()), None | Some(b'+' | b';'))
 }
 
+/// Splits `/SERVICE/METHOD` at its last slash. `None` if the path has another form.
+fn service_and_method(path: &[u8]) -> Option<(&[u8], &[u8])> {
+    let name = path.strip_prefix(b"/")?;
+    let slash = memchr::memrchr(b'/', name)?;
+    Some((&name[..slash], &name[slash + 1..]))
+}
+
+/// Finds what answers the calls of a path. The error is UNIMPLEMENTED.
 fn route(path: &[u8]) -> Result<Route, Status> {
     let unknown = |text: String| Err(Status::new(Code::Unimplemented, text));
-    let Some((service, method)) = path.strip_prefix(b"/").and_then(|path| {
-        let slash = memchr::memrchr(b'/', path)?;
-        Some((&path[..slash], &path[slash + 1..]))
-    }) else {
+    let Some((service, method)) = service_and_method(path) else {
         return unknown(format!("malformed method name {:?}", String::from_utf8_lossy(path)));
     };
+
     let api = match service {
         b"v1alpha1.Pods" => Api::V1alpha1,
         b"Pods" => Api::Documented,
@@ -176,6 +184,7 @@ fn route(path: &[u8]) -> Result<Route, Status> {
         | b"grpc.reflection.v1alpha.ServerReflection" => return Ok(Route::Tower(None)),
         _ => return unknown(format!("unknown service {}", String::from_utf8_lossy(service))),
     };
+
     match (api, method) {
         (Api::V1alpha1 | Api::Documented, b"ListPods") => Ok(Route::Worker(api, Method::List)),
         (Api::V1alpha1 | Api::Documented, b"GetPod") => Ok(Route::Worker(api, Method::Get)),

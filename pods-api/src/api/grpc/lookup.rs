@@ -67,11 +67,12 @@ pub(super) fn key_of(key: Option<Key>) -> Result<LookupKey, Status> {
 
 /// Reads how long the call may wait.
 pub(super) fn wait_of(wait: Option<prost_types::Duration>) -> Result<Duration, Status> {
-    let wait = wait.map(Duration::try_from).transpose();
-    Ok(wait.map_err(|_| Status::invalid_argument("wait is negative or malformed"))?.unwrap_or_default())
+    let Some(wait) = wait else { return Ok(Duration::ZERO) };
+    Duration::try_from(wait).map_err(|_| Status::invalid_argument("wait is negative or malformed"))
 }
 
-/// Answers a lookup whose result can no longer change. `None` if its service must continue it.
+/// Answers a lookup whose result can no longer change. `None` if its service must continue it. That includes
+/// every invalid request, for which the service sends the error.
 pub(super) fn answer_at_once(
     reader: PodReader<'_>,
     metadata: &Metadata,
@@ -82,15 +83,19 @@ pub(super) fn answer_at_once(
     let LookupRequest { key, wait } = LookupRequest::decode(message).ok()?;
     let key = key_of(key).ok()?;
     wait_of(wait).ok()?;
+
     // The search can look at every pod.
     budget.spend(WorkBudget::ROUND);
     let fields = metadata.fields(reader, last_mask).ok()?;
     metadata.refuse_selectors().ok()?;
-    let found = reader.answer_at_once(&key, &fields)?.map_err(Status::from);
-    Some(found.map(|found| PodsResponse {
-        revision: None,
-        parts: std::iter::once(message::encode(&response(found))).collect(),
-    }))
+
+    match reader.answer_at_once(&key, &fields)? {
+        Ok(found) => {
+            let parts = std::iter::once(message::encode(&response(found))).collect();
+            Some(Ok(PodsResponse { revision: None, parts }))
+        }
+        Err(refusal) => Some(Err(refusal.into())),
+    }
 }
 
 pub(super) fn response(found: FoundPod) -> LookupResponse {

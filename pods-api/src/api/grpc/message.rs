@@ -86,6 +86,7 @@ fn with_prefix(length: usize) -> BytesMut {
     framed
 }
 
+/// Reads the length in the prefix of a message. Rejects a message that is compressed or too long.
 fn message_length([flag, length @ ..]: [u8; PREFIX_BYTES]) -> Result<usize, Status> {
     match flag {
         0 => {}

@@ -32,7 +32,7 @@ const MAX_TEXT_BYTES: usize = 256;
 pub(super) struct NodeService {
     service: Arc<Service>,
     lookups: Arc<Lookups>,
-    /// The server sends `true` when lookups must stop waiting.
+    /// The server cancels it when lookups must stop waiting.
     ending: CancellationToken,
 }
 
@@ -41,24 +41,30 @@ impl NodeService {
         Self { lookups: Lookups::new(&service), service, ending }
     }
 
+    /// Answers a lookup that the worker has passed on. It can wait for the pod, unless the server stops.
     async fn look_up(
         &self,
         request: tonic::Request<LookupRequest>,
         caller: &Caller,
     ) -> Result<tonic::Response<LookupResponse>, Status> {
-        // First, because a field mask takes time and memory.
+        // The call waits for its turn first, because parsing a field mask takes time and memory.
         caller.share.take_turn().await;
+
         let reader = self.service.reader(caller)?;
         let metadata = Metadata::of_tower(request.metadata().as_ref());
         let fields = metadata.fields(reader, &mut LastMask::default())?;
         metadata.refuse_selectors()?;
         let LookupRequest { key, wait } = request.into_inner();
-        let (key, wait) = (lookup::key_of(key)?, lookup::wait_of(wait)?);
+        let key = lookup::key_of(key)?;
+        let wait = lookup::wait_of(wait)?;
+
         let found = tokio::select! {
             biased;
             found = self.lookups.find(reader, &key, &fields, wait) => found,
             () = self.ending.cancelled() => Err(Refusal::ShuttingDown),
         }?;
+
+        // The pod counts in the caller's share until the connection has taken the answer.
         let mut counted = caller.share.take_none(Resource::Bytes);
         counted.set(found.pod.len());
         counted.check().map_err(Refusal::from)?;
@@ -67,6 +73,7 @@ impl NodeService {
         Ok(response)
     }
 
+    /// Answers WhoAmI. What the server does not know about the caller stays empty.
     fn identify(&self, caller: &Caller) -> WhoAmIResponse {
         let peer = &caller.peer;
         let mut response = WhoAmIResponse {
@@ -81,7 +88,8 @@ impl NodeService {
         if let Some(pod) = self.service.pod_of(caller) {
             response.pod_uid = pod.uid.to_string();
             if let Some((namespace, name)) = pod.name {
-                (response.pod_namespace, response.pod_name) = (namespace.to_string(), name.to_string());
+                response.pod_namespace = namespace.to_string();
+                response.pod_name = name.to_string();
             }
             response.container_id = pod.container_id.map(|id| id.to_string()).unwrap_or_default();
             response.container_name = pod.container_name.map(|name| name.to_string()).unwrap_or_default();
@@ -157,7 +165,7 @@ fn describe(info: &WatcherInfo, pods: &Snapshot) -> Watcher {
     let selector = info.selector.as_ref();
     let namespace = selector.and_then(|selector| selector.namespace());
     let visible = selector.and_then(|selector| selector.visible_namespaces()).unwrap_or_default();
-    let visible: Vec<_> = visible.iter().map(ToString::to_string).collect();
+    let visible_names: Vec<_> = visible.iter().map(ToString::to_string).collect();
     let api = match info.contract {
         Some(Contract::V1alpha1) => Api::V1alpha1.as_str(),
         Some(Contract::Documented) => Api::Documented.as_str(),
@@ -183,7 +191,7 @@ fn describe(info: &WatcherInfo, pods: &Snapshot) -> Watcher {
         pod_name: record.map(|record| record.name().to_string()).unwrap_or_default(),
         sent_bytes: info.sent_bytes,
         address: info.caller.address.map(|address| address.to_string()).unwrap_or_default(),
-        visible_namespaces: shortened(visible.join(",")),
+        visible_namespaces: shortened(visible_names.join(",")),
     }
 }
 
@@ -192,7 +200,9 @@ fn shortened(mut text: String) -> String {
     const END: &str = "...";
     if text.len() > MAX_TEXT_BYTES {
         text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES - END.len()));
-        text.truncate(text.rfind(',').map_or(text.len(), |comma| comma + 1));
+        if let Some(comma) = text.rfind(',') {
+            text.truncate(comma + 1);
+        }
         text.push_str(END);
     }
     text

@@ -79,12 +79,13 @@ impl Metadata {
     pub(super) fn resume(&self) -> Result<Option<Revision>, Status> {
         let Some(value) = &self.resume else { return Ok(None) };
         let revision = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
-        revision.map(|revision| Some(Revision(revision))).ok_or_else(|| {
-            Status::invalid_argument(format!(
+        match revision {
+            Some(revision) => Ok(Some(Revision(revision))),
+            None => Err(Status::invalid_argument(format!(
                 "x-pods-api-resume: {:?} is not a revision; send the last one that was received, or 0",
                 String::from_utf8_lossy(value)
-            ))
-        })
+            ))),
+        }
     }
 }
 
@@ -110,6 +111,7 @@ impl LastMask {
     }
 }
 
+/// The value of the field `name` as text, without spaces around it. `None` if it is absent or blank.
 fn text<'a>(name: &str, value: Option<&'a [u8]>) -> Result<Option<&'a str>, Status> {
     let Some(value) = value.map(<[u8]>::trim_ascii).filter(|value| !value.is_empty()) else {
         return Ok(None);

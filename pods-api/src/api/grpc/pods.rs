@@ -25,7 +25,8 @@ pub(super) fn list(
     metadata: &Metadata,
     last_mask: &mut LastMask,
 ) -> Result<PodsResponse, Status> {
-    let (fields, selection) = (metadata.fields(reader, last_mask)?, metadata.selection(reader)?);
+    let fields = metadata.fields(reader, last_mask)?;
+    let selection = metadata.selection(reader)?;
     let pods = reader.pods();
     let parts = pods.list_message(&selection, &fields).iter().cloned().collect();
     Ok(PodsResponse { revision: Some(pods.revision()), parts })
@@ -79,7 +80,10 @@ fn pod_uid(message: &[u8]) -> Result<&str, Status> {
     let mut uid = "";
     for field in Fields::new(message) {
         let field = field.map_err(|error| malformed(error.to_string()))?;
-        if let (1, Some(bytes)) = (field.number, field.bytes()) {
+        // GetPodRequest {podUID = 1}
+        if field.number == 1
+            && let Some(bytes) = field.bytes()
+        {
             uid = std::str::from_utf8(bytes).map_err(|_| malformed("podUID is not UTF-8".into()))?;
         }
     }

@@ -57,7 +57,10 @@ pub(super) fn send_data(http2: &mut Connection, stream: StreamId, data: Bytes) {
 /// Sends an event of a watch.
 pub(super) fn send_event(http2: &mut Connection, stream: StreamId, message: EventMessage) {
     match message {
-        EventMessage::Parts(parts) => parts.into_iter().for_each(|part| send_data(http2, stream, part)),
+        EventMessage::Parts([head, rest]) => {
+            send_data(http2, stream, head);
+            send_data(http2, stream, rest);
+        }
         EventMessage::Frame(frame) => {
             let _ = http2.send_shared(stream, frame);
         }
@@ -122,7 +125,9 @@ fn status_fields(status: &Status) -> Vec<(&'static str, String)> {
     if !status.message.is_empty() {
         fields.push(("grpc-message", status.encoded_message()));
     }
-    fields.extend(status.details().map(|details| ("grpc-status-details-bin", encode_bin(&details))));
+    if let Some(details) = status.details() {
+        fields.push(("grpc-status-details-bin", encode_bin(&details)));
+    }
     fields
 }
 

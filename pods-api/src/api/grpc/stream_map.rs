@@ -26,7 +26,7 @@ impl<T> StreamMap<T> {
 
     pub(super) fn insert(&mut self, stream: StreamId, value: T) {
         let entry = (stream, value);
-        let is_free = match stream.slot().checked_sub(1) {
+        let was_free = match index_in_others(stream) {
             None => self.first.replace(entry).is_none(),
             Some(other) => {
                 if self.others.len() <= other {
@@ -35,12 +35,12 @@ impl<T> StreamMap<T> {
                 self.others[other].replace(Box::new(entry)).is_none()
             }
         };
-        debug_assert!(is_free, "the owner removes calls before their streams close");
-        self.len += usize::from(is_free);
+        debug_assert!(was_free, "the owner removes calls before their streams close");
+        self.len += usize::from(was_free);
     }
 
     pub(super) fn get(&self, stream: StreamId) -> Option<&T> {
-        let (found, value) = match stream.slot().checked_sub(1) {
+        let (found, value) = match index_in_others(stream) {
             None => self.first.as_ref()?,
             Some(other) => self.others.get(other)?.as_deref()?,
         };
@@ -48,7 +48,7 @@ impl<T> StreamMap<T> {
     }
 
     pub(super) fn get_mut(&mut self, stream: StreamId) -> Option<&mut T> {
-        let (found, value) = match stream.slot().checked_sub(1) {
+        let (found, value) = match index_in_others(stream) {
             None => self.first.as_mut()?,
             Some(other) => self.others.get_mut(other)?.as_deref_mut()?,
         };
@@ -56,8 +56,9 @@ impl<T> StreamMap<T> {
     }
 
     pub(super) fn remove(&mut self, stream: StreamId) -> Option<T> {
+        // The slot can be empty, or have the value of another stream.
         self.get(stream)?;
-        let (_, value) = match stream.slot().checked_sub(1) {
+        let (_, value) = match index_in_others(stream) {
             None => self.first.take()?,
             Some(other) => *self.others[other].take()?,
         };
@@ -72,4 +73,9 @@ impl<T> StreamMap<T> {
         let others = self.others.iter_mut().flatten().map(|entry| &mut **entry);
         self.first.iter_mut().chain(others).map(|(stream, value)| (*stream, value))
     }
+}
+
+/// Where [`StreamMap::others`] has the slot of a stream. `None` for the first slot.
+fn index_in_others(stream: StreamId) -> Option<usize> {
+    stream.slot().checked_sub(1)
 }

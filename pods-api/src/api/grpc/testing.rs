@@ -82,7 +82,8 @@ impl Node {
     }
 
     pub(crate) fn with_policy(shares: Shares, policy: Policy) -> Self {
-        let (snapshots, meter) = (Arc::new(ArcCell::default()), ByteMeter::default());
+        let snapshots = Arc::new(ArcCell::default());
+        let meter = ByteMeter::default();
         let (hub, publisher) = Hub::new(snapshots.clone(), meter.clone(), usize::MAX);
         let (store, writer, _) =
             PodStore::without_thread(&StoreConfig::default(), snapshots, meter.clone(), publisher);
@@ -270,6 +271,8 @@ impl Client {
         !bytes.is_empty() || self.connection.is_behind()
     }
 
+    /// Adds a frame to the answer of its stream. Appends the WINDOW_UPDATEs that the client sends for it to
+    /// `windows`.
     fn receive_frame(&mut self, frame: &Frame, windows: &mut Vec<u8>) {
         if frame.stream == 0 {
             return;
@@ -290,7 +293,9 @@ impl Client {
         } else if frame.is_reset() {
             answer.reset = Some(ErrorCode::from_u32(frame.u32_at(0)));
         }
-        answer.has_ended |= frame.ends_stream() || answer.reset.is_some();
+        if frame.ends_stream() || answer.reset.is_some() {
+            answer.has_ended = true;
+        }
     }
 }
 
@@ -303,10 +308,13 @@ impl Answer {
 
     /// How many complete messages have arrived.
     pub(crate) fn messages(&self) -> usize {
-        let (mut rest, mut count) = (&*self.body, 0);
-        while let Some((&[_, a, b, c, d], tail)) = rest.split_first_chunk() {
-            let Some(tail) = tail.get(u32::from_be_bytes([a, b, c, d]) as usize..) else { break };
-            (rest, count) = (tail, count + 1);
+        let mut rest = &*self.body;
+        let mut count = 0;
+        while let Some((&[_flag, a, b, c, d], after_prefix)) = rest.split_first_chunk() {
+            let length = u32::from_be_bytes([a, b, c, d]) as usize;
+            let Some(after_message) = after_prefix.get(length..) else { break };
+            rest = after_message;
+            count += 1;
         }
         count
     }

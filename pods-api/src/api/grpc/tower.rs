@@ -95,28 +95,13 @@ impl Tower {
             Some(Method::Lookup | Method::WhoAmI) => (1, SMALL_CALL_BYTES),
             _ => (REQUEST_QUEUE, TOWER_CALL_BYTES),
         };
-        let (request, mut messages) = mpsc::channel(request_queue);
+        let (request, messages) = mpsc::channel(request_queue);
         let (parts, response) = mpsc::channel(RESPONSE_QUEUE);
-        let messages = stream::poll_fn(move |context| messages.poll_recv(context));
-        let body = StreamBody::new(messages.map(|message| Ok::<_, Infallible>(Frame::data(message))));
-        let request_with_body = head.map(|()| tonic::body::Body::new(body));
-        let mut routes = self.routes.clone();
-        let respond = async move {
-            // A task of its own, so that the client gets an error if the service panics.
-            let mut service = JoinSet::new();
-            service.spawn(isolated(async move { routes.call(request_with_body).await }));
-            match service.join_next().await {
-                Some(Ok(Ok(response))) => forward(response, &parts, &waker).await,
-                // The panic hook has logged the cause.
-                _ => {
-                    let status = Status::new(Code::Internal, "internal error");
-                    let _ = parts.send(ResponsePart::Failed(status)).await;
-                }
-            }
-            waker.wake();
-        };
+
+        let request_with_body = head.map(|()| body_of(messages));
         let mut task = JoinSet::new();
-        task.spawn_on(respond, &self.runtime);
+        task.spawn_on(respond(self.routes.clone(), request_with_body, parts, waker), &self.runtime);
+
         TowerCall {
             method,
             received_at,
@@ -138,9 +123,10 @@ impl TowerCall {
         self.reader.push(data);
         while let Some(message) = self.reader.next_framed()? {
             // The first message belongs to the call, which has been admitted. Each further one counts as a call.
-            if std::mem::replace(&mut self.has_message, true) {
+            if self.has_message {
                 service.admit(caller, CallKind::Other)?;
             }
+            self.has_message = true;
             self.push(message)?;
         }
         Ok(())
@@ -169,6 +155,34 @@ impl TowerCall {
     }
 }
 
+/// Returns a request body that consists of the messages in a channel, and ends when that is closed.
+fn body_of(mut messages: mpsc::Receiver<Bytes>) -> tonic::body::Body {
+    let received = stream::poll_fn(move |context| messages.poll_recv(context));
+    let frames = received.map(|message| Ok::<_, Infallible>(Frame::data(message)));
+    tonic::body::Body::new(StreamBody::new(frames))
+}
+
+/// Calls the service of a request, sends its response to `parts`, and then wakes the worker.
+async fn respond(
+    mut routes: Routes,
+    request: Request<tonic::body::Body>,
+    parts: mpsc::Sender<ResponsePart>,
+    waker: Waker,
+) {
+    // The service runs in a task of its own, so that the client gets an error if it panics.
+    let mut service = JoinSet::new();
+    service.spawn(isolated(async move { routes.call(request).await }));
+    match service.join_next().await {
+        Some(Ok(Ok(response))) => forward(response, &parts, &waker).await,
+        // The panic hook has logged the cause.
+        _ => {
+            let status = Status::new(Code::Internal, "internal error");
+            let _ = parts.send(ResponsePart::Failed(status)).await;
+        }
+    }
+    waker.wake();
+}
+
 /// Sends a response to the worker in parts. Wakes the worker before this function waits: for the next part, or for space
 /// in the queue. The caller wakes it after the last part.
 async fn forward(
@@ -184,11 +198,14 @@ async fn forward(
         if parts.capacity() == 0 {
             waker.wake_by_ref();
         }
-        if parts.send(next).await.is_err() || is_last {
+        let is_cancelled = parts.send(next).await.is_err();
+        if is_cancelled || is_last {
             return;
         }
+
         let frame = match body.frame().now_or_never() {
             Some(frame) => frame,
+            // The service has nothing more yet, so let the worker send the queued parts meanwhile.
             None => {
                 waker.wake_by_ref();
                 body.frame().await
@@ -197,7 +214,7 @@ async fn forward(
         next = match frame {
             Some(Ok(frame)) => match frame.into_data() {
                 Ok(data) => ResponsePart::Data(data, counted.take()),
-                Err(frame) => ResponsePart::End(frame.into_trailers().unwrap_or_default()),
+                Err(trailers) => ResponsePart::End(trailers.into_trailers().unwrap_or_default()),
             },
             Some(Err(status)) => ResponsePart::Failed(Status::new(Code::Internal, status.message())),
             // The head contains the status ("Trailers-Only").

@@ -55,7 +55,11 @@ impl WatchCall {
     pub(super) fn pump(&mut self, http2: &mut http2::Connection, budget: &mut WorkBudget) -> PumpEnd {
         // Also while the client does not read: a slow watch must end and free its memory.
         self.watcher.fill();
-        while let room @ 1.. = QUEUE_LOW_WATER.saturating_sub(http2.queued(self.stream)) {
+        loop {
+            let room = QUEUE_LOW_WATER.saturating_sub(http2.queued(self.stream));
+            if room == 0 {
+                return PumpEnd::Idle;
+            }
             if budget.is_spent() {
                 return PumpEnd::BudgetSpent;
             }
@@ -68,7 +72,6 @@ impl WatchCall {
                 Next::End(reason) => return PumpEnd::Closed(end_status(reason)),
             }
         }
-        PumpEnd::Idle
     }
 }
 

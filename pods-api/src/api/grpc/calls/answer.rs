@@ -16,6 +16,7 @@ use crate::api::grpc::status::Status;
 use crate::api::grpc::watches::WatchCall;
 use crate::net::http2::{Connection, RequestHead, StreamId};
 use crate::net::transport::WorkBudget;
+use crate::watch::{ContainerWatcher, Watcher};
 
 impl Calls {
     /// Answers a complete request, or opens its watch.
@@ -31,43 +32,40 @@ impl Calls {
             // These calls can look at every pod, so they use up the budget.
             budget.spend(WorkBudget::ROUND);
         }
-        let last_mask = &mut self.last_mask;
+
         let service = &self.server.service;
-        let reader = service.check_memory(&self.caller).and_then(|()| service.reader(&self.caller));
-        let outcome = match (reader, message) {
-            (Err(refusal), _) => Err(refusal.into()),
-            (_, None) => Err(Status::new(Code::Internal, "the request has no message")),
-            (Ok(reader), Some(message)) => match method {
-                Method::Watch if api == Api::Node => {
-                    match containers::watch(reader, &metadata, &self.waker) {
-                        Ok(watcher) => {
-                            self.heads.send(http2, stream, None);
-                            self.insert(stream, CallState::Containers(Box::new(watcher)));
-                            return self.pump(http2, stream, budget);
-                        }
-                        Err(status) => Err(status),
-                    }
-                }
-                Method::Watch => match pods::watch(reader, api, &metadata, last_mask) {
-                    Ok(watcher) => {
-                        self.heads.send(http2, stream, Some(watcher.revision()));
-                        let watch = WatchCall::new(stream, api, watcher, &self.server, &self.waker);
-                        self.insert(stream, CallState::Watch(watch));
-                        return self.pump(http2, stream, budget);
-                    }
-                    Err(status) => Err(status),
-                },
-                Method::Get => pods::get(reader, &metadata, last_mask, &message, budget),
-                Method::Lookup => {
-                    match lookup::answer_at_once(reader, &metadata, last_mask, &message, budget) {
-                        Some(answer) => answer,
-                        None => return self.continue_lookup(http2, stream, head, &message, budget),
-                    }
-                }
-                _ => pods::list(reader, &metadata, last_mask),
-            },
+        if let Err(refusal) = service.check_memory(&self.caller) {
+            return self.fail_request(http2, stream, api, method, &refusal.into());
+        }
+        let reader = match service.reader(&self.caller) {
+            Ok(reader) => reader,
+            Err(refusal) => return self.fail_request(http2, stream, api, method, &refusal.into()),
         };
-        let code = outcome.as_ref().err().map_or(Code::Ok, |status| status.code);
+        let Some(message) = message else {
+            let status = Status::new(Code::Internal, "the request has no message");
+            return self.fail_request(http2, stream, api, method, &status);
+        };
+
+        // The arms that return leave the call open. All others end it with their outcome.
+        let last_mask = &mut self.last_mask;
+        let outcome = match method {
+            Method::Watch if api == Api::Node => match containers::watch(reader, &metadata, &self.waker) {
+                Ok(watcher) => return self.start_container_watch(http2, stream, watcher, budget),
+                Err(status) => Err(status),
+            },
+            Method::Watch => match pods::watch(reader, api, &metadata, last_mask) {
+                Ok(watcher) => return self.start_pod_watch(http2, stream, api, watcher, budget),
+                Err(status) => Err(status),
+            },
+            Method::Lookup => match lookup::answer_at_once(reader, &metadata, last_mask, &message, budget) {
+                Some(outcome) => outcome,
+                None => return self.continue_lookup(http2, stream, head, &message, budget),
+            },
+            Method::Get => pods::get(reader, &metadata, last_mask, &message, budget),
+            // Only ListPods is left, because a tower service gets the other methods.
+            _ => pods::list(reader, &metadata, last_mask),
+        };
+
         match outcome {
             Ok(PodsResponse { revision, parts }) => {
                 self.heads.send(http2, stream, revision);
@@ -75,10 +73,51 @@ impl Calls {
                     response::send_data(http2, stream, part);
                 }
                 response::send_fields(http2, stream, response::OK_TRAILERS.clone(), true);
+                self.server.counters().count_timed(api, method, Code::Ok, self.received_at);
             }
-            Err(status) => response::send_error(http2, stream, &status),
+            Err(status) => self.fail_request(http2, stream, api, method, &status),
         }
-        self.server.counters().count_timed(api, method, code, self.received_at);
+    }
+
+    /// Answers a complete request with an error, and counts its end.
+    fn fail_request(
+        &self,
+        http2: &mut Connection,
+        stream: StreamId,
+        api: Api,
+        method: Method,
+        status: &Status,
+    ) {
+        response::send_error(http2, stream, status);
+        self.server.counters().count_timed(api, method, status.code, self.received_at);
+    }
+
+    /// Adds a watch of pods to the open calls, and sends its head and its first messages.
+    fn start_pod_watch(
+        &mut self,
+        http2: &mut Connection,
+        stream: StreamId,
+        api: Api,
+        watcher: Watcher,
+        budget: &mut WorkBudget,
+    ) {
+        self.heads.send(http2, stream, Some(watcher.revision()));
+        let watch = WatchCall::new(stream, api, watcher, &self.server, &self.waker);
+        self.insert(stream, CallState::Watch(watch));
+        self.pump(http2, stream, budget);
+    }
+
+    /// Adds a watch of containers to the open calls, and sends its head and its first messages.
+    fn start_container_watch(
+        &mut self,
+        http2: &mut Connection,
+        stream: StreamId,
+        watcher: ContainerWatcher,
+        budget: &mut WorkBudget,
+    ) {
+        self.heads.send(http2, stream, None);
+        self.insert(stream, CallState::Containers(Box::new(watcher)));
+        self.pump(http2, stream, budget);
     }
 
     /// Passes a lookup that has no answer yet to its tower service.
@@ -96,6 +135,7 @@ impl Calls {
         match self.server.call_tower(Some(Method::Lookup), &head, &self.caller, waker, self.received_at) {
             Ok(call) => {
                 self.insert(stream, CallState::Tower(call));
+                // The service gets the message as if it had just arrived, as the end of the request.
                 self.receive_data(http2, stream, &message::framed(message), true, budget);
             }
             Err(status) => {

@@ -40,7 +40,8 @@ struct Player {
     streams: Vec<u32>,
 }
 
-/// Performs the actions that `choices` encode, with three clients.
+/// Performs the actions that `choices` encode, with three clients. Three bytes are one action: they choose
+/// the client, what it does, and the details.
 pub fn play(node: &mut Node, choices: &[u8]) {
     if node.version > MAX_CHANGES {
         *node = Node::default();
@@ -49,26 +50,36 @@ pub fn play(node: &mut Node, choices: &[u8]) {
     let mut choices = choices.iter().map(|choice| usize::from(*choice));
     while let Some(player) = choices.next() {
         let player = &mut players[player % 3];
-        let (action, detail) = (choices.next().unwrap_or(0), choices.next().unwrap_or(0));
+        let action = choices.next().unwrap_or(0);
+        let detail = choices.next().unwrap_or(0);
         player.act(node, action, detail);
         let streams: usize = players.iter().map(|player| player.client.open_streams()).sum();
         assert!(node.service().hub.watcher_count() <= streams, "a watch has no stream");
     }
-    players.iter_mut().for_each(Player::cancel_all);
+
+    for player in &mut players {
+        player.cancel_all();
+    }
     node.run_services();
-    players.iter_mut().for_each(|player| player.client.wake());
+    for player in &mut players {
+        player.client.wake();
+    }
     assert_eq!(players.iter().map(|player| player.client.open_streams()).sum::<usize>(), 0);
     node.assert_unused();
+
     drop(players);
     assert_eq!(node.service().shares.held(Resource::Connections), 0);
 }
 
 impl Player {
+    /// Performs one of 16 actions. `detail` chooses its stream, path, fields, message or amount.
     fn act(&mut self, node: &mut Node, action: usize, detail: usize) {
         let next = 2 * self.streams.len() as u32 + 1;
         let stream = self.streams.get(detail % self.streams.len().max(1)).copied().unwrap_or(1);
-        let (path, fields) = (PATHS[detail % 8], FIELDS[detail / 8 % 6]);
+        let path = PATHS[detail % 8];
+        let fields = FIELDS[detail / 8 % 6];
         let message = MESSAGES[detail % 3];
+
         match action % 16 {
             0..=3 => {
                 self.streams.push(next);
@@ -84,6 +95,7 @@ impl Player {
             10 => self.client.send(&window_update([0, stream][detail % 2], 1 + detail as u32)),
             11 => {
                 self.client.opens_windows = detail.is_multiple_of(2);
+                // Setting 4 is SETTINGS_INITIAL_WINDOW_SIZE.
                 self.client.send(&settings(&[(4, detail as u32 * 64)]));
             }
             12 => self.client.wait(Duration::from_millis(100 * detail as u64)),
