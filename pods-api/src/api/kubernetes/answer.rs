@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::IntoResponse as _;
+use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use serde_json::Value;
@@ -44,6 +45,21 @@ pub(crate) struct KubernetesApi {
     pub(crate) requests: Arc<KubernetesRequestCounters>,
 }
 
+/// A list with the timer of its request. The pods are encoded while the list is sent, so the timer runs until
+/// the body is dropped.
+struct TimedList {
+    list: PodList,
+    _timer: RequestTimer,
+}
+
+impl Iterator for TimedList {
+    type Item = Result<Bytes, BrokenList>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.list.next()
+    }
+}
+
 impl KubernetesApi {
     /// Answers a request of `caller`. Does not look at the request's body.
     pub(crate) fn answer<B>(
@@ -52,13 +68,8 @@ impl KubernetesApi {
         request: &Request<B>,
         received_at: Instant,
     ) -> Response<Body> {
-        self.answer_with(
-            None,
-            caller,
-            ApiRequest::parse(request.method(), request.uri()),
-            request,
-            received_at,
-        )
+        let parsed = ApiRequest::parse(request.method(), request.uri());
+        self.answer_with(None, caller, parsed, request, received_at)
     }
 
     /// As [`KubernetesApi::answer`]. With `mirrors`, the caller is an agent, and gets pods as the API server has them.
@@ -70,31 +81,42 @@ impl KubernetesApi {
         request: &Request<B>,
         received_at: Instant,
     ) -> Response<Body> {
-        if let (Ok(ApiRequest::Pods(options)), Some(_)) = (&mut parsed, mirrors) {
+        let is_agent = mirrors.is_some();
+        if is_agent && let Ok(ApiRequest::Pods(options)) = &mut parsed {
             options.mark_initial_events(request.uri());
         }
+
+        // Admission applies to invalid requests, too, and its refusal comes first.
         let kind = parsed.as_ref().map_or(RequestKind::Other, ApiRequest::kind);
-        let admitted = self.service.admit_http(caller, kind.call_kind()).map_err(KubernetesStatus::from);
-        let timer = || RequestTimer { requests: self.requests.clone(), kind, received_at };
-        let response = admitted
-            .and_then(|()| self.try_answer(caller, parsed?, request.headers(), mirrors, timer()))
-            .unwrap_or_else(|status| error_response(&status));
+        let admitted = self.service.admit_http(caller, kind.call_kind());
+        let answered = match (admitted, parsed) {
+            (Err(refusal), _) => Err(KubernetesStatus::from(refusal)),
+            (Ok(()), Err(invalid)) => Err(invalid),
+            (Ok(()), Ok(parsed)) => {
+                let timer = RequestTimer { requests: self.requests.clone(), kind, received_at };
+                self.try_answer(caller, parsed, request.headers(), mirrors, timer)
+            }
+        };
+
+        let response = answered.unwrap_or_else(|status| error_response(&status));
         self.requests.count(kind, response.status().as_u16());
         response
     }
 
     /// Answers a request that needs no token. `None` for all others.
     pub(crate) fn answer_public<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
-        let Ok(ApiRequest::Document(document @ (Document::Version | Document::Health | Document::Readiness))) =
-            ApiRequest::parse(request.method(), request.uri())
-        else {
+        let Ok(ApiRequest::Document(document)) = ApiRequest::parse(request.method(), request.uri()) else {
             return None;
         };
+        if !matches!(document, Document::Version | Document::Health | Document::Readiness) {
+            return None;
+        }
         let response = self.document(document);
         self.requests.count(RequestKind::Other, response.status().as_u16());
         Some(response)
     }
 
+    /// Answers an admitted request. The body of a list keeps `timer` running. All other answers drop it here.
     fn try_answer(
         &self,
         caller: &Caller,
@@ -142,6 +164,7 @@ impl KubernetesApi {
         }
     }
 
+    /// Answers a list of pods, or opens a watch if `options` ask for one. Only agents have `mirrors`.
     fn pods(
         &self,
         caller: &Caller,
@@ -151,15 +174,16 @@ impl KubernetesApi {
         timer: RequestTimer,
     ) -> Result<Response<Body>, KubernetesStatus> {
         let reader = self.service.reader(caller)?;
-        let format =
-            PodFormat { include_object: options.include_object, ..negotiate(&reader, headers, mirrors)? };
+        let mut format = negotiate(&reader, headers, mirrors)?;
+        format.include_object = options.include_object;
         let selection = reader.selection(options.selector)?;
         let media_type = format.media_type(options.watch.is_some());
+
         let body = match options.watch {
             // After an empty body, Java clients repeat the request without a WebSocket.
             Some(_) if mirrors.is_none() && asks_for_web_socket(headers) => Body::empty(),
             Some(parameters) => {
-                self.watch(caller, (parameters, options.ends_with), selection, format, mirrors)?
+                self.watch(caller, parameters, options.ends_with, selection, format, mirrors)?
             }
             None => {
                 let mirrors = mirrors.map(Arc::as_ref);
@@ -183,16 +207,20 @@ impl KubernetesApi {
         ListClient { share: caller.share.clone(), report: Box::new(report) }
     }
 
+    /// Opens a watch, and returns the body that streams its events. Fails if the caller has too many watches.
     fn watch(
         &self,
         caller: &Caller,
-        (parameters, ends_with): (WatchParameters, Option<PodKey>),
+        parameters: WatchParameters,
+        ends_with: Option<PodKey>,
         selection: Selection,
         format: PodFormat,
         mirrors: Option<&Arc<Mirrors>>,
     ) -> Result<Body, KubernetesStatus> {
-        let taken = caller.share.take(Resource::Watches);
-        let taken = taken.map_err(|limit| self.service.log_if_exhausted(caller, limit.into()))?;
+        let taken = match caller.share.take(Resource::Watches) {
+            Ok(taken) => taken,
+            Err(limit) => return Err(self.service.log_if_exhausted(caller, limit.into()).into()),
+        };
         let description = WatchDescription {
             timeline: self.timeline.clone(),
             caller: caller.peer.clone(),
@@ -200,15 +228,19 @@ impl KubernetesApi {
             fields: format.visible.clone(),
         };
         let open = OpenWatch::new(&self.service.hub, self.requests.clone(), taken, description);
+
         let publications = self.notifier.subscribe();
-        let watch = PodWatch::new(self.timeline.clone(), publications, parameters, selection, format, open);
-        let events = stream::unfold(watch.filtered_by(mirrors).ending_with(ends_with), async |mut watch| {
+        let watch = PodWatch::new(self.timeline.clone(), publications, parameters, selection, format, open)
+            .filtered_by(mirrors)
+            .ending_with(ends_with);
+        let events = stream::unfold(watch, async |mut watch| {
             let event = watch.next().await?;
             Some((Ok::<_, Infallible>(event), watch))
         });
         Ok(Body::from_stream(events))
     }
 
+    /// Answers a request for one pod. A pod that the caller may not see is not found.
     fn pod(
         &self,
         caller: &Caller,
@@ -223,6 +255,7 @@ impl KubernetesApi {
             .in_namespace(Some(key.namespace.clone()))
             .with_fields(FieldSelector::of_name(key.name.as_str()));
         let selection = reader.selection(selector)?;
+
         let timeline = self.timeline.load();
         let pod = timeline.newest().pods.get(key).filter(|pod| selection.selects(&pod.record));
         match pod {
@@ -246,7 +279,8 @@ impl ApiRequest {
 
 impl From<Refusal> for KubernetesStatus {
     fn from(refusal: Refusal) -> Self {
-        let (message, retry_after) = (refusal.to_string(), refusal.retry_after().unwrap_or(RETRY_SOON));
+        let message = refusal.to_string();
+        let retry_after = refusal.retry_after().unwrap_or(RETRY_SOON);
         match refusal {
             // Clients wait and keep what they know. An empty list would mean that all pods are gone.
             Refusal::NotReady(_)
@@ -267,25 +301,25 @@ impl From<NotInHistory> for KubernetesStatus {
     }
 }
 
+/// The format with this form, and with the fields that the caller may see.
 fn format(reader: &PodReader<'_>, form: Form) -> PodFormat {
     let visible = Mask::clone(&reader.fields(&Mask::All));
     PodFormat { visible, ..PodFormat::new(form) }
 }
 
+/// The format that the `Accept` header asks for, with the fields that the caller may see.
 fn negotiate(
     reader: &PodReader<'_>,
     headers: &HeaderMap,
     mirrors: Option<&Arc<Mirrors>>,
 ) -> Result<PodFormat, KubernetesStatus> {
     let mirror_owner = mirrors.map(|mirrors| mirrors.owner());
-    Ok(PodFormat { mirror_owner, ..format(reader, Form::of_request(headers, Encoding::AsPreferred)?) })
+    let form = Form::of_request(headers, Encoding::AsPreferred)?;
+    Ok(PodFormat { mirror_owner, ..format(reader, form) })
 }
 
-/// The pods of a list are encoded while it is sent, so the body keeps the timer.
 fn list_body(list: PodList, timer: RequestTimer) -> Body {
-    Body::from_stream(stream::iter(list.inspect(move |_| {
-        let _running = &timer;
-    })))
+    Body::from_stream(stream::iter(TimedList { list, _timer: timer }))
 }
 
 pub(crate) fn json_response(body: Body) -> Response<Body> {

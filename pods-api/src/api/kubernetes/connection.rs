@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use futures_util::FutureExt as _;
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -51,6 +51,7 @@ pub(super) async fn serve(
         return;
     }
     let stays_open = share.is_admitted() && !share.is_rejected();
+
     // Nobody waits for the lock, because HTTP/1.1 has one request at a time.
     let share = Mutex::new(share);
     let answer = |request: Request<Incoming>| {
@@ -78,25 +79,23 @@ pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
 ) {
     let first_request = Notify::new();
     let upgrade = OnceLock::<AfterUpgrade>::new();
-    let answer = |request: Request<Incoming>| {
+    let respond = |request: Request<Incoming>| {
         first_request.notify_one();
-        // A watch also ends when the server stops. Its client must not send the next one on the same connection.
-        let is_watch =
-            request.uri().query().is_some_and(|query| query.split('&').any(|it| it.starts_with("watch=")));
-        let (sockets, upgrade) = (&sockets, &upgrade);
+        let is_watch = has_watch_parameter(request.uri());
+        // The inner closure takes `is_watch` by value, but must only borrow these two.
+        let sockets = &sockets;
+        let upgrade = &upgrade;
         answer(request).map(move |mut response| {
-            if let Some(next) = response.extensions_mut().remove() {
-                upgrade.get_or_init(|| next);
+            if let Some(work) = response.extensions_mut().remove::<AfterUpgrade>() {
+                upgrade.get_or_init(|| work);
             }
-            if is_watch || sockets.borrow().is_ending { closing(response) } else { response }
+            // A watch also ends when the server stops. Its client must not send the next one on the same
+            // connection.
+            let must_close = is_watch || sockets.borrow().is_ending;
+            if must_close { closing(response) } else { response }
         })
     };
-    let stopped = async {
-        let _ = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, first_request.notified()).await;
-        stopped(sockets.clone()).await;
-        // A busy thread may not have read a request that has arrived. This lets tokio poll the socket once more.
-        tokio::task::yield_now().await;
-    };
+
     let mut socket = TimeoutStream::new(socket);
     socket.set_write_timeout(Some(STALL_TIMEOUT));
     let connection = http1::Builder::new()
@@ -105,21 +104,38 @@ pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
         .max_buf_size(MAX_HEAD_BYTES)
         .serve_connection(
             TokioIo::new(Box::pin(socket)),
-            service_fn(|request| answer(request).map(Ok::<_, Infallible>)),
+            service_fn(|request| respond(request).map(Ok::<_, Infallible>)),
         );
     let mut connection = std::pin::pin!(connection.with_upgrades());
+
     // Only the client can cause errors, so they are ignored.
     let served = tokio::select! {
         biased;
         served = &mut connection => served,
-        () = stopped => {
+        () = until_shutdown(&first_request, &sockets) => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
     };
-    if let (Ok(()), Some(upgrade)) = (served, upgrade.get()) {
+    if served.is_ok()
+        && let Some(upgrade) = upgrade.get()
+    {
         upgrade.run().await;
     }
+}
+
+/// Completes when the server has stopped, but first gives a new connection time for its first request.
+async fn until_shutdown(first_request: &Notify, sockets: &Sockets) {
+    let _ = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, first_request.notified()).await;
+    stopped(sockets.clone()).await;
+    // A busy thread may not have read a request that has arrived. This lets tokio poll the socket once more.
+    tokio::task::yield_now().await;
+}
+
+/// Whether the query has `watch=`, with any value.
+fn has_watch_parameter(uri: &Uri) -> bool {
+    let Some(query) = uri.query() else { return false };
+    query.split('&').any(|parameter| parameter.starts_with("watch="))
 }
 
 /// Closes the connection after the response, unless that switches the protocol.

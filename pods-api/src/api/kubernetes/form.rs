@@ -56,23 +56,28 @@ impl Form {
             return Ok(Self::Pod);
         }
         if encoding == Encoding::AsPreferred {
-            let weight = |clause: &str| {
-                clause.split(';').find_map(|part| part.trim().strip_prefix("q=")?.parse().ok()).unwrap_or(1.0)
-            };
+            // The highest weight comes first. Clauses of equal weight keep their order.
             clauses.sort_by(|one, other| f32::total_cmp(&weight(other), &weight(one)));
         }
-        let is_last = |form: &Self| *form == Self::Protobuf && encoding == Encoding::JsonIfAccepted;
-        let best = clauses.into_iter().filter_map(Self::of_clause).min_by_key(is_last);
-        best.ok_or_else(KubernetesStatus::not_acceptable)
+
+        let mut last_resort = None;
+        for form in clauses.into_iter().filter_map(Self::of_clause) {
+            let is_last_resort = form == Self::Protobuf && encoding == Encoding::JsonIfAccepted;
+            if !is_last_resort {
+                return Ok(form);
+            }
+            last_resort = Some(form);
+        }
+        last_resort.ok_or_else(KubernetesStatus::not_acceptable)
     }
 
     /// The form that one clause names. `None` for an encoding or a type that this server does not have.
     fn of_clause(clause: &str) -> Option<Self> {
         let mut parts = clause.split(';').map(str::trim);
         let media_type = parts.next()?;
-        let is_json =
-            ["application/json", "application/*", "*/*"].iter().any(|it| media_type.eq_ignore_ascii_case(it));
-        let (mut kind, mut group, mut version) = ("", "", "");
+        let mut kind = "";
+        let mut group = "";
+        let mut version = "";
         for (name, value) in parts.filter_map(|part| part.split_once('=')) {
             match name {
                 "as" => kind = value,
@@ -81,16 +86,31 @@ impl Form {
                 _ => {}
             }
         }
-        let is_meta_v1 = (group, version) == ("meta.k8s.io", "v1");
+
+        // Only whole objects are available as protobuf.
+        if kind.is_empty() && media_type.eq_ignore_ascii_case(protobuf::MEDIA_TYPE) {
+            return Some(Self::Protobuf);
+        }
+        let accepts_json =
+            ["application/json", "application/*", "*/*"].iter().any(|it| media_type.eq_ignore_ascii_case(it));
+        if !accepts_json {
+            return None;
+        }
+
+        let is_meta_v1 = group == "meta.k8s.io" && version == "v1";
         match kind {
-            "" if media_type.eq_ignore_ascii_case(protobuf::MEDIA_TYPE) => Some(Self::Protobuf),
-            _ if !is_json => None,
             "" => Some(Self::Pod),
             "Table" if is_meta_v1 => Some(Self::Table),
             "PartialObjectMetadata" | "PartialObjectMetadataList" if is_meta_v1 => Some(Self::Metadata),
             _ => None,
         }
     }
+}
+
+/// The parameter `q` of a clause. It is 1 if the clause has none that is a number.
+fn weight(clause: &str) -> f32 {
+    let mut values = clause.split(';').filter_map(|part| part.trim().strip_prefix("q="));
+    values.find_map(|value| value.parse().ok()).unwrap_or(1.0)
 }
 
 #[cfg(test)]

@@ -52,9 +52,8 @@ impl PodFormat {
         let metadata = json!({"resourceVersion": revision.to_string()});
         let text = match self.form {
             Form::Protobuf => {
-                let length =
-                    |pod| EncodedPod::new(self.mirror(pod).as_ref().unwrap_or(pod), &self.visible).item_len();
-                return protobuf::list_start(revision, items.map(length).sum());
+                let items_bytes = items.map(|pod| self.protobuf_item_len(pod)).sum();
+                return protobuf::list_start(revision, items_bytes);
             }
             Form::Pod => format!(r#"{{"kind":"PodList","apiVersion":"v1","metadata":{metadata},"items":["#),
             Form::Metadata => format!(
@@ -164,6 +163,13 @@ impl PodFormat {
         }
     }
 
+    /// The number of bytes that [`PodFormat::put_item`] appends in the form [`Form::Protobuf`].
+    fn protobuf_item_len(&self, pod: &ServedPod) -> usize {
+        let mirror = self.mirror(pod);
+        EncodedPod::new(mirror.as_ref().unwrap_or(pod), &self.visible).item_len()
+    }
+
+    /// The pod as a mirror. `None` if it is not static, or this format shows no mirrors.
     fn mirror(&self, pod: &ServedPod) -> Option<ServedPod> {
         pod.to_mirror(self.mirror_owner.as_ref()?)
     }
@@ -191,24 +197,26 @@ impl PodFormat {
         }
         let mut visible = Pod::decode(pod.record.projection(&self.visible)).unwrap_or_default();
         if self.visible.contains("metadata.creationTimestamp") {
-            // That of a static pod follows from other fields.
-            let created = Time { seconds: creation_time(&whole), nanos: None };
-            visible.metadata.get_or_insert_default().creation_timestamp =
-                Some(created).filter(|it| it.seconds.is_some());
+            // The creation time of a static pod follows from other fields, which can be hidden.
+            let created = creation_time(&whole).map(|seconds| Time { seconds: Some(seconds), nanos: None });
+            visible.metadata.get_or_insert_default().creation_timestamp = created;
         }
         visible
     }
 
+    /// Appends the row of a table: its cells, a condition if the pod has ended, and the object that the
+    /// client has asked for.
     fn put_row(&self, pod: &ServedPod, out: &mut Vec<u8>) {
         let visible = self.visible_pod(pod);
         let cells = json!(cells(&visible, &self.visible));
         out.extend_from_slice(format!(r#"{{"cells":{cells}"#).as_bytes());
-        if let Some(phase @ ("Succeeded" | "Failed")) =
-            visible.status.and_then(|status| status.phase).as_deref()
-        {
+
+        let phase = visible.status.and_then(|status| status.phase);
+        if let Some(phase @ ("Succeeded" | "Failed")) = phase.as_deref() {
             let completed = json!({"type": "Completed", "status": "True", "reason": phase, "message": "The pod has ended."});
             out.extend_from_slice(format!(r#","conditions":[{completed}]"#).as_bytes());
         }
+
         if self.include_object != IncludeObject::None {
             out.extend_from_slice(br#","object":"#);
         }

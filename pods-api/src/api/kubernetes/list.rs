@@ -95,11 +95,13 @@ impl PodList {
         let revision = revision.unwrap_or(steps.newest().revision);
         let step = steps.at(revision)?;
         let withheld = mirrors.map(|mirrors| mirrors.withheld(step, &steps)).unwrap_or_default();
-        let pods = step.pods_after(None).map(|(_, pod)| pod);
-        let pods = pods.filter(|pod| selection.selects(&pod.record) && !withheld.contains(pod.record.uid()));
+        let is_listed =
+            |pod: &ServedPod| selection.selects(&pod.record) && !withheld.contains(pod.record.uid());
+        let pods = step.pods_after(None).map(|(_, pod)| pod).filter(|pod| is_listed(pod)).cloned().collect();
+
         let unsent = Arc::new(Mutex::new(UnsentPods {
             revision,
-            pods: Ok(pods.cloned().collect()),
+            pods: Ok(pods),
             charged: client.share.take_none(Resource::Bytes),
             last_read: Instant::now(),
             client,
@@ -110,16 +112,20 @@ impl PodList {
         Ok(Self { unsent, format, progress: ListProgress::Start, excess: Vec::new(), _charging: charging })
     }
 
+    /// Writes pods until the part has [`PART_BYTES`], or the list is complete. Fails if the list has had to
+    /// drop its pods.
     fn next_part(&mut self) -> Result<Bytes, BrokenList> {
         let unsent = &mut *lock(&self.unsent);
         unsent.last_read = Instant::now();
         let pods = unsent.pods.as_mut().map_err(|broken| *broken)?;
+
         let mut text = Vec::with_capacity(PART_BYTES + MAX_EXCESS_BYTES);
         text.append(&mut self.excess);
         if self.progress == ListProgress::Start {
             text.extend(self.format.list_start(unsent.revision, pods.iter().map(Arc::as_ref)));
             self.progress = ListProgress::FirstItem;
         }
+
         let (separator, end) = self.format.list_separator_and_end();
         while let Some(pod) = pods.pop_front() {
             if self.progress == ListProgress::LaterItems {
@@ -127,8 +133,9 @@ impl PodList {
             }
             self.progress = ListProgress::LaterItems;
             self.format.put_item(&pod, &mut text);
-            if let Some(excess) = text.len().checked_sub(PART_BYTES) {
-                if excess <= MAX_EXCESS_BYTES {
+            if text.len() >= PART_BYTES {
+                // A small excess waits for the next part. A large one makes this part longer.
+                if text.len() - PART_BYTES <= MAX_EXCESS_BYTES {
                     self.excess = text.split_off(PART_BYTES);
                 }
                 return Ok(text.into());
@@ -169,18 +176,23 @@ impl UnsentPods {
     /// Counts the pods that only lists keep in memory. Drops all pods if the caller may not keep that many.
     fn charge(&mut self, steps: &Steps) {
         let Ok(pods) = &mut self.pods else { return };
-        if steps.at(self.revision).is_ok() {
+        let timeline_keeps_pods = steps.at(self.revision).is_ok();
+        if timeline_keeps_pods {
             return;
         }
+
         let mut bytes = 0;
         for pod in pods {
             let current = steps.newest().pods.get(&PodKey::of(&pod.record));
-            if !current.is_some_and(|current| Arc::ptr_eq(current, pod)) {
-                // Without its cached JSON, which is twice as large, and which no sweep would find any more.
+            let is_current = current.is_some_and(|current| Arc::ptr_eq(current, pod));
+            if !is_current {
+                // Keep a copy without the cached JSON, which is twice as large, and which no sweep would
+                // find any more.
                 *pod = Arc::new(ServedPod::new(pod.record.clone(), pod.revision));
                 bytes += pod.record.held_bytes();
             }
         }
+
         self.charged.set(bytes);
         if bytes > 0
             && let Err(exhausted) = self.charged.check()

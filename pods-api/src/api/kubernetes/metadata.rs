@@ -22,31 +22,43 @@ pub(super) fn served_metadata(
     owner: Option<&NodeUid>,
 ) -> Bytes {
     let projection = record.projection(visible);
-    let metadata = valid_fields(&projection).find(|field| field.number == number::POD_METADATA);
-    let metadata = metadata.map_or(&[][..], |field| field.raw);
-    let (stored, mut edit) = (PodView::of_metadata(record.pod_bytes()), PodEdit::new(metadata));
+    let field = valid_fields(&projection).find(|field| field.number == number::POD_METADATA);
+    let visible_metadata = field.map_or(&[][..], |field| field.raw);
+    let stored = PodView::of_metadata(record.pod_bytes());
+    let mut edit = PodEdit::new(visible_metadata);
     edit.resource_version(&revision.to_string());
+
+    // The API server has the kubelet's annotations only on static pods.
     if dialect == Dialect::ApiServer && stored.annotation(CONFIG_SOURCE).as_deref() == Some("api") {
         edit.without_annotation(CONFIG_SOURCE).without_annotation(CONFIG_SEEN);
     }
+
     // Static pods have no creation time, but clients sort by it and compute ages.
     if stored.creation_timestamp().is_none()
         && visible.contains("metadata.creationTimestamp")
-        && let Ok(pod) = Pod::decode(record.pod_bytes())
-        && let Some(seconds) = creation_time(&pod).filter(|seconds| format_rfc3339(*seconds).is_some())
+        && let Some(seconds) = derived_creation_time(record)
     {
         edit.creation_timestamp(seconds);
     }
+
     if let Some(owner) = owner {
-        if let Some(hash) = PodView::of_metadata(metadata).annotation(CONFIG_HASH) {
+        if let Some(hash) = PodView::of_metadata(visible_metadata).annotation(CONFIG_HASH) {
             edit.annotation(CONFIG_MIRROR, &hash);
         }
         if visible.contains("metadata.ownerReferences") {
             edit.owner(&node_reference(record, owner).encode_to_vec());
         }
     }
+
     // The sources reject malformed metadata.
     edit.finish().unwrap_or_default()
+}
+
+/// The creation time that follows from the other fields of a pod, in Unix seconds. `None` if there is none,
+/// or RFC 3339 cannot express it.
+fn derived_creation_time(record: &Record) -> Option<i64> {
+    let pod = Pod::decode(record.pod_bytes()).ok()?;
+    creation_time(&pod).filter(|seconds| format_rfc3339(*seconds).is_some())
 }
 
 fn node_reference(record: &Record, node: &NodeUid) -> OwnerReference {

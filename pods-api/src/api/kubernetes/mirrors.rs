@@ -9,6 +9,7 @@
 //! The server invents no namespace for such a pod, because it may have no right to read namespaces, and then forwards
 //! their lists.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -71,7 +72,8 @@ impl Mirrors {
     /// The Node that owns the mirrors. Empty if the server has never read it.
     pub(super) fn owner(&self) -> NodeUid {
         let mut shown = lock(&self.shown);
-        if let Some(uid) = self.facts.borrow().node_uid.as_ref().filter(|uid| uid.as_str() != shown.node_uid)
+        if let Some(uid) = &self.facts.borrow().node_uid
+            && uid.as_str() != shown.node_uid
         {
             shown.node_uid = uid.to_string();
             self.file.mark_changed();
@@ -84,23 +86,35 @@ impl Mirrors {
         records(step).filter(|pod| self.withholds(pod, steps)).map(|pod| pod.uid().clone()).collect()
     }
 
+    /// Whether agents do not get this pod, because it is static and its namespace may not exist. Records the
+    /// answer for the namespace, and the newest revision of `steps` if the answer has changed.
     pub(crate) fn withholds(&self, pod: &Record, steps: &Steps) -> bool {
-        let name = pod.namespace().as_str();
-        if PERMANENT_NAMESPACES.contains(&name) || !pod.is_static() {
+        let namespace = pod.namespace().as_str();
+        if PERMANENT_NAMESPACES.contains(&namespace) || !pod.is_static() {
             return false;
         }
+
         let mut shown = lock(&self.shown);
         let has_changed = match &self.facts.borrow().namespaces {
-            Some(existing) if existing.contains(name) => shown.missing.remove(name),
-            Some(_) => shown.missing.insert(name.to_owned()),
+            Some(existing) if existing.contains(namespace) => shown.missing.remove(namespace),
+            Some(_) => shown.missing.insert(namespace.to_owned()),
+            // Without facts, the last answer holds.
             None => false,
         };
-        let changed = shown.changed.entry(pod.namespace().clone());
-        changed.and_modify(|at| *at = if has_changed { steps.newest().revision } else { *at }).or_default();
+        match shown.changed.entry(pod.namespace().clone()) {
+            // This is the first answer of this process about the namespace.
+            Entry::Vacant(entry) => {
+                entry.insert(Revision::default());
+            }
+            Entry::Occupied(mut entry) if has_changed => {
+                entry.insert(steps.newest().revision);
+            }
+            Entry::Occupied(_) => {}
+        }
         if has_changed {
             self.file.mark_changed();
         }
-        shown.missing.contains(name)
+        shown.missing.contains(namespace)
     }
 
     /// Whether a client that has read `revision` may have got the opposite of [`Mirrors::withholds`].
@@ -120,7 +134,9 @@ impl MirrorFilter {
     /// may lack one that is no longer withheld, it gets that pod again.
     pub(super) fn new(mirrors: Arc<Mirrors>, steps: &Steps, revision: Revision, is_resumed: bool) -> Self {
         let is_lacking = |pod: &&Arc<Record>| {
-            mirrors.withholds(pod, steps) != (is_resumed && mirrors.has_changed_since(pod, revision))
+            let is_withheld = mirrors.withholds(pod, steps);
+            let may_have_got_opposite = is_resumed && mirrors.has_changed_since(pod, revision);
+            if may_have_got_opposite { !is_withheld } else { is_withheld }
         };
         let pods = steps.at(revision).into_iter().flat_map(|step| records(step));
         let withheld = pods.filter(is_lacking).map(|pod| pod.uid().clone()).collect();
@@ -133,7 +149,9 @@ impl MirrorFilter {
 
     /// Waits until there may be a correction. `None` if there will be none.
     pub(super) async fn changed(&mut self) -> Option<()> {
-        self.facts.changed().await.ok().map(|()| self.needs_check = true)
+        self.facts.changed().await.ok()?;
+        self.needs_check = true;
+        Some(())
     }
 
     /// Returns the next correction for a client that has all events up to `revision`.
@@ -142,14 +160,20 @@ impl MirrorFilter {
         steps: &Steps,
         revision: Revision,
     ) -> Option<(ChangeKind, Arc<Record>)> {
-        self.needs_check |= self.facts.borrow_and_update().has_changed();
-        if !std::mem::take(&mut self.needs_check) {
+        let has_new_facts = self.facts.borrow_and_update().has_changed();
+        if !has_new_facts && !self.needs_check {
             return None;
         }
+        self.needs_check = false;
+
+        // Find a pod that the client lacks and should have, or has and should lack.
         let mut pods = records(steps.at(revision).ok()?);
         let pod = pods.find(|pod| self.mirrors.withholds(pod, steps) != self.withholds(pod))?.clone();
+        // There may be more of them.
         self.needs_check = true;
-        if self.withheld.remove(pod.uid()) {
+
+        let was_withheld = self.withheld.remove(pod.uid());
+        if was_withheld {
             return Some((ChangeKind::Added, pod));
         }
         self.withheld.insert(pod.uid().clone());
@@ -163,8 +187,12 @@ impl MirrorFilter {
                 self.withheld.insert(added.record.uid().clone());
                 false
             }
-            (Some(deleted), None) => !self.withheld.remove(deleted.record.uid()),
-            (_, new) => new.as_ref().is_some_and(|pod| !self.withholds(&pod.record)),
+            (_, Some(new)) => !self.withholds(&new.record),
+            (Some(deleted), None) => {
+                let was_withheld = self.withheld.remove(deleted.record.uid());
+                !was_withheld
+            }
+            (None, None) => false,
         }
     }
 }

@@ -78,37 +78,26 @@ impl ListOptions {
                 FieldSelector::parse(parameters.text("fieldSelector")).map_err(|error| bad_request(&error))?
             }
         };
+
         let version = parameters.version()?;
-        let (exact, watch) = if is_watch || parameters.flag("watch") == Some(true) {
+        let (exact, watch) = if is_watch || parameters.asks_for_watch() {
             (None, Some(parameters.watch(version)?))
         } else {
             (parameters.exact(version)?, None)
         };
-        Ok(Self {
-            ends_with: None,
-            selector: labels.in_namespace(namespace.map(Namespace::from)).with_fields(fields),
-            exact,
-            watch,
-            include_object: match parameters.text("includeObject") {
-                "" | "Metadata" => IncludeObject::Metadata,
-                "Object" => IncludeObject::Object,
-                "None" => IncludeObject::None,
-                other => {
-                    return Err(KubernetesStatus::bad_request(format!(
-                        "includeObject: unknown value {other:?}"
-                    )));
-                }
-            },
-        })
+
+        let selector = labels.in_namespace(namespace.map(Namespace::from)).with_fields(fields);
+        let include_object = parameters.include_object()?;
+        Ok(Self { selector, exact, watch, include_object, ends_with: None })
     }
 
     /// Marks the end of the initial events also without `sendInitialEvents`, as the API server does.
     pub(crate) fn mark_initial_events(&mut self, uri: &Uri) {
-        if let Some(WatchParameters { start: StartAt::AllPods { marks_end }, has_bookmarks: true, .. }) =
-            &mut self.watch
-        {
-            *marks_end |=
-                Parameters::parse(uri).is_ok_and(|parameters| parameters.flag("watch") == Some(true));
+        let Some(watch) = &mut self.watch else { return };
+        let StartAt::AllPods { marks_end } = &mut watch.start else { return };
+        // A watch that only its path asks for gets no such bookmark.
+        if watch.has_bookmarks && Parameters::parse(uri).is_ok_and(|parameters| parameters.asks_for_watch()) {
+            *marks_end = true;
         }
     }
 }
@@ -147,7 +136,21 @@ impl Parameters {
         Ok(Some(Revision(version)).filter(|version| version.0 > 0))
     }
 
-    /// The revision that a list must have.
+    fn asks_for_watch(&self) -> bool {
+        self.flag("watch") == Some(true)
+    }
+
+    fn include_object(&self) -> Result<IncludeObject, KubernetesStatus> {
+        match self.text("includeObject") {
+            "" | "Metadata" => Ok(IncludeObject::Metadata),
+            "Object" => Ok(IncludeObject::Object),
+            "None" => Ok(IncludeObject::None),
+            other => Err(KubernetesStatus::bad_request(format!("includeObject: unknown value {other:?}"))),
+        }
+    }
+
+    /// Checks the parameters of a list, and returns the revision that it must have. `None` means the newest.
+    /// `version` is the result of [`Parameters::version`].
     fn exact(&self, version: Option<Revision>) -> Result<Option<Revision>, KubernetesStatus> {
         if !self.text("continue").is_empty() {
             // Lists are sent whole, so this token is another server's. Clients then list from the beginning.
@@ -172,40 +175,52 @@ impl Parameters {
         }
     }
 
+    /// Reads the parameters of a watch. `version` is the result of [`Parameters::version`].
     fn watch(&self, version: Option<Revision>) -> Result<WatchParameters, KubernetesStatus> {
         let send_initial_events = self.flag("sendInitialEvents");
         let has_bookmarks = self.flag("allowWatchBookmarks") == Some(true);
-        match (self.text("resourceVersionMatch"), send_initial_events) {
-            ("", None) | ("NotOlderThan", Some(_)) => {}
-            (_, None) => {
-                return Err(KubernetesStatus::invalid(
-                    "resourceVersionMatch: Forbidden: only for watches with sendInitialEvents",
-                ));
-            }
-            ("" | "Exact", Some(_)) => {
-                return Err(KubernetesStatus::invalid(
-                    "resourceVersionMatch: Forbidden: sendInitialEvents needs resourceVersionMatch=NotOlderThan",
-                ));
-            }
-            (other, Some(_)) => return Err(unknown_match(other)),
-        }
-        let timeout = match self.text("timeoutSeconds") {
-            "" => None,
-            text => Some(text.parse::<u64>().map_err(|_| {
-                KubernetesStatus::bad_request(format!("timeoutSeconds: {text:?} is not a number of seconds"))
-            })?),
+        check_match_of_watch(self.text("resourceVersionMatch"), send_initial_events)?;
+
+        let start = match (send_initial_events, version) {
+            // However old the version is, the current pods are not older.
+            (Some(true), _) => StartAt::AllPods { marks_end: has_bookmarks },
+            (_, Some(version)) => StartAt::After(version),
+            (Some(false), None) => StartAt::Newest,
+            (None, None) => StartAt::AllPods { marks_end: false },
         };
-        Ok(WatchParameters {
-            start: match (send_initial_events, version) {
-                // However old the version is, the current pods are not older.
-                (Some(true), _) => StartAt::AllPods { marks_end: has_bookmarks },
-                (_, Some(version)) => StartAt::After(version),
-                (Some(false), None) => StartAt::Newest,
-                (None, None) => StartAt::AllPods { marks_end: false },
-            },
-            has_bookmarks,
-            timeout: timeout.filter(|seconds| *seconds > 0).map(Duration::from_secs),
-        })
+        Ok(WatchParameters { start, has_bookmarks, timeout: self.timeout()? })
+    }
+
+    /// Reads `timeoutSeconds`. `None` if it is absent or 0.
+    fn timeout(&self) -> Result<Option<Duration>, KubernetesStatus> {
+        let text = self.text("timeoutSeconds");
+        if text.is_empty() {
+            return Ok(None);
+        }
+        match text.parse::<u64>() {
+            Ok(0) => Ok(None),
+            Ok(seconds) => Ok(Some(Duration::from_secs(seconds))),
+            Err(_) => Err(KubernetesStatus::bad_request(format!(
+                "timeoutSeconds: {text:?} is not a number of seconds"
+            ))),
+        }
+    }
+}
+
+/// Checks that a watch has either `sendInitialEvents` and `resourceVersionMatch=NotOlderThan`, or neither.
+fn check_match_of_watch(
+    version_match: &str,
+    send_initial_events: Option<bool>,
+) -> Result<(), KubernetesStatus> {
+    match (version_match, send_initial_events) {
+        ("", None) | ("NotOlderThan", Some(_)) => Ok(()),
+        (_, None) => Err(KubernetesStatus::invalid(
+            "resourceVersionMatch: Forbidden: only for watches with sendInitialEvents",
+        )),
+        ("" | "Exact", Some(_)) => Err(KubernetesStatus::invalid(
+            "resourceVersionMatch: Forbidden: sendInitialEvents needs resourceVersionMatch=NotOlderThan",
+        )),
+        (other, Some(_)) => Err(unknown_match(other)),
     }
 }
 

@@ -43,20 +43,22 @@ impl PodJson {
         dialect: Dialect,
         owner: Option<&NodeUid>,
     ) -> Self {
-        let write = |visible: &Mask| {
-            Self::write(
-                &served_metadata(record, revision, visible, dialect, owner),
-                &record.projection(visible),
-            )
+        let write_fields = |fields: &Mask| {
+            let metadata = served_metadata(record, revision, fields, dialect, owner);
+            Self::write(&metadata, &record.projection(fields))
         };
+        if let Some(whole) = write_fields(visible) {
+            return whole;
+        }
         // A value can have no form in JSON, such as a time after the year 9999. Then only the identity is shown.
-        write(visible)
-            .or_else(|| write(&visible.intersection(&Mask::identity())))
-            .or_else(|| Self::write(&[], &[]))
-            .expect("an empty pod has a form in JSON")
+        if let Some(identity) = write_fields(&visible.intersection(&Mask::identity())) {
+            return identity;
+        }
+        Self::write(&[], &[]).expect("an empty pod has a form in JSON")
     }
 
-    /// Writes the metadata of one encoded Pod, and the other fields of another.
+    /// Writes the metadata of one encoded Pod, and the other fields of another. `None` if a value has no form
+    /// in JSON.
     fn write(metadata: &[u8], pod: &[u8]) -> Option<Self> {
         let mut text = Vec::with_capacity(2 * pod.len());
         text.extend_from_slice(TYPE.as_bytes());

@@ -47,7 +47,12 @@ impl WatchNotifier {
     /// Checks a condition now and after each publication. Returns when it holds, or the server stops.
     pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
         let mut publications = self.subscribe();
-        while !holds() && publications.next().await {}
+        while !holds() {
+            let is_open = publications.next().await;
+            if !is_open {
+                return;
+            }
+        }
     }
 
     /// Subscribes a watch. Call this before reading the timeline, so that the watch misses no publication.
@@ -61,6 +66,14 @@ impl WatchNotifier {
 impl Publications {
     /// Waits for the next publication. Returns false when the server stops.
     pub(crate) async fn next(&mut self) -> bool {
-        *self.0.borrow() && self.0.changed().await.is_ok() && *self.0.borrow()
+        if !self.is_open() {
+            return false;
+        }
+        let has_notifier = self.0.changed().await.is_ok();
+        has_notifier && self.is_open()
+    }
+
+    fn is_open(&self) -> bool {
+        *self.0.borrow()
     }
 }

@@ -88,44 +88,58 @@ impl ApiRequest {
     /// As [`ApiRequest::parse`], for a path without its outer slashes. Only the query of `uri` counts.
     pub(crate) fn of_path(method: &Method, path: &str, uri: &Uri) -> Result<Self, KubernetesStatus> {
         let segments: Vec<_> = path.split('/').collect();
+        let is_read = *method == Method::GET;
+        match Document::at(&segments) {
+            Some(document) if is_read => Ok(Self::Document(document)),
+            Some(_) => Err(KubernetesStatus::method_not_allowed()),
+            None if is_read => Self::of_resource(&segments, uri),
+            None => Err(refuse_write(&segments)),
+        }
+    }
+
+    /// Parses a GET of anything but a document. Refuses all resources other than pods.
+    fn of_resource(segments: &[&str], uri: &Uri) -> Result<Self, KubernetesStatus> {
         let of_pods = |namespace: Option<&str>, name: Option<&str>, is_watch: bool| {
             // Generated clients ask for all namespaces with an empty one.
             let options = ListOptions::parse(uri, namespace.filter(|it| !it.is_empty()), name, is_watch)?;
             Ok(Self::Pods(Box::new(options)))
         };
-        let document = match &*segments {
-            ["api"] => Document::CoreVersions,
-            ["api", "v1"] => Document::CoreResources,
-            ["apis"] => Document::Groups,
-            ["version"] => Document::Version,
-            ["healthz" | "livez"] | ["healthz" | "livez" | "readyz", "ping"] => Document::Health,
-            ["readyz"] => Document::Readiness,
-            segments if *method != Method::GET => return Err(refuse_write(segments)),
-            ["pods"] => return Ok(Self::KubeletPods),
-            ["api", "v1", "pods"] => return of_pods(None, None, false),
-            ["api", "v1", "namespaces", namespace, "pods"] => return of_pods(Some(namespace), None, false),
+        match segments {
+            ["pods"] => Ok(Self::KubeletPods),
+            ["api", "v1", "pods"] => of_pods(None, None, false),
+            ["api", "v1", "namespaces", namespace, "pods"] => of_pods(Some(namespace), None, false),
             // The subresource `status` is the whole pod.
             ["api", "v1", "namespaces", namespace, "pods", name]
             | ["api", "v1", "namespaces", namespace, "pods", name, "status"] => {
-                return Ok(Self::Pod(PodKey { namespace: (*namespace).into(), name: (*name).into() }));
+                Ok(Self::Pod(PodKey { namespace: (*namespace).into(), name: (*name).into() }))
             }
             // The old paths of watches.
-            ["api", "v1", "watch", "pods"] => return of_pods(None, None, true),
-            ["api", "v1", "watch", "namespaces", namespace, "pods"] => {
-                return of_pods(Some(namespace), None, true);
-            }
+            ["api", "v1", "watch", "pods"] => of_pods(None, None, true),
+            ["api", "v1", "watch", "namespaces", namespace, "pods"] => of_pods(Some(namespace), None, true),
             ["api", "v1", "watch", "namespaces", namespace, "pods", name] => {
-                return of_pods(Some(namespace), Some(name), true);
+                of_pods(Some(namespace), Some(name), true)
             }
-            segments => return Err(refuse(segments)),
-        };
-        if *method != Method::GET {
-            return Err(KubernetesStatus::method_not_allowed());
+            _ => Err(refuse(segments)),
         }
-        Ok(Self::Document(document))
     }
 }
 
+impl Document {
+    /// The document with this path. `None` if there is none.
+    fn at(segments: &[&str]) -> Option<Self> {
+        match segments {
+            ["api"] => Some(Self::CoreVersions),
+            ["api", "v1"] => Some(Self::CoreResources),
+            ["apis"] => Some(Self::Groups),
+            ["version"] => Some(Self::Version),
+            ["healthz" | "livez"] | ["healthz" | "livez" | "readyz", "ping"] => Some(Self::Health),
+            ["readyz"] => Some(Self::Readiness),
+            _ => None,
+        }
+    }
+}
+
+/// The answer for another method than GET.
 fn refuse_write(segments: &[&str]) -> KubernetesStatus {
     match segments {
         ["pods"] | ["api", "v1", "pods", ..] | ["api", "v1", "namespaces", _, "pods", ..] => {
@@ -135,7 +149,7 @@ fn refuse_write(segments: &[&str]) -> KubernetesStatus {
     }
 }
 
-/// The answer for a resource that this server does not have.
+/// The answer for a resource that this server does not have: 403 if it is a part of Kubernetes, or else 404.
 fn refuse(segments: &[&str]) -> KubernetesStatus {
     let forbidden = |resource: &str| {
         KubernetesStatus::forbidden(format!(
@@ -153,19 +167,17 @@ fn refuse(segments: &[&str]) -> KubernetesStatus {
         {
             forbidden(resource)
         }
-        ["apis", group, _, rest @ ..]
-            if !rest.is_empty()
-                && BUILT_IN_GROUPS.contains(&group.strip_suffix(".k8s.io").unwrap_or(group)) =>
+        ["apis", group, _, "namespaces", _, resource, ..] | ["apis", group, _, resource, ..]
+            if is_built_in(group) =>
         {
-            let resource = match rest {
-                ["namespaces", _, resource, ..] => resource,
-                [resource, ..] => resource,
-                [] => "",
-            };
             forbidden(&format!("{resource}.{group}"))
         }
         _ => KubernetesStatus::not_found("the server could not find the requested resource"),
     }
+}
+
+fn is_built_in(group: &str) -> bool {
+    BUILT_IN_GROUPS.contains(&group.strip_suffix(".k8s.io").unwrap_or(group))
 }
 
 #[cfg(test)]

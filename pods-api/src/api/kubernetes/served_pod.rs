@@ -35,8 +35,10 @@ impl ServedPod {
 
     /// The same pod with the annotation and the owner of a mirror. `None` if it is not static.
     pub(crate) fn to_mirror(&self, owner: &NodeUid) -> Option<Self> {
-        let mirror = || Self { owner: Some(owner.clone()), ..Self::new(self.record.clone(), self.revision) };
-        self.record.is_static().then(mirror)
+        if !self.record.is_static() {
+            return None;
+        }
+        Some(Self { owner: Some(owner.clone()), ..Self::new(self.record.clone(), self.revision) })
     }
 
     /// The JSON text with the fields in `visible`. Made for the first client that needs it.
@@ -53,7 +55,13 @@ impl ServedPod {
 
     /// Evicts the encodings that have become idle. Returns whether there were any.
     pub(crate) fn sweep(&self) -> bool {
-        self.json.iter().fold(self.encoded_metadata.sweep(), |has_evicted, json| has_evicted | json.sweep())
+        let mut has_evicted = self.encoded_metadata.sweep();
+        for json in &self.json {
+            if json.sweep() {
+                has_evicted = true;
+            }
+        }
+        has_evicted
     }
 
     /// An encoded pod that has only the metadata in `visible`.

@@ -90,10 +90,12 @@ impl KubernetesServer {
         let (socket, sockets) = watch::channel(Listening::default());
         let (guard, accepting) = crossbeam::channel::bounded(0);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+
         let requests = Arc::<KubernetesRequestCounters>::default();
         let notifier = WatchNotifier::new();
         let api = Arc::new(KubernetesApi { service, timeline, notifier, requests: requests.clone() });
         let statuses = addresses.iter().map(|address| address.status().clone()).collect();
+
         let handle = runtime.handle().clone();
         let thread = spawn_thread("http", move || {
             crate::util::scheduling::ask_for_short_slice();
@@ -187,7 +189,7 @@ impl Drop for KubernetesServer {
     }
 }
 
-/// Accepts connections until the server stops.
+/// Accepts connections until the server stops. Then ends the watches, and waits for the other responses.
 async fn run(
     api: &Arc<KubernetesApi>,
     addresses: Vec<NetworkAddress>,
@@ -200,23 +202,30 @@ async fn run(
     for address in addresses {
         connections.spawn(address.serve(api.clone(), sockets.clone(), guard.clone()));
     }
-    loop {
-        let next = sockets.wait_for(|listening| listening.socket.is_some() || listening.is_stopped).await;
-        let Some(socket) = next.ok().and_then(|listening| listening.socket.clone()) else { break };
-        let stopped = sockets.clone();
+
+    while let Some(socket) = current_socket(&mut sockets).await {
+        let for_connections = sockets.clone();
         tokio::select! {
+            // The socket may have been bound again, or the server has stopped.
             _ = sockets.changed() => {}
-            Err(error) = accept(&socket, api, &stopped, &mut connections) => {
+            Err(error) = accept(&socket, api, &for_connections, &mut connections) => {
                 tracing::debug!(%error, "cannot accept a connection of the Kubernetes API");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
     drop(guard);
+
     watches_end(sockets).await;
     api.notifier.close();
-    let _ =
-        tokio::time::timeout(DRAIN_TIMEOUT, async { while connections.join_next().await.is_some() {} }).await;
+    let all_closed = async { while connections.join_next().await.is_some() {} };
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, all_closed).await;
+}
+
+/// Waits until the server has a UNIX socket, and returns it. `None` if the server has stopped.
+async fn current_socket(sockets: &mut Sockets) -> Option<Arc<OwnedFd>> {
+    let listening = sockets.wait_for(|listening| listening.socket.is_some() || listening.is_stopped).await;
+    listening.ok()?.socket.clone()
 }
 
 /// Serves the connections of a socket, each in a task. Returns only if the socket fails.

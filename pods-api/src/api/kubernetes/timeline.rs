@@ -62,8 +62,17 @@ impl PodTimeline {
 
     /// Evicts the encodings of pods that have become idle. Returns whether there were any.
     pub(crate) fn sweep(&self) -> bool {
-        self.idle.count_sweep().is_some()
-            && self.newest.load_full().states().fold(false, |has_evicted, pod| has_evicted | pod.sweep())
+        if self.idle.count_sweep().is_none() {
+            return false;
+        }
+        let steps = self.newest.load_full();
+        let mut has_evicted = false;
+        for pod in steps.states() {
+            if pod.sweep() {
+                has_evicted = true;
+            }
+        }
+        has_evicted
     }
 
     /// Waits for the next publication, or returns at once if there was one since the last call. Only one task can wait.
@@ -78,7 +87,10 @@ impl EventSink for Recorder {
             return;
         }
         let mut steps = Steps::clone(&self.timeline.newest.load_full());
-        steps.apply_additions(changes).iter().for_each(|change| steps.apply(change, &mut self.namesakes));
+        let other_changes = steps.apply_additions(changes);
+        for change in other_changes {
+            steps.apply(change, &mut self.namesakes);
+        }
         self.timeline.newest.store(Arc::new(steps));
         self.timeline.publication.notify_one();
     }

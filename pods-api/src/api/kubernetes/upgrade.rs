@@ -12,7 +12,7 @@ use futures_util::{FutureExt as _, SinkExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -41,7 +41,8 @@ pub(crate) struct AfterUpgrade(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
 impl AfterUpgrade {
     /// The result of `work` is dropped, because only the peers can cause errors.
     pub(crate) fn new(work: impl Future + Send + 'static) -> Self {
-        Self(Arc::new(Mutex::new(Some(work.map(drop).boxed()))))
+        let without_result = work.map(|_result| ()).boxed();
+        Self(Arc::new(Mutex::new(Some(without_result))))
     }
 
     pub(crate) async fn run(&self) {
@@ -52,11 +53,13 @@ impl AfterUpgrade {
     }
 }
 
-/// The protocol to which a request or a response switches.
+/// The protocol to which a request or a response switches. `None` unless `Connection` lists `upgrade`.
 pub(crate) fn protocol(headers: &HeaderMap) -> Option<&HeaderValue> {
+    let protocol = headers.get(header::UPGRADE)?;
     let lists = headers.get_all(header::CONNECTION).iter().filter_map(|list| list.to_str().ok());
     let mut options = lists.flat_map(|list| list.split(','));
-    headers.get(header::UPGRADE).filter(|_| options.any(|it| it.trim().eq_ignore_ascii_case("upgrade")))
+    let is_upgrade = options.any(|option| option.trim().eq_ignore_ascii_case("upgrade"));
+    is_upgrade.then_some(protocol)
 }
 
 pub(crate) fn asks_for_web_socket(headers: &HeaderMap) -> bool {
@@ -86,20 +89,22 @@ pub(crate) fn web_socket(
 pub(crate) async fn tunnel(client: OnUpgrade, server: OnUpgrade) -> Result<(), BoxError> {
     let (from_client, to_client) = tokio::io::split(TokioIo::new(client.await?));
     let (from_server, to_server) = tokio::io::split(TokioIo::new(server.await?));
-    let [up, down] =
-        [(from_client, to_server), (from_server, to_client)].map(|(mut from, mut to)| async move {
-            let _ = tokio::io::copy(&mut from, &mut to).await;
-            // This waits until a slow client has got the last bytes.
-            let _ = timeout(STALL_TIMEOUT, to.shutdown()).await;
-            // The other direction can have bytes on their way.
-            tokio::time::sleep(CLOSE_TIMEOUT).await;
-        });
     tokio::select! {
-        () = up => Ok(()),
-        () = down => Ok(()),
+        () = copy_and_close(from_client, to_server) => Ok(()),
+        () = copy_and_close(from_server, to_client) => Ok(()),
     }
 }
 
+/// Copies one direction of a tunnel until it ends or fails. Completes when the whole tunnel may close.
+async fn copy_and_close(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
+    let _ = tokio::io::copy(&mut from, &mut to).await;
+    // This waits until a slow client has got the last bytes.
+    let _ = timeout(STALL_TIMEOUT, to.shutdown()).await;
+    // The other direction can have bytes on their way.
+    tokio::time::sleep(CLOSE_TIMEOUT).await;
+}
+
+/// Sends each event of a watch as one message of a WebSocket, and closes that when the watch ends.
 async fn send_events(client: OnUpgrade, watch: Response<Body>) -> Result<(), BoxError> {
     let is_protobuf =
         watch.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == protobuf::WATCH_MEDIA_TYPE);
@@ -109,6 +114,7 @@ async fn send_events(client: OnUpgrade, watch: Response<Body>) -> Result<(), Box
         .max_message_size(Some(MAX_RECEIVED_BYTES));
     let mut socket =
         WebSocketStream::from_raw_socket(TokioIo::new(client.await?), Role::Server, Some(config)).await;
+
     let mut events = watch.into_body().into_data_stream();
     loop {
         tokio::select! {
@@ -117,14 +123,19 @@ async fn send_events(client: OnUpgrade, watch: Response<Body>) -> Result<(), Box
                 None => break,
             },
             received = socket.next() => {
-                received.ok_or("the client has closed")??;
+                let Some(received) = received else { return Err("the client has closed".into()) };
+                // The content of the client's messages is ignored.
+                received?;
                 // The library queues a pong for each ping. Wait for it, so that they do not add up.
                 socket.flush().await?;
             }
         }
     }
+
     socket.close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() })).await?;
-    Ok(timeout(CLOSE_TIMEOUT, async { while let Some(Ok(_)) = socket.next().await {} }).await?)
+    let client_closes = async { while let Some(Ok(_)) = socket.next().await {} };
+    timeout(CLOSE_TIMEOUT, client_closes).await?;
+    Ok(())
 }
 
 fn message(event: Bytes, is_protobuf: bool) -> Result<Message, BoxError> {

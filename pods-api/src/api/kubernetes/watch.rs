@@ -16,7 +16,7 @@ use super::options::{StartAt, WatchParameters};
 use super::publications::Publications;
 use super::served_pod::ServedPod;
 use super::status::KubernetesStatus;
-use super::timeline::{NotInHistory, PodKey, PodTimeline};
+use super::timeline::{NotInHistory, PodKey, PodTimeline, Steps};
 use super::watch_timer::WatchTimer;
 use crate::pod::{ChangeKind, Record, Revision};
 use crate::service::Selection;
@@ -53,6 +53,8 @@ enum WatchProgress {
 }
 
 impl PodWatch {
+    /// Creates a watch at the position that `parameters` ask for. A revision that the timeline does not have
+    /// is no error here: the first event reports it.
     pub(super) fn new(
         timeline: PodTimeline,
         publications: Publications,
@@ -85,9 +87,10 @@ impl PodWatch {
 
     /// Leaves out the static pods that an agent does not get.
     pub(super) fn filtered_by(self, mirrors: Option<&Arc<Mirrors>>) -> Self {
+        let Some(mirrors) = mirrors else { return Self { filter: None, ..self } };
         let is_resumed = matches!(self.progress, WatchProgress::Live);
-        let filter = |mirrors| MirrorFilter::new(mirrors, &self.timeline.load(), self.revision, is_resumed);
-        Self { filter: mirrors.cloned().map(filter), ..self }
+        let filter = MirrorFilter::new(mirrors.clone(), &self.timeline.load(), self.revision, is_resumed);
+        Self { filter: Some(filter), ..self }
     }
 
     pub(super) fn ending_with(self, ends_with: Option<PodKey>) -> Self {
@@ -101,6 +104,8 @@ impl PodWatch {
         Some(bytes)
     }
 
+    /// Waits for the next event: a pod, a bookmark, or the error of an expired watch. Returns `None` once the
+    /// watch has ended.
     async fn wait_for_next(&mut self) -> Option<Bytes> {
         loop {
             match self.take_next() {
@@ -113,6 +118,8 @@ impl PodWatch {
                     return Some(self.format.error_event(&KubernetesStatus::from(expired)));
                 }
             }
+
+            // The timeline has nothing more for the client.
             tokio::select! {
                 is_open = self.publications.next() => {
                     if !is_open {
@@ -120,6 +127,7 @@ impl PodWatch {
                         self.progress = WatchProgress::Ended;
                     }
                 }
+                // The watch of an agent may have a correction to send.
                 Some(()) = async { self.filter.as_mut()?.changed().await } => {}
                 alarm = self.timer.elapsed() => {
                     if alarm.ends {
@@ -133,44 +141,68 @@ impl PodWatch {
         }
     }
 
-    /// Returns the next event that the timeline has for this client.
+    /// Returns the next event that the timeline has for this client. `None` if there is none yet, or the
+    /// watch has ended.
     fn take_next(&mut self) -> Result<Option<Bytes>, NotInHistory> {
-        let timeline = self.timeline.load();
-        if let WatchProgress::InitialPods { last, marks_end } = &mut self.progress {
-            let step = timeline.at(self.revision)?;
-            let is_withheld = |record: &Record| self.filter.as_ref().is_some_and(|it| it.withholds(record));
-            if let Some(pod) =
-                step.next_pod(last, |record| self.selection.selects(record) && !is_withheld(record))
-            {
-                return Ok(Some(self.event(ChangeKind::Added, pod)));
-            }
-            let marks_end = *marks_end;
-            self.progress = WatchProgress::Live;
-            if marks_end {
-                return Ok(Some(self.bookmark(true)));
-            }
+        let steps = self.timeline.load();
+        if let Some(event) = self.take_initial_event(&steps)? {
+            return Ok(Some(event));
         }
         if !matches!(self.progress, WatchProgress::Live) {
             return Ok(None);
         }
         self.open.set_synced();
-        while let Some((kind, record)) =
-            self.filter.as_mut().and_then(|it| it.correction(&timeline, self.revision))
-        {
+
+        if let Some(event) = self.take_correction(&steps) {
+            return Ok(Some(event));
+        }
+        self.take_change(&steps)
+    }
+
+    /// Returns the event of the next initial pod. After the last one, makes the watch live, and returns the
+    /// bookmark that marks their end if the client wants it. `None` if no initial event is left.
+    fn take_initial_event(&mut self, steps: &Steps) -> Result<Option<Bytes>, NotInHistory> {
+        let WatchProgress::InitialPods { last, marks_end } = &mut self.progress else { return Ok(None) };
+        let marks_end = *marks_end;
+
+        let is_withheld =
+            |record: &Record| self.filter.as_ref().is_some_and(|filter| filter.withholds(record));
+        let is_sent = |record: &Record| self.selection.selects(record) && !is_withheld(record);
+        if let Some(pod) = steps.at(self.revision)?.next_pod(last, is_sent) {
+            return Ok(Some(self.event(ChangeKind::Added, pod)));
+        }
+
+        self.progress = WatchProgress::Live;
+        if marks_end { Ok(Some(self.bookmark(true))) } else { Ok(None) }
+    }
+
+    /// Returns the event for a selected static pod that an agent should now get, or no longer have.
+    fn take_correction(&mut self, steps: &Steps) -> Option<Bytes> {
+        loop {
+            let (kind, record) = self.filter.as_mut()?.correction(steps, self.revision)?;
             if self.selection.selects(&record) {
-                return Ok(Some(self.event(kind, &ServedPod::new(record, self.revision))));
+                return Some(self.event(kind, &ServedPod::new(record, self.revision)));
             }
         }
+    }
+
+    /// Advances the watch to the next step that the client sees, and returns its event. `None` once the watch
+    /// is at the newest step. Fails if the timeline lacks its revision, or the pod `ends_with` is gone.
+    fn take_change(&mut self, steps: &Steps) -> Result<Option<Bytes>, NotInHistory> {
         loop {
             if let Some(pod) = &self.ends_with
-                && !timeline.at(self.revision)?.pods.contains_key(pod)
+                && !steps.at(self.revision)?.pods.contains_key(pod)
             {
                 return Err(NotInHistory(self.revision));
             }
-            let Some(step) = timeline.after(self.revision)? else { return Ok(None) };
+
+            let Some(step) = steps.after(self.revision)? else { return Ok(None) };
             self.revision = step.revision;
             self.open.set_revision(step.revision);
-            if self.filter.as_mut().is_some_and(|filter| !filter.passes(step, &timeline)) {
+
+            if let Some(filter) = &mut self.filter
+                && !filter.passes(step, steps)
+            {
                 continue;
             }
             let event = step.event(|record| self.selection.selects(record), &self.format.visible);
@@ -181,7 +213,8 @@ impl PodWatch {
     }
 
     fn event(&mut self, kind: ChangeKind, pod: &ServedPod) -> Bytes {
-        let is_first = !std::mem::replace(&mut self.has_sent, true);
+        let is_first = !self.has_sent;
+        self.has_sent = true;
         self.format.event(kind.as_str(), &self.format.object(pod, is_first))
     }
 

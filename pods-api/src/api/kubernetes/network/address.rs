@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -96,8 +96,9 @@ impl NetworkAddress {
         (name, self.port.clone())
     }
 
+    /// Returns `None` unless this is the first address with TLS, which does the work in the background.
     fn tls_if_first(&self) -> Option<&TlsSecurity> {
-        self.files.as_ref().and(self.tls.as_deref())
+        if self.files.is_some() { self.tls.as_deref() } else { None }
     }
 
     /// Whether clients can connect.
@@ -125,24 +126,21 @@ impl NetworkAddress {
 
     /// Reads the keys of tokens, and checks the server's rights, from time to time. Never returns.
     async fn keep_authenticator_current(&self) {
-        match self.tls_if_first() {
-            Some(tls) => {
-                let tokens = &tls.authenticator;
-                let cluster = self
-                    .agents
-                    .as_ref()
-                    .map(|agents| supervised("cluster of tokens", tokens.follow_cluster(agents.facts())));
-                tokio::join!(
-                    supervised("token keys", tokens.keep_keys_current()),
-                    supervised("permission to review tokens", tokens.keep_rights_current()),
-                    OptionFuture::from(cluster)
-                );
-            }
-            None => std::future::pending().await,
-        }
+        let Some(tls) = self.tls_if_first() else { return std::future::pending().await };
+        let tokens = &tls.authenticator;
+        let follow_cluster = self
+            .agents
+            .as_ref()
+            .map(|agents| supervised("cluster of tokens", tokens.follow_cluster(agents.facts())));
+        tokio::join!(
+            supervised("token keys", tokens.keep_keys_current()),
+            supervised("permission to review tokens", tokens.keep_rights_current()),
+            OptionFuture::from(follow_cluster)
+        );
     }
 
-    /// Serves each connection in a task. Never returns.
+    /// Waits until the server may listen, binds the address, and serves each connection in a task. Never
+    /// returns.
     async fn accept(&self, api: &Arc<KubernetesApi>, sockets: &Sockets, connections: &mut JoinSet<()>) {
         started(sockets.clone()).await;
         // Until now, the state directory has belonged to the server that this one replaces.
@@ -152,13 +150,13 @@ impl NetworkAddress {
                 connections.spawn(agents.start(api.clone(), Box::pin(watches_end(sockets.clone()))));
             }
         }
-        // A server that never becomes ready must not take the agents from the standby.
-        let is_behind = || self.agents.as_ref().is_some_and(|agents| agents.prefers_standby());
-        while self.port.is_left_to_standby() && (api.service.require_ready().is_err() || is_behind()) {
+
+        while self.must_leave_to_standby(api) {
             self.status.leave_to_standby();
             sleep(STANDBY_INTERVAL).await;
         }
         let listener = self.bind().await;
+
         loop {
             let (socket, client) = match listener.accept().await {
                 Ok(accepted) => accepted,
@@ -168,24 +166,41 @@ impl NetworkAddress {
                     continue;
                 }
             };
-            match &self.tls {
-                Some(tls) => {
-                    tls.spawn((api, self.agents.as_ref()), (socket, client), sockets.clone(), connections);
-                }
-                None => {
-                    let caller =
-                        Arc::new(api.service.caller(Peer { address: Some(client), ..Peer::anonymous() }));
-                    connections.spawn(isolated(connection::serve(
-                        api.clone(),
-                        ClientSocket::new(socket),
-                        caller,
-                        sockets.clone(),
-                    )));
-                }
-            }
+            self.spawn_connection(api, socket, client, sockets.clone(), connections);
+            // Free the tasks that have ended.
             while connections.try_join_next().is_some() {}
             // Let the new task answer a request that has already arrived, before the next connection is accepted.
             tokio::task::yield_now().await;
+        }
+    }
+
+    /// Whether the standby has the port, and should keep it for now. A server that never becomes ready must
+    /// not take the agents from the standby.
+    fn must_leave_to_standby(&self, api: &KubernetesApi) -> bool {
+        if !self.port.is_left_to_standby() {
+            return false;
+        }
+        let is_ready = api.service.require_ready().is_ok();
+        !is_ready || self.agents.as_ref().is_some_and(|agents| agents.prefers_standby())
+    }
+
+    /// Serves an accepted connection in a task of `connections`. Without TLS, its caller is anonymous.
+    fn spawn_connection(
+        &self,
+        api: &Arc<KubernetesApi>,
+        socket: TcpStream,
+        client: SocketAddr,
+        sockets: Sockets,
+        connections: &mut JoinSet<()>,
+    ) {
+        match &self.tls {
+            Some(tls) => tls.spawn(api, self.agents.as_ref(), socket, client, sockets, connections),
+            None => {
+                let peer = Peer { address: Some(client), ..Peer::anonymous() };
+                let caller = Arc::new(api.service.caller(peer));
+                let serve = connection::serve(api.clone(), ClientSocket::new(socket), caller, sockets);
+                connections.spawn(isolated(serve));
+            }
         }
     }
 
@@ -205,8 +220,11 @@ impl NetworkAddress {
 
     async fn try_bind(&self) -> io::Result<TcpListener> {
         let listener = self.port.listener()?;
-        if let (Some(tls), Some(files)) = (&self.tls, &self.files) {
-            let (address, token) = (listener.local_addr()?, tls.authenticator.host_token());
+        if let Some(tls) = &self.tls
+            && let Some(files) = &self.files
+        {
+            let address = listener.local_addr()?;
+            let token = tls.authenticator.host_token();
             self.status.files.write_until_done(files, address, &tls.authority, token).await;
         }
         Ok(listener)

@@ -68,14 +68,20 @@ impl CertificateAuthority {
     /// A file cannot be read or written, or has the wrong content.
     pub fn read_or_create(directory: &Path) -> Result<Self, CertificateError> {
         match Self::read(directory) {
-            Err(CertificateError::File(_, error)) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
             Ok(authority) => {
                 keep_file(directory, KEY);
                 keep_file(directory, CERTIFICATE);
-                return Ok(authority);
+                Ok(authority)
             }
+            Err(CertificateError::File(_, error)) if error.kind() == io::ErrorKind::NotFound => {
+                Self::create(directory)
+            }
+            Err(error) => Err(error),
         }
+    }
+
+    /// Creates a CA, and saves it in a directory.
+    fn create(directory: &Path) -> Result<Self, CertificateError> {
         let (certificate, key) = Self::generate()?;
         // The certificate comes last. If it is missing after a crash, the next start creates both again.
         for (name, text) in [(KEY, &key), (CERTIFICATE, &certificate)] {
@@ -111,27 +117,36 @@ impl CertificateAuthority {
         Self::parse(directory, read(CERTIFICATE)?, &read(KEY)?)
     }
 
-    fn parse(directory: &Path, pem: String, key: &str) -> Result<Self, CertificateError> {
+    /// Reads a CA from the content of its two files, and checks that it can sign certificates. Logs a warning
+    /// if some clients would reject it. `directory` is only for messages.
+    fn parse(directory: &Path, pem: String, key_pem: &str) -> Result<Self, CertificateError> {
         let wrong = |name, reason: &str| CertificateError::Content(directory.join(name), reason.to_owned());
-        let chain = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
-        let chain = chain.unwrap_or_default();
-        let certificate = chain.first().and_then(|der| Some(X509Certificate::from_der(der).ok()?.1));
-        let certificate = certificate.ok_or_else(|| wrong(CERTIFICATE, "not a certificate in PEM format"))?;
+
+        // If one certificate of the file is malformed, the chain is empty.
+        let chain =
+            CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>().unwrap_or_default();
+        let Some(Ok((_, certificate))) = chain.first().map(|der| X509Certificate::from_der(der)) else {
+            return Err(wrong(CERTIFICATE, "not a certificate in PEM format"));
+        };
         check(&certificate).map_err(|reason| wrong(CERTIFICATE, &reason))?;
 
-        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).ok();
-        let key = key.and_then(|key| ring::sign::any_supported_type(&key).ok()).ok_or_else(|| {
-            wrong(KEY, "not a private key in PEM format for RSA, ECDSA (P-256 or P-384) or Ed25519")
-        })?;
+        let key_der = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).ok();
+        let Some(key) = key_der.and_then(|der| ring::sign::any_supported_type(&der).ok()) else {
+            return Err(wrong(
+                KEY,
+                "not a private key in PEM format for RSA, ECDSA (P-256 or P-384) or Ed25519",
+            ));
+        };
         if CertifiedKey::new(chain.clone(), key.clone()).keys_match().is_err() {
             return Err(wrong(
                 KEY,
                 "does not belong to the certificate in tls.crt; replace both files together",
             ));
         }
-        let key = AuthorityKey::new(&*key, &certificate.public_key().subject_public_key.data)
+
+        let authority_key = AuthorityKey::new(&*key, &certificate.public_key().subject_public_key.data)
             .ok_or(rcgen::Error::UnsupportedSignatureAlgorithm)?;
-        let issuer = Issuer::from_ca_cert_der(&chain[0], key)?;
+        let issuer = Issuer::from_ca_cert_der(&chain[0], authority_key)?;
         if let Some(flaw) = flaw(&certificate) {
             tracing::warn!(
                 file = %directory.join(CERTIFICATE).display(),
@@ -191,9 +206,13 @@ impl std::fmt::Debug for CertificateAuthority {
 
 /// Checks that a certificate can sign others at this time. The error says what to do.
 fn check(certificate: &X509Certificate<'_>) -> Result<(), String> {
-    let signs =
-        certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
-    if !(certificate.is_ca() && signs) {
+    let may_sign = match certificate.key_usage() {
+        Ok(Some(usage)) => usage.value.key_cert_sign(),
+        // Without the extension, every usage is allowed.
+        Ok(None) => true,
+        Err(_) => false,
+    };
+    if !certificate.is_ca() || !may_sign {
         return Err(
             "not the certificate of a certificate authority; create one with `isCA: true` in cert-manager, \
                     or with `openssl req -x509`"
@@ -207,21 +226,30 @@ fn check(certificate: &X509Certificate<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Says why some clients reject a CA that can sign certificates.
+/// Says why some clients reject a CA that can sign certificates. `None` if it has no known flaw.
 fn flaw(certificate: &X509Certificate<'_>) -> Option<&'static str> {
     // rcgen keeps one value of each attribute when it names the issuer.
-    let mut attributes = HashSet::new();
-    if !certificate.subject().iter_attributes().all(|attribute| attributes.insert(attribute.attr_type())) {
-        return Some(
-            "clients reject the server's certificate, because the name of the certificate authority repeats an attribute, such as DC or OU",
-        );
+    let mut seen = HashSet::new();
+    for attribute in certificate.subject().iter_attributes() {
+        let is_repeated = !seen.insert(attribute.attr_type());
+        if is_repeated {
+            return Some(
+                "clients reject the server's certificate, because the name of the certificate authority repeats an attribute, such as DC or OU",
+            );
+        }
     }
+
     // RFC 5280, sections 4.2.1.2, 4.2.1.3 and 4.2.1.9. OpenSSL checks this with `X509_STRICT`.
-    let mut extensions = certificate.iter_extensions();
-    let conforms = certificate.key_usage().is_ok_and(|usage| usage.is_some())
-        && certificate.basic_constraints().is_ok_and(|found| found.is_some_and(|found| found.critical))
-        && extensions.any(|it| matches!(it.parsed_extension(), ParsedExtension::SubjectKeyIdentifier(_)));
-    (!conforms).then_some(
+    let has_key_usage = matches!(certificate.key_usage(), Ok(Some(_)));
+    let has_critical_constraints =
+        matches!(certificate.basic_constraints(), Ok(Some(found)) if found.critical);
+    let has_key_identifier = certificate
+        .iter_extensions()
+        .any(|extension| matches!(extension.parsed_extension(), ParsedExtension::SubjectKeyIdentifier(_)));
+    if has_key_usage && has_critical_constraints && has_key_identifier {
+        return None;
+    }
+    Some(
         "strict clients, such as those in Python 3.13, reject this certificate authority, because it lacks keyUsage, \
          subjectKeyIdentifier or critical basicConstraints",
     )

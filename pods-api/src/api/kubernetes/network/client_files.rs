@@ -98,36 +98,59 @@ impl FilesProblem {
         authority: &str,
         host_token: &str,
     ) {
-        let (shared, files) = (self.clone(), files.clone());
-        let (authority, host_token) = (authority.to_owned(), host_token.to_owned());
-        let attempt = move || {
-            remove_unfinished_files(&files.agents);
-            let problem =
-                files.write(server, &authority, &host_token).err().map(|error| format!("{error}; retrying"));
-            shared.0.store(Arc::new(problem.clone().or_else(|| files.caveat.clone())));
-            problem
-        };
+        let shared = self.clone();
+        let files = files.clone();
+        let authority = authority.to_owned();
+        let host_token = host_token.to_owned();
+        let attempt = move || shared.write_once(&files, server, &authority, &host_token);
+
+        // The task drops `attempted` after its first attempt, also if it returns then.
         let (attempted, first_attempt) = tokio::sync::oneshot::channel::<()>();
         tokio::spawn(async move {
-            let Some(problem) = Blocking::Disk.run(attempt.clone()).await else { return };
+            let Err(problem) = Blocking::Disk.run(attempt.clone()).await else { return };
             tracing::warn!(problem, "the files with which clients connect over TLS are missing or outdated");
             drop(attempted);
-            while Blocking::Disk.run(attempt.clone()).await.is_some() {
+            while Blocking::Disk.run(attempt.clone()).await.is_err() {
                 tokio::time::sleep(WRITE_INTERVAL).await;
             }
             tracing::info!("wrote the files with which clients connect over TLS");
         });
         let _ = tokio::time::timeout(MAX_DISK_WAIT, first_attempt).await;
     }
+
+    /// Writes the files, and blocks meanwhile. Records the error as the problem, or else the caveat of the
+    /// files.
+    fn write_once(
+        &self,
+        files: &ClientFiles,
+        server: SocketAddr,
+        authority: &str,
+        host_token: &str,
+    ) -> Result<(), String> {
+        remove_unfinished_files(&files.agents);
+        match files.write(server, authority, host_token) {
+            Ok(()) => {
+                self.0.store(Arc::new(files.caveat.clone()));
+                Ok(())
+            }
+            Err(error) => {
+                let problem = format!("{error}; retrying");
+                self.0.store(Arc::new(Some(problem.clone())));
+                Err(problem)
+            }
+        }
+    }
 }
 
 /// Writes a file unless it is current.
 pub(crate) fn update_file(directory: &Path, name: &str, text: &str, mode: u32) -> io::Result<()> {
     let path = directory.join(name);
-    if has_mode(&path, mode) && fs::read(&path).is_ok_and(|old| old == text.as_bytes()) {
+    let is_current = has_mode(&path, mode) && fs::read(&path).is_ok_and(|old| old == text.as_bytes());
+    if is_current {
         keep_file(directory, name);
         return Ok(());
     }
+
     // A container runtime creates an empty directory if a pod mounts the file itself while it is missing.
     if fs::remove_dir(&path).is_ok() {
         tracing::warn!(path = %path.display(), "replaced an empty directory; let pods mount the directory above instead");

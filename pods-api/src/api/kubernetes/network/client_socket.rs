@@ -49,9 +49,13 @@ impl ClientSocket {
         self.blocked_since.subscribe()
     }
 
+    /// Records whether the socket is blocked, by the result of a write, and returns that result.
     fn record<T>(&self, write: Poll<T>) -> Poll<T> {
-        if self.blocked_since.borrow().is_some() != write.is_pending() {
-            self.blocked_since.send_replace(write.is_pending().then(Instant::now));
+        let was_blocked = self.blocked_since.borrow().is_some();
+        let is_blocked = write.is_pending();
+        if is_blocked != was_blocked {
+            let since = if is_blocked { Some(Instant::now()) } else { None };
+            self.blocked_since.send_replace(since);
         }
         write
     }
@@ -104,18 +108,16 @@ impl AsyncWrite for ClientSocket {
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
+    /// Waits until the socket has sent all bytes, but not longer than [`STALL_TIMEOUT`], and then shuts it
+    /// down.
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while would_block(self.stream.try_io(Interest::WRITABLE, || self.check_sent())) {
-            if self
-                .shutdown
-                .get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)))
-                .as_mut()
-                .poll(context)
-                .is_ready()
-            {
+            let timer = self.shutdown.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
+            if timer.as_mut().poll(context).is_ready() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
-            ready!(self.record(self.stream.poll_write_ready(context)))?;
+            let writable = self.stream.poll_write_ready(context);
+            ready!(self.record(writable))?;
         }
         Pin::new(&mut self.stream).poll_shutdown(context)
     }

@@ -23,7 +23,8 @@ pub(super) async fn reject_plain_http(socket: &mut TcpStream) -> io::Result<()> 
     socket.write_all(NEEDS_TLS).await?;
     socket.shutdown().await?;
     // Closing a socket with unread bytes resets the connection, and the client can lose the response.
-    tokio::io::copy(&mut socket.take(MAX_PLAIN_BYTES), &mut tokio::io::sink()).await.map(drop)
+    tokio::io::copy(&mut socket.take(MAX_PLAIN_BYTES), &mut tokio::io::sink()).await?;
+    Ok(())
 }
 
 /// Whether a handshake has failed because the client does not trust the server's certificate.

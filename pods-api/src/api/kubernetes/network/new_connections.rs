@@ -57,6 +57,8 @@ impl NewConnections {
         evicted
     }
 
+    /// Closes the oldest connection, and returns its address. If the busiest address has more than a quarter
+    /// of the capacity, closes the oldest one of that address.
     fn evict(&mut self) -> Option<IpAddr> {
         let mut counts = HashMap::<_, usize>::new();
         for connection in &self.connections {
@@ -64,7 +66,8 @@ impl NewConnections {
         }
         let (busiest, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
         let is_greedy = count > self.capacity / 4;
-        let oldest = self.connections.iter().position(|known| !is_greedy || known.address == busiest)?;
+        let oldest =
+            if is_greedy { self.connections.iter().position(|known| known.address == busiest)? } else { 0 };
         let evicted = self.connections.remove(oldest)?;
         evicted.task.abort();
         Some(evicted.address)

@@ -53,23 +53,27 @@ impl TlsSecurity {
         }))
     }
 
-    /// Serves a connection in a task of `connections`.
+    /// Serves a connection in a task of `connections`. If too many clients have not identified themselves,
+    /// closes the connection of one of them.
     pub(super) fn spawn(
         self: &Arc<Self>,
-        (api, agents): (&Arc<KubernetesApi>, Option<&Arc<dyn ServeAgents>>),
-        (socket, client): (TcpStream, SocketAddr),
+        api: &Arc<KubernetesApi>,
+        agents: Option<&Arc<dyn ServeAgents>>,
+        stream: TcpStream,
+        client: SocketAddr,
         sockets: Sockets,
         connections: &mut JoinSet<()>,
     ) {
-        let (socket, identified) = (ClientSocket::new(socket), Identified::default());
+        let socket = ClientSocket::new(stream);
+        let identified = Identified::default();
         let serve =
-            self.clone().serve((api.clone(), agents.cloned()), socket, client, identified.clone(), sockets);
+            self.clone().serve(api.clone(), agents.cloned(), socket, client, identified.clone(), sockets);
+
+        let mut new = lock(&self.new);
         let create = || NewConnections::new(max_new_connections(getrlimit(Resource::Nofile).current));
-        if let Some(evicted) = lock(&self.new).get_or_insert_with(create).add(
-            connections.spawn(isolated(serve)),
-            client.ip(),
-            identified,
-        ) {
+        let new_connections = new.get_or_insert_with(create);
+        let task = connections.spawn(isolated(serve));
+        if let Some(evicted) = new_connections.add(task, client.ip(), identified) {
             api.service.refusals.report_evicted(evicted);
         }
     }
@@ -78,7 +82,8 @@ impl TlsSecurity {
     /// certificate. Ignores other errors of the connection, because only the client can cause them.
     async fn serve(
         self: Arc<Self>,
-        (api, agents): (Arc<KubernetesApi>, Option<Arc<dyn ServeAgents>>),
+        api: Arc<KubernetesApi>,
+        agents: Option<Arc<dyn ServeAgents>>,
         mut socket: ClientSocket,
         client: SocketAddr,
         identified: Identified,
@@ -86,6 +91,7 @@ impl TlsSecurity {
     ) {
         let session = TlsSession::new(&api, agents.as_ref(), &self.authenticator, client, &identified);
         let over_share = session.until_over_share(socket.blocked_since());
+
         let serve = async {
             if is_plain_http(&socket.stream).await {
                 let _ = reject_plain_http(&mut socket.stream).await;
@@ -102,12 +108,15 @@ impl TlsSecurity {
                 Err(_) => {}
             }
         };
+        // Completes after the timeout, unless the client has identified itself by then.
         let not_identified = async {
             sleep(IDENTIFY_TIMEOUT).await;
             if identified.get() || session.has_served_agent() {
                 std::future::pending::<()>().await;
             }
         };
+
+        // The connection closes as soon as one of the three completes.
         tokio::select! {
             () = serve => {}
             () = not_identified => {}

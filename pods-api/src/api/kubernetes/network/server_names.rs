@@ -26,14 +26,17 @@ pub(super) fn server_names(
     // In a container, the host name can differ from that of the node.
     let host = rustix::system::uname().nodename().to_string_lossy().to_lowercase();
     let own = [node.map(NodeName::as_str), Some(&*host), address.is_loopback().then_some("localhost")];
+
     let mut names = vec![SanType::IpAddress(address)];
     for name in own.into_iter().flatten().chain(API_SERVER) {
-        if DnsName::try_from(name).is_ok()
-            && authorities.iter().all(|authority| may_certify(authority, name))
-            && let Ok(name) = name.try_into().map(SanType::DnsName)
-            && !names.contains(&name)
-        {
-            names.push(name);
+        let is_allowed = DnsName::try_from(name).is_ok()
+            && authorities.iter().all(|authority| may_certify(authority, name));
+        if !is_allowed {
+            continue;
+        }
+        let Ok(entry) = name.try_into().map(SanType::DnsName) else { continue };
+        if !names.contains(&entry) {
+            names.push(entry);
         }
     }
     names
@@ -41,20 +44,27 @@ pub(super) fn server_names(
 
 /// Whether the name constraints of an authority allow a name (RFC 5280, section 4.2.1.10).
 fn may_certify(authority: &CertificateDer<'_>, name: &str) -> bool {
-    let Ok((_, authority)) = X509Certificate::from_der(authority) else { return false };
-    let Ok(constraints) = authority.name_constraints() else { return false };
-    let Some(constraints) = constraints else { return true };
-    // For each domain of a list, whether it contains the name.
-    let matches = |subtrees: &Option<Vec<GeneralSubtree<'_>>>| -> Vec<bool> {
-        let contains = |subtree: &GeneralSubtree<'_>| match subtree.base {
-            GeneralName::DNSName(domain) => Some(is_in_domain(name, &domain.to_lowercase())),
-            _ => None,
-        };
-        subtrees.iter().flatten().filter_map(contains).collect()
+    let Ok((_, certificate)) = X509Certificate::from_der(authority) else { return false };
+    let constraints = match certificate.name_constraints() {
+        Ok(Some(extension)) => extension.value,
+        Ok(None) => return true,
+        Err(_) => return false,
     };
-    let permitted = matches(&constraints.value.permitted_subtrees);
-    (permitted.is_empty() || permitted.contains(&true))
-        && !matches(&constraints.value.excluded_subtrees).contains(&true)
+    let permitted = domains(constraints.permitted_subtrees.as_deref());
+    let excluded = domains(constraints.excluded_subtrees.as_deref());
+
+    let is_permitted = permitted.is_empty() || permitted.iter().any(|domain| is_in_domain(name, domain));
+    let is_excluded = excluded.iter().any(|domain| is_in_domain(name, domain));
+    is_permitted && !is_excluded
+}
+
+/// The DNS domains in a list of name constraints, in lower case.
+fn domains(subtrees: Option<&[GeneralSubtree<'_>]>) -> Vec<String> {
+    let domain = |subtree: &GeneralSubtree<'_>| match subtree.base {
+        GeneralName::DNSName(domain) => Some(domain.to_lowercase()),
+        _ => None,
+    };
+    subtrees.unwrap_or_default().iter().filter_map(domain).collect()
 }
 
 /// An empty domain contains all names. One that begins with a dot does not contain itself.

@@ -39,12 +39,9 @@ impl StandbyConnections {
     }
 
     pub(crate) fn serve(&mut self, connection: (TcpStream, SocketAddr)) {
-        self.tls.spawn(
-            (&self.api, Some(&self.agents)),
-            connection,
-            self.listening.subscribe(),
-            &mut self.tasks,
-        );
+        let (stream, client) = connection;
+        let sockets = self.listening.subscribe();
+        self.tls.spawn(&self.api, Some(&self.agents), stream, client, sockets, &mut self.tasks);
         while self.tasks.try_join_next().is_some() {}
     }
 

@@ -43,14 +43,19 @@ pub(super) struct TlsSession<'a> {
     address: SocketAddr,
     /// Whether the share of a caller counts the connection.
     identified: &'a Identified,
-    /// The last admitted caller, and what the connection uses of the caller's share. Nobody waits for the lock,
-    /// because HTTP/1.1 has one request at a time.
-    caller: Mutex<Option<(Arc<Caller>, ConnectionShare)>>,
+    /// The last admitted caller. Nobody waits for the lock, because HTTP/1.1 has one request at a time.
+    caller: Mutex<Option<AdmittedCaller>>,
     /// The digest of the last verified token, and the time of that. Nobody waits for this lock either.
     verified: Mutex<Option<([u8; 32], Instant)>>,
     of_agent: Option<Box<dyn AgentSession>>,
     /// Only the task of the connection uses it.
     has_served_agent: AtomicBool,
+}
+
+/// A caller that a rule admits, and what the connection uses of its share.
+struct AdmittedCaller {
+    caller: Arc<Caller>,
+    share: ConnectionShare,
 }
 
 /// Why the caller of a request is not known.
@@ -96,36 +101,54 @@ impl<'a> TlsSession<'a> {
     /// Answers a request. The connection stays open only if a caller's share counts it.
     pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
         let received_at = Instant::now();
+        // Only the proxy reads the body.
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, ());
-        let token = bearer_token(request.headers());
-        let (peer, token) = match self.peer(token).await {
-            Ok((peer, token)) => (Peer { address: Some(self.address), ..peer }, token),
-            Err(failure) => return closing(self.answer_unidentified(&request, token.is_some(), &failure)),
+
+        let bearer = bearer_token(request.headers());
+        let (peer, pod_token) = match self.peer(bearer).await {
+            Ok((peer, pod_token)) => (Peer { address: Some(self.address), ..peer }, pod_token),
+            Err(failure) => return closing(self.answer_unidentified(&request, bearer.is_some(), &failure)),
         };
-        let wrong_label = match self.agent(token.as_ref(), &peer) {
-            Ok(Some(answer)) => {
+
+        match self.agent(pod_token.as_ref(), &peer) {
+            Ok(Some(answer_agent)) => {
                 self.has_served_agent.store(true, Ordering::Relaxed);
-                return answer(request.map(|()| body), received_at).await;
+                answer_agent(request.map(|()| body), received_at).await
             }
-            other => other.err(),
-        };
+            Ok(None) => self.answer_by_rules(peer, None, &request, received_at),
+            Err(wrong_label) => self.answer_by_rules(peer, Some(&wrong_label), &request, received_at),
+        }
+    }
+
+    /// Answers a caller that is no agent, as far as the access rules allow. `wrong_label` is set if the label
+    /// of its pod has an unknown value. The caller gets that error only if no rule admits it.
+    fn answer_by_rules(
+        &self,
+        peer: Peer,
+        wrong_label: Option<&KubernetesStatus>,
+        request: &Request<()>,
+        received_at: Instant,
+    ) -> Response<Body> {
         let caller = match self.caller(peer) {
             Ok(caller) => caller,
             Err(refusal) => return closing(self.refuse(&refusal.into())),
         };
-        let is_admitted = self.api.service.is_admitted(&caller);
-        match wrong_label {
-            _ if is_admitted && self.agents.is_some_and(|agents| agents.is_standby()) => {
-                closing(self.refuse(&needs_server()))
-            }
-            _ if is_admitted => self.api.answer(&caller, &request, received_at),
-            Some(status) => closing(self.refuse(&status)),
-            None => closing(self.api.answer(&caller, &request, received_at)),
+        if !self.api.service.is_admitted(&caller) {
+            let response = match wrong_label {
+                Some(status) => self.refuse(status),
+                None => self.api.answer(&caller, request, received_at),
+            };
+            return closing(response);
         }
+        if self.agents.is_some_and(|agents| agents.is_standby()) {
+            return closing(self.refuse(&needs_server()));
+        }
+        self.api.answer(&caller, request, received_at)
     }
 
-    /// Offers a verified token to the proxy.
+    /// Offers a verified token to the proxy. `None` if the caller is no agent. Fails if the label of its pod
+    /// has an unknown value.
     fn agent(
         &self,
         token: Option<&ServiceAccountToken<'_>>,
@@ -148,7 +171,9 @@ impl<'a> TlsSession<'a> {
         if !is_invalid && let Some(response) = self.api.answer_public(request) {
             return response;
         }
-        // While the server is not ready, the token is not the reason.
+
+        // The status is 429 while the server is not ready. The token is not the reason then, so it is not
+        // reported.
         if status.code != 429 {
             let Service { refusals, store, .. } = &*self.api.service;
             refusals.report_token(self.address.ip(), claimed.as_ref(), store, &status.message);
@@ -170,8 +195,9 @@ impl<'a> TlsSession<'a> {
     fn caller(&self, peer: Peer) -> Result<Arc<Caller>, Refusal> {
         let service = &self.api.service;
         let mut current = lock(&self.caller);
-        let (caller, share) = match &mut *current {
-            Some(known) if known.0.peer == peer => known,
+        let AdmittedCaller { caller, share } = match &mut *current {
+            Some(known) if known.caller.peer == peer => known,
+            // The connection has had no admitted caller yet, or another one.
             current => {
                 let caller = Arc::new(service.caller(peer));
                 if !service.is_admitted(&caller) {
@@ -180,7 +206,7 @@ impl<'a> TlsSession<'a> {
                 // Return the connection before it is taken again: both callers can have the same share.
                 *current = None;
                 let share = ConnectionShare::new(&caller.share);
-                current.insert((caller, share))
+                current.insert(AdmittedCaller { caller, share })
             }
         };
         service.check_share(caller, share)?;
@@ -191,21 +217,24 @@ impl<'a> TlsSession<'a> {
     /// Returns the peer to which the token of a request belongs, and the verified token if it is that of a pod.
     async fn peer<'t>(
         &self,
-        token: Option<&'t str>,
+        bearer: Option<&'t str>,
     ) -> Result<(Peer, Option<ServiceAccountToken<'t>>), Unidentified> {
-        let without_pod = |status| Unidentified { status, claimed: None };
-        let token = token.ok_or_else(|| {
-            without_pod(KubernetesStatus::unauthorized(
+        let Some(text) = bearer else {
+            let status = KubernetesStatus::unauthorized(
                 "send a service account token: use the kubeconfig that this server writes for agents",
-            ))
-        })?;
-        if self.authenticator.is_host_token(token) {
+            );
+            return Err(Unidentified { status, claimed: None });
+        };
+
+        if self.authenticator.is_host_token(text) {
             // The token is in a file that only this user can read.
-            let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
+            let user = rustix::process::geteuid();
+            let group = rustix::process::getegid();
             return Ok((Peer::on_host(user.as_raw(), group.as_raw()), None));
         }
-        let token = ServiceAccountToken::read_at_any_time(token);
-        let token = token.map_err(|error| without_pod(error.into()))?;
+
+        let token = ServiceAccountToken::read_at_any_time(text)
+            .map_err(|error| Unidentified { status: error.into(), claimed: None })?;
         match self.verify(&token).await {
             Ok(()) => Ok((Peer::of_pod(token.pod.clone()), Some(token))),
             Err(status) => Err(Unidentified { status, claimed: Some(token.pod) }),
@@ -214,23 +243,36 @@ impl<'a> TlsSession<'a> {
 
     /// Verifies that the cluster has issued a token, that it is valid now, and that its pod is on this node.
     async fn verify(&self, token: &ServiceAccountToken<'_>) -> Result<(), KubernetesStatus> {
-        let service = &self.api.service;
-        // Before that, the server does not know the pod, and could not save the answer of the API server.
-        service.require_ready()?;
-        let is_pod_on_node = || service.store.load().get(token.pod.as_str()).is_some();
-        match self.verify_issuer(token, is_pod_on_node()).await {
+        // Until the server is ready, it does not know the pod, and could not save the answer of the API
+        // server.
+        self.api.service.require_ready()?;
+
+        match self.verify_issuer(token, self.is_pod_on_node(token)).await {
+            Ok(()) => {}
+            // An agent gets a status after which it retries.
             Err(TokenError::Undecided(reason)) if self.may_be_of_agent(token) => {
                 return Err(KubernetesStatus::too_many_requests(reason, RETRY_DELAY));
             }
-            verified => verified?,
+            Err(error) => return Err(error.into()),
         }
-        // From here on, only a caller whose token is valid learns whether the pod is on this node.
-        if let Some(agents) = self.agents.filter(|_| !is_pod_on_node()) {
+
+        // This comes last, so that only a caller with a valid token learns whether the pod is on this node.
+        self.require_pod_on_node(token).await
+    }
+
+    /// Checks that the pod of a verified token is on this node. If it may be an agent that the server has not
+    /// received yet, waits for it, and then tells the client to retry.
+    async fn require_pod_on_node(&self, token: &ServiceAccountToken<'_>) -> Result<(), KubernetesStatus> {
+        if let Some(agents) = self.agents
+            && !self.is_pod_on_node(token)
+        {
+            // In the standby, this puts the pod into the store.
             agents.find_pod(token).await?;
         }
-        if is_pod_on_node() {
+        if self.is_pod_on_node(token) {
             return Ok(());
         }
+
         let message = format!(
             "the token belongs to the pod with UID {}, which is not on this node; connect to the server on its own \
              node, or try again if the pod is new",
@@ -239,35 +281,50 @@ impl<'a> TlsSession<'a> {
         if !self.may_be_of_agent(token) {
             return Err(KubernetesStatus::unauthorized(message));
         }
-        let _ = timeout(NEW_POD_TIMEOUT, self.api.notifier.until(is_pod_on_node)).await;
-        if is_pod_on_node() { Ok(()) } else { Err(KubernetesStatus::too_many_requests(message, RETRY_DELAY)) }
+
+        let arrival = self.api.notifier.until(|| self.is_pod_on_node(token));
+        let _ = timeout(NEW_POD_TIMEOUT, arrival).await;
+        if self.is_pod_on_node(token) {
+            return Ok(());
+        }
+        Err(KubernetesStatus::too_many_requests(message, RETRY_DELAY))
     }
 
+    fn is_pod_on_node(&self, token: &ServiceAccountToken<'_>) -> bool {
+        self.api.service.store.load().get(token.pod.as_str()).is_some()
+    }
+
+    /// Verifies that a token is valid now, and that the cluster has issued it. If its pod is on this node,
+    /// the connection skips the second check for the same token during [`VERIFIED_FOR`].
     async fn verify_issuer(
         &self,
         token: &ServiceAccountToken<'_>,
         is_pod_on_node: bool,
     ) -> Result<(), TokenError> {
         self.authenticator.check_times(token, self.address.ip(), is_pod_on_node).await?;
-        let verified = || lock(&self.verified);
-        let (digest, last) = (token.digest(), *verified());
-        if !last.is_some_and(|(known, at)| known == digest && at.elapsed() < VERIFIED_FOR) {
-            self.authenticator.verify(token, self.address.ip(), is_pod_on_node).await?;
-            *verified() = is_pod_on_node.then(|| (digest, Instant::now()));
+
+        let digest = token.digest();
+        let last = *lock(&self.verified);
+        let is_verified = last.is_some_and(|(known, at)| known == digest && at.elapsed() < VERIFIED_FOR);
+        if is_verified {
+            return Ok(());
         }
+
+        self.authenticator.verify(token, self.address.ip(), is_pod_on_node).await?;
+        *lock(&self.verified) = if is_pod_on_node { Some((digest, Instant::now())) } else { None };
         Ok(())
     }
 
     /// Whether the token names a pod with the label, or one that may still arrive. Clients give up after 401 and 503.
     fn may_be_of_agent(&self, token: &ServiceAccountToken<'_>) -> bool {
-        let (pods, uid) = (self.api.service.store.load(), token.pod.as_str());
-        self.agents.is_some_and(|agents| match pods.get(uid) {
-            Some(pod) => pod.labels().contains_key(VIEW_LABEL),
-            None => {
-                pods.tombstones().get(uid).is_none()
-                    && token.may_be_new_on(agents.node_name(), cluster_time().min(SystemTime::now()))
-            }
-        })
+        let Some(agents) = self.agents else { return false };
+        let pods = self.api.service.store.load();
+        let uid = token.pod.as_str();
+        if let Some(pod) = pods.get(uid) {
+            return pod.labels().contains_key(VIEW_LABEL);
+        }
+        let is_deleted = pods.tombstones().get(uid).is_some();
+        !is_deleted && token.may_be_new_on(agents.node_name(), cluster_time().min(SystemTime::now()))
     }
 }
 

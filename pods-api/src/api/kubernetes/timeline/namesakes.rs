@@ -24,15 +24,23 @@ impl Namesakes {
         let uid = change.record().uid();
         let mut pods = match (self.0.remove(key), shown) {
             (Some(pods), _) => pods,
+            // The changed pod is the second one of this name.
             (None, Some(other)) if other.uid() != uid => vec![other.clone()],
+            // No other pod has this name.
             (None, _) => return change.new_state().cloned(),
         };
-        match (pods.iter().position(|pod| pod.uid() == uid), change.new_state()) {
+
+        let position = pods.iter().position(|pod| pod.uid() == uid);
+        match (position, change.new_state()) {
             (Some(index), Some(new)) => pods[index] = new.clone(),
-            (Some(index), None) => drop(pods.remove(index)),
-            (None, new) => pods.extend(new.cloned()),
+            (Some(index), None) => {
+                pods.remove(index);
+            }
+            (None, Some(new)) => pods.push(new.clone()),
+            (None, None) => {}
         }
-        // Of equal pods, this is the last one.
+
+        // Of pods with the same rank, this is the one that the store added last.
         let next = pods.iter().max_by_key(|pod| rank(pod)).cloned();
         if pods.len() > 1 {
             self.0.insert(key.clone(), pods);

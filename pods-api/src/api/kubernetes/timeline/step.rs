@@ -37,6 +37,11 @@ impl PodKey {
     pub(crate) fn of(record: &Record) -> Self {
         Self { namespace: record.namespace().clone(), name: record.name().clone() }
     }
+
+    /// The bytes of `NAMESPACE/`.
+    fn prefix(&self) -> impl Iterator<Item = u8> {
+        self.namespace.as_str().bytes().chain(*b"/")
+    }
 }
 
 /// The API server sorts by the text `NAMESPACE/NAME`, in which `shop-2/` comes before `shop/`.
@@ -45,8 +50,7 @@ impl Ord for PodKey {
         if self.namespace == other.namespace {
             return self.name.cmp(&other.name);
         }
-        let [one, other] = [self, other].map(|key| key.namespace.as_str().bytes().chain(*b"/"));
-        one.cmp(other)
+        self.prefix().cmp(other.prefix())
     }
 }
 
@@ -68,14 +72,14 @@ impl Step {
         is_selected: impl Fn(&Record) -> bool,
         visible: &Mask,
     ) -> Option<(ChangeKind, &Arc<ServedPod>)> {
-        let [old, new] =
-            [&self.old, &self.new].map(|state| state.as_ref().filter(|pod| is_selected(&pod.record)));
+        let old = self.old.as_ref().filter(|pod| is_selected(&pod.record));
+        let new = self.new.as_ref().filter(|pod| is_selected(&pod.record));
         match (old, new) {
             (None, Some(new)) => Some((ChangeKind::Added, new)),
             (Some(old), Some(new)) => {
-                let is_hidden =
+                let looks_the_same =
                     !visible.is_all() && old.record.projection(visible) == new.record.projection(visible);
-                (!is_hidden).then_some((ChangeKind::Modified, new))
+                if looks_the_same { None } else { Some((ChangeKind::Modified, new)) }
             }
             (Some(old), None) => Some((ChangeKind::Deleted, old)),
             (None, None) => None,

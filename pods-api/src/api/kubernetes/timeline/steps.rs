@@ -76,7 +76,8 @@ impl Steps {
     ///
     /// These steps share one map. The first list of a source would otherwise leave a version of it for each pod.
     pub(super) fn apply_additions<'a>(&mut self, changes: &'a [Arc<PodChange>]) -> &'a [Arc<PodChange>] {
-        let (mut pods, mut added) = (self.newest().pods.clone(), Vec::new());
+        let mut pods = self.newest().pods.clone();
+        let mut added = Vec::new();
         for change in changes.iter().take_while(|change| change.kind() == ChangeKind::Added) {
             let key = PodKey::of(change.record());
             if pods.contains_key(&key) {
@@ -86,6 +87,7 @@ impl Steps {
             pods.insert(key, pod.clone());
             added.push(pod);
         }
+
         let others = &changes[added.len()..];
         for pod in added {
             self.append(Step { revision: pod.revision, old: None, new: Some(pod), pods: pods.clone() });
@@ -101,10 +103,13 @@ impl Steps {
         let shown = self.newest().pods.get(&key).map(|pod| pod.record.clone());
         let next = namesakes.apply(&key, shown.as_ref(), change);
         match (&shown, &next) {
-            // The store leaves out this revision before each change of a pod that shares its name.
+            // Another pod takes the name, so clients first see the deletion of the one that they have.
             (Some(shown), Some(next)) if shown.uid() != next.uid() => {
-                self.push(Revision(change.revision().0 - 1), key.clone(), None);
+                // The store leaves out this revision before each change of a pod that shares its name.
+                let deleted_at = Revision(change.revision().0 - 1);
+                self.push(deleted_at, key.clone(), None);
             }
+            // The change is that of a pod that clients do not see.
             (Some(shown), _) if shown.uid() != record.uid() => return,
             _ => {}
         }
@@ -127,11 +132,13 @@ impl Steps {
     fn append(&mut self, step: Step) {
         self.replaced_bytes += step.replaced_bytes();
         self.steps.push_back(Arc::new(step));
-        while self.steps.len() > MAX_STEPS
-            || (self.replaced_bytes > MAX_REPLACED_BYTES && self.steps.len() > 1)
-        {
+        while self.steps.len() > 1 && self.is_over_limit() {
             let evicted = self.steps.pop_front().expect("there are more than one");
             self.replaced_bytes -= evicted.replaced_bytes();
         }
+    }
+
+    fn is_over_limit(&self) -> bool {
+        self.steps.len() > MAX_STEPS || self.replaced_bytes > MAX_REPLACED_BYTES
     }
 }

@@ -65,7 +65,8 @@ impl AcceptedTokens {
 
     /// Adds a token, and saves all tokens in the background.
     pub(super) fn insert(&self, token: &str, pod: &PodUid) {
-        let (token, mut tokens) = (AcceptedToken::new(token, pod), lock(&self.tokens));
+        let token = AcceptedToken::new(token, pod);
+        let mut tokens = lock(&self.tokens);
         // Several requests can send a new token at the same time.
         if !tokens.contains(&token) {
             push_evicting(&mut tokens, token);

@@ -31,7 +31,7 @@ use super::untimely::{Answer, UntimelyTokens};
 use crate::apiserver::HealthMonitor;
 use crate::apiserver::clock::cluster_time;
 use crate::apiserver::credentials::on_credentials_thread;
-use crate::pod::{ArcCell, ClusterFacts};
+use crate::pod::{ArcCell, ClusterFacts, NodeUid};
 use crate::state::{BackgroundFile, load_file, replace_file};
 use crate::util::causes::with_causes;
 use crate::util::lock;
@@ -139,7 +139,12 @@ impl Authenticator {
         is_pod_on_node: bool,
     ) -> Result<(), TokenError> {
         let by_node = token.check_times(SystemTime::now());
-        let Err(objection) = token.check_times(cluster_time()).and(by_node.clone()) else { return Ok(()) };
+        let objection = match (token.check_times(cluster_time()), &by_node) {
+            (Ok(()), Ok(())) => return Ok(()),
+            (Err(objection), _) => objection,
+            (Ok(()), Err(objection)) => objection.clone(),
+        };
+        // The API server is not asked about a token with a wrong signature.
         if let Err(forged @ TokenError::Invalid(_)) = self.keys.load().verify(token) {
             return Err(forged);
         }
@@ -152,10 +157,12 @@ impl Authenticator {
 
         // The response to the review can have changed the estimate.
         let by_estimate = token.check_times(cluster_time());
+        let both_clocks_object = by_node.is_err() && by_estimate.is_err();
         match self.untimely.answer(&token.digest()) {
             Some(Answer::Accepted) => Ok(()),
-            _ if by_node.is_err() && by_estimate.is_err() => by_estimate,
+            _ if both_clocks_object => by_estimate,
             Some(Answer::Rejected(error)) => Err(error),
+            // The API server has not answered, or is known to be unreachable.
             Some(Answer::Missing) => by_estimate,
             None if is_outage => by_estimate,
             // A caller must not get past the API server by using up its reviews.
@@ -175,14 +182,16 @@ impl Authenticator {
         let review = async {
             let verdict = self.review(token, doubt).await;
             self.untimely.record(token.digest(), &verdict);
-            if let (Err(TokenError::Undecided(_)), Some(api_server)) = (&verdict, &self.api_server) {
+            let is_unanswered = matches!(verdict, Err(TokenError::Undecided(_)));
+            if is_unanswered && let Some(api_server) = &self.api_server {
                 api_server.suspect();
             }
             verdict
         };
+
         let limited = || undecided(doubt, TOO_MANY_TOKENS);
         let pod = is_pod_on_node.then_some(&token.pod);
-        let verdict = self.reviews.decide(token.text, (address, pod), review, limited).await;
+        let verdict = self.reviews.decide(token.text, address, pod, review, limited).await;
         if verdict.is_ok() && is_pod_on_node {
             self.accepted.insert(token.text, &token.pod);
         }
@@ -203,15 +212,19 @@ impl Authenticator {
         if self.accepted.contains(token.text, &token.pod) {
             return Ok(());
         }
-        let mut result = self.keys.load().verify(token);
-        if let Err(TokenError::Undecided(_)) = result {
+
+        let mut by_keys = self.keys.load().verify(token);
+        if let Err(TokenError::Undecided(_)) = by_keys {
+            // The cluster may have a new key.
             self.refresh_keys().await;
-            result = self.keys.load().verify(token);
+            by_keys = self.keys.load().verify(token);
         }
-        let Err(TokenError::Undecided(doubt)) = result else { return result };
+        let Err(TokenError::Undecided(doubt)) = by_keys else { return by_keys };
+
+        // The keys neither prove nor refute the token, so the API server decides.
         let limited = || undecided(&doubt, TOO_MANY_TOKENS);
         let pod = is_pod_on_node.then_some(&token.pod);
-        self.reviews.decide(token.text, (address, pod), self.review(token, &doubt), limited).await?;
+        self.reviews.decide(token.text, address, pod, self.review(token, &doubt), limited).await?;
         if is_pod_on_node {
             self.accepted.insert(token.text, &token.pod);
         }
@@ -230,29 +243,40 @@ impl Authenticator {
     /// After `kubeadm reset`, that belongs to another cluster. Never returns.
     pub(crate) async fn follow_cluster(&self, mut facts: watch::Receiver<ClusterFacts>) {
         let file = BackgroundFile::new(&self.state_directory, NODE);
-        let former = || BackgroundFile::new(&self.state_directory, FORMER_NODE).load::<serde_json::Value>();
-        let mut known = file
-            .load::<String>()
-            .or_else(|| Some(former()?["node_uid"].as_str()?.to_owned()))
-            .map(|uid| (&*uid).into());
+        let mut known = self.saved_node(&file);
         loop {
             let uid = ClusterFacts::other_node(&mut facts, known.as_ref()).await;
+            // If no Node is known yet, its UID is only saved.
             if known.is_some() {
-                match self.request_keys().await {
-                    Ok(keys) => self.set_keys(keys.unwrap_or_default()),
-                    Err(_) if self.missing_rights.lacks(Right::ReadKeys) => {
-                        self.set_keys(ClusterKeys::default());
-                    }
+                let Some(keys) = self.keys_of_new_cluster().await else {
                     // Without an answer, the old keys and tokens are all that agents have.
-                    Err(_) => {
-                        sleep(KEYS_INTERVAL).await;
-                        continue;
-                    }
-                }
+                    sleep(KEYS_INTERVAL).await;
+                    continue;
+                };
+                self.set_keys(keys);
                 self.accepted.clear();
             }
             file.save(&uid.as_str());
             known = Some(uid);
+        }
+    }
+
+    /// The UID of the Node that an earlier server has saved in `file`, or else in [`FORMER_NODE`].
+    fn saved_node(&self, file: &BackgroundFile) -> Option<NodeUid> {
+        if let Some(uid) = file.load::<String>() {
+            return Some(uid.as_str().into());
+        }
+        let former: serde_json::Value = BackgroundFile::new(&self.state_directory, FORMER_NODE).load()?;
+        Some(former["node_uid"].as_str()?.into())
+    }
+
+    /// Requests the keys after the Node has changed. They are empty if this server may not read them. `None`
+    /// if the request has failed for another reason.
+    async fn keys_of_new_cluster(&self) -> Option<ClusterKeys> {
+        match self.request_keys().await {
+            Ok(keys) => Some(keys.unwrap_or_default()),
+            Err(_) if self.missing_rights.lacks(Right::ReadKeys) => Some(ClusterKeys::default()),
+            Err(_) => None,
         }
     }
 
@@ -281,9 +305,12 @@ impl Authenticator {
         });
         let spec = SelfSubjectAccessReviewSpec { resource_attributes, non_resource_attributes: None };
         let question = SelfSubjectAccessReview { spec, ..SelfSubjectAccessReview::default() };
+
         let questions = Api::all(self.connect().await.ok()?.client);
-        let answer = timeout(ANSWER_TIMEOUT, questions.create(&PostParams::default(), &question)).await;
-        let is_allowed = answer.ok()?.ok()?.status?.allowed;
+        let response = timeout(ANSWER_TIMEOUT, questions.create(&PostParams::default(), &question)).await;
+        let Ok(Ok(answer)) = response else { return None };
+
+        let is_allowed = answer.status?.allowed;
         self.missing_rights.record(Right::CreateReviews, is_allowed);
         Some(is_allowed)
     }
@@ -295,11 +322,13 @@ impl Authenticator {
             return true;
         }
         *requested = Some(Instant::now());
+
         match self.request_keys().await {
             Ok(Some(keys)) if keys != *self.keys.load_full() => {
                 self.set_keys(keys);
                 true
             }
+            // The keys are unchanged, or this server has no service account with which to read them.
             Ok(_) => true,
             Err(error) => {
                 tracing::info!(error, "cannot read the keys of service account tokens; using the saved ones");
@@ -326,14 +355,15 @@ impl Authenticator {
 
     /// Asks the API server about a token that the keys cannot verify. `doubt` says why they cannot.
     async fn review(&self, token: &ServiceAccountToken<'_>, doubt: &str) -> Result<(), TokenError> {
-        let review = self.request_review(token.text).await;
-        let review =
-            review.map_err(|error| undecided(doubt, &format!("the API server does not help: {error}")))?;
-        let status = review.status.unwrap_or_default();
+        let status = match self.request_review(token.text).await {
+            Ok(review) => review.status.unwrap_or_default(),
+            Err(error) => return Err(undecided(doubt, &format!("the API server does not help: {error}"))),
+        };
         if status.authenticated != Some(true) {
             let reason = status.error.unwrap_or_else(|| doubt.to_owned());
             return Err(TokenError::Invalid(format!("the API server rejects the token: {reason}")));
         }
+
         // Tokens of other issuers can claim any pod. The API server sets this field only for tokens that it has issued.
         let pods = status.user.and_then(|user| user.extra?.remove("authentication.kubernetes.io/pod-uid"));
         if pods.is_some_and(|pods| pods == [token.pod.as_str()]) {
@@ -351,7 +381,7 @@ impl Authenticator {
             .await
     }
 
-    /// Waits for the answer to a request that needs `right`.
+    /// Waits for the answer to a request that needs `right`, and records whether the server has that right.
     async fn answer<T>(
         &self,
         right: Right,
@@ -392,28 +422,36 @@ fn undecided(doubt: &str, reason: &str) -> TokenError {
     TokenError::Undecided(format!("cannot verify the token: {doubt}, and {reason}; try again later"))
 }
 
+/// Returns the saved host token, or else creates and saves one. A failure to save is only logged.
 fn read_or_create_host_token(directory: &Path) -> io::Result<String> {
-    let saved = load_file(directory, HOST_TOKEN, |bytes| {
-        let token = str::from_utf8(&bytes).unwrap_or_default().trim();
-        let is_token = !token.is_empty() && !token.contains(char::is_control);
-        is_token.then(|| token.to_owned()).ok_or("it has no token")
-    });
-    if let Some(token) = saved {
+    if let Some(token) = load_file(directory, HOST_TOKEN, |bytes| parse_host_token(&bytes)) {
         return Ok(token);
     }
-    // A file that cannot be read may still have a token that clients use.
-    let is_unreadable = directory.join(HOST_TOKEN).exists();
-    let is_missing = if is_unreadable { Err(io::Error::other("the file cannot be read")) } else { Ok(()) };
+    let file = directory.join(HOST_TOKEN);
+    let is_unreadable = file.exists();
+
     let mut secret = [0; 32];
     SystemRandom::new()
         .fill(&mut secret)
         .map_err(|_| io::Error::other("the kernel has no random numbers"))?;
     let token = URL_SAFE_NO_PAD.encode(secret);
-    if let Err(error) =
-        is_missing.and_then(|()| replace_file(directory, HOST_TOKEN, |file| file.write_all(token.as_bytes())))
-    {
-        let file = directory.join(HOST_TOKEN);
+
+    let saved = if is_unreadable {
+        // A file that cannot be read may still have a token that clients use, so it is not replaced.
+        Err(io::Error::other("the file cannot be read"))
+    } else {
+        replace_file(directory, HOST_TOKEN, |output| output.write_all(token.as_bytes()))
+    };
+    if let Err(error) = saved {
         tracing::warn!(file = %file.display(), %error, "cannot keep the token for root, so it changes with each start");
     }
     Ok(token)
+}
+
+fn parse_host_token(bytes: &[u8]) -> Result<String, &'static str> {
+    let token = str::from_utf8(bytes).unwrap_or_default().trim();
+    if token.is_empty() || token.contains(char::is_control) {
+        return Err("it has no token");
+    }
+    Ok(token.to_owned())
 }

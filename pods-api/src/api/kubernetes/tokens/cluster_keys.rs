@@ -62,11 +62,13 @@ impl ClusterKeys {
                 "the signature of the token is wrong: it was changed, or another cluster has issued it",
             ));
         }
+
         let TokenOrigin { issuer, audiences } = &self.origin;
         if token.origin.issuer != *issuer {
             return undecided(format!("its issuer is {:?}, not {issuer:?}", token.origin.issuer));
         }
-        if !token.origin.audiences.iter().any(|audience| audiences.contains(audience)) {
+        let is_for_api_server = token.origin.audiences.iter().any(|audience| audiences.contains(audience));
+        if !is_for_api_server {
             let received = &token.origin.audiences;
             return undecided(format!(
                 "it is for the audiences {received:?}, not for the API server, {audiences:?}"

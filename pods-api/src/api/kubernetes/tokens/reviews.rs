@@ -51,7 +51,8 @@ impl Reviews {
     pub(super) async fn decide(
         &self,
         token: &str,
-        (address, pod): (IpAddr, Option<&PodUid>),
+        address: IpAddr,
+        pod: Option<&PodUid>,
         review: impl Future<Output = Verdict>,
         limited: impl FnOnce() -> TokenError,
     ) -> Verdict {
@@ -59,15 +60,20 @@ impl Reviews {
         let ask = async {
             // A rejected token can become valid: the API server may not have known its pod yet.
             let rejection = self.rejection(&digest);
-            if !self.may_ask(address, pod.filter(|_| rejection.is_none())) {
+            // A rejected token counts for its address alone, and not for the pod that it names.
+            let charged_pod = if rejection.is_none() { pod } else { None };
+            if !self.may_ask(address, charged_pod) {
                 return Err(rejection.unwrap_or_else(limited));
             }
             let verdict = review.await;
             self.record(digest, &verdict);
             verdict
         };
-        // If the request that asks is cancelled, one of those that wait asks instead.
-        self.question(digest).get_or_init(|| ask).await.clone()
+
+        // Requests with the same token share one question. If the request that asks is cancelled, one of
+        // those that wait asks instead.
+        let question = self.question(digest);
+        question.get_or_init(|| ask).await.clone()
     }
 
     /// Returns the pending question about a token, or a new one.

@@ -36,10 +36,12 @@ impl Right {
 impl MissingRights {
     /// Records an answer of the API server, and logs each change.
     pub(super) fn record(&self, right: Right, is_granted: bool) {
-        match (self.0[right as usize].swap(!is_granted, Ordering::Relaxed), is_granted) {
-            (false, false) => tracing::warn!("{}", right.description()),
-            (true, true) => tracing::info!(?right, "the API server grants a permission that was missing"),
-            _ => {}
+        let is_missing = !is_granted;
+        let was_missing = self.0[right as usize].swap(is_missing, Ordering::Relaxed);
+        if is_missing && !was_missing {
+            tracing::warn!("{}", right.description());
+        } else if was_missing && !is_missing {
+            tracing::info!(?right, "the API server grants a permission that was missing");
         }
     }
 

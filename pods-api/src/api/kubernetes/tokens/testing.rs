@@ -56,7 +56,8 @@ impl TokenIssuer {
     /// The kernel has no random numbers.
     pub fn new(id: &str) -> Self {
         const VALID: &str = "ring can read its own key";
-        let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+        let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+        let random = SystemRandom::new();
         let key = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("random numbers");
         Self {
             key: EcdsaKeyPair::from_pkcs8(algorithm, key.as_ref(), &random).expect(VALID),
@@ -67,7 +68,8 @@ impl TokenIssuer {
     /// The public key, as in a JSON Web Key Set.
     pub fn public_key(&self) -> Value {
         let point = self.key.public_key().as_ref();
-        let [x, y] = [&point[1..33], &point[33..]].map(|number| URL_SAFE_NO_PAD.encode(number));
+        let x = URL_SAFE_NO_PAD.encode(&point[1..33]);
+        let y = URL_SAFE_NO_PAD.encode(&point[33..]);
         json!({"use": "sig", "kty": "EC", "kid": self.id, "alg": "ES256", "crv": "P-256", "x": x, "y": y})
     }
 
@@ -97,7 +99,8 @@ impl TokenIssuer {
     /// # Panics
     /// The kernel has no random numbers.
     pub fn sign(&self, header: &Value, claims: &Value) -> String {
-        let [header, claims] = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+        let header = URL_SAFE_NO_PAD.encode(header.to_string());
+        let claims = URL_SAFE_NO_PAD.encode(claims.to_string());
         let signed = format!("{header}.{claims}");
         let signature = self.key.sign(&SystemRandom::new(), signed.as_bytes()).expect("random numbers");
         format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))

@@ -78,7 +78,8 @@ impl<'a> ServiceAccountToken<'a> {
     /// It is not the token of a pod, has expired, or is not valid yet.
     pub fn read(text: &'a str, now: SystemTime) -> Result<Self, TokenError> {
         let token = Self::read_at_any_time(text)?;
-        token.check_times(now).map(|()| token)
+        token.check_times(now)?;
+        Ok(token)
     }
 
     pub(crate) fn read_at_any_time(text: &'a str) -> Result<Self, TokenError> {
@@ -91,6 +92,7 @@ impl<'a> ServiceAccountToken<'a> {
         })
     }
 
+    /// Checks that the token has begun and has not expired at `now`, give or take [`CLOCK_SKEW`].
     pub(super) fn check_times(&self, now: SystemTime) -> Result<(), TokenError> {
         let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
         if self.expires.saturating_add(CLOCK_SKEW.as_secs()) <= now {
@@ -127,31 +129,42 @@ impl<'a> ServiceAccountToken<'a> {
     /// Whether the token can belong to a pod of this node that the server has not received yet.
     pub(crate) fn may_be_new_on(&self, node: &NodeName, now: SystemTime) -> bool {
         let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-        self.node.as_ref().map_or(now.saturating_sub(self.begins) < NEW_FOR.as_secs(), |named| named == node)
+        match &self.node {
+            Some(named) => named == node,
+            None => now.saturating_sub(self.begins) < NEW_FOR.as_secs(),
+        }
     }
 
+    /// Reads `HEADER.CLAIMS.SIGNATURE`, and verifies nothing. `None` if it is malformed or names no pod.
     fn parse(text: &'a str) -> Option<Self> {
         let (signed, signature) = text.rsplit_once('.')?;
-        let (header, claims) = signed.split_once('.')?;
-        let (header, claims) = (decode(header)?, decode(claims)?);
+        let (encoded_header, encoded_claims) = signed.split_once('.')?;
+        let header = decode(encoded_header)?;
+        let claims = decode(encoded_claims)?;
         // `crit` names extensions that a recipient must understand.
         if !header["crit"].is_null() {
             return None;
         }
+
+        let begins = match claims.get("nbf") {
+            Some(not_before) => not_before.as_u64()?,
+            None => 0,
+        };
+        let kubernetes = &claims["kubernetes.io"];
+        let text_or_empty = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         Some(Self {
             text,
             signed: signed.as_bytes(),
             algorithm: header["alg"].as_str()?.to_owned(),
-            key_id: header["kid"].as_str().unwrap_or_default().to_owned(),
+            key_id: text_or_empty(&header["kid"]),
             origin: TokenOrigin::in_claims(&claims)?,
-            begins: claims.get("nbf").map_or(Some(0), Value::as_u64)?,
-            node: claims["kubernetes.io"]["node"]["name"].as_str().map(NodeName::from),
+            begins,
+            node: kubernetes["node"]["name"].as_str().map(NodeName::from),
             expires: claims["exp"].as_u64()?,
             signature: URL_SAFE_NO_PAD.decode(signature).ok()?,
-            pod: PodUid::from(claims["kubernetes.io"]["pod"]["uid"].as_str()?),
-            pod_name: [&claims["kubernetes.io"]["namespace"], &claims["kubernetes.io"]["pod"]["name"]]
-                .map(|name| name.as_str().unwrap_or_default().to_owned()),
-            account: TokenAccount::in_claims(&claims["kubernetes.io"]),
+            pod: PodUid::from(kubernetes["pod"]["uid"].as_str()?),
+            pod_name: [text_or_empty(&kubernetes["namespace"]), text_or_empty(&kubernetes["pod"]["name"])],
+            account: TokenAccount::in_claims(kubernetes),
         })
     }
 }
