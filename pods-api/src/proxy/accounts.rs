@@ -22,8 +22,8 @@ use super::token_verdicts::{TokenDigest, TokenVerdicts};
 use super::transport::{AgentPool, LogPool};
 use super::{VIEW_LABEL, lock};
 use crate::api::kubernetes::status::KubernetesStatus;
-use crate::api::kubernetes::tokens::ServiceAccountToken;
-use crate::pod::{NodeName, PodUid, Snapshot};
+use crate::api::kubernetes::tokens::{ServiceAccountToken, TokenAccount};
+use crate::pod::{NodeName, PodUid, Record, Snapshot};
 use crate::state::saved_file::{SavedFile, shared_values};
 use crate::wire::number;
 use crate::wire::varint::text_of;
@@ -123,6 +123,28 @@ impl Agent {
     }
 }
 
+impl AgentPod {
+    /// Stores the annotation of the pod. Notifies its watches only of a new value.
+    fn set_annotation(&self, annotation: ModeAnnotation) {
+        self.mode.send_if_modified(|mode| {
+            let has_changed = mode.annotation != annotation;
+            mode.annotation = annotation;
+            has_changed
+        });
+    }
+
+    /// Records a restart if the status of `pod` shows that the run that was ahead of the cache has ended.
+    fn detect_restart(&self, pod: &Record) {
+        self.mode.send_if_modified(|mode| {
+            let is_new_restart = mode.is_ahead && !mode.has_restarted && mode.run_ahead.has_ended(pod);
+            if is_new_restart {
+                mode.has_restarted = true;
+            }
+            is_new_restart
+        });
+    }
+}
+
 impl From<SavedPod> for KnownPod {
     fn from(SavedPod { view, account_uid, mode, tokens }: SavedPod) -> Self {
         let pod = AgentPod { mode: watch::Sender::new(mode), tokens: tokens.into(), ..AgentPod::default() };
@@ -146,53 +168,45 @@ impl Accounts {
         *lock(&self.known) = self.file.load();
     }
 
-    /// Returns the agent that has sent a verified token. `None` if its pod is no agent.
+    /// Returns the agent that has sent a verified token, and registers it at its first request. `None` if
+    /// its pod is no agent.
+    ///
+    /// `has_all_pods` is false in the standby, whose `pods` are only those that have called.
     ///
     /// # Errors
     /// The label has an unknown value.
     pub(super) fn identify(
         &self,
         token: &ServiceAccountToken<'_>,
-        (pods, has_all_pods): (&Snapshot, bool),
+        pods: &Snapshot,
+        has_all_pods: bool,
         address: IpAddr,
     ) -> Result<Option<Agent>, KubernetesStatus> {
-        let (Some(pod), Some(claimed), Some(authorization)) =
-            (pods.get(token.pod.as_str()), &token.account, token.header())
-        else {
-            return Ok(None);
-        };
+        let Some(pod) = pods.get(token.pod.as_str()) else { return Ok(None) };
+        let Some(claimed) = &token.account else { return Ok(None) };
+        let Some(authorization) = token.header() else { return Ok(None) };
+
         let mut known = lock(&self.known);
-        let KnownPod { view, shared, .. } =
-            match (known.pods.get(token.pod.as_str()), pod.labels().get(VIEW_LABEL)) {
-                (Some(fixed), _) => fixed.clone(),
-                (None, None) => return Ok(None),
-                (None, Some(label)) => {
-                    let view = AgentView::parse(label)?;
-                    let new = KnownPod { view, account_uid: claimed.uid.clone(), shared: Arc::default() };
-                    known.pods.insert(token.pod.to_string(), new.clone());
-                    if has_all_pods || known.pods.len() > super::standby::MAX_CALLERS {
-                        known.keep_only(pods);
-                    }
-                    self.file.mark_changed();
-                    new
+        let KnownPod { view, shared, .. } = match known.pods.get(token.pod.as_str()) {
+            Some(known_pod) => known_pod.clone(),
+            None => {
+                let Some(label) = pod.labels().get(VIEW_LABEL) else { return Ok(None) };
+                let view = AgentView::parse(label)?;
+                let new = KnownPod { view, account_uid: claimed.uid.clone(), shared: Arc::default() };
+                known.pods.insert(token.pod.to_string(), new.clone());
+                if has_all_pods || known.pods.len() > super::standby::MAX_CALLERS {
+                    known.keep_only(pods);
                 }
-            };
-        let account = known.accounts.iter().find(|account| account.uid == claimed.uid).cloned();
-        let account = account.unwrap_or_else(|| {
-            let new = Arc::new(Account::new(claimed));
-            known.accounts.push(new.clone());
-            new
-        });
+                self.file.mark_changed();
+                new
+            }
+        };
+        let account = known.get_or_add_account(claimed);
+
         let fields = pod.view();
-        let annotation = ModeAnnotation::parse(fields.annotation(MODE_ANNOTATION).as_deref());
-        shared
-            .mode
-            .send_if_modified(|mode| std::mem::replace(&mut mode.annotation, annotation) != annotation);
-        shared.mode.send_if_modified(|mode| {
-            let has_restarted = mode.is_ahead && !mode.has_restarted && mode.run_ahead.has_ended(pod);
-            mode.has_restarted |= has_restarted;
-            has_restarted
-        });
+        shared.set_annotation(ModeAnnotation::parse(fields.annotation(MODE_ANNOTATION).as_deref()));
+        shared.detect_restart(pod);
+
         Ok(Some(Agent {
             uid: token.pod.clone(),
             view,
@@ -222,10 +236,13 @@ impl Accounts {
 
     /// Marks this run of an agent as ahead of the cache. `None` ends that.
     pub(super) fn set_ahead(&self, pod: &AgentPod, run: Option<AgentRun>) {
-        let (is_ahead, run) = (run.is_some(), run.unwrap_or_default());
+        let is_ahead = run.is_some();
+        let run_ahead = run.unwrap_or_default();
         let has_changed = pod.mode.send_if_modified(|mode| {
-            let differs = mode.is_ahead != is_ahead || mode.run_ahead != run || mode.has_restarted;
-            (mode.is_ahead, mode.run_ahead, mode.has_restarted) = (is_ahead, run, false);
+            let differs = mode.is_ahead != is_ahead || mode.run_ahead != run_ahead || mode.has_restarted;
+            mode.is_ahead = is_ahead;
+            mode.run_ahead = run_ahead;
+            mode.has_restarted = false;
             differs
         });
         if has_changed {
@@ -243,6 +260,15 @@ impl Accounts {
 }
 
 impl KnownAgents {
+    fn get_or_add_account(&mut self, claimed: &TokenAccount) -> Arc<Account> {
+        if let Some(known) = self.accounts.iter().find(|account| account.uid == claimed.uid) {
+            return known.clone();
+        }
+        let new = Arc::new(Account::new(claimed));
+        self.accounts.push(new.clone());
+        new
+    }
+
     /// Drops the pods that have left the node, and the accounts without a pod.
     fn keep_only(&mut self, current: &Snapshot) {
         let Self { pods, accounts } = self;

@@ -20,6 +20,8 @@ use self::cached::CacheLookup;
 use self::kubelet_pods::require_list;
 use super::account::AnswerPlace;
 use super::accounts::Agent;
+use super::attributes::Attributes;
+use super::connection::RequestStage;
 use super::plan::{Coverage, Fallback, Plan, Read, Source, Subject};
 use super::route::{PodScope, Route, RouteContext};
 use super::target::RequestTarget;
@@ -55,7 +57,8 @@ impl AgentProxy {
     pub(super) async fn answer(
         self: &Arc<Self>,
         api: &KubernetesApi,
-        (caller, agent): (&Caller, &Agent),
+        caller: &Caller,
+        agent: &Agent,
         connection: &AgentConnection,
         request: Request<Body>,
         received_at: Instant,
@@ -70,7 +73,7 @@ impl AgentProxy {
             }
         };
         agent.pod.has_rule.store(!caller.is_admitted_by_label(), Ordering::Relaxed);
-        let place = AnswerPlace::Here;
+
         let mut exchange = Exchange {
             proxy: self,
             api,
@@ -80,14 +83,15 @@ impl AgentProxy {
             request,
             received_at,
             target,
-            place,
+            place: AnswerPlace::Here,
             is_counted: false,
         };
-        exchange.count_connection(true);
+        exchange.count_connection(RequestStage::Received);
         // In a box, so that the connection does not keep the memory while it sends a long response.
         let response = Box::pin(exchange.answer(body)).await.unwrap_or_else(|status| error_response(&status));
         // The request may have shown the first permission.
-        exchange.count_connection(false);
+        exchange.count_connection(RequestStage::Answered);
+
         let stays_open = connection.stays_open() && exchange.is_admitted();
         let response = exchange.finish(response);
         if stays_open { response } else { closing(response) }
@@ -95,43 +99,63 @@ impl AgentProxy {
 }
 
 impl Exchange<'_> {
-    /// Follows the plan. Decides again after each step, because it takes time and shows what the cache has.
+    /// Answers the request from the source that the plan names.
+    ///
+    /// Makes a new plan after the lookup in the cache, and after the API server has failed to answer. Both
+    /// take time, and the lookup also shows what the cache has.
     async fn answer(&mut self, mut body: Body) -> Answer {
         let route = self.route();
         if let Route::Refuse(status) = route {
-            return self.admit().and(Err(status));
+            self.admit()?;
+            return Err(status);
         }
         // The standby keeps no state about its agents.
         let observes = !self.proxy.is_standby();
         if observes {
             self.observe_request(&route).await;
         }
-        let (mut lookup, mut has_failed) = (None, false);
+
+        let mut lookup = None;
+        let mut has_api_server_failed = false;
         loop {
             let read = self.read(&route, lookup.as_ref());
             let plan = self.proxy.plan(read, &self.agent.pod);
-            let source =
-                if has_failed && plan.fallback != Fallback::Never { Source::Cache } else { plan.source };
-            // The API server does not know the permissions for `/pods`.
-            if lookup.is_none() && (source == Source::Cache || route == Route::KubeletPods) {
+            let falls_back = has_api_server_failed && plan.fallback != Fallback::Never;
+            let source = if falls_back { Source::Cache } else { plan.source };
+
+            // The lookup checks the permissions. The API server does not know those for `/pods`.
+            let needs_lookup = source == Source::Cache || route == Route::KubeletPods;
+            if needs_lookup && lookup.is_none() {
                 lookup = Some(self.look_up(&route).await?);
                 continue;
             }
-            let refusal = lookup.as_ref().and_then(CacheLookup::refusal);
-            if let Some(lookup) = lookup.take_if(|_| source == Source::Cache) {
+            if source == Source::Cache
+                && let Some(lookup) = lookup
+            {
                 return self.cached(route, read, lookup).await;
-            } else if source == Source::Nobody {
-                return self.admit().and(Err(refusal.unwrap_or_else(needs_server)));
+            }
+
+            // If the access review has failed, the client gets that error instead of a later one.
+            let refusal = lookup.as_ref().and_then(CacheLookup::refusal);
+            if source == Source::Nobody {
+                self.admit()?;
+                return Err(refusal.unwrap_or_else(needs_server));
             }
             match Box::pin(self.ask_api_server(&route, std::mem::take(&mut body), plan)).await {
-                Some(Ok(answer)) if observes => return Ok(self.observe_answer(&route, read, answer).await),
-                Some(answer) => return answer.map_err(|status| refusal.unwrap_or(status)),
-                None => (has_failed, self.place) = (true, AnswerPlace::Here),
+                Some(Ok(response)) if observes => {
+                    return Ok(self.observe_answer(&route, read, response).await);
+                }
+                Some(Ok(response)) => return Ok(response),
+                Some(Err(status)) => return Err(refusal.unwrap_or(status)),
+                None => {
+                    has_api_server_failed = true;
+                    self.place = AnswerPlace::Here;
+                }
             }
         }
     }
 
-    /// Describes the request for the plan. Before the lookup, it assumes that the cache has the answer.
+    /// Describes the request for the plan. `lookup` is `None` before the lookup in the cache.
     fn read(&self, route: &Route, lookup: Option<&CacheLookup>) -> Read {
         let (subject, scope) = match route {
             Route::Health => (Subject::Health, None),
@@ -140,22 +164,9 @@ impl Exchange<'_> {
             Route::Pods(_, scope) | Route::ForwardForNode(scope) => (Subject::Pods, Some(*scope)),
             _ => (Subject::Other, None),
         };
-        let coverage = match (route, lookup.map_or(Coverage::Exact, |lookup| lookup.coverage)) {
-            (Route::Forward | Route::ForwardForNode(_), _) | (_, Coverage::Nothing) => Coverage::Nothing,
-            // Only a caller with the permission may learn whether the pod is on this node.
-            (Route::Pods(wanted, PodScope::Unlimited), _)
-                if !self.has_pod(&wanted.namespace, &wanted.name)
-                    && (lookup.is_some() || self.agent.had_permission(wanted)) =>
-            {
-                Coverage::Nothing
-            }
-            (Route::Pods(..) | Route::Objects(..), _) if !self.target.is_understood => Coverage::Approximate,
-            (Route::Pods(_, PodScope::Unlimited), _) if self.follows_own_write() => Coverage::Outdated,
-            (_, coverage) => coverage,
-        };
         Read {
             subject,
-            coverage,
+            coverage: self.coverage(route, lookup),
             version: self.target.version,
             is_watch: self.target.is_watch,
             is_by_name: matches!(scope, Some(PodScope::Unlimited | PodScope::Name)),
@@ -164,10 +175,32 @@ impl Exchange<'_> {
         }
     }
 
-    /// Returns `None` if the plan falls back to the cache.
+    /// How well the cache can answer the request. Before the lookup, assumes that it will find the answer.
+    fn coverage(&self, route: &Route, lookup: Option<&CacheLookup>) -> Coverage {
+        let found = lookup.map_or(Coverage::Exact, |lookup| lookup.coverage);
+        if found == Coverage::Nothing {
+            return Coverage::Nothing;
+        }
+
+        let lacks_pod = |wanted: &Attributes| !self.has_pod(&wanted.namespace, &wanted.name);
+        // Only a caller with the permission may learn whether the pod is on this node.
+        let may_know = |wanted: &Attributes| lookup.is_some() || self.agent.had_permission(wanted);
+        match route {
+            Route::Forward | Route::ForwardForNode(_) => Coverage::Nothing,
+            Route::Pods(wanted, PodScope::Unlimited) if lacks_pod(wanted) && may_know(wanted) => {
+                Coverage::Nothing
+            }
+            Route::Pods(..) | Route::Objects(..) if !self.target.is_understood => Coverage::Approximate,
+            Route::Pods(_, PodScope::Unlimited) if self.follows_own_write() => Coverage::Outdated,
+            _ => found,
+        }
+    }
+
+    /// Forwards the request. Returns `None` if the API server is slow or fails, and the plan lets the cache
+    /// answer instead.
     async fn ask_api_server(&mut self, route: &Route, body: Body, plan: Plan) -> Option<Answer> {
         let api_server = &self.proxy.api_server;
-        let is_too_slow = async {
+        let until_too_slow = async {
             sleep(SLOW_RESPONSE).await;
             api_server.suspect();
             if plan.fallback == Fallback::IfUnhealthy {
@@ -176,21 +209,36 @@ impl Exchange<'_> {
         };
         let answer = tokio::select! {
             answer = self.forward_on(route, body, plan) => answer,
-            () = is_too_slow, if plan.fallback != Fallback::Never => return None,
+            () = until_too_slow, if plan.fallback != Fallback::Never => return None,
         };
+
         let verdict = answer.as_ref().ok().map(|response| Verdict::of(response.status()));
-        let falls_back = match (plan.fallback, verdict) {
-            // Such as a rate limit of pods-api.
-            _ if self.place == AnswerPlace::Here => false,
+        // An answer of pods-api itself, such as that of a rate limit, is final.
+        let was_forwarded = self.place == AnswerPlace::Forwarded;
+        if was_forwarded && self.falls_back(plan.fallback, verdict).await {
+            return None;
+        }
+        if *route == Route::KubeletPods {
+            return Some(answer.and_then(require_list));
+        }
+        Some(answer)
+    }
+
+    /// Whether the cache answers after a forwarded request has had this result. `verdict` is `None` if the
+    /// request has ended without a response.
+    async fn falls_back(&self, fallback: Fallback, verdict: Option<Verdict>) -> bool {
+        let api_server = &self.proxy.api_server;
+        match (fallback, verdict) {
             (Fallback::Never, _) | (_, Some(Verdict::Answered)) => false,
+            // An API server that starts denies everything.
             (_, Some(Verdict::Denied)) => api_server.recent_health().await == Health::Starting,
             (Fallback::IfUnanswered, _) => true,
-            (_, Some(Verdict::Throttled)) => false,
-            (_, Some(Verdict::Failed)) => api_server.recent_health().await != Health::Ready,
-            (_, None) => api_server.check().await != Health::Ready,
-        };
-        let answer = if *route == Route::KubeletPods { answer.and_then(require_list) } else { answer };
-        (!falls_back).then_some(answer)
+            (Fallback::IfUnhealthy, Some(Verdict::Throttled)) => false,
+            (Fallback::IfUnhealthy, Some(Verdict::Failed)) => {
+                api_server.recent_health().await != Health::Ready
+            }
+            (Fallback::IfUnhealthy, None) => api_server.check().await != Health::Ready,
+        }
     }
 
     fn route(&self) -> Route {
@@ -203,21 +251,17 @@ impl Exchange<'_> {
 
     /// Counts the response, and turns a watch into a WebSocket if the client asks for one.
     fn finish(mut self, response: Response<Body>) -> Response<Body> {
-        let (account, place) = (self.agent.account.clone(), self.place);
         if !self.is_counted {
-            self.api.requests.count(RequestKind::Other, response.status().as_u16());
-            match place {
-                _ if self.target.is_watch => {}
-                AnswerPlace::Here => self.api.requests.record_duration(RequestKind::Other, self.received_at),
-                AnswerPlace::Forwarded => {
-                    self.api.requests.forwarded_durations.record(self.received_at.elapsed());
-                }
-            }
+            self.record_metrics(response.status());
         }
+
+        let account = self.agent.account.clone();
+        let place = self.place;
         account.count_request(place);
-        let count =
+        let count_bytes =
             move |frame: &Frame<Bytes>| account.count_bytes(place, frame.data_ref().map_or(0, Bytes::len));
-        let response = response.map(|body| Body::new(body.inspect_frame(count)));
+        let response = response.map(|body| Body::new(body.inspect_frame(count_bytes)));
+
         let is_own_watch =
             self.target.is_watch && place == AnswerPlace::Here && response.status() == StatusCode::OK;
         if is_own_watch && upgrade::asks_for_web_socket(self.request.headers()) {
@@ -225,6 +269,19 @@ impl Exchange<'_> {
                 .unwrap_or_else(|status| error_response(&status));
         }
         response
+    }
+
+    /// Counts the request in the metrics, and records its duration unless it is a watch.
+    fn record_metrics(&self, status: StatusCode) {
+        let requests = &self.api.requests;
+        requests.count(RequestKind::Other, status.as_u16());
+        if self.target.is_watch {
+            return;
+        }
+        match self.place {
+            AnswerPlace::Here => requests.record_duration(RequestKind::Other, self.received_at),
+            AnswerPlace::Forwarded => requests.forwarded_durations.record(self.received_at.elapsed()),
+        }
     }
 
     /// Whether a rule admits the agent, or it has shown a permission.
@@ -236,9 +293,9 @@ impl Exchange<'_> {
         }
     }
 
-    fn count_connection(&self, is_start: bool) {
+    fn count_connection(&self, stage: RequestStage) {
         if self.is_admitted() {
-            self.connection.count(self.caller, is_start);
+            self.connection.count(self.caller, stage);
         }
     }
 

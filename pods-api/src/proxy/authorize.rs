@@ -32,6 +32,8 @@ pub(super) enum Authorization {
 }
 
 impl AgentProxy {
+    /// Decides whether the agent has a permission. If the review fails, the last decision can stand in.
+    ///
     /// # Errors
     /// The API server rejects the token.
     pub(super) async fn authorize(
@@ -39,50 +41,58 @@ impl AgentProxy {
         agent: &Agent,
         wanted: &Attributes,
     ) -> Result<Authorization, KubernetesStatus> {
+        let failure = match self.check_permission(agent, wanted).await {
+            Ok(true) => return Ok(Authorization::Confirmed),
+            Ok(false) => return Ok(Authorization::Denied),
+            Err(ReviewError::TokenRejected) => return Err(token_rejection()),
+            Err(ReviewError::Failed(reason)) => reason,
+        };
+
         let was_rejected =
-            || agent.is_token_rejected() || lock(&agent.account.permissions).has_saved_rejection();
-        Ok(match self.check_permission(agent, wanted).await {
-            Ok(true) => Authorization::Confirmed,
-            Ok(false) => Authorization::Denied,
-            // This server has verified the token itself.
-            Err(ReviewError::Failed(_)) if !was_rejected() && *wanted == Attributes::TOKEN => {
-                Authorization::Kept
-            }
-            Err(ReviewError::Failed(reason)) if !was_rejected() => {
-                match self.last_decision(agent, wanted).await {
-                    Some(true) => Authorization::Kept,
-                    Some(false) => Authorization::Denied,
-                    None => Authorization::Unknown(wanted.without_decision(&reason)),
-                }
-            }
-            Err(_) => {
-                let message =
-                    "the API server rejects the token; its pod or its service account may be deleted";
-                return Err(KubernetesStatus::unauthorized(message));
-            }
-        })
+            agent.is_token_rejected() || lock(&agent.account.permissions).has_saved_rejection();
+        if was_rejected {
+            return Err(token_rejection());
+        }
+        // This server has verified the token itself.
+        if *wanted == Attributes::TOKEN {
+            return Ok(Authorization::Kept);
+        }
+        match self.last_decision(agent, wanted).await {
+            Some(true) => Ok(Authorization::Kept),
+            Some(false) => Ok(Authorization::Denied),
+            None => Ok(Authorization::Unknown(wanted.without_decision(&failure))),
+        }
     }
 
-    /// Makes the saved decision agree with the API server's answer to a forwarded read, because an outage needs it.
+    /// Starts a review if the `status` of a forwarded read contradicts the saved decision, and waits a moment
+    /// for it. In an outage, only the saved decision is left.
     pub(super) async fn keep_decision(
         self: &Arc<Self>,
         agent: &Agent,
         wanted: &Attributes,
         status: StatusCode,
     ) {
-        let is_allowed = agent.had_permission(wanted);
-        if status == StatusCode::FORBIDDEN && is_allowed {
+        let was_allowed = agent.had_permission(wanted);
+        let is_newly_denied = status == StatusCode::FORBIDDEN && was_allowed;
+        if is_newly_denied {
             let deciding = lock(&agent.account.permissions).deciding(wanted);
             let _ = self.review(agent, &deciding, SLOW_RESPONSE).await;
-        } else if status.as_u16() < 300 && (!is_allowed || agent.is_token_rejected()) {
+            return;
+        }
+
+        let is_newly_allowed = status.as_u16() < 300 && (!was_allowed || agent.is_token_rejected());
+        if is_newly_allowed {
             // In a task, because slow reviews must go on. The agent may send no other request before the outage.
-            let (proxy, agent, wanted) = (self.clone(), agent.clone(), wanted.clone());
+            let proxy = self.clone();
+            let agent = agent.clone();
+            let wanted = wanted.clone();
             let check = tokio::spawn(async move { proxy.check_permission(&agent, &wanted).await });
             let _ = tokio::time::timeout(SLOW_RESPONSE, check).await;
         }
     }
 
-    /// Completes when an agent has lost the permission for an open watch, or its token has expired.
+    /// Completes when an agent has lost the permission for an open watch, or its token has expired. `last` is
+    /// the authorization with which the watch began.
     pub(super) async fn permission_lost(
         self: &Arc<Self>,
         agent: &Agent,
@@ -92,6 +102,7 @@ impl AgentProxy {
         let reviews = &agent.account.reviews;
         let mut withdrawals = reviews.withdrawals.subscribe();
         while matches!(last, Authorization::Confirmed | Authorization::Kept) {
+            // Check again when the account loses a permission, at the regular time, or to retry a review.
             tokio::select! {
                 _ = withdrawals.changed() => {}
                 () = sleep_until(next_renewal(agent)) => {}
@@ -101,6 +112,7 @@ impl AgentProxy {
             if self.has_token_expired(agent) {
                 return;
             }
+            // The watches of an account take turns, but none waits long for another.
             let _turn = tokio::time::timeout(SLOW_RESPONSE, reviews.renewing.lock()).await;
             last = self.authorize(agent, wanted).await.unwrap_or(Authorization::Denied);
         }
@@ -114,19 +126,25 @@ impl AgentProxy {
         by_estimate && (by_node || self.api_server.is_unreachable())
     }
 
+    /// Returns whether the API server allows the request. Sends reviews unless recent decisions allow it.
     async fn check_permission(
         self: &Arc<Self>,
         agent: &Agent,
         wanted: &Attributes,
     ) -> Result<bool, ReviewError> {
         self.learn(agent, wanted).await?;
+
         // Another token of the account may have got the decisions. A review also shows that this token is valid.
         let is_token_valid = lock(&agent.pod.tokens).was_accepted_within(agent.token, LIFETIME);
-        let Some(asked) = lock(&agent.account.permissions).to_renew(wanted, is_token_valid) else {
+        let Some(to_renew) = lock(&agent.account.permissions).to_renew(wanted, is_token_valid) else {
             return Ok(true);
         };
-        let is_allowed = self.review(agent, &asked, self.max_wait(agent, wanted)).await?
-            || asked != *wanted && self.review(agent, wanted, self.max_wait(agent, wanted)).await?;
+        let mut is_allowed = self.review(agent, &to_renew, self.max_wait(agent, wanted)).await?;
+        if !is_allowed && to_renew != *wanted {
+            // The account has lost a broader permission, but may still have this one.
+            is_allowed = self.review(agent, wanted, self.max_wait(agent, wanted)).await?;
+        }
+
         if is_allowed {
             // A Role in the namespace can allow more.
             let _ = self.learn(agent, wanted).await;
@@ -150,23 +168,28 @@ impl AgentProxy {
         match (is_known, self.api_server.is_unreachable()) {
             (true, true) => Duration::ZERO,
             (false, false) => REVIEW_TIMEOUT,
-            _ => SLOW_RESPONSE,
+            (true, false) | (false, true) => SLOW_RESPONSE,
         }
     }
 
+    /// The decision that stands in for a failed review: one within its grace, or else, while the API server
+    /// is unreachable, that for an outage. `None` if no decision holds.
     async fn last_decision(&self, agent: &Agent, wanted: &Attributes) -> Option<bool> {
         let permissions = || lock(&agent.account.permissions);
-        let in_grace = permissions().in_grace(
-            wanted,
-            self.api_server.availability.borrow().last_unreachable,
-            Instant::now(),
-        );
-        if in_grace.is_some() || permissions().in_outage(wanted).is_none() {
+        let last_unreachable = self.api_server.availability.borrow().last_unreachable;
+        let in_grace = permissions().in_grace(wanted, last_unreachable, Instant::now());
+        if in_grace.is_some() {
             return in_grace;
+        }
+
+        // Wait for a health check only if its result matters.
+        let has_decision_for_outage = permissions().in_outage(wanted).is_some();
+        if !has_decision_for_outage {
+            return None;
         }
         let is_unreachable =
             self.api_server.is_unreachable() || self.api_server.recent_health().await == Health::Unreachable;
-        permissions().in_outage(wanted).filter(|_| is_unreachable)
+        if is_unreachable { permissions().in_outage(wanted) } else { None }
     }
 }
 
@@ -175,4 +198,9 @@ fn next_renewal(agent: &Agent) -> Instant {
     let mut renewal = lock(&agent.account.reviews.renewal);
     renewal.take_if(|due| *due <= Instant::now());
     *renewal.get_or_insert_with(|| Instant::now() + Duration::from_millis(fastrand::u64(RENEWAL_MILLIS)))
+}
+
+fn token_rejection() -> KubernetesStatus {
+    let message = "the API server rejects the token; its pod or its service account may be deleted";
+    KubernetesStatus::unauthorized(message)
 }

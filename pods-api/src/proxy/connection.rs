@@ -31,6 +31,14 @@ pub(super) struct AgentConnection {
     peer: OnceLock<Peer>,
 }
 
+/// How far the current request of a connection has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestStage {
+    Received,
+    /// Its response begins.
+    Answered,
+}
+
 enum CountedAs {
     Nothing,
     Connection { _taken: (Option<Taken>, Taken) },
@@ -49,20 +57,27 @@ impl AgentConnection {
         }
     }
 
-    /// Counts the connection in the caller's share, if there is room. At the start of a request, its last stream has ended.
-    pub(super) fn count(&self, caller: &Caller, is_start: bool) {
+    /// Counts the connection in the caller's share, if there is room and it is not counted yet.
+    pub(super) fn count(&self, caller: &Caller, stage: RequestStage) {
         let mut counted = lock(&self.counted);
-        if (matches!(*counted, CountedAs::Nothing)
-            || is_start && matches!(*counted, CountedAs::Stream { .. }))
-            && let Ok(of_agents) = caller
-                .is_admitted_by_label()
-                .then(|| caller.share.take(Resource::AgentConnections))
-                .transpose()
-            && let Ok(connection) = caller.share.take(Resource::Connections)
-        {
-            *counted = CountedAs::Connection { _taken: (of_agents, connection) };
-            self.identified.set();
+        let needs_counting = match *counted {
+            CountedAs::Nothing => true,
+            // When the next request arrives, the stream has ended.
+            CountedAs::Stream { .. } => stage == RequestStage::Received,
+            CountedAs::Connection { .. } => false,
+        };
+        if !needs_counting {
+            return;
         }
+
+        let mut of_agents = None;
+        if caller.is_admitted_by_label() {
+            let Ok(taken) = caller.share.take(Resource::AgentConnections) else { return };
+            of_agents = Some(taken);
+        }
+        let Ok(connection) = caller.share.take(Resource::Connections) else { return };
+        *counted = CountedAs::Connection { _taken: (of_agents, connection) };
+        self.identified.set();
     }
 
     /// Counts the connection as a forwarded stream instead, so that it leaves room for the agent's other requests.
@@ -82,6 +97,7 @@ impl AgentConnection {
 }
 
 impl AgentSession for AgentConnection {
+    /// Returns the function that answers a request with this token. `None` if the sender is no agent.
     fn identify<'a>(
         &'a self,
         api: &'a KubernetesApi,
@@ -89,20 +105,15 @@ impl AgentSession for AgentConnection {
         peer: &Peer,
     ) -> Result<Option<AnswerAgent<'a>>, KubernetesStatus> {
         let Some(address) = peer.address else { return Ok(None) };
-        let Some(agent) = self.proxy.accounts.identify(
-            token,
-            (&api.service.store.load(), !self.proxy.is_standby()),
-            address.ip(),
-        )?
-        else {
-            return Ok(None);
-        };
+        let has_all_pods = !self.proxy.is_standby();
+        let agent =
+            self.proxy.accounts.identify(token, &api.service.store.load(), has_all_pods, address.ip())?;
+        let Some(agent) = agent else { return Ok(None) };
+
         self.peer.get_or_init(|| peer.clone());
         let caller = api.service.labelled_caller(peer.clone());
         Ok(Some(Box::new(move |request, received_at| {
-            Box::pin(
-                async move { self.proxy.answer(api, (&caller, &agent), self, request, received_at).await },
-            )
+            Box::pin(async move { self.proxy.answer(api, &caller, &agent, self, request, received_at).await })
         })))
     }
 

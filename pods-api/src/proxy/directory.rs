@@ -11,7 +11,7 @@ use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -83,37 +83,50 @@ impl AccountDirectory {
         let mut names = FileNames::default();
         loop {
             let connector = api_server.connector().await;
-            let (path, own) = (self.path.clone(), self.authority.clone());
             let of_cluster = connector.as_ref().ok().map(|connector| connector.authorities.clone());
             let has_all_pods = api.service.require_ready().is_ok();
-            let linked = names.of(&api.service.store.load());
-            let links = linked.clone();
-            let update = move || {
-                write(&path, &own, of_cluster.as_deref(), &links)?;
-                if has_all_pods {
-                    remove_other_links(&path, &links)?;
-                }
-                io::Result::Ok(selinux::share_with_containers(&path).err())
-            };
-            let written = Blocking::Disk.run(update).await;
-            if let Ok(failure) = written {
-                *lock(&self.label_failure) = failure;
-            }
-            let problem = match written {
-                Err(error) => Some(format!(
+            let links = names.of(&api.service.store.load());
+            let written = self.update_files(of_cluster, links.clone(), has_all_pods).await;
+
+            let problem = match (written, connector) {
+                (Err(error), _) => Some(format!(
                     "agents cannot start: cannot write {}: {error}; retrying",
                     self.path.display()
                 )),
-                _ => connector.err().map(|error| format!("nothing can be forwarded: {error}")),
+                (Ok(()), Err(error)) => Some(format!("nothing can be forwarded: {error}")),
+                (Ok(()), Ok(_)) => None,
             };
-            let is_done = problem.is_none();
+            let has_problem = problem.is_some();
             *lock(&self.problem) = problem;
-            if is_done {
-                self.wait_until_outdated(api, &mut names, &linked).await;
-            } else {
+
+            if has_problem {
                 sleep(RETRY_DELAY).await;
+            } else {
+                self.wait_until_outdated(api, &mut names, &links).await;
             }
         }
+    }
+
+    /// Writes the authorities and the links, and labels them for SELinux. Removes other links only if the
+    /// server `has_all_pods`, because an unknown pod may need them.
+    async fn update_files(
+        &self,
+        of_cluster: Option<Arc<str>>,
+        links: BTreeSet<String>,
+        has_all_pods: bool,
+    ) -> io::Result<()> {
+        let path = self.path.clone();
+        let own = self.authority.clone();
+        let update = move || {
+            write(&path, &own, of_cluster.as_deref(), &links)?;
+            if has_all_pods {
+                remove_other_links(&path, &links)?;
+            }
+            io::Result::Ok(selinux::share_with_containers(&path).err())
+        };
+        let label_failure = Blocking::Disk.run(update).await?;
+        *lock(&self.label_failure) = label_failure;
+        Ok(())
     }
 
     /// Returns when a pod needs a new link, when a file is missing, or after [`CHECK_INTERVAL`].
@@ -125,34 +138,44 @@ impl AccountDirectory {
     ) {
         let start = Instant::now();
         let mut publications = api.notifier.subscribe();
-        let path = self.path.clone();
-        let is_complete = move || {
-            STANDARD_LINKS.iter().chain([&AUTHORITIES]).all(|name| path.join(name).symlink_metadata().is_ok())
-        };
-        let mut checked = start;
+        let mut files_checked_at = start;
         loop {
             sleep(BATCH_DELAY).await;
-            if start.elapsed() >= CHECK_INTERVAL || !names.of(&api.service.store.load()).is_subset(linked) {
+            if start.elapsed() >= CHECK_INTERVAL {
                 return;
             }
-            if checked.elapsed() >= REPAIR_INTERVAL {
-                if !Blocking::Disk.run(is_complete.clone()).await {
+            let has_all_links = names.of(&api.service.store.load()).is_subset(linked);
+            if !has_all_links {
+                return;
+            }
+            if files_checked_at.elapsed() >= REPAIR_INTERVAL {
+                let path = self.path.clone();
+                if !Blocking::Disk.run(move || has_standard_files(&path)).await {
                     return;
                 }
-                checked = Instant::now();
+                files_checked_at = Instant::now();
             }
-            let _ = timeout(REPAIR_INTERVAL.saturating_sub(checked.elapsed()), publications.next()).await;
+
+            let until_next_check = REPAIR_INTERVAL.saturating_sub(files_checked_at.elapsed());
+            let _ = timeout(until_next_check, publications.next()).await;
         }
     }
 }
 
-/// A pod starts as soon as the directory exists, so a new one gets its name only when it is complete.
+fn has_standard_files(directory: &Path) -> bool {
+    STANDARD_LINKS.iter().chain([&AUTHORITIES]).all(|name| directory.join(name).symlink_metadata().is_ok())
+}
+
+/// Creates or updates the directory. `own` and `of_cluster` are the CA certificates for `ca.crt`.
+///
+/// A pod starts as soon as the directory exists, so a new directory gets its name only when it is complete.
 fn write(path: &Path, own: &str, of_cluster: Option<&str>, links: &BTreeSet<String>) -> io::Result<()> {
     if path.exists() {
         fill(path, own, of_cluster, links)?;
         // If the directory was removed meanwhile, `update_file` has created it for root alone.
         return unless_replaced(|| fs::set_permissions(path, Permissions::from_mode(0o755)));
     }
+
     let new = path.with_extension("incomplete");
     unless_replaced(|| DirBuilder::new().recursive(true).mode(0o700).create(&new))?;
     fill(&new, own, of_cluster, links)?;
@@ -164,6 +187,7 @@ fn write(path: &Path, own: &str, of_cluster: Option<&str>, links: &BTreeSet<Stri
     })
 }
 
+/// Creates the missing links, and writes `ca.crt`.
 fn fill(directory: &Path, own: &str, of_cluster: Option<&str>, links: &BTreeSet<String>) -> io::Result<()> {
     for name in STANDARD_LINKS.into_iter().chain(links.iter().map(String::as_str)) {
         if directory.join(name).symlink_metadata().is_err() {

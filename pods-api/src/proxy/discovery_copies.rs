@@ -78,7 +78,9 @@ impl DiscoveryCopies {
         Some(([(header::CONTENT_TYPE, copy.content_type.clone())], shared_body(copy)).into_response())
     }
 
-    /// Keeps a copy of a response, and returns the response. Drops the copies of accounts that are not `is_known`.
+    /// Keeps a copy of a successful response, unless it is too long or no text. Returns the response.
+    ///
+    /// A new copy also drops those of the accounts for whose UID `is_known` is false.
     pub(super) async fn keep(
         &self,
         key: DiscoveryKey,
@@ -134,15 +136,17 @@ fn shared_body(copy: Arc<DiscoveryCopy>) -> Body {
     Bytes::from_owner(SharedBody(copy)).into()
 }
 
-/// `None` if all copies fit.
+/// The position of the oldest copy of the account with the most bytes. `None` if all copies fit.
 fn copy_to_evict(copies: &[Arc<DiscoveryCopy>]) -> Option<usize> {
-    let mut sizes = HashMap::<&str, usize>::new();
-    for DiscoveryCopy { key, body, .. } in copies.iter().map(|copy| &**copy) {
-        *sizes.entry(&key.account_uid).or_default() +=
-            OVERHEAD_BYTES + key.path.len() + key.accept.len() + body.len();
+    let mut bytes_of_accounts = HashMap::<&str, usize>::new();
+    for copy in copies {
+        let bytes = OVERHEAD_BYTES + copy.key.path.len() + copy.key.accept.len() + copy.body.len();
+        *bytes_of_accounts.entry(&copy.key.account_uid).or_default() += bytes;
     }
-    let is_full = sizes.values().sum::<usize>() > MAX_BYTES;
-    let (largest, _) = sizes.into_iter().max_by_key(|(_, size)| *size).filter(|_| is_full)?;
+    if bytes_of_accounts.values().sum::<usize>() <= MAX_BYTES {
+        return None;
+    }
+    let (largest, _) = bytes_of_accounts.into_iter().max_by_key(|(_, bytes)| *bytes)?;
     copies.iter().position(|copy| copy.key.account_uid == largest)
 }
 

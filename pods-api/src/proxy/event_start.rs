@@ -34,12 +34,14 @@ impl EventStart<'_> {
     pub(super) fn version(self) -> Option<ResourceVersion> {
         let digits = match self.media_type {
             MediaType::Json => {
-                let rest = &self.bytes[memchr::memmem::find(self.bytes, VERSION_KEY)? + VERSION_KEY.len()..];
+                let key_start = memchr::memmem::find(self.bytes, VERSION_KEY)?;
+                let rest = &self.bytes[key_start + VERSION_KEY.len()..];
                 &rest[..memchr::memchr(b'"', rest)?]
             }
             MediaType::Protobuf => {
                 // WatchEvent {object = 2: RawExtension {raw = 1: the magic number, and Unknown {raw = 2: Pod}}}
-                let unknown = find_field(self.bytes, &[2, 1])?.0.strip_prefix(b"k8s\0")?;
+                let (raw, _) = find_field(self.bytes, &[2, 1])?;
+                let unknown = raw.strip_prefix(b"k8s\0")?;
                 let (digits, length) = find_field(unknown, &[2, POD_METADATA, META_RESOURCE_VERSION])?;
                 digits.get(..length)?
             }

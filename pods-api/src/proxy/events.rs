@@ -77,11 +77,13 @@ pub(super) fn ending_with(
         end: JoinSet::from_iter([end]),
         ending: None,
     };
-    let pieces = stream::unfold(Some(relay), async |relay| {
-        let mut relay = relay?;
+
+    // The state is `None` after the last item, which is an error or the event that expires the watch.
+    let pieces = stream::unfold(Some(relay), async |state| {
+        let mut relay = state?;
         match relay.next().await {
             Ok(Some(piece)) => Some((Ok(piece), Some(relay))),
-            Ok(None) => Some((Ok(relay.last_event()?), None)),
+            Ok(None) => relay.last_event().map(|event| (Ok(event), None)),
             Err(error) => Some((Err(error), None)),
         }
     });
@@ -94,18 +96,26 @@ pub(super) fn inspect_objects(
     watch: Response<Body>,
     on_object: impl Fn(Option<ResourceVersion>) + Send + 'static,
 ) -> Response<Body> {
-    let (mut framing, mut start) = (EventFraming::of(watch.headers()), Vec::new());
+    let mut framing = EventFraming::of(watch.headers());
+    // The first bytes of the current event.
+    let mut start = Vec::new();
     let inspect = move |frame: &Frame<Bytes>| {
         let Some(piece) = frame.data_ref() else { return };
-        let (media_type, skipped) = match framing.form {
-            None => return on_object(None),
-            Some(Form::Protobuf) => (MediaType::Protobuf, LENGTH_BYTES),
-            Some(_) => (MediaType::Json, 0),
+        let Some(form) = framing.form else {
+            on_object(None);
+            return;
         };
-        start.extend_from_slice(&piece[..piece.len().min(skipped + START_BYTES - start.len())]);
+        let (media_type, prefix_bytes) = match form {
+            Form::Protobuf => (MediaType::Protobuf, LENGTH_BYTES),
+            _ => (MediaType::Json, 0),
+        };
+
+        let missing_bytes = prefix_bytes + START_BYTES - start.len();
+        start.extend_from_slice(&piece[..piece.len().min(missing_bytes)]);
         framing.advance(piece);
-        if framing.passed == 0 {
-            let event = EventStart { media_type, bytes: start.get(skipped..).unwrap_or_default() };
+
+        if framing.is_between_events() {
+            let event = EventStart { media_type, bytes: start.get(prefix_bytes..).unwrap_or_default() };
             if event.has_object() {
                 on_object(event.version());
             }
@@ -116,19 +126,29 @@ pub(super) fn inspect_objects(
 }
 
 impl EventRelay {
+    /// Returns the next bytes for the client, which belong to one event. `None` at the end of the watch.
+    ///
+    /// # Errors
+    /// The sender fails, or the watch ends inside an event.
     async fn next(&mut self) -> Result<Option<Bytes>, axum::Error> {
         loop {
             if let Some(ending) = self.end.try_join_next() {
                 self.ending = Some(ending.map_err(axum::Error::new)?);
             }
-            // The client of a compressed watch resumes it after the error, and then gets 410 if that is due.
-            if self.ending.is_some() && (self.framing.passed == 0 || self.framing.form.is_none()) {
+            // A compressed watch shows no boundaries, so it breaks off at once. Its client resumes it after
+            // the error, and then gets 410 if that is due.
+            let can_end = self.framing.is_between_events() || self.framing.form.is_none();
+            if self.ending.is_some() && can_end {
                 break;
             }
             if !self.rest.is_empty() {
-                return Ok(Some(self.rest.split_to(self.framing.advance(&self.rest))));
+                let bytes_of_event = self.framing.advance(&self.rest);
+                return Ok(Some(self.rest.split_to(bytes_of_event)));
             }
-            let due = if self.ending.is_some() { Instant::now() } else { self.due.max(Instant::now()) };
+
+            // Once the watch should be over, the sender may be silent only for the overtime.
+            let now = Instant::now();
+            let overtime_start = if self.ending.is_some() { now } else { self.due.max(now) };
             tokio::select! {
                 biased;
                 piece = self.pieces.next() => match piece {
@@ -137,18 +157,23 @@ impl EventRelay {
                     None => break,
                 },
                 Some(ending) = self.end.join_next() => self.ending = Some(ending.map_err(axum::Error::new)?),
-                () = sleep_until(due + OVERTIME) => break,
+                () = sleep_until(overtime_start + OVERTIME) => break,
             }
         }
-        if self.framing.passed == 0 {
+
+        if self.framing.is_between_events() {
             Ok(None)
         } else {
             Err(axum::Error::new("the watch ends inside an event"))
         }
     }
 
+    /// The event with 410, if the watch expires and its encoding is known.
     fn last_event(&self) -> Option<Bytes> {
-        let form = self.framing.form.filter(|_| self.ending == Some(WatchEnding::Expire))?;
+        if self.ending != Some(WatchEnding::Expire) {
+            return None;
+        }
+        let form = self.framing.form?;
         let status =
             KubernetesStatus::expired("pods-api switches between its cache and the API server; list again");
         Some(PodFormat::new(form).error_event(&status))
@@ -168,22 +193,38 @@ impl EventFraming {
         Self { form, passed: 0, length: 0 }
     }
 
+    /// Whether no byte of the next event has passed yet.
+    fn is_between_events(&self) -> bool {
+        self.passed == 0
+    }
+
     /// Passes the bytes that belong to the current event, and returns their number.
     fn advance(&mut self, bytes: &[u8]) -> usize {
-        let end = match self.form {
+        let end_of_event = match self.form {
             None => None,
             Some(Form::Protobuf) => {
-                for byte in bytes.iter().take(LENGTH_BYTES.saturating_sub(self.passed)) {
+                let missing_length_bytes = LENGTH_BYTES.saturating_sub(self.passed);
+                for byte in bytes.iter().take(missing_length_bytes) {
                     self.length = self.length << 8 | usize::from(*byte);
                 }
-                Some(LENGTH_BYTES + self.length - self.passed).filter(|missing| *missing <= bytes.len())
+                let missing_bytes = LENGTH_BYTES + self.length - self.passed;
+                (missing_bytes <= bytes.len()).then_some(missing_bytes)
             }
             // JSON escapes the line breaks in strings.
             Some(_) => memchr::memchr(b'\n', bytes).map(|index| index + 1),
         };
-        (self.passed, self.length) =
-            if end.is_some() { (0, 0) } else { (self.passed + bytes.len(), self.length) };
-        end.unwrap_or(bytes.len())
+
+        match end_of_event {
+            Some(end) => {
+                self.passed = 0;
+                self.length = 0;
+                end
+            }
+            None => {
+                self.passed += bytes.len();
+                bytes.len()
+            }
+        }
     }
 }
 

@@ -51,8 +51,10 @@ pub(super) fn response(response: Response<Body>) -> Response<Body> {
     Response::from_parts(head, body)
 }
 
+/// Removes the headers that are about one connection, also those that `Connection` names. With
+/// `keeps_upgrade`, the two headers that switch the protocol stay.
 fn remove_hop_by_hop(headers: &mut HeaderMap, keeps_upgrade: bool) {
-    let protocol = upgrade::protocol(headers).filter(|_| keeps_upgrade).cloned();
+    let protocol = if keeps_upgrade { upgrade::protocol(headers).cloned() } else { None };
     let lists = headers.get_all(header::CONNECTION).iter().filter_map(|list| list.to_str().ok());
     let named: Vec<_> =
         lists.flat_map(|list| list.split(',')).map(|name| name.trim().to_lowercase()).collect();

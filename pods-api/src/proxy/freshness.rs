@@ -31,9 +31,11 @@ impl AgentProxy {
         version: Option<ResourceVersion>,
     ) {
         let ClusterFacts { feed, pods_version, .. } = *self.facts.borrow();
-        if feed.is_watching() || version.is_some_and(|version| version.0 <= pods_version) {
+        let is_event_cached = version.is_some_and(|version| version.0 <= pods_version);
+        if feed.is_watching() || is_event_cached {
             return;
         }
+
         if !agent.pod.mode.borrow().is_ahead {
             tracing::info!(
                 pod_uid = agent.uid.as_str(),
@@ -46,7 +48,8 @@ impl AgentProxy {
         self.accounts.set_ahead(&agent.pod, Some(run.unwrap_or_default()));
     }
 
-    /// Keeps the state of the cache current. Never returns.
+    /// Marks the cache as stale while the API server turns the source away. Whenever the source has caught
+    /// up, marks the cache as usable, and no agent as ahead of it. Never returns.
     pub(super) async fn follow_freshness(&self) {
         let mut facts = self.facts.clone();
         loop {
@@ -60,10 +63,16 @@ impl AgentProxy {
                 attempts = self.until_caught_up() => attempts,
                 never = become_stale => never,
             };
-            if self.cache.send_replace(CacheState::Usable) == CacheState::Stale {
+
+            let previous = self.cache.send_replace(CacheState::Usable);
+            if previous == CacheState::Stale {
                 tracing::info!("the cache is current again, and serves agents");
             }
-            self.accounts.pods().iter().for_each(|agent| self.accounts.set_ahead(agent, None));
+            for agent in self.accounts.pods() {
+                self.accounts.set_ahead(&agent, None);
+            }
+
+            // Nothing changes until the source loses this watch.
             until(&mut facts, |facts| facts.attempts != attempts).await;
         }
     }
@@ -74,33 +83,44 @@ impl AgentProxy {
         loop {
             until(&mut facts, |facts| !matches!(facts.feed, PodFeed::Current | PodFeed::Connecting)).await;
             self.api_server.suspect();
-            self.accounts.pods().iter().for_each(|agent| agent.pool.check_soon());
+            for agent in self.accounts.pods() {
+                agent.pool.check_soon();
+            }
             until(&mut facts, |facts| facts.feed == PodFeed::Current).await;
         }
     }
 
-    /// Returns the number of attempts before the open watch.
+    /// Waits until a watch of the source has lasted for [`CATCH_UP_TIME`]. Returns the number of attempts
+    /// before that watch.
     async fn until_caught_up(&self) -> u64 {
         let mut facts = self.facts.clone();
         loop {
             until(&mut facts, |facts| facts.feed.is_watching()).await;
             let attempts = facts.borrow().attempts;
-            if timeout(CATCH_UP_TIME, until(&mut facts, |facts| facts.attempts != attempts)).await.is_err() {
+            let watch_ends = until(&mut facts, |facts| facts.attempts != attempts);
+            let has_lasted = timeout(CATCH_UP_TIME, watch_ends).await.is_err();
+            if has_lasted {
                 return attempts;
             }
         }
     }
 
-    /// An API server that starts turns everyone away. So the source must fail once more after a good health check.
+    /// Returns when a ready API server has turned the source away for [`STALE_DELAY`].
+    ///
+    /// An API server that starts turns everyone away. So the source must fail once more after a good health
+    /// check.
     async fn until_rejected(&self) {
-        let (mut facts, mut repeated) = (self.facts.clone(), self.facts.clone());
+        let mut facts = self.facts.clone();
+        // Two futures wait for the facts at the same time, and each needs a receiver.
+        let mut later_facts = self.facts.clone();
         loop {
             until(&mut facts, |facts| facts.feed == PodFeed::Rejected).await;
             let confirm = async {
                 self.api_server.check().await;
                 self.api_server.until_ready_is(true).await;
-                let attempts = repeated.borrow().attempts;
-                tokio::join!(sleep(STALE_DELAY), until(&mut repeated, |facts| facts.attempts != attempts));
+                let attempts = later_facts.borrow().attempts;
+                let fails_again = until(&mut later_facts, |facts| facts.attempts != attempts);
+                tokio::join!(sleep(STALE_DELAY), fails_again);
             };
             tokio::select! {
                 biased;

@@ -12,16 +12,19 @@ use super::target::RequestTarget;
 use crate::apiserver::{Event, MediaType, WatchEvent, read_event};
 use crate::pod::Revision;
 
-/// Routes a request. Its lines are the method, the target, and headers.
+/// Routes a request, and checks that it gets past no access rule, and is forwarded with only the verified
+/// token. Its lines are the method, the target, and headers.
 pub fn route_request(text: &str) {
     let mut lines = text.lines();
-    let (Some(method), Some(target)) = (lines.next(), lines.next()) else { return };
-    let mut request = Request::builder().method(method).uri(target);
+    let Some(method) = lines.next() else { return };
+    let Some(uri) = lines.next() else { return };
+    let mut builder = Request::builder().method(method).uri(uri);
     for (name, value) in lines.filter_map(|line| line.split_once(':')) {
-        request = request.header(name, value);
+        builder = builder.header(name, value);
     }
-    let Ok(request) = request.body(()) else { return };
+    let Ok(request) = builder.body(()) else { return };
     let Ok(target) = RequestTarget::parse(&request, Revision(u64::MAX)) else { return };
+
     for (view, has_rule) in
         [(AgentView::Node, false), (AgentView::Cluster, false), (AgentView::Cluster, true)]
     {
@@ -34,6 +37,7 @@ pub fn route_request(text: &str) {
         let is_kept_here = matches!(route, Route::ByRule | Route::Refuse(_));
         assert!(!has_rule || is_kept_here || target.path.resource != "pods", "pods get past an access rule");
     }
+
     let url = target.forwarded_url(request.uri(), Some(&"n1".into()));
     assert!(url.is_none_or(|url| url.path() == request.uri().path()));
     let token = HeaderValue::from_static("Bearer verified");
@@ -45,10 +49,11 @@ pub fn route_request(text: &str) {
 /// Reads the version of the first event, and applies each line as an event of a watch.
 pub fn apply_events(text: &[u8]) {
     for media_type in [MediaType::Json, MediaType::Protobuf] {
-        let [whole, cut] =
-            [text, &text[..text.len() / 2]].map(|bytes| EventStart { media_type, bytes }.version());
+        let whole = EventStart { media_type, bytes: text }.version();
+        let cut = EventStart { media_type, bytes: &text[..text.len() / 2] }.version();
         assert!(cut.is_none() || cut == whole, "the start of an event has another version than the event");
     }
+
     let cache = ObjectCache::new(ObjectKind::Namespace, "".as_ref());
     for line in text.split(|byte| *byte == b'\n') {
         if let Ok(WatchEvent::Changed(object) | WatchEvent::Deleted(object)) =

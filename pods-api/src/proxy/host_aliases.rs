@@ -4,10 +4,10 @@
 //! anew, or if kube-proxy does not work. Only a connection shows both.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use std::{fmt, io};
 
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
@@ -40,36 +40,59 @@ pub(super) struct HostAliases {
     failures: Mutex<BTreeMap<IpAddr, Arc<io::Error>>>,
 }
 
+/// A pod at whose host alias the last check has not reached this server.
+pub(super) struct AliasFailure {
+    /// `NAMESPACE/NAME`.
+    pod: String,
+    address: IpAddr,
+    error: Arc<io::Error>,
+}
+
+impl AliasFailure {
+    /// Whether the alias does not work. False if the node has no route to the address, so that it cannot be
+    /// checked: pods have a default route, also if the node has none.
+    pub(super) fn is_problem(&self) -> bool {
+        self.error.kind() != io::ErrorKind::NetworkUnreachable
+    }
+}
+
+impl fmt::Display for AliasFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { pod, address, error } = self;
+        if self.is_problem() {
+            write!(
+                f,
+                "in the pod {pod}, {NAME} is {address}, which does not lead to pods-api: {error}; if the Service local-pods-api \
+                 has another cluster IP, recreate the pod; otherwise check kube-proxy, or set agents.hostAlias=false"
+            )
+        } else {
+            write!(
+                f,
+                "the host alias of the pod {pod} is not checked, because the node has no route to {address}"
+            )
+        }
+    }
+}
+
 impl HostAliases {
     pub(super) fn new(authority: &str) -> Self {
         Self { authority: authority.to_owned(), failures: Mutex::default() }
     }
 
-    /// Describes each pod whose alias does not work, or else each whose alias cannot be checked.
-    pub(super) fn findings(&self, pods: &Snapshot, are_problems: bool) -> Vec<String> {
-        let mut failures = lock(&self.failures).clone();
-        // Pods have a default route, also if the node has none.
-        failures.retain(|_, error| (error.kind() != io::ErrorKind::NetworkUnreachable) == are_problems);
-        if failures.is_empty() {
+    /// Returns the pods whose alias has failed the last check.
+    pub(super) fn failures(&self, pods: &Snapshot) -> Vec<AliasFailure> {
+        let errors = lock(&self.failures).clone();
+        if errors.is_empty() {
             return Vec::new();
         }
-        let describe = |(pod, address)| {
-            let error = failures.get(&address)?;
-            Some(if are_problems {
-                format!(
-                    "in the pod {pod}, {NAME} is {address}, which does not lead to pods-api: {error}; if the Service local-pods-api \
-                     has another cluster IP, recreate the pod; otherwise check kube-proxy, or set agents.hostAlias=false"
-                )
-            } else {
-                format!(
-                    "the host alias of the pod {pod} is not checked, because the node has no route to {address}"
-                )
-            })
+        let failure_of = |(pod, address)| {
+            let error = errors.get(&address)?.clone();
+            Some(AliasFailure { pod, address, error })
         };
-        aliases(pods).filter_map(describe).collect()
+        aliases(pods).filter_map(failure_of).collect()
     }
 
-    /// Never returns.
+    /// Checks the aliases regularly, once the server is ready. Never returns.
     pub(super) async fn keep_checked(&self, store: &PodStore) {
         while !store.readiness().is_ready() {
             sleep(SHORT_INTERVAL).await;
@@ -78,10 +101,13 @@ impl HostAliases {
             let addresses: BTreeSet<_> = aliases(&store.load()).map(|(_, address)| address).collect();
             let mut failures = BTreeMap::new();
             for address in addresses.into_iter().take(MAX_ADDRESSES) {
-                if self.connect(address).await.is_err() {
-                    sleep(SHORT_INTERVAL).await;
-                    failures
-                        .extend(self.connect(address).await.err().map(|error| (address, Arc::new(error))));
+                if self.connect(address).await.is_ok() {
+                    continue;
+                }
+                // Only a second failure counts.
+                sleep(SHORT_INTERVAL).await;
+                if let Err(error) = self.connect(address).await {
+                    failures.insert(address, Arc::new(error));
                 }
             }
             *lock(&self.failures) = failures;
@@ -98,7 +124,8 @@ impl HostAliases {
         let handshake = async {
             let socket = TcpStream::connect((address, SERVICE_PORT)).await?;
             let name = NAME.try_into().expect("it is a DNS name");
-            TlsConnector::from(Arc::new(config)).connect(name, socket).await.map(drop)
+            TlsConnector::from(Arc::new(config)).connect(name, socket).await?;
+            Ok(())
         };
         timeout(TIMEOUT, handshake).await?
     }
@@ -108,6 +135,7 @@ impl HostAliases {
 fn aliases(pods: &Snapshot) -> impl Iterator<Item = (String, IpAddr)> {
     let agents = pods.agents().filter(|pod| !pod.view().is_finished());
     agents.filter_map(|pod| {
-        Some((format!("{}/{}", pod.namespace(), pod.name()), Injection::of(pod.view().spec)?.host_alias?))
+        let address = Injection::of(pod.view().spec)?.host_alias?;
+        Some((format!("{}/{}", pod.namespace(), pod.name()), address))
     })
 }

@@ -136,6 +136,7 @@ impl AgentProxy {
             self.is_saving_over.send_replace(true);
         };
         let save = async {
+            // `finish_saving` waits until this receiver is dropped.
             let _saving = self.is_saving_over.subscribe();
             tokio::join!(
                 self.accounts.keep_saved(is_set(&self.is_saving_over)),
@@ -185,11 +186,15 @@ impl ServeAgents for AgentProxy {
         *self.cache.borrow() == CacheState::Missing
     }
 
-    /// The standby has shown its agents newer pods than the saved ones. But it needs a ready API server.
+    /// Whether the standby should serve agents, because this server has only its saved pods. The standby has
+    /// shown its agents newer pods than those, but it needs a ready API server.
     fn prefers_standby(&self) -> bool {
         let has_only_saved_pods = self.facts.borrow().has_only_saved_pods;
-        has_only_saved_pods.then(|| self.api_server.suspect());
-        has_only_saved_pods && self.api_server.health() == Health::Ready
+        if !has_only_saved_pods {
+            return false;
+        }
+        self.api_server.suspect();
+        self.api_server.health() == Health::Ready
     }
 
     fn find_pod<'a>(
@@ -199,6 +204,7 @@ impl ServeAgents for AgentProxy {
         Box::pin(self.find_caller(token))
     }
 
+    /// Restores the saved state, and returns the work for the background, which runs until `stop` completes.
     fn start(
         self: Arc<Self>,
         api: Arc<KubernetesApi>,
@@ -206,11 +212,13 @@ impl ServeAgents for AgentProxy {
     ) -> BoxFuture<'static, ()> {
         self.accounts.restore();
         if self.is_standby() {
+            // The standby has no cache, so it only checks the health of the API server.
             return Box::pin(async move {
                 select(stop, pin!(supervised("health of the API server", self.api_server.run()))).await;
                 self.stopped.cancel();
             });
         }
+
         self.node.restore();
         self.namespaces.restore();
         self.discovery.restore();
@@ -233,5 +241,7 @@ impl std::fmt::Debug for AgentProxy {
 /// Completes when a flag is set.
 fn is_set(flag: &watch::Sender<bool>) -> impl Future<Output = ()> + use<> {
     let mut flag = flag.subscribe();
-    async move { drop(flag.wait_for(|is_set| *is_set).await) }
+    async move {
+        let _ = flag.wait_for(|is_set| *is_set).await;
+    }
 }

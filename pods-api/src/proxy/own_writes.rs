@@ -60,16 +60,23 @@ pub(super) enum WriteEffect {
 }
 
 impl OwnWrites {
+    /// Adds a write, in place of an earlier one to the same object. If the new write awaits no effect, it
+    /// goes on to await that of the earlier one.
     pub(super) fn add(&mut self, mut write: OwnWrite) {
-        if write.name.len().max(write.namespace.len()) > MAX_NAME_BYTES {
+        if write.name.len() > MAX_NAME_BYTES || write.namespace.len() > MAX_NAME_BYTES {
             return;
         }
-        let is_same = |known: &OwnWrite| {
-            (&known.name, &known.namespace, &known.resource)
-                == (&write.name, &write.namespace, &write.resource)
+
+        let position = self.0.iter().position(|known| known.has_object_of(&write));
+        let earlier = match position {
+            Some(index) => self.0.remove(index),
+            None => None,
         };
-        if let Some(earlier) = self.0.iter().position(is_same).and_then(|index| self.0.remove(index)) {
-            write.awaited = write.awaited.or(earlier.awaited.filter(|_| earlier.at.elapsed() < KEPT_FOR));
+        if let Some(earlier) = earlier
+            && write.awaited.is_none()
+            && earlier.at.elapsed() < KEPT_FOR
+        {
+            write.awaited = earlier.awaited;
         }
         if self.0.len() >= MAX_WRITES {
             self.0.pop_front();
@@ -83,7 +90,8 @@ impl OwnWrites {
             if write.awaited.is_some() && write.affects(read) && is_copied(write) {
                 write.awaited = None;
             }
-            write.at.elapsed() < if write.awaited.is_some() { KEPT_FOR } else { FORWARDED_FOR }
+            let lifetime = if write.awaited.is_some() { KEPT_FOR } else { FORWARDED_FOR };
+            write.at.elapsed() < lifetime
         });
     }
 
@@ -94,6 +102,10 @@ impl OwnWrites {
 }
 
 impl OwnWrite {
+    fn has_object_of(&self, other: &Self) -> bool {
+        self.name == other.name && self.namespace == other.namespace && self.resource == other.resource
+    }
+
     fn affects(&self, read: &RequestTarget) -> bool {
         let overlap = |one: &str, other: &str| one.is_empty() || other.is_empty() || one == other;
         self.resource == read.path.resource
@@ -105,28 +117,29 @@ impl OwnWrite {
 impl WriteEffect {
     /// Concludes the effect from the object in the response to a write.
     pub(super) fn of(target: &RequestTarget, object: &Value) -> Self {
-        let metadata = &object["metadata"];
-        match (metadata["uid"].as_str(), &*target.path.resource) {
-            _ if target.path.subresource == "eviction" => Self::Evicted,
-            (None, _) => Self::Unknown,
-            (Some(uid), "pods")
-                if metadata["deletionGracePeriodSeconds"] == 0 && metadata["finalizers"].is_null() =>
-            {
-                Self::Gone(uid.to_owned())
-            }
-            (_, "pods") => {
-                let has_status = target.path.subresource == "status";
-                Self::Content { digest: digest(object, has_status), has_status }
-            }
-            _ => {
-                let version = metadata["resourceVersion"].as_str().and_then(|text| text.parse().ok());
-                let is_removed = metadata["deletionTimestamp"].is_string()
-                    && metadata["finalizers"].is_null()
-                    && object["spec"]["finalizers"].is_null();
-                let effect = if is_removed { Self::RemovedAfter } else { Self::Version };
-                version.map(Revision).map_or(Self::Unknown, effect)
-            }
+        if target.path.subresource == "eviction" {
+            return Self::Evicted;
         }
+        let metadata = &object["metadata"];
+        let Some(uid) = metadata["uid"].as_str() else { return Self::Unknown };
+
+        if target.path.resource == "pods" {
+            let is_gone = metadata["deletionGracePeriodSeconds"] == 0 && metadata["finalizers"].is_null();
+            if is_gone {
+                return Self::Gone(uid.to_owned());
+            }
+            let has_status = target.path.subresource == "status";
+            return Self::Content { digest: digest(object, has_status), has_status };
+        }
+
+        // The object is a Node or a namespace.
+        let Some(version) = metadata["resourceVersion"].as_str().and_then(|text| text.parse().ok()) else {
+            return Self::Unknown;
+        };
+        let is_removed = metadata["deletionTimestamp"].is_string()
+            && metadata["finalizers"].is_null()
+            && object["spec"]["finalizers"].is_null();
+        if is_removed { Self::RemovedAfter(Revision(version)) } else { Self::Version(Revision(version)) }
     }
 
     /// Whether this state of a pod has the write. `None` is a pod that is not here.
@@ -146,32 +159,42 @@ impl WriteEffect {
 pub(super) fn read_object(body: &[u8]) -> Option<Value> {
     let Some(envelope) = body.strip_prefix(b"k8s\0") else { return serde_json::from_slice(body).ok() };
     // Unknown {typeMeta = 1: TypeMeta {kind = 2}, raw = 2}
-    let (kind, object) =
-        (values_of(values_of(envelope, 1).last()?, 2).last()?, values_of(envelope, 2).last()?);
+    let type_meta = values_of(envelope, 1).last()?;
+    let kind = values_of(type_meta, 2).last()?;
+    let object = values_of(envelope, 2).last()?;
     match kind {
         b"Pod" => pod_to_json(object).ok(),
         b"Node" | b"Namespace" | b"PartialObjectMetadata" => {
+            // These kinds have their metadata in the same field as a pod, so the decoder of pods can read it.
+            let metadata = values_of(object, number::POD_METADATA).last()?;
             let mut pod = Vec::new();
-            put_length_field(&mut pod, number::POD_METADATA, values_of(object, number::POD_METADATA).last()?);
+            put_length_field(&mut pod, number::POD_METADATA, metadata);
             pod_to_json(&pod).ok()
         }
         _ => None,
     }
 }
 
-/// A digest of what agents write in a pod. The generation stands for the spec.
+/// A digest of what agents write in a pod. The generation stands for the spec. With `has_status`, it includes
+/// the conditions that are not the kubelet's.
 fn digest(pod: &Value, has_status: bool) -> u64 {
     let mut hasher = DefaultHasher::new();
     for field in ["labels", "annotations", "finalizers", "ownerReferences", "deletionTimestamp"] {
         pod["metadata"][field].hash(&mut hasher);
     }
     pod["metadata"]["generation"].as_u64().unwrap_or_default().hash(&mut hasher);
-    let conditions = pod["status"]["conditions"].as_array().filter(|_| has_status).into_iter().flatten();
-    let mut others: Vec<_> =
-        conditions.map(|it| (it["type"].as_str().unwrap_or_default(), it["status"].as_str())).collect();
-    others.retain(|(kind, _)| !KUBELET_CONDITIONS.contains(kind));
-    others.sort_unstable();
-    others.hash(&mut hasher);
+
+    let mut other_conditions = Vec::new();
+    if has_status && let Some(conditions) = pod["status"]["conditions"].as_array() {
+        for condition in conditions {
+            let kind = condition["type"].as_str().unwrap_or_default();
+            if !KUBELET_CONDITIONS.contains(&kind) {
+                other_conditions.push((kind, condition["status"].as_str()));
+            }
+        }
+    }
+    other_conditions.sort_unstable();
+    other_conditions.hash(&mut hasher);
     hasher.finish()
 }
 

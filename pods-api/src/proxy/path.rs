@@ -24,52 +24,46 @@ pub(super) struct ApiPath {
     pub(super) is_regular: bool,
 }
 
+/// What the segments of a path say about a resource. A path outside of `/api` and `/apis` says nothing.
+struct ResourceSegments<'a> {
+    /// Empty for the core group.
+    group: &'a str,
+    has_old_watch_path: bool,
+    namespace: Option<&'a str>,
+    /// The resource, the name, and the segments of the subresource, as far as the path has them.
+    rest: &'a [&'a str],
+}
+
 impl ApiPath {
+    /// Decodes and splits the path of a URL.
+    ///
     /// # Errors
     /// The path could lead out of the API server's base path.
     pub(super) fn parse(encoded: &str) -> Result<Self, KubernetesStatus> {
         let decoded = percent_decode_str(encoded).decode_utf8_lossy();
         let text = decoded.trim_matches('/');
         let segments: Vec<_> = text.split('/').collect();
-        if !decoded.starts_with('/') || segments.iter().any(|segment| matches!(*segment, "." | "..")) {
+        let has_dots = segments.iter().any(|segment| matches!(*segment, "." | ".."));
+        if !decoded.starts_with('/') || has_dots {
             return Err(KubernetesStatus::bad_request(
                 "the path must begin with / and have no . or .. in it",
             ));
         }
-        let (group, rest) = match &*segments {
-            ["api", _, rest @ ..] => ("", rest),
-            ["apis", group, _, rest @ ..] => (*group, rest),
-            _ => ("", &[][..]),
-        };
-        let has_old_watch_path = rest.first() == Some(&"watch");
-        let (namespace, rest) = match &rest[usize::from(has_old_watch_path)..] {
-            ["namespaces", namespace, rest @ ..] if !matches!(rest, [] | ["status" | "finalize", ..]) => {
-                (Some(*namespace), rest)
-            }
-            rest => (None, rest),
-        };
-        let [resource, name, part] = [0, 1, 2].map(|index| rest.get(index).copied().unwrap_or_default());
 
-        // What follows `proxy` is for another server. An empty namespace before a collection means all namespaces.
-        let own = &segments[..segments.len() - if part == "proxy" { rest.len() - 3 } else { 0 }];
-        let odd_segments = own.iter().filter(|it| it.is_empty() || it.contains('%')).count();
-        let is_regular = odd_segments
-            == usize::from(text.is_empty() || (namespace == Some("") && rest.len() == 1))
-            && !decoded.starts_with("//")
-            && (!decoded.ends_with("//") || part == "proxy")
-            && !matches!(*segments, ["api", version, _, ..] if version != "v1" || resource == "proxy");
+        let parts = ResourceSegments::of(&segments);
+        let resource = match (parts.resource(), parts.group) {
+            ("", _) => String::new(),
+            (resource, "") => resource.to_owned(),
+            (resource, group) => format!("{resource}.{group}"),
+        };
         Ok(Self {
             text: text.to_owned(),
-            resource: if group.is_empty() || resource.is_empty() {
-                resource.to_owned()
-            } else {
-                format!("{resource}.{group}")
-            },
-            namespace: namespace.unwrap_or_default().to_owned(),
-            name: name.to_owned(),
-            subresource: rest.get(2..).unwrap_or_default().join("/"),
-            has_old_watch_path,
-            is_regular,
+            resource,
+            namespace: parts.namespace.unwrap_or_default().to_owned(),
+            name: parts.name().to_owned(),
+            subresource: parts.subresource().join("/"),
+            has_old_watch_path: parts.has_old_watch_path,
+            is_regular: is_regular(&decoded, &segments, &parts),
         })
     }
 
@@ -105,4 +99,59 @@ impl ApiPath {
             ["selfsubject", "clustertrustbundles."].iter().any(|it| self.resource.starts_with(it));
         !self.resource.is_empty() && !is_public
     }
+}
+
+impl<'a> ResourceSegments<'a> {
+    fn of(segments: &'a [&'a str]) -> Self {
+        let (group, after_version) = match segments {
+            ["api", _version, rest @ ..] => ("", rest),
+            ["apis", group, _version, rest @ ..] => (*group, rest),
+            _ => ("", &[][..]),
+        };
+        let (has_old_watch_path, after_watch) = match after_version {
+            ["watch", rest @ ..] => (true, rest),
+            rest => (false, rest),
+        };
+        let (namespace, rest) = match after_watch {
+            // The resource is the namespace itself.
+            ["namespaces", _] | ["namespaces", _, "status" | "finalize", ..] => (None, after_watch),
+            ["namespaces", namespace, rest @ ..] => (Some(*namespace), rest),
+            _ => (None, after_watch),
+        };
+        Self { group, has_old_watch_path, namespace, rest }
+    }
+
+    fn resource(&self) -> &'a str {
+        self.rest.first().copied().unwrap_or_default()
+    }
+
+    fn name(&self) -> &'a str {
+        self.rest.get(1).copied().unwrap_or_default()
+    }
+
+    fn subresource(&self) -> &'a [&'a str] {
+        self.rest.get(2..).unwrap_or_default()
+    }
+}
+
+/// Whether a path has a form that clients send. `segments` are those of `decoded` without its outer slashes,
+/// and `parts` is what they say.
+fn is_regular(decoded: &str, segments: &[&str], parts: &ResourceSegments<'_>) -> bool {
+    // What follows `proxy` is for another server, so it can have any form.
+    let proxied = parts.subresource().strip_prefix(&["proxy"]);
+    let own_segments = &segments[..segments.len() - proxied.map_or(0, <[_]>::len)];
+    let odd_segments = own_segments.iter().filter(|it| it.is_empty() || it.contains('%')).count();
+
+    // Two forms have one empty segment: the root, and an empty namespace before a collection, which means all
+    // namespaces.
+    let is_root = segments == [""];
+    let is_for_all_namespaces = parts.namespace == Some("") && parts.rest.len() == 1;
+    let expected_odd_segments = usize::from(is_root || is_for_all_namespaces);
+
+    let repeats_outer_slash = decoded.starts_with("//") || (decoded.ends_with("//") && proxied.is_none());
+    let is_unusual_in_core_group = match segments {
+        ["api", version, _, ..] => *version != "v1" || parts.resource() == "proxy",
+        _ => false,
+    };
+    odd_segments == expected_odd_segments && !repeats_outer_slash && !is_unusual_in_core_group
 }

@@ -38,7 +38,9 @@ struct AccessDecision {
     resource: String,
     is_allowed: bool,
     #[serde(skip)]
-    verb: (&'static str, &'static str),
+    verb: &'static str,
+    #[serde(skip)]
+    subresource: &'static str,
     /// `None` for a saved decision.
     #[serde(skip)]
     asked: Option<Instant>,
@@ -54,13 +56,21 @@ impl Permissions {
             || self.decisions.values().any(|it| it.is_allowed && !it.resource.is_empty())
     }
 
+    /// Whether the last decision about exactly these attributes has allowed them. `None` if there is none.
     fn last(&self, wanted: &Attributes) -> Option<bool> {
         self.decisions.get(&wanted.key()).map(|known| known.is_allowed)
     }
 
-    /// A verb that has no decision yet: in the whole cluster, and in the namespace of a permission from a Role.
+    /// Returns a read of the same resource that has no decision yet. `None` if all have one.
+    ///
+    /// These are the reads in the whole cluster. If the permission comes from a Role, they are also the reads
+    /// in its namespace.
     pub(super) fn to_learn(&self, wanted: &Attributes) -> Option<Attributes> {
-        let reads = |namespace: &str| {
+        // The review of a token is about no resource.
+        if wanted.resource.is_empty() {
+            return None;
+        }
+        let reads_in = |namespace: &str| {
             READ_VERBS.map(|verb| Attributes {
                 verb,
                 resource: wanted.resource,
@@ -68,18 +78,19 @@ impl Permissions {
                 ..Attributes::default()
             })
         };
-        let mut all = match (wanted.resource, wanted.subresource) {
-            ("", _) => return None,
-            (_, "") => reads("").to_vec(),
-            _ => vec![wanted.of_everything(), wanted.broad()],
+
+        let mut reads = if wanted.subresource.is_empty() {
+            reads_in("").to_vec()
+        } else {
+            vec![wanted.of_everything(), wanted.broad()]
         };
-        if !wanted.namespace.is_empty()
+        let is_from_role = !wanted.namespace.is_empty()
             && self.last(&wanted.broad()) == Some(false)
-            && self.last(wanted) == Some(true)
-        {
-            all.extend(reads(&wanted.namespace));
+            && self.last(wanted) == Some(true);
+        if is_from_role {
+            reads.extend(reads_in(&wanted.namespace));
         }
-        all.into_iter().find(|attributes| self.last(attributes).is_none())
+        reads.into_iter().find(|read| self.last(read).is_none())
     }
 
     /// The one review that a request needs. `None` if recent decisions allow it. A denial is never reused, so that a new
@@ -88,43 +99,55 @@ impl Permissions {
     /// The broad decision serves for a get only together with that about a list. So a series of gets begins with a review
     /// of its own pod, the next two renew one of these each, and the others need none.
     pub(super) fn to_renew(&self, wanted: &Attributes, is_token_valid: bool) -> Option<Attributes> {
-        let is_recent = |it: &AccessDecision| {
-            is_token_valid && it.is_allowed && it.asked.is_some_and(|at| at.elapsed() < LIFETIME)
+        let is_recent_grant = |decision: &AccessDecision| {
+            is_token_valid && decision.is_allowed && decision.asked.is_some_and(|at| at.elapsed() < LIFETIME)
         };
         let is_renewed =
-            |attributes: &Attributes| self.decisions.get(&attributes.key()).is_some_and(is_recent);
-        let has_verb = |it: &AccessDecision| {
-            it.resource == wanted.resource && it.verb == (wanted.verb, wanted.subresource)
-        };
-        let (broad, everything) = (wanted.broad(), wanted.of_everything());
-        match self.reads_all(wanted) {
-            _ if is_renewed(wanted) => None,
-            true if is_renewed(&everything) => Some(broad).filter(|broad| !is_renewed(broad)),
-            true if everything == broad
-                || self.decisions.values().any(|it| has_verb(it) && is_recent(it)) =>
-            {
-                Some(everything)
-            }
-            _ => Some(wanted.clone()),
+            |attributes: &Attributes| self.decisions.get(&attributes.key()).is_some_and(is_recent_grant);
+        if is_renewed(wanted) {
+            return None;
         }
+        if !self.reads_all(wanted) {
+            return Some(wanted.clone());
+        }
+
+        // The account can read every object, so these two decisions together serve for every name.
+        let broad = wanted.broad();
+        let everything = wanted.of_everything();
+        if is_renewed(&everything) {
+            return if is_renewed(&broad) { None } else { Some(broad) };
+        }
+        // For a list or a watch, the two are the same, so one review renews both.
+        if everything == broad {
+            return Some(everything);
+        }
+        let continues_series =
+            self.decisions.values().any(|decision| decision.has_verb_of(wanted) && is_recent_grant(decision));
+        if continues_series { Some(everything) } else { Some(wanted.clone()) }
     }
 
     /// Stores a decision, which also shows that the token works. Returns whether there is something new to save.
     pub(super) fn record(&mut self, wanted: &Attributes, is_allowed: bool, asked: Instant) -> bool {
-        let mut is_new = self.insert(&Attributes::TOKEN, true, asked);
-        let is_granted = |known: &AccessDecision| known.is_allowed && known.resource == wanted.resource;
-        if is_allowed && !self.decisions.values().any(is_granted) {
-            // The role is new, and can have the other verbs, too.
+        let is_token_new = self.insert(&Attributes::TOKEN, true, asked);
+
+        let grants_resource = |known: &AccessDecision| known.is_allowed && known.resource == wanted.resource;
+        let is_first_grant = is_allowed && !self.decisions.values().any(grants_resource);
+        let is_withdrawal = !is_allowed && self.last(&self.deciding(wanted)) == Some(true);
+        let mut is_restriction_new = false;
+        if is_first_grant {
+            // The role is new, and can have the other verbs, too. Their old denials must be reviewed again.
             for key in broad_keys(wanted.resource) {
                 self.decisions.remove(&key);
             }
-        } else if !is_allowed && self.last(&self.deciding(wanted)) == Some(true) {
+        } else if is_withdrawal {
             // If one permission is gone, an outage must not bring back the others.
-            self.decisions.retain(|_, known| !is_granted(known));
+            self.decisions.retain(|_, known| !grants_resource(known));
         } else if !is_allowed && self.is_allowed_in_general(wanted) {
-            is_new |= self.restricted.insert(wanted.resource.to_owned());
+            is_restriction_new = self.restricted.insert(wanted.resource.to_owned());
         }
-        self.insert(wanted, is_allowed, asked) || is_new
+
+        let is_decision_new = self.insert(wanted, is_allowed, asked);
+        is_token_new || is_restriction_new || is_decision_new
     }
 
     /// Whether release 0.2.0 has saved that the API server rejects a token of the account, and none has worked since.
@@ -134,11 +157,15 @@ impl Permissions {
 
     /// The decision while the API server is unreachable. Only then does a broad decision serve for every account.
     pub(super) fn in_outage(&self, wanted: &Attributes) -> Option<bool> {
-        let in_general = || self.is_allowed_in_general(wanted) && !self.restricted.contains(wanted.resource);
-        self.last(&self.deciding(wanted)).or_else(|| in_general().then_some(true))
+        if let Some(is_allowed) = self.last(&self.deciding(wanted)) {
+            return Some(is_allowed);
+        }
+        let is_covered = self.is_allowed_in_general(wanted) && !self.restricted.contains(wanted.resource);
+        if is_covered { Some(true) } else { None }
     }
 
-    /// The decision while reviews fail for another reason. The grace begins again after an outage.
+    /// The decision while reviews fail although the API server is reachable. A denial holds for any time, and
+    /// a permission for [`GRACE`] from its first such use. The grace begins again after an outage.
     pub(super) fn in_grace(
         &mut self,
         wanted: &Attributes,
@@ -148,8 +175,11 @@ impl Permissions {
         let key = self.deciding(wanted).key();
         let known = self.decisions.get_mut(&key)?;
         let kept_since = *known.kept_since.get_or_insert(now);
-        let start = last_unreachable.map_or(kept_since, |at| at.max(kept_since));
-        (!known.is_allowed || now < start + GRACE).then_some(known.is_allowed)
+        if !known.is_allowed {
+            return Some(false);
+        }
+        let grace_start = last_unreachable.map_or(kept_since, |at| at.max(kept_since));
+        if now < grace_start + GRACE { Some(true) } else { None }
     }
 
     /// The attributes whose decision counts for these.
@@ -157,6 +187,7 @@ impl Permissions {
         if self.reads_all(wanted) { wanted.broad() } else { wanted.clone() }
     }
 
+    /// Whether the account may read every object of the resource at once, and use this verb on all of them.
     fn reads_all(&self, wanted: &Attributes) -> bool {
         [wanted.of_everything(), wanted.broad()].iter().all(|it| self.last(it) == Some(true))
     }
@@ -167,24 +198,46 @@ impl Permissions {
         [wanted.broad(), in_namespace].iter().any(|it| self.last(it) == Some(true))
     }
 
+    /// Stores a decision. Returns whether it is the first about these attributes, or differs from the last.
     fn insert(&mut self, wanted: &Attributes, is_allowed: bool, asked: Instant) -> bool {
-        let (resource, verb) = (wanted.resource.to_owned(), (wanted.verb, wanted.subresource));
-        let decision = AccessDecision { resource, verb, is_allowed, asked: Some(asked), kept_since: None };
+        let decision = AccessDecision {
+            resource: wanted.resource.to_owned(),
+            verb: wanted.verb,
+            subresource: wanted.subresource,
+            is_allowed,
+            asked: Some(asked),
+            kept_since: None,
+        };
         let last = self.decisions.insert(wanted.key(), decision);
         if self.decisions.len() > MAX_DECISIONS {
-            // Many names of one resource must not evict the broad decisions, or those about another resource.
-            let broad = broad_keys(wanted.resource);
-            let oldest = self.decisions.iter().min_by_key(|(key, known)| {
-                (
-                    known.asked == Some(asked),
-                    broad.contains(key),
-                    known.resource != wanted.resource,
-                    known.asked,
-                )
-            });
-            oldest.map(|(key, _)| key.clone()).map(|key| self.decisions.remove(&key));
+            self.evict_one(wanted.resource, asked);
         }
         last.is_none_or(|last| last.is_allowed != is_allowed)
+    }
+
+    /// Makes room for a decision about `resource`, whose review began at `asked`.
+    ///
+    /// Many names of one resource must not evict the broad decisions, or those about another resource.
+    fn evict_one(&mut self, resource: &'static str, asked: Instant) {
+        let broad = broad_keys(resource);
+        // Each of these properties protects a decision more than the next. Among equals, the oldest goes.
+        let least_needed = self.decisions.iter().min_by_key(|(key, known)| {
+            let is_of_this_review = known.asked == Some(asked);
+            let is_broad = broad.contains(key);
+            let is_of_other_resource = known.resource != resource;
+            (is_of_this_review, is_broad, is_of_other_resource, known.asked)
+        });
+        if let Some((key, _)) = least_needed {
+            let key = key.clone();
+            self.decisions.remove(&key);
+        }
+    }
+}
+
+impl AccessDecision {
+    /// Whether this is about the same verb, resource and subresource.
+    fn has_verb_of(&self, wanted: &Attributes) -> bool {
+        self.resource == wanted.resource && self.verb == wanted.verb && self.subresource == wanted.subresource
     }
 }
 

@@ -181,73 +181,112 @@ impl Read {
 impl AgentState {
     /// Whether the sender of a read may have seen newer pods. A process that has just started has no version of the API server.
     fn may_be_ahead(self, read: Read) -> bool {
-        self.is_ahead && !(self.has_restarted && matches!(read.version, Version::Any | Version::CacheHistory))
+        let is_new_process =
+            self.has_restarted && matches!(read.version, Version::Any | Version::CacheHistory);
+        self.is_ahead && !is_new_process
     }
 }
 
+impl Plan {
+    fn without_fallback(source: Source, reason: Reason) -> Self {
+        Self { source, fallback: Fallback::Never, reason }
+    }
+
+    fn api_server_first(fallback: Fallback, reason: Reason) -> Self {
+        Self { source: Source::ApiServer, fallback, reason }
+    }
+}
+
+/// Chooses the source that is asked first, and when the cache answers in place of the API server.
 pub(super) fn decide(read: Read, agent: AgentState, cluster: ClusterState) -> Plan {
-    let plan = |source, reason| Plan { source, fallback: Fallback::Never, reason };
-    let api_server = |fallback, reason| Plan { source: Source::ApiServer, fallback, reason };
-    let (has_cache, is_reachable) =
-        (cluster.cache != CacheState::Missing, cluster.health != Health::Unreachable);
-    let is_available = cluster.health == Health::Ready && !cluster.is_outage;
-
-    // Only one source can answer.
-    match read.subject {
-        Subject::Health => return plan(Source::Cache, Reason::Coverage),
-        Subject::RuledPods if has_cache => return plan(Source::Cache, Reason::AccessRule),
-        Subject::RuledPods => return plan(Source::Nobody, Reason::NoCache),
-        _ if read.is_undecided && (!is_reachable || read.version == Version::CacheHistory) => {
-            return plan(Source::Nobody, Reason::Undecided);
-        }
-        _ if read.is_undecided => return plan(Source::ApiServer, Reason::Undecided),
-        _ if !has_cache => return plan(Source::ApiServer, Reason::NoCache),
-        _ if read.coverage == Coverage::Nothing => return plan(Source::ApiServer, Reason::Coverage),
-        Subject::Pods | Subject::KubeletPods if agent.may_be_ahead(read) && read.must_not_go_back() => {
-            return plan(Source::ApiServer, Reason::Ahead);
-        }
-        _ => {}
+    if let Some((source, reason)) = only_source(read, agent, cluster) {
+        return Plan::without_fallback(source, reason);
     }
 
-    match reason_for_api_server(read, agent, cluster) {
-        // After a short failure, the client resumes without a list. In an outage, 410 brings it to the cache.
-        Some(reason) if read.version == Version::ApiServerHistory => {
-            api_server(if cluster.is_outage { Fallback::IfUnhealthy } else { Fallback::Never }, reason)
+    let reason_to_forward = reason_for_api_server(read, agent, cluster);
+    if let Some(reason) = reason_to_forward {
+        if read.version == Version::ApiServerHistory {
+            // After a short failure, the client resumes without a list. In an outage, 410 brings it to the cache.
+            let fallback = if cluster.is_outage { Fallback::IfUnhealthy } else { Fallback::Never };
+            return Plan::api_server_first(fallback, reason);
         }
-        // No watch follows, or the cache will answer it.
-        Some(reason)
-            if is_available && (read.subject == Subject::KubeletPods || reason == Reason::Version) =>
-        {
-            api_server(Fallback::IfUnanswered, reason)
+        let is_available = cluster.health == Health::Ready && !cluster.is_outage;
+        if is_available {
+            // Rule 2 allows any fallback if no watch follows, or if the cache will answer that watch.
+            let may_fall_back = read.subject == Subject::KubeletPods || reason == Reason::Version;
+            let fallback = if may_fall_back { Fallback::IfUnanswered } else { Fallback::IfUnhealthy };
+            return Plan::api_server_first(fallback, reason);
         }
-        Some(reason) if is_available => api_server(Fallback::IfUnhealthy, reason),
-        _ if read.coverage == Coverage::Outdated && is_reachable => {
-            api_server(Fallback::IfUnanswered, Reason::Coverage)
-        }
-        Some(_) => plan(Source::Cache, Reason::Unhealthy),
-        None => plan(Source::Cache, Reason::Mode),
     }
+
+    if read.coverage == Coverage::Outdated && cluster.health != Health::Unreachable {
+        return Plan::api_server_first(Fallback::IfUnanswered, Reason::Coverage);
+    }
+    let reason = if reason_to_forward.is_some() { Reason::Unhealthy } else { Reason::Mode };
+    Plan::without_fallback(Source::Cache, reason)
 }
 
-/// Why a healthy API server should answer a read that the cache could answer, too.
+/// Returns the source, and the reason for it, if there is no choice. `None` if both the cache and the API
+/// server can answer.
+fn only_source(read: Read, agent: AgentState, cluster: ClusterState) -> Option<(Source, Reason)> {
+    let has_cache = cluster.cache != CacheState::Missing;
+    match read.subject {
+        Subject::Health => return Some((Source::Cache, Reason::Coverage)),
+        Subject::RuledPods if has_cache => return Some((Source::Cache, Reason::AccessRule)),
+        Subject::RuledPods => return Some((Source::Nobody, Reason::NoCache)),
+        Subject::Pods | Subject::KubeletPods | Subject::Other => {}
+    }
+
+    // The cache must not answer without a decision about the permission.
+    if read.is_undecided {
+        let can_forward = cluster.health != Health::Unreachable && read.version != Version::CacheHistory;
+        let source = if can_forward { Source::ApiServer } else { Source::Nobody };
+        return Some((source, Reason::Undecided));
+    }
+    if !has_cache {
+        return Some((Source::ApiServer, Reason::NoCache));
+    }
+    if read.coverage == Coverage::Nothing {
+        return Some((Source::ApiServer, Reason::Coverage));
+    }
+    let is_about_pods = matches!(read.subject, Subject::Pods | Subject::KubeletPods);
+    if is_about_pods && agent.may_be_ahead(read) && read.must_not_go_back() {
+        return Some((Source::ApiServer, Reason::Ahead));
+    }
+    None
+}
+
+/// Why a healthy API server should answer a read that the cache could answer, too. `None` if it should not.
 fn reason_for_api_server(read: Read, agent: AgentState, cluster: ClusterState) -> Option<Reason> {
     // Such an agent lists from the cache again after each 410, so its watch would never begin.
-    let must_stay = agent.mode == Mode::PinnedToCache && read.version == Version::CacheHistory;
-    let continues_there = match (read.version, read.is_watch) {
-        (Version::Any | Version::CacheHistory, _) => false,
-        _ if read.is_by_name => true,
-        // Other watches get 410, which brings an informer back to the cache.
-        (version, true) => version == Version::ApiServerHistory && agent.continues_list,
-        // That informer then lists with its last version.
-        (version, false) => version == Version::ApiServerHistory || !agent.is_recalled,
-    };
+    let must_stay_at_cache = agent.mode == Mode::PinnedToCache && read.version == Version::CacheHistory;
+    if read.coverage == Coverage::Approximate && !must_stay_at_cache {
+        return Some(Reason::Coverage);
+    }
     match read.subject {
-        _ if read.coverage == Coverage::Approximate && !must_stay => Some(Reason::Coverage),
         Subject::Pods | Subject::KubeletPods if cluster.cache == CacheState::Stale => Some(Reason::Stale),
         Subject::Pods if agent.mode == Mode::PassThrough => Some(Reason::Mode),
-        Subject::Pods if continues_there => Some(Reason::Version),
+        Subject::Pods if continues_at_api_server(read, agent) => Some(Reason::Version),
         _ => None,
     }
+}
+
+/// Whether a read of pods goes to the API server because its resource version is from there.
+fn continues_at_api_server(read: Read, agent: AgentState) -> bool {
+    let needs_history = match read.version {
+        Version::Any | Version::CacheHistory => return false,
+        Version::ApiServer => false,
+        Version::ApiServerHistory => true,
+    };
+    if read.is_by_name {
+        return true;
+    }
+    if read.is_watch {
+        // Other watches get 410, which brings an informer back to the cache.
+        return needs_history && agent.continues_list;
+    }
+    // After that 410, the informer lists with its last version, and the cache must answer.
+    needs_history || !agent.is_recalled
 }
 
 #[cfg(test)]

@@ -1,19 +1,29 @@
 //! What agents have asked, for metrics and `pods-api doctor`. Runs on the thread `pods-admin` and the control thread.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::account::{AnswerPlace, Traffic};
-use super::accounts::AgentView;
+use super::account::{Account, AnswerPlace, Traffic};
+use super::accounts::{AgentPod, AgentView};
+use super::host_aliases::AliasFailure;
 use super::mode::{MODE_ANNOTATION, ModeAnnotation};
 use super::plan::{CacheState, Read, Reason, Source, Subject};
 use super::{AgentProxy, VIEW_LABEL};
-use crate::pod::Snapshot;
 use crate::pod::injection::Injection;
+use crate::pod::{Record, Snapshot};
 use crate::service::{CheckState, ReadinessCheck};
 
 /// How many pods that have not called the report names.
 const MAX_UNMOVED: usize = 20;
+
+/// A pod that has the label, but has never called.
+struct UnmovedPod {
+    /// The line for the report.
+    description: String,
+    /// Whether it runs without the injection. The report counts that as a problem.
+    lacks_injection: bool,
+}
 
 impl AgentProxy {
     /// The traffic of each account by its name, in the order of [`AnswerPlace::ALL`].
@@ -24,111 +34,160 @@ impl AgentProxy {
             .collect()
     }
 
-    /// The check `agents`.
+    /// Returns the check `agents`: a description of the accounts and the pods, and then the problems. The
+    /// check is degraded if there is a problem.
     pub(crate) fn check(&self, pods: &Snapshot) -> ReadinessCheck {
         let mut accounts = self.accounts.all();
         accounts.sort_by(|one, other| one.name.cmp(&other.name));
-        let mut lines = vec![match accounts.len() {
-            0 => format!("no pod with the label {VIEW_LABEL} has called"),
-            count => format!("service accounts of pods with the label {VIEW_LABEL}: {count}"),
-        }];
-        for account in &accounts {
-            let [here, forwarded] = AnswerPlace::ALL.map(|place| describe(account.traffic(place)));
-            let resources = account.forwarded_resources().join(", ");
-            let resources = if resources.is_empty() { resources } else { format!(" ({resources})") };
-            lines.push(format!("{}: answered here: {here}; forwarded: {forwarded}{resources}", account.name));
-            if account.watches_all_pods() {
-                lines.push(format!(
-                    "{} watches all pods of the cluster at the API server; if it needs only those of its node, set \
-                     its label {VIEW_LABEL} to node",
-                    account.name
-                ));
+        let (not_injected, silent): (Vec<_>, Vec<_>) =
+            self.unmoved(pods).partition(|pod| pod.lacks_injection);
+        let (broken_aliases, unchecked_aliases): (Vec<_>, Vec<_>) =
+            self.host_aliases.failures(pods).into_iter().partition(AliasFailure::is_problem);
+
+        let mut lines = describe_accounts(&accounts);
+        for pod in pods.iter() {
+            if let Some(agent) = self.accounts.pod(pod.uid()) {
+                lines.push(self.describe_mode(pod, &agent));
             }
         }
-        lines.extend(self.modes(pods));
-        let (not_injected, silent): (Vec<_>, Vec<_>) =
-            self.unmoved(pods).partition(|(_, is_problem)| *is_problem);
-        let [not_injected, silent] =
-            [not_injected, silent].map(|pods| pods.into_iter().map(|(line, _)| line).take(MAX_UNMOVED));
-        lines.extend(silent.chain(self.directory.note()).chain(self.host_aliases.findings(pods, false)));
-        let reviews = accounts.iter().map(|account| {
-            let reason = account.reviews.problem().filter(|_| !self.api_server.is_unreachable())?;
-            Some(format!(
-                "cannot check the RBAC permissions of {}, so the last decisions hold for a while: {reason}",
-                account.name
-            ))
-        });
-        let own = [
-            self.api_server.health().problem(),
-            (*self.cache.borrow() == CacheState::Stale)
-                .then(|| "the cache is stale; see the check source/apiserver".to_owned()),
-            self.directory.problem(),
-            self.node.problem(),
-            self.namespaces.problem(),
-        ];
-        let problems: Vec<_> = own
-            .into_iter()
-            .chain(reviews)
-            .flatten()
-            .chain(not_injected)
-            .chain(self.host_aliases.findings(pods, true))
-            .collect();
+        lines.extend(silent.into_iter().take(MAX_UNMOVED).map(|pod| pod.description));
+        if let Some(note) = self.directory.note() {
+            lines.push(note);
+        }
+        lines.extend(unchecked_aliases.iter().map(AliasFailure::to_string));
+
+        let mut problems = self.own_problems();
+        problems.extend(accounts.iter().filter_map(|account| self.review_problem(account)));
+        problems.extend(not_injected.into_iter().take(MAX_UNMOVED).map(|pod| pod.description));
+        problems.extend(broken_aliases.iter().map(AliasFailure::to_string));
+
         let state = if problems.is_empty() { CheckState::Ok } else { CheckState::Degraded };
         lines.extend(problems);
         ReadinessCheck { name: "agents".to_owned(), state, detail: lines.join("\n    ") }
     }
 
-    /// Describes where each agent gets its pods, and why.
-    fn modes(&self, pods: &Snapshot) -> impl Iterator<Item = String> {
-        pods.iter().filter_map(move |pod| {
-            let agent = self.accounts.pod(pod.uid())?;
-            let subject = if agent.has_rule.load(Ordering::Relaxed) { Subject::RuledPods } else { Subject::Pods };
-            let (plan, mode) = (self.plan(Read { subject, ..Read::LIST }, &agent), agent.mode.borrow());
-            let name = if plan.source == Source::Cache { "cache" } else { "pass-through" };
-            let reason = match plan.reason {
-                Reason::AccessRule => "an access rule applies to it",
-                Reason::Ahead => "it has read pods that the cache may lack",
-                Reason::Stale => "the cache is stale",
-                Reason::Unhealthy => "the API server is unhealthy or unreachable",
-                _ => mode.mode().1,
-            };
-            let mut line =
-                format!("the pod {}/{} has the mode {name}, because {reason}", pod.namespace(), pod.name());
-            if mode.annotation == ModeAnnotation::Invalid {
-                line += &format!(
-                    "; its annotation {MODE_ANNOTATION} is ignored: set it to cache or pass-through"
-                );
-            }
-            if agent.may_lead.load(Ordering::Relaxed) {
-                line += &format!(
-                    "; it writes a Lease, but gets only the pods of this node: if its leader reports for the whole \
-                     cluster, set its label {VIEW_LABEL} to cluster"
-                );
-            }
-            Some(line)
-        })
+    /// The problems that concern all agents.
+    fn own_problems(&self) -> Vec<String> {
+        let is_stale = *self.cache.borrow() == CacheState::Stale;
+        let problems = [
+            self.api_server.health().problem(),
+            is_stale.then(|| "the cache is stale; see the check source/apiserver".to_owned()),
+            self.directory.problem(),
+            self.node.problem(),
+            self.namespaces.problem(),
+        ];
+        problems.into_iter().flatten().collect()
     }
 
-    /// Describes the pods that have the label, but have never called. Also says whether each lacks the injection.
-    fn unmoved(&self, pods: &Snapshot) -> impl Iterator<Item = (String, bool)> {
-        pods.agents().filter_map(|pod| {
-            let label = pod.labels().get(VIEW_LABEL).filter(|_| self.accounts.pod(pod.uid()).is_none())?;
-            let view = pod.view();
-            let lacks_injection = view.phase == "Running" && !view.is_static() && Injection::of(view.spec).is_none();
-            let advice = match (AgentView::parse(label), &*view.phase) {
-                (_, "Succeeded" | "Failed") => return None,
-                (Err(_), _) => "set the label to node or cluster",
-                _ if lacks_injection => "it was not injected, so it uses the API server without a view; recreate the pod, or see docs/injection.md",
-                (Ok(_), "Running") => "a NetworkPolicy or a firewall may block the node IP and the port of pods-api, or it may still ask the API server; see docs/injection.md",
-                (Ok(_), _) => "it does not run yet",
-            };
-            let (namespace, name) = (pod.namespace(), pod.name());
-Some((format!("the pod {namespace}/{name} has the label {VIEW_LABEL}, but has not called: {advice}"), lacks_injection))
-        })
+    /// Describes why the access reviews of an account fail, unless the API server is unreachable.
+    fn review_problem(&self, account: &Account) -> Option<String> {
+        let reason = account.reviews.problem()?;
+        if self.api_server.is_unreachable() {
+            return None;
+        }
+        Some(format!(
+            "cannot check the RBAC permissions of {}, so the last decisions hold for a while: {reason}",
+            account.name
+        ))
+    }
+
+    /// Describes where an agent would get a list of pods now, and why.
+    fn describe_mode(&self, pod: &Record, agent: &AgentPod) -> String {
+        let subject = if agent.has_rule.load(Ordering::Relaxed) { Subject::RuledPods } else { Subject::Pods };
+        let plan = self.plan(Read { subject, ..Read::LIST }, agent);
+        let mode = agent.mode.borrow();
+        let (_, reason_for_mode) = mode.mode();
+
+        let name = if plan.source == Source::Cache { "cache" } else { "pass-through" };
+        let reason = match plan.reason {
+            Reason::AccessRule => "an access rule applies to it",
+            Reason::Ahead => "it has read pods that the cache may lack",
+            Reason::Stale => "the cache is stale",
+            Reason::Unhealthy => "the API server is unhealthy or unreachable",
+            _ => reason_for_mode,
+        };
+        let mut line =
+            format!("the pod {}/{} has the mode {name}, because {reason}", pod.namespace(), pod.name());
+
+        if mode.annotation == ModeAnnotation::Invalid {
+            line +=
+                &format!("; its annotation {MODE_ANNOTATION} is ignored: set it to cache or pass-through");
+        }
+        if agent.may_lead.load(Ordering::Relaxed) {
+            line += &format!(
+                "; it writes a Lease, but gets only the pods of this node: if its leader reports for the whole \
+                 cluster, set its label {VIEW_LABEL} to cluster"
+            );
+        }
+        line
+    }
+
+    /// Returns the pods that have the label and have not finished, but have never called.
+    fn unmoved(&self, pods: &Snapshot) -> impl Iterator<Item = UnmovedPod> {
+        let has_called = |pod: &Record| self.accounts.pod(pod.uid()).is_some();
+        pods.agents().filter(move |pod| !has_called(pod)).filter_map(|pod| UnmovedPod::of(pod))
     }
 }
 
-fn describe(Traffic { requests, bytes }: Traffic) -> String {
+impl UnmovedPod {
+    /// Finds the likely reason why a pod has not called. `None` if it has finished, or lacks the label.
+    fn of(pod: &Record) -> Option<Self> {
+        let label = pod.labels().get(VIEW_LABEL)?;
+        let view = pod.view();
+        if matches!(&*view.phase, "Succeeded" | "Failed") {
+            return None;
+        }
+
+        let is_running = view.phase == "Running";
+        let lacks_injection = is_running && !view.is_static() && Injection::of(view.spec).is_none();
+        let advice = if AgentView::parse(label).is_err() {
+            "set the label to node or cluster"
+        } else if lacks_injection {
+            "it was not injected, so it uses the API server without a view; recreate the pod, or see \
+             docs/injection.md"
+        } else if is_running {
+            "a NetworkPolicy or a firewall may block the node IP and the port of pods-api, or it may still \
+             ask the API server; see docs/injection.md"
+        } else {
+            "it does not run yet"
+        };
+        let description = format!(
+            "the pod {}/{} has the label {VIEW_LABEL}, but has not called: {advice}",
+            pod.namespace(),
+            pod.name()
+        );
+        Some(Self { description, lacks_injection })
+    }
+}
+
+/// Describes the number of accounts, and the traffic of each.
+fn describe_accounts(accounts: &[Arc<Account>]) -> Vec<String> {
+    let mut lines = vec![match accounts.len() {
+        0 => format!("no pod with the label {VIEW_LABEL} has called"),
+        count => format!("service accounts of pods with the label {VIEW_LABEL}: {count}"),
+    }];
+    for account in accounts {
+        let here = describe_traffic(account.traffic(AnswerPlace::Here));
+        let forwarded = describe_traffic(account.traffic(AnswerPlace::Forwarded));
+        let mut line = format!("{}: answered here: {here}; forwarded: {forwarded}", account.name);
+        let resources = account.forwarded_resources().join(", ");
+        if !resources.is_empty() {
+            line += &format!(" ({resources})");
+        }
+        lines.push(line);
+
+        if account.watches_all_pods() {
+            lines.push(format!(
+                "{} watches all pods of the cluster at the API server; if it needs only those of its node, set \
+                 its label {VIEW_LABEL} to node",
+                account.name
+            ));
+        }
+    }
+    lines
+}
+
+fn describe_traffic(Traffic { requests, bytes }: Traffic) -> String {
     let plural = if requests == 1 { "" } else { "s" };
     match bytes {
         0..10_000 => format!("{requests} request{plural}, {bytes} B"),

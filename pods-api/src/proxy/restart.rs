@@ -29,27 +29,32 @@ impl AgentRun {
     pub(super) fn current(pod: &Record) -> Self {
         let Some(status) = default_container(pod) else { return Self::default() };
         let is_running = status.state.as_ref().is_some_and(|state| state.running.is_some());
-        Self {
-            containers: is_running
-                .then(|| without_scheme(status.container_id()).to_owned())
-                .into_iter()
-                .collect(),
-            // Otherwise, the request can be from the next run, which the status does not show yet.
-            next_restart_count: Some(status.restart_count().saturating_add(if is_running { 1 } else { 2 })),
+        if is_running {
+            return Self {
+                containers: vec![without_scheme(status.container_id()).to_owned()],
+                next_restart_count: Some(status.restart_count().saturating_add(1)),
+            };
         }
+        // The request can be from the next run, which the status does not show yet.
+        Self { containers: Vec::new(), next_restart_count: Some(status.restart_count().saturating_add(2)) }
     }
 
+    /// Whether the status of `pod` shows the exit of this run, or a later run.
     pub(super) fn has_ended(&self, pod: &Record) -> bool {
         let view = pod.view();
-        let restart_count = || default_container(pod).map(|status| status.restart_count());
-        (!self.containers.is_empty() && self.containers.iter().all(|id| view.shows_exit(id)))
-            || self.next_restart_count.is_some_and(|next| restart_count() >= Some(next))
+        let has_exited = !self.containers.is_empty() && self.containers.iter().all(|id| view.shows_exit(id));
+        if has_exited {
+            return true;
+        }
+        let Some(next) = self.next_restart_count else { return false };
+        default_container(pod).is_some_and(|status| status.restart_count() >= next)
     }
 }
 
 fn default_container(record: &Record) -> Option<ContainerStatus> {
     let Pod { metadata, spec, status } = Pod::decode(record.pod_bytes()).ok()?;
-    let (containers, named) = (spec?.containers, metadata?.annotations.remove(DEFAULT_CONTAINER));
+    let containers = spec?.containers;
+    let named = metadata?.annotations.remove(DEFAULT_CONTAINER);
     let default = containers.iter().find(|container| container.name == named).or(containers.first())?;
     status?.container_statuses.into_iter().find(|status| status.name == default.name)
 }

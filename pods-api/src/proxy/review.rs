@@ -38,12 +38,11 @@ const PROBLEM_LIFETIME: Duration = Duration::from_secs(90);
 /// The reviews of one account. The thread `http` locks the parts, and a report reads `problem`.
 #[derive(Default)]
 pub(super) struct AccessReviews {
-    /// Each review that is under way, and its start.
-    pending: Mutex<BTreeMap<(TokenDigest, AttributesKey), (PendingReview, Instant)>>,
+    pending: Mutex<BTreeMap<(TokenDigest, AttributesKey), PendingReview>>,
     /// Why and when the last review has failed. `None` after a decision.
     problem: Mutex<Option<(String, Instant)>>,
-    /// After the API server has failed a review, the account sends none until this time.
-    pause: Mutex<Option<(Instant, Backoff)>>,
+    /// Set after the API server has failed a review, until it answers one after the pause.
+    pause: Mutex<Option<ReviewPause>>,
     /// Changes when the account loses a permission or a token. Its open watches then check theirs.
     pub(super) withdrawals: watch::Sender<()>,
     /// When the open watches check their permissions next.
@@ -59,7 +58,18 @@ pub(super) enum ReviewError {
     Failed(String),
 }
 
-type PendingReview = Shared<BoxFuture<'static, Result<bool, ReviewError>>>;
+/// A review that is under way.
+#[derive(Clone)]
+struct PendingReview {
+    result: Shared<BoxFuture<'static, Result<bool, ReviewError>>>,
+    started_at: Instant,
+}
+
+/// The time in which an account sends no reviews.
+struct ReviewPause {
+    until: Instant,
+    backoff: Backoff,
+}
 
 impl AccessReviews {
     pub(super) fn problem(&self) -> Option<String> {
@@ -76,71 +86,96 @@ impl AgentProxy {
         wanted: &Attributes,
         max_wait: Duration,
     ) -> Result<bool, ReviewError> {
-        let (review, start) = self.pending_review(agent, wanted)?;
-        timeout_at(start + max_wait, review).await.unwrap_or_else(|_| Err(too_slow()))
+        let PendingReview { result, started_at } = self.join_or_start_review(agent, wanted)?;
+        timeout_at(started_at + max_wait, result).await.unwrap_or_else(|_| Err(too_slow()))
     }
 
-    fn pending_review(
+    /// Returns the review that is under way for this token and these attributes, or starts one.
+    ///
+    /// # Errors
+    /// The account must not start another review now.
+    fn join_or_start_review(
         self: &Arc<Self>,
         agent: &Agent,
         wanted: &Attributes,
-    ) -> Result<(PendingReview, Instant), ReviewError> {
-        let (mut pending, key) = (lock(&agent.account.reviews.pending), (agent.token, wanted.key()));
-        if pending.len() >= MAX_PENDING && !pending.contains_key(&key) {
+    ) -> Result<PendingReview, ReviewError> {
+        let reviews = &agent.account.reviews;
+        let mut pending = lock(&reviews.pending);
+        let key = (agent.token, wanted.key());
+        if let Some(review) = pending.get(&key) {
+            return Ok(review.clone());
+        }
+
+        if pending.len() >= MAX_PENDING {
             return Err(failed("this account waits for too many decisions"));
         }
         // After a failure, one review that waits in a queue is enough to show when the API server has recovered.
-        let is_queued = pending.values().any(|(_, start)| start.elapsed() >= SLOW_RESPONSE);
-        if is_queued && !pending.contains_key(&key) && lock(&agent.account.reviews.pause).is_some() {
+        let has_queued_review = pending.values().any(|review| review.started_at.elapsed() >= SLOW_RESPONSE);
+        if has_queued_review && lock(&reviews.pause).is_some() {
             return Err(too_slow());
         }
-        let start = || {
-            let task = tokio::spawn(self.clone().run_review(agent.clone(), wanted.clone()));
-            (task.map(|ended| ended.map_err(failed)?).boxed().shared(), Instant::now())
-        };
-        Ok(pending.entry(key).or_insert_with(start).clone())
+
+        let task = tokio::spawn(self.clone().run_review(agent.clone(), wanted.clone()));
+        let result = task.map(|ended| ended.map_err(failed)?).boxed().shared();
+        let review = PendingReview { result, started_at: Instant::now() };
+        pending.insert(key, review.clone());
+        Ok(review)
     }
 
+    /// Asks the API server, and stores its decision and its verdict about the token. Notifies the account's
+    /// watches if it has lost a permission or a token.
     async fn run_review(self: Arc<Self>, agent: Agent, wanted: Attributes) -> Result<bool, ReviewError> {
-        let (account, asked) = (&agent.account, Instant::now());
+        let account = &agent.account;
+        let asked = Instant::now();
         let had_permission = agent.had_permission(&wanted);
         let result = self.ask_until_sure(&agent, &wanted, had_permission).await;
         lock(&account.reviews.pending).remove(&(agent.token, wanted.key()));
-        let (mut is_new, is_withdrawal) = match &result {
-            Ok(is_allowed) => (
-                lock(&account.permissions).record(&wanted, *is_allowed, asked),
-                had_permission && !is_allowed,
-            ),
-            Err(ReviewError::TokenRejected) => (false, true),
+
+        let mut is_decision_new = false;
+        let is_withdrawal = match &result {
+            Ok(is_allowed) => {
+                is_decision_new = lock(&account.permissions).record(&wanted, *is_allowed, asked);
+                had_permission && !is_allowed
+            }
+            Err(ReviewError::TokenRejected) => true,
             Err(ReviewError::Failed(reason)) => {
                 *lock(&account.reviews.problem) = Some((reason.clone(), Instant::now()));
                 return result;
             }
         };
-        is_new |= lock(&agent.pod.tokens).record(agent.token, result.is_ok(), asked);
+        let is_token_accepted = result.is_ok();
+        let is_verdict_new = lock(&agent.pod.tokens).record(agent.token, is_token_accepted, asked);
         *lock(&account.reviews.problem) = None;
-        if is_new {
+
+        if is_decision_new || is_verdict_new {
             self.accounts.file.mark_changed();
-        }
-        if is_new && is_withdrawal {
-            account.reviews.withdrawals.send_replace(());
+            if is_withdrawal {
+                account.reviews.withdrawals.send_replace(());
+            }
         }
         result
     }
 
-    /// An API server that has just started denies everything. So an answer that takes a permission away counts only if the
-    /// API server repeats it after a check.
+    /// Asks whether the API server allows a request.
+    ///
+    /// An API server that has just started denies everything. So an answer that takes a permission away
+    /// counts only if the API server repeats it after a health check.
     async fn ask_until_sure(
         &self,
         agent: &Agent,
         wanted: &Attributes,
         had_permission: bool,
     ) -> Result<bool, ReviewError> {
-        match self.ask(agent, wanted).await {
-            Ok(false) if had_permission => {}
-            Err(ReviewError::TokenRejected) if agent.has_any_permission() => {}
-            sure => return sure,
+        let first_answer = self.ask(agent, wanted).await;
+        let takes_permission_away = match first_answer {
+            Ok(false) => had_permission,
+            Err(ReviewError::TokenRejected) => agent.has_any_permission(),
+            Ok(true) | Err(ReviewError::Failed(_)) => false,
+        };
+        if !takes_permission_away {
+            return first_answer;
         }
+
         if self.api_server.check().await == Health::Starting {
             return Err(failed("the API server is not ready"));
         }
@@ -148,60 +183,82 @@ impl AgentProxy {
     }
 
     /// Sends a review of any kind. Returns the status of the response, and the member `status` of its body.
+    ///
+    /// If the API server is slow, throttles the review or fails it, pauses the reviews of the account.
     pub(super) async fn send_review(
         &self,
         agent: &Agent,
         request: Request<Bytes>,
     ) -> Result<(StatusCode, Value), ReviewError> {
-        let (pause, sent) = (&agent.account.reviews.pause, Instant::now());
-        if lock(pause).as_ref().is_some_and(|(until, _)| sent < *until) {
+        let reviews = &agent.account.reviews;
+        let sent_at = Instant::now();
+        let is_paused = lock(&reviews.pause).as_ref().is_some_and(|pause| sent_at < pause.until);
+        if is_paused {
             return Err(failed("the API server is overloaded, or fails"));
         }
+
         let send = async {
-            let (head, body) =
-                agent.pod.pool.send_shared(&self.api_server, request).await.map_err(failed)?.into_parts();
-            Ok((head, axum::body::to_bytes(body, MAX_ANSWER_BYTES).await.map_err(failed)?))
+            let response = agent.pod.pool.send_shared(&self.api_server, request).await.map_err(failed)?;
+            let (head, body) = response.into_parts();
+            let bytes = axum::body::to_bytes(body, MAX_ANSWER_BYTES).await.map_err(failed)?;
+            Ok::<_, ReviewError>((head, bytes))
         };
-        let (error, asked) = match timeout(REVIEW_TIMEOUT, send).await.ok().transpose()? {
-            Some((head, _)) if head.status == StatusCode::UNAUTHORIZED => {
-                return Err(ReviewError::TokenRejected);
-            }
-            Some((head, body)) if matches!(Verdict::of(head.status), Verdict::Answered | Verdict::Denied) => {
-                lock(pause).take_if(|(until, _)| *until <= Instant::now());
-                return Ok((
-                    head.status,
-                    serde_json::from_slice::<Value>(&body)
-                        .unwrap_or_default()
-                        .get("status")
-                        .cloned()
-                        .unwrap_or_default(),
-                ));
-            }
-            Some((head, _)) => {
-                (failed(format!("the API server answers {}", head.status)), retry_after(&head.headers))
-            }
-            None => (too_slow(), None),
+        let Ok(received) = timeout(REVIEW_TIMEOUT, send).await else {
+            self.pause_reviews(reviews, sent_at, None);
+            return Err(too_slow());
         };
-        if asked.is_some() || !self.api_server.is_unreachable() {
-            let mut pause = lock(pause);
-            let (until, backoff) = pause.get_or_insert_with(|| (sent, Backoff::default()));
-            // Reviews that were under way together advance the backoff once.
-            let delay = if *until <= sent { backoff.next(asked) } else { asked.unwrap_or_default() };
-            *until = (*until).max(Instant::now() + delay);
+        let (head, body) = received?;
+
+        if head.status == StatusCode::UNAUTHORIZED {
+            return Err(ReviewError::TokenRejected);
         }
-        Err(error)
+        if matches!(Verdict::of(head.status), Verdict::Throttled | Verdict::Failed) {
+            self.pause_reviews(reviews, sent_at, retry_after(&head.headers));
+            return Err(failed(format!("the API server answers {}", head.status)));
+        }
+
+        // An answer resets the backoff, unless another review has started a pause in the meantime.
+        lock(&reviews.pause).take_if(|pause| pause.until <= Instant::now());
+        let review: Value = serde_json::from_slice(&body).unwrap_or_default();
+        Ok((head.status, review.get("status").cloned().unwrap_or_default()))
     }
 
+    /// Starts or extends the pause of an account, because the review that was sent at `sent_at` has failed.
+    /// While the API server is unreachable, does so only if the response has asked for a delay.
+    fn pause_reviews(&self, reviews: &AccessReviews, sent_at: Instant, requested_delay: Option<Duration>) {
+        if requested_delay.is_none() && self.api_server.is_unreachable() {
+            return;
+        }
+        let mut current = lock(&reviews.pause);
+        let pause =
+            current.get_or_insert_with(|| ReviewPause { until: sent_at, backoff: Backoff::default() });
+        // Reviews that were under way together advance the backoff once.
+        let is_first_failure_since_pause = pause.until <= sent_at;
+        let delay = if is_first_failure_since_pause {
+            pause.backoff.next(requested_delay)
+        } else {
+            requested_delay.unwrap_or_default()
+        };
+        pause.until = pause.until.max(Instant::now() + delay);
+    }
+
+    /// Sends one access review. Returns whether the API server allows the request.
     async fn ask(&self, agent: &Agent, wanted: &Attributes) -> Result<bool, ReviewError> {
         let (code, status) = self.send_review(agent, wanted.request(&agent.authorization)).await?;
-        match status["allowed"].as_bool().filter(|_| code.is_success()) {
-            None => Err(failed(format!("the API server answers {code}"))),
-            Some(_) if *wanted == Attributes::TOKEN => Ok(true),
-            Some(false) if status["denied"] != true && status["evaluationError"].is_string() => {
-                Err(failed("an authorizer of the API server has failed"))
-            }
-            Some(is_allowed) => Ok(is_allowed),
+        let is_allowed = match status["allowed"].as_bool() {
+            Some(is_allowed) if code.is_success() => is_allowed,
+            _ => return Err(failed(format!("the API server answers {code}"))),
+        };
+        // Any decision shows that the API server accepts the token.
+        if is_allowed || *wanted == Attributes::TOKEN {
+            return Ok(true);
         }
+
+        let has_authorizer_failed = status["denied"] != true && status["evaluationError"].is_string();
+        if has_authorizer_failed {
+            return Err(failed("an authorizer of the API server has failed"));
+        }
+        Ok(false)
     }
 }
 

@@ -65,18 +65,23 @@ impl Route {
     pub(super) fn attributes(&self) -> Option<Attributes> {
         match self {
             Self::Pods(attributes, _) | Self::Objects(attributes, _) => Some(attributes.clone()),
-            other => (*other == Self::ByRule).then_some(Attributes::TOKEN),
+            Self::ByRule => Some(Attributes::TOKEN),
+            _ => None,
         }
     }
 
+    /// Finds out what a request is about. Whatever this server does not recognize is forwarded.
     pub(super) fn of(request: &Request<()>, target: &RequestTarget, context: RouteContext<'_>) -> Self {
-        if let Some(route) = context.has_rule.then(|| under_rule(target)).flatten() {
+        if context.has_rule
+            && let Some(route) = under_rule(target)
+        {
             return route;
         }
         let impersonates = request.headers().keys().any(|name| name.as_str().starts_with("impersonate-"));
         if impersonates || request.method() != Method::GET {
             return Self::Forward;
         }
+
         let route = match &*target.path.resource {
             "pods" if target.path.name.is_empty() || target.is_watch => pods(request, target, context),
             "pods" => pod(request, target),
@@ -84,46 +89,63 @@ impl Route {
             "nodes" => objects(request, target, ObjectKind::Node, context.node),
             "namespaces" => objects(request, target, ObjectKind::Namespace, context.node),
             _ if target.is_long => None,
-            _ => match &*target.path.text.split('/').collect::<Vec<_>>() {
-                ["pods"] => Some(Self::KubeletPods),
-                ["version" | "api" | "apis"] | ["api" | "apis", _] | ["apis", _, _] => Some(Self::Discovery),
-                ["healthz" | "livez" | "readyz"] | ["healthz" | "livez" | "readyz", "ping"] => {
-                    (context.view == AgentView::Node).then_some(Self::Health)
-                }
-                _ => None,
-            },
+            _ => fixed_path(&target.path.text, context.view),
         };
         route.unwrap_or(Self::Forward)
     }
 }
 
+/// The route of `/pods`, of discovery, or of a health check with the view `node`. `None` for other paths.
+fn fixed_path(path: &str, view: AgentView) -> Option<Route> {
+    let segments: Vec<_> = path.split('/').collect();
+    match &*segments {
+        ["pods"] => Some(Route::KubeletPods),
+        ["version" | "api" | "apis"] | ["api" | "apis", _] | ["apis", _, _] => Some(Route::Discovery),
+        ["healthz" | "livez" | "readyz"] | ["healthz" | "livez" | "readyz", "ping"] => {
+            (view == AgentView::Node).then_some(Route::Health)
+        }
+        _ => None,
+    }
+}
+
 /// The route of an agent under an access rule. `None` if the request is certainly not for pods.
 fn under_rule(target: &RequestTarget) -> Option<Route> {
-    let path = &target.path;
-    let problem = if !path.is_regular {
-        "pods-api cannot tell whether this path names pods; use its usual form, without repeated slashes"
-            .to_owned()
-    } else if path.may_reach_pods_of_kubelet() {
-        "the kubelet would not apply it; ask pods-api for /pods".to_owned()
-    } else if path.resource != "pods" && path.text != "pods" {
-        return None;
-    } else if let Some(name) = target.unknown_selector() {
-        format!("pods-api does not know the parameter {name:?}; remove the parameter or the rule")
-    } else {
-        return Some(Route::ByRule);
+    let refusal = |problem: &str| {
+        let message = format!("an access rule limits what this pod sees, and {problem}");
+        Route::Refuse(KubernetesStatus::forbidden(message))
     };
-    Some(Route::Refuse(KubernetesStatus::forbidden(format!(
-        "an access rule limits what this pod sees, and {problem}"
-    ))))
+    let path = &target.path;
+    if !path.is_regular {
+        return Some(refusal(
+            "pods-api cannot tell whether this path names pods; use its usual form, without repeated slashes",
+        ));
+    }
+    if path.may_reach_pods_of_kubelet() {
+        return Some(refusal("the kubelet would not apply it; ask pods-api for /pods"));
+    }
+
+    let is_for_pods = path.resource == "pods" || path.text == "pods";
+    if !is_for_pods {
+        return None;
+    }
+    if let Some(name) = target.unknown_selector() {
+        let problem =
+            format!("pods-api does not know the parameter {name:?}; remove the parameter or the rule");
+        return Some(refusal(&problem));
+    }
+    Some(Route::ByRule)
 }
 
 /// Parses a request for pods with the parser of the code that answers, so that the access review is about the same pods.
 /// `None` if this server cannot answer it.
 fn parse(request: &Request<()>, target: &RequestTarget) -> Option<ApiRequest> {
     Form::of_request(request.headers(), Encoding::AsPreferred).ok()?;
-    target.for_cache(request).ok().filter(|_| target.path.is_regular && !target.has_unusual_parameter())
+    let parsed = target.for_cache(request).ok()?;
+    let is_usual = target.path.is_regular && !target.has_unusual_parameter();
+    is_usual.then_some(parsed)
 }
 
+/// The route of a get of one pod. `None` if the cache cannot answer it.
 fn pod(request: &Request<()>, target: &RequestTarget) -> Option<Route> {
     let ApiRequest::Pod(key) = parse(request, target)? else { return None };
     let attributes = Attributes {
@@ -137,88 +159,111 @@ fn pod(request: &Request<()>, target: &RequestTarget) -> Option<Route> {
     Some(Route::Pods(attributes, PodScope::Unlimited))
 }
 
+/// The route of a list or a watch of pods. `None` unless it is limited to pods of this node.
 fn pods(request: &Request<()>, target: &RequestTarget, context: RouteContext<'_>) -> Option<Route> {
-    let fields = target.fields();
-    let scope = match (fields.required_node(), fields.required_name()) {
-        (Some(node), _) => (node == context.node.as_str()).then_some(PodScope::Node)?,
-        // The watch after a get of the same pod must have the same source.
-        _ if context.view == AgentView::Cluster && !(target.is_watch && target.selected_pod().is_some()) => {
-            return None;
-        }
-        // An empty answer would say that the pod does not exist.
-        (None, Some(name)) => (context.has_pod)(&target.path.namespace, name).then_some(PodScope::Name)?,
-        (None, None) => PodScope::View,
-    };
-    Some(match parse(request, target) {
-        Some(ApiRequest::Pods(options)) => Route::Pods(attributes(target, "pods", &options), scope),
-        _ => Route::ForwardForNode(scope),
-    })
+    let scope = pod_scope(target, context)?;
+    match parse(request, target) {
+        Some(ApiRequest::Pods(options)) => Some(Route::Pods(attributes(target, "pods", &options), scope)),
+        _ => Some(Route::ForwardForNode(scope)),
+    }
 }
 
-/// `None` for all that the cached objects cannot answer, such as tables and pages.
+/// What limits a list or a watch to pods of this node. `None` if nothing does.
+fn pod_scope(target: &RequestTarget, context: RouteContext<'_>) -> Option<PodScope> {
+    let fields = target.fields();
+    if let Some(node) = fields.required_node() {
+        return (node == context.node.as_str()).then_some(PodScope::Node);
+    }
+    if context.view == AgentView::Cluster {
+        // The watch after a get of the same pod must have the same source.
+        let watches_one_pod = target.is_watch && target.selected_pod().is_some();
+        if !watches_one_pod {
+            return None;
+        }
+    }
+    match fields.required_name() {
+        Some(name) if (context.has_pod)(&target.path.namespace, name) => Some(PodScope::Name),
+        // An empty answer would say that the pod does not exist.
+        Some(_) => None,
+        None => Some(PodScope::View),
+    }
+}
+
+/// The route of a read of the own Node, or of namespaces. `None` for all that the cached objects cannot
+/// answer, such as tables and pages.
 fn objects(
     request: &Request<()>,
     target: &RequestTarget,
     kind: ObjectKind,
     node: &NodeName,
 ) -> Option<Route> {
-    let name = Some(&*target.path.name).filter(|name| !name.is_empty());
+    let path = &target.path;
+    let name_in_path = Some(&*path.name).filter(|name| !name.is_empty());
     let form = Form::of_request(request.headers(), Encoding::JsonIfAccepted).ok()?;
-    let mut options = ListOptions::parse(request.uri(), None, name, target.path.has_old_watch_path).ok()?;
+    let mut options = ListOptions::parse(request.uri(), None, name_in_path, path.has_old_watch_path).ok()?;
     options.mark_initial_events(request.uri());
     let fields = options.selector.fields();
-    let wanted = fields.required_name();
-    let is_supported = matches!(form, Form::Pod | Form::Metadata)
-        && target.path.namespace.is_empty()
-        && !target.path.text.contains("//")
-        && target.path.subresource.is_empty()
-        && !target.has_own_version
-        && !target.has_unusual_parameter()
-        && options.exact.is_none()
-        && fields.compared_paths().count() == usize::from(wanted.is_some())
-        && (kind == ObjectKind::Namespace || wanted == Some(node.as_str()));
-    let (query, mut access) = match (name, options.watch) {
-        (Some(name), _) if !target.is_watch => {
-            let (resource, name) = (kind.resource(), name.to_owned());
-            (ObjectQuery::Get, Attributes { verb: "get", resource, name, ..Attributes::default() })
+    let selected_name = fields.required_name();
+
+    let has_cached_form = matches!(form, Form::Pod | Form::Metadata);
+    let has_plain_path =
+        path.namespace.is_empty() && !path.text.contains("//") && path.subresource.is_empty();
+    let has_plain_parameters =
+        !target.has_own_version && !target.has_unusual_parameter() && options.exact.is_none();
+    let compares_only_name = fields.compared_paths().count() == usize::from(selected_name.is_some());
+    let is_cached = kind == ObjectKind::Namespace || selected_name == Some(node.as_str());
+    if !(has_cached_form && has_plain_path && has_plain_parameters && compares_only_name && is_cached) {
+        return None;
+    }
+
+    let resource = kind.resource();
+    let (query, mut access) = match name_in_path {
+        Some(name) if !target.is_watch => {
+            let access = Attributes { verb: "get", resource, name: name.to_owned(), ..Attributes::default() };
+            (ObjectQuery::Get, access)
         }
-        (_, watch) => (
-            watch.map_or(ObjectQuery::List, ObjectQuery::Watch),
-            attributes(target, kind.resource(), &options),
-        ),
+        _ => {
+            let query = options.watch.map_or(ObjectQuery::List, ObjectQuery::Watch);
+            (query, attributes(target, resource, &options))
+        }
     };
     // For RBAC, a namespace that the path names is in itself.
     if kind == ObjectKind::Namespace {
-        access.namespace.clone_from(&target.path.name);
+        access.namespace.clone_from(&path.name);
     }
+
     let objects = ObjectRequest {
         kind,
         query,
-        name: wanted.map(str::to_owned),
+        name: selected_name.map(str::to_owned),
         labels: options.selector.clone(),
         not_older_than: target.parameters.version().ok()?.unwrap_or_default(),
         is_only_metadata: form == Form::Metadata,
         required: BTreeSet::new(),
     };
-    is_supported.then(|| Route::Objects(access, Box::new(objects)))
+    Some(Route::Objects(access, Box::new(objects)))
 }
 
-/// The attributes of a list or a watch.
+/// The attributes of a list or a watch, as the API server gives them to its authorizers.
 fn attributes(target: &RequestTarget, resource: &'static str, options: &ListOptions) -> Attributes {
-    // The API server does not read the selectors of the old paths for its authorizers, nor a name in them.
-    let has_selectors = !target.path.has_old_watch_path;
-    let selected_name = options.selector.fields().required_name().filter(|_| has_selectors);
-    let [label_selector, field_selector] = ["labelSelector", "fieldSelector"]
-        .map(|it| if has_selectors { target.parameters.text(it) } else { "" }.to_owned());
-    Attributes {
+    let mut attributes = Attributes {
         verb: if options.watch.is_some() { "watch" } else { "list" },
         resource,
-        subresource: "",
         namespace: options.selector.namespace().map(ToString::to_string).unwrap_or_default(),
-        name: selected_name.unwrap_or(&target.path.name).to_owned(),
-        label_selector,
-        field_selector,
+        name: target.path.name.clone(),
+        ..Attributes::default()
+    };
+    // The API server does not read the selectors of the old paths for its authorizers, nor a name in them.
+    if target.path.has_old_watch_path {
+        return attributes;
     }
+
+    if let Some(name) = options.selector.fields().required_name() {
+        attributes.name = name.to_owned();
+    }
+    attributes.label_selector = target.parameters.text("labelSelector").to_owned();
+    attributes.field_selector = target.parameters.text("fieldSelector").to_owned();
+    attributes
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use super::AgentProxy;
 use super::accounts::Agent;
 use super::attributes::review_request;
 use super::freshness::until;
+use super::mode::AgentMode;
 use super::review::{RETRY_DELAY, ReviewError};
 use crate::apiserver::Health;
 
@@ -49,27 +50,29 @@ impl AgentProxy {
 
     /// Reviews the agent's rules in a namespace unless they are known, and waits a while for the result.
     pub(super) async fn review_rules(self: &Arc<Self>, agent: &Agent, namespace: &str) {
-        let starts = agent.pod.mode.send_if_modified(|mode| {
-            let is_new = mode.is_open()
-                && !mode.reviewed.contains(namespace)
-                && !mode.reviewing.contains_key(namespace)
-                && mode.reviewed.len() + mode.reviewing.len() < MAX_NAMESPACES
-                && namespace.len() <= MAX_NAMESPACE_BYTES;
-            is_new && mode.reviewing.insert(namespace.to_owned(), Instant::now() + MAX_WAIT).is_none()
+        let starts_review = agent.pod.mode.send_if_modified(|mode| {
+            if !needs_review(mode, namespace) {
+                return false;
+            }
+            mode.reviewing.insert(namespace.to_owned(), Instant::now() + MAX_WAIT);
+            true
         });
-        if starts {
+        if starts_review {
             tokio::spawn(self.clone().run_rules_review(agent.clone(), namespace.to_owned()));
         }
-        let deadline = agent.pod.mode.borrow().reviewing.get(namespace).copied();
-        if let Some(deadline) = deadline.filter(|_| !self.api_server.is_unreachable()) {
-            let mut modes = agent.pod.mode.subscribe();
-            let _ =
-                timeout_at(deadline, until(&mut modes, |it| it.reviewing.get(namespace) != Some(&deadline)))
-                    .await;
+
+        let Some(deadline) = agent.pod.mode.borrow().reviewing.get(namespace).copied() else { return };
+        if self.api_server.is_unreachable() {
+            return;
         }
+        // The review removes the deadline when it ends, and replaces it when an attempt fails.
+        let mut modes = agent.pod.mode.subscribe();
+        let attempt_ends = until(&mut modes, |mode| mode.reviewing.get(namespace) != Some(&deadline));
+        let _ = timeout_at(deadline, attempt_ends).await;
     }
 
-    /// Repeats the review until the API server answers, so that it also reaches an agent that only holds a watch.
+    /// Reviews the agent's rules in a namespace. Repeats the review until the API server answers, so that it
+    /// also reaches an agent that only holds a watch.
     async fn run_rules_review(self: Arc<Self>, agent: Agent, namespace: String) {
         let mode = &agent.pod.mode;
         loop {
@@ -78,45 +81,71 @@ impl AgentProxy {
                 &json!({"namespace": namespace}),
                 &agent.authorization,
             );
-            let answer = self.send_review(&agent, request).await;
-            let health = if matches!(answer, Ok((StatusCode::FORBIDDEN, _))) {
-                self.api_server.check().await
-            } else {
-                self.api_server.health()
-            };
-            match answer {
+            match self.send_review(&agent, request).await {
+                Ok((code, status)) => {
+                    let health = if code == StatusCode::FORBIDDEN {
+                        self.api_server.check().await
+                    } else {
+                        self.api_server.health()
+                    };
+                    // An API server that starts has not read all roles yet.
+                    if health != Health::Starting {
+                        self.record_rules(&agent, &namespace, &status["resourceRules"]);
+                        break;
+                    }
+                }
                 // The agent's next read starts a review with its new token.
                 Err(ReviewError::TokenRejected) => break,
-                // An API server that starts has not read all roles yet.
-                Ok((_, status)) if health != Health::Starting => {
-                    if let Some((verb, resource)) = allowed_action(&status["resourceRules"]) {
-                        self.require_pass_through(&agent, &format!("RBAC lets it {verb} {resource}"));
-                    }
-                    mode.send_modify(|mode| mode.reviewed.extend([namespace.clone()]));
-                    self.accounts.file.mark_changed();
-                    break;
-                }
-                _ if self.has_token_expired(&agent) => break,
-                _ => mode.send_modify(|mode| mode.reviewing.extend([(namespace.clone(), Instant::now())])),
+                Err(ReviewError::Failed(_)) => {}
             }
+            if self.has_token_expired(&agent) {
+                break;
+            }
+
+            // With this deadline, reads do not wait for the next attempt.
+            mode.send_modify(|mode| {
+                mode.reviewing.insert(namespace.clone(), Instant::now());
+            });
             self.api_server.pause(RETRY_DELAY).await;
         }
         mode.send_if_modified(|mode| mode.reviewing.remove(&namespace).is_some());
     }
+
+    /// Marks a namespace as reviewed. Puts the agent into pass-through if the rules let it act on pods.
+    fn record_rules(&self, agent: &Agent, namespace: &str, rules: &Value) {
+        if let Some((verb, resource)) = allowed_action(rules) {
+            self.require_pass_through(agent, &format!("RBAC lets it {verb} {resource}"));
+        }
+        agent.pod.mode.send_modify(|mode| {
+            mode.reviewed.insert(namespace.to_owned());
+        });
+        self.accounts.file.mark_changed();
+    }
+}
+
+/// Whether a review in this namespace is new, within the limits, and can still change the mode.
+fn needs_review(mode: &AgentMode, namespace: &str) -> bool {
+    mode.is_open()
+        && !mode.reviewed.contains(namespace)
+        && !mode.reviewing.contains_key(namespace)
+        && mode.reviewed.len() + mode.reviewing.len() < MAX_NAMESPACES
+        && namespace.len() <= MAX_NAMESPACE_BYTES
 }
 
 /// Returns the first of the [`ACTIONS`] that a rule allows, for all pods or for some.
 fn allowed_action(rules: &Value) -> Option<(&'static str, &'static str)> {
-    let has =
-        |list: &Value, name: &str| list.as_array().into_iter().flatten().any(|it| it == name || it == "*");
-    ACTIONS.into_iter().find(|(verb, resource)| {
-        rules.as_array().into_iter().flatten().any(|rule| {
-            has(&rule["apiGroups"], "")
-                && has(&rule["verbs"], verb)
-                && (has(&rule["resources"], resource)
-                    || has(&rule["resources"], &resource.replace("pods", "*")))
-        })
-    })
+    let rules = rules.as_array()?;
+    ACTIONS.into_iter().find(|(verb, resource)| rules.iter().any(|rule| allows(rule, verb, resource)))
+}
+
+/// Whether a rule allows a verb on `pods`, or on a subresource such as `pods/log`.
+fn allows(rule: &Value, verb: &str, resource: &str) -> bool {
+    let has = |list: &str, name: &str| {
+        rule[list].as_array().into_iter().flatten().any(|it| it == name || it == "*")
+    };
+    // A rule can name a subresource of all resources, as in `*/log`.
+    let has_resource = || has("resources", resource) || has("resources", &resource.replace("pods", "*"));
+    has("apiGroups", "") && has("verbs", verb) && has_resource()
 }
 
 #[cfg(test)]

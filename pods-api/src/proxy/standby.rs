@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::AgentProxy;
 use super::plan::CacheState;
+use super::{AgentProxy, VIEW_LABEL};
 use crate::access::testing::NoProcesses;
 use crate::access::{Policy, Shares};
 use crate::api::kubernetes::PodTimeline;
@@ -80,48 +80,48 @@ impl AgentProxy {
             watch_buffer: 1,
             reporter: OnceLock::new(),
         });
+
         // Clients read pods from the timeline, which stays empty.
         let (timeline, _) = PodTimeline::new(MAX_REVISION);
         let api =
             KubernetesApi { service, timeline, notifier: WatchNotifier::new(), requests: Arc::default() };
+
         let callers = CallerPods { writer, known: VecDeque::new(), failures: HashMap::new() };
         self.cache.send_replace(CacheState::Missing);
         (Arc::new(Self { callers: Some(Mutex::new(callers)), ..self }), Arc::new(api))
     }
 
-    /// Puts the pod of a verified token into the store. Does nothing in the server.
+    /// Puts the pod of a verified token into the store, unless it is there. Does nothing in the server.
+    ///
+    /// # Errors
+    /// The pod is not on this node, or the API server does not answer. For a while, later calls get the same
+    /// error without another lookup.
     pub(super) async fn find_caller(&self, token: &ServiceAccountToken<'_>) -> Result<(), KubernetesStatus> {
         let Some(callers) = &self.callers else { return Ok(()) };
         let mut callers = callers.lock().await;
-        callers.failures.retain(|_, (until, _)| Instant::now() < *until);
-        if !callers.known.contains(&token.pod) && !callers.failures.contains_key(&token.pod) {
-            let silent = |_| Err(ApiServerError::Timeout(LOOKUP_TIMEOUT).into());
-            match timeout(LOOKUP_TIMEOUT, self.look_up(token)).await.unwrap_or_else(silent) {
-                Ok(pod) => callers.insert(pod),
-                Err(error) => {
-                    let asked = if let LookupError::NoAnswer(_, Some(delay)) = error {
-                        delay
-                    } else {
-                        Duration::ZERO
-                    };
-                    callers
-                        .failures
-                        .insert(token.pod.clone(), (Instant::now() + RETRY_DELAY.max(asked), error));
-                }
-            }
+        callers.failures.retain(|_, (retry_at, _)| Instant::now() < *retry_at);
+        if let Some((_, error)) = callers.failures.get(&token.pod) {
+            return Err(error.to_status(&token.pod));
         }
-        match callers.failures.get(&token.pod) {
-            None => Ok(()),
-            Some((_, LookupError::NotOnNode)) => Err(KubernetesStatus::unauthorized(format!(
-                "the token belongs to the pod with UID {}, which is not on this node; connect to pods-api on its own node",
-                token.pod
-            ))),
-            Some((_, LookupError::NoAnswer(reason, _))) => Err(KubernetesStatus::too_many_requests(
-                format!(
-                    "the standby of pods-api cannot get the pod of this token from the API server: {reason}"
-                ),
-                RETRY_DELAY,
-            )),
+        if callers.known.contains(&token.pod) {
+            return Ok(());
+        }
+
+        let result = match timeout(LOOKUP_TIMEOUT, self.look_up(token)).await {
+            Ok(result) => result,
+            Err(_) => Err(ApiServerError::Timeout(LOOKUP_TIMEOUT).into()),
+        };
+        match result {
+            Ok(pod) => {
+                callers.insert(pod);
+                Ok(())
+            }
+            Err(error) => {
+                let status = error.to_status(&token.pod);
+                let retry_at = Instant::now() + error.retry_delay();
+                callers.failures.insert(token.pod.clone(), (retry_at, error));
+                Err(status)
+            }
         }
     }
 
@@ -134,44 +134,71 @@ impl AgentProxy {
         }
     }
 
-    /// Returns the pod with only the fields that views and access rules depend on.
+    /// Gets the pod of a token from the API server, and checks that it has the token's UID and is on this
+    /// node. Returns it with only the fields that views and access rules depend on.
     async fn get_pod(&self, token: &ServiceAccountToken<'_>, query: &str) -> Result<SourcePod, LookupError> {
         let [namespace, name] = token.pod_name.each_ref().map(String::as_str);
         let target = format!("/api/v1/namespaces/{}/pods/{}{query}", encode(namespace), encode(name));
-        let text = match Requests::connect(&self.api_server.client)
-            .await?
-            .read(&target, "get pods", MAX_POD_BYTES)
-            .await
-        {
+        let response =
+            Requests::connect(&self.api_server.client).await?.read(&target, "get pods", MAX_POD_BYTES).await;
+        let text = match response {
+            Ok(text) => text,
             Err(error) if error.code() == Some(404) => return Err(LookupError::NotOnNode),
             Err(error) => return Err(LookupError::NoAnswer(error.to_string(), error.retry_after())),
-            Ok(text) => text,
         };
+
         let pod: Value = serde_json::from_slice(&text)?;
-        let (metadata, spec) = (&pod["metadata"], &pod["spec"]);
+        let metadata = &pod["metadata"];
+        let spec = &pod["spec"];
         if metadata["uid"] != token.pod.as_str() || spec["nodeName"] != self.node_name.as_str() {
             return Err(LookupError::NotOnNode);
         }
-        let labels: Value = metadata["labels"][super::VIEW_LABEL]
-            .as_str()
-            .map(|view| (super::VIEW_LABEL, view))
-            .into_iter()
-            .collect();
-        let pod = json!({
+
+        let labels = match metadata["labels"][VIEW_LABEL].as_str() {
+            Some(view) => json!({VIEW_LABEL: view}),
+            None => json!({}),
+        };
+        let reduced = json!({
             "metadata": {"uid": metadata["uid"], "namespace": namespace, "name": name, "labels": labels},
             "spec": {"nodeName": spec["nodeName"], "serviceAccountName": spec["serviceAccountName"]},
         });
-        let bytes = encode_pod(&parse_json(pod.to_string().as_bytes())?)?;
+        let bytes = encode_pod(&parse_json(reduced.to_string().as_bytes())?)?;
         Ok(SourcePod::new(token.pod.clone(), namespace.into(), name.into(), &bytes))
     }
 }
 
 impl CallerPods {
+    /// Adds a pod to the store, and evicts the oldest if there are too many.
     fn insert(&mut self, pod: SourcePod) {
         self.known.push_back(pod.uid.clone());
         let gone = self.known.drain(..self.known.len().saturating_sub(MAX_CALLERS)).collect();
         self.writer
             .apply([Update::Changes { source: SourceId::ApiServer, pods: vec![pod], gone }], Now::read());
+    }
+}
+
+impl LookupError {
+    /// For how long the lookup is not repeated.
+    fn retry_delay(&self) -> Duration {
+        match self {
+            Self::NoAnswer(_, Some(requested)) => RETRY_DELAY.max(*requested),
+            _ => RETRY_DELAY,
+        }
+    }
+
+    /// The answer to a request with a token of this pod.
+    fn to_status(&self, pod: &PodUid) -> KubernetesStatus {
+        match self {
+            Self::NotOnNode => KubernetesStatus::unauthorized(format!(
+                "the token belongs to the pod with UID {pod}, which is not on this node; connect to pods-api on its own node"
+            )),
+            Self::NoAnswer(reason, _) => KubernetesStatus::too_many_requests(
+                format!(
+                    "the standby of pods-api cannot get the pod of this token from the API server: {reason}"
+                ),
+                RETRY_DELAY,
+            ),
+        }
     }
 }
 

@@ -57,7 +57,7 @@ pub(super) struct RequestTarget {
 }
 
 impl RequestTarget {
-    /// `newest` is the newest revision of this server.
+    /// Reads the URL and the headers of a request. `newest` is the newest revision of this server.
     ///
     /// # Errors
     /// Nobody can answer the request.
@@ -69,37 +69,41 @@ impl RequestTarget {
             ));
         }
         let parameters = Parameters::parse(request.uri())?;
+
         let is_read = request.method() == Method::GET && !path.resource.is_empty() && !path.is_proxied();
-        let is_watch = is_read
-            && (path.has_old_watch_path || (path.name.is_empty() && parameters.flag("watch") == Some(true)));
-        let has_own_version = is_read
-            && path.is_in_etcd()
-            && parameters
-                .version()
-                .is_ok_and(|it| it.is_some_and(|it| (MIN_OWN_VERSION..=newest).contains(&it)));
+        let has_watch_parameter = || path.name.is_empty() && parameters.flag("watch") == Some(true);
+        let is_watch = is_read && (path.has_old_watch_path || has_watch_parameter());
+        let is_long = is_watch
+            || path.is_proxied()
+            || parameters.flag("follow") == Some(true)
+            || upgrade::protocol(request.headers()).is_some();
+
+        let requested_version = parameters.version();
+        let is_in_own_range =
+            matches!(requested_version, Ok(Some(version)) if (MIN_OWN_VERSION..=newest).contains(&version));
+        let has_own_version = is_read && is_in_own_range && path.is_in_etcd();
         let resumes = is_watch && parameters.flag("sendInitialEvents") != Some(true);
         let needs_history = resumes || parameters.text("resourceVersionMatch") == "Exact";
+        let version = match (has_own_version, needs_history) {
+            _ if matches!(requested_version, Ok(None)) => Version::Any,
+            (true, true) => Version::CacheHistory,
+            (true, false) => Version::Any,
+            (false, true) => Version::ApiServerHistory,
+            (false, false) => Version::ApiServer,
+        };
+
+        let is_understood = is_understood(request, &parameters);
+        let accept = request.headers().get(header::ACCEPT);
+        let prefers_yaml = accept.is_some_and(|accept| accept.as_bytes().starts_with(b"application/yaml"));
         Ok(Self {
-            version: match (has_own_version, needs_history) {
-                _ if matches!(parameters.version(), Ok(None)) => Version::Any,
-                (true, true) => Version::CacheHistory,
-                (true, false) => Version::Any,
-                (false, true) => Version::ApiServerHistory,
-                (false, false) => Version::ApiServer,
-            },
-            has_own_version,
-            is_watch,
-            is_understood: is_understood(request, &parameters),
-            is_long: is_watch
-                || path.is_proxied()
-                || parameters.flag("follow") == Some(true)
-                || upgrade::protocol(request.headers()).is_some(),
             path,
             parameters,
-            prefers_yaml: request
-                .headers()
-                .get(header::ACCEPT)
-                .is_some_and(|it| it.as_bytes().starts_with(b"application/yaml")),
+            version,
+            has_own_version,
+            is_watch,
+            is_understood,
+            is_long,
+            prefers_yaml,
         })
     }
 
@@ -137,16 +141,25 @@ impl RequestTarget {
 
     /// Whether the API server reads a parameter in another way than this server does for callers without the label.
     pub(super) fn has_unusual_parameter(&self) -> bool {
-        let (text, has) = (|name| self.parameters.text(name), |name| self.parameters.flag(name).is_some());
-        // Without the parameter `watch`, it checks a request on an old path as a list.
+        let text = |name| self.parameters.text(name);
+        let has = |name| self.parameters.flag(name).is_some();
+
+        let has_invalid_number = ["limit", "timeoutSeconds"]
+            .into_iter()
+            .any(|name| has(name) && text(name).parse::<i64>().is_err());
+        let has_unusual_selector =
+            text("labelSelector").contains(['<', '>']) || text("fieldSelector").contains("status.podIPs");
+        let asks_for_next_page = !text("continue").is_empty();
+        // Without the parameter `watch`, the API server checks a request on an old path as a list.
         let is_checked_as_list = self.path.has_old_watch_path && self.parameters.flag("watch") != Some(true);
-        ["limit", "timeoutSeconds"].into_iter().any(|name| has(name) && text(name).parse::<i64>().is_err())
+        let is_get = !self.is_watch && !self.path.name.is_empty();
+
+        has_invalid_number
+            || has_unusual_selector
+            || asks_for_next_page
             || (self.is_watch && self.prefers_yaml)
-            || !text("continue").is_empty()
-            || text("labelSelector").contains(['<', '>'])
-            || text("fieldSelector").contains("status.podIPs")
             || (is_checked_as_list && has("sendInitialEvents"))
-            || (!self.is_watch && !self.path.name.is_empty() && has("includeObject"))
+            || (is_get && has("includeObject"))
     }
 
     /// The time within which the API server ends the watch.
@@ -158,58 +171,74 @@ impl RequestTarget {
     /// Returns the URL for the API server. It asks for the newest state instead of a version of this server, and selects
     /// only the pods of `node`. `None` if that URL is too long.
     pub(super) fn forwarded_url(&self, url: &Uri, node: Option<&NodeName>) -> Option<Uri> {
-        let is_own_version = self.has_own_version;
-        if !is_own_version && node.is_none() {
+        if !self.has_own_version && node.is_none() {
             return Some(url.clone());
         }
-        // With a version, the API server rejects the request for a next page. Any version causes that error.
-        let placeholder =
-            (is_own_version && !self.parameters.text("continue").is_empty()).then_some("resourceVersion=1");
-        let is_replaced = |pair: &&str| match &*percent_decode_str(pair.split('=').next().unwrap_or_default())
-            .decode_utf8_lossy()
-        {
-            "resourceVersion" => is_own_version,
-            "resourceVersionMatch" => {
-                is_own_version
-                    && !self.is_watch
-                    && placeholder.is_none()
-                    && self.parameters.text("resourceVersionMatch") == "NotOlderThan"
-            }
-            "fieldSelector" => node.is_some(),
-            name => name.is_empty(),
-        };
-        let selector = node.map(|node| {
-            let terms = match self.parameters.text("fieldSelector") {
-                "" => format!("spec.nodeName={node}"),
-                others => format!("spec.nodeName={node},{others}"),
+        // The API server rejects a request for a next page that has a version. Any version causes that error,
+        // so a placeholder stands for the version of this server.
+        let needs_placeholder = self.has_own_version && !self.parameters.text("continue").is_empty();
+        let drops_version_match = self.has_own_version
+            && !self.is_watch
+            && !needs_placeholder
+            && self.parameters.text("resourceVersionMatch") == "NotOlderThan";
+
+        let mut pairs = Vec::new();
+        for pair in url.query().unwrap_or_default().split('&') {
+            let encoded_name = pair.split('=').next().unwrap_or_default();
+            let is_dropped = match &*percent_decode_str(encoded_name).decode_utf8_lossy() {
+                "resourceVersion" => self.has_own_version,
+                "resourceVersionMatch" => drops_version_match,
+                "fieldSelector" => node.is_some(),
+                name => name.is_empty(),
             };
-            format!("fieldSelector={}", utf8_percent_encode(&terms, NON_ALPHANUMERIC))
-        });
-        let kept = url.query().unwrap_or_default().split('&').filter(|pair| !is_replaced(pair));
-        format!(
-            "{}?{}",
-            url.path(),
-            kept.chain(placeholder).chain(selector.as_deref()).collect::<Vec<_>>().join("&")
-        )
-        .parse()
-        .ok()
+            if !is_dropped {
+                pairs.push(pair);
+            }
+        }
+
+        if needs_placeholder {
+            pairs.push("resourceVersion=1");
+        }
+        let selector = node.map(|node| self.selector_for_node(node));
+        if let Some(selector) = &selector {
+            pairs.push(selector);
+        }
+        format!("{}?{}", url.path(), pairs.join("&")).parse().ok()
+    }
+
+    /// Returns the encoded parameter `fieldSelector` of the request, with an added term for the node.
+    fn selector_for_node(&self, node: &NodeName) -> String {
+        let terms = match self.parameters.text("fieldSelector") {
+            "" => format!("spec.nodeName={node}"),
+            others => format!("spec.nodeName={node},{others}"),
+        };
+        format!("fieldSelector={}", utf8_percent_encode(&terms, NON_ALPHANUMERIC))
     }
 }
 
+/// Whether this server knows each parameter, in the URL and in `Accept`, and reads it as the API server does.
 fn is_understood(request: &Request<()>, parameters: &Parameters) -> bool {
-    // Go drops a parameter that has a semicolon or an invalid escape.
-    let query = request.uri().query().unwrap_or_default();
-    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    let accepted = request.headers().get_all(header::ACCEPT).iter().filter_map(|list| list.to_str().ok());
-    let mut of_media_types =
-        accepted.flat_map(|list| list.split(',')).flat_map(|range| range.split(';').skip(1));
     parameters.names().all(|name| KNOWN_PARAMETERS.contains(&name))
         && parameters.version().is_ok()
-        && !query.contains(';')
-        && query.split('%').skip(1).all(is_escape)
-        && of_media_types.all(|parameter| match parameter.trim().split_once('=') {
-            // Pods from the cache have no such field.
-            Some(("drop", "metadata.managedFields")) | None => true,
-            Some((name, _)) => KNOWN_MEDIA_PARAMETERS.contains(&name),
-        })
+        && is_valid_in_go(request.uri().query().unwrap_or_default())
+        && knows_media_parameters(request)
+}
+
+/// Whether Go reads all parameters of a query. It drops one that has a semicolon or an invalid escape.
+fn is_valid_in_go(query: &str) -> bool {
+    let begins_with_two_digits = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    !query.contains(';') && query.split('%').skip(1).all(begins_with_two_digits)
+}
+
+/// Whether this server knows each parameter of the media types in `Accept`.
+fn knows_media_parameters(request: &Request<()>) -> bool {
+    let lists = request.headers().get_all(header::ACCEPT).iter().filter_map(|list| list.to_str().ok());
+    let media_types = lists.flat_map(|list| list.split(','));
+    let mut parameters = media_types.flat_map(|media_type| media_type.split(';').skip(1));
+    parameters.all(|parameter| match parameter.trim().split_once('=') {
+        // Pods from the cache have no such field.
+        Some(("drop", "metadata.managedFields")) => true,
+        Some((name, _)) => KNOWN_MEDIA_PARAMETERS.contains(&name),
+        None => true,
+    })
 }

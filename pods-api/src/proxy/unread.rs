@@ -31,27 +31,36 @@ impl UnreadAnswer {
         *lock(&self.0) = Some((backlog, share));
     }
 
-    /// Completes when the connection must close.
+    /// Counts the answer in its share while writes to the client block. Completes when the share is used up
+    /// and the connection must close: at once if the client reads nothing, and later if it reads slowly.
     pub(super) async fn until_over_share(&self, mut blocked_since: BlockedSince) -> Exhausted {
-        let mut excesses = 0;
+        let mut intervals_over_share = 0;
         loop {
             let is_blocked = blocked_since.borrow_and_update().is_some();
-            let Some(taken) = is_blocked.then(|| self.count()).flatten() else {
-                if blocked_since.changed().await.is_err() {
-                    break;
+            let counted = if is_blocked { self.count() } else { None };
+            let Some(taken) = counted else {
+                let is_socket_gone = blocked_since.changed().await.is_err();
+                if is_socket_gone {
+                    return std::future::pending().await;
                 }
                 continue;
             };
             sleep(INTERVAL).await;
-            match blocked_since.borrow().map(|since| (since.elapsed() >= INTERVAL, taken.check())) {
-                Some((is_stalled, Err(limit))) if is_stalled || excesses >= SLOW_INTERVALS => return limit,
-                Some((_, Err(_))) => excesses += 1,
-                _ => excesses = 0,
+
+            let Some(since) = *blocked_since.borrow() else {
+                intervals_over_share = 0;
+                continue;
+            };
+            let reads_nothing = since.elapsed() >= INTERVAL;
+            match taken.check() {
+                Ok(()) => intervals_over_share = 0,
+                Err(limit) if reads_nothing || intervals_over_share >= SLOW_INTERVALS => return limit,
+                Err(_) => intervals_over_share += 1,
             }
         }
-        std::future::pending().await
     }
 
+    /// Takes the unread bytes from the share, until the result is dropped. `None` if there is no answer.
     fn count(&self) -> Option<Taken> {
         let (Backlog(bytes), share) = lock(&self.0).clone()?;
         let mut taken = share.take_none(Resource::Bytes);

@@ -39,11 +39,14 @@ const WATCH_RETRY_DELAY: Duration = Duration::from_secs(5);
 impl Exchange<'_> {
     /// Forwards a request in the form that its route needs.
     pub(super) async fn forward_on(&mut self, route: &Route, body: Body, plan: Plan) -> Answer {
-        let (proxy, is_standby) = (self.proxy, plan.reason == Reason::NoCache);
-        if self.target.is_watch && matches!(route, Route::Pods(..) | Route::ForwardForNode(_)) {
+        let watches_pods =
+            self.target.is_watch && matches!(route, Route::Pods(..) | Route::ForwardForNode(_));
+        if watches_pods {
             // Compression would hide whether an event is a bookmark or a pod, which `observe_pods` must know.
             self.request.headers_mut().remove(header::ACCEPT_ENCODING);
         }
+
+        let is_standby = plan.reason == Reason::NoCache;
         match route {
             Route::Pods(_, PodScope::View) | Route::ForwardForNode(PodScope::View) => {
                 self.forward(body, Some(&self.agent.node)).await
@@ -54,54 +57,75 @@ impl Exchange<'_> {
             Route::Discovery => {
                 let key = DiscoveryKey::prepare(&mut self.request, &self.agent.account.uid);
                 let response = self.forward(body, None).await?;
-                Ok(proxy.discovery.keep(key, response, |uid| proxy.accounts.contains(uid)).await)
+                let is_known_account = |uid: &str| self.proxy.accounts.contains(uid);
+                Ok(self.proxy.discovery.keep(key, response, is_known_account).await)
             }
             _ if self.request.method() == Method::GET => self.forward(body, None).await,
             _ => self.write(body).await,
         }
     }
 
-    /// With `node`, selects only the pods of that node.
+    /// Sends the request to the API server, and returns its response. With `node`, selects only the pods of
+    /// that node.
     pub(super) async fn forward(&mut self, body: Body, node: Option<&NodeName>) -> Answer {
         self.admit()?;
         if self.target.version == Version::CacheHistory {
             return self.expired();
         }
         self.count_stream()?;
+
         let request = self.forwarded_head(node)?.map(|()| body);
         self.place = AnswerPlace::Forwarded;
         self.agent.account.note_forwarded(&self.target.path.resource_with_part());
-        let mut response = forward::response(self.send(request).await.map_err(|error| self.failure(&error))?);
+        let received = self.send(request).await.map_err(|error| self.failure(&error))?;
+        let mut response = forward::response(received);
+
         let status = response.status();
         if status == StatusCode::UNAUTHORIZED {
-            // The token must not read the cache either. The status can also be that of a proxy.
+            // The token must not read the cache either. A review decides that, because the status can also be
+            // that of a proxy.
             let _ = self.proxy.review(self.agent, &Attributes::TOKEN, SLOW_RESPONSE).await;
         }
         let has_succeeded = status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS;
-        lock(&self.agent.account.permissions).has_forwarded_permission |=
-            has_succeeded && self.target.path.needs_role();
+        if has_succeeded && self.target.path.needs_role() {
+            lock(&self.agent.account.permissions).has_forwarded_permission = true;
+        }
         if let Some(backlog) = response.extensions_mut().remove() {
             self.count_unread(backlog);
         }
         if !has_succeeded {
             return Ok(response);
         }
+
+        // The response may have shown the agent's first permission, without which no stream is counted.
         self.count_stream()?;
-        let end = self.target.is_watch.then(|| self.end_of_watch(node.is_none()));
+        let end = if self.target.is_watch { Some(self.end_of_watch(node)) } else { None };
         if status == StatusCode::SWITCHING_PROTOCOLS {
-            let end = end.map(|end| timeout(self.target.watch_duration() + OVERTIME, end));
-            let tunnel =
-                upgrade::tunnel(hyper::upgrade::on(&mut self.request), hyper::upgrade::on(&mut response));
-            response.extensions_mut().insert(AfterUpgrade::new(async {
-                tokio::select! {
-                    _ = tunnel => {}
-                    Some(_) = futures_util::future::OptionFuture::from(end) => {}
-                }
-            }));
-        } else if let Some(end) = end {
-            response = ending_with(response, self.target.watch_duration(), end);
+            return Ok(self.with_tunnel(response, end));
         }
-        Ok(response)
+        match end {
+            Some(end) => Ok(ending_with(response, self.target.watch_duration(), end)),
+            None => Ok(response),
+        }
+    }
+
+    /// Connects the client with the API server once both have switched protocols. The tunnel of a watch
+    /// closes when `end_of_watch` completes, or when the watch is overdue.
+    fn with_tunnel(
+        &mut self,
+        mut response: Response<Body>,
+        end_of_watch: Option<impl Future<Output = WatchEnding> + Send + 'static>,
+    ) -> Response<Body> {
+        let end = end_of_watch.map(|end| timeout(self.target.watch_duration() + OVERTIME, end));
+        let tunnel =
+            upgrade::tunnel(hyper::upgrade::on(&mut self.request), hyper::upgrade::on(&mut response));
+        response.extensions_mut().insert(AfterUpgrade::new(async {
+            tokio::select! {
+                _ = tunnel => {}
+                Some(_) = futures_util::future::OptionFuture::from(end) => {}
+            }
+        }));
+        response
     }
 
     fn forwarded_head(&self, node: Option<&NodeName>) -> Result<Request<()>, KubernetesStatus> {
@@ -116,38 +140,42 @@ impl Exchange<'_> {
         Ok(head)
     }
 
+    /// Sends a request, and limits the time until its response begins.
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, SendError> {
-        let (api_server, pool) = (&self.proxy.api_server, &self.agent.pod.pool);
+        let response = self.send_on_suitable_connection(request);
+        // A log or a proxied service can be silent for any time.
+        if self.target.is_long && !self.target.is_watch {
+            return response.await;
+        }
+        match timeout(RESPONSE_TIMEOUT, async { Ok(in_one_piece(response.await?).await) }).await {
+            Ok(result) => result,
+            Err(_) => Err(SendError { reason: "it does not respond".to_owned(), is_unprocessed: false }),
+        }
+    }
+
+    /// Sends a watch, or the request to follow a log, on a shared HTTP/2 connection of the agent. Sends any
+    /// other request on the HTTP/1.1 connection that belongs to the client's connection.
+    async fn send_on_suitable_connection(&self, request: Request<Body>) -> Result<Response<Body>, SendError> {
+        let api_server = &self.proxy.api_server;
+        let pod = &self.agent.pod;
         let path = &self.target.path;
         let follows_log = self.target.is_long
             && request.method() == Method::GET
             && path.resource == "pods"
             && path.subresource == "log";
-        let response = async {
-            // Only HTTP/1.1 can switch to another protocol.
-            if (self.target.is_watch || follows_log) && upgrade::protocol(request.headers()).is_none() {
-                let pool = if follows_log { &self.agent.pod.logs.0 } else { pool };
-                Box::pin(pool.send_shared(api_server, request.map(|_| Bytes::new()))).await
-            } else {
-                Box::pin(pool.send_dedicated(
-                    api_server,
-                    &self.connection.dedicated,
-                    request,
-                    self.target.is_long,
-                ))
-                .await
-            }
-        };
-        // A log or a proxied service can be silent for any time.
-        if self.target.is_long && !self.target.is_watch {
-            return response.await;
+        // Only HTTP/1.1 can switch to another protocol.
+        let can_share =
+            (self.target.is_watch || follows_log) && upgrade::protocol(request.headers()).is_none();
+
+        if can_share {
+            let pool = if follows_log { &pod.logs.0 } else { &pod.pool };
+            return Box::pin(pool.send_shared(api_server, request.map(|_| Bytes::new()))).await;
         }
-        let silent = |_| Err(SendError { reason: "it does not respond".to_owned(), is_unprocessed: false });
-        timeout(RESPONSE_TIMEOUT, async { Ok(in_one_piece(response.await?).await) })
-            .await
-            .unwrap_or_else(silent)
+        let connection = &self.connection.dedicated;
+        Box::pin(pod.pool.send_dedicated(api_server, connection, request, self.target.is_long)).await
     }
 
+    /// Counts a long request of an admitted agent as a forwarded stream. Fails if its share has no room.
     fn count_stream(&self) -> Result<(), KubernetesStatus> {
         if self.target.is_long && self.is_admitted() {
             let counted = self.connection.count_as_stream(self.caller);
@@ -156,17 +184,22 @@ impl Exchange<'_> {
         Ok(())
     }
 
+    /// Chooses the share that pays for the response while the client does not read it.
     fn count_unread(&self, backlog: Backlog) {
-        let of_all = || self.api.service.caller(Peer::of_pod(POD_WITHOUT_ROLES.into())).share;
-        self.connection
-            .unread
-            .set(backlog, if self.is_admitted() { self.caller.share.clone() } else { of_all() });
+        let share = if self.is_admitted() {
+            self.caller.share.clone()
+        } else {
+            self.api.service.caller(Peer::of_pod(POD_WITHOUT_ROLES.into())).share
+        };
+        self.connection.unread.set(backlog, share);
     }
 
-    /// Completes when the server stops.
-    fn end_of_watch(&self, is_for_all_nodes: bool) -> impl Future<Output = WatchEnding> + use<> {
-        let is_reported = is_for_all_nodes && self.target.watches_all_pods();
-        let reported = is_reported.then(|| self.agent.account.watches_of_all_pods.clone());
+    /// Returns a future that completes when the server stops. While it exists, the report shows a watch of
+    /// all pods of the cluster. `node` is the node to which the watch was limited.
+    fn end_of_watch(&self, node: Option<&NodeName>) -> impl Future<Output = WatchEnding> + use<> {
+        let is_of_all_pods = node.is_none() && self.target.watches_all_pods();
+        let reported =
+            if is_of_all_pods { Some(self.agent.account.watches_of_all_pods.clone()) } else { None };
         let stopped = self.proxy.stopped.clone();
         async move {
             let _reported = reported;
@@ -193,7 +226,7 @@ impl Exchange<'_> {
         let message =
             format!("pods-api cannot forward this request to the API server: {error}; try again later");
         if self.target.is_watch {
-            // After 429, it resumes the watch. After 503, it would list again.
+            // After 429, client-go resumes the watch. After 503, it would list again.
             return KubernetesStatus::too_many_requests(message, WATCH_RETRY_DELAY);
         }
         let status = KubernetesStatus::unavailable(message);

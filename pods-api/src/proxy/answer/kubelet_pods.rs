@@ -21,8 +21,9 @@ use crate::service::CallKind;
 const MAX_LIST_BYTES: usize = 32 << 20;
 
 impl Exchange<'_> {
+    /// Lists the pods of this node at the API server, with the agent's token.
     pub(super) async fn list_pods_as_agent(&mut self) -> Answer {
-        // The cache can still answer the request as it came.
+        // Change a copy, so that the cache can still answer the request as it came.
         let mut request = self.request.clone();
         *request.uri_mut() = Uri::from_static("/api/v1/pods");
         request.headers_mut().remove(header::ACCEPT);
@@ -33,31 +34,36 @@ impl Exchange<'_> {
         answer
     }
 
-    /// Uses the standby's own credentials, because the agent may have only a permission for the kubelet. If the API server
-    /// refuses them, tries those of the agent.
+    /// Lists the pods of this node with the standby's own credentials, because the agent may have only a
+    /// permission for the kubelet. If the API server refuses them, tries those of the agent.
     pub(super) async fn list_pods_as_standby(&mut self) -> Answer {
         self.api.service.admit_http(self.caller, CallKind::List)?;
         self.api.service.check_memory(self.caller)?;
+
+        // The size of the list is not known yet, so the caller's share pays for the largest one.
         let mut reserved = self.caller.share.take_none(Resource::Bytes);
         reserved.set(MAX_LIST_BYTES);
         let target =
             format!("/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D{}", self.proxy.node_name);
         // Read it all, because a slow client would block the connection on which the standby looks up its callers.
-        let list = async {
+        let read_list = async {
             Requests::connect(&self.proxy.api_server.client)
                 .await?
                 .read(&target, "list pods", MAX_LIST_BYTES)
                 .await
         };
-        let list = list.await;
+        let result = read_list.await;
         drop(reserved);
-        if list.as_ref().is_err_and(|error| matches!(error.code(), Some(401 | 403)))
-            && let Ok(list) = self.list_pods_as_agent().await
-            && list.status().is_success()
+
+        let is_refused = result.as_ref().is_err_and(|error| matches!(error.code(), Some(401 | 403)));
+        if is_refused
+            && let Ok(of_agent) = self.list_pods_as_agent().await
+            && of_agent.status().is_success()
         {
-            return Ok(list);
+            return Ok(of_agent);
         }
-        let list = list.map_err(|error| {
+
+        let list = result.map_err(|error| {
             unavailable(format!("the standby of pods-api cannot list pods: {error}"), error.retry_after())
         })?;
         let bytes = list.len();
@@ -65,7 +71,8 @@ impl Exchange<'_> {
         Ok(response("application/json", list.into()))
     }
 
-    /// Checks the two permissions that the kubelet accepts, and that to list the same pods at the API server.
+    /// Checks that the agent has one of three permissions: the two that the kubelet accepts for `/pods`, or
+    /// that to list the same pods at the API server.
     pub(super) async fn authorize_kubelet_pods(&self) -> Result<Authorization, KubernetesStatus> {
         let node = &self.agent.node;
         let of_node = |subresource| Attributes {
@@ -80,6 +87,7 @@ impl Exchange<'_> {
         let mut candidates = [of_node("pods"), of_node("proxy"), list];
         // Each denial takes a review, so the permission that has served before comes first.
         candidates.sort_by_key(|wanted| !self.agent.had_permission(wanted));
+
         let mut undecided = None;
         for wanted in &candidates {
             match self.proxy.authorize(self.agent, wanted).await? {
@@ -88,6 +96,7 @@ impl Exchange<'_> {
                 allowed => return Ok(allowed),
             }
         }
+
         self.admit()?;
         Err(undecided.unwrap_or_else(|| {
             KubernetesStatus::forbidden(format!(
@@ -99,17 +108,23 @@ impl Exchange<'_> {
     }
 }
 
-/// The agent has asked for `/pods`, so it would not understand an error about another request.
+/// Replaces a failed response to a list by an error of pods-api. The agent has asked for `/pods`, so it would
+/// not understand an error about another request.
 pub(super) fn require_list(list: Response<Body>) -> Answer {
     let status = list.status();
-    let problem = || {
-        format!(
-            "the cache of pods-api is stale, and the API server answers {status} to a list of pods; run pods-api doctor"
-        )
-    };
-    if status.is_success() { Ok(list) } else { Err(unavailable(problem(), retry_after(list.headers()))) }
+    if status.is_success() {
+        return Ok(list);
+    }
+    let message = format!(
+        "the cache of pods-api is stale, and the API server answers {status} to a list of pods; run pods-api doctor"
+    );
+    Err(unavailable(message, retry_after(list.headers())))
 }
 
 fn unavailable(message: String, retry_after: Option<Duration>) -> KubernetesStatus {
-    retry_after.into_iter().fold(KubernetesStatus::unavailable(message), KubernetesStatus::with_retry_after)
+    let status = KubernetesStatus::unavailable(message);
+    match retry_after {
+        Some(delay) => status.with_retry_after(delay),
+        None => status,
+    }
 }

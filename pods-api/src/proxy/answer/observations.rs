@@ -15,81 +15,121 @@ use crate::proxy::route::{PodScope, Route};
 impl Exchange<'_> {
     /// Puts the agent into pass-through if its RBAC rules or its request show that the cache is not safe for it.
     pub(super) async fn observe_request(&self, route: &Route) {
-        let (method, path) = (self.request.method(), &self.target.path);
-        let reason = match route {
-            // A log shipper gets pods in all namespaces, but a controller lists those in which it has a Role.
+        match route {
             Route::Pods(wanted, scope) => {
-                let listed =
-                    Some(&*wanted.namespace).filter(|it| !it.is_empty() && *scope != PodScope::Unlimited);
-                return self.proxy.review_rules(self.agent, listed.unwrap_or(self.agent.namespace())).await;
+                // A log shipper gets pods in all namespaces, but a controller lists those in which it has a Role.
+                let lists_one_namespace = !wanted.namespace.is_empty() && *scope != PodScope::Unlimited;
+                let namespace = if lists_one_namespace { &wanted.namespace } else { self.agent.namespace() };
+                self.proxy.review_rules(self.agent, namespace).await;
             }
-            Route::Forward if path.resource == "leases.coordination.k8s.io" && method != Method::GET => {
-                return self.agent.pod.may_lead.store(self.agent.view == AgentView::Node, Ordering::Relaxed);
-            }
-            Route::Forward if path.resource != "pods" || path.name.is_empty() => return,
-            Route::Forward if matches!(*method, Method::PUT | Method::PATCH) && !path.is_proxied() => {
-                "it has tried to change a pod"
-            }
-            Route::Forward if path.subresource == "log" => "it has asked for a log",
-            _ => return,
-        };
-        self.proxy.require_pass_through(self.agent, reason);
+            Route::Forward => self.observe_action(),
+            _ => {}
+        }
     }
 
-    /// Learns from the answer to a request that the plan has sent to the API server.
+    /// Notes a write to a Lease for the report. Puts an agent that acts on a pod into pass-through.
+    fn observe_action(&self) {
+        let method = self.request.method();
+        let path = &self.target.path;
+        let writes_lease = path.resource == "leases.coordination.k8s.io" && method != Method::GET;
+        if writes_lease {
+            self.agent.pod.may_lead.store(self.agent.view == AgentView::Node, Ordering::Relaxed);
+            return;
+        }
+
+        let is_about_one_pod = path.resource == "pods" && !path.name.is_empty();
+        if !is_about_one_pod {
+            return;
+        }
+        let changes_pod = matches!(*method, Method::PUT | Method::PATCH) && !path.is_proxied();
+        if changes_pod {
+            self.proxy.require_pass_through(self.agent, "it has tried to change a pod");
+        } else if path.subresource == "log" {
+            self.proxy.require_pass_through(self.agent, "it has asked for a log");
+        }
+    }
+
+    /// Learns from the answer to a request that the plan has sent to the API server: the agent's permission,
+    /// whether it needs pass-through, and whether it gets newer pods than the cache has.
     pub(super) async fn observe_answer(
         &self,
         route: &Route,
         read: Read,
         response: Response<Body>,
     ) -> Response<Body> {
-        let (status, path) = (response.status(), &self.target.path);
-        if let (Route::Pods(wanted, _) | Route::Objects(wanted, _), false) =
-            (route, read.is_undecided || read.version == Version::CacheHistory)
+        let status = response.status();
+        let path = &self.target.path;
+        // A request that needs the history of the cache has got 410, without reaching the API server.
+        let has_expired = read.version == Version::CacheHistory;
+        if let Route::Pods(wanted, _) | Route::Objects(wanted, _) = route
+            && !read.is_undecided
+            && !has_expired
         {
             self.proxy.keep_decision(self.agent, wanted, status).await;
         }
-        if path.resource != "pods" && read.subject != Subject::KubeletPods {
+
+        let is_about_pods = path.resource == "pods" || read.subject == Subject::KubeletPods;
+        if !is_about_pods {
             return response;
         }
-        let is_uncached = matches!(read.coverage, Coverage::Approximate | Coverage::Nothing);
-        if read.version == Version::CacheHistory {
-            // Otherwise, it would get 410 for ever. A watch of one pod ends that loop itself: the pod has left the node.
-            let has_left = *route == Route::Forward && self.target.selected_pod().is_some();
-            if read.is_watch && is_uncached && !has_left {
-                self.proxy.require_pass_through(self.agent, "the cache cannot answer its watches");
-            }
+        if has_expired {
+            self.observe_expiry(route, read);
             return response;
         }
         // A deletion or an eviction can have a resource version as its precondition.
         if status == StatusCode::CONFLICT && !path.name.is_empty() {
             self.proxy.require_pass_through(self.agent, "its request for a pod has had a conflict");
         }
-        if !matches!(read.subject, Subject::Pods | Subject::KubeletPods)
-            || read.is_get
-            || status != StatusCode::OK
-        {
+
+        let lists_or_watches = matches!(read.subject, Subject::Pods | Subject::KubeletPods) && !read.is_get;
+        if !lists_or_watches || status != StatusCode::OK {
             return response;
         }
         if read.subject == Subject::Pods && !read.is_watch {
-            let is_first_page = self.target.parameters.text("continue").is_empty();
-            self.agent.pod.mode.send_modify(|mode| {
-                mode.listed_at = Some(Instant::now());
-                mode.lists_at_api_server |= is_uncached && is_first_page;
-            });
+            self.observe_list(read);
         }
         self.observe_pods(response)
     }
 
+    /// Puts the agent into pass-through if its watch has a version of the cache, but the cache cannot answer
+    /// that watch. Otherwise, the agent would list from the cache and get 410 for ever.
+    fn observe_expiry(&self, route: &Route, read: Read) {
+        // A watch of one pod ends that loop itself: the pod has left the node.
+        let has_pod_left = *route == Route::Forward && self.target.selected_pod().is_some();
+        if read.is_watch && is_uncached(read) && !has_pod_left {
+            self.proxy.require_pass_through(self.agent, "the cache cannot answer its watches");
+        }
+    }
+
+    /// Notes that the API server has answered a list, so that the watch after it goes there, too.
+    fn observe_list(&self, read: Read) {
+        let is_first_page = self.target.parameters.text("continue").is_empty();
+        self.agent.pod.mode.send_modify(|mode| {
+            mode.listed_at = Some(Instant::now());
+            if is_uncached(read) && is_first_page {
+                mode.lists_at_api_server = true;
+            }
+        });
+    }
+
     /// Notes when a list or a watch has pods of this node that can be newer than those of the cache.
     fn observe_pods(&self, response: Response<Body>) -> Response<Body> {
-        let (proxy, agent, store) = (self.proxy.clone(), self.agent.clone(), self.api.service.store.clone());
+        let proxy = self.proxy.clone();
+        let agent = self.agent.clone();
+        let store = self.api.service.store.clone();
         let note = move |version| proxy.note_pods_from_api_server(&agent, &store.load(), version);
+
         // A list, or the initial events of a watch, can lack a deleted pod. The versions of the other pods do not show that.
-        if !self.target.is_watch || self.target.version != Version::ApiServerHistory {
+        let resumes_watch = self.target.is_watch && self.target.version == Version::ApiServerHistory;
+        if !resumes_watch {
             note(None);
         }
         // An API server that shuts down refuses the source, but still sends bookmarks on open watches.
         if self.target.is_watch { inspect_objects(response, note) } else { response }
     }
+}
+
+/// Whether the cache has no answer to this read, or would ignore a parameter of it.
+fn is_uncached(read: Read) -> bool {
+    matches!(read.coverage, Coverage::Approximate | Coverage::Nothing)
 }

@@ -23,6 +23,8 @@ const MAX_OBJECT_BYTES: usize = 256 << 10;
 const MAX_WAIT: Duration = Duration::from_secs(2);
 
 impl Exchange<'_> {
+    /// Forwards a write. If this server caches the object, notes the write, so that the agent's later reads
+    /// do not miss it.
     pub(super) async fn write(&mut self, body: Body) -> Answer {
         let has_copy = match &*self.target.path.resource {
             "pods" | "namespaces" => true,
@@ -32,22 +34,27 @@ impl Exchange<'_> {
         if !has_copy || self.target.is_long {
             return self.forward(body, None).await;
         }
+
         // The write can succeed although the client leaves, or the response is lost.
         if !self.target.path.name.is_empty() {
             self.note_write(&self.target.path.name, None);
         }
         self.request.headers_mut().remove(header::ACCEPT_ENCODING);
         let response = self.forward(body, None).await?;
-        if !response.status().is_success() || !self.target.parameters.text("dryRun").is_empty() {
+        let is_dry_run = !self.target.parameters.text("dryRun").is_empty();
+        if !response.status().is_success() || is_dry_run {
             return Ok(response);
         }
+
         let (response, object) = with_object(response).await;
         let name = object["metadata"]["name"].as_str().unwrap_or(&self.target.path.name);
-        let is_here = self.target.path.resource != "pods"
-            || name.is_empty()
-            || object["spec"]["nodeName"] == self.agent.node.as_str()
-            || self.has_pod(&self.target.path.namespace, name);
-        self.note_write(name, is_here.then(|| WriteEffect::of(&self.target, &object)));
+        // The cache never gets a pod of another node, so no read must wait for that.
+        let is_pod_of_other_node = self.target.path.resource == "pods"
+            && !name.is_empty()
+            && object["spec"]["nodeName"] != self.agent.node.as_str()
+            && !self.has_pod(&self.target.path.namespace, name);
+        let awaited = if is_pod_of_other_node { None } else { Some(WriteEffect::of(&self.target, &object)) };
+        self.note_write(name, awaited);
         Ok(response)
     }
 
@@ -56,30 +63,38 @@ impl Exchange<'_> {
         self.last_write(|_| true).is_some()
     }
 
-    /// Waits a moment until a cache, or else the pods, have the agent's writes. Returns whether they do.
+    /// Waits a moment until `cache` has the agent's writes, or without `cache`, until the cached pods have
+    /// them. Returns whether they do.
     pub(super) async fn wait_for_own_writes(&self, cache: Option<&ObjectCache>) -> bool {
-        let awaited = || self.last_write(|write| write.awaited.is_some());
-        let Some(written) = awaited() else { return true };
-        let are_copied = || awaited().is_none();
+        let last_awaited = || self.last_write(|write| write.awaited.is_some());
+        let Some(written_at) = last_awaited() else { return true };
+        let deadline = written_at + MAX_WAIT;
+        let are_copied = || last_awaited().is_none();
         match cache {
-            Some(cache) => timeout_at(written + MAX_WAIT, cache.until(are_copied)).await.is_ok(),
-            None => timeout_at(written + MAX_WAIT, self.api.notifier.until(are_copied)).await.is_ok(),
+            Some(cache) => timeout_at(deadline, cache.until(are_copied)).await.is_ok(),
+            None => timeout_at(deadline, self.api.notifier.until(are_copied)).await.is_ok(),
         }
     }
 
     fn note_write(&self, name: &str, awaited: Option<WriteEffect>) {
-        let (resource, namespace) = (self.target.path.resource.clone(), self.target.path.namespace.clone());
-        let write = OwnWrite { resource, namespace, name: name.to_owned(), awaited, at: Instant::now() };
+        let write = OwnWrite {
+            resource: self.target.path.resource.clone(),
+            namespace: self.target.path.namespace.clone(),
+            name: name.to_owned(),
+            awaited,
+            at: Instant::now(),
+        };
         lock(&self.agent.pod.writes).add(write);
     }
 
-    /// The time of the last such write that this read could miss.
+    /// The time of the last write that this read could miss, among those for which `counts` is true.
     fn last_write(&self, counts: impl Fn(&OwnWrite) -> bool) -> Option<Instant> {
         let mut writes = lock(&self.agent.pod.writes);
         writes.update(&self.target, |write| self.is_copied(write));
         writes.before(&self.target).filter(|write| counts(write)).map(|write| write.at).max()
     }
 
+    /// Whether the cache shows the effect of a write.
     fn is_copied(&self, write: &OwnWrite) -> bool {
         let cache = if write.resource == "nodes" { &self.proxy.node } else { &self.proxy.namespaces };
         match &write.awaited {
@@ -87,7 +102,8 @@ impl Exchange<'_> {
             Some(WriteEffect::RemovedAfter(version)) => {
                 cache.version() >= *version && !cache.contains(&write.name)
             }
-            effect => effect.as_ref().is_none_or(|effect| effect.is_in(self.copy_of_pod(write).as_ref())),
+            Some(effect) => effect.is_in(self.copy_of_pod(write).as_ref()),
+            None => true,
         }
     }
 
@@ -101,7 +117,11 @@ impl Exchange<'_> {
 /// Reads the object in a response. It is null if the body is too long, or has none.
 async fn with_object(response: Response<Body>) -> (Response<Body>, Value) {
     let (head, body) = response.into_parts();
-    let body = read_up_to(body, MAX_OBJECT_BYTES).await;
-    let object = body.as_deref().ok().and_then(read_object).unwrap_or_default();
-    (Response::from_parts(head, body.map_or_else(|unread| unread, Body::from)), object)
+    match read_up_to(body, MAX_OBJECT_BYTES).await {
+        Ok(whole) => {
+            let object = read_object(&whole).unwrap_or_default();
+            (Response::from_parts(head, Body::from(whole)), object)
+        }
+        Err(unread) => (Response::from_parts(head, unread), Value::Null),
+    }
 }

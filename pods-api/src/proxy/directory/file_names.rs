@@ -33,25 +33,28 @@ impl FileNames {
     }
 }
 
+/// Returns the names of the files in the projected volumes that a pod mounts at [`MOVED_VOLUME`]. Empty if
+/// the pod has no `hostPath` volume.
 fn names(spec: &Value) -> BTreeSet<String> {
-    if !items(&spec["volumes"]).any(|volume| volume["hostPath"].is_object()) {
+    let has_host_path = items(&spec["volumes"]).any(|volume| volume["hostPath"].is_object());
+    if !has_host_path {
         return BTreeSet::new();
     }
-    let moved: BTreeSet<_> = items(&spec["initContainers"])
-        .chain(items(&spec["containers"]))
+
+    let containers = items(&spec["initContainers"]).chain(items(&spec["containers"]));
+    let moved_volumes: BTreeSet<_> = containers
         .flat_map(|container| items(&container["volumeMounts"]))
         .filter(|mount| mount["mountPath"] == MOVED_VOLUME)
         .map(|mount| mount["name"].as_str())
         .collect();
-    items(&spec["volumes"])
-        .filter(|volume| moved.contains(&volume["name"].as_str()))
+
+    // Each source is an object with one member, which is named after its kind, such as `configMap`.
+    let sources = items(&spec["volumes"])
+        .filter(|volume| moved_volumes.contains(&volume["name"].as_str()))
         .flat_map(|volume| items(&volume["projected"]["sources"]))
         .filter_map(Value::as_object)
-        .flat_map(|source| source.values().flat_map(paths))
-        .filter_map(first_component)
-        .take(MAX_NAMES_OF_POD)
-        .map(str::to_owned)
-        .collect()
+        .flat_map(|source| source.values());
+    sources.flat_map(paths).filter_map(first_component).take(MAX_NAMES_OF_POD).map(str::to_owned).collect()
 }
 
 /// Returns the paths of one source. Depending on its kind, they are in `items`, `path`, `keyPath` or a similar field.
@@ -68,7 +71,8 @@ fn first_component(path: &str) -> Option<&str> {
     // The server writes `ca.crt` under a temporary name first, and would follow a link of that name.
     let is_own =
         name.strip_prefix(AUTHORITIES).is_some_and(|rest| rest.is_empty() || rest.starts_with(".new-"));
-    (!is_own && name != ".." && name.len() <= MAX_NAME_BYTES && !name.contains('\0')).then_some(name)
+    let is_file_name = name != ".." && name.len() <= MAX_NAME_BYTES && !name.contains('\0');
+    (is_file_name && !is_own).then_some(name)
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -41,9 +41,13 @@ pub(super) fn share_with_containers(directory: &Path) -> Result<(), LabelFailure
 }
 
 fn label_all(directory: &Path) -> Result<(), LabelFailure> {
-    let result =
-        label(directory).and_then(|()| fs::read_dir(directory)?.try_for_each(|file| label(&file?.path())));
-    result.map_err(|error| LabelFailure(Errno::from_io_error(&error).unwrap_or(Errno::IO)))
+    let failure = |error: io::Error| LabelFailure(Errno::from_io_error(&error).unwrap_or(Errno::IO));
+    label(directory).map_err(failure)?;
+    for file in fs::read_dir(directory).map_err(failure)? {
+        let path = file.map_err(failure)?.path();
+        label(&path).map_err(failure)?;
+    }
+    Ok(())
 }
 
 fn label(path: &Path) -> io::Result<()> {
@@ -61,7 +65,8 @@ fn label(path: &Path) -> io::Result<()> {
 /// Replaces the type and the level in `USER:ROLE:TYPE:LEVEL`. `None` if this is no such label.
 fn shared_label(label: &[u8]) -> Option<String> {
     let mut parts = str::from_utf8(label).ok()?.split(':');
-    let (user, role) = (parts.next()?, parts.next().filter(|role| role.ends_with("_r"))?);
+    let user = parts.next()?;
+    let role = parts.next().filter(|role| role.ends_with("_r"))?;
     Some(format!("{user}:{role}:{SHARED}"))
 }
 

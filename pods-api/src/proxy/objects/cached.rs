@@ -31,10 +31,18 @@ pub(super) struct CachedObjects {
     pub(super) failures: u64,
     /// The history has all changes after this version.
     oldest: Revision,
-    /// But between these two versions, objects may have come and gone unseen. A client can know them from the API server.
-    gap: Option<(Revision, Revision)>,
+    /// The exception to `oldest`: a watch cannot continue from a version inside this gap.
+    gap: Option<VersionGap>,
     history: VecDeque<ObjectChange>,
     history_bytes: usize,
+}
+
+/// The versions before and after a list that has found no change. Between them, objects may have come and
+/// gone unseen, and a client can know those from the API server.
+#[derive(Debug, Clone, Copy)]
+struct VersionGap {
+    start: Revision,
+    end: Revision,
 }
 
 /// How the objects relate to those of the API server.
@@ -76,8 +84,8 @@ pub(super) struct SavedObjects {
 
 impl CachedObjects {
     pub(super) fn restore(SavedObjects { node, version, objects }: SavedObjects) -> Self {
-        let (objects, version) = (by_name(objects), Revision(version));
-        Self { node, objects, version, oldest: version, ..Self::default() }
+        let version = Revision(version);
+        Self { node, objects: by_name(objects), version, oldest: version, ..Self::default() }
     }
 
     pub(super) fn to_saved(&self) -> SavedObjects {
@@ -111,18 +119,25 @@ impl CachedObjects {
 
     /// Stores the result of a list. If nothing has changed, the open watches go on.
     pub(super) fn replace(&mut self, objects: ObjectsByName, version: Revision) {
-        if self.version == Revision::default() || version < self.version || objects != self.objects {
-            (self.objects, self.oldest, self.history_bytes) = (objects, version, 0);
-            self.history.clear();
-            self.replacements += 1;
+        let is_unchanged = self.exist() && version >= self.version && objects == self.objects;
+        if is_unchanged {
+            // Only one gap is kept, so the history begins after the previous one.
+            if let Some(previous) = self.gap {
+                self.oldest = self.oldest.max(previous.end);
+            }
+            self.gap = Some(VersionGap { start: self.version, end: version });
+        } else {
+            self.objects = objects;
+            self.oldest = version;
             self.gap = None;
-        } else if let Some((_, end)) = self.gap.replace((self.version, version)) {
-            self.oldest = self.oldest.max(end);
+            self.history.clear();
+            self.history_bytes = 0;
+            self.replacements += 1;
         }
         self.version = version;
     }
 
-    /// Stores a change.
+    /// Applies a change, and appends it to the history. Evicts old changes if the history is too large.
     pub(super) fn change(&mut self, after: Arc<ClusterObject>, is_deleted: bool) {
         let before = if is_deleted {
             self.objects.remove(&after.name)
@@ -130,6 +145,7 @@ impl CachedObjects {
             self.objects.insert(after.name.clone(), after.clone())
         };
         self.version = Revision(after.version);
+
         while self.history_bytes > MAX_HISTORY_BYTES
             && let Some(evicted) = self.history.pop_front()
         {
@@ -145,10 +161,12 @@ impl CachedObjects {
         &self,
         version: Revision,
     ) -> Result<impl Iterator<Item = &ObjectChange>, VersionExpired> {
-        if version < self.oldest || self.gap.is_some_and(|(start, end)| start < version && version < end) {
+        let is_in_gap = self.gap.is_some_and(|gap| gap.start < version && version < gap.end);
+        if version < self.oldest || is_in_gap {
             return Err(VersionExpired);
         }
-        Ok(self.history.range(self.history.partition_point(|change| change.after.version <= version.0)..))
+        let first = self.history.partition_point(|change| change.after.version <= version.0);
+        Ok(self.history.range(first..))
     }
 }
 

@@ -12,7 +12,7 @@ use crate::apiserver::{
     ApiServerError, Collection, Event, Health, HealthMonitor, MalformedResponse, Object, Reflector,
     ResourceVersion, RestartReason,
 };
-use crate::pod::{ClusterFacts, Revision};
+use crate::pod::{ClusterFacts, NodeUid, Revision};
 use crate::util::memory::ListLimit;
 
 impl ObjectCache {
@@ -22,18 +22,7 @@ impl ObjectCache {
         api_server: &HealthMonitor,
         mut facts: watch::Receiver<ClusterFacts>,
     ) {
-        let mut cached = self.cached.subscribe();
-        let _ = cached.wait_for(|cached| cached.state != ObjectsState::Unused).await;
-        let selected = (self.kind == ObjectKind::Node).then(|| cached.borrow().node.clone());
-        let decode = Box::new(move |_, text: &Bytes| decode(text, &cached.borrow().objects).map(Some));
-        let compact = Box::new(std::convert::identity);
-        let collection = Collection {
-            resource: self.kind.resource(),
-            list_limit: ListLimit::default(),
-            selected,
-            decode,
-            compact,
-        };
+        let collection = self.collection_once_used().await;
         let mut reflector = Reflector::new(api_server.client.clone(), collection);
         // An API server that starts turns everyone away, so only a failure after a good health check counts.
         let mut was_ready = false;
@@ -42,43 +31,63 @@ impl ObjectCache {
             let next = tokio::select! {
                 next = reflector.next() => next,
                 // Resource versions belong to one cluster.
-                () = async {
-                    loop {
-                        let uid = ClusterFacts::other_node(&mut facts, node.as_ref()).await;
-                        if node.replace(uid).is_some() {
-                            break;
-                        }
-                    }
-                } => {
+                () = until_node_is_replaced(&mut facts, &mut node) => {
                     reflector.list_again();
                     continue;
                 }
             };
             let error = match next {
                 Ok(event) => {
-                    was_ready &= !matches!(event, Event::Watching);
+                    if matches!(event, Event::Watching) {
+                        // The next failure needs a new health check.
+                        was_ready = false;
+                    }
                     self.apply(event);
                     continue;
                 }
                 Err(error) => error,
             };
+
             reflector.retry(&error);
-            let (reason, is_forbidden) = (error.reason(), matches!(error, ApiServerError::Forbidden { .. }));
-            let problem = match is_forbidden {
-                true => format!(
-                    "this server may not list and watch {}; grant it these verbs",
-                    self.kind.resource()
-                ),
-                false => error.to_string(),
+            let reason = error.reason();
+            let is_forbidden = matches!(error, ApiServerError::Forbidden { .. });
+            let problem = if is_forbidden {
+                format!("this server may not list and watch {}; grant it these verbs", self.kind.resource())
+            } else {
+                error.to_string()
             };
-            if reason.is_own_fault() && was_ready {
-                is_forbidden.then(|| reflector.list_again());
+
+            let is_stale = reason.is_own_fault() && was_ready;
+            let is_routine = matches!(reason, RestartReason::Closed | RestartReason::Silent);
+            if is_stale {
+                if is_forbidden {
+                    // `fail` drops the objects.
+                    reflector.list_again();
+                }
                 self.fail(problem, is_forbidden);
-            } else if !matches!(reason, RestartReason::Closed | RestartReason::Silent) {
+            } else if !is_routine {
                 self.cached.send_modify(|cached| cached.interrupt(problem));
                 api_server.suspect();
                 was_ready = reason.is_own_fault() && api_server.check().await == Health::Ready;
             }
+        }
+    }
+
+    /// Waits until an agent asks for the objects. Returns what to list and watch.
+    async fn collection_once_used(&self) -> Collection<Arc<ClusterObject>> {
+        let mut cached = self.cached.subscribe();
+        let _ = cached.wait_for(|cached| cached.state != ObjectsState::Unused).await;
+
+        let selected = match self.kind {
+            ObjectKind::Node => Some(cached.borrow().node.clone()),
+            ObjectKind::Namespace => None,
+        };
+        Collection {
+            resource: self.kind.resource(),
+            list_limit: ListLimit::default(),
+            selected,
+            decode: Box::new(move |_, text: &Bytes| decode(text, &cached.borrow().objects).map(Some)),
+            compact: Box::new(std::convert::identity),
         }
     }
 
@@ -92,13 +101,16 @@ impl ObjectCache {
             Event::Deleted(object) => cached.change(object, true),
             Event::Bookmark(version) => cached.version = Revision(version.0),
         });
-        is_change.then(|| self.file.mark_changed());
+        if is_change {
+            self.file.mark_changed();
+        }
     }
 
     /// Ends the open watches. Drops the objects if the server may not read them, because they would grow old.
     fn fail(&self, problem: String, is_forbidden: bool) {
         self.cached.send_modify(|cached| {
-            (cached.state, cached.failures) = (ObjectsState::Stale(problem), cached.failures + 1);
+            cached.state = ObjectsState::Stale(problem);
+            cached.failures += 1;
             if is_forbidden && cached.exist() {
                 cached.replace(ObjectsByName::new(), Revision::default());
                 self.file.mark_changed();
@@ -128,5 +140,20 @@ pub(in crate::proxy) fn decode(
 ) -> Result<Arc<ClusterObject>, MalformedResponse> {
     let new = ClusterObject::read(serde_json::from_slice(text)?)
         .ok_or_else(|| MalformedResponse::new("an invalid object"))?;
-    Ok(known.get(&new.name).filter(|known| ***known == new).cloned().unwrap_or_else(|| Arc::new(new)))
+    match known.get(&new.name) {
+        Some(same) if **same == new => Ok(same.clone()),
+        _ => Ok(Arc::new(new)),
+    }
+}
+
+/// Returns when the source reads a Node with another UID than `known`, and stores that UID. The first UID is
+/// only stored, because it replaces none.
+async fn until_node_is_replaced(facts: &mut watch::Receiver<ClusterFacts>, known: &mut Option<NodeUid>) {
+    loop {
+        let uid = ClusterFacts::other_node(facts, known.as_ref()).await;
+        let previous = known.replace(uid);
+        if previous.is_some() {
+            return;
+        }
+    }
 }

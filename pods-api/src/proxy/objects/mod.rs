@@ -80,8 +80,9 @@ impl ObjectCache {
         self.cached.send_if_modified(|cached| cached.start(node));
         let state = || self.cached.borrow().state.clone();
         if let ObjectsState::Starting(since) = state() {
-            let end = since + if self.cached.borrow().exist() { SLOW_RESPONSE } else { START_TIMEOUT };
-            let _ = timeout_at(end, self.until(|| !matches!(state(), ObjectsState::Starting(_)))).await;
+            let max_wait = if self.cached.borrow().exist() { SLOW_RESPONSE } else { START_TIMEOUT };
+            let has_started = || !matches!(state(), ObjectsState::Starting(_));
+            let _ = timeout_at(since + max_wait, self.until(has_started)).await;
         }
         state()
     }
@@ -112,10 +113,12 @@ impl ObjectCache {
 
     /// Returns the body of the answer, however old the cached objects are. `None` if only the API server can answer.
     pub(super) fn answer(&self, request: ObjectRequest) -> Option<Body> {
-        let cached = Some(self.cached.borrow()).filter(|cached| cached.exist())?;
-        let (version, objects) = (cached.version, request.objects_in(&cached));
-        let is_new_enough = version >= request.not_older_than;
-        let format = request.format();
+        let cached = self.cached.borrow();
+        if !cached.exist() {
+            return None;
+        }
+
+        let is_too_old = cached.version < request.not_older_than;
         match request.query {
             ObjectQuery::Watch(parameters) => {
                 let watch = ObjectWatch::new(request, parameters, &cached, self.cached.subscribe())?;
@@ -125,22 +128,14 @@ impl ObjectCache {
                 });
                 Some(Body::from_stream(events))
             }
-            // An object that is missing here can be new.
+            ObjectQuery::Get | ObjectQuery::List if is_too_old => None,
             ObjectQuery::Get => {
-                let object = objects.get(request.name.as_deref()?).filter(|_| is_new_enough)?;
-                Some(format!("{}\n", format.object(object)).into())
+                let objects = request.objects_in(&cached);
+                // An object that is missing here can be new, so the API server must answer.
+                let object = objects.get(request.name.as_deref()?)?;
+                Some(format!("{}\n", request.format().object(object)).into())
             }
-            ObjectQuery::List if is_new_enough => {
-                let selected = objects.into_iter().filter(move |(_, object)| request.selects(object));
-                let items = selected.enumerate().map(move |(index, (_, object))| {
-                    format!("{}{}", if index == 0 { "" } else { "," }, format.item(&object))
-                });
-                let parts = [format.list_start(version)].into_iter().chain(items).chain(["]}\n".to_owned()]);
-                Some(Body::from_stream(stream::iter(
-                    parts.map(|part| Ok::<_, Infallible>(Bytes::from(part))),
-                )))
-            }
-            ObjectQuery::List => None,
+            ObjectQuery::List => Some(request.into_list(&cached)),
         }
     }
 
@@ -179,7 +174,20 @@ impl ObjectRequest {
         if is_unchanged { version.max(cached.version) } else { version }
     }
 
-    /// The objects of the cached objects, and the required namespaces that these lack.
+    /// Returns the body of a list. Each item is formatted only when it is sent.
+    fn into_list(self, cached: &CachedObjects) -> Body {
+        let format = self.format();
+        let objects = self.objects_in(cached).into_iter().map(|(_, object)| object);
+        let selected = objects.filter(move |object| self.selects(object));
+        let items = selected.enumerate().map(move |(index, object)| {
+            let separator = if index == 0 { "" } else { "," };
+            format!("{separator}{}", format.item(&object))
+        });
+        let parts = [format.list_start(cached.version)].into_iter().chain(items).chain(["]}\n".to_owned()]);
+        Body::from_stream(stream::iter(parts.map(|part| Ok::<_, Infallible>(Bytes::from(part)))))
+    }
+
+    /// The cached objects, and a bare namespace for each required one that they lack.
     fn objects_in(&self, cached: &CachedObjects) -> ObjectsByName {
         let missing = self.required.iter().filter(|name| !cached.objects.contains_key(name.as_str()));
         let bare = missing.filter_map(|name| ClusterObject::bare_namespace(name.as_str(), cached.version));

@@ -51,16 +51,22 @@ impl ClusterObject {
     /// Reads an item of a list, or the object of an event. `None` if it is invalid.
     pub(super) fn read(mut object: Map<String, Value>) -> Option<Self> {
         let Value::Object(metadata) = object.shift_remove("metadata")? else { return None };
+        let labels = match metadata.get("labels") {
+            None | Some(Value::Null) => BTreeMap::new(),
+            Some(labels) => BTreeMap::<&str, &str>::deserialize(labels).ok()?,
+        };
+
         object.retain(|name, _| name != "kind" && name != "apiVersion");
-        let labels =
-            metadata.get("labels").map(Option::<BTreeMap<&str, &str>>::deserialize).transpose().ok()?;
+        // The other members follow the metadata, so a comma replaces their opening brace.
         let rest =
             if object.is_empty() { "}".to_owned() } else { json_text(&object.into()).replacen('{', ",", 1) };
-        // Copies have their exact size. A text that shrinks in place leaves a hole in the heap.
+
+        // Each text is copied, because a copy has its exact size. A text that shrinks in place leaves a hole
+        // in the heap.
         Some(Self {
             name: metadata.get("name")?.as_str()?.into(),
             version: metadata.get("resourceVersion")?.as_str()?.parse().ok()?,
-            labels: RawValue::to_owned(&to_raw_value(&labels.flatten().unwrap_or_default()).ok()?),
+            labels: RawValue::to_owned(&to_raw_value(&labels).ok()?),
             metadata: json_text(&metadata.into()).as_str().into(),
             rest: rest.as_str().into(),
         })
@@ -87,8 +93,13 @@ impl ClusterObject {
     pub(super) fn with_version(&self, version: Revision) -> Option<Self> {
         let mut metadata: Map<String, Value> = serde_json::from_str(&self.metadata).ok()?;
         metadata.insert("resourceVersion".to_owned(), version.to_string().into());
-        let (name, labels, rest) = (self.name.clone(), self.labels.clone(), self.rest.clone());
-        Some(Self { name, version: version.0, labels, metadata: json_text(&metadata.into()).into(), rest })
+        Some(Self {
+            name: self.name.clone(),
+            version: version.0,
+            labels: self.labels.clone(),
+            metadata: json_text(&metadata.into()).into(),
+            rest: self.rest.clone(),
+        })
     }
 
     pub(super) fn text_bytes(&self) -> usize {
@@ -98,7 +109,7 @@ impl ClusterObject {
 
 impl PartialEq for ClusterObject {
     fn eq(&self, other: &Self) -> bool {
-        (&self.metadata, &self.rest) == (&other.metadata, &other.rest)
+        self.metadata == other.metadata && self.rest == other.rest
     }
 }
 

@@ -34,7 +34,8 @@ struct InitialObjects {
 }
 
 impl ObjectWatch {
-    /// Returns `None` if the client needs newer objects than `now`, which is the current value of `cached`.
+    /// Opens a watch. Returns `None` if the client needs newer objects than `now`, which is the current
+    /// value of `cached`.
     pub(super) fn new(
         request: ObjectRequest,
         parameters: WatchParameters,
@@ -43,10 +44,10 @@ impl ObjectWatch {
     ) -> Option<Self> {
         let (initial, version) = match parameters.start {
             StartAt::AllPods { .. } if now.version < request.not_older_than => return None,
-            StartAt::AllPods { marks_end } => (
-                Some(InitialObjects { objects: request.objects_in(now), last: Box::default(), marks_end }),
-                now.version,
-            ),
+            StartAt::AllPods { marks_end } => {
+                let objects = request.objects_in(now);
+                (Some(InitialObjects { objects, last: Box::default(), marks_end }), now.version)
+            }
             StartAt::Newest => (None, now.version),
             StartAt::After(version) => (None, request.start_in(now, version)),
         };
@@ -79,6 +80,7 @@ impl ObjectWatch {
                     return Some(event("ERROR", &status.to_json().to_string()));
                 }
             }
+
             tokio::select! {
                 changed = self.cached.changed() => self.has_ended = changed.is_err(),
                 alarm = self.timer.elapsed() => {
@@ -92,6 +94,8 @@ impl ObjectWatch {
         None
     }
 
+    /// Returns the event for the next initial object, and after the last one the bookmark that marks their
+    /// end, if the client wants it. `None` after that.
     fn next_initial(&mut self) -> Option<Bytes> {
         let InitialObjects { objects, last, marks_end } = self.initial.as_mut()?;
         let mut rest = objects.range((Bound::Excluded(last.clone()), Bound::Unbounded));
@@ -104,27 +108,33 @@ impl ObjectWatch {
         marks_end.then(|| self.bookmark(true))
     }
 
+    /// Returns the event for the next change that the request selects, and moves past that change. `None` if
+    /// the client has all changes so far.
     fn next_change(&mut self) -> Result<Option<Bytes>, VersionExpired> {
         let cached = self.cached.borrow_and_update();
         if cached.replacements != self.replacements {
             return Err(VersionExpired);
         }
+
         for change in cached.changes_after(self.version)? {
             let was_selected = change.before.as_ref().is_some_and(|before| self.request.selects(before));
-            let kind = match (was_selected, !change.is_deleted && self.request.selects(&change.after)) {
+            let is_selected = !change.is_deleted && self.request.selects(&change.after);
+            let kind = match (was_selected, is_selected) {
                 (false, false) => continue,
                 (false, true) => "ADDED",
                 (true, true) => "MODIFIED",
                 (true, false) => "DELETED",
             };
             self.version = Revision(change.after.version);
+
             // As at the API server, an object that leaves the selection has its last selected state.
-            let left = change.before.as_ref().filter(|_| kind == "DELETED" && !change.is_deleted);
-            let left = left.and_then(|before| before.with_version(self.version));
-            return Ok(Some(event(
-                kind,
-                &self.request.format().object(left.as_ref().unwrap_or(&change.after)),
-            )));
+            let leaves_selection = !is_selected && !change.is_deleted;
+            let last_selected = match &change.before {
+                Some(before) if leaves_selection => before.with_version(self.version),
+                _ => None,
+            };
+            let object = last_selected.as_ref().unwrap_or(&change.after);
+            return Ok(Some(event(kind, &self.request.format().object(object))));
         }
         self.version = self.version.max(cached.version);
         Ok(None)

@@ -52,28 +52,43 @@ impl DedicatedConnection {
     ) -> Result<Response<Body>, SendError> {
         let (head, body) = connector.address_http1(request).ok_or_else(SendError::invalid_path)?.into_parts();
         let has_small_window = head.extensions.get::<SmallWindow>().is_some();
-        let mut copy = (head.method == Method::GET && body.is_end_stream()).then(|| head.clone());
-        let (mut request, mut is_repeated) = (Request::from_parts(head, body), false);
+        let is_read = head.method == Method::GET && body.is_end_stream();
+        let mut copy_of_read = if is_read { Some(head.clone()) } else { None };
+
+        let mut request = Request::from_parts(head, body);
+        let mut is_second_attempt = false;
         loop {
             let mut connection = match self.take_open(connector).await {
                 Some(connection) => connection,
                 // In a box, because the TLS handshake needs kilobytes that most requests can do without.
                 None => Box::pin(Http1Connection::open(connector, pool, has_small_window)).await?,
             };
-            let mut error = match connection.sender.try_send_request(request).await {
-                Ok(mut response) => {
-                    let stream = lock(&self.0).insert(connection).stream.clone();
-                    response.extensions_mut().insert(Backlog(Arc::new(move || stream.unread_bytes())));
-                    return Ok(response.map(Body::new));
-                }
-                Err(error) => error,
+            let mut failure = match connection.sender.try_send_request(request).await {
+                Ok(response) => return Ok(self.keep(connection, response.map(Body::new))),
+                Err(failure) => failure,
             };
-            let unsent = error.take_message();
+
+            let unsent = failure.take_message();
             let error =
-                SendError { is_unprocessed: unsent.is_some(), reason: with_causes(&error.into_error()) };
-            let again = unsent.or_else(|| Some(Request::from_parts(copy.take()?, Body::empty())));
-            (request, is_repeated) = (again.filter(|_| !is_repeated).ok_or(error)?, true);
+                SendError { is_unprocessed: unsent.is_some(), reason: with_causes(&failure.into_error()) };
+            if is_second_attempt {
+                return Err(error);
+            }
+            request = match (unsent, copy_of_read.take()) {
+                (Some(unsent), _) => unsent,
+                (None, Some(head)) => Request::from_parts(head, Body::empty()),
+                (None, None) => return Err(error),
+            };
+            is_second_attempt = true;
         }
+    }
+
+    /// Keeps a connection for the next request, and adds its [`Backlog`] to the response that has begun.
+    fn keep(&self, connection: Http1Connection, mut response: Response<Body>) -> Response<Body> {
+        let stream = connection.stream.clone();
+        *lock(&self.0) = Some(connection);
+        response.extensions_mut().insert(Backlog(Arc::new(move || stream.unread_bytes())));
+        response
     }
 
     /// Sends a request on a new connection, which closes when the response is dropped.
@@ -84,6 +99,7 @@ impl DedicatedConnection {
     ) -> Result<Response<Body>, SendError> {
         let connection = Self::default();
         let response = connection.send(connector, pool, request).await?;
+        // The closure changes no error. It only lets the body own the connection.
         let keep_open = move |error| {
             let _open = &connection;
             error
@@ -91,13 +107,16 @@ impl DedicatedConnection {
         Ok(response.map(|body| Body::new(body.map_err(keep_open))))
     }
 
+    /// Takes the connection out if it still works and has the settings of `connector`. Otherwise closes it.
     async fn take_open(&self, connector: &AnonymousConnector) -> Option<Http1Connection> {
         let mut connection = lock(&self.0).take().filter(|it| it.connector.has_settings_of(connector))?;
-        connection.sender.ready().await.ok().map(|()| connection)
+        connection.sender.ready().await.ok()?;
+        Some(connection)
     }
 }
 
 impl Http1Connection {
+    /// Connects, and lets `pool` supervise the connection. See [`SmallWindow`] for `has_small_window`.
     async fn open(
         connector: &AnonymousConnector,
         pool: &AgentPool,
@@ -112,14 +131,15 @@ impl Http1Connection {
                 let _ = socket.set_recv_buffer_size(BUFFER_BYTES);
             }
         }
-        let (shared, stream) = SharedStream::new(stream);
+
+        let (shared, handle) = SharedStream::new(stream);
         let mut http = Builder::new();
         let handshake =
             http.max_buf_size(BUFFER_BYTES).max_headers(MAX_HEADERS).handshake(TokioIo::new(shared));
         let (sender, driver) = handshake.await.map_err(|error| SendError::of_connect(&error))?;
         tokio::spawn(driver.with_upgrades());
-        pool.supervise(stream.clone());
-        Ok(Self { sender, stream, connector: connector.clone() })
+        pool.supervise(handle.clone());
+        Ok(Self { sender, stream: handle, connector: connector.clone() })
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::Poll;
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -41,6 +42,14 @@ pub(super) struct Http2Driver {
     pings: PingPong,
 }
 
+/// What became of a ping.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PingResult {
+    Answered,
+    TimedOut,
+    ConnectionClosed,
+}
+
 /// Starts HTTP/2 on a connection, and waits for the SETTINGS of the API server.
 pub(super) async fn handshake(
     stream: Box<dyn ServerStream>,
@@ -59,18 +68,19 @@ pub(super) async fn handshake(
     let pings = connection.ping_pong().expect("this is the first call");
     let mut driver = Http2Driver { task: JoinSet::from_iter([connection]), pings };
     // SETTINGS is the first frame of a server, so it arrives before the answer to a ping.
-    if driver.ping().await != Some(true) {
+    if driver.ping().await != PingResult::Answered {
         return Err(SendError::unsent("it does not respond on a new connection"));
     }
     Ok((Http2Sender { requests, connector, is_replaced: Arc::default() }, driver))
 }
 
 impl Http2Driver {
-    /// Returns whether the peer answers a ping in time. `None` if the connection has closed.
-    pub(super) async fn ping(&mut self) -> Option<bool> {
+    /// Sends a ping, and waits for the answer up to [`PING_TIMEOUT`].
+    pub(super) async fn ping(&mut self) -> PingResult {
         match timeout(PING_TIMEOUT, self.pings.ping(Ping::opaque())).await {
-            Ok(answer) => answer.ok().map(|_| true),
-            Err(_) => Some(false),
+            Ok(Ok(_)) => PingResult::Answered,
+            Ok(Err(_)) => PingResult::ConnectionClosed,
+            Err(_) => PingResult::TimedOut,
         }
     }
 }
@@ -88,7 +98,7 @@ impl Http2Sender {
     /// Whether the connection has neither failed nor received a GOAWAY.
     pub(super) fn accepts_requests(&self) -> bool {
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-        matches!(self.requests.clone().poll_ready(&mut context), std::task::Poll::Ready(Ok(())))
+        matches!(self.requests.clone().poll_ready(&mut context), Poll::Ready(Ok(())))
     }
 
     /// Lets the open watches end regularly when the connection closes.
@@ -127,29 +137,41 @@ impl From<h2::Error> for SendError {
 fn buffer(mut frames: RecvStream, is_replaced: Arc<AtomicBool>) -> (Body, Backlog) {
     // The window of the stream bounds the queue.
     let (copies, mut queue) = unbounded_channel();
-    let (mut window, unread) = (frames.flow_control().clone(), Arc::new(AtomicUsize::new(0)));
-    let (received, sent) = (unread.clone(), unread.clone());
+    let mut window = frames.flow_control().clone();
+    // The bytes in the queue. The task adds to them, the body subtracts, and the backlog reads them.
+    let unread_bytes = Arc::new(AtomicUsize::new(0));
+
+    let unread_in_task = unread_bytes.clone();
     let task = JoinSet::from_iter([async move {
         while let Some(frame) = frames.data().await {
             match frame {
                 Ok(frame) => {
-                    received.fetch_add(frame.len(), Ordering::Relaxed);
+                    unread_in_task.fetch_add(frame.len(), Ordering::Relaxed);
                     let _ = copies.send(Ok(Bytes::copy_from_slice(&frame)));
                 }
+                // If pods-api has replaced the connection, the body ends without an error.
                 Err(_) if is_replaced.load(Ordering::Relaxed) => return,
-                Err(error) => return drop(copies.send(Err(error))),
+                Err(error) => {
+                    let _ = copies.send(Err(error));
+                    return;
+                }
             }
         }
     }]);
+
+    let unread_in_body = unread_bytes.clone();
     let pieces = stream::poll_fn(move |context| {
         // Dropping the body aborts the task, which resets the stream.
         let _copying = &task;
-        queue.poll_recv(context).map_ok(|piece: Bytes| {
-            sent.fetch_sub(piece.len(), Ordering::Relaxed);
+        let next = queue.poll_recv(context);
+        if let Poll::Ready(Some(Ok(piece))) = &next {
+            unread_in_body.fetch_sub(piece.len(), Ordering::Relaxed);
             // This fails only if the stream has ended.
             let _ = window.release_capacity(piece.len());
-            piece
-        })
+        }
+        next
     });
-    (Body::from_stream(pieces), Backlog(Arc::new(move || unread.load(Ordering::Relaxed))))
+
+    let backlog = Backlog(Arc::new(move || unread_bytes.load(Ordering::Relaxed)));
+    (Body::from_stream(pieces), backlog)
 }

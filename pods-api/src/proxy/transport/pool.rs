@@ -14,7 +14,7 @@ use http::{HeaderValue, Request, Response, header};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::http2::{self, Http2Driver, Http2Sender};
+use super::http2::{self, Http2Driver, Http2Sender, PingResult};
 use super::shared_stream::StreamHandle;
 use super::{DedicatedConnection, SendError};
 use crate::apiserver::{Health, HealthMonitor, SLOW_RESPONSE, Verdict};
@@ -59,8 +59,7 @@ pub(in crate::proxy) struct AgentPool {
 
 #[derive(Default)]
 struct PoolState {
-    /// The open connections, each with the time of its last request.
-    open: Vec<(Arc<Http2Sender>, Instant)>,
+    open: Vec<OpenConnection>,
     connecting: Option<Shared<BoxFuture<'static, Result<(), SendError>>>>,
     /// The settings with which the server has chosen HTTP/1.1, as some proxies do.
     without_http2: Option<AnonymousConnector>,
@@ -70,6 +69,11 @@ struct PoolState {
     has_keeper: bool,
     /// The agent's last token, for health checks. The API server closes an HTTP/2 connection after an anonymous request.
     authorization: Option<HeaderValue>,
+}
+
+struct OpenConnection {
+    sender: Arc<Http2Sender>,
+    last_request: Instant,
 }
 
 impl AgentPool {
@@ -93,32 +97,52 @@ impl AgentPool {
     ) -> Result<Response<Body>, SendError> {
         let connector = api_server.connector().await.map_err(SendError::unsent)?;
         lock(&self.state).authorization = request.headers().get(header::AUTHORIZATION).cloned();
-        if is_long && !std::mem::replace(&mut lock(&self.state).has_keeper, true) {
-            tokio::spawn(self.clone().keep_connected(api_server.clone()));
+        if is_long {
+            self.start_keeper(api_server);
         }
         self.observe(api_server, connection.send(&connector, self, request)).await
     }
 
-    /// Waits for a request. Starts checks if it is slow, or if its result contradicts the last check.
+    /// Waits for a request. If it is slow or fails, has the API server and the connections checked soon. If
+    /// its result contradicts the last health check, starts another one at once.
     async fn observe(
         &self,
         api_server: &HealthMonitor,
         request: impl Future<Output = Result<Response<Body>, SendError>>,
     ) -> Result<Response<Body>, SendError> {
-        let mut request = Box::pin(request);
-        let suspect = || (api_server.suspect(), self.check_soon());
-        let result = match timeout(SLOW_RESPONSE, &mut request).await.inspect_err(|_| _ = suspect()) {
-            Ok(result) => result,
-            Err(_) => request.await,
+        let suspect = || {
+            api_server.suspect();
+            self.check_soon();
         };
-        let has_failed =
-            !result.as_ref().is_ok_and(|response| Verdict::of(response.status()) != Verdict::Failed);
-        has_failed.then(suspect);
-        let is_news = if api_server.is_unreachable() { !has_failed } else { result.is_err() };
-        if is_news {
+        let mut request = Box::pin(request);
+        let result = match timeout(SLOW_RESPONSE, &mut request).await {
+            Ok(result) => result,
+            Err(_) => {
+                suspect();
+                request.await
+            }
+        };
+
+        let has_failed = match &result {
+            Ok(response) => Verdict::of(response.status()) == Verdict::Failed,
+            Err(_) => true,
+        };
+        if has_failed {
+            suspect();
+        }
+        let contradicts_last_check = if api_server.is_unreachable() { !has_failed } else { result.is_err() };
+        if contradicts_last_check {
             api_server.check_now();
         }
         result
+    }
+
+    /// Runs [`AgentPool::keep_connected`] in a task, unless there is one.
+    fn start_keeper(self: &Arc<Self>, api_server: &Arc<HealthMonitor>) {
+        let had_keeper = std::mem::replace(&mut lock(&self.state).has_keeper, true);
+        if !had_keeper {
+            tokio::spawn(self.clone().keep_connected(api_server.clone()));
+        }
     }
 
     /// Keeps an HTTP/2 connection open while the agent has others, because only its pings find a dead path.
@@ -130,12 +154,14 @@ impl AgentPool {
             sleep(UNUSED_AFTER / 2).await;
             let mut state = lock(&self.state);
             if !state.supervised.iter().any(StreamHandle::is_open) {
-                return state.has_keeper = false;
+                state.has_keeper = false;
+                return;
             }
         }
     }
 
-    /// Sends a request that changes nothing. Repeats it once if its connection fails before any answer.
+    /// Sends a request that changes nothing. Repeats it once if its connection fails before any answer, and
+    /// more often if the API server has certainly not processed it.
     async fn send(
         self: &Arc<Self>,
         api_server: &Arc<HealthMonitor>,
@@ -144,15 +170,20 @@ impl AgentPool {
     ) -> Result<Response<Body>, SendError> {
         let (head, body) = request.into_parts();
         lock(&self.state).authorization = head.headers.get(header::AUTHORIZATION).cloned();
+
         let mut attempts = 1;
         while let Some(sender) = self.with_room(api_server, connector).await? {
-            match sender.send(head.clone(), body.clone()).await {
-                Err(error) if attempts == 1 || (error.is_unprocessed && attempts < MAX_ATTEMPTS) => {
-                    attempts += 1;
-                }
-                result => return result,
+            let error = match sender.send(head.clone(), body.clone()).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            let may_repeat = attempts == 1 || (error.is_unprocessed && attempts < MAX_ATTEMPTS);
+            if !may_repeat {
+                return Err(error);
             }
+            attempts += 1;
         }
+        // The server does not speak HTTP/2.
         DedicatedConnection::send_once(connector, self, Request::from_parts(head, body.into())).await
     }
 
@@ -180,13 +211,14 @@ impl AgentPool {
         loop {
             let connecting = {
                 let mut state = lock(&self.state);
-                if let Some((sender, last_request)) = state.open.iter_mut().find(|(sender, _)| fits(sender)) {
-                    *last_request = Instant::now();
-                    return Ok(Some(sender.clone()));
+                if let Some(open) = state.open.iter_mut().find(|open| fits(&open.sender)) {
+                    open.last_request = Instant::now();
+                    return Ok(Some(open.sender.clone()));
                 }
                 if state.without_http2.as_ref().is_some_and(|known| known.has_settings_of(connector)) {
                     return Ok(None);
                 }
+                // All waiting requests share one attempt, and then look again.
                 state
                     .connecting
                     .get_or_insert_with(|| self.start_to_connect(api_server, connector).shared())
@@ -202,11 +234,19 @@ impl AgentPool {
         api_server: &Arc<HealthMonitor>,
         connector: &AnonymousConnector,
     ) -> BoxFuture<'static, Result<(), SendError>> {
-        let (pool, connecting) = (self.clone(), self.clone().connect(api_server.clone(), connector.clone()));
-        let task = tokio::spawn(connecting.inspect(move |_| lock(&pool.state).connecting = None));
+        let pool = self.clone();
+        let api_server = api_server.clone();
+        let connector = connector.clone();
+        let task = tokio::spawn(async move {
+            let result = pool.clone().connect(api_server, connector).await;
+            lock(&pool.state).connecting = None;
+            result
+        });
         task.map(|ended| ended.map_err(|error| SendError::of_connect(&error))?).boxed()
     }
 
+    /// Adds a connection to the pool, with a task that removes it when it ends. If the server chooses
+    /// HTTP/1.1, only records that.
     async fn connect(
         self: Arc<Self>,
         api_server: Arc<HealthMonitor>,
@@ -218,62 +258,85 @@ impl AgentPool {
             lock(&self.state).without_http2 = Some(connector);
             return Ok(());
         }
+
         let window = if self.is_for_logs { LOG_WINDOW_BYTES } else { WINDOW_BYTES };
         let (sender, driver) = http2::handshake(stream, connector, window).await?;
         if !sender.accepts_requests() {
             return Err(SendError::unsent("it closes a new connection at once"));
         }
+
         let sender = Arc::new(sender);
-        lock(&self.state).open.push((sender.clone(), Instant::now()));
+        lock(&self.state).open.push(OpenConnection { sender: sender.clone(), last_request: Instant::now() });
         tokio::spawn(async move {
             self.keep_open(&sender, driver, &api_server).await;
-            lock(&self.state).open.retain(|(other, _)| !Arc::ptr_eq(other, &sender));
+            lock(&self.state).open.retain(|open| !Arc::ptr_eq(&open.sender, &sender));
         });
         Ok(())
     }
 
-    /// Returns when the connection has closed, or should close.
+    /// Pings a connection, and checks the health of its API server. Returns when the connection has closed,
+    /// or should close because it is unused, dead, or at an unhealthy API server while another one is ready.
     async fn keep_open(
         &self,
         sender: &Arc<Http2Sender>,
         mut driver: Http2Driver,
         api_server: &HealthMonitor,
     ) {
-        let (mut failures, mut checked_at, mut has_failed) =
-            (self.failures.subscribe(), Instant::now(), false);
+        let mut failures = self.failures.subscribe();
+        let mut health_checked_at = Instant::now();
+        let mut has_request_failed = false;
         loop {
-            let failure = async {
-                sleep(if has_failed { PING_INTERVAL - CHECK_PAUSE } else { CHECK_PAUSE }).await;
+            // Wait for the next regular ping. A failed request brings it forward, but only after a pause.
+            let pause = if has_request_failed { PING_INTERVAL - CHECK_PAUSE } else { CHECK_PAUSE };
+            let next_failure = async {
+                sleep(pause).await;
                 failures.changed().await
             };
-            has_failed = tokio::select! {
+            has_request_failed = tokio::select! {
                 _ = driver.task.join_next() => return,
-                failed = timeout(PING_INTERVAL, failure) => failed.is_ok(),
+                failure = timeout(PING_INTERVAL, next_failure) => failure.is_ok(),
             };
+
             let pinged_at = Instant::now();
             if !self.is_used(sender) {
                 return;
             }
-            if driver.ping().await == Some(false) {
-                let state = lock(&self.state);
-                let silent = state.supervised.iter().filter(|stream| !stream.has_received_since(pinged_at));
-                return silent.for_each(StreamHandle::close);
+            if driver.ping().await == PingResult::TimedOut {
+                self.close_silent_since(pinged_at);
+                return;
             }
-            // A log flows without etcd, and cannot resume.
-            if self.is_for_logs || (!has_failed && checked_at.elapsed() < CHECK_INTERVAL) {
+
+            // A log flows without etcd, and cannot resume. So its connection stays at an unhealthy server.
+            if self.is_for_logs {
                 continue;
             }
-            checked_at = pinged_at;
+            let is_check_due = has_request_failed || health_checked_at.elapsed() >= CHECK_INTERVAL;
+            if !is_check_due {
+                continue;
+            }
+            health_checked_at = pinged_at;
             // If all API servers are unhealthy, the watches are as well off here as on a new connection.
             if self.is_peer_unhealthy(sender).await && api_server.check().await == Health::Ready {
-                return sender.mark_replaced();
+                sender.mark_replaced();
+                return;
+            }
+        }
+    }
+
+    /// Closes the HTTP/1.1 connections that have received nothing since this time.
+    fn close_silent_since(&self, time: Instant) {
+        let state = lock(&self.state);
+        for stream in &state.supervised {
+            if !stream.has_received_since(time) {
+                stream.close();
             }
         }
     }
 
     fn is_used(&self, sender: &Arc<Http2Sender>) -> bool {
-        let is_recent =
-            |(other, at): &(_, Instant)| Arc::ptr_eq(other, sender) && at.elapsed() < UNUSED_AFTER;
+        let is_recent = |open: &OpenConnection| {
+            Arc::ptr_eq(&open.sender, sender) && open.last_request.elapsed() < UNUSED_AFTER
+        };
         sender.open_streams() > 0 || lock(&self.state).open.iter().any(is_recent)
     }
 
@@ -285,8 +348,10 @@ impl AgentPool {
         }
         let check = Health::check(async |request| {
             let (mut head, ()) = request.into_parts();
-            head.headers
-                .extend(lock(&self.state).authorization.clone().map(|token| (header::AUTHORIZATION, token)));
+            let authorization = lock(&self.state).authorization.clone();
+            if let Some(token) = authorization {
+                head.headers.insert(header::AUTHORIZATION, token);
+            }
             sender.send(head, Bytes::new()).await.ok()
         });
         !matches!(check.await, Some((_, Health::Ready | Health::Starting)))

@@ -68,8 +68,10 @@ impl StreamHandle {
         });
     }
 
+    /// Calls `work` with the locked connection. Returns the default if the connection has been dropped.
     fn with<T: Default>(&self, work: impl FnOnce(&mut StreamSlot) -> T) -> T {
-        self.0.upgrade().map(|slot| work(&mut lock(&slot))).unwrap_or_default()
+        let Some(slot) = self.0.upgrade() else { return T::default() };
+        work(&mut lock(&slot))
     }
 }
 
@@ -80,7 +82,10 @@ impl AsyncRead for SharedStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = self.poll(context, |stream, context| stream.poll_read(context, buffer));
-        read.map_ok(|()| lock(&self.0).last_read = Instant::now())
+        if matches!(read, Poll::Ready(Ok(()))) {
+            lock(&self.0).last_read = Instant::now();
+        }
+        read
     }
 }
 
