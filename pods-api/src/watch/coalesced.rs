@@ -32,7 +32,8 @@ pub(super) struct CoalescedPod {
 impl CoalescedPods {
     /// Adds the next change, which is an event of this `kind` for the client.
     pub(super) fn add(&mut self, change: &Arc<PodChange>, kind: ChangeKind) {
-        let (uid, is_visible) = (change.record().uid(), kind != ChangeKind::Deleted);
+        let uid = change.record().uid();
+        let is_visible = kind != ChangeKind::Deleted;
         if let Some(number) = self.numbers.get(uid) {
             let pod = self.pods.get_mut(number).expect("every number has a pod");
             if pod.known.is_none() && !is_visible {
@@ -45,6 +46,8 @@ impl CoalescedPods {
             pod.is_visible = is_visible;
             return;
         }
+
+        // This is the first change of the pod that the client has not received.
         let known = if kind == ChangeKind::Added { None } else { change.old_state().cloned() };
         self.numbers.insert(uid.clone(), self.next_number);
         self.pods.insert(self.next_number, CoalescedPod { known, latest: change.clone(), is_visible });

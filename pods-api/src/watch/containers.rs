@@ -66,8 +66,12 @@ impl ContainerHub {
         let mut table = lock(&self.table);
         let is_watched = !lock(&self.watches).is_empty();
         self.is_followed.store(is_watched, Ordering::SeqCst);
-        table.take_if(|_| !is_watched);
-        Some(std::mem::take(&mut *lock(&self.changed_pods))).filter(|_| is_watched)
+        if !is_watched {
+            *table = None;
+            lock(&self.changed_pods).clear();
+            return None;
+        }
+        Some(std::mem::take(&mut *lock(&self.changed_pods)))
     }
 
     /// Sets the thread that calls [`ContainerHub::take_work`]. The hub unparks it when there is more to do.
@@ -78,6 +82,7 @@ impl ContainerHub {
     /// Publishes changes. The first ones after a time without watches must have all containers.
     pub(crate) fn publish(&self, changes: Vec<ContainerChange>) {
         let mut table = lock(&self.table);
+        // New watches wait for the first table, even if it is empty.
         let mut has_news = table.is_none();
         let containers = table.get_or_insert_default();
         for (id, event) in changes {
@@ -129,7 +134,9 @@ impl ContainerHub {
     }
 
     fn unpark(&self) {
-        self.thread.get().into_iter().for_each(Thread::unpark);
+        if let Some(thread) = self.thread.get() {
+            thread.unpark();
+        }
     }
 }
 

@@ -27,13 +27,14 @@ impl LogEntry {
         meter: &ByteMeter,
     ) -> Option<Self> {
         if message.is_none()
-            && let (Some(old), Some(new)) = (change.old_state(), change.new_state())
+            && let Some(old) = change.old_state()
+            && let Some(new) = change.new_state()
             && old.labels() == new.labels()
         {
             return None;
         }
         let own_bytes = message.as_ref().map_or(0, |message| message.own_bytes(change.record()));
-        let charge = (own_bytes > 0).then(|| meter.charge(own_bytes));
+        let charge = if own_bytes > 0 { Some(meter.charge(own_bytes)) } else { None };
         Some(Self { change: change.clone(), message, _charge: charge })
     }
 

@@ -77,6 +77,7 @@ impl History {
             self.changes += 1;
             self.bytes += old_bytes(change);
         }
+
         while self.changes > self.limits.changes || self.bytes > self.limits.bytes {
             let Some(evicted) = self.start.reader.peek() else { break };
             self.start.after = Some(evicted.revision());
@@ -96,14 +97,24 @@ impl HistoryStart {
     /// that revision. `current` is the revision of the current snapshot.
     pub(super) fn changes_after(&self, revision: Revision, current: Revision) -> Option<MissedChanges> {
         let oldest = self.after.unwrap_or(current);
-        let mut newest = oldest;
-        self.reader.clone().skip_while(|change| {
-            newest = change.revision();
-            true
-        });
+        let newest = self.newest_revision().unwrap_or(oldest);
+        if !(oldest..=newest).contains(&revision) {
+            return None;
+        }
         let mut reader = self.reader.clone();
         reader.skip_while(|change| change.revision() <= revision);
-        (oldest..=newest).contains(&revision).then_some(MissedChanges { reader, until: newest })
+        Some(MissedChanges { reader, until: newest })
+    }
+
+    /// The revision of the last change in the history. `None` if the history is empty.
+    fn newest_revision(&self) -> Option<Revision> {
+        let mut newest = None;
+        // The last change that the reader looks at is the newest.
+        self.reader.clone().skip_while(|change| {
+            newest = Some(change.revision());
+            true
+        });
+        newest
     }
 }
 

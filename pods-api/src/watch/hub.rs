@@ -111,11 +111,12 @@ impl Hub {
     /// # Errors
     /// A limit is reached, the history does not have all those changes, or the server shuts down.
     pub fn subscribe(&self, view: View, options: WatchOptions) -> Result<Watcher, SubscribeError> {
-        let (after, queue_capacity) = (options.after, options.queue_capacity);
+        let WatchOptions { after, queue_capacity, .. } = options;
         let taken_watch = options.share.take(Resource::Watches)?;
         let state = &self.state;
         // Load this before the history: an empty history begins at this revision.
         let current = state.snapshot.load().revision();
+
         let mut registry = state.registry();
         if registry.is_closed {
             return Err(SubscribeError::Closed);
@@ -128,6 +129,7 @@ impl Hub {
         let view_log = registry.insert(registration.clone(), taken_mask);
         let resumed = after.map(|after| (after, registry.history.clone()));
         drop(registry);
+
         // The order of the next steps matters (see the module documentation).
         let reader = view_log.log.reader();
         let (content, revision) = match resumed {
@@ -145,6 +147,7 @@ impl Hub {
                 (StartContent::Changes(missed), revision)
             }
         };
+
         registration.set_oldest(after.unwrap_or(revision).0);
         let start = WatchStart::new(content, &view_log, &state.meter);
         Ok(Watcher::new(state.clone(), registration, view_log, reader, start, revision, queue_capacity))

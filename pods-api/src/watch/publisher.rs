@@ -19,7 +19,18 @@ pub struct Publisher {
     pub(super) history: History,
 }
 
+/// How far the watches of one caller are behind.
+#[derive(Default)]
+struct CallerLag {
+    /// The sum of the squares of the revisions that each watch is behind. The square makes one watch that is
+    /// far behind heavier than a thousand that lack only the last event.
+    weight: u64,
+    /// How many revisions the slowest watch is behind.
+    slowest: u64,
+}
+
 impl EventSink for Publisher {
+    /// Appends the changes to the history and to the log of each view, and then wakes the workers.
     fn publish(&mut self, snapshot: &Snapshot, changes: &[Arc<PodChange>]) {
         // The order of these steps matters (see `hub`).
         self.history.record(changes);
@@ -29,6 +40,7 @@ impl EventSink for Publisher {
         drop(registry);
         // This can free many evicted changes, so it happens without the lock.
         drop(old_start);
+
         for log in logs.iter() {
             for change in changes {
                 let message = log.view.event(change).map(EventMessage::into_frame);
@@ -39,10 +51,10 @@ impl EventSink for Publisher {
         }
         // Pairs with the acquire load in `Watcher::next`: all events up to this revision are in the logs.
         self.state.published.store(snapshot.revision().0, Ordering::Release);
+
         self.limit_pinned_bytes(snapshot);
-        self.state
-            .containers
-            .note_changes(changes.iter().map(|change| change.record().uid()).chain(&snapshot.reindexed));
+        let changed_pods = changes.iter().map(|change| change.record().uid());
+        self.state.containers.note_changes(changed_pods.chain(&snapshot.reindexed));
         if !changes.is_empty() {
             self.state.wakers.wake();
         }
@@ -50,38 +62,43 @@ impl EventSink for Publisher {
 }
 
 impl Publisher {
-    /// Ends slow watches if they keep too much memory.
-    ///
-    /// Chooses the caller whose watches are furthest behind, and ends only the slowest of these, so that other callers
-    /// do not lose their watches. Does nothing while watches that were asked to end have not freed their memory.
+    /// Measures the memory that only watches keep, and ends slow watches if it is too much.
     fn limit_pinned_bytes(&self, snapshot: &Snapshot) {
         let kept_by_others = snapshot.held_bytes() + self.history.bytes;
         let pinned = self.state.meter.bytes().saturating_sub(kept_by_others);
         self.state.stats.set_memory(pinned, self.history.bytes);
-        if pinned <= self.state.max_pinned_bytes {
-            return;
+        if pinned > self.state.max_pinned_bytes {
+            self.end_slowest_watches(snapshot.revision().0);
         }
+    }
+
+    /// Chooses the caller whose watches are furthest behind the revision `newest`, and ends only the slowest
+    /// of these, so that other callers do not lose their watches.
+    ///
+    /// Does nothing while watches that were asked to end have not freed their memory.
+    fn end_slowest_watches(&self, newest: u64) {
         let registry = self.state.registry();
-        let newest = snapshot.revision().0;
+        // Each watch that keeps memory, and how many revisions it is behind.
         let slow = || registry.watchers().filter_map(|watch| Some((watch, watch.revisions_behind(newest)?)));
         if slow().any(|(watch, _)| watch.requested_end().is_some()) {
             return;
         }
-        // The weight of each caller, and how far its slowest watch is behind.
-        let mut callers = HashMap::<_, (u64, u64)>::new();
+
+        let mut callers = HashMap::<_, CallerLag>::new();
         for (watch, behind) in slow() {
-            let (weight, slowest) = callers.entry(watch.caller_id()).or_default();
-            // The square makes one watch that is far behind heavier than a thousand that lack only the last event.
-            *weight = weight.saturating_add(behind.saturating_mul(behind));
-            *slowest = behind.max(*slowest);
+            let lag = callers.entry(watch.caller_id()).or_default();
+            lag.weight = lag.weight.saturating_add(behind.saturating_mul(behind));
+            lag.slowest = lag.slowest.max(behind);
         }
-        let heaviest = callers.into_iter().max_by_key(|(_, (weight, _))| *weight);
-        let Some((caller, (_, slowest))) = heaviest else { return };
+        let Some((caller, lag)) = callers.into_iter().max_by_key(|(_, lag)| lag.weight) else { return };
+
         // End all watches that are about as slow as the slowest. They keep the same events in memory, so ending only
         // one would free nothing.
-        let limit = slowest - slowest / 8;
-        slow()
-            .filter(|(watch, behind)| watch.caller_id() == caller && *behind >= limit)
-            .for_each(|(watch, _)| watch.request_end(EndReason::Lagged));
+        let limit = lag.slowest - lag.slowest / 8;
+        for (watch, behind) in slow() {
+            if watch.caller_id() == caller && behind >= limit {
+                watch.request_end(EndReason::Lagged);
+            }
+        }
     }
 }

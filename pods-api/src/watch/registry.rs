@@ -207,8 +207,12 @@ impl Registry {
     pub(super) fn insert(&mut self, registration: Arc<Registration>, taken: Option<Taken>) -> Arc<ViewLog> {
         let view = &registration.view;
         if !self.logs.contains_key(view) {
-            let (log, start_cache) = (Log::new(), CurrentStartCache::new());
-            let log = Arc::new(ViewLog { view: view.clone(), log, start_cache, _taken: taken });
+            let log = Arc::new(ViewLog {
+                view: view.clone(),
+                log: Log::new(),
+                start_cache: CurrentStartCache::new(),
+                _taken: taken,
+            });
             self.logs.insert(view.clone(), (log, 0));
             self.update_log_list();
         }
@@ -233,7 +237,9 @@ impl Registry {
     /// Asks all workers to end their watches, and rejects new ones.
     pub(super) fn close(&mut self) {
         self.is_closed = true;
-        self.watchers().for_each(|watcher| watcher.request_end(EndReason::Shutdown));
+        for watcher in self.watchers() {
+            watcher.request_end(EndReason::Shutdown);
+        }
     }
 
     fn update_log_list(&mut self) {

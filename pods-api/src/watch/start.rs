@@ -34,8 +34,8 @@ pub(super) enum StartContent {
 
 impl WatchStart {
     pub(super) fn new(content: StartContent, log: &ViewLog, meter: &ByteMeter) -> Self {
-        let shares = !log.view.mask().is_all();
-        Self { content, cache: shares.then(|| log.start_cache.join(meter)) }
+        let cache = if log.view.mask().is_all() { None } else { Some(log.start_cache.join(meter)) };
+        Self { content, cache }
     }
 
     /// Returns the next messages and their number, or `None` after the last one. Joins messages only while they fit
@@ -47,29 +47,37 @@ impl WatchStart {
         hub: &HubState,
         max_bytes: usize,
     ) -> Option<(EventMessage, usize)> {
-        let (view, cache) = (&log.view, self.cache.as_ref());
+        let view = &log.view;
+        let cache = self.cache.as_ref();
         match &mut self.content {
             StartContent::Pods(pods) => {
-                let layout = match view.contract() {
-                    Contract::V1alpha1 => PageLayout::Added,
-                    Contract::Documented => PageLayout::Documented,
-                };
-                if cache.is_none()
-                    && selector.is_none()
-                    && let Some((messages, count)) =
-                        pods.next_in_pages(layout, max_bytes, hub.max_pinned_bytes / PAGES_SHARE_OF_LIMIT)
-                {
-                    return Some((EventMessage::new(Bytes::new(), messages), count));
+                // Only a watch of all pods with all fields can send the joined messages of the snapshot.
+                if cache.is_none() && selector.is_none() {
+                    let layout = match view.contract() {
+                        Contract::V1alpha1 => PageLayout::Added,
+                        Contract::Documented => PageLayout::Documented,
+                    };
+                    let spare_bytes = hub.max_pinned_bytes / PAGES_SHARE_OF_LIMIT;
+                    if let Some((messages, count)) = pods.next_in_pages(layout, max_bytes, spare_bytes) {
+                        return Some((EventMessage::new(Bytes::new(), messages), count));
+                    }
                 }
+
                 let record = pods.find(|record| is_selected(selector, record))?;
-                Some((cache.map_or_else(|| view.added(&record), |cache| cache.added(view, &record)), 1))
+                let message = match cache {
+                    Some(cache) => cache.added(view, &record),
+                    None => view.added(&record),
+                };
+                Some((message, 1))
             }
+            // Skip the changes that the mask or the selector hides.
             StartContent::Changes(changes) => changes.find_map(|change| {
                 let entry = match cache {
-                    Some(cache) => cache.missed(view, &change),
-                    None => LogEntry::new(view.event(&change), &change, &hub.meter).map(Arc::new),
-                }?;
-                entry.kind_for(selector).map(|kind| (entry.message(view, kind), 1))
+                    Some(cache) => cache.missed(view, &change)?,
+                    None => Arc::new(LogEntry::new(view.event(&change), &change, &hub.meter)?),
+                };
+                let kind = entry.kind_for(selector)?;
+                Some((entry.message(view, kind), 1))
             }),
         }
     }

@@ -51,12 +51,13 @@ impl CurrentStartCache {
     pub(super) fn join(&self, meter: &ByteMeter) -> Arc<StartCache> {
         // The mutex is only held while the pointer is upgraded or replaced.
         let mut current = self.0.lock().expect("no holder panics");
-        current.upgrade().unwrap_or_else(|| {
-            let (added, missed) = (SharedMap::new(), SharedMap::new());
-            let cache = Arc::new(StartCache { added, missed, meter: meter.clone() });
-            *current = Arc::downgrade(&cache);
-            cache
-        })
+        if let Some(cache) = current.upgrade() {
+            return cache;
+        }
+        let cache =
+            Arc::new(StartCache { added: SharedMap::new(), missed: SharedMap::new(), meter: meter.clone() });
+        *current = Arc::downgrade(&cache);
+        cache
     }
 }
 
@@ -86,7 +87,10 @@ impl<K: Clone + Eq + std::hash::Hash, V: Clone> SharedMap<K, V> {
 
     /// Returns the value of a key. Creates it if there is none, or if `is_current` rejects it.
     fn get_or_insert(&self, key: &K, is_current: impl Fn(&V) -> bool, create: impl FnOnce() -> V) -> V {
-        self.get(key).filter(is_current).unwrap_or_else(|| self.insert(key, create()))
+        if let Some(value) = self.get(key).filter(is_current) {
+            return value;
+        }
+        self.insert(key, create())
     }
 
     fn get(&self, key: &K) -> Option<V> {

@@ -98,7 +98,8 @@ impl View {
         change: &PodChange,
         revision: Option<Revision>,
     ) -> EventMessage {
-        let (record, revision) = (change.record(), revision.filter(|_| self.has_revisions));
+        let record = change.record();
+        let revision = if self.has_revisions { revision } else { None };
         match kind {
             ChangeKind::Added => self.state(EventType::Added, record, revision),
             ChangeKind::Modified => self.state(EventType::Modified, record, revision),

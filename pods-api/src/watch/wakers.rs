@@ -17,11 +17,18 @@ pub(super) struct Wakers(Mutex<RegisteredWakers>);
 
 #[derive(Debug, Default)]
 struct RegisteredWakers {
-    /// Each waker, its ID, and how often it was added.
-    wakers: Vec<(Waker, WakerId, usize)>,
+    wakers: Vec<RegisteredWaker>,
     /// A copy of the wakers, so that [`Wakers::wake`] does not lock the mutex while it wakes tasks.
     list: Arc<[Waker]>,
     last_id: u64,
+}
+
+#[derive(Debug)]
+struct RegisteredWaker {
+    waker: Waker,
+    id: WakerId,
+    /// How often it was added and not removed.
+    uses: usize,
 }
 
 impl Wakers {
@@ -31,23 +38,22 @@ impl Wakers {
 
     pub(super) fn add(&self, waker: &Waker) -> WakerId {
         let mut registered = self.0.lock().expect(HOLDERS);
-        let known = registered.wakers.iter_mut().find(|(known, ..)| known.will_wake(waker));
-        if let Some((_, id, count)) = known {
-            *count += 1;
-            return *id;
+        if let Some(known) = registered.wakers.iter_mut().find(|known| known.waker.will_wake(waker)) {
+            known.uses += 1;
+            return known.id;
         }
         registered.last_id += 1;
         let id = WakerId(registered.last_id);
-        registered.wakers.push((waker.clone(), id, 1));
+        registered.wakers.push(RegisteredWaker { waker: waker.clone(), id, uses: 1 });
         registered.update_list();
         id
     }
 
     pub(super) fn remove(&self, id: WakerId) {
         let mut registered = self.0.lock().expect(HOLDERS);
-        let Some(index) = registered.wakers.iter().position(|(_, known, _)| *known == id) else { return };
-        registered.wakers[index].2 -= 1;
-        if registered.wakers[index].2 == 0 {
+        let Some(index) = registered.wakers.iter().position(|known| known.id == id) else { return };
+        registered.wakers[index].uses -= 1;
+        if registered.wakers[index].uses == 0 {
             registered.wakers.swap_remove(index);
             registered.update_list();
         }
@@ -55,12 +61,14 @@ impl Wakers {
 
     pub(super) fn wake(&self) {
         let wakers = self.0.lock().expect(HOLDERS).list.clone();
-        wakers.iter().for_each(Waker::wake_by_ref);
+        for waker in wakers.iter() {
+            waker.wake_by_ref();
+        }
     }
 }
 
 impl RegisteredWakers {
     fn update_list(&mut self) {
-        self.list = self.wakers.iter().map(|(waker, ..)| waker.clone()).collect();
+        self.list = self.wakers.iter().map(|known| known.waker.clone()).collect();
     }
 }

@@ -114,7 +114,8 @@ impl Watcher {
     pub fn fill(&mut self) {
         self.end_if_requested();
         let Some(mut tail) = self.tail.take() else { return };
-        if self.read_events(&mut tail) {
+        let keeps_reading = self.read_events(&mut tail);
+        if keeps_reading {
             self.tail = Some(tail);
         }
         self.registration.counters.pending.store(self.pending() as u64, Ordering::Relaxed);
@@ -146,36 +147,49 @@ impl Watcher {
                         return self.count_sent(messages, count);
                     }
                     let is_initial_sync = start.is_initial_sync();
-                    if !is_initial_sync {
-                        // The selector may have hidden the last changes, so the client needs a revision soon.
-                        self.revision_interval = 1;
-                    }
-                    self.phase = WatchPhase::Live;
-                    self.registration.set_synced();
-                    if self.pending() == 0 {
-                        self.registration.set_oldest(PINS_NOTHING);
-                    }
-                    if is_initial_sync
-                        && let Some(message) = self.log.view.initial_sync_complete(self.revision)
-                    {
+                    if let Some(message) = self.finish_start(is_initial_sync) {
                         return self.count_sent(message, 1);
                     }
                 }
-                WatchPhase::Live => match self.next_pending() {
-                    Some(message) => return self.count_sent(message, 1),
-                    None if self.tail.is_none() => self.end(EndReason::Lagged),
-                    None => {
-                        let published = self.published();
-                        self.fill();
-                        if self.pending() == 0 && self.tail.is_some() {
-                            let message = self.revision_message(published);
-                            return message.map_or(Next::Idle, |message| self.count_sent(message, 1));
-                        }
+                WatchPhase::Live => {
+                    if let Some(message) = self.next_pending() {
+                        return self.count_sent(message, 1);
                     }
-                },
+                    // A slow watch has stopped reading the log, and ends when it has sent its queue.
+                    if self.tail.is_none() {
+                        self.end(EndReason::Lagged);
+                        continue;
+                    }
+
+                    // Load the revision first, so that `fill` reads all events up to it.
+                    let published = self.published();
+                    self.fill();
+                    let has_sent_all = self.pending() == 0 && self.tail.is_some();
+                    if has_sent_all {
+                        return match self.revision_message(published) {
+                            Some(message) => self.count_sent(message, 1),
+                            None => Next::Idle,
+                        };
+                    }
+                }
                 WatchPhase::Ended(reason) => return Next::End(*reason),
             }
         }
+    }
+
+    /// Makes the watch live. Returns the message that ends an initial sync, if the client expects one.
+    fn finish_start(&mut self, is_initial_sync: bool) -> Option<EventMessage> {
+        self.phase = WatchPhase::Live;
+        self.registration.set_synced();
+        if self.pending() == 0 {
+            self.registration.set_oldest(PINS_NOTHING);
+        }
+        if is_initial_sync {
+            return self.log.view.initial_sync_complete(self.revision);
+        }
+        // The selector may have hidden the last changes, so the client needs a revision soon.
+        self.revision_interval = 1;
+        None
     }
 
     /// Counts messages that are sent now, and returns them.
@@ -199,8 +213,12 @@ impl Watcher {
     /// Returns a message with only the revision `published` if the client has not received a revision for long. The
     /// client must have received all events up to that revision.
     fn revision_message(&mut self, published: Option<Revision>) -> Option<EventMessage> {
-        let is_due = |published: &Revision| published.0 >= self.revision.0 + self.revision_interval;
-        self.revision = published.filter(is_due)?;
+        let published = published?;
+        let is_due = published.0 >= self.revision.0 + self.revision_interval;
+        if !is_due {
+            return None;
+        }
+        self.revision = published;
         self.revision_interval = REVISION_INTERVAL;
         Some(self.log.view.revision_only(self.revision))
     }
@@ -210,21 +228,21 @@ impl Watcher {
         if let PendingEvents::Queued { positions, .. } = &self.events
             && positions.is_empty()
         {
-            let (position, appended) = (tail.position(), self.log.log.appended());
-            let capacity = self.queue_capacity as u64;
-            let is_burst = appended.saturating_sub(position) > capacity;
-            self.slow_after = capacity + if is_burst { appended } else { position };
+            self.slow_after = self.slow_after_from(tail.position());
         }
+
         let selector = self.selector.as_deref();
         loop {
             let position = tail.position();
             let Some(entry) = tail.peek() else { break };
             // The start of the watch includes older changes.
             let is_new = entry.change.revision() > self.revision;
-            let Some(kind) = is_new.then(|| entry.kind_for(selector)).flatten() else {
+            let kind_for_client = if is_new { entry.kind_for(selector) } else { None };
+            let Some(kind) = kind_for_client else {
                 tail.advance();
                 continue;
             };
+
             let is_live = matches!(self.phase, WatchPhase::Live);
             match &mut self.events {
                 PendingEvents::Coalesced(pods) => pods.add(&entry.change, kind),
@@ -234,21 +252,38 @@ impl Watcher {
                     }
                     positions.push_back(position);
                 }
-                PendingEvents::Queued { .. } if self.log.log.appended() <= self.slow_after => return true,
-                PendingEvents::Queued { .. } if self.registration.coalesce || !is_live => {
+                // The queue is full.
+                PendingEvents::Queued { .. } => {
+                    let is_slow = self.log.log.appended() > self.slow_after;
+                    if !is_slow {
+                        // The rest of the burst waits in the log.
+                        return true;
+                    }
+                    let may_coalesce = self.registration.coalesce || !is_live;
+                    if !may_coalesce {
+                        self.hub.stats.count_dropped();
+                        return false;
+                    }
                     self.events.coalesce(selector);
                     self.hub.stats.count_coalesced();
+                    // Read the same entry again, to add it to the coalesced pods.
                     continue;
-                }
-                PendingEvents::Queued { .. } => {
-                    self.hub.stats.count_dropped();
-                    return false;
                 }
             }
             tail.advance();
         }
         self.events.release_sent(tail);
         true
+    }
+
+    /// The length of the log beyond which a watch is slow if its queue was last empty at `position`. A burst
+    /// that is in the log already, and does not fit into the queue, does not count.
+    fn slow_after_from(&self, position: u64) -> u64 {
+        let appended = self.log.log.appended();
+        let capacity = self.queue_capacity as u64;
+        let is_burst = appended.saturating_sub(position) > capacity;
+        let counted_from = if is_burst { appended } else { position };
+        counted_from + capacity
     }
 
     /// Removes the next pending event and returns its message. `None` if nothing is pending.
@@ -269,6 +304,7 @@ impl Watcher {
                 }
                 PendingEvents::Coalesced(pods) => {
                     let Some(pod) = pods.pop() else {
+                        // The client has caught up, so the watch returns to single events.
                         let tail = self.tail.clone().expect("a watch that coalesces reads the whole log");
                         self.registration.set_oldest(PINS_NOTHING);
                         self.events = PendingEvents::new(tail);

@@ -70,6 +70,7 @@ impl ListedWatch for ListedContainers {
 }
 
 impl ContainerWatcher {
+    /// Opens a watch, and notifies the thread `containers`. The hub wakes `waker` after each publication.
     pub(in crate::watch) fn open(
         hub: Arc<HubState>,
         options: WatchOptions,
@@ -80,6 +81,7 @@ impl ContainerWatcher {
         if hub.containers.is_closed() {
             return Err(SubscribeError::Closed);
         }
+
         let listed = Arc::new(ListedContainers(Mutex::new(WatcherInfo {
             id: WatcherId(0),
             contract: None,
@@ -93,9 +95,11 @@ impl ContainerWatcher {
             sent_bytes: 0,
             pending: 0,
         })));
-        let (entry, waker) = (ListEntry::new(hub.clone(), listed.clone()), hub.containers.wakers.add(waker));
+        let entry = ListEntry::new(hub.clone(), listed.clone());
+        let waker = hub.containers.wakers.add(waker);
         lock(&hub.containers.watches).insert(entry.id);
         hub.containers.unpark();
+
         Ok(Self {
             bytes: options.share.take_none(Resource::Bytes),
             hub,
@@ -114,14 +118,9 @@ impl ContainerWatcher {
 
     /// Reads new events from the log. The worker calls this after each publication, even if the client does not read.
     pub(crate) fn fill(&mut self) {
-        let waiting = self.queue.len();
+        let waiting_before = self.queue.len();
         if let LogPosition::BeforeStart = self.position {
-            let Some((containers, reader)) = self.hub.containers.start() else { return };
-            containers.into_iter().for_each(|event| self.enqueue(event));
-            let mut synced = ContainerEvent::default();
-            synced.set_type(Type::Synced);
-            self.queue.push_back(synced.into());
-            self.position = LogPosition::At(reader);
+            self.enqueue_start();
         }
         while let LogPosition::At(reader) = &mut self.position
             && let Some(event) = reader.peek().cloned()
@@ -129,25 +128,46 @@ impl ContainerWatcher {
             reader.advance();
             self.enqueue(event);
         }
-        if self.queue.len() == waiting {
+        if self.queue.len() == waiting_before {
             return;
         }
-        let is_slow = waiting > 0 && self.queue.len() > self.slow_after;
+
+        // A burst of any size is allowed if the client had read all events before it.
+        let was_empty = waiting_before == 0;
+        let is_slow = !was_empty && self.queue.len() > self.slow_after;
         let may_coalesce = self.options.coalesce || !lock(&self.listed.0).synced;
-        if (is_slow && !may_coalesce) || (waiting > 0 && self.bytes.check().is_err()) {
+        let is_over_share = || !was_empty && self.bytes.check().is_err();
+        if (is_slow && !may_coalesce) || is_over_share() {
             self.count_stalled();
             self.position = LogPosition::Lagged;
             self.queue.clear();
         } else if is_slow {
             self.coalesce();
         }
-        if waiting == 0 || is_slow {
+
+        if was_empty || is_slow {
             self.slow_after = self.queue.len() + self.options.queue_capacity;
-            self.bytes.set(
-                self.selected.len() * ENTRY_BYTES + self.queue.iter().map(|event| size(event)).sum::<usize>(),
-            );
+            self.recount_bytes();
         }
         lock(&self.listed.0).pending = self.queue.len() as u64;
+    }
+
+    /// Queues all containers and the event `Synced`. Does nothing until the thread has read all containers.
+    fn enqueue_start(&mut self) {
+        let Some((containers, reader)) = self.hub.containers.start() else { return };
+        for event in containers {
+            self.enqueue(event);
+        }
+        let mut synced = ContainerEvent::default();
+        synced.set_type(Type::Synced);
+        self.queue.push_back(synced.into());
+        self.position = LogPosition::At(reader);
+    }
+
+    /// Sets the memory in the caller's share to that of the queue and the selected IDs.
+    fn recount_bytes(&mut self) {
+        let queued_bytes: usize = self.queue.iter().map(|event| size(event)).sum();
+        self.bytes.set(self.selected.len() * ENTRY_BYTES + queued_bytes);
     }
 
     /// Returns the next event. `None` if the worker must wait for one.
@@ -163,14 +183,19 @@ impl ContainerWatcher {
             };
         };
         self.bytes.set(self.bytes.amount().saturating_sub(size(&event)));
+
+        // Remove what the caller's rule hides.
         if !self.fields.has_name {
             edit(&mut event, |container| container.name.clear());
         }
         if !self.fields.has_cgroup_path {
             edit(&mut event, |container| container.cgroup_path.clear());
         }
+
         let mut info = lock(&self.listed.0);
-        info.synced |= event.r#type() == Type::Synced;
+        if event.r#type() == Type::Synced {
+            info.synced = true;
+        }
         info.sent += 1;
         info.sent_bytes += event.encoded_len() as u64;
         info.pending = self.queue.len() as u64;
@@ -186,15 +211,16 @@ impl ContainerWatcher {
 
     /// Queues an event if the client may see it. A container that it no longer selects counts as removed.
     fn enqueue(&mut self, mut event: Arc<ContainerEvent>) {
-        if let Some((selector, container)) = self.options.selector.as_ref().zip(event.container.as_ref()) {
+        if let Some(selector) = &self.options.selector
+            && let Some(container) = &event.container
+        {
             let was_selected = self.selected.remove(&container.id);
             if self.selects(selector, container) {
-                self.selected.extend((event.r#type() == Type::Updated).then(|| container.id.clone()));
+                if event.r#type() == Type::Updated {
+                    self.selected.insert(container.id.clone());
+                }
             } else if was_selected {
-                Arc::make_mut(&mut event).set_type(Type::Removed);
-                edit(&mut event, |it| {
-                    (it.pid, it.mount_namespace, it.network_namespace, it.pid_namespace) = (0, 0, 0, 0);
-                });
+                turn_into_removal(&mut event);
             } else {
                 return;
             }
@@ -233,7 +259,20 @@ fn size(event: &ContainerEvent) -> usize {
     ENTRY_BYTES + event.encoded_len()
 }
 
+/// Changes a copy of an event so that it reports the container as removed, without a process or namespaces.
+fn turn_into_removal(event: &mut Arc<ContainerEvent>) {
+    Arc::make_mut(event).set_type(Type::Removed);
+    edit(event, |container| {
+        container.pid = 0;
+        container.mount_namespace = 0;
+        container.network_namespace = 0;
+        container.pid_namespace = 0;
+    });
+}
+
 /// Changes a copy of an event that other watches share.
-fn edit(event: &mut Arc<ContainerEvent>, change: impl FnMut(&mut Container)) {
-    Arc::make_mut(event).container.iter_mut().for_each(change);
+fn edit(event: &mut Arc<ContainerEvent>, change: impl FnOnce(&mut Container)) {
+    if let Some(container) = &mut Arc::make_mut(event).container {
+        change(container);
+    }
 }
