@@ -190,11 +190,15 @@ impl Service {
         self.admit_as(caller, kind, class)
     }
 
+    /// Checks the policy, and then takes a token from the rate limit `class`. A call that needs no permission
+    /// counts against a limit of its own if no rule admits the caller.
     #[inline]
     fn admit_as(&self, caller: &Caller, kind: CallKind, mut class: RateClass) -> Result<(), Refusal> {
         if kind != CallKind::Other {
             let grant = self.grant(caller)?;
-            if let Some(operation) = kind.operation().filter(|operation| !grant.allows(*operation)) {
+            if let Some(operation) = kind.operation()
+                && !grant.allows(operation)
+            {
                 return Err(self.deny(caller, &Denial::Operation(grant.clone(), operation)));
             }
         } else if !self.is_admitted(caller) {

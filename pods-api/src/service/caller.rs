@@ -53,14 +53,15 @@ impl Caller {
 /// Whether two processes are in the same pod or, outside of pods, run the same executable as the same user. If an
 /// executable is unknown, only the programs of root are compared, by their names.
 pub(super) fn is_same_program(one: &Peer, other: &Peer) -> bool {
-    match (one.pod(), other.pod()) {
-        (None, None) => {
-            let is_same_of_root = matches!(one.key(), PeerKey::RootProgram(_)) && one.key() == other.key();
-            (is_same_of_root && one.is_known() && other.is_known())
-                || (one.uid == other.uid && one.executable.is_some() && one.executable == other.executable)
-        }
-        (pod, other_pod) => pod == other_pod,
+    if one.pod().is_some() || other.pod().is_some() {
+        return one.pod() == other.pod();
     }
+    let is_same_of_root = matches!(one.key(), PeerKey::RootProgram(_))
+        && one.key() == other.key()
+        && one.is_known()
+        && other.is_known();
+    let has_same_executable = one.executable.is_some() && one.executable == other.executable;
+    is_same_of_root || (one.uid == other.uid && has_same_executable)
 }
 
 #[cfg(test)]

@@ -85,6 +85,9 @@ impl ConnectionShare {
     /// # Errors
     /// The caller, or all callers together, have reached a limit.
     pub fn check(&self) -> Result<(), Exhausted> {
-        self.rejection.map_or_else(|| self.bytes.check(), Err)
+        match self.rejection {
+            Some(reason) => Err(reason),
+            None => self.bytes.check(),
+        }
     }
 }

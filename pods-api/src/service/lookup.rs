@@ -66,31 +66,32 @@ pub(super) struct Search<'a> {
 }
 
 impl Search<'_> {
+    /// Finds the pod that has this key, among those that the caller may see.
     pub(super) fn find(&self, key: &LookupKey) -> Result<FoundPod, LookupError> {
         let deleted = self.pods.tombstones();
-        let located = match key {
-            LookupKey::Uid(uid) => return self.find_by_field(key, self.pods.get(uid), deleted.get(uid)),
+        match key {
+            LookupKey::Uid(uid) => self.find_by_field(key, self.pods.get(uid), deleted.get(uid)),
             LookupKey::Name(namespace, name) => {
-                return self.find_by_field(
-                    key,
-                    self.pods.by_name(namespace, name),
-                    deleted.by_name(namespace, name),
-                );
+                self.find_by_field(key, self.pods.by_name(namespace, name), deleted.by_name(namespace, name))
             }
-            LookupKey::Ip(ip) => return self.find_by_address(key, *ip),
-            LookupKey::Container(prefix) => self.find_container(prefix)?,
-            LookupKey::Process(pid) => self.locate.process(*pid, self.pods),
-            LookupKey::CgroupPath(path) => self.locate.cgroup_path(path, self.pods),
-            LookupKey::Cgroup(id) => return self.find_cgroup(key, *id),
-        };
+            LookupKey::Ip(ip) => self.find_by_address(key, *ip),
+            LookupKey::Container(prefix) => self.find_located(key, self.find_container(prefix)?),
+            LookupKey::Process(pid) => self.find_located(key, self.locate.process(*pid, self.pods)),
+            LookupKey::CgroupPath(path) => self.find_located(key, self.locate.cgroup_path(path, self.pods)),
+            LookupKey::Cgroup(id) => self.find_cgroup(key, *id),
+        }
+    }
+
+    /// Returns the pod to which a container, a process or a cgroup path leads, or why there is none.
+    fn find_located(&self, key: &LookupKey, located: Located) -> Result<FoundPod, LookupError> {
         match located {
             Located::Found(location) => self.find_location(key, &location),
             // The reason can describe processes and cgroups outside of the namespaces that this caller may see.
-            Located::NotYet(_) | Located::Never(_) if self.grant.namespaces.is_some() => {
+            Located::NotYet(_) | Located::Never(_) if !self.sees_all_namespaces() => {
                 Err(not_yet(format!("{} not found", key.subject())))
             }
             Located::NotYet(reason) => Err(not_yet(reason)),
-            Located::Never(reason) => Err(LookupError::Final(Refusal::NotFound(reason))),
+            Located::Never(reason) => Err(never(reason)),
         }
     }
 
@@ -98,7 +99,8 @@ impl Search<'_> {
     pub(super) fn find_at_once(&self, key: &LookupKey) -> Option<Result<FoundPod, LookupError>> {
         match key {
             LookupKey::Process(pid) => {
-                Some(self.find_location(key, &self.locate.recorded_process(*pid, self.pods)?))
+                let location = self.locate.recorded_process(*pid, self.pods)?;
+                Some(self.find_location(key, &location))
             }
             _ => Some(self.find(key)),
         }
@@ -107,22 +109,19 @@ impl Search<'_> {
     /// Finds the pod of a cgroup ID. Unless the cgroup is certainly in no pod that the caller may see, the message of a failure
     /// begins with [`UNKNOWN_CGROUP`].
     fn find_cgroup(&self, key: &LookupKey, id: CgroupId) -> Result<FoundPod, LookupError> {
-        let never = |reason| Err(LookupError::Final(Refusal::NotFound(reason)));
         // A cgroup never changes its pod. One of a hidden pod and one of the host must get the same answer.
         let hidden = || never(format!("{} not found", key.subject()));
         let pod_unknown = || not_yet(format!("{UNKNOWN_CGROUP} {id}: no source has its pod"));
         match self.locate.cgroup(id, self.pods) {
             Located::Found(location) => match self.record(&location.pod) {
-                Some(pod) if !self.may_see(pod) => hidden(),
-                Some(_) => self.find_location(key, &location),
+                Some(pod) if self.may_see(pod) => self.find_location(key, &location),
+                Some(_) => Err(hidden()),
                 None => Err(pod_unknown()),
             },
-            Located::Never(reason)
-                if reason.starts_with(UNKNOWN_CGROUP) || self.grant.namespaces.is_none() =>
-            {
-                never(reason)
+            Located::Never(reason) => {
+                let may_see_reason = reason.starts_with(UNKNOWN_CGROUP) || self.sees_all_namespaces();
+                if may_see_reason { Err(never(reason)) } else { Err(hidden()) }
             }
-            Located::Never(_) => hidden(),
             Located::NotYet(reason) if reason.starts_with(UNKNOWN_CGROUP) => Err(not_yet(reason)),
             Located::NotYet(_) => Err(pod_unknown()),
         }
@@ -135,12 +134,13 @@ impl Search<'_> {
         pods: impl IntoIterator<Item = &'a Arc<Record>>,
         deleted: impl IntoIterator<Item = &'a Tombstone>,
     ) -> Result<FoundPod, LookupError> {
-        let pods = pods.into_iter().filter(|record| self.may_see(record));
-        if let Some(record) =
-            pods.max_by_key(|record| (record.view().deletion_timestamp.is_none(), record.revision()))
-        {
+        let visible = pods.into_iter().filter(|record| self.may_see(record));
+        let best =
+            visible.max_by_key(|record| (record.view().deletion_timestamp.is_none(), record.revision()));
+        if let Some(record) = best {
             return Ok(self.found_pod(record, None, false));
         }
+
         let deleted =
             deleted.into_iter().filter(|tombstone| self.finds_ended && self.may_see(&tombstone.record));
         match deleted.max_by_key(|tombstone| tombstone.deleted) {
@@ -154,44 +154,64 @@ impl Search<'_> {
     /// The status of a pod that has finished or lost its sandbox still shows its address, but the next pod can have it.
     fn find_by_address(&self, key: &LookupKey, ip: IpAddr) -> Result<FoundPod, LookupError> {
         let pods = || self.pods.by_ip(ip).filter(|record| self.may_see(record));
-        let (mut active, mut terminating, mut finished) = (Vec::new(), Vec::new(), Vec::new());
+        let mut active = Vec::new();
+        let mut terminating = Vec::new();
+        let mut finished = Vec::new();
         for pod in pods() {
-            match pod.view() {
-                // The node and its processes have this address, too.
-                view if view.host_network => {
-                    return Err(LookupError::Final(self.shared_address(ip, &pods().collect::<Vec<_>>())));
-                }
-                view if view.is_finished() || view.has_lost_sandbox() => finished.push(pod),
-                view if view.deletion_timestamp.is_some() => terminating.push(pod),
-                _ => active.push(pod),
+            let view = pod.view();
+            // The node and its processes have this address, too.
+            if view.host_network {
+                return Err(LookupError::Final(self.shared_address(ip, &pods().collect::<Vec<_>>())));
+            }
+            if view.is_finished() || view.has_lost_sandbox() {
+                finished.push(pod);
+            } else if view.deletion_timestamp.is_some() {
+                terminating.push(pod);
+            } else {
+                active.push(pod);
             }
         }
+
         // A pod that terminates can have released its address, too.
         let owners = if active.is_empty() { terminating } else { active };
         match owners[..] {
-            [] => {}
-            [owner] => return Ok(self.found_pod(owner, None, false)),
-            _ => return Err(LookupError::Final(self.shared_address(ip, &owners))),
+            [] => {
+                self.last_owner(ip, finished).ok_or_else(|| not_yet(format!("{} not found", key.subject())))
+            }
+            [owner] => Ok(self.found_pod(owner, None, false)),
+            _ => Err(LookupError::Final(self.shared_address(ip, &owners))),
         }
-        let deleted = self.pods.tombstones().by_ip(ip).map(|tombstone| &tombstone.record);
-        let deleted = deleted.filter(|record| self.may_see(record) && !record.view().host_network);
+    }
+
+    /// Returns the pod that has released an address last, among the `finished` pods with this address and the
+    /// deleted ones. `None` if none has done so recently, or if this search ignores pods that have ended.
+    fn last_owner(&self, ip: IpAddr, finished: Vec<&Arc<Record>>) -> Option<FoundPod> {
+        if !self.finds_ended {
+            return None;
+        }
+        let tombstones = self.pods.tombstones().by_ip(ip).map(|tombstone| &tombstone.record);
+        let deleted = tombstones.filter(|record| self.may_see(record) && !record.view().host_network);
+        // Each pod, and whether it is deleted.
         let ended = finished.into_iter().map(|pod| (pod, false)).chain(deleted.map(|pod| (pod, true)));
+
         // Ignore pods that finished long ago. A later pod with this address may be deleted and forgotten by now.
         let now = Now::read().unix_seconds;
         let oldest = now.saturating_sub_unsigned(self.released_for.as_secs());
-        let released = |pod: &Record| match pod.view() {
-            view if view.is_finished() => view.last_exit_time(),
-            // The time is unknown, so every other pod that had the address comes first.
-            view if view.has_lost_sandbox() && view.deletion_timestamp.is_none() => Some(oldest),
-            _ => Some(now),
-        };
-        let recent = ended.filter(|(pod, _)| released(pod) >= Some(oldest));
-        match recent.max_by_key(|(pod, _)| (released(pod), pod.revision())) {
-            Some((pod, is_deleted)) if self.finds_ended => {
-                Ok(FoundPod { is_address_released: true, ..self.found_pod(pod, None, is_deleted) })
+        let released_at = |pod: &Record| {
+            let view = pod.view();
+            if view.is_finished() {
+                view.last_exit_time()
+            } else if view.has_lost_sandbox() && view.deletion_timestamp.is_none() {
+                // The time is unknown, so every other pod that had the address comes first.
+                Some(oldest)
+            } else {
+                Some(now)
             }
-            _ => Err(not_yet(format!("{} not found", key.subject()))),
-        }
+        };
+
+        let recent = ended.filter(|(pod, _)| released_at(pod).is_some_and(|time| time >= oldest));
+        let (pod, is_deleted) = recent.max_by_key(|(pod, _)| (released_at(pod), pod.revision()))?;
+        Some(FoundPod { is_address_released: true, ..self.found_pod(pod, None, is_deleted) })
     }
 
     /// Finds the one container or sandbox whose ID is `prefix` or begins with it. Also searches the cgroups, because a
@@ -203,11 +223,15 @@ impl Search<'_> {
         let mut found: BTreeMap<ContainerId, PodUid> =
             reported.filter(|(_, pod)| self.may_see_uid(pod)).take(limit).collect();
         for location in self.locate.containers(prefix, limit, self.pods) {
-            if let Some(id) = location.container.filter(|_| self.may_see_uid(&location.pod)) {
+            if let Some(id) = location.container
+                && self.may_see_uid(&location.pod)
+            {
                 found.entry(id).or_insert(location.pod);
             }
         }
-        if found.len() > 1 && !found.contains_key(prefix) {
+
+        let is_ambiguous = found.len() > 1 && !found.contains_key(prefix);
+        if is_ambiguous {
             return Err(LookupError::Final(self.ambiguous(prefix, &found)));
         }
         // A complete ID sorts before longer ones that begin with it.
@@ -227,14 +251,19 @@ impl Search<'_> {
         if let Some(tombstone) = tombstone.filter(|tombstone| self.may_see(&tombstone.record)) {
             return Ok(self.found_pod(&tombstone.record, container, true));
         }
+
         let mut message = format!("{} not found", key.subject());
-        if self.grant.namespaces.is_none() {
+        if self.sees_all_namespaces() {
             message = format!(
                 "{message}: the pod with UID {} has left this node some time ago, or no source has reported it yet",
                 location.pod
             );
         }
         Err(not_yet(message))
+    }
+
+    fn sees_all_namespaces(&self) -> bool {
+        self.grant.namespaces.is_none()
     }
 
     fn may_see(&self, record: &Record) -> bool {
@@ -245,7 +274,7 @@ impl Search<'_> {
     fn may_see_uid(&self, pod: &PodUid) -> bool {
         match self.record(pod) {
             Some(record) => self.may_see(record),
-            None => self.grant.namespaces.is_none(),
+            None => self.sees_all_namespaces(),
         }
     }
 
@@ -284,25 +313,28 @@ impl Search<'_> {
         ))
     }
 
+    /// Describes a pod, and the `container` or sandbox that has led to it, as far as the caller may see them.
     fn found_pod(&self, record: &Record, container: Option<&ContainerId>, is_deleted: bool) -> FoundPod {
-        let may_see = |field| self.grant.require_visible([field]).is_ok();
-        let known = container.and_then(|id| record.containers().iter().find(|known| known.id == *id));
+        let reported = container.and_then(|id| record.containers().iter().find(|known| known.id == *id));
         // A sandbox is not a container of the pod. The runtime creates it first. So while the pod has no known ID,
         // assume that an unknown one is the sandbox.
-        let is_sandbox = match known {
-            Some(known) => known.name.is_none(),
+        let is_sandbox = match reported {
+            Some(reported) => reported.name.is_none(),
             None => self.has_sandboxes && record.containers().is_empty(),
         };
+        // This includes an assumed sandbox: on a busy node, the first container can start before the runtime is read.
+        let is_unreported = reported.is_none() && !is_deleted && self.has_sandboxes;
+
+        let may_see = |field| self.grant.require_visible([field]).is_ok();
         let may_see_id = may_see("status.containerStatuses.containerID");
         // Callers get the name even if they request no status, but not if their rule hides it.
         let may_see_name = may_see_id && may_see("status.containerStatuses.name");
-        // This includes an assumed sandbox: on a busy node, the first container can start before the runtime is read.
-        let is_unreported = known.is_none() && !is_deleted && self.has_sandboxes;
+
         FoundPod {
             pod: record.projection(self.fields),
-            container_id: container.filter(|_| may_see_id && !is_sandbox).cloned(),
-            container_name: known.and_then(|known| known.name.clone()).filter(|_| may_see_name),
-            unreported_id: container.filter(|_| is_unreported && may_see_name).cloned(),
+            container_id: if may_see_id && !is_sandbox { container.cloned() } else { None },
+            container_name: if may_see_name { reported.and_then(|it| it.name.clone()) } else { None },
+            unreported_id: if may_see_name && is_unreported { container.cloned() } else { None },
             is_deleted,
             is_address_released: false,
             revision: self.pods.revision(),
@@ -312,6 +344,10 @@ impl Search<'_> {
 
 fn not_yet(message: String) -> LookupError {
     LookupError::NotYet(Refusal::NotFound(message))
+}
+
+fn never(message: String) -> LookupError {
+    LookupError::Final(Refusal::NotFound(message))
 }
 
 /// Joins the first texts, with `…` if there are more. `count` is the number of texts.

@@ -55,7 +55,8 @@ impl PodReader<'_> {
         self.grant.require_visible(key.fields()).ok()?;
         let found = self.with_search(fields, !key.is_reused(), |search| search.find_at_once(key));
         match found? {
-            Ok(found) => found.unreported_id.is_none().then_some(Ok(found)),
+            Ok(found) if found.unreported_id.is_some() => None,
+            Ok(found) => Some(Ok(found)),
             Err(LookupError::Final(refusal)) => Some(Err(refusal)),
             Err(LookupError::NotYet(_)) => None,
         }
@@ -117,26 +118,36 @@ impl Lookups {
     ) -> Result<FoundPod, Refusal> {
         let PodReader { service, caller, grant } = reader;
         grant.require_visible(key.fields()).map_err(|hidden| reader.forbid("finding", hidden))?;
-        let search = |finds_ended| reader.search(key, fields, finds_ended);
-        let (is_reused, start) = (key.is_reused(), Instant::now());
+        let start = Instant::now();
         if matches!(key, LookupKey::Process(_) | LookupKey::Cgroup(_)) {
             let _ = tokio::time::timeout(MAX_EVENT_WAIT, self.until_events_are_read(service)).await;
         }
-        let found = self
-            .until_found(wait.min(MAX_WAIT), key.is_process(), &caller.share, || search(!is_reused))
-            .await;
-        let found = match found {
-            Err(refusal) if is_reused => search(true).map_err(|_| refusal),
-            Ok(ref unnamed @ FoundPod { unreported_id: Some(ref id), .. }) if !wait.is_zero() => {
-                // Search by the ID from now on: a process can end, and reading `/proc` is slow.
-                let id = LookupKey::Container(id.to_string());
-                let left = wait.saturating_sub(start.elapsed());
-                let named = self.until_named(left, &caller.share, || reader.search(&id, fields, true)).await;
-                Ok(named.unwrap_or_else(|| unnamed.clone()))
+
+        // If the next pod can have the same key, a pod that has ended counts only after the wait.
+        let finds_ended = !key.is_reused();
+        let search = || reader.search(key, fields, finds_ended);
+        let found = match self.until_found(wait.min(MAX_WAIT), key.is_process(), &caller.share, search).await
+        {
+            Ok(found) => found,
+            Err(refusal) => {
+                if !finds_ended && let Ok(ended) = reader.search(key, fields, true) {
+                    return Ok(ended);
+                }
+                return Err(service.log_if_exhausted(caller, refusal));
             }
-            found => found,
         };
-        found.map_err(|refusal| service.log_if_exhausted(caller, refusal))
+
+        // If only the kernel shows the container so far, wait a moment for its name.
+        if let Some(id) = &found.unreported_id
+            && !wait.is_zero()
+        {
+            // Search by the ID from now on: a process can end, and reading `/proc` is slow.
+            let by_id = LookupKey::Container(id.to_string());
+            let left = wait.saturating_sub(start.elapsed());
+            let named = self.until_named(left, &caller.share, || reader.search(&by_id, fields, true)).await;
+            return Ok(named.unwrap_or(found));
+        }
+        Ok(found)
     }
 
     /// Waits until searches find each cgroup that the kernel has reported. Usually they do already.
@@ -157,16 +168,19 @@ impl Lookups {
         share: &Arc<Share>,
         search: impl Fn() -> Result<FoundPod, LookupError>,
     ) -> Option<FoundPod> {
-        let named = || match search()? {
-            found if found.unreported_id.is_some() => {
-                Err(LookupError::NotYet(Refusal::NotFound(String::new())))
+        let search_named = || {
+            let found = search()?;
+            if found.unreported_id.is_some() {
+                // Nobody reads the message of this refusal.
+                return Err(LookupError::NotYet(Refusal::NotFound(String::new())));
             }
-            found => Ok(found),
+            Ok(found)
         };
-        self.until_found(wait.min(MAX_NAME_WAIT), false, share, named).await.ok()
+        self.until_found(wait.min(MAX_NAME_WAIT), false, share, search_named).await.ok()
     }
 
-    /// Repeats a search until it has an answer. Searches for the last time when the wait is over.
+    /// Repeats a search until it has an answer: for a process at each [`PROCESS_INTERVAL`], and otherwise
+    /// after each publication. Searches for the last time when the wait is over.
     async fn until_found<T>(
         &self,
         wait: Duration,
@@ -184,8 +198,9 @@ impl Lookups {
                 Ok(found) => return Ok(found),
                 Err(LookupError::NotYet(refusal)) if Instant::now() >= end => return Err(refusal),
                 Err(LookupError::Final(refusal)) => return Err(refusal),
-                Err(_) => {}
+                Err(LookupError::NotYet(_)) => {}
             }
+
             // This counts against the caller's limit of waiting lookups until the call ends or is cancelled.
             if taken.is_none() {
                 taken = Some(share.take(Resource::Lookups)?);

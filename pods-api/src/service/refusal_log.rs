@@ -176,13 +176,16 @@ impl<K: Eq + Hash> LoggedCallers<K> {
             known.logged_at = now;
             return Some(std::mem::take(&mut known.refused_since));
         }
+
         if logged.len() >= MAX_LOGGED {
             logged.retain(|_, known| now.saturating_duration_since(known.logged_at) < LOG_INTERVAL);
         }
-        (logged.len() < MAX_LOGGED).then(|| {
-            logged.insert(caller, LoggedCaller { logged_at: now, refused_since: 0 });
-            0
-        })
+        let has_room = logged.len() < MAX_LOGGED;
+        if !has_room {
+            return None;
+        }
+        logged.insert(caller, LoggedCaller { logged_at: now, refused_since: 0 });
+        Some(0)
     }
 }
 

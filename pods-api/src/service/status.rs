@@ -75,7 +75,9 @@ impl Service {
         let reporter = self.reporter.get().ok_or_else(|| Refusal::NotReady(vec!["its workers"]))?;
         let mut status = Weak::upgrade(reporter).ok_or(Refusal::ShuttingDown)?.status();
         if !grant.is_unrestricted() {
-            status.checks.iter_mut().for_each(|check| check.detail.clear());
+            for check in &mut status.checks {
+                check.detail.clear();
+            }
         }
         Ok(status)
     }
