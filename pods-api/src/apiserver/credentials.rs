@@ -80,12 +80,8 @@ impl Credentials {
         for candidate in discovery.candidates() {
             match Configuration::read(&candidate.files, &discovery.proxies) {
                 Ok(configuration) => {
-                    return Ok(Self::new(
-                        candidate,
-                        rejected,
-                        discovery.proxies.clone(),
-                        configuration.into(),
-                    ));
+                    let proxies = discovery.proxies.clone();
+                    return Ok(Self::new(candidate, rejected, proxies, Arc::new(configuration)));
                 }
                 Err(error) if candidate.is_named_by_user => return Err(candidate.unusable(&error)),
                 Err(error) => rejected.push(candidate.unusable(&error)),
@@ -127,11 +123,14 @@ impl Credentials {
         }
         let (token, identity) = self.configuration.current().map_err(|error| self.chosen.unusable(&error))?;
         self.token = token;
-        if let Some((client, _)) = self.client.as_ref().filter(|(_, used)| *used == identity) {
+
+        if let Some((client, its_identity)) = &self.client
+            && *its_identity == identity
+        {
             return Ok(client.clone());
         }
-        let client = client::create(&self.configuration, identity.clone(), self.origin.clone());
-        let client = client.map_err(|error| self.chosen.unusable(&error))?;
+        let client = client::create(&self.configuration, identity.clone(), self.origin.clone())
+            .map_err(|error| self.chosen.unusable(&error))?;
         self.client = Some((client.clone(), identity));
         Ok(client)
     }
@@ -144,21 +143,29 @@ impl Credentials {
         if self.configuration.has_changed() {
             self.read_again();
         }
+        if let Some(connector) = &self.connector {
+            return Ok(connector.clone());
+        }
         let connector =
-            self.connector.take().map_or_else(|| client::create_anonymous(&self.configuration), Ok);
-        let connector = connector.map_err(|error| self.chosen.unusable(&error))?;
-        Ok(self.connector.insert(connector).clone())
+            client::create_anonymous(&self.configuration).map_err(|error| self.chosen.unusable(&error))?;
+        self.connector = Some(connector.clone());
+        Ok(connector)
     }
 
+    /// Reads the files again, and forgets the client and the connector. If that fails, keeps everything, and
+    /// notes in the origin that it is outdated.
     fn read_again(&mut self) {
         let mut origin = self.chosen.origin.clone();
         match Configuration::read(&self.chosen.files, &self.proxies) {
             Ok(configuration) => {
-                (self.configuration, self.client, self.connector) = (configuration.into(), None, None);
+                self.configuration = Arc::new(configuration);
+                self.client = None;
+                self.connector = None;
             }
             Err(error) => {
                 origin += &format!(" (outdated, because the server cannot read {error})");
-                if origin != *self.origin.load_full() {
+                let is_new_error = origin != *self.origin.load_full();
+                if is_new_error {
                     warn!(%error, "cannot read the new credentials, using the old ones");
                 }
             }

@@ -62,7 +62,8 @@ struct Route {
     proxy: Option<Proxy>,
     /// See [`Configuration::server_name`].
     server_name: Option<ServerName<'static>>,
-    offers_http2: bool,
+    /// The newest version of HTTP that the handshake offers.
+    newest_version: HttpVersion,
 }
 
 /// Sends the requests of one client.
@@ -82,10 +83,12 @@ pub(super) fn create(
     identity: Option<ClientIdentity>,
     origin: Arc<ArcCell<String>>,
 ) -> Result<Client, BoxError> {
-    let http = ServerConnection::new(connector(configuration, identity.as_ref(), true)?);
+    let http = ServerConnection::new(connector(configuration, identity.as_ref(), HttpVersion::Http2)?);
     let runtime = Handle::current();
     let sender = Arc::new(RequestSender { http, configuration: configuration.clone(), identity, origin });
 
+    // The library's layers add the server's address, the headers, and the credentials that `sender` does not
+    // add.
     let mut config = Config::new(configuration.server.clone());
     config.auth_info = configuration.other_settings.clone();
     config.headers.push((USER_AGENT, HeaderValue::from_static(crate::apiserver::USER_AGENT)));
@@ -94,7 +97,8 @@ pub(super) fn create(
         .option_layer(config.auth_layer()?)
         .layer(config.extra_headers_layer()?)
         .service_fn(move |request| {
-            // Dropping the set cancels the request.
+            // The request is a task of `runtime`. Unlike a `JoinHandle`, the set cancels it when it is
+            // dropped.
             let mut task = JoinSet::new();
             task.spawn_on(sender.clone().send(request), &runtime);
             async move { task.join_next().await.expect("the set has a task")? }
@@ -110,7 +114,9 @@ pub(super) fn create_anonymous(configuration: &Configuration) -> Result<Anonymou
             "it has no credentials, so its server may be a proxy that adds some; name the API server".into(),
         );
     }
-    let (http1, http2) = (connector(configuration, None, false)?, connector(configuration, None, true)?);
+
+    let http1 = connector(configuration, None, HttpVersion::Http1)?;
+    let http2 = connector(configuration, None, HttpVersion::Http2)?;
     let server = configuration.server.clone();
     let connect = move |version| -> Connecting {
         let connector = if version == HttpVersion::Http2 { &http2 } else { &http1 };
@@ -137,11 +143,12 @@ fn below_tls<Stream>(stream: &MaybeHttpsStream<Stream>) -> &Stream {
     }
 }
 
-/// Returns the connector for the API server.
+/// Returns the connector for the API server. Its TLS handshake offers the versions of HTTP up to
+/// `newest_version`.
 fn connector(
     configuration: &Configuration,
     identity: Option<&ClientIdentity>,
-    offers_http2: bool,
+    newest_version: HttpVersion,
 ) -> Result<Connector<MaybeHttpsStream<TcpIo>>, BoxError> {
     let mut server_name = None;
     if let Some(name) = &configuration.server_name {
@@ -149,7 +156,7 @@ fn connector(
         server_name = Some(name.clone().try_into().map_err(invalid)?);
     }
     let tls = tls::client_config(&configuration.trust, identity)?;
-    let route = Arc::new(Route { tls, proxy: configuration.proxy.clone(), server_name, offers_http2 });
+    let route = Arc::new(Route { tls, proxy: configuration.proxy.clone(), server_name, newest_version });
 
     // A proxy looks up the API server's name itself.
     let first_hop = configuration.proxy.as_ref().map_or(&configuration.server, |proxy| &proxy.address);
@@ -176,21 +183,22 @@ impl Route {
         if let Some(name) = &self.server_name {
             builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name.clone()));
         }
-        let connector = if self.offers_http2 {
-            builder.enable_all_versions().wrap_connector(transport)
-        } else {
-            builder.enable_http1().wrap_connector(transport)
+        let connector = match self.newest_version {
+            HttpVersion::Http2 => builder.enable_all_versions().wrap_connector(transport),
+            HttpVersion::Http1 => builder.enable_http1().wrap_connector(transport),
         };
         Box::pin(connector.oneshot(server))
     }
 }
 
-/// Returns the connector for a stream to the API server, over which TLS then runs.
+/// Returns the connector for a stream to the API server, over which TLS then runs. The stream is a TCP
+/// connection to `address`, or a tunnel through the SOCKS or HTTP proxy at `address`.
 fn transport(
     address: SocketAddr,
     proxy: Option<&Proxy>,
     tls: &ClientConfig,
 ) -> Result<Connector<TcpIo>, BoxError> {
+    // The caller has looked up the name, so every name resolves to `address`.
     let resolve = move |_: Name| std::future::ready(io::Result::Ok(std::iter::once(address)));
     let mut tcp = HttpConnector::new_with_resolver(tower::service_fn(resolve));
     tcp.enforce_http(false);
@@ -198,11 +206,11 @@ fn transport(
     tcp.set_keepalive(Some(KEEPALIVE));
     tcp.set_keepalive_interval(Some(KEEPALIVE));
     tcp.set_keepalive_retries(Some(2));
+
     let Some(proxy) = proxy else {
         return Ok(Connector::new(tcp.map_response(MaybeHttpsStream::Http).map_err(BoxError::from)));
     };
-    let builder = HttpsConnectorBuilder::new().with_tls_config(tls.clone());
-    let to_proxy = builder.https_or_http().enable_http1().wrap_connector(tcp.clone());
+
     if proxy.is_socks {
         let mut socks = SocksV5::new(proxy.address.clone(), tcp);
         if let Some((user, password)) = proxy.login.clone() {
@@ -210,36 +218,48 @@ fn transport(
         }
         return Ok(Connector::new(socks.map_response(MaybeHttpsStream::Http).map_err(BoxError::from)));
     }
+
+    let builder = HttpsConnectorBuilder::new().with_tls_config(tls.clone());
+    let to_proxy = builder.https_or_http().enable_http1().wrap_connector(tcp);
     let mut tunnel = Tunnel::new(proxy.address.clone(), to_proxy);
     if let Some((user, password)) = &proxy.login {
-        tunnel = tunnel.with_auth(format!("Basic {}", BASE64.encode(format!("{user}:{password}"))).parse()?);
+        let login = BASE64.encode(format!("{user}:{password}"));
+        tunnel = tunnel.with_auth(format!("Basic {login}").parse()?);
     }
     Ok(Connector::new(tunnel.map_err(BoxError::from)))
 }
 
 impl RequestSender {
+    /// Sends a request with the current token. Adds [`RejectedCredentials`] to a response with the status
+    /// 401.
     async fn send(self: Arc<Self>, mut request: Request<Body>) -> Result<Response<Incoming>, BoxError> {
-        let token = if self.configuration.plugin.is_some() {
-            // The token can expire while a watch is open.
-            let configuration = self.configuration.clone();
-            let current = on_credentials_thread(TOKEN_TIMEOUT, move || configuration.current()).await?;
-            current.map_err(CredentialsUnavailable)?.0
-        } else {
-            self.configuration.token.clone()
-        };
-        if let Some(token) = token {
+        if let Some(token) = self.current_token().await? {
             let invalid = |_| format!("the token of {} has invalid characters", *self.origin.load_full());
             let mut value = HeaderValue::try_from(format!("Bearer {token}")).map_err(invalid)?;
             value.set_sensitive(true);
             request.headers_mut().insert(AUTHORIZATION, value);
         }
-        let (sent, response) = (std::time::Instant::now(), self.http.send(request).await);
-        let mut response = response.map_err(|error| self.explain(&error))?;
-        crate::apiserver::clock::observe(&response, sent.elapsed());
+
+        let sent_at = std::time::Instant::now();
+        let mut response = self.http.send(request).await.map_err(|error| self.explain(&error))?;
+        crate::apiserver::clock::observe(&response, sent_at.elapsed());
+
         if response.status() == StatusCode::UNAUTHORIZED {
-            response.extensions_mut().insert(RejectedCredentials(self.reject_credentials()));
+            let description = self.reject_credentials();
+            response.extensions_mut().insert(RejectedCredentials(description));
         }
         Ok(response)
+    }
+
+    /// Asks a plugin for each request, because its token can expire while a watch keeps this client in use.
+    async fn current_token(&self) -> Result<Option<String>, CredentialsUnavailable> {
+        if self.configuration.plugin.is_none() {
+            return Ok(self.configuration.token.clone());
+        }
+        let configuration = self.configuration.clone();
+        let current = on_credentials_thread(TOKEN_TIMEOUT, move || configuration.current()).await?;
+        let (token, _identity) = current.map_err(CredentialsUnavailable)?;
+        Ok(token)
     }
 
     /// Makes a plugin run again. Returns a description of the credentials.
@@ -254,7 +274,7 @@ impl RequestSender {
         }
         if let Some(ClientIdentity { certificate, .. }) = &self.identity {
             text += &format!(", with the certificate in {}", certificate.origin);
-            let validity = certificate.inspect(|certificate| Some(certificate.validity().clone()));
+            let validity = certificate.read_first(|certificate| Some(certificate.validity().clone()));
             match validity {
                 Some(validity) if validity.not_after < ASN1Time::now() => {
                     text += &format!(", which expired on {}", validity.not_after);
@@ -268,34 +288,42 @@ impl RequestSender {
         text
     }
 
-    /// Describes a failed request by its innermost cause. The outer errors only name parts of the HTTP client.
+    /// Describes a failed request by its innermost cause, because the outer errors only name parts of the
+    /// HTTP client. For an error of TLS, adds which setting to check.
     fn explain(&self, error: &(dyn Error + 'static)) -> String {
-        let mut cause = causes::chain(error).last().unwrap_or(error);
-        while let Some(inner) = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-            cause = inner;
-        }
-        let mut text = match cause.downcast_ref::<io::Error>() {
-            Some(error) if error.kind() == io::ErrorKind::TimedOut => {
-                "no response to the attempt to connect".to_owned()
-            }
-            _ => cause.to_string(),
-        };
+        let cause = innermost_cause(error);
+        let is_timeout =
+            cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::TimedOut);
+        let mut text =
+            if is_timeout { "no response to the attempt to connect".to_owned() } else { cause.to_string() };
         if let Some(proxy) = &self.configuration.proxy {
             text += &format!(", through {proxy}");
         }
+
         match cause.downcast_ref() {
             Some(rustls::Error::InvalidCertificate(_)) => {
                 let authority = match &self.configuration.trust {
                     ServerTrust::Authorities(pem) => format!("the certificate authority in {}", pem.origin),
                     _ => "the missing certificate-authority".to_owned(),
                 };
-                format!(
-                    "{text}; check the server's address and {authority}, from {}",
-                    *self.origin.load_full()
-                )
+                let origin = self.origin.load_full();
+                format!("{text}; check the server's address and {authority}, from {origin}")
             }
-            Some(rustls::Error::AlertReceived(_)) => format!("{text}; check {}", self.reject_credentials()),
+            // The server has ended the handshake, probably because it rejects the client certificate.
+            Some(rustls::Error::AlertReceived(_)) => {
+                let credentials = self.reject_credentials();
+                format!("{text}; check {credentials}")
+            }
             _ => text,
         }
     }
+}
+
+/// Also looks into each `io::Error`, whose `source` skips the error that it wraps.
+fn innermost_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    let mut cause = causes::chain(error).last().unwrap_or(error);
+    while let Some(inner) = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        cause = inner;
+    }
+    cause
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::Uri;
-use kube_client::config::{AuthInfo, Cluster, ExecAuthCluster};
+use kube_client::config::{AuthInfo, Cluster, ExecAuthCluster, ExecConfig};
 use secrecy::ExposeSecret as _;
 
 use super::kubeconfig;
@@ -61,48 +61,53 @@ pub(super) struct FileError {
     reason: String,
 }
 
+impl ConfigurationFiles {
+    /// The path that an error names if a setting is wrong.
+    fn main_path(&self) -> &Path {
+        match self {
+            Self::Kubeconfig(paths) => &paths[0],
+            Self::ServiceAccount { directory, .. } => directory,
+        }
+    }
+}
+
 impl Configuration {
     /// Reads all files now, because later the process can no longer read those of other users.
     pub(super) fn read(files: &ConfigurationFiles, proxies: &ProxyVariables) -> Result<Self, FileError> {
-        // Get the version before the content, so that `has_changed` detects a change in between.
+        // Get the version of each file before its content, so that `has_changed` detects a change in between.
         let mut versions = Vec::new();
-        let mut record_version = |path: &Path| versions.push((path.to_owned(), FileVersion::of(path).ok()));
-        let (main, (cluster, mut user)) = match files {
+        let (cluster, mut user) = match files {
             ConfigurationFiles::Kubeconfig(paths) => {
-                paths.iter().for_each(|path| record_version(path));
-                (&paths[0], kubeconfig::read(paths)?)
+                versions.extend(paths.iter().map(with_version));
+                kubeconfig::read(paths)?
             }
-            ConfigurationFiles::ServiceAccount { server, directory } => {
-                (directory, service_account(server, directory))
-            }
+            ConfigurationFiles::ServiceAccount { server, directory } => service_account(server, directory),
         };
-        let named =
+        let named_files =
             [&cluster.certificate_authority, &user.client_certificate, &user.client_key, &user.token_file];
-        named.into_iter().flatten().for_each(|path| record_version(Path::new(path)));
+        versions.extend(named_files.into_iter().flatten().map(with_version));
 
-        let data = cluster.certificate_authority_data.as_deref();
-        let authority =
-            read_pem(main, "certificate-authority", data, cluster.certificate_authority.as_deref())?;
+        let main = files.main_path();
+        let authority = read_authority(main, &cluster)?;
         let identity = read_identity(main, &user)?;
         let (token, token_file) = read_token(&user)?;
 
         let is_insecure = cluster.insecure_skip_tls_verify == Some(true);
-        let server = server_url(&cluster, is_insecure || authority.is_some() || identity.is_some());
-        let server = server.map_err(|reason| FileError::new(main, reason))?;
-        let proxy = proxies.choose(&server, cluster.proxy_url.as_deref());
-        let proxy = proxy.map_err(|reason| FileError::new(main, reason))?;
+        let has_tls_settings = is_insecure || authority.is_some() || identity.is_some();
+        let invalid = |reason: String| FileError::new(main, reason);
+        let server = server_url(&cluster, has_tls_settings).map_err(invalid)?;
+        let proxy = proxies.choose(&server, cluster.proxy_url.as_deref()).map_err(invalid)?;
 
-        let has_credentials = token.is_some() || identity.is_some() || user.username.is_some();
-        let plugin = user.exec.take().filter(|_| !has_credentials).map(|mut config| {
-            config.cluster = config.provide_cluster_info.then(|| for_plugin(&cluster, authority.as_ref()));
-            Plugin::new(config)
-        });
-        let uses_tls = |url: &Uri| url.scheme_str() == Some("https");
-        let needs_trust = uses_tls(&server) || proxy.as_ref().is_some_and(|proxy| uses_tls(&proxy.address));
-        let trust = match authority {
-            _ if is_insecure || !needs_trust => ServerTrust::Any,
-            Some(authority) => ServerTrust::Authorities(authority),
-            None => ServerTrust::System,
+        let has_other_credentials = token.is_some() || identity.is_some() || user.username.is_some();
+        let plugin = match user.exec.take() {
+            Some(exec) if !has_other_credentials => Some(plugin(exec, &cluster, authority.as_ref())),
+            _ => None,
+        };
+
+        let trust = if is_insecure || !uses_tls(&server, proxy.as_ref()) {
+            ServerTrust::Any
+        } else {
+            authority.map_or(ServerTrust::System, ServerTrust::Authorities)
         };
         Ok(Self {
             node_name: identity.as_ref().and_then(node_of),
@@ -146,6 +151,17 @@ impl FileError {
     }
 }
 
+fn with_version(path: impl AsRef<Path>) -> (PathBuf, Option<FileVersion>) {
+    let path = path.as_ref();
+    (path.to_owned(), FileVersion::of(path).ok())
+}
+
+/// Whether the connection to the server or the one to its proxy uses TLS.
+fn uses_tls(server: &Uri, proxy: Option<&Proxy>) -> bool {
+    let is_https = |url: &Uri| url.scheme_str() == Some("https");
+    is_https(server) || proxy.is_some_and(|proxy| is_https(&proxy.address))
+}
+
 /// Returns the settings for the service account of a pod.
 fn service_account(server: &str, directory: &Path) -> (Cluster, AuthInfo) {
     let file = |name| Some(directory.join(name).to_string_lossy().into_owned());
@@ -180,36 +196,58 @@ fn read_pem(
             BASE64.decode(data).map_err(|_| FileError::new(main, format!("{origin} is not in base64")))?;
         return Ok(Some(Pem { origin, text }));
     }
-    file.map(|path| Ok(Pem { origin: path.to_owned(), text: read_file(path)? })).transpose()
+    let Some(path) = file else { return Ok(None) };
+    Ok(Some(Pem { origin: path.to_owned(), text: read_file(path)? }))
+}
+
+fn read_authority(main: &Path, cluster: &Cluster) -> Result<Option<Pem>, FileError> {
+    let data = cluster.certificate_authority_data.as_deref();
+    read_pem(main, "certificate-authority", data, cluster.certificate_authority.as_deref())
 }
 
 fn read_identity(main: &Path, user: &AuthInfo) -> Result<Option<ClientIdentity>, FileError> {
-    let (data, file) = (user.client_certificate_data.as_deref(), user.client_certificate.as_deref());
-    let Some(certificate) = read_pem(main, "client-certificate", data, file)? else { return Ok(None) };
-    let data = user.client_key_data.as_ref().map(|data| data.expose_secret());
-    let key = read_pem(main, "client-key", data, user.client_key.as_deref())?;
-    let key =
-        key.ok_or_else(|| FileError::new(main, "the user has a client-certificate, but no client-key"))?;
+    let certificate_data = user.client_certificate_data.as_deref();
+    let certificate =
+        read_pem(main, "client-certificate", certificate_data, user.client_certificate.as_deref())?;
+    let Some(certificate) = certificate else { return Ok(None) };
+
+    let key_data = user.client_key_data.as_ref().map(|data| data.expose_secret());
+    let Some(key) = read_pem(main, "client-key", key_data, user.client_key.as_deref())? else {
+        return Err(FileError::new(main, "the user has a client-certificate, but no client-key"));
+    };
     Ok(Some(ClientIdentity { certificate, key }))
 }
 
 /// Returns the token, and its file. The file precedes a token in the kubeconfig, because it can be renewed.
 fn read_token(user: &AuthInfo) -> Result<(Option<String>, Option<String>), FileError> {
-    let token = |text: &str| Some(text.trim().to_owned()).filter(|token| !token.is_empty());
-    let inline = user.token.as_ref().and_then(|text| token(text.expose_secret()));
+    let inline = user.token.as_ref().and_then(|text| trimmed_token(text.expose_secret()));
     let Some(path) = &user.token_file else { return Ok((inline, None)) };
-    let in_file = read_file(path).and_then(|text| {
-        token(&String::from_utf8_lossy(&text)).ok_or_else(|| FileError::new(path, "the file is empty"))
-    });
-    match in_file {
+    match read_token_file(path) {
         Ok(token) => Ok((Some(token), Some(path.clone()))),
         Err(_) if inline.is_some() => Ok((inline, None)),
         Err(error) => Err(error),
     }
 }
 
+fn read_token_file(path: &str) -> Result<String, FileError> {
+    let text = read_file(path)?;
+    trimmed_token(&String::from_utf8_lossy(&text)).ok_or_else(|| FileError::new(path, "the file is empty"))
+}
+
+/// Returns `None` if the text has only white space.
+fn trimmed_token(text: &str) -> Option<String> {
+    let token = text.trim();
+    if token.is_empty() { None } else { Some(token.to_owned()) }
+}
+
 fn read_file(path: &str) -> Result<Vec<u8>, FileError> {
-    check_size(path.as_ref()).and_then(|()| std::fs::read(path)).map_err(|error| FileError::new(path, error))
+    check_size(path.as_ref()).map_err(|error| FileError::new(path, error))?;
+    std::fs::read(path).map_err(|error| FileError::new(path, error))
+}
+
+fn plugin(mut exec: ExecConfig, cluster: &Cluster, authority: Option<&Pem>) -> Plugin {
+    exec.cluster = if exec.provide_cluster_info { Some(for_plugin(cluster, authority)) } else { None };
+    Plugin::new(exec)
 }
 
 /// Describes the cluster for a plugin with `provideClusterInfo`.
@@ -222,7 +260,8 @@ fn for_plugin(cluster: &Cluster, authority: Option<&Pem>) -> ExecAuthCluster {
 
 /// Returns the node name in a kubelet's client certificate.
 fn node_of(identity: &ClientIdentity) -> Option<NodeName> {
-    let certificate = &identity.certificate;
-    certificate
-        .inspect(|certificate| node_of_user(certificate.subject().iter_common_name().next()?.as_str().ok()?))
+    identity.certificate.read_first(|certificate| {
+        let common_name = certificate.subject().iter_common_name().next()?;
+        node_of_user(common_name.as_str().ok()?)
+    })
 }

@@ -53,20 +53,31 @@ impl<C: Connect + Clone + Send + Sync + 'static> ServerConnection<C> {
         Self { current: ClosablePool::new(connector.clone()).into(), connector, is_suspect: false.into() }
     }
 
+    /// Sends a request. After a server error or a slow response, the next request tries a new connection,
+    /// which replaces the current one if its response is neither.
     pub(super) async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, Error> {
-        let is_new = self.is_suspect.swap(false, Ordering::Relaxed);
-        let pool =
-            if is_new { ClosablePool::new(self.connector.clone()) } else { lock(&self.current).clone() };
-        let mut sending = std::pin::pin!(pool.send(request));
-        let Ok(response) = timeout(SLOW_RESPONSE, &mut sending).await else {
-            self.is_suspect.store(true, Ordering::Relaxed);
-            return sending.await;
+        let tries_new_connection = self.is_suspect.swap(false, Ordering::Relaxed);
+        let pool = if tries_new_connection {
+            ClosablePool::new(self.connector.clone())
+        } else {
+            lock(&self.current).clone()
         };
-        let response = response?;
+
+        let mut sending = std::pin::pin!(pool.send(request));
+        let response = match timeout(SLOW_RESPONSE, &mut sending).await {
+            Ok(result) => result?,
+            // The response is slow, but it may still come.
+            Err(_) => {
+                self.is_suspect.store(true, Ordering::Relaxed);
+                return sending.await;
+            }
+        };
+
         if response.status().is_server_error() {
             self.is_suspect.store(true, Ordering::Relaxed);
-        } else if is_new {
-            std::mem::replace(&mut *lock(&self.current), pool.clone()).tasks.0.cancel();
+        } else if tries_new_connection {
+            let old = std::mem::replace(&mut *lock(&self.current), pool.clone());
+            old.close();
         }
         Ok(response)
     }
@@ -92,18 +103,33 @@ impl<C: Connect + Clone + Send + Sync + 'static> ClosablePool<C> {
     /// Sends a request. Like client-go, repeats a read once if its connection closes before any answer.
     async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, Error> {
         let (head, body) = request.into_parts();
-        let copy = (head.method == Method::GET && body.is_end_stream()).then(|| head.clone());
-        let copy = match (self.client.request(Request::from_parts(head, body)).await, copy) {
-            (Err(error), Some(copy)) if !error.is_connect() && !self.tasks.0.is_cancelled() => copy,
-            (result, _) => return result,
-        };
-        self.client.request(Request::from_parts(copy, Body::empty())).await
+        let is_read = head.method == Method::GET && body.is_end_stream();
+        if !is_read {
+            return self.client.request(Request::from_parts(head, body)).await;
+        }
+
+        match self.client.request(Request::from_parts(head.clone(), body)).await {
+            Err(error) if !error.is_connect() && !self.is_closed() => {}
+            result => return result,
+        }
+        self.client.request(Request::from_parts(head, Body::empty())).await
+    }
+
+    /// Closes the connections, which ends their watches.
+    fn close(&self) {
+        self.tasks.0.cancel();
+    }
+
+    fn is_closed(&self) -> bool {
+        self.tasks.0.is_cancelled()
     }
 }
 
 impl<F: Future + Send + 'static> Executor<F> for PoolTasks {
     fn execute(&self, task: F) {
-        tokio::spawn(self.0.clone().run_until_cancelled_owned(task.map(drop)));
+        // The output of a spawned task must be `Send`, and that of `F` may not be.
+        let task = task.map(|_output| ());
+        tokio::spawn(self.0.clone().run_until_cancelled_owned(task));
     }
 }
 

@@ -74,37 +74,51 @@ impl Discovery {
 
     /// Returns all candidates in the order of preference.
     pub(super) fn candidates(&self) -> Vec<Candidate> {
-        let flag = self.kubeconfig.iter().map(|path| Candidate {
-            origin: format!("--kubeconfig {}", path.display()),
-            is_named_by_user: true,
-            files: ConfigurationFiles::Kubeconfig(vec![path.clone()]),
-        });
-        let paths = self.kubeconfig_variable.iter().flat_map(std::env::split_paths);
-        let paths: Vec<_> = paths.filter(|path| !path.as_os_str().is_empty()).collect();
-        let variable = self.kubeconfig_variable.iter().filter(|_| !paths.is_empty()).map(|text| Candidate {
-            origin: format!("KUBECONFIG={}", text.display()),
-            is_named_by_user: true,
-            files: ConfigurationFiles::Kubeconfig(paths.clone()),
-        });
-        let service_account = self.service.iter().map(|(host, port)| Candidate {
-            origin: "the service account of this pod".into(),
-            is_named_by_user: false,
-            files: ConfigurationFiles::ServiceAccount {
-                server: server_url(host, port),
-                directory: self.path(SERVICE_ACCOUNT),
-            },
-        });
-        let kubelet = KUBELET_KUBECONFIGS.iter().filter_map(|(path, distributions)| {
+        let mut candidates = Vec::new();
+        if let Some(path) = &self.kubeconfig {
+            candidates.push(Candidate {
+                origin: format!("--kubeconfig {}", path.display()),
+                is_named_by_user: true,
+                files: ConfigurationFiles::Kubeconfig(vec![path.clone()]),
+            });
+        }
+
+        if let Some(text) = &self.kubeconfig_variable {
+            let paths: Vec<_> =
+                std::env::split_paths(text).filter(|path| !path.as_os_str().is_empty()).collect();
+            if !paths.is_empty() {
+                candidates.push(Candidate {
+                    origin: format!("KUBECONFIG={}", text.display()),
+                    is_named_by_user: true,
+                    files: ConfigurationFiles::Kubeconfig(paths),
+                });
+            }
+        }
+
+        if let Some((host, port)) = &self.service {
+            candidates.push(Candidate {
+                origin: "the service account of this pod".into(),
+                is_named_by_user: false,
+                files: ConfigurationFiles::ServiceAccount {
+                    server: server_url(host, port),
+                    directory: self.path(SERVICE_ACCOUNT),
+                },
+            });
+        }
+
+        for (path, distributions) in KUBELET_KUBECONFIGS {
             let path = self.path(path);
             // If the process may not access a path, the path is a candidate, and reading it fails with the reason.
             let is_missing = matches!(path.try_exists(), Ok(false));
-            (!is_missing).then(|| Candidate {
-                origin: format!("the kubelet's {} ({distributions})", path.display()),
-                is_named_by_user: false,
-                files: ConfigurationFiles::Kubeconfig(vec![path]),
-            })
-        });
-        flag.chain(variable).chain(service_account).chain(kubelet).collect()
+            if !is_missing {
+                candidates.push(Candidate {
+                    origin: format!("the kubelet's {} ({distributions})", path.display()),
+                    is_named_by_user: false,
+                    files: ConfigurationFiles::Kubeconfig(vec![path]),
+                });
+            }
+        }
+        candidates
     }
 
     /// Describes where credentials were searched, after all candidates were rejected.

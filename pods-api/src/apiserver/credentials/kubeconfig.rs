@@ -13,7 +13,8 @@ use crate::wire::spaces;
 /// Merges the files, of which there is at least one. The first file that sets a value wins. Skips missing files,
 /// unless all are missing.
 pub(super) fn read(paths: &[PathBuf]) -> Result<(Cluster, AuthInfo), FileError> {
-    let (mut merged, mut missing) = (Kubeconfig::default(), Vec::new());
+    let mut merged = Kubeconfig::default();
+    let mut missing = Vec::new();
     for path in paths {
         check_size(path).map_err(|error| FileError::new(path, error))?;
         let mut next = match Kubeconfig::read_from(path) {
@@ -31,6 +32,7 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<(Cluster, AuthInfo), FileError> 
         next.current_context.take_if(|name| name.is_empty());
         merged = merged.merge(next).map_err(|error| FileError::new(path, error))?;
     }
+
     if missing.len() == paths.len() {
         return Err(missing.swap_remove(0));
     }
@@ -39,26 +41,42 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<(Cluster, AuthInfo), FileError> 
 
 /// Adds the probable cause to an error, if the file has one that an editor does not show.
 fn with_cause(path: &Path, reason: impl Display) -> FileError {
-    let text = std::fs::read_to_string(path).ok();
-    match text.as_deref().map(|text| (text.trim(), spaces::find_near(text, 0))) {
-        Some(("", _)) => FileError::new(path, "the file is empty"),
-        Some((_, Some((line, space)))) => FileError::new(path, format!("{reason}; line {line} has {space}")),
-        _ => FileError::new(path, reason),
+    let Ok(text) = std::fs::read_to_string(path) else { return FileError::new(path, reason) };
+    if text.trim().is_empty() {
+        return FileError::new(path, "the file is empty");
+    }
+    match spaces::find_near(&text, 0) {
+        Some((line, space)) => FileError::new(path, format!("{reason}; line {line} has {space}")),
+        None => FileError::new(path, reason),
     }
 }
 
+/// Returns the cluster and the user of the current context. A user that is not defined has no credentials.
 fn select(kubeconfig: Kubeconfig) -> Result<(Cluster, AuthInfo), String> {
     let Kubeconfig { clusters, auth_infos, contexts, current_context, .. } = kubeconfig;
     let name = current_context.ok_or("failed to determine current context")?;
-    let context = contexts.into_iter().find(|context| context.name == name).and_then(|named| named.context);
-    let context = context.ok_or_else(|| format!("the current context {name:?} is not defined"))?;
-    let cluster =
-        clusters.into_iter().find(|named| named.name == context.cluster).and_then(|named| named.cluster);
-    let mut cluster = cluster.ok_or_else(|| format!("the cluster {:?} is not defined", context.cluster))?;
-    let user = auth_infos.into_iter().find(|named| Some(&named.name) == context.user.as_ref());
-    let mut user = user.and_then(|named| named.auth_info).unwrap_or_default();
+    let context = contexts
+        .into_iter()
+        .find(|named| named.name == name)
+        .and_then(|named| named.context)
+        .ok_or_else(|| format!("the current context {name:?} is not defined"))?;
+    let mut cluster = clusters
+        .into_iter()
+        .find(|named| named.name == context.cluster)
+        .and_then(|named| named.cluster)
+        .ok_or_else(|| format!("the cluster {:?} is not defined", context.cluster))?;
+    let mut user = auth_infos
+        .into_iter()
+        .find(|named| Some(&named.name) == context.user.as_ref())
+        .and_then(|named| named.auth_info)
+        .unwrap_or_default();
 
-    // An empty field is the same as none.
+    remove_empty_fields(&mut cluster, &mut user);
+    Ok((cluster, user))
+}
+
+/// Sets each empty field to `None`, because kubectl treats the two alike.
+fn remove_empty_fields(cluster: &mut Cluster, user: &mut AuthInfo) {
     for text in [
         &mut cluster.server,
         &mut cluster.proxy_url,
@@ -69,7 +87,8 @@ fn select(kubeconfig: Kubeconfig) -> Result<(Cluster, AuthInfo), String> {
     ] {
         text.take_if(|text| text.is_empty());
     }
-    // The library has appended each relative path to the directory of its file.
+    // The library has appended each relative path to the directory of its file, so an empty one can end with
+    // `/`.
     for path in [
         &mut cluster.certificate_authority,
         &mut user.client_certificate,
@@ -78,7 +97,6 @@ fn select(kubeconfig: Kubeconfig) -> Result<(Cluster, AuthInfo), String> {
     ] {
         path.take_if(|path| path.is_empty() || path.ends_with('/'));
     }
-    Ok((cluster, user))
 }
 
 #[cfg(test)]

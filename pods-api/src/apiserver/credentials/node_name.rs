@@ -49,24 +49,29 @@ pub(crate) fn host_name() -> String {
 /// # Errors
 /// There is no answer, but another attempt may get one.
 pub(crate) async fn ask_node_name(client: &Client) -> Result<Option<NodeName>, String> {
+    tokio::time::timeout(ANSWER_TIMEOUT, review_self(client)).await.map_err(|_| "no answer in time")?
+}
+
+/// Sends a `SelfSubjectReview`, and returns the node of the user in the answer.
+async fn review_self(client: &Client) -> Result<Option<NodeName>, String> {
     const REVIEW: &str = r#"{"apiVersion":"authentication.k8s.io/v1","kind":"SelfSubjectReview"}"#;
     let request = Request::post("/apis/authentication.k8s.io/v1/selfsubjectreviews")
         .header(CONTENT_TYPE, "application/json")
         .body(REVIEW.as_bytes().to_vec().into())
         .expect("the path and the header are valid");
-    let ask = async {
-        let response = client.send(request).await.map_err(|error| with_causes(&error))?;
-        match response.status().as_u16() {
-            200 | 201 => {}
-            403..=405 => return Ok(None),
-            status => return Err(format!("HTTP status {status}")),
-        }
-        let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect().await;
-        let body = body.map_err(|error| error.to_string())?.to_bytes();
-        let review: Value = serde_json::from_slice(&body).map_err(|_| "the answer is not JSON")?;
-        Ok(review["status"]["userInfo"]["username"].as_str().and_then(node_of_user))
-    };
-    tokio::time::timeout(ANSWER_TIMEOUT, ask).await.map_err(|_| "no answer in time")?
+
+    let response = client.send(request).await.map_err(|error| with_causes(&error))?;
+    match response.status().as_u16() {
+        200 | 201 => {}
+        // The API server forbids such reviews or does not have them, so another attempt would not help.
+        403..=405 => return Ok(None),
+        status => return Err(format!("HTTP status {status}")),
+    }
+
+    let collected = Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect().await;
+    let body = collected.map_err(|error| error.to_string())?.to_bytes();
+    let review: Value = serde_json::from_slice(&body).map_err(|_| "the answer is not JSON")?;
+    Ok(review["status"]["userInfo"]["username"].as_str().and_then(node_of_user))
 }
 
 impl Credentials {
@@ -74,9 +79,10 @@ impl Credentials {
     pub(crate) async fn ask_node_name(&self) -> Result<Option<NodeName>, String> {
         let mut credentials = self.without_client();
         let deadline = tokio::time::Instant::now() + ANSWER_TIMEOUT;
-        let client = on_credentials_thread(ANSWER_TIMEOUT, move || credentials.client()).await;
-        let client = client.map_err(|error| format!("no credentials: {error}"))?;
-        let client = client.map_err(|error| error.to_string())?;
+        let created = on_credentials_thread(ANSWER_TIMEOUT, move || credentials.client())
+            .await
+            .map_err(|error| format!("no credentials: {error}"))?;
+        let client = created.map_err(|error| error.to_string())?;
         tokio::time::timeout_at(deadline, ask_node_name(&client)).await.map_err(|_| "no answer in time")?
     }
 }

@@ -61,6 +61,12 @@ pub(crate) fn running_plugin() -> Option<RunningPlugin> {
     lock(&RUNNING).clone()
 }
 
+impl PluginCredential {
+    fn expires_soon(&self) -> bool {
+        self.expires.is_some_and(|expires| expires <= SystemTime::now() + EXPIRY_MARGIN)
+    }
+}
+
 impl Plugin {
     pub(super) fn new(config: ExecConfig) -> Self {
         Self { config, last: Mutex::default(), is_rejected: AtomicBool::default() }
@@ -71,21 +77,26 @@ impl Plugin {
         format!("the plugin {}", self.command())
     }
 
-    /// Returns the current credential. Runs the plugin if there is none.
+    /// Returns the last credential. Runs the plugin if there is none, or if it was rejected or expires soon.
     pub(super) fn credential(&self) -> Result<PluginCredential, String> {
         let mut last = lock(&self.last);
         let is_rejected = self.is_rejected.swap(false, Ordering::Relaxed);
-        let soon = SystemTime::now() + EXPIRY_MARGIN;
-        let credential = match last.take() {
-            Some(last) if !is_rejected && last.expires.is_none_or(|expires| soon < expires) => last,
-            _ => {
-                *lock(&RUNNING) = Some(RunningPlugin { name: self.name(), since: Instant::now() });
-                let result = self.run(TIMEOUT);
-                *lock(&RUNNING) = None;
-                result.map_err(|reason| format!("{} {reason}", self.name()))?
-            }
-        };
-        Ok(last.insert(credential).clone())
+        if let Some(credential) = &*last
+            && !is_rejected
+            && !credential.expires_soon()
+        {
+            return Ok(credential.clone());
+        }
+
+        // The old credential must not be used again, even if the plugin fails.
+        *last = None;
+        *lock(&RUNNING) = Some(RunningPlugin { name: self.name(), since: Instant::now() });
+        let result = self.run(TIMEOUT);
+        *lock(&RUNNING) = None;
+
+        let credential = result.map_err(|reason| format!("{} {reason}", self.name()))?;
+        *last = Some(credential.clone());
+        Ok(credential)
     }
 
     /// Records that the API server has rejected the credential.
@@ -97,13 +108,47 @@ impl Plugin {
         self.config.command.as_deref().unwrap_or_default()
     }
 
+    /// Runs the plugin, and kills it after `timeout`. The error continues a sentence that begins with its
+    /// name.
     fn run(&self, timeout: Duration) -> Result<PluginCredential, String> {
-        let mut request = json!({"apiVersion": self.config.api_version, "kind": "ExecCredential", "spec": {"interactive": false}});
+        let mut child = match self.spawn() {
+            Ok(child) => child,
+            Err(error) => {
+                let hint = self.config.install_hint.as_deref().filter(|hint| !hint.is_empty());
+                let advice = one_line(hint.unwrap_or("check its path and PATH"));
+                return Err(format!("cannot be started: {error}; {advice}"));
+            }
+        };
+
+        let output = match wait_for_output(&mut child, timeout) {
+            Ok(output) => output,
+            Err(error) => {
+                // These fail only if the plugin has ended.
+                let _ = child.kill();
+                let _ = child.wait();
+                return Err(format!("was stopped: {error}"));
+            }
+        };
+        if !output.status.success() {
+            let message = one_line(&String::from_utf8_lossy(&output.stderr));
+            return Err(format!("failed ({}): {message}", output.status));
+        }
+        self.parse(&output.stdout)
+    }
+
+    /// Starts the plugin with its arguments and variables, and with the request in `KUBERNETES_EXEC_INFO`.
+    fn spawn(&self) -> io::Result<Child> {
+        let mut request = json!({
+            "apiVersion": self.config.api_version,
+            "kind": "ExecCredential",
+            "spec": {"interactive": false},
+        });
         if let Some(cluster) = &self.config.cluster {
             request["spec"]["cluster"] = json!(cluster);
         }
+
         let variables = self.config.env.iter().flatten();
-        let mut child = Command::new(self.command())
+        Command::new(self.command())
             .args(self.config.args.iter().flatten())
             .envs(variables.filter_map(|variable| variable.get("name").zip(variable.get("value"))))
             .env("KUBERNETES_EXEC_INFO", request.to_string())
@@ -111,27 +156,10 @@ impl Plugin {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .map_err(|error| {
-                let hint = self.config.install_hint.as_deref().filter(|hint| !hint.is_empty());
-                format!("cannot be started: {error}; {}", one_line(hint.unwrap_or("check its path and PATH")))
-            })?;
-        let output = wait_for_output(&mut child, timeout).map_err(|error| {
-            // These fail only if the plugin has ended.
-            let _ = child.kill();
-            let _ = child.wait();
-            format!("was stopped: {error}")
-        })?;
-        if !output.status.success() {
-            return Err(format!(
-                "failed ({}): {}",
-                output.status,
-                one_line(&String::from_utf8_lossy(&output.stderr))
-            ));
-        }
-        self.parse(&output.stdout)
     }
 
-    /// The errors do not contain the output, which is a secret.
+    /// Reads the `ExecCredential` that the plugin has printed. The errors do not contain the output, which is
+    /// a secret.
     fn parse(&self, output: &[u8]) -> Result<PluginCredential, String> {
         // kubectl also accepts YAML.
         let printed: Value = serde_json::from_slice(output)
@@ -141,24 +169,29 @@ impl Plugin {
         let pem = |name| {
             field(name).map(|text| Pem { origin: format!("{name} of {}", self.name()), text: text.into() })
         };
-        let identity = pem("clientCertificateData").zip(pem("clientKeyData"));
-        let expires = field("expirationTimestamp").map(str::parse::<Timestamp>).transpose();
-        let credential = PluginCredential {
-            token: field("token").map(str::to_owned),
-            identity: identity.map(|(certificate, key)| ClientIdentity { certificate, key }),
-            expires: expires.map_err(|_| "printed an invalid expirationTimestamp")?.map(SystemTime::from),
+
+        let token = field("token").map(str::to_owned);
+        let identity = match (pem("clientCertificateData"), pem("clientKeyData")) {
+            (Some(certificate), Some(key)) => Some(ClientIdentity { certificate, key }),
+            _ => None,
         };
-        if credential.token.is_none() && credential.identity.is_none() {
+        let expires = match field("expirationTimestamp").map(str::parse::<Timestamp>) {
+            Some(Ok(time)) => Some(SystemTime::from(time)),
+            Some(Err(_)) => return Err("printed an invalid expirationTimestamp".to_owned()),
+            None => None,
+        };
+        if token.is_none() && identity.is_none() {
             return Err("printed neither a token nor a certificate with its key".to_owned());
         }
-        Ok(credential)
+        Ok(PluginCredential { token, identity, expires })
     }
 }
 
 /// Waits for the end of the plugin, not for that of its output: a process that it has started can keep that open.
 fn wait_for_output(child: &mut Child, timeout: Duration) -> io::Result<Output> {
     let deadline = Instant::now() + timeout;
-    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
     loop {
         let status = child.try_wait()?;
         read_available(child.stdout.as_mut(), &mut stdout)?;
@@ -171,6 +204,7 @@ fn wait_for_output(child: &mut Child, timeout: Duration) -> io::Result<Output> {
     }
 }
 
+/// Appends what the pipe has, without waiting. Fails when the output reaches [`MAX_OUTPUT_BYTES`].
 fn read_available(pipe: Option<&mut (impl Read + AsFd)>, output: &mut Vec<u8>) -> io::Result<()> {
     let Some(pipe) = pipe else { return Ok(()) };
     rustix::io::ioctl_fionbio(&*pipe, true)?;

@@ -46,15 +46,21 @@ impl ProxyVariables {
         if let Some(url) = proxy_url {
             return Proxy::parse("proxy-url", url).map(Some);
         }
+
         let (origin, url, default_port) = match server.scheme_str() {
             Some("https") => ("HTTPS_PROXY", &self.https_proxy, 443),
             _ => ("HTTP_PROXY", &self.http_proxy, 80),
         };
+        if url.is_empty() {
+            return Ok(None);
+        }
+
         let host = server.host().unwrap_or_default().trim_matches(['[', ']']).to_lowercase();
         let port = server.port_u16().unwrap_or(default_port);
         let is_local = host == "localhost" || address(&host).is_some_and(|address| address.is_loopback());
-        let mut entries = self.no_proxy.split(',').map(|entry| entry.trim().to_lowercase());
-        if url.is_empty() || is_local || entries.any(|entry| exempts(&entry, &host, port)) {
+        let is_exempt =
+            self.no_proxy.split(',').any(|entry| exempts(&entry.trim().to_lowercase(), &host, port));
+        if is_local || is_exempt {
             return Ok(None);
         }
         Proxy::parse(origin, url).map(Some)
@@ -62,29 +68,40 @@ impl ProxyVariables {
 }
 
 impl Proxy {
-    /// The error does not contain the URL, which can have a password.
+    /// Parses `[scheme://][user[:password]@]host[:port]`, and ignores a path. The error does not contain the
+    /// URL, which can have a password.
     fn parse(origin: &'static str, url: &str) -> Result<Self, String> {
         let invalid =
             || format!("{origin} is not the URL of a proxy; use http://, https:// or socks5://HOST:PORT");
-        let (scheme, rest) = url.trim().split_once("://").unwrap_or(("http", url.trim()));
-        let (scheme, default_port, is_socks) = match &*scheme.to_lowercase() {
-            "http" => ("http", 80, false),
-            "https" => ("https", 443, false),
-            "socks5" | "socks5h" => ("http", 1080, true),
+
+        let url = url.trim();
+        let (given_scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+        let given_scheme = given_scheme.to_lowercase();
+        let is_socks = matches!(&*given_scheme, "socks5" | "socks5h");
+        let (scheme, default_port) = match &*given_scheme {
+            "http" => ("http", 80),
+            "https" => ("https", 443),
+            // The connection to a SOCKS proxy has no TLS.
+            _ if is_socks => ("http", 1080),
             _ => return Err(invalid()),
         };
+
         let authority = rest.split('/').next().unwrap_or_default();
-        let (login, host) =
-            authority.rsplit_once('@').map_or((None, authority), |(login, host)| (Some(login), host));
-        let login = login.map(|login| {
-            let (user, password) = login.split_once(':').unwrap_or((login, ""));
-            let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-            (decode(user), decode(password))
-        });
-        let (host, port) = split_port(host);
-        let port = port.map_or(Ok(default_port), str::parse::<u16>).map_err(|_| invalid())?;
+        let (login, host_and_port) = match authority.rsplit_once('@') {
+            Some((login, host_and_port)) => (Some(parse_login(login)), host_and_port),
+            None => (None, authority),
+        };
+        let (host, given_port) = split_port(host_and_port);
+        if host.is_empty() {
+            return Err(invalid());
+        }
+        let port: u16 = match given_port {
+            Some(text) => text.parse().map_err(|_| invalid())?,
+            None => default_port,
+        };
+
         let address = format!("{scheme}://{host}:{port}").parse().map_err(|_| invalid())?;
-        if host.is_empty() { Err(invalid()) } else { Ok(Self { origin, address, is_socks, login }) }
+        Ok(Self { origin, address, is_socks, login })
     }
 }
 
@@ -96,6 +113,13 @@ impl fmt::Display for Proxy {
     }
 }
 
+/// Returns the decoded user name and password of `user[:password]`.
+fn parse_login(login: &str) -> (String, String) {
+    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+    let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    (decode(user), decode(password))
+}
+
 /// Whether an entry of `NO_PROXY` applies to a server. An entry that is empty or malformed applies to none.
 fn exempts(entry: &str, host: &str, port: u16) -> bool {
     if entry == "*" {
@@ -104,17 +128,26 @@ fn exempts(entry: &str, host: &str, port: u16) -> bool {
     if let Ok(network) = entry.parse::<IpNet>() {
         return address(host).is_some_and(|address| network.contains(&address));
     }
+
     let (name, only_port) = split_port(entry);
-    if name.is_empty() || only_port.is_some_and(|only| only.parse() != Ok(port)) {
+    let is_for_other_port = only_port.is_some_and(|only| only.parse() != Ok(port));
+    if name.is_empty() || is_for_other_port {
         return false;
     }
     match (address(name.trim_matches(['[', ']'])), address(host)) {
-        // `example.com` is this name and all below it. `.example.com` and `*.example.com` are only those below it.
-        (None, None) => match name.strip_prefix("*.").or_else(|| name.strip_prefix('.')) {
-            Some(domain) => host.ends_with(&format!(".{domain}")),
-            None => host == name || host.ends_with(&format!(".{name}")),
-        },
-        (exempt, host) => exempt == host,
+        (Some(entry_address), Some(host_address)) => entry_address == host_address,
+        (None, None) => covers_name(name, host),
+        // An address never matches a name.
+        _ => false,
+    }
+}
+
+/// `example.com` covers this name and all below it. `.example.com` and `*.example.com` cover only those below
+/// it.
+fn covers_name(pattern: &str, host: &str) -> bool {
+    match pattern.strip_prefix("*.").or_else(|| pattern.strip_prefix('.')) {
+        Some(domain) => host.ends_with(&format!(".{domain}")),
+        None => host == pattern || host.ends_with(&format!(".{pattern}")),
     }
 }
 

@@ -22,16 +22,17 @@ pub(crate) async fn on_credentials_thread<T: Send + 'static>(
     call: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, CredentialsUnavailable> {
     let runtime = Handle::current();
-    let result = Blocking::Credentials.run_within(limit, move || {
+    let call_in_runtime = move || {
         let _runtime = runtime.enter();
         call()
-    });
-    result.await.ok_or_else(|| {
-        CredentialsUnavailable(match running_plugin() {
-            Some(plugin) => {
-                format!("{} does not end; run it on the node to see what it waits for", plugin.name)
-            }
-            None => "their files were not read in time; check the disk".to_owned(),
-        })
-    })
+    };
+    if let Some(result) = Blocking::Credentials.run_within(limit, call_in_runtime).await {
+        return Ok(result);
+    }
+
+    let reason = match running_plugin() {
+        Some(plugin) => format!("{} does not end; run it on the node to see what it waits for", plugin.name),
+        None => "their files were not read in time; check the disk".to_owned(),
+    };
+    Err(CredentialsUnavailable(reason))
 }

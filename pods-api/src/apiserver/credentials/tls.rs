@@ -56,8 +56,10 @@ impl Pem {
     }
 
     /// Reads something from the first certificate.
-    pub(super) fn inspect<T>(&self, read: impl FnOnce(&X509Certificate<'_>) -> Option<T>) -> Option<T> {
-        read(&X509Certificate::from_der(self.certificates().first()?).ok()?.1)
+    pub(super) fn read_first<T>(&self, read: impl FnOnce(&X509Certificate<'_>) -> Option<T>) -> Option<T> {
+        let certificates = self.certificates();
+        let (_, first) = X509Certificate::from_der(certificates.first()?).ok()?;
+        read(&first)
     }
 }
 
@@ -80,13 +82,18 @@ pub(super) fn client_config(
 ) -> Result<ClientConfig, String> {
     // The library uses the default provider of the process. If a program has installed its own, that stays.
     let _ = Arc::unwrap_or_clone(crate::util::tls::provider()).install_default();
+
     let mut base = Config::new(http::Uri::default());
     base.accept_invalid_certs = matches!(trust, ServerTrust::Any);
     // Without a list, the library reads the authorities of the system, and fails if there are none.
-    base.root_cert = (!matches!(trust, ServerTrust::System)).then(Vec::new);
+    base.root_cert = match trust {
+        ServerTrust::System => None,
+        ServerTrust::Authorities(_) | ServerTrust::Any => Some(Vec::new()),
+    };
     let mut config = base.rustls_client_config().map_err(|error| {
         format!("cannot read the certificate authorities of the system: {error}; set certificate-authority")
     })?;
+
     if let ServerTrust::Authorities(pem) = trust {
         let verifier = AuthorityVerifier::new(pem, &config)?;
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
@@ -103,12 +110,14 @@ pub(crate) fn unverified_tls() -> Option<ClientConfig> {
 }
 
 impl ClientIdentity {
-    /// Compares the key with the certificate here, because the library can do so only for version 3 of X.509.
+    /// Parses the certificate and the key. Checks here that they belong together, because the library can do
+    /// so only for version 3 of X.509.
     fn load(&self, config: &ClientConfig) -> Result<CertifiedKey, String> {
         let Self { certificate, key } = self;
-        let public_key = certificate.inspect(|certificate| Some(certificate.public_key().raw.to_vec()));
-        let public_key =
-            public_key.ok_or_else(|| format!("{}: not a certificate in PEM format", certificate.origin))?;
+        let public_key = certificate
+            .read_first(|certificate| Some(certificate.public_key().raw.to_vec()))
+            .ok_or_else(|| format!("{}: not a certificate in PEM format", certificate.origin))?;
+
         let der = PrivateKeyDer::from_pem_slice(&key.text)
             .map_err(|_| format!("{}: not an unencrypted private key in PEM format", key.origin))?;
         let signer = config.crypto_provider().key_provider.load_private_key(der).map_err(|_| {
@@ -117,7 +126,9 @@ impl ClientIdentity {
                 key.origin
             )
         })?;
-        if signer.public_key().is_some_and(|own| *own != *public_key) {
+
+        let is_other_key = signer.public_key().is_some_and(|own| *own != *public_key);
+        if is_other_key {
             return Err(format!("{}: not the key of the certificate in {}", key.origin, certificate.origin));
         }
         Ok(CertifiedKey::new(certificate.certificates(), signer))
@@ -126,7 +137,8 @@ impl ClientIdentity {
 
 impl AuthorityVerifier {
     fn new(pem: &Pem, config: &ClientConfig) -> Result<Self, String> {
-        let (authorities, mut roots) = (pem.certificates(), RootCertStore::empty());
+        let authorities = pem.certificates();
+        let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.iter().cloned());
         let standard =
             WebPkiServerVerifier::builder_with_provider(roots.into(), config.crypto_provider().clone())
@@ -135,13 +147,16 @@ impl AuthorityVerifier {
         Ok(Self { authorities, standard })
     }
 
+    /// Whether the certificate is itself one of the authorities, and `now` is within its validity.
     fn is_valid_authority(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
-        self.authorities.iter().any(|authority| **authority == **certificate)
-            && X509Certificate::from_der(certificate).is_ok_and(|(_, certificate)| {
-                let validity = certificate.validity();
-                let seconds = validity.not_before.timestamp()..=validity.not_after.timestamp();
-                i64::try_from(now.as_secs()).is_ok_and(|now| seconds.contains(&now))
-            })
+        let is_authority = self.authorities.iter().any(|authority| **authority == **certificate);
+        if !is_authority {
+            return false;
+        }
+        let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
+        let validity = parsed.validity();
+        let seconds = validity.not_before.timestamp()..=validity.not_after.timestamp();
+        i64::try_from(now.as_secs()).is_ok_and(|now| seconds.contains(&now))
     }
 }
 
