@@ -52,7 +52,13 @@ pub(crate) fn estimates() -> watch::Receiver<Option<u64>> {
 
 /// Uses the estimate of an earlier process of this boot, until the API server answers.
 pub(crate) fn restore(booted_at: u64) {
-    BOOTED_AT.send_if_modified(|known| known.is_none() && known.replace(booted_at).is_none());
+    BOOTED_AT.send_if_modified(|known| {
+        let is_first = known.is_none();
+        if is_first {
+            *known = Some(booted_at);
+        }
+        is_first
+    });
 }
 
 /// Sends a request whenever the estimate is old. The events of a watch have no `Date`. Never returns.
@@ -76,21 +82,26 @@ async fn ask_when_silent<F: Future<Output = ()>>(observed: &Notify, ask: impl Fn
 
 /// Updates the estimate with a response that has just arrived.
 pub(super) fn observe<B>(response: &Response<B>, round_trip: Duration) {
-    if let Some(new) = booted_at(response, round_trip, since_boot()) {
-        OBSERVED.notify_one();
-        BOOTED_AT.send_if_modified(|known| {
-            known.is_none_or(|known| known.abs_diff(new) >= PRECISION_SECONDS)
-                && known.replace(new) != Some(new)
-        });
-    }
+    let Some(new) = booted_at(response, round_trip, since_boot()) else { return };
+    OBSERVED.notify_one();
+    BOOTED_AT.send_if_modified(|known| {
+        let differs = known.is_none_or(|known| known.abs_diff(new) >= PRECISION_SECONDS);
+        if differs {
+            *known = Some(new);
+        }
+        differs
+    });
 }
 
-/// An error can come from a load balancer, which has a clock of its own.
+/// Returns the time of the boot by the response's `Date`, in seconds since 1970. Ignores a slow response, and
+/// an error: that can come from a load balancer, which has a clock of its own.
 fn booted_at<B>(response: &Response<B>, round_trip: Duration, since_boot: Duration) -> Option<u64> {
-    let date = response.headers().get(http::header::DATE)?;
-    let date = DateTimeParser::new().parse_timestamp(date.as_bytes()).ok()?;
-    let is_usable = response.status().is_success() && round_trip <= MAX_ROUND_TRIP;
-    u64::try_from(date.as_second()).ok().filter(|_| is_usable)?.checked_sub(since_boot.as_secs())
+    if !response.status().is_success() || round_trip > MAX_ROUND_TRIP {
+        return None;
+    }
+    let header = response.headers().get(http::header::DATE)?;
+    let date = DateTimeParser::new().parse_timestamp(header.as_bytes()).ok()?;
+    u64::try_from(date.as_second()).ok()?.checked_sub(since_boot.as_secs())
 }
 
 fn since_boot() -> Duration {

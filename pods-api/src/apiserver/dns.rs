@@ -127,8 +127,25 @@ impl Host {
         let deadline = Instant::now() + CONNECT_TIMEOUT;
         let mut states = self.state.subscribe();
         let lookup = self.start_or_share_lookup();
+        // If the lookup takes longer than this, begin with the addresses of the last one.
         let _ = timeout_at(lookup + HEAD_START, states.wait_for(|state| !state.is_running(lookup))).await;
 
+        self.try_addresses(attempt, lookup, states, deadline).await
+    }
+
+    /// Tries the addresses in turn, and returns the first success. The next attempt begins when the newest
+    /// one has failed or is slow, and a slow one goes on. Fails at `deadline`, or when all addresses have
+    /// failed and the lookup that started at `lookup` has ended.
+    async fn try_addresses<S, F>(
+        &self,
+        attempt: impl Fn(SocketAddr) -> F,
+        lookup: Instant,
+        mut states: watch::Receiver<HostState>,
+        deadline: Instant,
+    ) -> Result<S, BoxError>
+    where
+        F: Future<Output = Result<S, BoxError>>,
+    {
         let mut attempts = FuturesUnordered::new();
         let mut tried = Vec::new();
         let mut errors = Vec::new();
@@ -140,7 +157,9 @@ impl Host {
             // missed.
             let awaits_lookup = states.borrow_and_update().is_running(lookup);
             let next = states.borrow().next_address(&tried);
-            if let (None, Some(address)) = (awaited, next) {
+            if awaited.is_none()
+                && let Some(address) = next
+            {
                 let connecting = attempt(address);
                 attempts.push(async move { (address, connecting.await) });
                 tried.push(address);
@@ -170,6 +189,7 @@ impl Host {
                         self.record_failure(address);
                     }
                 }
+                // A lookup has ended, and may have brought new addresses.
                 _ = states.changed() => {}
                 () = sleep_until(deadline) => break,
             }
@@ -177,7 +197,8 @@ impl Host {
         Err(self.explain(lookup, errors))
     }
 
-    /// Returns the start of the lookup that a new connection waits for.
+    /// Starts a lookup, unless a recent one is running. Returns the start of the lookup that a new connection
+    /// waits for, which identifies it.
     fn start_or_share_lookup(self: &Arc<Self>) -> Instant {
         let now = Instant::now();
         let mut shared = None;
@@ -224,12 +245,17 @@ impl Host {
     fn explain(&self, lookup: Instant, errors: Vec<(SocketAddr, BoxError)>) -> BoxError {
         let state = self.state.borrow();
         let of_known_address = errors.into_iter().find(|(address, _)| state.addresses.contains(address));
-        let error = of_known_address.map_or_else(timed_out, |(_, error)| error);
+        let error = match of_known_address {
+            Some((_, error)) => error,
+            None => timed_out(),
+        };
 
-        let outcome = match &state.last_lookup {
-            _ if state.is_running(lookup) => format!("takes more than {} s", CONNECT_TIMEOUT.as_secs()),
-            Some(EndedLookup { error: Some(reason), .. }) => format!("has failed: {reason}"),
-            _ => return error,
+        let outcome = if state.is_running(lookup) {
+            format!("takes more than {} s", CONNECT_TIMEOUT.as_secs())
+        } else if let Some(EndedLookup { error: Some(reason), .. }) = &state.last_lookup {
+            format!("has failed: {reason}")
+        } else {
+            return error;
         };
         let mut text = format!("the DNS lookup of {} {outcome}", self.name);
         if !state.addresses.is_empty() {
@@ -239,12 +265,14 @@ impl Host {
         text.into()
     }
 
+    /// Describes a lookup that has failed or was slow recently, or a running one that is slow.
     fn problem(&self) -> Option<DnsProblem> {
         let state = self.state.borrow();
         let now = Instant::now();
         let age = |from: Instant, to: Instant| format_age(from.into_std(), to.into_std());
         let slow_since = state.running.first().filter(|started| now >= **started + SLOW_LOOKUP);
         let recent = state.last_lookup.as_ref().filter(|lookup| now < lookup.ended + REPORTED_FOR);
+
         let outcome = match (slow_since, recent) {
             (_, Some(EndedLookup { error: Some(reason), .. })) => format!("has failed: {reason}"),
             (Some(started), _) => format!("is slow: it has had no answer for {}", age(*started, now)),
@@ -288,6 +316,7 @@ impl HostState {
         let last_failure = tried.last().or(self.failed.last());
         let untried = self.addresses.iter().copied().filter(|address| !tried.contains(address));
         untried.min_by_key(|address| {
+            // `None` is the least, and then comes the address whose failure is the oldest.
             let failure = self.failed.iter().position(|failed| failed == address);
             let is_same_family = last_failure.is_some_and(|last| last.is_ipv4() == address.is_ipv4());
             (failure, is_same_family)

@@ -80,7 +80,11 @@ impl Health {
         send: impl AsyncFnOnce(Request<()>) -> Option<Response<Body>>,
     ) -> Option<(Verdict, Self)> {
         let request = Request::get("/readyz").header(header::USER_AGENT, super::USER_AGENT).body(()).ok()?;
-        timeout(CHECK_TIMEOUT, async { Self::read(send(request).await?).await }).await.ok()?
+        let check = async {
+            let response = send(request).await?;
+            Self::read(response).await
+        };
+        timeout(CHECK_TIMEOUT, check).await.ok()?
     }
 
     /// The body lists checks, such as `[-]etcd failed: reason withheld`. Only those that affect reads count.
@@ -111,16 +115,37 @@ impl Health {
 }
 
 impl Availability {
+    /// Records the result of a health check, which is `None` if there was no answer.
     pub(super) fn record(&mut self, check: Option<(Verdict, Health)>, now: Instant) {
         let (verdict, health) = check.unwrap_or((Verdict::Failed, Health::Unreachable));
-        self.refused_since = (verdict == Verdict::Denied).then(|| self.refused_since.unwrap_or(now));
-        let never_says = self.refused_since.is_some_and(|since| now >= since + MAX_REFUSAL);
-        self.health = if never_says { Health::Ready } else { health };
-        self.last_unreachable = (health == Health::Unreachable).then_some(now).or(self.last_unreachable);
-        let contradicts = (self.health == Health::Ready) == self.is_outage;
-        self.changing_since = contradicts.then(|| self.changing_since.unwrap_or(now));
+        if health == Health::Unreachable {
+            self.last_unreachable = Some(now);
+        }
+
+        self.refused_since = match verdict {
+            Verdict::Denied => Some(self.refused_since.unwrap_or(now)),
+            _ => None,
+        };
+        let is_refusal_lasting = self.refused_since.is_some_and(|since| now >= since + MAX_REFUSAL);
+        self.health = if is_refusal_lasting { Health::Ready } else { health };
+
+        self.update_outage(now);
+    }
+
+    /// Begins or ends the outage, once the health has called for that for long enough.
+    fn update_outage(&mut self, now: Instant) {
+        let looks_like_outage = self.health != Health::Ready;
+        if looks_like_outage == self.is_outage {
+            self.changing_since = None;
+            return;
+        }
+
+        let since = *self.changing_since.get_or_insert(now);
         let delay = if self.is_outage { RECOVERY_DELAY } else { OUTAGE_DELAY };
-        self.is_outage ^= self.changing_since.take_if(|since| now >= *since + delay).is_some();
+        if now >= since + delay {
+            self.is_outage = looks_like_outage;
+            self.changing_since = None;
+        }
     }
 }
 

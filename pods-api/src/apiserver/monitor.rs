@@ -99,14 +99,19 @@ impl HealthMonitor {
 
     /// Waits before the next attempt of a failed request: for `delay`, or until the API server has recovered.
     pub(crate) async fn pause(&self, delay: Duration) {
-        let _ = timeout(delay, async { (self.until_ready_is(false).await, self.until_ready_is(true).await) })
-            .await;
+        let recovery = async {
+            self.until_ready_is(false).await;
+            self.until_ready_is(true).await;
+        };
+        let _ = timeout(delay, recovery).await;
     }
 
     /// Returns the current connector without credentials.
     pub(crate) async fn connector(&self) -> Result<AnonymousConnector, String> {
         let known = lock(&self.anonymous).clone();
-        if let Some((connector, _)) = known.filter(|(_, checked)| checked.elapsed() < CONNECTOR_LIFETIME) {
+        if let Some((connector, checked_at)) = known
+            && checked_at.elapsed() < CONNECTOR_LIFETIME
+        {
             return Ok(connector);
         }
         let connector = (self.connect_anonymously)().await.map_err(|error| with_causes(&*error))?;
@@ -116,31 +121,55 @@ impl HealthMonitor {
 
     /// Makes the checks that were started, and repeats them until an outage is over. Never returns.
     pub(crate) async fn run(&self) {
+        // For how long after a check a suspicion starts no other one.
         let mut pause = MIN_PAUSE;
         loop {
-            let (last, next_suspicion) = (*self.availability.borrow(), *lock(&self.next_suspicion));
-            let is_well = last.health == Health::Ready && !last.is_outage;
-            tokio::select! {
-                () = self.demand.notified() => {}
-                _ = async { (sleep_until(next_suspicion).await, self.suspicion.notified().await) } => {}
-                () = sleep(Duration::from_millis(fastrand::u64(1000..3000))), if !is_well => {}
-            }
+            let before = *self.availability.borrow();
+            let next_suspicion = *lock(&self.next_suspicion);
+            let is_well = before.health == Health::Ready && !before.is_outage;
+            self.until_check_is_due(is_well, next_suspicion).await;
+
+            // An overloaded API server causes one check after another although it is ready, so these get
+            // rarer.
             let is_repeated = is_well && next_suspicion.elapsed() < MAX_PAUSE;
             pause = if is_repeated { MAX_PAUSE.min(2 * pause) } else { MIN_PAUSE };
+
             let check = self.ask().await;
             *lock(&self.next_suspicion) = Instant::now() + pause;
             self.availability.send_modify(|availability| availability.record(check, Instant::now()));
-            match self.health().problem() {
-                _ if self.health() == last.health => {}
-                Some(problem) => tracing::warn!("{problem}"),
-                None => tracing::info!("the API server is back"),
+
+            let health = self.health();
+            if health != before.health {
+                match health.problem() {
+                    Some(problem) => tracing::warn!("{problem}"),
+                    None => tracing::info!("the API server is back"),
+                }
             }
             sleep(MIN_PAUSE).await;
         }
     }
 
-    /// Asks on a new connection, because an open one can be silent while the API server works.
+    /// Waits for a demand, or for a suspicion once `next_suspicion` has come. Unless the API server is well,
+    /// waits for at most one to three seconds.
+    async fn until_check_is_due(&self, is_well: bool, next_suspicion: Instant) {
+        let suspicion = async {
+            sleep_until(next_suspicion).await;
+            self.suspicion.notified().await;
+        };
+        let retry_delay = Duration::from_millis(fastrand::u64(1000..3000));
+        tokio::select! {
+            () = self.demand.notified() => {}
+            () = suspicion => {}
+            () = sleep(retry_delay), if !is_well => {}
+        }
+    }
+
+    /// Makes one health check. Returns `None` if there is no answer.
+    ///
+    /// Asks on a new connection without credentials, because an open one can be silent while the API server
+    /// works. If the API server denies that, asks again with the credentials of pods-api.
     async fn ask(&self) -> Option<(Verdict, Health)> {
+        // Dropping the set closes the connection.
         let mut driver = JoinSet::new();
         let anonymously = Health::check(async |request| {
             let connector = self.connector().await.ok()?;
@@ -148,16 +177,21 @@ impl HealthMonitor {
             let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.ok()?;
             driver.spawn(connection);
             let request = connector.address_http1(request.map(|()| Body::empty()))?;
-            Some(sender.send_request(request).await.ok()?.map(Body::new))
+            let response = sender.send_request(request).await.ok()?;
+            Some(response.map(Body::new))
         });
-        let check = anonymously.await?;
-        if check.0 != Verdict::Denied {
-            return Some(check);
+        let (verdict, health) = anonymously.await?;
+        if verdict != Verdict::Denied {
+            return Some((verdict, health));
         }
-        let as_server = Health::check(async |request| {
+
+        let with_credentials = Health::check(async |request| {
             let request = request.map(|()| kube_client::client::Body::empty());
-            Some((self.client)().await.ok()?.send(request).await.ok()?.map(Body::new))
+            let client = (self.client)().await.ok()?;
+            let response = client.send(request).await.ok()?;
+            Some(response.map(Body::new))
         });
-        as_server.await.or(Some(check))
+        // Without a second answer, the denial is the result.
+        Some(with_credentials.await.unwrap_or((verdict, health)))
     }
 }

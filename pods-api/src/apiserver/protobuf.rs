@@ -64,7 +64,9 @@ fn last_bytes(message: &[u8], number: u32) -> Result<&[u8], DecodeError> {
     let mut last = &message[..0];
     for field in Fields::new(message) {
         let field = field?;
-        if let Some(bytes) = field.bytes().filter(|_| field.number == number) {
+        if field.number == number
+            && let Some(bytes) = field.bytes()
+        {
             last = bytes;
         }
     }

@@ -86,37 +86,43 @@ impl<T: Object> Reflector<T> {
     /// The attempt has ended. That can be normal: the API server closes each watch after some minutes.
     pub(crate) async fn next(&mut self) -> Result<Event<T>, ApiServerError> {
         match (&mut self.state, self.next_request) {
+            // Begin an attempt.
             (State::Waiting(until), next) => {
                 sleep_until(*until).await;
                 let requests = Requests::connect(&self.connect).await?;
                 self.state = State::Connected(requests.clone(), None);
                 Ok(Event::Connected { requests, will_list: matches!(next, NextRequest::List(_)) })
             }
+            // List. A streaming list leaves its watch open for the next call.
             (State::Connected(requests, watch), NextRequest::List(freshness)) => {
                 let (objects, version, streamed) = self.collection.list(requests, freshness).await?;
                 // An older state would restore deleted objects. It is accepted only after a request for the latest one.
                 if let Freshness::NotOlderThan(known) = freshness {
                     require_newer(known, version)?;
                 }
-                (*watch, self.next_request, self.list_version) =
-                    (streamed, NextRequest::Watch(version), version);
+                *watch = streamed;
+                self.next_request = NextRequest::Watch(version);
+                self.list_version = version;
                 Ok(Event::Listed(objects, version))
             }
+            // Open the watch, unless the list has done so.
             (
                 State::Connected(requests, watch),
                 NextRequest::Watch(version) | NextRequest::CheckedWatch(version),
             ) => {
                 if let NextRequest::CheckedWatch(_) = self.next_request {
-                    require_newer(version, self.collection.latest_version(requests).await?)?;
+                    let latest = self.collection.latest_version(requests).await?;
+                    require_newer(version, latest)?;
                 }
                 let watch = match watch.take() {
                     Some(watch) => watch,
                     None => self.collection.watch(requests, &format!("resourceVersion={version}")).await?,
                 };
-                (self.state, self.next_request) =
-                    (State::Watching(watch, Instant::now()), NextRequest::Watch(version));
+                self.state = State::Watching(watch, Instant::now());
+                self.next_request = NextRequest::Watch(version);
                 Ok(Event::Watching)
             }
+            // Read an event, and remember its version for a later attempt.
             (State::Watching(watch, _), next) => {
                 let (version, event) = next_change(&self.collection, watch).await?;
                 if let NextRequest::Watch(known) = next {
@@ -130,10 +136,24 @@ impl<T: Object> Reflector<T> {
 
     /// Ends the attempt because of `error`. Returns when the next one begins.
     pub(crate) fn retry(&mut self, error: &ApiServerError) -> Instant {
+        self.next_request = self.request_after(error);
+
+        let open_for = match self.state {
+            State::Watching(_, opened_at) => opened_at.elapsed(),
+            State::Waiting(_) | State::Connected(..) => Duration::ZERO,
+        };
+        let until = Instant::now() + self.retry_delay.next(error.reason(), error.retry_after(), open_for);
+        self.state = State::Waiting(until);
+        until
+    }
+
+    /// Returns the first request of the attempt that follows `error`.
+    fn request_after(&self, error: &ApiServerError) -> NextRequest {
         use ApiServerError::{Gone, OlderVersion, Silent};
         use NextRequest::{CheckedWatch, List, Watch};
         let is_from_cache = self.collection.is_listed_from_cache();
-        self.next_request = match (error, self.next_request) {
+        match (error, self.next_request) {
+            // The watch had got beyond the list, and then its version has expired.
             (Gone(_), Watch(version)) if is_from_cache && version != self.list_version => {
                 List(Freshness::NotOlderThan(version))
             }
@@ -144,12 +164,7 @@ impl<T: Object> Reflector<T> {
             (Silent(_), Watch(version)) if is_from_cache => List(Freshness::NotOlderThan(version)),
             (Silent(_), Watch(version)) => CheckedWatch(version),
             (_, unchanged) => unchanged,
-        };
-        let open_for =
-            if let State::Watching(_, opened) = self.state { opened.elapsed() } else { Duration::ZERO };
-        let until = Instant::now() + self.retry_delay.next(error.reason(), error.retry_after(), open_for);
-        self.state = State::Waiting(until);
-        until
+        }
     }
 
     /// Continues with a list, because the owner has dropped its objects, or the cluster may be another one. Ends an open
@@ -162,21 +177,24 @@ impl<T: Object> Reflector<T> {
     }
 }
 
+/// Waits for the next event of the watch, and returns it with its version. Skips events of unknown types, and
+/// objects that the collection's decoder leaves out.
 async fn next_change<T: Object>(
     collection: &Collection<T>,
     watch: &mut OpenWatch,
 ) -> Result<(ResourceVersion, Event<T>), ApiServerError> {
     loop {
-        let (object, event): (_, fn(T) -> Event<T>) = match watch.next_event().await? {
-            WatchEvent::Changed(object) => (object, Event::Changed),
-            WatchEvent::Deleted(object) => (object, Event::Deleted),
+        let (encoded, is_deleted) = match watch.next_event().await? {
+            WatchEvent::Changed(encoded) => (encoded, false),
+            WatchEvent::Deleted(encoded) => (encoded, true),
             WatchEvent::Bookmark { version, .. } => return Ok((version, Event::Bookmark(version))),
             WatchEvent::Failed(status) => return Err(ApiServerError::from_event(status)),
             WatchEvent::Unknown => continue,
         };
-        if let Some(object) = (collection.decode)(watch.body.media_type, &object)? {
-            return Ok((object.version(), event(object)));
-        }
+        let Some(object) = (collection.decode)(watch.body.media_type, &encoded)? else { continue };
+        let version = object.version();
+        let event = if is_deleted { Event::Deleted(object) } else { Event::Changed(object) };
+        return Ok((version, event));
     }
 }
 

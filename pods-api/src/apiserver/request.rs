@@ -63,7 +63,8 @@ impl Requests {
             let response = self.send("/livez", ACCEPT_JSON).await?.map(axum::body::Body::new);
             Health::read(response).await.ok_or(ApiServerError::Incomplete)
         });
-        Ok(check.await??.1 != Health::WithoutDatabase)
+        let (_, health) = check.await??;
+        Ok(health != Health::WithoutDatabase)
     }
 
     /// Reads a whole response in JSON, up to `limit` bytes. See [`Requests::get`].
@@ -88,19 +89,18 @@ impl Requests {
         let content_type =
             head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let media_type = MediaType::from_content_type(content_type);
+        // This is `None` for a type that the API server does not send, such as the error page of a proxy.
         let body = media_type.map(|media_type| ResponseBody { media_type, pieces: body.into_data_stream() });
-        if head.status == StatusCode::OK {
-            let reason = || MalformedResponse::new(format!("its content type is {content_type:?}"));
-            return Ok(body.ok_or_else(reason)?);
-        }
-        let status = match body {
-            // If the body cannot be read, the HTTP status is enough.
-            Some(body) => {
-                read_status(body.media_type, &body.read_to_end(MAX_ERROR_BYTES).await.unwrap_or_default())
+
+        let is_ok = head.status == StatusCode::OK;
+        match body {
+            Some(body) if is_ok => Ok(body),
+            None if is_ok => {
+                Err(MalformedResponse::new(format!("its content type is {content_type:?}")).into())
             }
-            None => None,
-        };
-        Err(response_error(&head, status.unwrap_or_default(), action))
+            Some(body) => Err(response_error(&head, body.into_status().await, action)),
+            None => Err(response_error(&head, ApiStatus::default(), action)),
+        }
     }
 
     async fn send(&self, target: &str, accept: &str) -> Result<Response<Body>, ApiServerError> {
@@ -121,6 +121,14 @@ impl ResponseBody {
     pub(super) async fn next_piece(&mut self, timeout: Duration) -> Result<Option<Bytes>, ApiServerError> {
         let piece = within(timeout, self.pieces.next()).await?;
         piece.transpose().map_err(|_| ApiServerError::Incomplete)
+    }
+
+    /// Reads the `Status` of an error response. Returns an empty one if that fails, because the HTTP status
+    /// is enough.
+    async fn into_status(self) -> ApiStatus {
+        let media_type = self.media_type;
+        let body = self.read_to_end(MAX_ERROR_BYTES).await.unwrap_or_default();
+        read_status(media_type, &body).unwrap_or_default()
     }
 
     /// Reads the whole body, up to `limit` bytes.
@@ -151,6 +159,7 @@ async fn within<T>(timeout: Duration, work: impl Future<Output = T>) -> Result<T
     tokio::time::timeout(timeout, work).await.map_err(|_| ApiServerError::Timeout(timeout))
 }
 
+/// Returns the error for a response other than 200. `status` is from its body, and can be empty.
 fn response_error(head: &Parts, mut status: ApiStatus, action: &str) -> ApiServerError {
     let code = head.status;
     status.code = code.as_u16();

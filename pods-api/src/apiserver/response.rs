@@ -145,30 +145,30 @@ pub(crate) fn read_event(media_type: MediaType, event: &Bytes) -> Result<WatchEv
             (kind, event.slice_ref(object.get().as_bytes()))
         }
     };
-    let bookmark = |version: &str, end: Option<&str>| {
-        ResourceVersion::parse(version)
-            .map(|version| WatchEvent::Bookmark { version, ends_initial_events: end == Some("true") })
-    };
     Ok(match (kind, media_type) {
         ("ADDED" | "MODIFIED", _) => WatchEvent::Changed(object),
         ("DELETED", _) => WatchEvent::Deleted(object),
-        ("BOOKMARK", MediaType::Protobuf) => {
-            let pod = PodView::parse(&object)?;
-            bookmark(
-                text_of(pod.metadata, META_RESOURCE_VERSION),
-                pod.annotation(INITIAL_EVENTS_END).as_deref(),
-            )?
-        }
-        ("BOOKMARK", MediaType::Json) => {
-            let JsonObject { metadata: ObjectMeta { resource_version, annotations, .. } } =
-                serde_json::from_slice(&object)?;
-            let end = annotations.unwrap_or_default().remove(INITIAL_EVENTS_END);
-            bookmark(&resource_version.unwrap_or_default(), end.as_deref())?
-        }
+        ("BOOKMARK", MediaType::Protobuf) => read_protobuf_bookmark(&object)?,
+        ("BOOKMARK", MediaType::Json) => read_json_bookmark(&object)?,
         ("ERROR", MediaType::Protobuf) => WatchEvent::Failed(protobuf::read_status(&object)),
         ("ERROR", MediaType::Json) => WatchEvent::Failed(serde_json::from_slice(&object)?),
         _ => WatchEvent::Unknown,
     })
+}
+
+fn read_protobuf_bookmark(object: &[u8]) -> Result<WatchEvent, MalformedResponse> {
+    let pod = PodView::parse(object)?;
+    let version = ResourceVersion::parse(text_of(pod.metadata, META_RESOURCE_VERSION))?;
+    let ends_initial_events = pod.annotation(INITIAL_EVENTS_END).as_deref() == Some("true");
+    Ok(WatchEvent::Bookmark { version, ends_initial_events })
+}
+
+fn read_json_bookmark(object: &[u8]) -> Result<WatchEvent, MalformedResponse> {
+    let JsonObject { metadata } = serde_json::from_slice(object)?;
+    let version = ResourceVersion::parse(&metadata.resource_version.unwrap_or_default())?;
+    let annotations = metadata.annotations.unwrap_or_default();
+    let ends_initial_events = annotations.get(INITIAL_EVENTS_END).is_some_and(|value| value == "true");
+    Ok(WatchEvent::Bookmark { version, ends_initial_events })
 }
 
 pub(crate) fn read_page(media_type: MediaType, body: &Bytes) -> Result<ListPage, MalformedResponse> {

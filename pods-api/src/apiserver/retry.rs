@@ -60,21 +60,24 @@ impl RetryDelay {
         if open_for >= HEALTHY_AFTER {
             *self = Self::default();
         }
+        let had_expired_before = self.has_expired;
+        self.has_expired = reason == RestartReason::Expired;
+
         let has_worked = open_for >= FIRST_DELAY;
-        let had_expired = std::mem::replace(&mut self.has_expired, reason == RestartReason::Expired);
         let is_immediate = match reason {
             RestartReason::Closed | RestartReason::Silent => has_worked,
-            RestartReason::Expired => has_worked || !had_expired,
+            RestartReason::Expired => has_worked || !had_expired_before,
             _ => false,
         };
         if is_immediate {
             return Duration::ZERO;
         }
-        let unreachable = || Backoff(retry_delays(FIRST_DELAY, MAX_UNREACHABLE_DELAY));
-        match reason {
-            RestartReason::Unreachable => self.unreachable_backoff.get_or_insert_with(unreachable).next(None),
-            _ => self.backoff.next(retry_after),
+
+        if reason == RestartReason::Unreachable {
+            let short_delays = || Backoff(retry_delays(FIRST_DELAY, MAX_UNREACHABLE_DELAY));
+            return self.unreachable_backoff.get_or_insert_with(short_delays).next(None);
         }
+        self.backoff.next(retry_after)
     }
 }
 
