@@ -45,11 +45,12 @@ pub(super) fn socket_path(config: &Config) -> Option<PathBuf> {
     let real = |path: &std::path::Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let sockets = [Some(&config.socket), config.kubernetes_socket.as_ref(), config.kubelet_socket.as_ref()];
     let mut mounted = sockets.into_iter().flatten().filter_map(|socket| socket.parent());
-    (!mounted.any(|directory| real(state).starts_with(real(directory)))).then(|| state.join("handover.sock"))
+    let is_state_mounted = mounted.any(|directory| real(state).starts_with(real(directory)));
+    if is_state_mounted { None } else { Some(state.join("handover.sock")) }
 }
 
-/// The names of the checks of sources that work, or of those that do not.
-fn sources(status: ServerStatus, works: bool) -> Vec<String> {
-    let checks = status.checks.into_iter().filter(|check| (check.state == CheckState::Ok) == works);
+/// The names of the checks of sources whose state is wanted.
+fn sources(status: ServerStatus, is_wanted: impl Fn(CheckState) -> bool) -> Vec<String> {
+    let checks = status.checks.into_iter().filter(|check| is_wanted(check.state));
     checks.map(|check| check.name).filter(|name| name.starts_with("source/")).collect()
 }

@@ -57,6 +57,7 @@ impl HandoverConnection {
         }
     }
 
+    /// Sends a message, and passes `sockets` with it.
     pub(super) async fn send(
         &mut self,
         message: &HandoverMessage,
@@ -64,16 +65,22 @@ impl HandoverConnection {
     ) -> io::Result<()> {
         let mut line = serde_json::to_vec(message)?;
         line.push(b'\n');
-        let send = || {
-            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_SOCKETS))];
-            let mut control = SendAncillaryBuffer::new(&mut space);
-            if !sockets.is_empty() && !control.push(SendAncillaryMessage::ScmRights(sockets)) {
+        // The sockets go with the first part of the line.
+        let sent = self.0.async_io(Interest::WRITABLE, || self.try_send(&line, sockets)).await?;
+        self.0.write_all(&line[sent..]).await
+    }
+
+    /// Sends the sockets and as many of the bytes as fit, without waiting. Returns the number of bytes.
+    fn try_send(&self, bytes: &[u8], sockets: &[BorrowedFd<'_>]) -> io::Result<usize> {
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_SOCKETS))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        if !sockets.is_empty() {
+            let do_sockets_fit = control.push(SendAncillaryMessage::ScmRights(sockets));
+            if !do_sockets_fit {
                 return Err(io::Error::other("too many sockets"));
             }
-            Ok(sendmsg(&self.0, &[IoSlice::new(&line)], &mut control, SendFlags::NOSIGNAL)?)
-        };
-        let sent = self.0.async_io(Interest::WRITABLE, send).await?;
-        self.0.write_all(&line[sent..]).await
+        }
+        Ok(sendmsg(&self.0, &[IoSlice::new(bytes)], &mut control, SendFlags::NOSIGNAL)?)
     }
 
     /// Waits for a message, but not longer than [`TIMEOUT`].
@@ -83,23 +90,12 @@ impl HandoverConnection {
 
     /// Waits for a message, or for the end of the connection.
     pub(super) async fn receive_patiently(&self) -> io::Result<(HandoverMessage, Vec<OwnedFd>)> {
-        let (mut line, mut sockets) = (Vec::new(), Vec::new());
+        let mut line = Vec::new();
+        let mut sockets = Vec::new();
         while !line.ends_with(b"\n") {
-            let receive = || {
-                let mut bytes = [0; 4096];
-                let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_SOCKETS))];
-                let mut control = RecvAncillaryBuffer::new(&mut space);
-                let parts = &mut [IoSliceMut::new(&mut bytes)];
-                let length = recvmsg(&self.0, parts, &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes;
-                for message in control.drain() {
-                    if let RecvAncillaryMessage::ScmRights(received) = message {
-                        sockets.extend(received);
-                    }
-                }
-                line.extend_from_slice(&bytes[..length]);
-                Ok(length)
-            };
-            if self.0.async_io(Interest::READABLE, receive).await? == 0 {
+            let length =
+                self.0.async_io(Interest::READABLE, || self.try_receive(&mut line, &mut sockets)).await?;
+            if length == 0 {
                 return Err(io::Error::other("the other server has closed the connection"));
             }
             if line.len() > MAX_MESSAGE_BYTES || sockets.len() > MAX_SOCKETS {
@@ -107,6 +103,22 @@ impl HandoverConnection {
             }
         }
         Ok((serde_json::from_slice(&line)?, sockets))
+    }
+
+    /// Appends the bytes and the sockets that have arrived, without waiting. Returns the number of bytes.
+    fn try_receive(&self, line: &mut Vec<u8>, sockets: &mut Vec<OwnedFd>) -> io::Result<usize> {
+        let mut bytes = [0; 4096];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_SOCKETS))];
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        let parts = &mut [IoSliceMut::new(&mut bytes)];
+        let length = recvmsg(&self.0, parts, &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes;
+        for message in control.drain() {
+            if let RecvAncillaryMessage::ScmRights(received) = message {
+                sockets.extend(received);
+            }
+        }
+        line.extend_from_slice(&bytes[..length]);
+        Ok(length)
     }
 }
 

@@ -19,7 +19,7 @@ use crate::app::status_view::StatusView;
 use crate::app::{AppError, CHECK_INTERVAL, every};
 use crate::config::Config;
 use crate::net::transport::{Listener, ListenerConfig, OtherServer};
-use crate::service::ReportStatus as _;
+use crate::service::{CheckState, ReportStatus as _};
 use crate::state::{SaveTrigger, restore_files};
 use crate::util::causes::with_causes;
 
@@ -56,19 +56,30 @@ pub(in crate::app) struct Successor {
 }
 
 impl HandoverSocket {
+    /// Binds the socket, if this server can hand over. Logs a failure, after which [`Self::successor`] tries
+    /// again.
     pub(in crate::app) fn bind(config: &Config) -> Self {
-        let path = super::socket_path(config);
-        if path.is_none() && config.state_directory.is_some() {
-            info!("no new server can take over, because --state-dir is in a directory that clients mount");
-        }
-        let listener = path.as_deref().and_then(|path| {
+        let Some(path) = super::socket_path(config) else {
+            if config.state_directory.is_some() {
+                info!(
+                    "no new server can take over, because --state-dir is in a directory that clients mount"
+                );
+            }
+            return Self { path: None, listener: None };
+        };
+
+        if let Some(directory) = path.parent() {
             // If this fails, so does the next step.
-            let _ = DirBuilder::new().recursive(true).mode(0o700).create(path.parent()?);
-            let failed =
-                |error: &String| warn!(error, "a new server cannot take over the sockets of this one");
-            bind(path).inspect_err(failed).ok()
-        });
-        Self { path, listener }
+            let _ = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+        }
+        let listener = match bind(&path) {
+            Ok(listener) => Some(listener),
+            Err(error) => {
+                warn!(error, "a new server cannot take over the sockets of this one");
+                None
+            }
+        };
+        Self { path: Some(path), listener }
     }
 
     /// Answers new servers, one at a time, until one takes the listening sockets. Checks the socket's file
@@ -94,40 +105,59 @@ impl HandoverSocket {
 }
 
 impl OfferingServer<'_> {
+    /// Answers one connection of a new server. Returns that server if it takes the sockets.
     async fn answer(&self, mut connection: HandoverConnection) -> io::Result<Option<Successor>> {
         // A server that only checks whether the socket is in use sends nothing.
         let Ok((request, _)) = connection.receive().await else { return Ok(None) };
+
         let refusal = match &request {
             HandoverMessage::Hello { socket } => self.refusal(socket, &[]),
             HandoverMessage::Ask { socket, failing } => self.refusal(socket, failing),
             other => return Err(unexpected(other)),
         };
         if let Some(reason) = refusal {
-            return connection.send(&HandoverMessage::Refused { reason }, &[]).await.map(|()| None);
+            connection.send(&HandoverMessage::Refused { reason }, &[]).await?;
+            return Ok(None);
         }
+
         // Without its files, the new server would create another certificate authority.
         let _ = timeout(SAVE_TIMEOUT, restore_files()).await;
         if matches!(request, HandoverMessage::Hello { .. }) {
-            info!("a new server is starting");
-            if let Some(saver) = &self.saver {
-                // Older pods are better than none.
-                let _ = timeout(SAVE_TIMEOUT, saver.save()).await;
-            }
-            return connection.send(&HandoverMessage::Welcome, &[]).await.map(|()| None);
+            self.welcome(connection).await?;
+            return Ok(None);
         }
+        let successor = self.offer(connection).await?;
+        Ok(Some(successor))
+    }
+
+    /// Answers `Hello`: saves the pods, so that the new server can start with them.
+    async fn welcome(&self, mut connection: HandoverConnection) -> io::Result<()> {
+        info!("a new server is starting");
+        if let Some(saver) = &self.saver {
+            // Older pods are better than none.
+            let _ = timeout(SAVE_TIMEOUT, saver.save()).await;
+        }
+        connection.send(&HandoverMessage::Welcome, &[]).await
+    }
+
+    /// Answers `Ask`: sends all listening sockets, and waits until the new server takes them.
+    async fn offer(&self, mut connection: HandoverConnection) -> io::Result<Successor> {
         self.clients.announce_end().await;
+
         let sockets: Vec<_> = self.clients.sockets().into_iter().chain(self.ports.sockets()).collect();
-        let (names, sockets): (_, Vec<_>) =
-            sockets.iter().map(|(name, it)| (name.clone(), it.as_fd())).unzip();
+        let names = sockets.iter().map(|(name, _)| name.clone()).collect();
+        let descriptors: Vec<_> = sockets.iter().map(|(_, socket)| socket.as_fd()).collect();
         let revision = self.clients.service.store.load().revision().0;
-        connection.send(&HandoverMessage::Offer { names, revision }, &sockets).await?;
-        match connection.receive().await?.0 {
-            HandoverMessage::Take { names } => Ok(Some(Successor { connection, names })),
+        connection.send(&HandoverMessage::Offer { names, revision }, &descriptors).await?;
+
+        let (answer, _) = connection.receive().await?;
+        match answer {
+            HandoverMessage::Take { names } => Ok(Successor { connection, names }),
             other => Err(unexpected(&other)),
         }
     }
 
-    /// Why a server for `socket`, in which these sources fail, must not take over.
+    /// Why a server for `socket`, in which these sources fail, must not take over. `None` if it may.
     fn refusal(&self, socket: &Path, failing: &[String]) -> Option<String> {
         if socket != self.config.socket {
             return Some(format!(
@@ -140,10 +170,12 @@ impl OfferingServer<'_> {
             return Some("it is a service of systemd".to_owned());
         }
         // The new server is also ready with saved pods, for example if its credentials are wrong.
-        let mut lost = super::sources(self.view.status(), true);
-        lost.retain(|source| failing.contains(source));
-        (!lost.is_empty())
-            .then(|| format!("{} works in the running server, but not in this one", lost.join(", ")))
+        let working = super::sources(self.view.status(), |state| state == CheckState::Ok);
+        let lost: Vec<_> = working.into_iter().filter(|source| failing.contains(source)).collect();
+        if !lost.is_empty() {
+            return Some(format!("{} works in the running server, but not in this one", lost.join(", ")));
+        }
+        None
     }
 }
 
@@ -151,34 +183,46 @@ fn bind(path: &Path) -> Result<Listener, String> {
     Listener::bind(ListenerConfig::new(path)).map_err(|error| with_causes(&error))
 }
 
-/// Waits for a connection. Returns none after a failure, and if the socket is missing: then binds it again.
+/// Waits for a connection. Returns `None` if accepting fails, or if a check finds that the socket's file is
+/// missing. In both cases, it first binds the socket again if that is necessary.
 async fn accept(path: &Path, listener: &mut Option<Listener>, checks: &Notify) -> Option<HandoverConnection> {
-    let is_in_place = || listener.as_ref().is_some_and(|listener| listener.is_in_place().unwrap_or(true));
-    let next = async {
-        let socket = listener.as_ref().ok_or(io::ErrorKind::NotFound)?.socket().try_clone()?;
-        HandoverConnection::new(UnixListener::from_std(socket.into())?.accept().await?.0)
-    };
-    let loss = async {
-        checks.notified().await;
-        while is_in_place() {
-            checks.notified().await;
-        }
-    };
-    let accepted = tokio::select! {
-        accepted = next => Some(accepted),
-        () = loss => None,
-    };
-    match accepted {
-        Some(Ok(connection)) => return Some(connection),
-        Some(Err(_)) => checks.notified().await,
-        None => {}
+    tokio::select! {
+        accepted = next_connection(listener.as_ref()) => match accepted {
+            Ok(connection) => return Some(connection),
+            // Pause until the next check, so that a lasting error causes no busy loop.
+            Err(_) => checks.notified().await,
+        },
+        () = until_missing(listener.as_ref(), checks) => {}
     }
-    if !is_in_place() && path.parent().is_some_and(Path::is_dir) {
-        // Release the lock first.
+
+    if !is_in_place(listener.as_ref()) && path.parent().is_some_and(Path::is_dir) {
+        // Dropping the old listener releases the lock that the new one needs.
         *listener = None;
         *listener = bind(path).ok();
     }
     None
+}
+
+/// Accepts one connection. Fails at once without a listener.
+async fn next_connection(listener: Option<&Listener>) -> io::Result<HandoverConnection> {
+    let socket = listener.ok_or(io::ErrorKind::NotFound)?.socket().try_clone()?;
+    let (stream, _) = UnixListener::from_std(socket.into())?.accept().await?;
+    HandoverConnection::new(stream)
+}
+
+/// Returns after the first check at which the socket is not at its path.
+async fn until_missing(listener: Option<&Listener>, checks: &Notify) {
+    loop {
+        checks.notified().await;
+        if !is_in_place(listener) {
+            return;
+        }
+    }
+}
+
+/// Whether there is a listener, and its file is not known to be gone.
+fn is_in_place(listener: Option<&Listener>) -> bool {
+    listener.is_some_and(|listener| listener.is_in_place().unwrap_or(true))
 }
 
 impl Successor {
@@ -195,7 +239,8 @@ impl Successor {
 /// would start it again. Afterwards, that is what the node needs.
 pub(in crate::app) async fn idle(config: &Config) -> AppError {
     info!("idle until a stop signal");
-    let (mut checks, mut missed) = (every(CHECK_INTERVAL), 0);
+    let mut checks = every(CHECK_INTERVAL);
+    let mut missed = 0;
     while missed < CHECKS_WITHOUT_SERVER {
         checks.tick().await;
         let is_served = matches!(OtherServer::find(&config.socket), Ok(OtherServer::Running(_)));
