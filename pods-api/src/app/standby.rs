@@ -9,13 +9,15 @@ mod contact;
 mod listeners;
 mod status;
 
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::info;
 
@@ -34,7 +36,6 @@ use crate::api::kubernetes::CertificateAuthority;
 use crate::api::kubernetes::network::StandbyConnections;
 use crate::config::{Config, KubernetesTls};
 use crate::proxy::AgentProxy;
-use crate::service::ReportStatus;
 use crate::state::{self, AUTHORITY_DIRECTORY};
 use crate::util::blocking::Blocking;
 use crate::util::causes::with_causes;
@@ -59,10 +60,15 @@ struct Standby<'a> {
     unknown: &'a [String],
     node: LocalNode,
     access: Arc<ApiServerAccess>,
-    /// The connections since the server went down, and the files with which they are served.
-    takeover: Option<(StandbyConnections, ServerFiles)>,
+    takeover: Option<Takeover>,
     /// Why the last connection could not be served.
     failure: Option<String>,
+}
+
+/// The connections since the server went down, and the files with which they are served.
+struct Takeover {
+    connections: StandbyConnections,
+    files: ServerFiles,
 }
 
 /// What can change while the standby serves, if a server starts and fails.
@@ -71,90 +77,128 @@ struct ServerFiles {
     certificate: Vec<u8>,
 }
 
-/// `unknown` are the arguments that it has ignored although they belong to no flag.
+/// Starts the standby, and serves until a stop signal. `unknown` are the arguments that it has ignored
+/// although they belong to no flag.
 pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) -> Result<(), AppError> {
-    let mut signal = pin!(StopSignals::new().map_err(AppError::start("signal handling"))?.received());
+    let signal = pin!(StopSignals::new().map_err(AppError::start("signal handling"))?.received());
     let tls = config.kubernetes_tls.as_ref().ok_or(AppError::StandbyAddress)?;
+    // The state directory belongs to the server.
     state::stop_writing();
+
+    // The credentials can belong to another user, so they are read before the capabilities are dropped.
     let node = LocalNode::discover(config)?;
     let access = node.access(config)?;
+
+    // Threads keep the capabilities with which they start, so no thread starts before this.
     privileges::drop_all_except(PrivilegedWork { socket_group: false, ebpf: false })?;
     log.start().map_err(AppError::start("the log thread"))?;
     super::start_threads(&[Blocking::Disk, Blocking::Credentials, Blocking::Dns])?;
     if !unknown.is_empty() {
         tracing::warn!(arguments = ?unknown, "ignored unknown arguments; the server does not start with them");
     }
-    let (status, port) = (Arc::new(StandbyStatus::default()), config.admin.map(admin::Port::new));
-    if let Some(port) = port.clone() {
-        port.bind_as_standby()?;
-        let status = status.clone();
-        // On this thread, so that the liveness probe fails if it hangs.
-        tokio::spawn(supervised("admin listener", async move {
-            admin::serve(&port, status.clone().registry(), status).await;
-        }));
+
+    let status = Arc::new(StandbyStatus::default());
+    let admin_port = config.admin.map(admin::Port::new);
+    if let Some(port) = &admin_port {
+        serve_admin(port.clone(), status.clone())?;
     }
-    // During an upgrade, the previous standby has the admin port, so the startup probe asks this thread.
-    let stage = Arc::new(SharedStage::default());
-    stage.status.get_or_init(|| Arc::downgrade(&(status.clone() as Arc<dyn ReportStatus>)));
-    stage.set(Stage::Serving);
-    stage.answer_probes().map_err(AppError::start("the probe thread"))?;
-    let admin = port.map(|port| tracing::field::display(port.0.address()));
+    answer_probes(&status)?;
+    let admin = admin_port.map(|port| tracing::field::display(port.0.address()));
     info!(version = env!("CARGO_PKG_VERSION"), admin, node = %node.name, "serving");
 
     let mut contact = contact::watch(access.clone().client(), &node.name);
     let mut standby = Standby { config, tls, unknown, node, access, takeover: None, failure: None };
     let mut listeners = StandbyListeners::new(config, tls);
-    let (mut next_check, mut accept_error) = (Instant::now(), None);
     crate::util::scheduling::ask_for_short_slice();
-    loop {
-        tokio::select! {
-            _ = &mut signal => break,
-            failure = supervisor::failure() => return Err(failure.into()),
-            accepted = listeners.accept() => {
-                accept_error = accepted.map(|connection| standby.serve(connection)).err();
-                next_check = next_check.min(Instant::now() + CHECK_INTERVAL);
-                tokio::task::yield_now().await;
-            }
-            Ok(()) = contact.changed() => next_check = Instant::now(),
-            () = sleep_until(next_check) => {
-                let Contact { has_reached, mut problem } = contact.borrow().clone();
-                let mut state = listeners.check(has_reached).await;
-                if let Some(error) = accept_error.take() {
-                    state = StandbyState::Unable(format!("cannot accept connections: {error}"));
-                }
-                let state = match standby.check(state).await {
-                    unable @ StandbyState::Unable(_) => unable,
-                    state => problem.take_if(|_| !has_reached).map_or(state, StandbyState::Unable),
-                };
-                next_check = Instant::now() + if state == StandbyState::Waiting { REST_INTERVAL } else { CHECK_INTERVAL };
-                status.set(state, problem.into_iter().chain(listeners.stranger()).collect());
-                return_free_pages();
-            }
-        }
-    }
+    standby.serve_until(signal, &mut listeners, &mut contact, &status).await?;
+
     supervisor::expect_ends();
     drop(listeners);
-    if let Some((connections, _)) = standby.takeover {
-        let _ = timeout(DRAIN_TIMEOUT, connections.finish(Duration::ZERO)).await;
+    if let Some(takeover) = standby.takeover {
+        let _ = timeout(DRAIN_TIMEOUT, takeover.connections.finish(Duration::ZERO)).await;
     }
     Ok(())
 }
 
+/// Serves the admin listener on this thread, so that the liveness probe fails if the thread hangs.
+fn serve_admin(port: admin::Port, status: Arc<StandbyStatus>) -> Result<(), AppError> {
+    port.bind_as_standby()?;
+    tokio::spawn(supervised("admin listener", async move {
+        admin::serve(&port, status.clone().registry(), status).await;
+    }));
+    Ok(())
+}
+
+/// Starts the thread `probe`. During an upgrade, the previous standby has the admin port, so the startup
+/// probe asks this thread.
+fn answer_probes(status: &Arc<StandbyStatus>) -> Result<(), AppError> {
+    let stage = Arc::new(SharedStage::default());
+    stage.status.get_or_init(|| Arc::<StandbyStatus>::downgrade(status));
+    stage.set(Stage::Serving);
+    stage.answer_probes().map_err(AppError::start("the probe thread"))
+}
+
 impl Standby<'_> {
-    fn serve(&mut self, connection: (TcpStream, SocketAddr)) {
-        if self.takeover.is_none() {
-            let started = self.take_over();
-            (self.failure, self.takeover) = (started.as_ref().err().cloned(), started.ok());
-        }
-        if let Some((connections, _)) = &mut self.takeover {
-            connections.serve(connection);
+    /// Serves connections and checks the standby's state regularly, until `signal`. Fails if a task has
+    /// ended.
+    async fn serve_until(
+        &mut self,
+        mut signal: Pin<&mut impl Future>,
+        listeners: &mut StandbyListeners,
+        contact: &mut watch::Receiver<Contact>,
+        status: &StandbyStatus,
+    ) -> Result<(), AppError> {
+        let mut next_check = Instant::now();
+        // The error of the last accept, until a check has reported it.
+        let mut accept_error = None;
+        loop {
+            tokio::select! {
+                _ = &mut signal => return Ok(()),
+                failure = supervisor::failure() => return Err(failure.into()),
+                accepted = listeners.accept() => {
+                    match accepted {
+                        Ok(connection) => {
+                            self.serve(connection);
+                            accept_error = None;
+                        }
+                        Err(error) => accept_error = Some(error),
+                    }
+                    // A connection shows that the server is probably down, so the long rest is over.
+                    next_check = next_check.min(Instant::now() + CHECK_INTERVAL);
+                    tokio::task::yield_now().await;
+                }
+                Ok(()) = contact.changed() => next_check = Instant::now(),
+                () = sleep_until(next_check) => {
+                    let last_contact = contact.borrow().clone();
+                    next_check = self.check(listeners, last_contact, accept_error.take(), status).await;
+                    return_free_pages();
+                }
+            }
         }
     }
 
-    fn take_over(&self) -> Result<(StandbyConnections, ServerFiles), String> {
-        let files = self.files_reader()()?;
+    /// Serves a connection, and begins a takeover if it is the first one. Closes it if that fails.
+    fn serve(&mut self, connection: (TcpStream, SocketAddr)) {
+        if self.takeover.is_none() {
+            match self.take_over() {
+                Ok(takeover) => {
+                    self.takeover = Some(takeover);
+                    self.failure = None;
+                }
+                Err(reason) => self.failure = Some(reason),
+            }
+        }
+        if let Some(takeover) = &mut self.takeover {
+            takeover.connections.serve(connection);
+        }
+    }
+
+    fn take_over(&self) -> Result<Takeover, String> {
+        let read_files = self.files_reader();
+        let files = read_files()?;
         super::clock::restore(&self.tls.state_directory);
-        Ok((self.start_proxy(files.policy.clone()).map_err(|error| with_causes(&error))?, files))
+        let connections = self.start_proxy(files.policy.clone()).map_err(|error| with_causes(&error))?;
+        Ok(Takeover { connections, files })
     }
 
     fn start_proxy(&self, policy: Policy) -> Result<StandbyConnections, AppError> {
@@ -168,30 +212,86 @@ impl Standby<'_> {
         Ok(StandbyConnections::start((tls.address.ip(), &authority), authenticator, api, proxy)?)
     }
 
-    /// Ends the takeover if the server is back, or has changed its files. Returns the state to report.
-    async fn check(&mut self, of_listeners: StandbyState) -> StandbyState {
+    /// Checks the sockets, the server and its files, and writes the result to `status`. Returns the time of
+    /// the next check.
+    async fn check(
+        &mut self,
+        listeners: &mut StandbyListeners,
+        contact: Contact,
+        accept_error: Option<io::Error>,
+        status: &StandbyStatus,
+    ) -> Instant {
+        let mut state = listeners.check(contact.has_reached).await;
+        if let Some(error) = accept_error {
+            state = StandbyState::Unable(format!("cannot accept connections: {error}"));
+        }
+        state = self.check_takeover(state).await;
+
+        // A problem with the API server makes the standby unable only if it has never reached the API server.
+        let mut problems = Vec::new();
+        if let Some(problem) = contact.problem {
+            let is_unable_already = matches!(state, StandbyState::Unable(_));
+            if contact.has_reached || is_unable_already {
+                problems.push(problem);
+            } else {
+                state = StandbyState::Unable(problem);
+            }
+        }
+        if let Some(problem) = listeners.stranger() {
+            problems.push(problem);
+        }
+
+        let interval = if state == StandbyState::Waiting { REST_INTERVAL } else { CHECK_INTERVAL };
+        let next_check = Instant::now() + interval;
+        status.set(state, problems);
+        next_check
+    }
+
+    /// Ends the takeover if the server is back, or has changed its files. Returns `of_listeners`, or `Unable`
+    /// if the files cannot be used or the last takeover has failed.
+    async fn check_takeover(&mut self, of_listeners: StandbyState) -> StandbyState {
         let files = match Blocking::Disk.run_within(READ_TIMEOUT, self.files_reader()).await {
             Some(files) => files,
-            // A takeover has read all that it needs.
+            // The disk hangs, but a takeover has read all that it needs.
             None if self.takeover.is_some() => return of_listeners,
             None => Err(format!("reads of {} hang; check its disk", self.tls.state_directory.display())),
         };
-        let is_outdated = self.takeover.as_ref().is_some_and(|(_, used)| Ok(used) != files.as_ref());
+
+        let is_outdated =
+            self.takeover.as_ref().is_some_and(|takeover| files.as_ref() != Ok(&takeover.files));
         let is_server_back =
             matches!(of_listeners, StandbyState::Waiting | StandbyState::BesideEarlierServer);
-        if let Some((connections, _)) = self.takeover.take_if(|_| is_outdated || is_server_back) {
-            tokio::spawn(connections.finish(if is_outdated { Duration::ZERO } else { RETURN_DELAY }));
+        if is_outdated {
+            self.end_takeover(Duration::ZERO);
+        } else if is_server_back {
+            self.end_takeover(RETURN_DELAY);
         }
-        self.failure.take_if(|_| is_server_back);
-        files.err().or_else(|| self.failure.clone()).map_or(of_listeners, StandbyState::Unable)
+        if is_server_back {
+            self.failure = None;
+        }
+
+        match (files, &self.failure) {
+            (Err(reason), _) => StandbyState::Unable(reason),
+            (Ok(_), Some(reason)) => StandbyState::Unable(reason.clone()),
+            (Ok(_), None) => of_listeners,
+        }
+    }
+
+    /// Ends the takeover, if there is one. Its watches stay for `delay`.
+    fn end_takeover(&mut self, delay: Duration) {
+        if let Some(takeover) = self.takeover.take() {
+            tokio::spawn(takeover.connections.finish(delay));
+        }
     }
 
     /// Returns a call that reads the files, and blocks meanwhile.
     fn files_reader(&self) -> impl FnOnce() -> Result<ServerFiles, String> + Send + use<> {
-        let (directory, path) = (self.tls.state_directory.clone(), self.authority().join("tls.crt"));
-        let (unknown, policy) = (self.unknown.to_vec(), self.config.policy.clone());
+        let directory = self.tls.state_directory.clone();
+        let path = self.authority().join("tls.crt");
+        let unknown = self.unknown.to_vec();
+        let policy = self.config.policy.clone();
         move || {
-            // Otherwise, the rules of the last server that ran still apply.
+            // Unknown arguments are harmless if a server has saved its rules, because those still apply.
             if !unknown.is_empty() && saved_rules::saved_at(&directory).is_none() {
                 return Err(format!(
                     "no server has saved its access rules, and the unknown arguments {unknown:?} can be misspelt rules; correct them"

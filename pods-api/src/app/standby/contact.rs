@@ -40,6 +40,8 @@ pub(super) fn watch(connect: Connect<Client>, node: &NodeName) -> watch::Receive
     receiver
 }
 
+/// Calls `ask` again and again, and publishes each change of the result. Waits [`INTERVAL`] after a check
+/// that has passed, and a growing delay after one that has failed.
 async fn repeat<F: Future<Output = Result<(), ApiServerError>>>(
     contact: watch::Sender<Contact>,
     ask: impl Fn() -> F,
@@ -48,33 +50,48 @@ async fn repeat<F: Future<Output = Result<(), ApiServerError>>>(
     loop {
         let error = ask().await.err();
         let retry_after = error.as_ref().and_then(ApiServerError::retry_after);
-        // An overloaded API server has accepted the credentials before it rejects a request.
-        let problem = error.filter(|error| error.code() != Some(429)).map(|error| {
-            let reason = error.code().map_or_else(|| error.to_string(), |code| format!("it answers {code}"));
-            format!(
-                "cannot list pods at the API server: {reason}; check the chart's apiServer.host and the ClusterRole \
-                 pods-api-standby"
-            )
-        });
+        let problem = error.as_ref().and_then(problem_of);
         let has_passed = problem.is_none();
+
         let next = Contact { has_reached: has_passed || contact.borrow().has_reached, problem };
-        contact.send_if_modified(|last| std::mem::replace(last, next.clone()) != next);
-        if has_passed {
+        contact.send_if_modified(|last| {
+            let has_changed = *last != next;
+            *last = next;
+            has_changed
+        });
+
+        let delay = if has_passed {
             retries = Backoff::default();
-        }
-        sleep(if has_passed {
             INTERVAL.max(retry_after.unwrap_or_default())
         } else {
             retries.next(retry_after)
-        })
-        .await;
+        };
+        sleep(delay).await;
     }
+}
+
+/// Describes the error for the user. Returns `None` if the check passes despite it.
+fn problem_of(error: &ApiServerError) -> Option<String> {
+    let reason = match error.code() {
+        // An overloaded API server has accepted the credentials before it rejects a request.
+        Some(429) => return None,
+        Some(code) => format!("it answers {code}"),
+        None => error.to_string(),
+    };
+    Some(format!(
+        "cannot list pods at the API server: {reason}; check the chart's apiServer.host and the ClusterRole \
+         pods-api-standby"
+    ))
 }
 
 async fn ask(connect: Connect<Client>, target: String) -> Result<(), ApiServerError> {
     let requests = Requests::connect(&connect).await?;
     let answer = timeout(TIMEOUT, requests.read(&target, "list pods", MAX_ANSWER_BYTES)).await;
-    answer.unwrap_or(Err(ApiServerError::Timeout(TIMEOUT))).map(drop)
+    match answer {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(error)) => Err(error),
+        Err(_) => Err(ApiServerError::Timeout(TIMEOUT)),
+    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{self, UnixDatagram};
 use std::path::PathBuf;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
 use tokio::net::{TcpListener, TcpStream, UnixStream};
@@ -59,20 +59,9 @@ impl StandbyListeners {
 
     /// Waits for a connection to one of the server's addresses. Closes those to other addresses of the machine.
     pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let is_for_server =
-            |local: SocketAddr| self.addresses.iter().any(|(address, _)| address.ip() == local.ip());
         loop {
-            let next = poll_fn(|context| {
-                let listeners = self.addresses.iter().filter_map(|(_, listener)| listener.as_ref());
-                listeners
-                    .map(|marked| marked.listener.poll_accept(context))
-                    .find(Poll::is_ready)
-                    .unwrap_or(Poll::Pending)
-            });
-            match next.await {
-                Ok(connection) if connection.0.local_addr().is_ok_and(is_for_server) => {
-                    return Ok(connection);
-                }
+            match poll_fn(|context| self.poll_accept(context)).await {
+                Ok((stream, peer)) if self.is_for_server(&stream) => return Ok((stream, peer)),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
@@ -83,13 +72,27 @@ impl StandbyListeners {
         }
     }
 
+    /// Accepts from the first socket that has a connection.
+    fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
+        for (_, listener) in &self.addresses {
+            if let Some(marked) = listener
+                && let Poll::Ready(accepted) = marked.listener.poll_accept(context)
+            {
+                return Poll::Ready(accepted);
+            }
+        }
+        Poll::Pending
+    }
+
+    fn is_for_server(&self, stream: &TcpStream) -> bool {
+        let Ok(local) = stream.local_addr() else { return false };
+        self.addresses.iter().any(|(address, _)| address.ip() == local.ip())
+    }
+
     /// Describes a listener of another program that shares the port.
     pub(super) fn stranger(&self) -> Option<String> {
-        let is_marked =
-            |inode: &u64| UnixDatagram::unbound().and_then(|it| it.connect_addr(&mark_of(*inode)?)).is_ok();
-        let mut addresses = self.addresses.iter().map(|(address, _)| wildcard_of(*address));
-        let address =
-            addresses.find(|address| listeners(*address).is_ok_and(|all| !all.iter().all(is_marked)))?;
+        let mut wildcards = self.addresses.iter().map(|(address, _)| wildcard_of(*address));
+        let address = wildcards.find(|wildcard| has_unmarked_listener(*wildcard))?;
         Some(format!(
             "another program listens at {address}, and takes connections while the server is down; unless it is a \
              standby of 0.3.0 during an upgrade, find it with `ss -ltnp`, and give it another port"
@@ -110,20 +113,29 @@ impl StandbyListeners {
         state
     }
 
+    /// Binds the missing sockets. Returns `Serving` if the server does not listen at one of its addresses.
+    /// `has_reached` is whether this standby has ever reached the API server.
     fn bind(&mut self, has_reached: bool) -> io::Result<StandbyState> {
         let mut state = StandbyState::Waiting;
         for (address, listener) in &mut self.addresses {
+            let wildcard = wildcard_of(*address);
             let has_server = has_listener(*address)?;
-            if listener.is_none() && (has_reached || !has_listener(wildcard_of(*address))?) {
-                match MarkedListener::bind(*address) {
-                    Err(_) if has_server && !has_listener(wildcard_of(*address))? => {
-                        state = StandbyState::BesideEarlierServer;
-                    }
-                    bound => *listener = Some(bound?),
-                }
-            }
             if !has_server {
                 state = StandbyState::Serving;
+            }
+            if listener.is_some() {
+                continue;
+            }
+            // Take no connections from another standby before this one is known to work.
+            if !has_reached && has_listener(wildcard)? {
+                continue;
+            }
+
+            match MarkedListener::bind(*address) {
+                Ok(bound) => *listener = Some(bound),
+                // Only the server is in the way, so it is of a release that does not share its port.
+                Err(_) if has_server && !has_listener(wildcard)? => state = StandbyState::BesideEarlierServer,
+                Err(error) => return Err(error),
             }
         }
         Ok(state)
@@ -133,11 +145,32 @@ impl StandbyListeners {
     async fn has_new_earlier_server(&mut self) -> bool {
         let Some(socket) = &self.handover_socket else { return false };
         let Ok(bound_at) = socket.metadata().and_then(|socket| socket.modified()) else { return false };
-        Some(bound_at) > socket.parent().and_then(saved_rules::saved_at)
-            && bound_at.elapsed().is_ok_and(|age| age > SERVER_TIME)
-            && self.earlier_server.replace(bound_at) != Some(bound_at)
-            && UnixStream::connect(socket).await.is_ok()
+
+        // A later release saves its rules just after it has bound its socket for a handover.
+        let rules_saved_at = socket.parent().and_then(saved_rules::saved_at);
+        let has_saved_rules = rules_saved_at.is_some_and(|saved_at| saved_at >= bound_at);
+        let had_time_to_save = bound_at.elapsed().is_ok_and(|age| age > SERVER_TIME);
+        if has_saved_rules || !had_time_to_save {
+            return false;
+        }
+
+        if self.earlier_server == Some(bound_at) {
+            return false;
+        }
+        self.earlier_server = Some(bound_at);
+        // The socket's file can be left over from a server that has ended.
+        UnixStream::connect(socket).await.is_ok()
     }
+}
+
+/// Whether a socket that no standby has marked listens at `address`.
+fn has_unmarked_listener(address: SocketAddr) -> bool {
+    let Ok(inodes) = listeners(address) else { return false };
+    inodes.iter().any(|inode| connect_to_mark(*inode).is_err())
+}
+
+fn connect_to_mark(inode: u64) -> io::Result<()> {
+    UnixDatagram::unbound()?.connect_addr(&mark_of(inode)?)
 }
 
 fn mark_of(inode: u64) -> io::Result<net::SocketAddr> {

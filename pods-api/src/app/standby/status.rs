@@ -28,9 +28,15 @@ pub(super) enum StandbyState {
 /// The last state, and the problems despite which the standby is ready. The main thread writes them, and the thread
 /// `probe` reads them, too.
 pub(super) struct StandbyStatus {
-    last: Mutex<(StandbyState, Vec<String>)>,
+    last: Mutex<LastCheck>,
     /// The start of the process, until it has seen the server or [`START_TIME`] is over.
     starting_since: Mutex<Option<Instant>>,
+}
+
+#[derive(Clone)]
+struct LastCheck {
+    state: StandbyState,
+    problems: Vec<String>,
 }
 
 impl StandbyState {
@@ -45,31 +51,41 @@ impl StandbyState {
 }
 
 impl StandbyStatus {
+    /// Records the result of a check, and logs what is new in it. Nothing is a warning during the start. When
+    /// the start ends, everything counts as new, so that what remains gets its warning.
     pub(super) fn set(&self, state: StandbyState, problems: Vec<String>) {
         let mut last = lock(&self.last);
-        let mut starting = lock(&self.starting_since);
-        let has_started = starting
-            .take_if(|since| state == StandbyState::Waiting || since.elapsed() >= START_TIME)
-            .is_some();
-        match state {
-            _ if state == last.0 && !has_started => {}
-            StandbyState::Serving | StandbyState::Unable(_) if starting.is_none() => {
-                tracing::warn!("{}", state.describe());
-            }
-            _ => tracing::info!("{}", state.describe()),
+        let mut starting_since = lock(&self.starting_since);
+        let ends_start = starting_since
+            .is_some_and(|since| state == StandbyState::Waiting || since.elapsed() >= START_TIME);
+        if ends_start {
+            *starting_since = None;
         }
-        for problem in problems.iter().filter(|problem| has_started || !last.1.contains(problem)) {
-            if starting.is_some() {
+        let is_starting = starting_since.is_some();
+
+        if ends_start || state != last.state {
+            let needs_attention = matches!(state, StandbyState::Serving | StandbyState::Unable(_));
+            if needs_attention && !is_starting {
+                tracing::warn!("{}", state.describe());
+            } else {
+                tracing::info!("{}", state.describe());
+            }
+        }
+        let new_problems = problems.iter().filter(|problem| ends_start || !last.problems.contains(problem));
+        for problem in new_problems {
+            if is_starting {
                 tracing::info!("{problem}");
             } else {
                 tracing::warn!("{problem}");
             }
         }
-        *last = (state, problems);
+
+        *last = LastCheck { state, problems };
     }
 
     pub(super) fn registry(self: Arc<Self>) -> Arc<Registry> {
-        let (mut registry, started) = (Registry::default(), Instant::now());
+        let mut registry = Registry::default();
+        let started = Instant::now();
         registry.register_collector(Box::new(metrics::Families(move |scrape: &mut metrics::Scrape<'_>| {
             metrics::process(scrape, started)?;
             metrics::checks(
@@ -83,8 +99,9 @@ impl StandbyStatus {
 
 impl Default for StandbyStatus {
     fn default() -> Self {
+        let state = StandbyState::Unable("not started yet".to_owned());
         Self {
-            last: Mutex::new((StandbyState::Unable("not started yet".to_owned()), Vec::new())),
+            last: Mutex::new(LastCheck { state, problems: Vec::new() }),
             starting_since: Some(Instant::now()).into(),
         }
     }
@@ -92,23 +109,27 @@ impl Default for StandbyStatus {
 
 impl ReportStatus for StandbyStatus {
     fn status(&self) -> ServerStatus {
-        let (version, (state, problems)) = (env!("CARGO_PKG_VERSION").to_owned(), lock(&self.last).clone());
-        let mut checks = vec![ReadinessCheck {
-            name: "standby".to_owned(),
-            state: match state {
-                StandbyState::Unable(_) => CheckState::Failed,
-                _ if problems.is_empty() => CheckState::Ok,
-                _ => CheckState::Degraded,
-            },
-            detail: [vec![format!("version {version}; {}", state.describe())], problems]
-                .concat()
-                .join("\n    "),
-        }];
-        checks.extend((state == StandbyState::Serving).then(|| ReadinessCheck {
-            name: "server".to_owned(),
-            state: CheckState::Degraded,
-            detail: "it does not listen, so the standby serves; check the pod of the DaemonSet pods-api on this node".to_owned(),
-        }));
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        let last = lock(&self.last).clone();
+
+        let state = match last.state {
+            StandbyState::Unable(_) => CheckState::Failed,
+            _ if last.problems.is_empty() => CheckState::Ok,
+            _ => CheckState::Degraded,
+        };
+        let mut detail = format!("version {version}; {}", last.state.describe());
+        for problem in &last.problems {
+            detail += &format!("\n    {problem}");
+        }
+
+        let mut checks = vec![ReadinessCheck { name: "standby".to_owned(), state, detail }];
+        if last.state == StandbyState::Serving {
+            checks.push(ReadinessCheck {
+                name: "server".to_owned(),
+                state: CheckState::Degraded,
+                detail: "it does not listen, so the standby serves; check the pod of the DaemonSet pods-api on this node".to_owned(),
+            });
+        }
         checks.extend(own_delays::checks());
         ServerStatus { version, commit: commit().to_owned(), checks, is_kubelet_connected: false }
     }
