@@ -5,14 +5,15 @@ use std::fmt;
 use pods_api_common::Counters;
 
 use super::Scrape;
-use crate::source::kernel::{EbpfState, EbpfStatus, EbpfUnavailable, KernelView};
+use crate::source::kernel::{EbpfState, EbpfStatus, KernelView};
 
 /// The most values of the label `cpu`. A larger machine adds up several CPUs in each, so its scrapes are no larger.
 const CPU_LABELS: usize = 4;
 
 /// The known cgroups and processes of pods.
 pub(crate) fn kernel(scrape: &mut Scrape<'_>, view: &KernelView, ebpf: &EbpfState) -> fmt::Result {
-    let (report, tables) = (view.report(), view.tables());
+    let report = view.report();
+    let tables = view.tables();
     let known = [("all", tables.cgroups.len()), ("containers", tables.cgroups.container_count())];
     scrape.gauges(
         "pods_api_kernel_cgroups",
@@ -50,11 +51,16 @@ pub(crate) fn kernel(scrape: &mut Scrape<'_>, view: &KernelView, ebpf: &EbpfStat
 
 /// The eBPF programs.
 pub(crate) fn ebpf(scrape: &mut Scrape<'_>, state: &EbpfState) -> fmt::Result {
+    let label = match state {
+        Ok(_) => "attached",
+        Err(reason) => reason.label(),
+    };
     scrape.gauges(
         "pods_api_kernel_ebpf_info",
         "Whether the eBPF programs are attached, or why not; always 1",
-        [([("state", state.as_ref().map_or_else(EbpfUnavailable::label, |_| "attached"))], 1)],
+        [([("state", label)], 1)],
     )?;
+
     // Without the programs, these families are empty.
     let status = state.as_deref().ok();
     let counters = status.map(EbpfStatus::counters).unwrap_or_default();
@@ -68,21 +74,34 @@ pub(crate) fn ebpf(scrape: &mut Scrape<'_>, state: &EbpfState) -> fmt::Result {
         "Events that the eBPF programs put into the ring buffer, by the number of the CPU modulo 4",
         by_cpu_label(&counters, |counters| counters.sent).map(|(cpu, count)| ([("cpu", cpu)], count)),
     )?;
-    let losses = Counters::default().losses().into_iter().enumerate().flat_map(|(index, (cause, _))| {
-        by_cpu_label(&counters, move |counters| counters.losses()[index].1)
-            .map(move |(cpu, count)| (cpu, cause, count))
-    });
-    // The kernel does not say on which CPU it has skipped a program.
-    let losses = losses.chain(status.map(|status| (0, "skipped", status.skipped())));
-    scrape.counters(
-        "pods_api_kernel_events_lost",
-        "Events that the eBPF programs could not report, by cause; with skipped, the kernel did not run a program",
-        losses.map(|(cpu, cause, count)| (([("cpu", cpu)], [("cause", cause)]), count)),
-    )?;
+    lost_events(scrape, status, &counters)?;
     scrape.counter(
         "pods_api_kernel_map_failures",
         "Entries that could not be written into the map pods_cgroups",
         status.map_or(0, EbpfStatus::map_failures),
+    )
+}
+
+/// The events that the programs have lost, by CPU and cause. `cpus` has the counters of each CPU.
+fn lost_events(scrape: &mut Scrape<'_>, status: Option<&EbpfStatus>, cpus: &[Counters]) -> fmt::Result {
+    let labels = |cpu: usize, cause: &'static str| ([("cpu", cpu)], [("cause", cause)]);
+    let causes = Counters::default().losses().map(|(cause, _)| cause);
+
+    let mut samples = Vec::new();
+    for (index, cause) in causes.into_iter().enumerate() {
+        for (cpu, count) in by_cpu_label(cpus, |counters| counters.losses()[index].1) {
+            samples.push((labels(cpu, cause), count));
+        }
+    }
+    if let Some(status) = status {
+        // The kernel does not say on which CPU it has skipped a program.
+        samples.push((labels(0, "skipped"), status.skipped()));
+    }
+
+    scrape.counters(
+        "pods_api_kernel_events_lost",
+        "Events that the eBPF programs could not report, by cause; with skipped, the kernel did not run a program",
+        samples,
     )
 }
 

@@ -65,7 +65,8 @@ pub(crate) fn outage(scrape: &mut Scrape<'_>, store: &PodStore) -> fmt::Result {
 
 /// The served pods and the store's work. `undecodable` counts the failures of the store and of all sources.
 pub(crate) fn store(scrape: &mut Scrape<'_>, store: &PodStore, undecodable: u64) -> fmt::Result {
-    let (stats, snapshot) = (store.stats(), store.load());
+    let stats = store.stats();
+    let snapshot = store.load();
     scrape.gauge(
         "pods_api_ready",
         "1 once all required sources have been read",

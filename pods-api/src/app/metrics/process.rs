@@ -4,10 +4,31 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use procfs::ProcError;
-use procfs::process::{LimitValue, Process};
+use procfs::process::{LimitValue, Limits, Process, Stat};
 
 use super::Scrape;
 use crate::util::commit::commit;
+
+/// What `/proc` says about this process.
+struct ResourceUsage {
+    stat: Stat,
+    limits: Limits,
+    open_files: usize,
+    /// The time of the machine's boot, since the Unix epoch.
+    boot_seconds: u64,
+}
+
+impl ResourceUsage {
+    fn read() -> Result<Self, ProcError> {
+        let process = Process::myself()?;
+        Ok(Self {
+            stat: process.stat()?,
+            limits: process.limits()?,
+            open_files: process.fd_count()?,
+            boot_seconds: procfs::boot_time_secs()?,
+        })
+    }
+}
 
 /// Whether each part of the server works.
 pub(crate) fn checks<'a>(
@@ -48,28 +69,30 @@ pub(crate) fn process(scrape: &mut Scrape<'_>, started: Instant) -> fmt::Result 
     let help = "The commit that the server was built from; always 1";
     scrape.gauges("pods_api_commit_info", help, [([("commit", commit())], 1)])?;
     scrape.gauge("pods_api_uptime_seconds", "Time since the start", started.elapsed().as_secs_f64())?;
-    let read = || -> Result<_, ProcError> {
-        let process = Process::myself()?;
-        Ok((process.stat()?, process.limits()?, process.fd_count()?, procfs::boot_time_secs()?))
-    };
-    let (stat, limits, open_files, boot_seconds) = match read() {
-        Ok(usage) => usage,
+
+    match ResourceUsage::read() {
+        Ok(usage) => resource_usage(scrape, &usage),
         // Some containers hide /proc.
         Err(error) => {
             tracing::debug!(%error, "cannot read the resource usage of this process");
-            return Ok(());
+            Ok(())
         }
-    };
+    }
+}
+
+/// The metrics that all Prometheus client libraries have.
+fn resource_usage(scrape: &mut Scrape<'_>, usage: &ResourceUsage) -> fmt::Result {
+    let ResourceUsage { stat, limits, open_files, boot_seconds } = usage;
     let seconds = |ticks: u64| ticks as f64 / procfs::ticks_per_second() as f64;
-    // All Prometheus client libraries have these metrics.
+
     let cpu_seconds = seconds(stat.utime + stat.stime);
     scrape.counter("process_cpu_seconds", "User and system CPU time spent", cpu_seconds)?;
     let resident_bytes = stat.rss * procfs::page_size();
     scrape.gauge("process_resident_memory_bytes", "Resident memory size", resident_bytes)?;
     scrape.gauge("process_virtual_memory_bytes", "Virtual memory size", stat.vsize)?;
-    let start_seconds = boot_seconds as f64 + seconds(stat.starttime);
+    let start_seconds = *boot_seconds as f64 + seconds(stat.starttime);
     scrape.gauge("process_start_time_seconds", "Start time since the Unix epoch", start_seconds)?;
-    scrape.gauge("process_open_fds", "Open file descriptors", open_files)?;
+    scrape.gauge("process_open_fds", "Open file descriptors", *open_files)?;
     match limits.max_open_files.soft_limit {
         LimitValue::Value(limit) => {
             scrape.gauge("process_max_fds", "Maximum number of open file descriptors", limit)

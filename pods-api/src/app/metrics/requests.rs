@@ -12,37 +12,25 @@ use crate::service::{RefusalLog, RefusalReason};
 
 /// Requests by status code: the kubelet's metrics, and ours for podsapi.v1.Node.
 pub(crate) fn requests(scrape: &mut Scrape<'_>, requests: &RequestCounters) -> fmt::Result {
-    // Sums the documented methods, or only `wanted`.
-    let count = |wanted: Option<Method>| {
-        let mut sums = BTreeMap::<(&str, &str), u64>::new();
-        for (api, method, code, count) in requests.iter().filter(|(api, ..)| *api != Api::Node) {
-            let is_documented = matches!(method, Method::List | Method::Get | Method::Watch);
-            if wanted.map_or(is_documented, |wanted| wanted == method) {
-                *sums.entry((api.as_str(), code)).or_default() += count;
-            }
-        }
-        sums.into_iter()
-            .map(|((api, code), count)| ([("server_api_version", api), ("status_code", code)], count))
-    };
     scrape.counters(
         "kubelet_pod_requests",
         "[ALPHA] Cumulative number of pod requests that ended",
-        count(None),
+        kubelet_samples(requests, &[Method::List, Method::Get, Method::Watch]),
     )?;
     scrape.counters(
         "kubelet_pod_requests_list",
         "[ALPHA] Cumulative number of ListPods requests that ended",
-        count(Some(Method::List)),
+        kubelet_samples(requests, &[Method::List]),
     )?;
     scrape.counters(
         "kubelet_pod_requests_get",
         "[ALPHA] Cumulative number of GetPod requests that ended",
-        count(Some(Method::Get)),
+        kubelet_samples(requests, &[Method::Get]),
     )?;
     scrape.counters(
         "kubelet_pod_requests_watch",
         "[ALPHA] Cumulative number of WatchPods requests that ended",
-        count(Some(Method::Watch)),
+        kubelet_samples(requests, &[Method::Watch]),
     )?;
     scrape.histograms(
         "pods_api_grpc_request_duration_seconds",
@@ -50,12 +38,27 @@ pub(crate) fn requests(scrape: &mut Scrape<'_>, requests: &RequestCounters) -> f
         "method",
         requests.durations(),
     )?;
+
     let name = |method: Method| if method == Method::Watch { "WatchContainers" } else { method.as_str() };
-    let node = requests
+    let node_samples = requests
         .iter()
         .filter(|(api, ..)| *api == Api::Node)
         .map(|(_, method, code, count)| ([("method", name(method)), ("status_code", code)], count));
-    scrape.counters("pods_api_node_requests", "Calls of podsapi.v1.Node that ended", node)
+    scrape.counters("pods_api_node_requests", "Calls of podsapi.v1.Node that ended", node_samples)
+}
+
+/// Adds up the calls of these methods of the kubelet's API, by its version and by status code.
+fn kubelet_samples(
+    requests: &RequestCounters,
+    methods: &[Method],
+) -> impl Iterator<Item = ([(&'static str, &'static str); 2], u64)> {
+    let mut sums = BTreeMap::<(&str, &str), u64>::new();
+    for (api, method, code, count) in requests.iter() {
+        if api != Api::Node && methods.contains(&method) {
+            *sums.entry((api.as_str(), code)).or_default() += count;
+        }
+    }
+    sums.into_iter().map(|((api, code), count)| ([("server_api_version", api), ("status_code", code)], count))
 }
 
 /// Requests of the Kubernetes API.
@@ -87,21 +90,25 @@ pub(crate) fn kubernetes_requests(
 /// Requests of pods with the label `pods-api/view`.
 pub(crate) fn agents(scrape: &mut Scrape<'_>, agents: Option<&AgentProxy>) -> fmt::Result {
     let accounts = agents.map(AgentProxy::traffic).unwrap_or_default();
-    let samples = || {
-        accounts.iter().flat_map(|(account, traffic)| {
-            let labels = |place: AnswerPlace| [("account", account.as_str()), ("answer", place.as_str())];
-            AnswerPlace::ALL.map(labels).into_iter().zip(traffic)
-        })
-    };
+    let mut requests = Vec::new();
+    let mut bytes = Vec::new();
+    for (account, traffic_by_place) in &accounts {
+        for (place, traffic) in AnswerPlace::ALL.into_iter().zip(traffic_by_place) {
+            let labels = [("account", account.as_str()), ("answer", place.as_str())];
+            requests.push((labels, traffic.requests));
+            bytes.push((labels, traffic.bytes));
+        }
+    }
+
     scrape.counters(
         "pods_api_agent_requests",
         "Requests of pods with the label pods-api/view, by service account, and answered here or forwarded",
-        samples().map(|(labels, traffic)| (labels, traffic.requests)),
+        requests,
     )?;
     scrape.counters(
         "pods_api_agent_sent_bytes",
         "Bytes in the bodies of the responses to these requests",
-        samples().map(|(labels, traffic)| (labels, traffic.bytes)),
+        bytes,
     )
 }
 

@@ -40,7 +40,10 @@ impl Scrape<'_> {
     /// Writes a gauge without labels. Without a value, writes only its description.
     pub(super) fn optional_gauge(&mut self, name: &str, help: &str, value: Option<u64>) -> fmt::Result {
         let encoder = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-        value.map_or(Ok(()), |value| ConstGauge::new(value).encode(encoder))
+        match value {
+            Some(value) => ConstGauge::new(value).encode(encoder),
+            None => Ok(()),
+        }
     }
 
     /// Writes a counter for each set of labels.
@@ -95,7 +98,8 @@ impl Scrape<'_> {
     ) -> fmt::Result {
         let mut family = self.encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for (value, durations) in samples.filter(|(_, durations)| durations.count() > 0) {
-            let (labels, counts) = ([(label, value)], durations.counts_by(&DURATION_SECONDS));
+            let labels = [(label, value)];
+            let counts = durations.counts_by(&DURATION_SECONDS);
             encode_histogram(family.encode_family(&labels)?, &DURATION_SECONDS, &counts, durations.sum)?;
         }
         Ok(())

@@ -23,6 +23,11 @@ pub(crate) fn transport(scrape: &mut Scrape<'_>, status: &ReactorStatus) -> fmt:
             ([("cause", cause.label())], closed)
         }),
     )?;
+    worker_totals(scrape, status)
+}
+
+/// The counters without labels, each added up over all workers.
+fn worker_totals(scrape: &mut Scrape<'_>, status: &ReactorStatus) -> fmt::Result {
     let mut sum = |name, help, of: fn(&TransportCounters) -> u64| {
         let total: u64 = status.workers.iter().map(|worker| of(&worker.counters)).sum();
         scrape.counter(name, help, total)

@@ -17,8 +17,10 @@ pub(super) struct EscapedJson<W>(pub(super) W);
 
 impl<'writer> FormatFields<'writer> for EscapedFields {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
-        let (mut text, mut escaped) = (String::new(), String::new());
+        let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+
+        let mut escaped = String::new();
         for character in text.chars() {
             if escaped.len() >= MAX_FIELD_BYTES {
                 escaped.push_str("...");
@@ -45,7 +47,8 @@ impl<W: io::Write> io::Write for EscapedJson<W> {
                 escaped.push(character);
             }
         }
-        self.0.write_all(escaped.as_bytes()).map(|()| event.len())
+        self.0.write_all(escaped.as_bytes())?;
+        Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -20,17 +20,23 @@ const MOVED: [(&str, &str); 14] = [
 
 /// Replaces the former paths in a filter.
 pub(super) fn update(filter: &str) -> String {
-    let update_one = |directive: &str| {
-        let path = directive.strip_prefix("pods_api::")?;
-        MOVED.iter().find_map(|(former, current)| {
-            let rest =
-                path.strip_prefix(former).filter(|rest| rest.is_empty() || rest.starts_with([':', '=']))?;
-            Some(format!("pods_api::{current}{rest}"))
-        })
-    };
-    let directives =
-        filter.split(',').map(|directive| update_one(directive).unwrap_or_else(|| directive.to_owned()));
+    let directives = filter
+        .split(',')
+        .map(|directive| with_current_path(directive).unwrap_or_else(|| directive.to_owned()));
     directives.collect::<Vec<_>>().join(",")
+}
+
+/// Rewrites a directive such as `pods_api::grpc=debug`. Returns `None` if it names no module that has moved.
+fn with_current_path(directive: &str) -> Option<String> {
+    let path = directive.strip_prefix("pods_api::")?;
+    for (former, current) in MOVED {
+        let Some(rest) = path.strip_prefix(former) else { continue };
+        let is_whole_name = rest.is_empty() || rest.starts_with([':', '=']);
+        if is_whole_name {
+            return Some(format!("pods_api::{current}{rest}"));
+        }
+    }
+    None
 }
 
 #[cfg(test)]

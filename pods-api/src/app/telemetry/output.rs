@@ -74,7 +74,9 @@ impl LogOutput {
         } else {
             // The process can start no thread, which is probably why it ends. The last line has the reason.
             let lines = std::mem::take(&mut self.0.queue().lines);
-            lines.iter().for_each(|line| drop(self.0.write(line)));
+            for line in &lines {
+                let _ = self.0.write(line);
+            }
         }
     }
 
@@ -86,35 +88,24 @@ impl LogOutput {
     /// Says why lines are dropped at the moment. `None` if the log works.
     pub(crate) fn problem(&self) -> Option<String> {
         let lines = self.0.queue().unreported;
+        if lines == 0 {
+            return None;
+        }
         let advice = if self.0.can_block {
             "nothing reads standard error; check the container runtime or journald"
         } else {
             "the file of standard error cannot be written; check whether its disk is full"
         };
-        (lines > 0).then(|| format!("dropped {lines} lines: {advice}"))
+        Some(format!("dropped {lines} lines: {advice}"))
     }
 }
 
 impl Write for LogOutput {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if !self.0.can_block {
-            let written = self.0.write(line);
-            let mut queue = self.0.queue();
-            // The gap is not logged: this thread is inside of the subscriber.
-            if written.is_ok() {
-                queue.unreported = 0;
-            } else {
-                queue.record_drop();
-            }
-            return Ok(line.len());
-        }
-        let mut queue = self.0.queue();
-        if queue.bytes + line.len() > MAX_QUEUED_BYTES {
-            queue.record_drop();
+        if self.0.can_block {
+            self.0.enqueue(line);
         } else {
-            queue.bytes += line.len();
-            queue.lines.push_back(line.to_vec());
-            self.0.changed.notify_all();
+            self.0.write_directly(line);
         }
         Ok(line.len())
     }
@@ -133,14 +124,36 @@ impl Shared {
         lock(&self.destination).write_all(line)
     }
 
-    /// Runs until the process ends.
+    /// Writes a line on the calling thread, and counts it as dropped if that fails.
+    fn write_directly(&self, line: &[u8]) {
+        let written = self.write(line);
+        let mut queue = self.queue();
+        match written {
+            // The lines that were dropped before are not logged, because this thread is inside of the
+            // subscriber.
+            Ok(()) => queue.unreported = 0,
+            Err(_) => queue.record_drop(),
+        }
+    }
+
+    /// Leaves a line to the thread `log`, or drops it if the queue is full.
+    fn enqueue(&self, line: &[u8]) {
+        let mut queue = self.queue();
+        if queue.bytes + line.len() > MAX_QUEUED_BYTES {
+            queue.record_drop();
+            return;
+        }
+        queue.bytes += line.len();
+        queue.lines.push_back(line.to_vec());
+        self.changed.notify_all();
+    }
+
+    /// Writes the queued lines until the process ends. Whenever it has caught up, logs how many were dropped.
     fn write_queued_lines(&self) {
         loop {
-            let queue = self.changed.wait_while(self.queue(), |queue| queue.lines.is_empty());
-            let Some(line) = queue.unwrap_or_else(PoisonError::into_inner).lines.pop_front() else {
-                continue;
-            };
+            let Some(line) = self.wait_for_line() else { continue };
             let written = self.write(&line);
+
             let mut queue = self.queue();
             queue.bytes -= line.len();
             self.changed.notify_all();
@@ -148,10 +161,17 @@ impl Shared {
                 queue.record_drop();
             } else if queue.lines.is_empty() && queue.unreported > 0 {
                 let lines = std::mem::take(&mut queue.unreported);
+                // The warning is a line, too, and needs the lock.
                 drop(queue);
                 tracing::warn!(lines, "dropped lines of the log, because nothing read standard error");
             }
         }
+    }
+
+    /// Waits until the queue has a line, and removes that. Returns `None` only if the lock is poisoned.
+    fn wait_for_line(&self) -> Option<Vec<u8>> {
+        let queue = self.changed.wait_while(self.queue(), |queue| queue.lines.is_empty());
+        queue.unwrap_or_else(PoisonError::into_inner).lines.pop_front()
     }
 }
 
