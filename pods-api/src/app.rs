@@ -1,4 +1,4 @@
-//! Starts and stops the server. [`run`] shows the steps in their order.
+//! Starts and stops the server. [`run`] shows the stages in their order.
 //!
 //! The main thread becomes the control thread. Its runtime drives the gRPC services other than Pods, the handover, and
 //! [`Server::supervise`]. The other threads belong to the modules.
@@ -33,10 +33,12 @@ mod saved_rules;
 mod server;
 mod socket_store;
 mod sockets;
+mod source_checks;
 mod sources;
 mod speed;
 mod stage;
 mod standby;
+mod start;
 mod status_view;
 mod telemetry;
 mod watchdog;
@@ -44,32 +46,20 @@ mod watchdog;
 use std::error::Error;
 use std::io::{self, Write as _};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::pin::pin;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
-use admin::AdminThread;
-use clients::ClientServer;
 use error::{AppError, EXIT_INTERNAL};
-use futures_util::FutureExt as _;
-use handover::incoming::{self, NewServer};
-use handover::outgoing;
-use node::LocalNode;
-use pipeline::Pipeline;
 use server::Server;
-use socket_store::SocketStore;
-use sockets::Ports;
-use stage::SharedStage;
-use status_view::StatusView;
+use start::StartedParts;
 use telemetry::LogOutput;
-use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
-use watchdog::Watchdog;
 
-use crate::api::kubernetes::NetworkAddress;
 use crate::config::{self, Config, ConfigError, EXIT_USAGE, ServeArgs, StandbyArgs};
-use crate::net::transport::Listener;
+use crate::pod::NodeName;
 use crate::source::kernel;
 use crate::util::blocking::Blocking;
 use crate::util::causes::with_causes;
@@ -81,10 +71,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the server checks whether all required sources have been read.
 const READINESS_INTERVAL: Duration = Duration::from_millis(20);
-
-/// How long clients wait after a restart under systemd, before their calls fail because the server is not ready. Longer
-/// than the server waits for a container runtime.
-const MAX_CLIENT_WAIT: Duration = Duration::from_secs(12);
 
 /// How long calls can go on after a task has ended.
 const MAX_STOP_TIME: Duration = Duration::from_secs(5);
@@ -102,7 +88,8 @@ pub fn standby(args: StandbyArgs) -> ExitCode {
     execute(args.server.check, args.validate(), async |config, log| standby::run(config, log, &unknown).await)
 }
 
-/// Starts the log, and runs `work` on this thread.
+/// Starts the log, runs `work` on this thread, and returns the exit code for its outcome. With `only_checks`,
+/// reports on the configuration instead.
 fn execute(
     only_checks: bool,
     config: Result<Config, ConfigError>,
@@ -115,19 +102,12 @@ fn execute(
     if only_checks {
         return check::report(&config);
     }
+
     malloc::return_large_allocations();
     let mut log = telemetry::init(&config.log, config.log_json);
-    let start = || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(AppError::start("the control thread's runtime"))?.block_on(async {
-            tokio::select! {
-                outcome = work(&config, &log) => outcome,
-                // The start or the stop can wait for the task that has ended.
-                failure = supervisor::failure().then(|it| sleep(MAX_STOP_TIME).map(|()| it)) => Err(failure.into()),
-            }
-        })
-    };
-    let code = match catch_unwind(AssertUnwindSafe(start)) {
+    let outcome = catch_unwind(AssertUnwindSafe(|| block_on(work(&config, &log))));
+
+    let code = match outcome {
         Ok(Ok(())) => ExitCode::SUCCESS,
         Ok(Err(error)) => {
             // Not an event, so that no filter hides it.
@@ -139,6 +119,26 @@ fn execute(
     };
     log.finish();
     code
+}
+
+/// Runs `work` on a new runtime. Cancels it [`MAX_STOP_TIME`] after a supervised task has ended, because the
+/// start or the stop may be waiting for that task.
+fn block_on(work: impl Future<Output = Result<(), AppError>>) -> Result<(), AppError> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(AppError::start("the control thread's runtime"))?;
+    let delayed_failure = async {
+        let failure = supervisor::failure().await;
+        sleep(MAX_STOP_TIME).await;
+        failure
+    };
+    runtime.block_on(async {
+        tokio::select! {
+            outcome = work => outcome,
+            failure = delayed_failure => Err(failure.into()),
+        }
+    })
 }
 
 /// Prints an error to stderr, before the log has started.
@@ -167,117 +167,88 @@ fn log_remarks(config: &Config) {
     }
 }
 
+/// Starts the server, serves, and stops it.
+///
+/// An early return drops the variables in reverse order, so the watchdog stops first, then the threads that
+/// answer clients, and then the sources and the store.
 async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
-    // First, so that a signal during the start is not lost.
-    let signals = StopSignals::new().map_err(AppError::start("signal handling"))?;
-    let mut signal = pin!(async {
-        let signal = signals.received().await;
-        info!(signal, "stopping");
-    });
+    // This comes first, so that a signal during the start is not lost.
+    let mut signal = pin!(listen_for_stop_signal()?);
     log_remarks(config);
+
+    // This must precede the first read of a file in the state directory.
     if let Some(directory) = &config.state_directory {
         crate::state::keep_files_of(directory);
     }
-    let (store, mut stored) = SocketStore::open();
-    let has_waiting_clients = !stored.is_empty();
-    // Before all other work, so that a server that cannot replace a running one fails immediately and changes nothing.
-    let bound = incoming::bind_or_greet(config, &mut stored).await?;
-    let mut ports = Ports { admin: config.admin.map(admin::Port::new), kubernetes: Vec::new() };
-    if let Some(listeners) = &bound {
-        if has_waiting_clients {
-            listeners.all().for_each(Listener::keep_files);
-        }
-        ports.adopt(&mut stored);
-        ports.bind_admin()?;
-    }
-    let mut node = LocalNode::discover(config)?;
-    // Otherwise, the state directory belongs to the server that runs on this machine.
-    if bound.is_some() {
-        node.claim_secrets(config)?;
-    }
-    let addresses = kubernetes::addresses(config, &node)?;
-    ports.kubernetes = addresses.all.iter().map(NetworkAddress::port).collect();
-    ports.adopt(&mut stored);
-    drop(stored);
-    let (ebpf, programs) =
-        kernel::load_as_configured(&config.ebpf, bound.is_none()).map_err(AppError::Ebpf)?;
-    let shares = descriptors::make_room(config);
-    let resources = ClientServer::prepare(config, &shares)?;
+
+    // This precedes all other work, so that a server that cannot replace a running one fails immediately and
+    // changes nothing.
+    let mut sockets = start::claim_sockets(config).await?;
+
+    // This needs the capabilities, for example to read other users' files and to load the eBPF programs.
+    let mut prepared = start::prepare(config, &mut sockets)?;
+
     // Threads keep the capabilities with which they start, so no thread starts before this.
-    drop_capabilities(config, programs.is_some())?;
-    log.start().map_err(AppError::start("the log thread"))?;
-    start_threads(&[Blocking::Disk, Blocking::Credentials, Blocking::Dns, Blocking::Other])?;
-    config.state_directory.as_deref().inspect(|directory| clock::restore(directory));
-    let stage = Arc::new(SharedStage::default());
-    stage.clone().answer_probes().map_err(AppError::start("the probe thread"))?;
-    let corrected_name = node.complete(config).await;
-    let (node_name, manifests) = (node.name.clone(), node.manifests.path.clone());
+    drop_capabilities(config, prepared.programs.is_some())?;
+    let stage = start::start_basic_threads(config, log)?;
 
-    let mut pipeline = Pipeline::start(config, node, programs, config.limits.bytes)?;
-    let clients = ClientServer::start(config, shares, resources, &pipeline, addresses).await?;
-    let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf, log.clone(), stage.clone()));
-    clients.service.reporter.get_or_init(|| Arc::<StatusView>::downgrade(&view));
-    stage.status.get_or_init(|| Arc::<StatusView>::downgrade(&view));
-    let admin =
-        ports.admin.clone().map(|port| AdminThread::spawn(port, view.clone().registry(), view.clone()));
-    let admin = admin.transpose().map_err(AppError::start("the admin thread"))?;
-    // systemd keeps the sockets for the next process.
-    let own_ports = ports.kubernetes.iter().filter(|_| store.is_none()).map(|(_, port)| port.clone());
+    // This can need the thread for credentials. The sources then need the node's name and the saved pods.
+    let corrected_name = prepared.node.complete(config).await;
+    let node_name = prepared.node.name.clone();
+    let manifests = prepared.node.manifests.path.clone();
+
+    // These threads accept no connections yet, because another server may still have the sockets.
+    let mut parts = StartedParts::start(config, log, prepared, &sockets.ports, &stage).await?;
+
     // This is the last thread that starts.
-    let watchdog = Watchdog::start(clients.serving_threads(), own_ports.collect())?;
+    let watchdog = start::start_watchdog(&parts.clients, &sockets)?;
 
-    let listeners = match bound {
-        Some(listeners) if has_waiting_clients => {
-            clients.health.report_listening();
-            let listeners = listeners.without_unknown_clients(config, &pipeline);
-            tokio::select! {
-                _ = timeout(MAX_CLIENT_WAIT, pipeline.until_ready()) => listeners,
-                () = &mut signal => return Ok(()),
-            }
-        }
-        Some(listeners) => listeners,
-        None => {
-            let server =
-                NewServer { config, pipeline: &mut pipeline, ports: &ports, view: &view, stage: &stage };
-            tokio::select! {
-                listeners = server.take_over() => listeners?.without_unknown_clients(config, &pipeline),
-                failure = supervisor::failure() => return Err(failure.into()),
-                () = &mut signal => return Ok(()),
-            }
-        }
+    // The sources must run by now, because a server takes over from another one only when it has read them.
+    let turn = parts.wait_for_turn(config, sockets.unix, &sockets.ports, &stage, signal.as_mut());
+    let Some(listeners) = turn.await? else {
+        return Ok(());
     };
-    let mut server = Server { config, pipeline, clients, ports, view, stage, store, admin };
+
+    let StartedParts { admin, view, clients, pipeline } = parts;
+    let mut server =
+        Server { config, clients, pipeline, ports: sockets.ports, view, stage, store: sockets.store, admin };
     let handover = server.accept(listeners).await;
+    report_serving(&server, &node_name, &manifests);
+    let ending = server.supervise(signal.as_mut(), handover, &corrected_name).await;
+
+    // Threads and tasks end from here on, which the supervisor and the watchdog must not take for a failure.
+    supervisor::expect_ends();
+    drop(watchdog);
+    server.end(ending, signal).await
+}
+
+/// Handles SIGTERM and SIGINT from now on. The future completes with the first of them.
+fn listen_for_stop_signal() -> Result<impl Future<Output = ()>, AppError> {
+    let signals = StopSignals::new().map_err(AppError::start("signal handling"))?;
+    Ok(async move {
+        let signal = signals.received().await;
+        info!(signal, "stopping");
+    })
+}
+
+/// Tells the log and systemd that clients can connect.
+fn report_serving(server: &Server<'_>, node_name: &NodeName, manifests: &Path) {
     info!(
         version = env!("CARGO_PKG_VERSION"),
-        socket = %config.socket.display(),
+        socket = %server.config.socket.display(),
         admin = server.ports.admin.as_ref().map(|port| tracing::field::display(port.0.address())),
         manifests = %manifests.display(),
         node = %node_name,
         "serving"
     );
     server.clients.health.report_listening();
-
-    let outcome = server.supervise(signal.as_mut(), handover, &corrected_name).await;
-    supervisor::expect_ends();
-    drop(watchdog);
-    match outcome {
-        Ok(Some(successor)) => {
-            server.hand_over(successor).await;
-            tokio::select! {
-                error = outgoing::idle(config) => Err(error),
-                () = signal => Ok(()),
-            }
-        }
-        outcome => {
-            server.stop().await;
-            outcome.map(drop)
-        }
-    }
 }
 
 fn start_threads(kinds: &[Blocking]) -> Result<(), AppError> {
-    kinds.iter().try_for_each(|kind| kind.start()).map_err(AppError::start("the threads for blocking calls"))
+    for kind in kinds {
+        kind.start().map_err(AppError::start("the threads for blocking calls"))?;
+    }
+    Ok(())
 }
 
 fn drop_capabilities(config: &Config, has_ebpf: bool) -> Result<(), AppError> {

@@ -67,21 +67,21 @@ impl AdminThread {
         status: Arc<dyn ReportStatus>,
     ) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (start, stop) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-        let (started, stopped) = (start.clone(), stop.clone());
+        let start = Arc::new(Notify::new());
+        let stop = Arc::new(Notify::new());
+
+        let started = start.clone();
+        let stopped = stop.clone();
         let work = async move {
             started.notified().await;
             tokio::select! {
                 () = serve(&port, metrics, status) => {}
                 () = stopped.notified() => port.0.close(),
             }
-            // Each connection is a task.
-            let (tasks, deadline) = (Handle::current().metrics(), Instant::now() + DRAIN_TIMEOUT);
-            while tasks.num_alive_tasks() > 0 && Instant::now() < deadline {
-                tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
-            }
+            drain_connections().await;
         };
-        Ok(Self { start, stop, thread: spawn_thread("pods-admin", move || runtime.block_on(work))? })
+        let thread = spawn_thread("pods-admin", move || runtime.block_on(work))?;
+        Ok(Self { start, stop, thread })
     }
 
     pub(super) fn accept(&self) {
@@ -97,6 +97,15 @@ impl AdminThread {
         self.stop_accepting();
         // The panic hook has logged a panic.
         let _ = self.thread.join();
+    }
+}
+
+/// Waits up to [`DRAIN_TIMEOUT`] for the open connections, each of which is a task of the current runtime.
+async fn drain_connections() {
+    let runtime = Handle::current().metrics();
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
+    while runtime.num_alive_tasks() > 0 && Instant::now() < deadline {
+        tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
 }
 
@@ -116,9 +125,12 @@ pub(super) async fn serve(port: &Port, metrics: Arc<Registry>, status: Arc<dyn R
 /// Answers the probes of a pod whose server has handed over, if the new server has another admin port. Otherwise, the
 /// kubelet would restart the old server, which would take the sockets back.
 pub(super) async fn answer_probes_if_unserved(address: Option<SocketAddr>) {
-    let Some(address) = address.filter(|_| std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()) else {
+    let Some(address) = address else { return };
+    let is_in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+    if !is_in_pod {
         return;
-    };
+    }
+
     tokio::time::sleep(SUCCESSOR_BIND_TIME).await;
     if let Ok(listener) = Port::new(address).0.listener() {
         let ok = get(|| async { "ok\n" });
@@ -149,22 +161,25 @@ async fn show_readiness(State(admin): State<Admin>, RawQuery(query): RawQuery) -
 
 /// Writes the response of /readyz, in the format of the health endpoints of Kubernetes.
 fn report(checks: &[ReadinessCheck], verbose: bool) -> (StatusCode, String) {
-    let has_failed = |check: &&ReadinessCheck| check.state == CheckState::Failed;
-    let is_ready = !checks.iter().any(|check| has_failed(&check));
     let mut text = String::new();
-    for check in checks.iter().filter(|check| verbose || has_failed(check)) {
-        let mark = if has_failed(&check) { '-' } else { '+' };
-        let state = check.state.as_str();
-        let colon = if check.detail.is_empty() { "" } else { ": " };
-        // Writing to a string cannot fail.
-        let _ = writeln!(text, "[{mark}]{} {state}{colon}{}", check.name, check.detail);
+    for check in checks {
+        let has_failed = check.state == CheckState::Failed;
+        if has_failed || verbose {
+            let mark = if has_failed { '-' } else { '+' };
+            let state = check.state.as_str();
+            let colon = if check.detail.is_empty() { "" } else { ": " };
+            // Writing to a string cannot fail.
+            let _ = writeln!(text, "[{mark}]{} {state}{colon}{}", check.name, check.detail);
+        }
     }
-    match (is_ready, verbose) {
-        (true, false) => text.push_str("ok\n"),
-        (true, true) => text.push_str("readyz check passed\n"),
-        (false, _) => text.push_str("readyz check failed\n"),
-    }
-    (if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, text)
+
+    let is_ready = checks.iter().all(|check| check.state != CheckState::Failed);
+    let (status, last_line) = match (is_ready, verbose) {
+        (true, false) => (StatusCode::OK, "ok\n"),
+        (true, true) => (StatusCode::OK, "readyz check passed\n"),
+        (false, _) => (StatusCode::SERVICE_UNAVAILABLE, "readyz check failed\n"),
+    };
+    (status, text + last_line)
 }
 
 #[cfg(test)]

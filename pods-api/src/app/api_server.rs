@@ -54,15 +54,15 @@ impl ApiServerAccess {
         let discovery = Discovery::new(config.kubeconfig.clone());
         let has_saved_pods = config.sources.contains(&SourceId::ApiServer)
             && config.state_directory.as_deref().is_some_and(SavedPods::exist);
-        let credentials = match Credentials::find(&discovery) {
+        let found = match Credentials::find(&discovery) {
             Err(error) if is_demanded(config, &error) && !has_saved_pods => {
                 return Err(AppError::Credentials(error));
             }
-            found => found.into(),
+            found => found,
         };
         Ok(Arc::new(Self {
             discovery,
-            credentials,
+            credentials: Mutex::new(found),
             last_connector: Mutex::default(),
             runtime: OnceLock::new(),
             address: Arc::default(),
@@ -114,6 +114,7 @@ impl ApiServerAccess {
         }
     }
 
+    /// Returns the connector for the current files, and keeps it as the last one.
     fn read_connector(&self, credentials: &mut Credentials) -> Result<AnonymousConnector, CredentialsError> {
         let connector = credentials.connector();
         *lock(&self.last_connector) = connector.as_ref().ok().cloned();
@@ -128,12 +129,17 @@ impl ApiServerAccess {
         on_credentials_thread(READ_TIMEOUT, move || self.with(create)).await?
     }
 
-    /// Blocks, because it reads files and can run a credential plugin.
+    /// Calls `create` with the credentials, and publishes their address and authorities. Searches for
+    /// credentials first if there are none yet. Blocks, because it reads files and can run a credential
+    /// plugin.
     fn with<T>(
         &self,
         create: impl FnOnce(&mut Credentials) -> Result<T, CredentialsError>,
     ) -> Result<T, ConnectError> {
-        let (mut found, _runtime) = (self.credentials(), self.runtime.get().map(Handle::enter));
+        let mut found = self.credentials();
+        // A new client belongs to the runtime that is current when it is created.
+        let _runtime = self.runtime.get().map(Handle::enter);
+
         if found.is_err() {
             *found = Credentials::find(&self.discovery);
             if let Ok(credentials) = &*found {
@@ -141,9 +147,10 @@ impl ApiServerAccess {
             }
         }
         let credentials = found.as_mut().map_err(|error| error.to_string())?;
+
         if credentials.has_plugin() {
-            // The plugin can hang, and agents need no credentials of pods-api. They get any error when they
-            // ask.
+            // The plugin can hang, and agents need no credentials of pods-api, so update their connector
+            // first. If that fails, they get the error when they ask for it.
             let _ = self.read_connector(credentials);
         }
         let created = create(credentials);

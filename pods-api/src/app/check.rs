@@ -8,7 +8,6 @@ use super::fail;
 use crate::access::lacks_peer_pidfd;
 use crate::app::privileges::may_set_group;
 use crate::config::{self, Config, ConfigError, EXIT_USAGE};
-use crate::net::transport::SocketGroup;
 use crate::source::kernel::{EbpfMode, is_built_with_ebpf, is_cgroup_missing};
 
 /// Describes settings that do not work as they seem to, anywhere or with this kernel.
@@ -25,26 +24,34 @@ pub(super) fn remarks(config: &Config) -> Vec<String> {
     remarks
 }
 
-/// Prints that the configuration is valid, and what in it may be a mistake.
+/// Prints what in the configuration may be a mistake, and then that it is valid. Fails if the server could
+/// not give its socket to the configured group.
 pub(super) fn report(config: &Config) -> ExitCode {
     let mut warnings = remarks(config);
     for unknown in config::unknown_variables() {
         warnings.push(format!("{} belongs to no flag; the nearest is {}", unknown.name, unknown.nearest));
     }
     // These are not errors, because the configuration may be for another machine.
-    warnings.extend(missing(config).iter().map(|flag| format!("{flag}: does not exist on this machine")));
+    for flag in missing(config) {
+        warnings.push(format!("{flag}: does not exist on this machine"));
+    }
     let mut output = io::stdout().lock();
     for warning in &warnings {
         let _ = writeln!(output, "warning: {warning}");
     }
-    match config.socket_group.as_ref().map(SocketGroup::resolve) {
-        Some(Err(error)) => return fail(&error, EXIT_USAGE),
-        // Another user probably checks the configuration of a server that runs as root.
-        Some(Ok(group)) if rustix::process::geteuid().is_root() && !may_set_group(group) => {
+
+    if let Some(group) = &config.socket_group {
+        let group_id = match group.resolve() {
+            Ok(group_id) => group_id,
+            Err(error) => return fail(&error, EXIT_USAGE),
+        };
+        // Only root's capabilities count. Another user probably checks the configuration of a server that
+        // runs as root.
+        if rustix::process::geteuid().is_root() && !may_set_group(group_id) {
             return fail(&ConfigError::GroupCapability, EXIT_USAGE);
         }
-        _ => {}
     }
+
     let caveat = if warnings.is_empty() { "" } else { ", but see the warnings" };
     let _ = writeln!(output, "the configuration is valid{caveat}");
     ExitCode::SUCCESS
@@ -53,21 +60,31 @@ pub(super) fn report(config: &Config) -> ExitCode {
 /// Returns the flags, with their values, that name a file, an address or a cgroup that this machine does not have.
 fn missing(config: &Config) -> Vec<String> {
     let tls = config.kubernetes_tls.as_ref();
+    let cri_socket = match config.cri.as_deref() {
+        Some([socket]) => Some(socket),
+        // Without the flag, there are several sockets to try.
+        _ => None,
+    };
     let paths = [
         ("--kubeconfig", config.kubeconfig.as_ref()),
         ("--manifests", config.manifests.as_ref()),
         ("--tls-ca", tls.and_then(|tls| tls.authority.as_ref())),
-        // Without the flag, there are several sockets to try.
-        ("--cri-socket", config.cri.as_ref().filter(|all| all.len() == 1).and_then(|all| all.first())),
+        ("--cri-socket", cri_socket),
     ];
+    let addresses = [("--admin", config.admin), ("--kubernetes-listen", tls.map(|tls| tls.address))];
+
     let mut missing = Vec::new();
     for (flag, path) in paths {
-        if let Some(path) = path.filter(|path| matches!(path.try_exists(), Ok(false))) {
+        if let Some(path) = path
+            && matches!(path.try_exists(), Ok(false))
+        {
             missing.push(format!("{flag} {}", path.display()));
         }
     }
-    for (flag, address) in [("--admin", config.admin), ("--kubernetes-listen", tls.map(|tls| tls.address))] {
-        if let Some(address) = address.filter(|address| is_address_missing(address.ip())) {
+    for (flag, address) in addresses {
+        if let Some(address) = address
+            && is_address_missing(address.ip())
+        {
             missing.push(format!("{flag} {address}"));
         }
     }

@@ -81,6 +81,7 @@ impl ClientServer {
             pipeline.store.clone(),
         )
         .map_err(AppError::start("the containers thread"))?;
+
         let service = Arc::new(Service {
             store: pipeline.store.clone(),
             hub: pipeline.hub.clone(),
@@ -93,22 +94,23 @@ impl ClientServer {
             watch_buffer: config.watch_buffer,
             reporter: OnceLock::new(),
         });
-        let kubernetes =
-            config.kubernetes_socket.as_ref().zip(pipeline.timeline.clone()).map(|(path, timeline)| {
-                KubernetesEndpoint::start(path, addresses, service.clone(), timeline).map(Arc::new)
-            });
+
+        // If this fails and so do the workers, their error is the one that is returned.
+        let kubernetes = start_kubernetes_api(config, addresses, &service, pipeline);
+
         let (reporter, health_service) = tonic_health::server::health_reporter();
         let health = Health::new(reporter).await;
         let routes = with_reflection(Routes::new(health_service));
         let server = GrpcServer::new(service.clone(), routes, tokio::runtime::Handle::current());
         let reactor = Reactor::spawn_waiting(server.clone(), resources)?;
+
         let kubelet_socket = config.kubelet_socket.as_ref().map(|path| config.listener(path));
         Ok(Self {
             service,
             server,
             main_socket: Arc::new(OwnSocket::new(config.socket.clone())),
             kubelet_socket: Arc::new(KubeletSocket::new(kubelet_socket)),
-            kubernetes: kubernetes.transpose()?,
+            kubernetes: kubernetes?,
             health,
             reactor,
             _containers: containers,
@@ -121,7 +123,9 @@ impl ClientServer {
         if let Some(listener) = kubelet {
             self.kubelet_socket.adopt(listener, &self.reactor);
         }
-        if let Some((endpoint, listener)) = self.kubernetes.as_ref().zip(kubernetes) {
+        if let Some(listener) = kubernetes
+            && let Some(endpoint) = &self.kubernetes
+        {
             endpoint.server.set_listener(listener);
         }
         self.check_sockets();
@@ -131,14 +135,17 @@ impl ClientServer {
     pub(super) fn visit_listeners(&self, mut visit: impl FnMut(&Listener)) {
         self.reactor.visit_listener(&mut visit);
         self.kubelet_socket.visit_listener(&mut visit);
-        if let Some(kubernetes) = &self.kubernetes {
-            kubernetes.server.listener().iter().for_each(visit);
+        if let Some(kubernetes) = &self.kubernetes
+            && let Some(listener) = &*kubernetes.server.listener()
+        {
+            visit(listener);
         }
     }
 
     /// Waits until the server has tried to listen at each TCP address, but not for a disk that hangs.
     pub(super) async fn until_addresses_started(&self) {
-        let addresses = self.kubernetes.as_ref().map_or(&[][..], |kubernetes| kubernetes.server.addresses());
+        let Some(kubernetes) = &self.kubernetes else { return };
+        let addresses = kubernetes.server.addresses();
         let deadline = Instant::now() + DRAIN_TIMEOUT;
         while !addresses.iter().all(|address| address.has_started()) && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -149,7 +156,9 @@ impl ClientServer {
     pub(super) fn sockets(&self) -> NamedSockets {
         let mut sockets = NamedSockets::new();
         self.visit_listeners(|listener| {
-            sockets.extend(listener.socket().try_clone().map(|socket| (listener.name(), socket)));
+            if let Ok(socket) = listener.socket().try_clone() {
+                sockets.insert(listener.name(), socket);
+            }
         });
         sockets
     }
@@ -204,16 +213,14 @@ impl ClientServer {
 
     /// The threads that answer clients.
     pub(super) fn serving_threads(&self) -> Vec<WatchedThread> {
-        let http = self
-            .kubernetes
-            .as_ref()
-            .map(|kubernetes| WatchedThread::of_runtime("http", kubernetes.server.runtime.clone()));
-        self.reactor
-            .monitor()
-            .pings()
-            .map(|(name, ping)| WatchedThread::new(name, ping))
-            .chain(http)
-            .collect()
+        let mut threads = Vec::new();
+        for (name, ping) in self.reactor.monitor().pings() {
+            threads.push(WatchedThread::new(name, ping));
+        }
+        if let Some(kubernetes) = &self.kubernetes {
+            threads.push(WatchedThread::of_runtime("http", kubernetes.server.runtime.clone()));
+        }
+        threads
     }
 
     /// Ends the watches, and waits for other calls to end. Call this after [`ClientServer::stop_accepting`], so that
@@ -232,6 +239,19 @@ impl ClientServer {
             }
         }
     }
+}
+
+/// Starts the thread `http`. Returns `None` if the Kubernetes API is not served.
+fn start_kubernetes_api(
+    config: &Config,
+    addresses: TcpAddresses,
+    service: &Arc<Service>,
+    pipeline: &Pipeline,
+) -> Result<Option<Arc<KubernetesEndpoint>>, AppError> {
+    let Some(path) = &config.kubernetes_socket else { return Ok(None) };
+    let Some(timeline) = &pipeline.timeline else { return Ok(None) };
+    let endpoint = KubernetesEndpoint::start(path, addresses, service.clone(), timeline.clone())?;
+    Ok(Some(Arc::new(endpoint)))
 }
 
 fn warn_of_hidden_identities(policy: &Policy) {

@@ -35,18 +35,22 @@ pub(super) fn check() -> Option<ReadinessCheck> {
 
 /// Reads the saved estimate.
 pub(super) fn restore(directory: &Path) {
-    let saved = BackgroundFile::new(directory, FILE).load::<SavedClock>();
-    if let Some(saved) = saved.filter(|saved| saved.boot_id.is_some() && saved.boot_id == boot_id()) {
+    let Some(saved) = BackgroundFile::new(directory, FILE).load::<SavedClock>() else { return };
+    let is_of_this_boot = saved.boot_id.is_some() && saved.boot_id == boot_id();
+    if is_of_this_boot {
         clock::restore(saved.booted_at);
     }
 }
 
 /// Saves each new estimate. Never returns.
 pub(super) async fn keep_saved(directory: Option<&Path>) {
-    let (file, mut estimates) = (directory.map(|it| BackgroundFile::new(it, FILE)), clock::estimates());
+    let file = directory.map(|directory| BackgroundFile::new(directory, FILE));
+    let mut estimates = clock::estimates();
     loop {
         let estimate = *estimates.borrow_and_update();
-        if let Some((file, booted_at)) = file.as_ref().zip(estimate) {
+        if let Some(file) = &file
+            && let Some(booted_at) = estimate
+        {
             file.save(&SavedClock { boot_id: boot_id(), booted_at });
         }
         estimates.changed().await.expect("the sender is static");

@@ -93,25 +93,36 @@ impl CpuWait {
         ))
     }
 
+    /// Adds up the statistics of the threads. `None` if a thread is missing, or the kernel has no statistics.
     fn read(&self) -> Option<Reading> {
         let mut sum = Reading { at: Instant::now(), running: Duration::ZERO, waiting: Duration::ZERO };
-        for file in self.files.get().or_else(|| self.find_files())? {
+        for file in self.files()? {
             let text = std::fs::read_to_string(file).ok()?;
-            let mut times = text.split(' ').map(|nanos| nanos.parse().ok().map(Duration::from_nanos));
-            sum.running += times.next()??;
-            sum.waiting += times.next()??;
+            let mut nanoseconds = text.split(' ');
+            sum.running += Duration::from_nanos(nanoseconds.next()?.parse().ok()?);
+            sum.waiting += Duration::from_nanos(nanoseconds.next()?.parse().ok()?);
         }
         // A kernel that has turned the statistics off writes zeros.
-        Some(sum).filter(|sum| !sum.running.is_zero())
+        if sum.running.is_zero() { None } else { Some(sum) }
     }
 
-    fn find_files(&self) -> Option<&Vec<PathBuf>> {
-        let name = |thread: &PathBuf| std::fs::read_to_string(thread.join("comm")).unwrap_or_default();
-        let threads = std::fs::read_dir("/proc/self/task").ok()?.flatten().map(|thread| thread.path());
-        let serving =
-            threads.filter(|thread| self.names.iter().any(|wanted| name(thread).trim_end() == wanted));
-        let files: Vec<_> = serving.map(|thread| thread.join("schedstat")).collect();
-        (files.len() >= self.names.len()).then(|| self.files.get_or_init(|| files))
+    /// Returns the file `schedstat` of each thread. `None` until all threads have their names.
+    fn files(&self) -> Option<&Vec<PathBuf>> {
+        if let Some(files) = self.files.get() {
+            return Some(files);
+        }
+
+        let mut files = Vec::new();
+        for thread in std::fs::read_dir("/proc/self/task").ok()?.flatten() {
+            let name = std::fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
+            if self.names.iter().any(|wanted| name.trim_end() == wanted) {
+                files.push(thread.path().join("schedstat"));
+            }
+        }
+        if files.len() < self.names.len() {
+            return None;
+        }
+        Some(self.files.get_or_init(|| files))
     }
 }
 

@@ -6,10 +6,17 @@ use crate::source::cri::RuntimeStatus;
 
 /// Returns the check, which is degraded while pods are affected. `None` if nothing has failed since the start.
 pub(super) fn check(store: &StoreStats, runtime: Option<&RuntimeStatus>) -> Option<ReadinessCheck> {
-    let parts = parts(store, runtime);
-    let total = Some(total(store, runtime)).filter(|total| *total > 0)?;
-    let problem = |(name, part): (&str, &Undecodable)| Some(format!("\n    {name}: {}", part.problem()?));
-    let problems: String = parts.filter_map(problem).collect();
+    let total = total(store, runtime);
+    if total == 0 {
+        return None;
+    }
+
+    let mut problems = String::new();
+    for (name, part) in parts(store, runtime) {
+        if let Some(problem) = part.problem() {
+            problems += &format!("\n    {name}: {problem}");
+        }
+    }
     let (state, outcome) = if problems.is_empty() {
         (CheckState::Ok, "no pod is affected any more")
     } else {
@@ -30,6 +37,7 @@ pub(super) fn total(store: &StoreStats, runtime: Option<&RuntimeStatus>) -> u64 
     parts(store, runtime).map(|(_, part)| part.total()).sum()
 }
 
+/// The parts of the server that count failures to decode, each with its name in the check.
 fn parts<'a>(
     store: &'a StoreStats,
     runtime: Option<&'a RuntimeStatus>,

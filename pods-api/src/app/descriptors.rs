@@ -14,12 +14,13 @@ const OWN: u64 = 128;
 
 /// Raises the limit as far as possible. Returns shares with the configured limits, or with lower ones that fit into it.
 pub(crate) fn make_room(config: &Config) -> Shares {
-    let before = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: before.maximum, ..before };
-    let limit = if setrlimit(Resource::Nofile, raised).is_ok() { raised.current } else { before.current };
-    let (room, wanted) = (room(limit, config.workers.get()), config.limits.connections);
-    let (connections, streams) = if config.kubernetes_tls.is_some() {
-        // A connection that no share counts can have a second one, too.
+    let limit = raise_limit();
+    let room = room(limit, config.workers.get());
+    let wanted = config.limits.connections;
+
+    let can_forward = config.kubernetes_tls.is_some();
+    let (connections, forwarded_streams) = if can_forward {
+        // A new connection, which no share counts yet, can have a second one to the API server, too.
         divide(room.saturating_sub(max_new_connections(limit)), wanted)
     } else {
         (room.min(wanted), 0)
@@ -31,8 +32,20 @@ pub(crate) fn make_room(config: &Config) -> Shares {
             "the limit of open files is too low for --max-connections={wanted}; raise RLIMIT_NOFILE"
         );
     }
-    Shares::with_forwarded_streams(ResourceLimits { connections, ..config.limits }, config.rates, streams)
+
+    let limits = ResourceLimits { connections, ..config.limits };
+    Shares::with_forwarded_streams(limits, config.rates, forwarded_streams)
         .with_default_rate(config.is_default_rate)
+}
+
+/// Tries to raise the soft limit to the hard one. Returns the limit that applies, or `None` if there is none.
+fn raise_limit() -> Option<u64> {
+    let before = getrlimit(Resource::Nofile);
+    let raised = Rlimit { current: before.maximum, ..before };
+    match setrlimit(Resource::Nofile, raised) {
+        Ok(()) => raised.current,
+        Err(_) => before.current,
+    }
 }
 
 /// Divides descriptors between connections and forwarded streams. Each can need a second one, to the API server.
@@ -48,7 +61,8 @@ fn room(limit: Option<u64>, workers: usize) -> usize {
         + (admin::MAX_CONNECTIONS + max_new_connections(Some(limit)) + workers * MAX_UNREAD_SOCKETS) as u64;
     let free = usize::try_from(limit.saturating_sub(reserved)).unwrap_or(usize::MAX);
     // Callers without a rule can have as many connections as the others, up to their own limit.
-    (free - free.div_ceil(2).min(ResourceLimits::MAX_UNADMITTED_CONNECTIONS)).max(1)
+    let unadmitted = free.div_ceil(2).min(ResourceLimits::MAX_UNADMITTED_CONNECTIONS);
+    (free - unadmitted).max(1)
 }
 
 #[cfg(test)]

@@ -42,8 +42,13 @@ struct KubeletPath {
     was_read_only: bool,
 }
 
-/// The inode of a socket's file, and the time of its last change in seconds and nanoseconds.
-type SocketFile = (u64, i64, i64);
+/// Identifies a socket's file by its inode and the time of its last change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct SocketFile {
+    inode: u64,
+    changed_seconds: i64,
+    changed_nanoseconds: i64,
+}
 
 /// Which server has the path.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +87,8 @@ impl KubeletSocket {
         let mut path = lock(path);
         reactor.set_second_socket(Some(listener.socket()));
         path.log(&PathState::Ours);
-        (path.listener, path.state) = (Some(listener), PathState::Ours);
+        path.listener = Some(listener);
+        path.state = PathState::Ours;
     }
 
     /// Calls `visit` with the listener, if this server has the path.
@@ -106,11 +112,9 @@ impl KubeletSocket {
     /// systemd makes only the socket's directory writable, with a mount at the start of the service. That mount is missing
     /// after `kubeadm reset` has deleted the directory, and if the kubelet was installed later.
     pub(super) fn has_become_read_only(&self) -> bool {
-        self.0.as_ref().map(lock).is_some_and(|path| {
-            matches!(path.state, PathState::Failed(_))
-                && !path.was_read_only
-                && is_read_only(&path.config.path)
-        })
+        let Some(path) = &self.0 else { return false };
+        let path = lock(path);
+        matches!(path.state, PathState::Failed(_)) && !path.was_read_only && is_read_only(&path.config.path)
     }
 
     /// Which server has the path, for `/readyz`.
@@ -133,31 +137,46 @@ impl KubeletPath {
         }
     }
 
-    /// Returns the socket on which to accept connections, if it has changed.
+    /// Updates the state of the path. Returns the socket on which to accept connections, if that has changed:
+    /// `Some(None)` means that this server has lost the path.
     fn check(&mut self, now: Instant) -> Option<NewSocket> {
-        if self.listener.as_ref().is_some_and(|listener| listener.is_in_place().unwrap_or(true)) {
+        let is_still_ours =
+            self.listener.as_ref().is_some_and(|listener| listener.is_in_place().unwrap_or(true));
+        if is_still_ours {
             return None;
         }
-        let before = std::mem::replace(&mut self.bound, bound_socket(&self.config.path));
-        if matches!(self.state, PathState::Other(_)) && before.is_some() && before == self.bound {
+
+        // While another server keeps the same socket, do not wake it with a connection at each check.
+        let bound_before = self.bound;
+        self.bound = bound_socket(&self.config.path);
+        let is_same_socket = self.bound.is_some() && self.bound == bound_before;
+        if matches!(self.state, PathState::Other(_)) && is_same_socket {
             self.blocked_at = Some(now);
             return None;
         }
-        let lost = self.listener.take().is_some();
+
+        let has_lost_path = self.listener.is_some();
+        self.listener = None;
         let state = self.next_state(now);
         self.log(&state);
         self.state = state;
-        let socket = self.listener.as_ref().map(Listener::socket);
-        (lost || socket.is_some()).then_some(socket)
+
+        match &self.listener {
+            Some(listener) => Some(Some(listener.socket())),
+            None if has_lost_path => Some(None),
+            None => None,
+        }
     }
 
-    /// Finds out which server has the path, and binds it if it is free.
+    /// Finds out which server has the path. Binds it if it has not been blocked for [`GRACE`], by another
+    /// server or by a failure to bind.
     fn next_state(&mut self, now: Instant) -> PathState {
         if let Some(directory) = kubelet_directory(&self.config.path)
             && !directory.exists()
         {
             return PathState::NoKubelet(directory.to_owned());
         }
+
         let other = match OtherServer::find(&self.config.path) {
             Ok(other) => other,
             Err(error) => return PathState::Failed(with_causes(&error)),
@@ -165,16 +184,21 @@ impl KubeletPath {
         match other {
             OtherServer::None => {}
             // It is unknown when that server stopped, so count from the first check.
-            OtherServer::Stopped => self.blocked_at = self.blocked_at.or(Some(now)),
-            OtherServer::Running(_) => self.blocked_at = Some(now),
+            OtherServer::Stopped => self.blocked_at = Some(self.blocked_at.unwrap_or(now)),
+            OtherServer::Running(owner) => {
+                self.blocked_at = Some(now);
+                return PathState::Other(owner);
+            }
         }
-        if self.blocked_at.is_some_and(|at| now < at + GRACE) {
-            return match (other, &self.state) {
-                (OtherServer::Running(owner), _) => PathState::Other(owner),
-                (_, PathState::Failed(error)) => PathState::Failed(error.clone()),
+
+        let is_in_grace_period = self.blocked_at.is_some_and(|at| now < at + GRACE);
+        if is_in_grace_period {
+            return match &self.state {
+                PathState::Failed(error) => PathState::Failed(error.clone()),
                 _ => PathState::Reserved,
             };
         }
+
         match Listener::bind(self.config.clone()) {
             Ok(listener) => {
                 self.listener = Some(listener);
@@ -194,9 +218,12 @@ impl KubeletPath {
             (PathState::Failed(error), PathState::Failed(previous)) => error == previous,
             (new, previous) => std::mem::discriminant(new) == std::mem::discriminant(previous),
         };
+        if is_same {
+            return;
+        }
+
         let path = self.config.path.display();
         match new {
-            _ if is_same => {}
             PathState::Failed(_) => warn!(%path, "socket of the kubelet's Pods API: {new}"),
             _ => info!(%path, "socket of the kubelet's Pods API: {new}"),
         }
@@ -229,7 +256,14 @@ impl fmt::Display for PathState {
 fn bound_socket(path: &Path) -> Option<SocketFile> {
     let file = std::fs::symlink_metadata(path).ok()?;
     let error = UnixDatagram::unbound().ok()?.connect(path).err()?;
-    (error.raw_os_error() == Some(libc::EPROTOTYPE)).then(|| (file.ino(), file.ctime(), file.ctime_nsec()))
+    if error.raw_os_error() != Some(libc::EPROTOTYPE) {
+        return None;
+    }
+    Some(SocketFile {
+        inode: file.ino(),
+        changed_seconds: file.ctime(),
+        changed_nanoseconds: file.ctime_nsec(),
+    })
 }
 
 /// Whether the socket's directory is on a read-only mount. If it is missing, the kubelet's directory counts.

@@ -39,52 +39,67 @@ pub(super) struct TcpAddresses {
 /// process drops its capabilities.
 pub(super) fn addresses(config: &Config, node: &LocalNode) -> Result<TcpAddresses, AppError> {
     let mut addresses = TcpAddresses::default();
-    if let (Some(socket), Some(tls)) = (&config.kubernetes_socket, &config.kubernetes_tls) {
-        addresses = tls_address(tls, socket, node, node.access(config)?)?;
+    if let Some(socket) = &config.kubernetes_socket
+        && let Some(tls) = &config.kubernetes_tls
+    {
+        addresses = tls_addresses(tls, socket, node, node.access(config)?)?;
     }
-    addresses.all.extend(config.kubernetes_http.map(NetworkAddress::without_tls));
+    if let Some(address) = config.kubernetes_http {
+        addresses.all.push(NetworkAddress::without_tls(address));
+    }
     Ok(addresses)
 }
 
-fn tls_address(
+/// Prepares the address for TLS in each IP family, with the check of tokens and the proxy for agents.
+fn tls_addresses(
     tls: &KubernetesTls,
     socket: &Path,
     node: &LocalNode,
     access: Arc<ApiServerAccess>,
 ) -> Result<TcpAddresses, AppError> {
     let state = &tls.state_directory;
-    let mut caveat = None;
-    let authority = match &tls.authority {
-        Some(directory) => CertificateAuthority::read(directory).map_err(AppError::ProvidedAuthority),
-        None => {
-            let directory = state.join(AUTHORITY_DIRECTORY);
-            CertificateAuthority::read_or_create(&directory).or_else(|error| {
-                let text = format!(
-                    "the certificate authority changes with each start: {}; make {} writable, or delete it if it is \
-                     damaged, and restart the server",
-                    with_causes(&error),
-                    directory.display()
-                );
-                tracing::warn!("{text}");
-                caveat = Some(text);
-                Ok(CertificateAuthority::temporary()?)
-            })
-        }
-    }?
-    .for_node(&node.name);
+    let (authority, caveat) = certificate_authority(tls)?;
+    let authority = authority.for_node(&node.name);
+
     let monitor = access.clone().monitor();
-    let proxy = Arc::new(AgentProxy::new(
-        monitor.clone(),
-        (node.name.clone(), node.facts.subscribe()),
-        state,
-        authority.certificate(),
-    ));
+    let cluster = (node.name.clone(), node.facts.subscribe());
+    let proxy = Arc::new(AgentProxy::new(monitor.clone(), cluster, state, authority.certificate()));
     let authenticator = access.authenticator(state)?.with_health(monitor);
     let files = ClientFiles::new(socket, state.clone()).with_caveat(caveat);
+
     let address =
         NetworkAddress::with_tls(tls.address, &authority, authenticator, files)?.with_agents(proxy.clone());
-    let other = tls.other_family.map(|other| address.for_other_family(other));
-    Ok(TcpAddresses { all: [address].into_iter().chain(other).collect(), proxy: Some(proxy) })
+    let all = match tls.other_family {
+        Some(other_family) => {
+            let other = address.for_other_family(other_family);
+            vec![address, other]
+        }
+        None => vec![address],
+    };
+    Ok(TcpAddresses { all, proxy: Some(proxy) })
+}
+
+/// Returns the user's certificate authority, or else that of the state directory. If the latter can neither
+/// be read nor created, returns a temporary one, together with a warning for the user.
+fn certificate_authority(tls: &KubernetesTls) -> Result<(CertificateAuthority, Option<String>), AppError> {
+    if let Some(directory) = &tls.authority {
+        let provided = CertificateAuthority::read(directory).map_err(AppError::ProvidedAuthority)?;
+        return Ok((provided, None));
+    }
+
+    let directory = tls.state_directory.join(AUTHORITY_DIRECTORY);
+    let error = match CertificateAuthority::read_or_create(&directory) {
+        Ok(saved) => return Ok((saved, None)),
+        Err(error) => error,
+    };
+    let caveat = format!(
+        "the certificate authority changes with each start: {}; make {} writable, or delete it if it is \
+         damaged, and restart the server",
+        with_causes(&error),
+        directory.display()
+    );
+    tracing::warn!("{caveat}");
+    Ok((CertificateAuthority::temporary()?, Some(caveat)))
 }
 
 impl KubernetesEndpoint {
@@ -106,34 +121,58 @@ impl KubernetesEndpoint {
         self.socket.update(self.server.check_socket());
     }
 
+    /// Returns the check `kubernetes`. It fails if the socket or a TCP address does not work, and is degraded
+    /// by any other problem.
     pub(super) fn status(&self) -> ReadinessCheck {
-        let (mut state, mut detail) = match self.socket.problem() {
-            None => (CheckState::Ok, format!("accepting connections at {}", self.socket.path.display())),
-            Some(problem) => (CheckState::Failed, format!("clients cannot connect: {problem}")),
+        let mut has_failed = false;
+        let mut has_problem = false;
+        let mut detail = match self.socket.problem() {
+            None => format!("accepting connections at {}", self.socket.path.display()),
+            Some(problem) => {
+                has_failed = true;
+                format!("clients cannot connect: {problem}")
+            }
         };
+
         for address in self.server.addresses() {
-            let summary = address.summary().unwrap_or_else(|problem| {
-                state = CheckState::Failed;
-                problem
-            });
-            detail = format!("{detail}; {summary}");
+            match address.summary() {
+                Ok(summary) => detail += &format!("; {summary}"),
+                Err(problem) => {
+                    has_failed = true;
+                    detail += &format!("; {problem}");
+                }
+            }
             if let Some(problem) = address.files_problem() {
-                state = if state == CheckState::Ok { CheckState::Degraded } else { state };
-                detail = format!("{detail}; {problem}");
+                has_problem = true;
+                detail += &format!("; {problem}");
             }
         }
+        for problem in self.missing_rights_and_rivals() {
+            has_problem = true;
+            detail += &format!("\n    {problem}");
+        }
+
+        let state = if has_failed {
+            CheckState::Failed
+        } else if has_problem {
+            CheckState::Degraded
+        } else {
+            CheckState::Ok
+        };
+        ReadinessCheck { name: "kubernetes".to_owned(), state, detail }
+    }
+
+    /// Describes each right that an address lacks, and each port at which another program listens, too.
+    fn missing_rights_and_rivals(&self) -> Vec<String> {
         let rights = self.server.addresses().iter().flat_map(|address| address.missing_rights());
-        let rivals = self.ports.iter().filter(|port| port.has_rival()).map(|port| {
-            format!(
+        let mut problems: Vec<_> = rights.map(str::to_owned).collect();
+        for port in self.ports.iter().filter(|port| port.has_rival()) {
+            problems.push(format!(
                 "another program listens at {}, and takes a part of the connections; find it with `ss -ltnp`, and give \
                  it another port",
                 port.address()
-            )
-        });
-        for problem in rights.map(str::to_owned).chain(rivals) {
-            state = if state == CheckState::Ok { CheckState::Degraded } else { state };
-            detail = format!("{detail}\n    {problem}");
+            ));
         }
-        ReadinessCheck { name: "kubernetes".to_owned(), state, detail }
+        problems
     }
 }

@@ -50,10 +50,11 @@ impl FreeMemory {
         }
         let Ok(status) = Process::myself().and_then(|process| process.stat()) else { return };
         let has_grown = status.minflt >= self.faults + MIN_NEW_PAGES;
-        if std::mem::replace(&mut self.had_grown, has_grown) || has_grown {
+        if has_grown || self.had_grown {
             self.faults = status.minflt;
             return_free_pages();
         }
+        self.had_grown = has_grown;
     }
 }
 

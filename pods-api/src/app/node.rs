@@ -42,26 +42,19 @@ impl LocalNode {
     /// Searches for credentials, the node's name, the manifests and the kubelet's socket.
     pub(super) fn discover(config: &Config) -> Result<Self, AppError> {
         let uses_api_server = config.sources.contains(&SourceId::ApiServer);
-        let api_server = uses_api_server.then(|| ApiServerAccess::find(config)).transpose()?;
-        let name_in_credentials = api_server.as_ref().and_then(|access| {
-            let found = access.credentials();
-            let credentials = found.as_ref().ok()?;
+        let api_server = if uses_api_server { Some(ApiServerAccess::find(config)?) } else { None };
+        if let Some(access) = &api_server
+            && let Ok(credentials) = &*access.credentials()
+        {
             info!("pods come from the API server {}", credentials.description());
-            credentials.node_name().cloned()
-        });
-        // The names of static pods end with that of the node, so a server without the API server needs it, too.
-        let only_for_name = (!uses_api_server && config.node_name.is_none())
-            .then(|| Credentials::find(&Discovery::new(config.kubeconfig.clone())))
-            .and_then(Result::ok);
-        let name_in_credentials = name_in_credentials.or_else(|| only_for_name?.node_name().cloned());
-        let known_name = name_in_credentials.or_else(|| SavedName::new(config).load());
+        }
+
+        let known_name =
+            name_in_credentials(config, api_server.as_deref()).or_else(|| SavedName::new(config).load());
         let is_host_name = config.node_name.is_none() && known_name.is_none();
         let name = node_name(config.node_name.as_deref(), known_name.as_ref())?;
-        let has_kubelet_socket = config.upstream.as_ref().is_some_and(|socket| {
-            // The server that this one replaces can have the path.
-            !Listener::is_locked(socket)
-                && matches!(OtherServer::find(socket), Ok(OtherServer::Running(_) | OtherServer::Stopped))
-        });
+
+        let has_kubelet_socket = config.upstream.as_deref().is_some_and(is_socket_of_kubelet);
         let manifests = match &config.manifests {
             Some(path) => ManifestLocation::named(path.clone()),
             None => find_manifests(Path::new("/")),
@@ -79,41 +72,59 @@ impl LocalNode {
         })
     }
 
-    /// Asks the API server for the node's name if it is unknown, and reads the saved pods. Call this after the process
-    /// has dropped its capabilities, because it can start threads and a credential plugin.
+    /// Asks the API server for the node's name if it is unknown, and reads the saved pods. Returns the cell
+    /// that receives the real name if the name turns out to be wrong later.
+    ///
+    /// Call this after the process has dropped its capabilities, because it can start threads and a
+    /// credential plugin.
     pub(super) async fn complete(&mut self, config: &Config) -> CorrectedName {
         let corrected = CorrectedName::default();
-        if let Some(access) = self.api_server.as_ref().filter(|_| config.node_name.is_none()) {
-            let credentials = access.credentials().as_ref().ok().map(Credentials::without_client);
-            let mut real = credentials.as_ref().and_then(Credentials::node_name).cloned();
-            if let Some(credentials) = credentials.filter(|_| self.is_host_name) {
-                real = credentials.ask_node_name().await.unwrap_or_else(|error| {
-                    info!(error, "cannot ask the API server for the node's name; using the host name");
-                    None
-                });
-            }
+        if config.node_name.is_none()
+            && let Some(access) = &self.api_server
+        {
+            let real_name = self.real_name(access).await;
             let saved = SavedName::new(config);
-            match real {
+            match real_name {
                 Some(name) => {
                     saved.save(&name);
                     self.name = name;
                 }
+                // The name is only assumed, so the source checks it when it connects.
                 None => self.name_check = Some(NameCheck::new(self.name.clone(), saved, corrected.clone())),
             }
         }
-        let saved_pods = config
-            .state_directory
-            .as_ref()
-            .map(|directory| SavedPods::load(directory, &self.name, &self.pool));
-        self.saved_pods = saved_pods.and_then(|loaded| {
-            loaded.inspect_err(|error| warn!(%error, "cannot use the saved pods")).ok().flatten()
-        });
+
+        if let Some(directory) = &config.state_directory {
+            match SavedPods::load(directory, &self.name, &self.pool) {
+                Ok(saved_pods) => self.saved_pods = saved_pods,
+                Err(error) => warn!(%error, "cannot use the saved pods"),
+            }
+        }
         corrected
+    }
+
+    /// Returns the node that the credentials belong to, if that can be found out now. Asks the API server
+    /// only if the host name would be used otherwise.
+    async fn real_name(&self, access: &ApiServerAccess) -> Option<NodeName> {
+        let credentials = access.credentials().as_ref().ok()?.without_client();
+        if !self.is_host_name {
+            return credentials.node_name().cloned();
+        }
+        match credentials.ask_node_name().await {
+            Ok(name) => name,
+            Err(error) => {
+                info!(error, "cannot ask the API server for the node's name; using the host name");
+                None
+            }
+        }
     }
 
     /// The credentials of the source. Searches for others if the API server is no source.
     pub(super) fn access(&self, config: &Config) -> Result<Arc<ApiServerAccess>, AppError> {
-        self.api_server.clone().map_or_else(|| ApiServerAccess::find(config), Ok)
+        match &self.api_server {
+            Some(access) => Ok(access.clone()),
+            None => ApiServerAccess::find(config),
+        }
     }
 
     /// Makes sure that the CA key and the token in the state directory are not those of another node.
@@ -142,14 +153,19 @@ impl LocalNode {
             return required.clone();
         }
         let mut sources = config.sources.clone();
-        let uses_api_server = self.api_server.as_ref().is_some_and(|access| {
-            self.saved_pods.is_some()
-                || access.credentials().as_ref().err().is_none_or(|error| is_demanded(config, error))
-        });
+        // If the user has left out the API server, all other sources are required.
+        let Some(access) = &self.api_server else { return sources };
+
+        let uses_api_server = self.saved_pods.is_some()
+            || match &*access.credentials() {
+                Ok(_) => true,
+                Err(error) => is_demanded(config, error),
+            };
         if !uses_api_server {
             sources.remove(&SourceId::ApiServer);
         }
-        if self.api_server.is_some() && (uses_api_server || !self.has_kubelet_socket) {
+        let needs_kubelet = !uses_api_server && self.has_kubelet_socket;
+        if !needs_kubelet {
             sources.remove(&SourceId::Upstream);
         }
         sources
@@ -159,4 +175,26 @@ impl LocalNode {
     pub(super) fn shows_static_uids(&self, config: &Config) -> bool {
         config.cri.is_some() || self.has_kubelet_socket || self.has_credentials()
     }
+}
+
+/// Returns the node's name in a kubelet's certificate. `api_server` is `None` if the API server is no source.
+fn name_in_credentials(config: &Config, api_server: Option<&ApiServerAccess>) -> Option<NodeName> {
+    match api_server {
+        Some(access) => access.credentials().as_ref().ok()?.node_name().cloned(),
+        // The names of static pods end with that of the node, so a server without the API server needs it, too.
+        None if config.node_name.is_none() => {
+            let credentials = Credentials::find(&Discovery::new(config.kubeconfig.clone())).ok()?;
+            credentials.node_name().cloned()
+        }
+        None => None,
+    }
+}
+
+/// Whether a kubelet serves at `socket`, or did so before it stopped.
+fn is_socket_of_kubelet(socket: &Path) -> bool {
+    // The server that this one replaces can have the path.
+    if Listener::is_locked(socket) {
+        return false;
+    }
+    matches!(OtherServer::find(socket), Ok(OtherServer::Running(_) | OtherServer::Stopped))
 }

@@ -51,12 +51,11 @@ impl SavedName {
     /// Returns whether the next start will have the name.
     pub(super) fn save(&self, name: &NodeName) -> bool {
         let Some(directory) = &self.directory else { return false };
-        let saved = save_node_name(directory, &self.host, name);
-        saved
-            .inspect_err(
-                |error| warn!(directory = %directory.display(), %error, "cannot save the node's name"),
-            )
-            .is_ok()
+        if let Err(error) = save_node_name(directory, &self.host, name) {
+            warn!(directory = %directory.display(), %error, "cannot save the node's name");
+            return false;
+        }
+        true
     }
 }
 
@@ -69,7 +68,8 @@ impl NameCheck {
     pub(super) fn guard(self, access: Arc<ApiServerAccess>) -> Connect<Client> {
         let check = Arc::new(tokio::sync::Mutex::new(self));
         Arc::new(move || {
-            let (check, access) = (check.clone(), access.clone());
+            let check = check.clone();
+            let access = access.clone();
             Box::pin(async move {
                 let (client, named) = access.client_and_node().await?;
                 check.lock().await.check(named, &client).await?;
@@ -78,25 +78,44 @@ impl NameCheck {
         })
     }
 
-    async fn check(&mut self, named: Option<NodeName>, client: &Client) -> Result<(), String> {
-        let real = if named.is_some() { named } else { self.ask(client).await };
-        let Some(real) = real.filter(|real| *real != self.assumed) else { return Ok(()) };
-        // Without the saved name, the next start could be wrong again. Without systemd, there might be none.
-        let (saved, name) = (self.saved.clone(), real.clone());
-        if Blocking::Disk.run(move || saved.save(&name)).await && super::health::is_service_of_systemd() {
+    /// Fails if the credentials belong to another node than the assumed one. Then saves the real name, and
+    /// asks for a restart under systemd. `in_certificate` is the name in the credentials, if they have one.
+    async fn check(&mut self, in_certificate: Option<NodeName>, client: &Client) -> Result<(), String> {
+        let found = match in_certificate {
+            Some(name) => Some(name),
+            None => self.ask(client).await,
+        };
+        let Some(real) = found else { return Ok(()) };
+        if real == self.assumed {
+            return Ok(());
+        }
+
+        let saved = self.saved.clone();
+        let name = real.clone();
+        let is_saved = Blocking::Disk.run(move || saved.save(&name)).await;
+        // Without the saved name, the next start could be wrong again. Without systemd, there might be no
+        // next start.
+        if is_saved && super::health::is_service_of_systemd() {
             self.corrected.get_or_init(|| real.clone());
         }
         let assumed = &self.assumed;
         Err(format!("they belong to the node {real}, but this server uses the name {assumed}; restart it"))
     }
 
+    /// Asks the API server for the name, unless it has confirmed the assumed one. `None` if it names no node.
     async fn ask(&mut self, client: &Client) -> Option<NodeName> {
         if self.is_confirmed {
             return None;
         }
-        let answer = ask_node_name(client).await;
-        let name = answer.inspect_err(|error| debug!(error, "cannot ask for the node's name")).ok()?;
-        self.is_confirmed = name.as_ref().is_none_or(|name| *name == self.assumed);
-        name
+        match ask_node_name(client).await {
+            Ok(name) => {
+                self.is_confirmed = name.as_ref().is_none_or(|name| *name == self.assumed);
+                name
+            }
+            Err(error) => {
+                debug!(error, "cannot ask for the node's name");
+                None
+            }
+        }
     }
 }

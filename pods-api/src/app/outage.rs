@@ -9,51 +9,75 @@ use crate::service::{CheckState, ReadinessCheck};
 /// The most static pods that the check names.
 const MAX_NAMED: usize = 10;
 
+/// Returns the check, which is degraded while a container is frozen or the kubelet does not report a pod.
 /// `has_prober` is whether the probes are turned on.
 pub(super) fn check(report: &OutageReport, served: &Snapshot, has_prober: bool) -> ReadinessCheck {
-    let OutageReport { stage, probed, frozen, .. } = *report;
-    let counts = format!("containers probed: {probed}, frozen: {frozen}");
-    let is_cut_off = report.unreported.iter().any(|(_, cause)| *cause == MissingReport::CutOff);
-    let mut detail = match (stage.probes_all_pods(), probed + frozen) {
-        (true, _) if !is_cut_off => format!("outage; {counts}"),
-        _ if !report.unreported.is_empty() => format!("the kubelet does not report all pods; {counts}"),
-        (_, 0) if has_prober => {
-            "from the kubelet; pods-api probes a pod only if no report can come".to_owned()
-        }
-        (_, 0) => "from the kubelet; frozen in an outage, because outage probes are off".to_owned(),
-        _ => format!("waiting for the kubelet after an outage; {counts}"),
-    };
-    if is_cut_off {
+    let mut detail = summary(report, has_prober);
+
+    if count_unreported(report, MissingReport::CutOff) > 0 {
         detail += "\n    the Node's condition Ready is Unknown; check that the kubelet runs, and reaches the API server";
     }
-    let marked = report.unreported.iter().filter(|(_, cause)| *cause == MissingReport::Marked).count();
+    let marked = count_unreported(report, MissingReport::Marked);
     if marked > 0 {
         detail += &format!(
             "\n    the node controller has marked {marked} pods as not ready; check that the kubelet runs, and reaches the API server"
         );
     }
+    detail += &static_pods_without_mirror(report, served);
+    if report.frozen > 0 && has_prober {
+        detail += "\n    a frozen container keeps its last readiness: it has an exec probe, a postStart hook or a probe \
+                   of another host, or the probes of pods-api give no verdict";
+    } else if report.frozen > 0 {
+        detail += "\n    outage probes are off; see --outage-probes, or outageProbes.enabled in the chart";
+    }
+
+    let is_current = report.frozen == 0 && report.unreported.is_empty();
+    let state = if is_current { CheckState::Ok } else { CheckState::Degraded };
+    ReadinessCheck { name: "readiness".to_owned(), state, detail }
+}
+
+/// The first line of the check, which says where readiness comes from.
+fn summary(report: &OutageReport, has_prober: bool) -> String {
+    let OutageReport { stage, probed, frozen, .. } = *report;
+    let counts = format!("containers probed: {probed}, frozen: {frozen}");
+    let is_kubelet_cut_off = count_unreported(report, MissingReport::CutOff) > 0;
+
+    if stage.probes_all_pods() && !is_kubelet_cut_off {
+        format!("outage; {counts}")
+    } else if !report.unreported.is_empty() {
+        format!("the kubelet does not report all pods; {counts}")
+    } else if probed + frozen > 0 {
+        format!("waiting for the kubelet after an outage; {counts}")
+    } else if has_prober {
+        "from the kubelet; pods-api probes a pod only if no report can come".to_owned()
+    } else {
+        "from the kubelet; frozen in an outage, because outage probes are off".to_owned()
+    }
+}
+
+fn count_unreported(report: &OutageReport, wanted: MissingReport) -> usize {
+    report.unreported.iter().filter(|(_, cause)| *cause == wanted).count()
+}
+
+/// Returns a line for each served static pod that has no mirror pod, up to [`MAX_NAMED`].
+fn static_pods_without_mirror(report: &OutageReport, served: &Snapshot) -> String {
     let static_pods = report.unreported.iter().filter_map(|(uid, cause)| match cause {
         MissingReport::NoMirror { has_sandbox } => Some((served.get(uid.as_str())?, *has_sandbox)),
         _ => None,
     });
+
+    let mut lines = String::new();
     for (pod, has_sandbox) in static_pods.take(MAX_NAMED) {
-        let cause = match has_sandbox {
-            true => "has no mirror pod, so admission may refuse that",
-            false => "has neither a mirror pod nor a sandbox, so the kubelet may have rejected it",
+        let cause = if has_sandbox {
+            "has no mirror pod, so admission may refuse that"
+        } else {
+            "has neither a mirror pod nor a sandbox, so the kubelet may have rejected it"
         };
         let name = format!("{}/{}", pod.namespace(), pod.name());
-        detail += &format!(
+        lines += &format!(
             "\n    the static pod {} {cause}; the kubelet's log has the reason",
             name.escape_debug()
         );
     }
-    if frozen > 0 && has_prober {
-        detail += "\n    a frozen container keeps its last readiness: it has an exec probe, a postStart hook or a probe \
-                   of another host, or the probes of pods-api give no verdict";
-    } else if frozen > 0 {
-        detail += "\n    outage probes are off; see --outage-probes, or outageProbes.enabled in the chart";
-    }
-    let state =
-        if frozen == 0 && report.unreported.is_empty() { CheckState::Ok } else { CheckState::Degraded };
-    ReadinessCheck { name: "readiness".to_owned(), state, detail }
+    lines
 }

@@ -60,7 +60,11 @@ impl OwnSocket {
         match outcome {
             Ok(rebound) => {
                 let had_problem = problem.take().is_some();
-                rebound.map(SocketChange::Rebound).or(had_problem.then_some(SocketChange::Restored))
+                match rebound {
+                    Some(rebound) => Some(SocketChange::Rebound(rebound)),
+                    None if had_problem => Some(SocketChange::Restored),
+                    None => None,
+                }
             }
             Err(error) => {
                 let text = with_causes(&error);

@@ -44,15 +44,12 @@ impl Pipeline {
         let meter = ByteMeter::default();
         let (hub, publisher) = Hub::new(snapshots.clone(), meter.clone(), max_bytes);
         let revisions = RevisionMark::new(config.state_directory.clone(), SystemTime::now());
-        let store_config = StoreConfig {
-            first_revision: revisions.first(),
-            required: node.required_sources(config).into_iter().collect(),
-            tombstones_kept_for: config.tombstone_ttl,
-            static_uid_wait: if node.shows_static_uids(config) { STATIC_UID_WAIT } else { Duration::ZERO },
-            ..StoreConfig::default()
-        };
-        let timeline = config.kubernetes_socket.as_ref().map(|_| PodTimeline::new(revisions.first()));
-        let (timeline, recorder) = timeline.unzip();
+        let store_config = store_config(config, &node, revisions.first());
+
+        // The store tells each change to the watches, to the timeline of the Kubernetes API, and to the
+        // saver.
+        let serves_kubernetes_api = config.kubernetes_socket.is_some();
+        let (timeline, recorder) = serves_kubernetes_api.then(|| PodTimeline::new(revisions.first())).unzip();
         let (saver, unsaved) = SaverWaker::new();
         let sinks = (publisher, (recorder, saver));
         let setup = NodeSetup {
@@ -62,34 +59,16 @@ impl Pipeline {
         };
         let (store, store_thread) = PodStore::spawn_with(&store_config, snapshots, meter, sinks, setup)
             .map_err(AppError::start("the store thread"))?;
-        let view = KernelView::new(programs.as_ref().map(|programs| programs.processes.clone()))
-            .map_err(AppError::start("the kernel thread"))?;
+
+        // The sources read the kernel's view, and the kernel's thread sends hints to a source. So the view
+        // comes before the sources, and the thread after them.
+        let processes = programs.as_ref().map(|programs| programs.processes.clone());
+        let view = KernelView::new(processes).map_err(AppError::start("the kernel thread"))?;
         let memory = Arc::new(MemoryCgroup::of_this_process());
         let list_limit = super::memory::list_limit(memory.clone());
         let sources = RunningSources::start(config, node, &store, unsaved, &view, &list_limit)?;
-        let (feed, map, exits, sweeper) = match programs {
-            Some(KernelPrograms { ring, map, exits, sweeper, .. }) => {
-                (Some(Box::new(ring) as _), Some(Box::new(map) as _), Some(exits), Some(sweeper))
-            }
-            None => (None, None, None, None),
-        };
-        let runtime_hints = sources.container_runtime.as_ref().map(|source| source.hints.clone());
-        let kernel = KernelThread::spawn(KernelConfig {
-            root: config.cgroup_root.clone(),
-            keep: config.tombstone_ttl,
-            feed,
-            map,
-            exits,
-            sweeper,
-            view,
-            hint: Box::new(move |hint| {
-                if let Some(runtime) = &runtime_hints {
-                    runtime.send(hint);
-                }
-            }),
-            store: store.clone(),
-        });
-        let kernel = kernel.map_err(AppError::start("the kernel thread"))?;
+        let kernel = start_kernel_thread(config, programs, view, &store, &sources)?;
+
         Ok(Self {
             store,
             hub,
@@ -111,7 +90,8 @@ impl Pipeline {
 
     /// Returns a call that keeps the saved revision ahead of the newest one. Run it every few seconds. It can wait for the disk.
     pub(super) fn revision_saver(&self) -> impl Fn() + Clone + Send + use<> {
-        let (revisions, store) = (self.revisions.clone(), self.store.clone());
+        let revisions = self.revisions.clone();
+        let store = self.store.clone();
         move || {
             let newest = store.load().revision();
             lock(&revisions).keep_ahead_of(newest);
@@ -141,4 +121,48 @@ impl Pipeline {
         drop(self.sources);
         self.store_thread.stop().is_ok()
     }
+}
+
+fn store_config(config: &Config, node: &LocalNode, first_revision: Revision) -> StoreConfig {
+    StoreConfig {
+        first_revision,
+        required: node.required_sources(config).into_iter().collect(),
+        tombstones_kept_for: config.tombstone_ttl,
+        static_uid_wait: if node.shows_static_uids(config) { STATIC_UID_WAIT } else { Duration::ZERO },
+        ..StoreConfig::default()
+    }
+}
+
+/// Starts the thread `kernel`, with the eBPF programs if they are loaded. Its hints go to the source for the
+/// container runtime, if there is one.
+fn start_kernel_thread(
+    config: &Config,
+    programs: Option<KernelPrograms>,
+    view: Arc<KernelView>,
+    store: &PodStore,
+    sources: &RunningSources,
+) -> Result<KernelThread, AppError> {
+    let runtime_hints = sources.container_runtime.as_ref().map(|source| source.hints.clone());
+    let mut kernel = KernelConfig {
+        root: config.cgroup_root.clone(),
+        keep: config.tombstone_ttl,
+        feed: None,
+        map: None,
+        exits: None,
+        sweeper: None,
+        view,
+        hint: Box::new(move |hint| {
+            if let Some(runtime) = &runtime_hints {
+                runtime.send(hint);
+            }
+        }),
+        store: store.clone(),
+    };
+    if let Some(programs) = programs {
+        kernel.feed = Some(Box::new(programs.ring));
+        kernel.map = Some(Box::new(programs.map));
+        kernel.exits = Some(programs.exits);
+        kernel.sweeper = Some(programs.sweeper);
+    }
+    KernelThread::spawn(kernel).map_err(AppError::start("the kernel thread"))
 }

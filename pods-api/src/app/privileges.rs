@@ -60,13 +60,17 @@ impl PrivilegedWork {
 pub(crate) fn with_own_user_limits<T>(create: impl FnOnce() -> T) -> Result<T, PrivilegesError> {
     let own = getuid();
     let may_change = capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::SETUID));
-    // This also fails in a user namespace that does not map the ID. The limits of the own user may still be enough.
-    if !may_change || set_thread_res_uid(Uid::from_raw(UNUSED_USER), None, None).is_err() {
+    if !may_change {
         return Ok(create());
     }
+    let changed = set_thread_res_uid(Uid::from_raw(UNUSED_USER), None, None);
+    // It fails in a user namespace that does not map the ID. The limits of the own user may still be enough.
+    if changed.is_err() {
+        return Ok(create());
+    }
+
     let created = create();
-    let restored = set_thread_res_uid(own, None, None);
-    restored.map_err(|cause| PrivilegesError::SystemCall { call: "setresuid", source: cause.into() })?;
+    set_thread_res_uid(own, None, None).map_err(failed("setresuid"))?;
     Ok(created)
 }
 
@@ -74,13 +78,13 @@ pub(crate) fn with_own_user_limits<T>(create: impl FnOnce() -> T) -> Result<T, P
 /// process from getting new ones when it executes a program. If a capability for `work` is missing, the server runs
 /// without it. Returns the names of the kept capabilities.
 pub(crate) fn drop_all_except(work: PrivilegedWork) -> Result<String, PrivilegesError> {
-    let failed = |call| move |cause: Errno| PrivilegesError::SystemCall { call, source: cause.into() };
     let threads = std::fs::read_dir("/proc/self/task")
         .map_err(|source| PrivilegesError::SystemCall { call: "reading /proc/self/task", source })?
         .count();
     if threads != 1 {
         return Err(PrivilegesError::Threads(threads));
     }
+
     let had = capabilities(None).map_err(failed("capget"))?;
     let kept = had.permitted & work.capabilities();
     limit_bounding_set(kept).map_err(failed("PR_CAPBSET_DROP"))?;
@@ -100,19 +104,27 @@ pub(crate) fn drop_all_except(work: PrivilegedWork) -> Result<String, Privileges
 fn limit_bounding_set(kept: CapabilitySet) -> Result<(), Errno> {
     for number in 0..MAX_CAPABILITIES {
         let capability = CapabilitySet::from_bits_retain(1 << number);
-        match capability_is_in_bounding_set(capability) {
-            Ok(true) if !kept.contains(capability) => match remove_capability_from_bounding_set(capability) {
-                Ok(()) => {}
-                Err(Errno::PERM) => return Ok(()),
-                Err(cause) => return Err(cause),
-            },
-            Ok(_) => {}
+        let is_in_set = match capability_is_in_bounding_set(capability) {
+            Ok(is_in_set) => is_in_set,
             // The kernel knows no capabilities from this number on.
             Err(Errno::INVAL) => return Ok(()),
+            Err(cause) => return Err(cause),
+        };
+        if !is_in_set || kept.contains(capability) {
+            continue;
+        }
+        match remove_capability_from_bounding_set(capability) {
+            Ok(()) => {}
+            Err(Errno::PERM) => return Ok(()),
             Err(cause) => return Err(cause),
         }
     }
     Ok(())
+}
+
+/// Returns a function for `map_err` that names the system call.
+fn failed(call: &'static str) -> impl Fn(Errno) -> PrivilegesError {
+    move |cause| PrivilegesError::SystemCall { call, source: cause.into() }
 }
 
 /// Formats capabilities for the log.

@@ -18,13 +18,18 @@ const FILE: &str = "ruled-callers";
 /// Call this after the socket for a handover is bound. A socket that is newer than the file belongs to a release up to 0.2.0.
 pub(super) fn save(config: &Config) {
     let Some(directory) = config.kubernetes_tls.as_ref().map(|tls| &tls.state_directory) else { return };
-    let (path, text) = (directory.join(FILE), serde_json::json!(subjects(&config.policy)).to_string());
-    let saved = update_file(directory, FILE, &text, 0o600);
-    if let Err(error) = saved.and_then(|()| File::open(&path)?.set_modified(SystemTime::now())) {
+    if let Err(error) = write(directory, &config.policy) {
         tracing::warn!(%error, "cannot save the access rules, so a standby serves nobody; free space, and restart the server");
         // With the old rules, it could give a caller too much. An empty file needs no space.
-        let _ = File::create(&path);
+        let _ = File::create(directory.join(FILE));
     }
+}
+
+/// Writes the file, and sets its time of modification even if its content is the same.
+fn write(directory: &Path, policy: &Policy) -> io::Result<()> {
+    let text = serde_json::json!(subjects(policy)).to_string();
+    update_file(directory, FILE, &text, 0o600)?;
+    File::open(directory.join(FILE))?.set_modified(SystemTime::now())
 }
 
 /// When a server has last saved its rules.
@@ -35,19 +40,24 @@ pub(super) fn saved_at(directory: &Path) -> Option<SystemTime> {
 /// Returns the saved rules, followed by those of `own`.
 pub(super) fn load(directory: &Path, own: &Policy) -> Result<Policy, String> {
     let path = directory.join(FILE);
-    let parse = |text: &[u8]| -> Option<Vec<Rule>> {
-        serde_json::from_slice::<Vec<String>>(text).ok()?.iter().map(|rule| rule.parse().ok()).collect()
+    let text = match fs::read(&path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(own.clone()),
+        Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
     };
-    match fs::read(&path) {
-        Ok(text) => parse(&text).map(|saved| Policy::new([&saved, own.rules()].concat())).ok_or_else(|| {
-            format!(
-                "{} is damaged or from a later version; restart the server, or upgrade the standby",
-                path.display()
-            )
-        }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(own.clone()),
-        Err(error) => Err(format!("cannot read {}: {error}", path.display())),
-    }
+    let Some(saved) = parse(&text) else {
+        return Err(format!(
+            "{} is damaged or from a later version; restart the server, or upgrade the standby",
+            path.display()
+        ));
+    };
+    Ok(Policy::new([&saved, own.rules()].concat()))
+}
+
+/// Returns `None` unless the text is a list in which every entry is a valid rule.
+fn parse(text: &[u8]) -> Option<Vec<Rule>> {
+    let subjects: Vec<String> = serde_json::from_slice(text).ok()?;
+    subjects.iter().map(|subject| subject.parse().ok()).collect()
 }
 
 pub(super) fn subjects(policy: &Policy) -> Vec<String> {

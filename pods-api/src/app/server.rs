@@ -9,7 +9,8 @@ use tracing::{error, info, warn};
 
 use super::admin::{AdminThread, answer_probes_if_unserved};
 use super::clients::ClientServer;
-use super::handover::outgoing::{HandoverSocket, OfferingServer, Successor};
+use super::handover::outgoing::{self, HandoverSocket, OfferingServer, Successor};
+use super::health::is_service_of_systemd;
 use super::malloc::{FreeMemory, return_free_pages};
 use super::node_name::CorrectedName;
 use super::pipeline::Pipeline;
@@ -39,10 +40,22 @@ pub(super) struct Server<'a> {
     pub(super) admin: Option<AdminThread>,
 }
 
+/// Why the server stops serving.
+pub(super) enum Ending {
+    /// SIGTERM or SIGINT has arrived.
+    Signal,
+    /// A new server takes the sockets.
+    Handover(Successor),
+    /// A task has ended, or systemd must start the server again.
+    Failure(AppError),
+}
+
 impl Server<'_> {
     /// Starts to accept connections, and to save. Returns the socket at which the next server can ask.
     pub(super) async fn accept(&mut self, listeners: Listeners) -> HandoverSocket {
-        self.pipeline.revision_saver()();
+        let save_revision = self.pipeline.revision_saver();
+        save_revision();
+
         // Clients that have waited for this server must not find it unhealthy.
         if self.pipeline.store.readiness().is_ready() {
             self.clients.health.set_serving().await;
@@ -50,28 +63,34 @@ impl Server<'_> {
         self.clients.accept(listeners);
         self.stage.set(Stage::Serving);
         store_sockets(&mut self.store, &self.clients, &self.ports);
+
+        // The state directory belongs to this server from here on.
         if let Some(directory) = &self.config.state_directory {
             state::remove_unfinished_files(directory);
         }
         self.pipeline.sources.start_saving();
         let handover = HandoverSocket::bind(self.config);
         saved_rules::save(self.config);
-        // A request for /readyz may be waiting already.
+
+        // The admin listener comes last, because a request for /readyz may be waiting already.
         self.clients.until_addresses_started().await;
-        self.admin.iter().for_each(AdminThread::accept);
+        if let Some(admin) = &self.admin {
+            admin.accept();
+        }
         handover
     }
 
-    /// Reports when the server is ready, and checks the sockets. Returns after a stop signal, with a new server
-    /// that takes over, or with an error when a task has ended or systemd must start the server again.
+    /// Reports when the server is ready, answers new servers, and does the periodic work, until there is a
+    /// reason to stop serving.
     pub(super) async fn supervise(
         &mut self,
         mut signal: Pin<&mut impl Future<Output = ()>>,
         handover: HandoverSocket,
         corrected_name: &CorrectedName,
-    ) -> Result<Option<Successor>, AppError> {
+    ) -> Ending {
         let Self { config, clients, pipeline, ports, view, store, .. } = self;
         let server = OfferingServer { config, clients, ports, view, saver: pipeline.sources.save_trigger() };
+        // These two never return. The loop only drives them.
         let mut background = pin!(join(
             supervised("state directory", maintain_state_directory(pipeline.revision_saver())),
             supervised("saved clock", clock::keep_saved(config.state_directory.as_deref())),
@@ -79,17 +98,19 @@ impl Server<'_> {
         let mut failure = pin!(supervisor::failure());
         let handover_checks = Notify::new();
         let mut successor = pin!(handover.successor(server, &handover_checks));
-        let (mut checks, mut readiness) = (every(CHECK_INTERVAL), every(READINESS_INTERVAL));
+
+        let mut checks = every(CHECK_INTERVAL);
+        let mut readiness = every(READINESS_INTERVAL);
         let mut sweeps = every(SWEEP_INTERVAL);
         let mut is_ready = false;
         let mut free_memory = FreeMemory::default();
         loop {
             tokio::select! {
-                () = &mut signal => return Ok(None),
-                successor = &mut successor => return Ok(Some(successor)),
+                () = &mut signal => return Ending::Signal,
+                successor = &mut successor => return Ending::Handover(successor),
                 failure = &mut failure => {
                     error!(%failure, "stopping");
-                    return Err(failure.into());
+                    return Ending::Failure(failure.into());
                 }
                 _ = &mut background => {}
                 _ = readiness.tick(), if !is_ready => {
@@ -100,7 +121,8 @@ impl Server<'_> {
                     }
                 }
                 _ = sweeps.tick() => {
-                    if pipeline.sweep_caches() {
+                    let has_freed_memory = pipeline.sweep_caches();
+                    if has_freed_memory {
                         return_free_pages();
                     }
                 }
@@ -114,49 +136,84 @@ impl Server<'_> {
                         ebpf.check_pins();
                         ebpf.check_skips(&pipeline.kernel.view);
                     }
-                    if let Some(name) = corrected_name.get() {
-                        return Err(AppError::OtherNodeName(name.clone()));
-                    }
-                    if clients.kubelet_socket.has_become_read_only() && super::health::is_service_of_systemd() {
-                        return Err(AppError::NewKubeletDirectory);
+                    if let Some(reason) = reason_to_restart(clients, corrected_name) {
+                        return Ending::Failure(reason);
                     }
                 }
             }
         }
     }
 
+    /// Stops all threads, and returns the outcome of the process. After a handover, it then idles, and
+    /// returns only at `signal` or when no server is left.
+    pub(super) async fn end(self, ending: Ending, signal: impl Future<Output = ()>) -> Result<(), AppError> {
+        match ending {
+            Ending::Signal => {
+                self.stop().await;
+                Ok(())
+            }
+            Ending::Failure(error) => {
+                self.stop().await;
+                Err(error)
+            }
+            Ending::Handover(successor) => {
+                let config = self.config;
+                self.hand_over(successor).await;
+                tokio::select! {
+                    error = outgoing::idle(config) => Err(error),
+                    () = signal => Ok(()),
+                }
+            }
+        }
+    }
+
     /// Leaves the state directory and the sockets to a new server, and stops all threads.
-    pub(super) async fn hand_over(mut self, successor: Successor) {
+    async fn hand_over(mut self, successor: Successor) {
         // This can wait for the disk, and clients are still served meanwhile.
         self.clients.finish_saving().await;
         Blocking::Disk.run(state::stop_writing).await;
+
         self.stage.set(Stage::Replaced);
-        let admin = self.admin.take().inspect(AdminThread::stop_accepting);
+        let admin = self.leave_admin_port();
         self.clients.stop_accepting(&successor.names);
         successor.release().await;
+
         tokio::spawn(answer_probes_if_unserved(self.config.admin));
         self.finish(admin).await;
     }
 
     /// Removes the sockets, unless systemd has them, and stops all threads.
-    pub(super) async fn stop(mut self) {
+    async fn stop(mut self) {
         self.clients.health.report_stopping();
         state::restore_files().await;
-        let mut admin = None;
-        if self.store.is_some() {
+
+        let does_systemd_keep_sockets = self.store.is_some();
+        let admin = if does_systemd_keep_sockets {
             // The next process may follow at once, so clients should notice as little as in a handover.
             self.clients.announce_end().await;
             self.stage.set(Stage::Replaced);
-            admin = self.admin.take().inspect(AdminThread::stop_accepting);
+            self.leave_admin_port()
         } else {
+            // The admin listener goes on answering until the process ends.
             self.clients.health.set_not_serving().await;
-        }
-        // A server that finds the socket free expects no handover, and would run without pins.
+            None
+        };
+
+        // Release the pins before the socket. A server that finds the socket free expects no handover, and
+        // would run without pins.
         if let Ok(ebpf) = &self.view.ebpf {
             ebpf.release_pins();
         }
         self.clients.stop_accepting(&[]);
         self.finish(admin).await;
+    }
+
+    /// Leaves new connections of the admin listener to the next server. Returns its thread, which still
+    /// answers the open ones.
+    fn leave_admin_port(&mut self) -> Option<AdminThread> {
+        let admin = self.admin.take()?;
+        admin.stop_accepting();
+        Some(admin)
     }
 
     /// Stops the clients first, so that calls can end while the pods are still there.
@@ -174,13 +231,28 @@ impl Server<'_> {
     }
 }
 
+/// Returns the error with which the server should end, if a new start by systemd would solve a problem.
+fn reason_to_restart(clients: &ClientServer, corrected_name: &CorrectedName) -> Option<AppError> {
+    if let Some(name) = corrected_name.get() {
+        return Some(AppError::OtherNodeName(name.clone()));
+    }
+    if clients.kubelet_socket.has_become_read_only() && is_service_of_systemd() {
+        return Some(AppError::NewKubeletDirectory);
+    }
+    None
+}
+
 /// Restores removed files, and keeps the saved revision current. Never returns.
 async fn maintain_state_directory(save_revision: impl Fn() + Clone + Send + 'static) {
     let mut checks = every(3 * CHECK_INTERVAL);
     loop {
         checks.tick().await;
         let save_revision = save_revision.clone();
-        Blocking::Disk.run(move || (state::restore_removed_files(), save_revision())).await;
+        let maintain = move || {
+            state::restore_removed_files();
+            save_revision();
+        };
+        Blocking::Disk.run(maintain).await;
     }
 }
 

@@ -8,6 +8,7 @@
 //! path to a kubelet.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 
 use listenfd::ListenFd;
@@ -31,33 +32,47 @@ impl SocketStore {
         if !is_service_of_systemd() {
             return (None, NamedSockets::new());
         }
-        let (names, mut passed) = (std::env::var("LISTEN_FDNAMES").unwrap_or_default(), ListenFd::from_env());
+        let names = std::env::var("LISTEN_FDNAMES").unwrap_or_default();
+        let mut passed = ListenFd::from_env();
         let mut sockets = NamedSockets::new();
         for (index, name) in names.split(':').enumerate() {
-            let unix = passed.take_unix_listener(index).ok().flatten().map(OwnedFd::from);
-            let socket = unix.or_else(|| passed.take_tcp_listener(index).ok().flatten().map(OwnedFd::from));
-            sockets.extend(socket.map(|socket| (name.to_owned(), socket)));
+            if let Ok(Some(unix)) = passed.take_unix_listener(index) {
+                sockets.insert(name.to_owned(), unix.into());
+            } else if let Ok(Some(tcp)) = passed.take_tcp_listener(index) {
+                sockets.insert(name.to_owned(), tcp.into());
+            }
         }
-        let stored = sockets.iter().map(|(name, socket)| (name.clone(), inode(socket))).collect();
-        (Some(Self { stored }), sockets)
+        (Some(Self { stored: inodes(&sockets) }), sockets)
     }
 
     /// Makes systemd hold exactly these sockets. Sends only changes.
     pub(super) fn update(&mut self, sockets: &NamedSockets) {
-        let current: BTreeMap<_, _> =
-            sockets.iter().map(|(name, socket)| (name.clone(), inode(socket))).collect();
-        let gone = self.stored.iter().filter(|(name, inode)| current.get(*name) != Some(inode));
-        let removed =
-            gone.map(|(name, _)| sd_notify::notify(&[NotifyState::FdStoreRemove, NotifyState::FdName(name)]));
-        let new = sockets.iter().filter(|(name, _)| self.stored.get(*name) != current.get(*name));
-        let added = new.map(|(name, socket)| {
-            sd_notify::notify_with_fds(&[NotifyState::FdStore, NotifyState::FdName(name)], &[socket.as_fd()])
-        });
-        if let Err(error) = removed.chain(added).collect::<Result<(), _>>() {
+        let current = inodes(sockets);
+        if let Err(error) = self.send_changes(sockets, &current) {
             warn!(%error, "cannot give the sockets to systemd, so clients are refused during a restart");
         }
         self.stored = current;
     }
+
+    /// Removes the sockets that are gone or replaced, and then adds the new ones. `current` has the inodes of
+    /// `sockets`.
+    fn send_changes(&self, sockets: &NamedSockets, current: &BTreeMap<String, u64>) -> io::Result<()> {
+        let has_changed = |name: &str| self.stored.get(name) != current.get(name);
+        for name in self.stored.keys().filter(|name| has_changed(name)) {
+            sd_notify::notify(&[NotifyState::FdStoreRemove, NotifyState::FdName(name)])?;
+        }
+        for (name, socket) in sockets.iter().filter(|(name, _)| has_changed(name)) {
+            sd_notify::notify_with_fds(
+                &[NotifyState::FdStore, NotifyState::FdName(name)],
+                &[socket.as_fd()],
+            )?;
+        }
+        Ok(())
+    }
+}
+
+fn inodes(sockets: &NamedSockets) -> BTreeMap<String, u64> {
+    sockets.iter().map(|(name, socket)| (name.clone(), inode(socket))).collect()
 }
 
 fn inode(socket: &OwnedFd) -> u64 {

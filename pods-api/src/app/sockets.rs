@@ -42,11 +42,21 @@ impl Listeners {
     /// Uses the inherited sockets that are at the configured paths, and binds the others.
     pub(super) fn open(config: &Config, inherited: &mut NamedSockets) -> Result<Self, BindError> {
         let mut adopt = |path: &Path| Listener::adopt(config.listener(path), |name| inherited.remove(name));
-        let mut open = |path: &Path| adopt(path)?.map_or_else(|| Listener::bind(config.listener(path)), Ok);
-        let main = open(&config.socket)?;
-        let kubernetes = config.kubernetes_socket.as_deref().map(open).transpose()?;
-        // The server works without this one, and `kubelet_socket` reports a problem with its path.
-        let kubelet = config.kubelet_socket.as_deref().and_then(|path| adopt(path).ok().flatten());
+        let mut adopt_or_bind = |path: &Path| match adopt(path)? {
+            Some(listener) => Ok(listener),
+            None => Listener::bind(config.listener(path)),
+        };
+
+        let main = adopt_or_bind(&config.socket)?;
+        let kubernetes = match &config.kubernetes_socket {
+            Some(path) => Some(adopt_or_bind(path)?),
+            None => None,
+        };
+        let kubelet = match &config.kubelet_socket {
+            // The server works without this one, and `kubelet_socket` reports a problem with its path.
+            Some(path) => adopt(path).unwrap_or(None),
+            None => None,
+        };
         Ok(Self { main, kubernetes, kubelet })
     }
 
@@ -54,8 +64,11 @@ impl Listeners {
     /// proof, the server trusts a process ID if the process is older than the server. That is right only for connections
     /// that are younger than the server, and an inherited socket can have older ones.
     pub(super) fn without_unknown_clients(self, config: &Config, pipeline: &Pipeline) -> Self {
-        if config.policy.is_about_pods() && pipeline.kernel.view.processes.is_none() && lacks_peer_pidfd() {
-            self.all().for_each(Listener::reject_waiting_clients);
+        let has_ebpf = pipeline.kernel.view.processes.is_some();
+        if config.policy.is_about_pods() && !has_ebpf && lacks_peer_pidfd() {
+            for listener in self.all() {
+                listener.reject_waiting_clients();
+            }
         }
         self
     }
@@ -74,22 +87,25 @@ impl Listeners {
 impl Ports {
     /// Uses the inherited sockets that have the configured addresses. Closes the others, and returns their ports.
     pub(super) fn adopt(&self, inherited: &mut NamedSockets) -> Vec<u16> {
-        let unused = self.all().filter_map(|(name, port)| port.adopt(inherited.remove(name)?));
-        unused.map(|address| address.port()).collect()
+        let mut unused = Vec::new();
+        for (name, port) in self.all() {
+            let Some(socket) = inherited.remove(name) else { continue };
+            if let Some(other_address) = port.adopt(socket) {
+                unused.push(other_address.port());
+            }
+        }
+        unused
     }
 
     /// Listens at the addresses of the Kubernetes API, unless it does already. It is no error if a port is in use that
     /// is one of `unused`, because the other server is about to close it.
     pub(super) fn bind_kubernetes(&self, unused: &[u16]) -> Result<(), String> {
         for (_, port) in &self.kubernetes {
-            match port.bind() {
-                Err(error)
-                    if error.kind() != io::ErrorKind::AddrInUse
-                        || !unused.contains(&port.address().port()) =>
-                {
-                    return Err(format!("cannot listen at {}: {error}", port.address()));
-                }
-                _ => {}
+            let Err(error) = port.bind() else { continue };
+            let is_free_soon =
+                error.kind() == io::ErrorKind::AddrInUse && unused.contains(&port.address().port());
+            if !is_free_soon {
+                return Err(format!("cannot listen at {}: {error}", port.address()));
             }
         }
         Ok(())
@@ -97,7 +113,10 @@ impl Ports {
 
     /// Listens at the address of the admin listener, unless it does already.
     pub(super) fn bind_admin(&self) -> Result<(), AppError> {
-        self.admin.as_ref().map_or(Ok(()), admin::Port::bind)
+        match &self.admin {
+            Some(port) => port.bind(),
+            None => Ok(()),
+        }
     }
 
     /// Second descriptors of the sockets that listen.

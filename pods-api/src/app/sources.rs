@@ -1,8 +1,9 @@
 //! Starts the threads of the sources, and collects their reports.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::AppError;
 use super::api_server::ApiServerAddress;
@@ -12,7 +13,7 @@ use crate::pod::{ArcCell, PodStore, SourceId, SourcePod, Update, WatchExits};
 use crate::source::apiserver::{self, ApiServerConfig, ApiServerReport};
 use crate::source::cri::{NodeView, RuntimeConfig, RuntimeSource, RuntimeStatus};
 use crate::source::kernel::KernelView;
-use crate::source::kubelet::{self, UpstreamConfig, UpstreamHints, UpstreamReport};
+use crate::source::kubelet::{self, UpstreamConfig, UpstreamHints, UpstreamLink, UpstreamReport};
 use crate::source::manifest::{ManifestConfig, ManifestReport, ManifestSource};
 use crate::source::{SourceHandle, prober};
 use crate::state::{SaveReport, SaveTrigger, SavedPods, StateSaver, UnsavedPods};
@@ -61,113 +62,43 @@ impl RunningSources {
         kernel: &Arc<KernelView>,
         list_limit: &ListLimit,
     ) -> Result<Self, AppError> {
-        let updates = store.updates();
-        // Sending fails only after the store has stopped, and the sources stop before it.
-        let to_store = move |update: Update| drop(updates.send(update));
+        let to_store = sender_to(store);
+        let saved_pods = node.saved_pods.iter().flat_map(|saved| &saved.pods);
+        to_store(Update::Shown(saved_pods.cloned().collect()));
+
+        let container_runtime = start_container_runtime(config, &node, store, kernel)?;
         let upstream_hints = UpstreamHints::default();
-        to_store(Update::Shown(node.saved_pods.iter().flat_map(|saved| &saved.pods).cloned().collect()));
+        let upstream = start_upstream(config, &node, store, list_limit, &upstream_hints)?;
+        let manifests = start_manifests(config, &node, store, upstream_hints)?;
 
-        let runtime = config.cri.as_ref().map(|sockets| {
-            to_store(Update::Terminating(terminating_pods(node.saved_pods.as_ref())));
-            let runtime_config = RuntimeConfig {
-                follow_events: config.runtime_events,
-                max_start_delay: config.require.is_none().then_some(MAX_START_DELAY),
-                exit_watcher: kernel.can_watch_exits().then(|| kernel.clone() as Arc<dyn WatchExits>),
-                ..RuntimeConfig::new(sockets.clone())
-            };
-            let former_socket = node.saved_pods.as_ref().and_then(|saved| saved.runtime_socket.clone());
-            let view = NodeView { served: store.snapshots(), kernel: kernel.clone() };
-            RuntimeSource::resume(runtime_config, former_socket, Some(view), to_store.clone())
-        });
-        let container_runtime = runtime.transpose().map_err(AppError::start("the runtime thread"))?;
-
-        let upstream = config.upstream.as_ref().map(|socket| {
-            let undecodable = store.stats().undecodable_kubelet_pods.clone();
-            let api_server_activity = store.api_server_activity.clone();
-            let upstream_config = UpstreamConfig {
-                served: store.snapshots(),
-                pool: node.pool.clone(),
-                undecodable,
-                api_server_activity,
-                list_limit: list_limit.clone(),
-                ..UpstreamConfig::new(socket.clone())
-            };
-            kubelet::spawn(upstream_config, upstream_hints.clone(), to_store.clone())
-        });
-        let upstream = upstream.transpose().map_err(AppError::start("the upstream thread"))?;
-
-        let manifests = config.sources.contains(&SourceId::Manifest).then(|| {
-            node.manifests.problem.iter().for_each(|problem| tracing::warn!("{problem}"));
-            let manifest_config = ManifestConfig {
-                extensions: config.manifest_extensions.clone(),
-                must_exist: config.manifests.is_some(),
-                is_path_guessed: node.manifests.is_guessed,
-                ..ManifestConfig::new(&node.manifests.path, node.name.clone())
-            };
-            let to_store = to_store.clone();
-            // The kubelet gives a new UID to a changed manifest, and its Pods API reports that only when the pod
-            // starts.
-            ManifestSource::spawn(manifest_config, move |update| {
-                to_store(update);
-                upstream_hints.list_soon();
-            })
-        });
-        let manifests = manifests.transpose().map_err(AppError::start("the manifest thread"))?;
-
+        let node_name = node.name.clone();
+        let manifests_problem = node.manifests.problem.clone();
         let api_server_address =
             node.api_server.as_ref().map(|access| access.address.clone()).unwrap_or_default();
-        let api_server = node.api_server.map(|access| {
-            let (saved_pods, undecodable) = (node.saved_pods, store.stats().undecodable_api_pods.clone());
-            let node_readiness = config.outage_probes.then(|| apiserver::NodeReadinessLink {
-                reports: store.outage().clone(),
-                readings: store.node_readings.clone(),
-            });
-            let api_config = ApiServerConfig {
-                served: store.snapshots(),
-                pool: node.pool.clone(),
-                saved_pods,
-                facts: node.facts,
-                authorities: access.authorities.clone(),
-                node_readiness,
-                undecodable,
-                list_limit: list_limit.clone(),
-                ..ApiServerConfig::new(node.name.clone())
-            };
-            let connect = match node.name_check {
-                Some(check) => check.guard(access.clone()),
-                None => access.clone().client(),
-            };
-            let source = apiserver::spawn(api_config, connect, to_store);
-            source.inspect(|source| drop(access.runtime.set(source.thread.runtime.clone())))
-        });
-        let api_server = api_server.transpose().map_err(AppError::start("the apiserver thread"))?;
+        let api_server = start_api_server(config, node, store, list_limit)?;
 
-        let prober = (config.outage_probes && api_server.is_some()).then(|| {
-            let (reports, runs) = (store.outage().clone(), store.probe_runs.clone());
-            AsyncThread::spawn("readiness", move || prober::run(reports, move |run| drop(runs.send(run))))
-        });
-        let prober = prober.transpose().map_err(AppError::start("the readiness thread"))?;
+        let has_prober = config.outage_probes && api_server.is_some();
+        let prober = if has_prober { Some(start_prober(store)?) } else { None };
 
         // All other sources are on this node and can be read again after a restart, so only pods of the API server are
         // worth saving.
         let may_save = Arc::new(AtomicBool::new(false));
-        let saver = config.state_directory.clone().zip(api_server.as_ref()).map(|(directory, source)| {
-            let (status, served, may_save) = (source.status.clone(), store.clone(), may_save.clone());
-            // The source reports its pods before the store has published them.
-            let is_complete = move || {
-                may_save.load(Ordering::Relaxed) && status.load().is_synced() && served.readiness().is_ready()
-            };
-            let (runtime, served) = (container_runtime.as_ref().map(|it| it.status.clone()), store.clone());
-            let runtime_socket =
-                move || runtime.as_ref().filter(|_| served.stats().is_runtime_confirmed())?.report().socket;
-            StateSaver::spawn(directory, node.name, store.snapshots(), unsaved, is_complete, runtime_socket)
-        });
-        let saver = saver.transpose().map_err(AppError::start("the state thread"))?;
+        let saver = match (config.state_directory.clone(), &api_server) {
+            (Some(directory), Some(source)) => {
+                let can_save = can_save(&may_save, source, store);
+                let socket = confirmed_socket(container_runtime.as_ref(), store);
+                let saver =
+                    StateSaver::spawn(directory, node_name, store.snapshots(), unsaved, can_save, socket);
+                Some(saver.map_err(AppError::start("the state thread"))?)
+            }
+            _ => None,
+        };
+
         Ok(Self {
             saver,
             may_save,
             manifests,
-            manifests_problem: node.manifests.problem,
+            manifests_problem,
             container_runtime,
             api_server,
             api_server_address,
@@ -196,6 +127,184 @@ impl RunningSources {
             has_prober: self.prober.is_some(),
             save: self.saver.as_ref().map(StateSaver::report),
         }
+    }
+}
+
+impl SourceReports {
+    /// When each source has last been known to be current.
+    pub(super) fn last_successes(&self) -> [(SourceId, Option<Instant>); 4] {
+        let Self { api_server, upstream, manifests, container_runtime, .. } = self;
+        [
+            (SourceId::ApiServer, api_server.as_ref().and_then(|it| it.load().last_response)),
+            (SourceId::Upstream, upstream.as_ref().and_then(|it| it.load().current_at)),
+            (SourceId::Manifest, manifests.as_ref().and_then(|it| it.load().last_scan)),
+            (SourceId::Cri, container_runtime.as_ref().and_then(|it| it.report().last_list)),
+        ]
+    }
+
+    pub(super) fn is_kubelet_connected(&self) -> bool {
+        self.upstream.as_ref().is_some_and(|source| matches!(source.load().link, UpstreamLink::Connected(_)))
+    }
+}
+
+/// Returns the call with which a source sends its updates to the store.
+fn sender_to(store: &PodStore) -> impl Fn(Update) + Clone + Send + Sync + use<> {
+    let updates = store.updates();
+    move |update| {
+        // Sending fails only after the store has stopped, and the sources stop before it.
+        let _ = updates.send(update);
+    }
+}
+
+/// Starts the source for the container runtime. `None` if it is not used.
+fn start_container_runtime(
+    config: &Config,
+    node: &LocalNode,
+    store: &PodStore,
+    kernel: &Arc<KernelView>,
+) -> Result<Option<RuntimeSource>, AppError> {
+    let Some(sockets) = &config.cri else { return Ok(None) };
+    let to_store = sender_to(store);
+    to_store(Update::Terminating(terminating_pods(node.saved_pods.as_ref())));
+
+    let runtime_config = RuntimeConfig {
+        follow_events: config.runtime_events,
+        // With `--require`, the user decides which sources the server waits for.
+        max_start_delay: config.require.is_none().then_some(MAX_START_DELAY),
+        exit_watcher: kernel.can_watch_exits().then(|| kernel.clone() as Arc<dyn WatchExits>),
+        ..RuntimeConfig::new(sockets.clone())
+    };
+    let former_socket = node.saved_pods.as_ref().and_then(|saved| saved.runtime_socket.clone());
+    let view = NodeView { served: store.snapshots(), kernel: kernel.clone() };
+    let source = RuntimeSource::resume(runtime_config, former_socket, Some(view), to_store)
+        .map_err(AppError::start("the runtime thread"))?;
+    Ok(Some(source))
+}
+
+/// Starts the source for the kubelet's Pods API. `None` if it is not used.
+fn start_upstream(
+    config: &Config,
+    node: &LocalNode,
+    store: &PodStore,
+    list_limit: &ListLimit,
+    hints: &UpstreamHints,
+) -> Result<Option<SourceHandle<UpstreamReport>>, AppError> {
+    let Some(socket) = &config.upstream else { return Ok(None) };
+    let upstream_config = UpstreamConfig {
+        served: store.snapshots(),
+        pool: node.pool.clone(),
+        undecodable: store.stats().undecodable_kubelet_pods.clone(),
+        api_server_activity: store.api_server_activity.clone(),
+        list_limit: list_limit.clone(),
+        ..UpstreamConfig::new(socket.clone())
+    };
+    let source = kubelet::spawn(upstream_config, hints.clone(), sender_to(store))
+        .map_err(AppError::start("the upstream thread"))?;
+    Ok(Some(source))
+}
+
+/// Starts the source for the manifests of static pods. `None` if it is not used.
+fn start_manifests(
+    config: &Config,
+    node: &LocalNode,
+    store: &PodStore,
+    upstream_hints: UpstreamHints,
+) -> Result<Option<ManifestSource>, AppError> {
+    if !config.sources.contains(&SourceId::Manifest) {
+        return Ok(None);
+    }
+    if let Some(problem) = &node.manifests.problem {
+        tracing::warn!("{problem}");
+    }
+
+    let manifest_config = ManifestConfig {
+        extensions: config.manifest_extensions.clone(),
+        must_exist: config.manifests.is_some(),
+        is_path_guessed: node.manifests.is_guessed,
+        ..ManifestConfig::new(&node.manifests.path, node.name.clone())
+    };
+    let to_store = sender_to(store);
+    let on_update = move |update| {
+        to_store(update);
+        // The kubelet gives a new UID to a changed manifest, and its Pods API reports that only when the pod
+        // starts.
+        upstream_hints.list_soon();
+    };
+    let source =
+        ManifestSource::spawn(manifest_config, on_update).map_err(AppError::start("the manifest thread"))?;
+    Ok(Some(source))
+}
+
+/// Starts the source for the API server, which begins with the saved pods. `None` if it is not used.
+fn start_api_server(
+    config: &Config,
+    node: LocalNode,
+    store: &PodStore,
+    list_limit: &ListLimit,
+) -> Result<Option<SourceHandle<ApiServerReport>>, AppError> {
+    let Some(access) = node.api_server else { return Ok(None) };
+    let node_readiness = config.outage_probes.then(|| apiserver::NodeReadinessLink {
+        reports: store.outage().clone(),
+        readings: store.node_readings.clone(),
+    });
+    let api_config = ApiServerConfig {
+        served: store.snapshots(),
+        pool: node.pool,
+        saved_pods: node.saved_pods,
+        facts: node.facts,
+        authorities: access.authorities.clone(),
+        node_readiness,
+        undecodable: store.stats().undecodable_api_pods.clone(),
+        list_limit: list_limit.clone(),
+        ..ApiServerConfig::new(node.name)
+    };
+    let connect = match node.name_check {
+        Some(check) => check.guard(access.clone()),
+        None => access.clone().client(),
+    };
+
+    let source = apiserver::spawn(api_config, connect, sender_to(store))
+        .map_err(AppError::start("the apiserver thread"))?;
+    // The source's thread drives the connection that all users of `access` share.
+    let _ = access.runtime.set(source.thread.runtime.clone());
+    Ok(Some(source))
+}
+
+/// Starts the thread `readiness`, which runs the probes that the store asks for.
+fn start_prober(store: &PodStore) -> Result<AsyncThread, AppError> {
+    let reports = store.outage().clone();
+    let runs = store.probe_runs.clone();
+    let to_store = move |run| {
+        let _ = runs.send(run);
+    };
+    AsyncThread::spawn("readiness", move || prober::run(reports, to_store))
+        .map_err(AppError::start("the readiness thread"))
+}
+
+/// Returns a call that says whether the state directory belongs to this server, and the served pods are
+/// complete.
+fn can_save(
+    may_save: &Arc<AtomicBool>,
+    api_server: &SourceHandle<ApiServerReport>,
+    store: &PodStore,
+) -> impl Fn() -> bool + Send + use<> {
+    let may_save = may_save.clone();
+    let report = api_server.status.clone();
+    let store = store.clone();
+    // The source reports its pods before the store has published them, so both must be asked.
+    move || may_save.load(Ordering::Relaxed) && report.load().is_synced() && store.readiness().is_ready()
+}
+
+/// Returns a call that gives the socket of the container runtime, once that runtime has had a served pod.
+fn confirmed_socket(
+    runtime: Option<&RuntimeSource>,
+    store: &PodStore,
+) -> impl Fn() -> Option<PathBuf> + Send + use<> {
+    let status = runtime.map(|runtime| runtime.status.clone());
+    let store = store.clone();
+    move || match &status {
+        Some(status) if store.stats().is_runtime_confirmed() => status.report().socket,
+        _ => None,
     }
 }
 

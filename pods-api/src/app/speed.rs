@@ -8,28 +8,37 @@ use crate::pod::StoreStats;
 use crate::service::{CheckState, ReadinessCheck};
 use crate::util::histogram::RecordedDurations;
 
+/// Returns the check, with a line for each kind of call that has occurred, one for exits, and then `advice`.
 pub(super) fn check(
     grpc: &RequestCounters,
     kubernetes: Option<&KubernetesRequestCounters>,
     store: &StoreStats,
     advice: Option<String>,
 ) -> ReadinessCheck {
-    let grpc = grpc.durations().map(|(method, durations)| line(&format!("gRPC {method}"), &durations));
-    let kubernetes = kubernetes
-        .into_iter()
-        .flat_map(KubernetesRequestCounters::durations)
-        .map(|(kind, durations)| line(&format!("Kubernetes API {kind}"), &durations));
-    let exits = line("exit to event", &store.exit_delays.read());
-    let lines: String = grpc.chain(kubernetes).chain([exits]).flatten().collect();
-    let detail = match advice {
-        _ if lines.is_empty() => "no call or exit yet".to_owned(),
-        None => format!("since the start:{lines}"),
-        Some(advice) => format!("since the start:{lines}\n    {advice}"),
+    let mut lines = String::new();
+    for (method, durations) in grpc.durations() {
+        add_line(&mut lines, &format!("gRPC {method}"), &durations);
+    }
+    if let Some(kubernetes) = kubernetes {
+        for (kind, durations) in kubernetes.durations() {
+            add_line(&mut lines, &format!("Kubernetes API {kind}"), &durations);
+        }
+    }
+    add_line(&mut lines, "exit to event", &store.exit_delays.read());
+
+    let detail = if lines.is_empty() {
+        "no call or exit yet".to_owned()
+    } else if let Some(advice) = advice {
+        format!("since the start:{lines}\n    {advice}")
+    } else {
+        format!("since the start:{lines}")
     };
     ReadinessCheck { name: "speed".to_owned(), state: CheckState::Ok, detail }
 }
 
-fn line(name: &str, durations: &RecordedDurations) -> Option<String> {
-    let [p50, p99] = durations.quantiles([0.5, 0.99])?;
-    Some(format!("\n    {name}: p50 {p50:?}, p99 {p99:?}, count {}", durations.count()))
+/// Adds nothing if there are no durations.
+fn add_line(lines: &mut String, name: &str, durations: &RecordedDurations) {
+    if let Some([p50, p99]) = durations.quantiles([0.5, 0.99]) {
+        *lines += &format!("\n    {name}: p50 {p50:?}, p99 {p99:?}, count {}", durations.count());
+    }
 }

@@ -59,25 +59,30 @@ impl SharedStage {
                 return Ok(());
             }
         };
-        let answer = move || {
-            for client in listener.incoming() {
-                match client {
-                    // The line fits into the socket's buffer, so this never waits for the client.
-                    Ok(mut client) if probe::is_same_user(&client) => {
-                        drop(writeln!(client, "{}", self.answer()));
-                    }
-                    Ok(_) => {}
-                    Err(_) => std::thread::sleep(RETRY),
-                }
-            }
-        };
-        spawn_thread("probe", answer).map(drop)
+        spawn_thread("probe", move || self.serve(&listener))?;
+        Ok(())
     }
 
+    /// Writes one line to each client of the same user. Never returns.
+    fn serve(&self, listener: &UnixListener) {
+        for accepted in listener.incoming() {
+            let Ok(mut client) = accepted else {
+                std::thread::sleep(RETRY);
+                continue;
+            };
+            if probe::is_same_user(&client) {
+                // The line fits into the socket's buffer, so this never waits for the client.
+                let _ = writeln!(client, "{}", self.answer());
+            }
+        }
+    }
+
+    /// Returns [`probe::READY`], or what keeps the process from being ready.
     fn answer(&self) -> String {
         let status = self.status.get().and_then(Weak::upgrade).map(|view| view.status());
-        let failed = status.iter().flat_map(|status| &status.checks);
-        let failed: Vec<_> = failed.filter(|it| it.state == CheckState::Failed).map(|it| &*it.name).collect();
+        let checks = status.iter().flat_map(|status| &status.checks);
+        let failed: Vec<_> =
+            checks.filter(|check| check.state == CheckState::Failed).map(|check| &*check.name).collect();
         match self.get() {
             Stage::Waiting | Stage::Replaced => probe::READY.to_owned(),
             Stage::Serving if failed.is_empty() => probe::READY.to_owned(),

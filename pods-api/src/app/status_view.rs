@@ -15,6 +15,7 @@ use super::memory;
 use super::overdue;
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
+use super::source_checks;
 use super::sources::SourceReports;
 use super::speed;
 use super::stage::{SharedStage, Stage};
@@ -22,11 +23,9 @@ use crate::api::grpc::GrpcServer;
 use crate::app::metrics;
 use crate::app::telemetry::LogOutput;
 use crate::net::transport::{ReactorMonitor, ReactorStatus};
-use crate::pod::{SourceId, shows_running_container};
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
 use crate::source::kernel::{EbpfState, KernelView, MemoryCgroup};
-use crate::source::kubelet::UpstreamLink;
-use crate::state::oldest_write;
+use crate::state::{SaveReport, oldest_write};
 use crate::util::commit::commit;
 
 /// The reports of all modules.
@@ -84,196 +83,150 @@ impl StatusView {
         Arc::new(registry)
     }
 
-    /// A check is degraded only if clients get wrong, missing or much later answers, or lack a feature that was asked for. A
-    /// fallback that works is `ok`, and its text names the cost and the setting that would avoid it.
+    /// Returns all checks but `speed`, in the order in which `doctor` shows them.
+    ///
+    /// A check is degraded only if clients get wrong, missing or much later answers, or lack a feature that
+    /// was asked for. A fallback that works is `ok`, and its text names the cost and the setting that would
+    /// avoid it.
     fn checks(&self) -> Vec<ReadinessCheck> {
-        let status = self.reactor.status();
-        let (report, now) = (self.kernel.report(), Instant::now());
-        let kernel = if report.is_degraded() { CheckState::Degraded } else { CheckState::Ok };
-        let runtime = self.sources.container_runtime.as_ref().filter(|_| self.kernel.can_watch_exits());
-        let ebpf = match (&self.ebpf, runtime) {
-            (Ok(status), Some(runtime)) => format!(
-                "{}; watching {} containers; {}",
-                status.summary(),
-                self.kernel.report().first_processes,
-                runtime.report().kernel_exits.summary()
-            ),
-            (Ok(status), None) => status.summary(),
-            (Err(reason), _) => format!("not used: {reason}"),
-        };
-        let is_degraded = self.ebpf.as_ref().is_ok_and(|status| status.is_degraded(Instant::now()));
-        let mut checks = self.sources();
+        let store = &self.service.store;
+        let reactor = self.reactor.status();
+        let now = Instant::now();
+
+        let mut checks = source_checks::all(&self.sources, store);
         if self.sources.api_server.is_some() {
             checks.push(super::outage::check(
-                &self.service.store.outage().borrow(),
-                &self.service.store.load(),
+                &store.outage().borrow(),
+                &store.load(),
                 self.sources.has_prober,
             ));
         }
-        checks.extend(decoding::check(self.service.store.stats(), self.sources.container_runtime.as_deref()));
-        checks.extend(decoding::check_schema(self.service.store.stats()));
-        checks.extend(self.sources.save.as_ref().map(|report| {
-            let report = report.load();
-            let state = if report.problem.is_none() { CheckState::Ok } else { CheckState::Degraded };
-            with_problems(check("state", state, report.summary(now)), overdue::write(oldest_write(), now))
-        }));
-        checks.extend([
-            with_problems(
-                check("kernel", kernel, self.kernel.summary(now)),
-                overdue::scan(report.last_scan, now),
-            ),
-            // Without eBPF, the server works, but notices changes later.
-            check("ebpf", if is_degraded { CheckState::Degraded } else { CheckState::Ok }, ebpf),
-            self.listener(status.accepting),
-            transport(&status, self.reactor.copy_reason(), self.stage.get()),
-        ]);
-        if let Some(kubernetes) = self.kubernetes.as_ref().and_then(Weak::upgrade) {
-            checks.push(kubernetes.status());
-            checks.extend(kubernetes.agents.as_ref().map(|agents| agents.check(&self.service.store.load())));
+        if let Some(check) = decoding::check(store.stats(), self.sources.container_runtime.as_deref()) {
+            checks.push(check);
         }
+        if let Some(check) = decoding::check_schema(store.stats()) {
+            checks.push(check);
+        }
+        if let Some(report) = &self.sources.save {
+            checks.push(state_check(&report.load(), now));
+        }
+
+        checks.push(self.kernel_check(now));
+        checks.push(self.ebpf_check());
+        checks.push(self.listener_check(reactor.accepting));
+        checks.push(transport_check(&reactor, self.reactor.copy_reason(), self.stage.get()));
+        if let Some(kubernetes) = self.kubernetes() {
+            checks.push(kubernetes.status());
+            if let Some(agents) = &kubernetes.agents {
+                checks.push(agents.check(&store.load()));
+            }
+        }
+
         if let Some(limit) = memory::cgroup_limit(&self.memory) {
-            let pod_bytes = self.service.store.load().held_bytes() as u64;
+            let pod_bytes = store.load().held_bytes() as u64;
             checks.push(memory::check(limit, pod_bytes, self.ebpf.is_ok()));
         }
         checks.extend(super::own_delays::checks());
-        checks.extend(super::clock::check());
-        checks.extend(super::rollout::check(&self.service.store.load()));
-        checks.extend(self.log.problem().map(|problem| check("log", CheckState::Ok, problem)));
+        if let Some(check) = super::clock::check() {
+            checks.push(check);
+        }
+        if let Some(check) = super::rollout::check(&store.load()) {
+            checks.push(check);
+        }
+        if let Some(problem) = self.log.problem() {
+            checks.push(check("log", CheckState::Ok, problem));
+        }
         checks
     }
 
-    /// One check for each source in use.
-    fn sources(&self) -> Vec<ReadinessCheck> {
-        let waiting = self.service.store.readiness().waiting_for();
-        let (now, successes) = (Instant::now(), self.last_successes());
-        let source = |source: SourceId, works: bool, detail: String| {
-            // Once a source has been read, its problems do not make the server unready.
-            let state = match (waiting.contains(&source.as_str()), works) {
-                (true, _) => CheckState::Failed,
-                (false, true) => CheckState::Ok,
-                (false, false) => CheckState::Degraded,
-            };
-            // A source that fails names the cause itself, and a kubelet may have lost its Pods API.
-            let is_read = works && (source != SourceId::Upstream || self.is_kubelet_connected());
-            let last = successes.iter().find(|(id, _)| is_read && *id == source).and_then(|(_, last)| *last);
-            with_problems(
-                check(&format!("source/{}", source.as_str()), state, detail),
-                overdue::source(source, last, now),
-            )
+    /// The server of the Kubernetes API, if there is one and it has not stopped.
+    fn kubernetes(&self) -> Option<Arc<KubernetesEndpoint>> {
+        self.kubernetes.as_ref()?.upgrade()
+    }
+
+    fn kernel_check(&self, now: Instant) -> ReadinessCheck {
+        let report = self.kernel.report();
+        let state = if report.is_degraded() { CheckState::Degraded } else { CheckState::Ok };
+        with_problems(check("kernel", state, self.kernel.summary(now)), overdue::scan(report.last_scan, now))
+    }
+
+    fn ebpf_check(&self) -> ReadinessCheck {
+        let status = match &self.ebpf {
+            Ok(status) => status,
+            // Without eBPF, the server works, but notices changes later.
+            Err(reason) => return check("ebpf", CheckState::Ok, format!("not used: {reason}")),
         };
-        let mut checks = Vec::new();
-        if let Some(report) = self.sources.api_server.as_ref().map(|source| source.load()) {
-            let address = self.sources.api_server_address.load_full();
-            let address =
-                address.as_ref().as_ref().map_or_else(String::new, |address| format!("{address}: "));
-            let detail = format!("{address}{}", report.summary(now));
-            checks.push(source(SourceId::ApiServer, report.works(), detail));
+
+        let mut detail = status.summary();
+        if let Some(runtime) = &self.sources.container_runtime
+            && self.kernel.can_watch_exits()
+        {
+            let containers = self.kernel.report().first_processes;
+            detail +=
+                &format!("; watching {containers} containers; {}", runtime.report().kernel_exits.summary());
         }
-        if let Some(report) = self.sources.upstream.as_ref().map(|source| source.load()) {
-            // It is no problem if the kubelet has no Pods API. If that API fails, the kubelet has usually stopped or hangs, and
-            // then the API server gets no results of probes either.
-            let works = !matches!(report.link, UpstreamLink::Failing(_));
-            let detail = format!("the kubelet's Pods API: {}", report.summary(now));
-            checks.push(source(SourceId::Upstream, works, detail));
-        }
-        if let Some(report) = self.sources.manifests.as_ref().map(|source| source.load()) {
-            let mut works = report.path_problem.is_none() && report.failing == 0 && report.duplicates == 0;
-            let mut detail = report.summary(now);
-            if report.last_scan.is_some() && waiting.contains(&SourceId::Manifest.as_str()) {
-                detail += "; waiting a few seconds for the kubelet's UIDs of these pods";
-            } else if report.is_path_unused(&self.service.store.load()) {
-                works = true;
-                detail += "\n    the kubelet's configuration has no staticPodPath, so a manifest here counts only while \
-                           the kubelet or the runtime has its pod";
-            } else {
-                for pod in report.refused_pods(&self.service.store.load()) {
-                    works = false;
-                    detail += &format!(
-                        "\n    {pod}: the kubelet has not started this pod; if this lasts, its log shows the reason"
-                    );
-                }
-            }
-            checks.push(with_problems(
-                source(SourceId::Manifest, works, detail),
-                self.sources.manifests_problem.clone(),
-            ));
-        }
-        if let Some(runtime) = &self.sources.container_runtime {
-            let (report, store) = (runtime.report(), &self.service.store);
-            let lacks_pods = report.is_answering()
-                && !waiting.contains(&SourceId::Cri.as_str())
-                && !store.stats().is_runtime_confirmed()
-                && store.load().iter().any(|pod| shows_running_container(pod.pod_bytes()));
-            let mut detail = report.summary(now);
-            if lacks_pods {
-                detail += "\n    it has none of the pods that the kubelet reports as running, so their status is the \
-                           kubelet's: give the socket of the kubelet's runtime with ";
-                detail += crate::source::cri::socket_setting();
-            }
-            let check = source(SourceId::Cri, report.is_answering() && !lacks_pods, detail);
-            checks.push(with_problems(check, runtime.hanging_pods(&store.load(), now)));
-        }
-        checks
+        let state = if status.is_degraded(Instant::now()) { CheckState::Degraded } else { CheckState::Ok };
+        check("ebpf", state, detail)
     }
 
-    /// When each source has last been known to be current.
-    fn last_successes(&self) -> [(SourceId, Option<Instant>); 4] {
-        let SourceReports { api_server, upstream, manifests, container_runtime, .. } = &self.sources;
-        [
-            (SourceId::ApiServer, api_server.as_ref().and_then(|it| it.load().last_response)),
-            (SourceId::Upstream, upstream.as_ref().and_then(|it| it.load().current_at)),
-            (SourceId::Manifest, manifests.as_ref().and_then(|it| it.load().last_scan)),
-            (SourceId::Cri, container_runtime.as_ref().and_then(|it| it.report().last_list)),
-        ]
-    }
-
-    fn is_kubelet_connected(&self) -> bool {
-        self.sources
-            .upstream
-            .as_ref()
-            .is_some_and(|source| matches!(source.load().link, UpstreamLink::Connected(_)))
-    }
-
-    fn listener(&self, is_accepting: bool) -> ReadinessCheck {
+    /// Whether clients can connect to the server's own socket. The kubelet's socket only adds a line.
+    fn listener_check(&self, is_accepting: bool) -> ReadinessCheck {
         let problem = match self.main_socket.problem() {
             Some(problem) => Some(format!("clients cannot connect: {problem}")),
             // After a handover, the new server accepts them.
             None if is_accepting || self.stage.get() == Stage::Replaced => None,
             None => Some("not accepting connections: out of file descriptors or memory; retrying".into()),
         };
-        let state = if problem.is_none() { CheckState::Ok } else { CheckState::Failed };
-        let socket = self.main_socket.path.display();
-        let mut detail = problem.unwrap_or_else(|| format!("accepting connections at {socket}"));
+        let (state, mut detail) = match problem {
+            Some(problem) => (CheckState::Failed, problem),
+            None => (CheckState::Ok, format!("accepting connections at {}", self.main_socket.path.display())),
+        };
         if let Some(second) = self.kubelet_socket.summary() {
             detail = format!("{detail}\n    {second}");
         }
         check("listener", state, detail)
     }
 
+    /// Writes all metrics.
     fn metrics(&self, scrape: &mut metrics::Scrape<'_>) -> std::fmt::Result {
         metrics::process(scrape, self.started)?;
-        self.cpu_wait.total().map_or(Ok(()), |wait| metrics::cpu_wait(scrape, wait))?;
+        if let Some(wait) = self.cpu_wait.total() {
+            metrics::cpu_wait(scrape, wait)?;
+        }
         metrics::memory_limit(scrape, self.memory.limit().map(|limit| limit.bytes))?;
         metrics::log(scrape, self.log.dropped_lines())?;
         let checks = self.checks();
         metrics::checks(scrape, checks.iter().map(|check| (&*check.name, check.state == CheckState::Ok)))?;
-        let Service { store, hub, shares, refusals, .. } = &*self.service;
+
+        self.client_metrics(scrape)?;
+        self.pod_metrics(scrape)?;
+
+        metrics::kernel(scrape, &self.kernel, &self.ebpf)?;
+        metrics::ebpf(scrape, &self.ebpf)?;
+        metrics::transport(scrape, &self.reactor.status())
+    }
+
+    /// Writes the metrics of requests, limits and watches.
+    fn client_metrics(&self, scrape: &mut metrics::Scrape<'_>) -> std::fmt::Result {
         metrics::requests(scrape, self.server.counters())?;
-        if let Some(kubernetes) = self.kubernetes.as_ref().and_then(Weak::upgrade) {
+        if let Some(kubernetes) = self.kubernetes() {
             metrics::kubernetes_requests(scrape, kubernetes.server.requests())?;
             metrics::agents(scrape, kubernetes.agents.as_deref())?;
         }
-        metrics::refusals(scrape, refusals)?;
+        metrics::refusals(scrape, &self.service.refusals)?;
         let closed_at_once = self.reactor.status().workers.iter().map(|worker| worker.counters.refused).sum();
-        metrics::shares(scrape, shares, closed_at_once)?;
-        metrics::watch(scrape, hub)?;
-        metrics::store(
-            scrape,
-            store,
-            decoding::total(store.stats(), self.sources.container_runtime.as_deref()),
-        )?;
+        metrics::shares(scrape, &self.service.shares, closed_at_once)?;
+        metrics::watch(scrape, &self.service.hub)
+    }
+
+    /// Writes the metrics of the store, and of each source in use.
+    fn pod_metrics(&self, scrape: &mut metrics::Scrape<'_>) -> std::fmt::Result {
+        let store = &self.service.store;
         let SourceReports { api_server, upstream, manifests, container_runtime, .. } = &self.sources;
-        metrics::source_ages(scrape, self.last_successes())?;
+        let undecodable = decoding::total(store.stats(), container_runtime.as_deref());
+        metrics::store(scrape, store, undecodable)?;
+
+        metrics::source_ages(scrape, self.sources.last_successes())?;
         if let Some(status) = api_server {
             metrics::api_server(scrape, &status.load())?;
             metrics::clock(scrape)?;
@@ -288,15 +241,13 @@ impl StatusView {
         if let Some(status) = container_runtime {
             metrics::runtime(scrape, status)?;
         }
-        metrics::kernel(scrape, &self.kernel, &self.ebpf)?;
-        metrics::ebpf(scrape, &self.ebpf)?;
-        metrics::transport(scrape, &self.reactor.status())
+        Ok(())
     }
 }
 
 impl ReportStatus for StatusView {
     fn status(&self) -> ServerStatus {
-        let kubernetes = self.kubernetes.as_ref().and_then(Weak::upgrade);
+        let kubernetes = self.kubernetes();
         let requests = kubernetes.as_ref().map(|kubernetes| kubernetes.server.requests());
         let mut checks = self.checks();
         checks.push(speed::check(
@@ -309,12 +260,19 @@ impl ReportStatus for StatusView {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: commit().to_owned(),
             checks,
-            is_kubelet_connected: self.is_kubelet_connected(),
+            is_kubelet_connected: self.sources.is_kubelet_connected(),
         }
     }
 }
 
-fn transport(status: &ReactorStatus, copy_reason: Option<String>, stage: Stage) -> ReadinessCheck {
+/// Whether the pods can be saved in the state directory.
+fn state_check(report: &SaveReport, now: Instant) -> ReadinessCheck {
+    let state = if report.problem.is_none() { CheckState::Ok } else { CheckState::Degraded };
+    with_problems(check("state", state, report.summary(now)), overdue::write(oldest_write(), now))
+}
+
+/// Describes how the workers do I/O. Fails if one of them has ended, unless the server has been replaced.
+fn transport_check(status: &ReactorStatus, copy_reason: Option<String>, stage: Stage) -> ReadinessCheck {
     let drivers: Vec<_> = status.workers.iter().map(|worker| worker.driver.label()).collect();
     let mut detail =
         format!("{}; workers: {}, connections: {}", drivers[0], drivers.len(), status.connections);
@@ -329,12 +287,15 @@ fn transport(status: &ReactorStatus, copy_reason: Option<String>, stage: Stage) 
     check("transport", if works { CheckState::Ok } else { CheckState::Failed }, detail)
 }
 
-fn check(name: &str, state: CheckState, detail: String) -> ReadinessCheck {
+pub(super) fn check(name: &str, state: CheckState, detail: String) -> ReadinessCheck {
     ReadinessCheck { name: name.to_owned(), state, detail }
 }
 
 /// Adds a line for each problem, and makes the check at least degraded then.
-fn with_problems(mut check: ReadinessCheck, problems: impl IntoIterator<Item = String>) -> ReadinessCheck {
+pub(super) fn with_problems(
+    mut check: ReadinessCheck,
+    problems: impl IntoIterator<Item = String>,
+) -> ReadinessCheck {
     for problem in problems {
         check.detail += &format!("\n    {problem}");
         if check.state == CheckState::Ok {

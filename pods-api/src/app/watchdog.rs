@@ -67,16 +67,20 @@ struct ThreadSample {
 }
 
 impl Watchdog {
-    /// Before the exit, shuts down `ports`. A thread that hangs in the kernel would keep them open.
+    /// Starts the thread, which ends the process if one of `threads` hangs. Before the exit, it shuts down
+    /// `ports`, because a thread that hangs in the kernel would keep them open.
     pub(super) fn start(mut threads: Vec<WatchedThread>, ports: Vec<Arc<TcpPort>>) -> Result<Self, AppError> {
         let (stop, stopped) = channel();
         let watch = move || {
             let mut last = Instant::now();
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let elapsed = std::mem::replace(&mut last, Instant::now()).elapsed();
-                if let Some(index) = threads.iter_mut().position(|thread| thread.hangs(elapsed)) {
-                    ports.iter().for_each(|port| port.shut_down());
-                    exit(&threads[index]);
+                let now = Instant::now();
+                let elapsed = now - last;
+                last = now;
+                for thread in &mut threads {
+                    if thread.hangs(elapsed) {
+                        exit(thread, &ports);
+                    }
                 }
             }
         };
@@ -95,35 +99,45 @@ impl WatchedThread {
         // Relaxed, because no other memory depends on it.
         let answers = Arc::new(AtomicU64::new(0));
         Self::new(name.to_owned(), move || {
-            let (before, answers) = (answers.load(Ordering::Relaxed), answers.clone());
+            let before = answers.load(Ordering::Relaxed);
+            let answers = answers.clone();
             runtime.spawn(async move { answers.fetch_add(1, Ordering::Relaxed) });
             before
         })
     }
 
+    /// Pings the thread, and returns whether it has been silent for too long. `elapsed` is the time since the
+    /// last ping.
     fn hangs(&mut self, elapsed: Duration) -> bool {
-        let answers = (self.ping)();
-        if self.answers.replace(answers) != Some(answers) {
-            let disk_time = std::mem::take(&mut self.silence).disk_time;
-            if disk_time >= LIMIT {
-                tracing::warn!(
-                    thread = self.name,
-                    seconds = disk_time.as_secs(),
-                    "a thread has waited for the disk"
-                );
+        let answers = Some((self.ping)());
+        let has_answered = answers != self.answers;
+        self.answers = answers;
+
+        if has_answered {
+            if self.silence.disk_time >= LIMIT {
+                let seconds = self.silence.disk_time.as_secs();
+                tracing::warn!(thread = self.name, seconds, "a thread has waited for the disk");
             }
+            self.silence = Silence::default();
             return false;
         }
-        ThreadSample::read(&self.name).is_some_and(|sample| self.silence.add(sample, elapsed))
+        let Some(sample) = ThreadSample::read(&self.name) else { return false };
+        self.silence.add(sample, elapsed)
     }
 }
 
 impl Silence {
-    /// Returns whether the silence has reached a limit.
+    /// Adds the part of `elapsed` in which the thread could have answered. Returns whether the silence has
+    /// reached a limit.
     fn add(&mut self, now: ThreadSample, elapsed: Duration) -> bool {
-        let last = self.last.replace(now).unwrap_or(now);
+        let last = self.last.unwrap_or(now);
+        self.last = Some(now);
+
         // Under memory pressure, a thread also waits for its own code.
-        if now.is_runnable || now.major_faults != last.major_faults || elapsed > LATE {
+        let has_waited_for_pages = now.major_faults != last.major_faults;
+        let was_watchdog_paused = elapsed > LATE;
+        if now.is_runnable || has_waited_for_pages || was_watchdog_paused {
+            // The thread may not have been allowed to run, so only its CPU time counts.
             self.time += now.cpu_time.saturating_sub(last.cpu_time).min(INTERVAL);
         } else if now.is_waiting_for_disk {
             self.disk_time += elapsed;
@@ -151,7 +165,12 @@ impl ThreadSample {
     }
 }
 
-fn exit(hung: &WatchedThread) -> ! {
+/// Shuts down the ports, tries to log which thread hangs, and ends the process.
+fn exit(hung: &WatchedThread, ports: &[Arc<TcpPort>]) -> ! {
+    for port in ports {
+        port.shut_down();
+    }
+
     let thread = hung.name.clone();
     let advice =
         if hung.silence.disk_time >= DISK_LIMIT { "it waits for the disk" } else { "please report this" };

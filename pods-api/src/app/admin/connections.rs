@@ -33,14 +33,17 @@ pub(super) async fn serve(listener: TcpListener, router: Router, max_connections
                 continue;
             }
         };
+
         open.retain(|connection| !connection.is_finished());
         if open.len() == max_connections
             && let Some(oldest) = open.pop_front()
         {
             oldest.abort();
         }
-        let answer = tokio::time::timeout(lifetime, answer(socket, router.clone()));
-        open.push_back(tokio::spawn(crate::util::supervisor::isolated(answer)).abort_handle());
+
+        let answering = tokio::time::timeout(lifetime, answer(socket, router.clone()));
+        let task = tokio::spawn(crate::util::supervisor::isolated(answering)).abort_handle();
+        open.push_back(task);
         // Let the new task answer a request that has already arrived, before the next connection is accepted.
         tokio::task::yield_now().await;
     }

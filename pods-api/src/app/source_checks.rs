@@ -1,0 +1,141 @@
+//! The checks `source/*`, one for each source in use. Runs on the threads that report the status.
+
+use std::time::Instant;
+
+use super::overdue;
+use super::sources::SourceReports;
+use super::status_view::{check, with_problems};
+use crate::pod::{PodStore, SourceId, shows_running_container};
+use crate::service::{CheckState, ReadinessCheck};
+use crate::source::apiserver::ApiServerReport;
+use crate::source::cri::{RuntimeStatus, socket_setting};
+use crate::source::kubelet::{UpstreamLink, UpstreamReport};
+use crate::source::manifest::ManifestReport;
+
+/// What all checks of one report are based on.
+struct SourceChecks<'a> {
+    reports: &'a SourceReports,
+    store: &'a PodStore,
+    /// The names of the required sources that have not been read yet.
+    awaited: &'a [&'a str],
+    now: Instant,
+    last_successes: [(SourceId, Option<Instant>); 4],
+}
+
+/// Returns one check for each source in use.
+pub(super) fn all(reports: &SourceReports, store: &PodStore) -> Vec<ReadinessCheck> {
+    let awaited = store.readiness().waiting_for();
+    let sources = SourceChecks {
+        reports,
+        store,
+        awaited: &awaited,
+        now: Instant::now(),
+        last_successes: reports.last_successes(),
+    };
+
+    let mut checks = Vec::new();
+    if let Some(report) = &reports.api_server {
+        checks.push(sources.api_server(&report.load()));
+    }
+    if let Some(report) = &reports.upstream {
+        checks.push(sources.upstream(&report.load()));
+    }
+    if let Some(report) = &reports.manifests {
+        checks.push(sources.manifests(&report.load()));
+    }
+    if let Some(status) = &reports.container_runtime {
+        checks.push(sources.container_runtime(status));
+    }
+    checks
+}
+
+impl SourceChecks<'_> {
+    fn api_server(&self, report: &ApiServerReport) -> ReadinessCheck {
+        let detail = match &*self.reports.api_server_address.load_full() {
+            Some(address) => format!("{address}: {}", report.summary(self.now)),
+            None => report.summary(self.now),
+        };
+        self.check(SourceId::ApiServer, report.works(), detail)
+    }
+
+    fn upstream(&self, report: &UpstreamReport) -> ReadinessCheck {
+        // It is no problem if the kubelet has no Pods API. If that API fails, the kubelet has usually stopped
+        // or hangs, and then the API server gets no results of probes either.
+        let works = !matches!(report.link, UpstreamLink::Failing(_));
+        let detail = format!("the kubelet's Pods API: {}", report.summary(self.now));
+        self.check(SourceId::Upstream, works, detail)
+    }
+
+    /// The manifests work if all files are usable and the kubelet has started their pods, or if nothing shows
+    /// that the kubelet reads their path.
+    fn manifests(&self, report: &ManifestReport) -> ReadinessCheck {
+        let are_files_usable = report.path_problem.is_none() && report.failing == 0 && report.duplicates == 0;
+        let awaits_uids = report.last_scan.is_some() && self.is_awaited(SourceId::Manifest);
+
+        let mut detail = report.summary(self.now);
+        let works = if awaits_uids {
+            detail += "; waiting a few seconds for the kubelet's UIDs of these pods";
+            are_files_usable
+        } else if report.is_path_unused(&self.store.load()) {
+            detail += "\n    the kubelet's configuration has no staticPodPath, so a manifest here counts only while \
+                       the kubelet or the runtime has its pod";
+            true
+        } else {
+            let served = self.store.load();
+            let refused = report.refused_pods(&served);
+            for pod in &refused {
+                detail += &format!(
+                    "\n    {pod}: the kubelet has not started this pod; if this lasts, its log shows the reason"
+                );
+            }
+            are_files_usable && refused.is_empty()
+        };
+        with_problems(self.check(SourceId::Manifest, works, detail), self.reports.manifests_problem.clone())
+    }
+
+    /// The runtime works if it answers, unless it seems to be another one than the kubelet's.
+    fn container_runtime(&self, status: &RuntimeStatus) -> ReadinessCheck {
+        let report = status.report();
+        let has_been_read = report.is_answering() && !self.is_awaited(SourceId::Cri);
+        let lacks_pods = has_been_read
+            && !self.store.stats().is_runtime_confirmed()
+            && self.store.load().iter().any(|pod| shows_running_container(pod.pod_bytes()));
+
+        let mut detail = report.summary(self.now);
+        if lacks_pods {
+            detail += "\n    it has none of the pods that the kubelet reports as running, so their status is the \
+                       kubelet's: give the socket of the kubelet's runtime with ";
+            detail += socket_setting();
+        }
+        let check = self.check(SourceId::Cri, report.is_answering() && !lacks_pods, detail);
+        with_problems(check, status.hanging_pods(&self.store.load(), self.now))
+    }
+
+    /// Returns the check of a source. It is degraded if the source does not work or is overdue, and fails
+    /// while the server waits for the source.
+    fn check(&self, source: SourceId, works: bool, detail: String) -> ReadinessCheck {
+        // Once a source has been read, its problems do not make the server unready.
+        let state = match (self.is_awaited(source), works) {
+            (true, _) => CheckState::Failed,
+            (false, true) => CheckState::Ok,
+            (false, false) => CheckState::Degraded,
+        };
+        let check = check(&format!("source/{}", source.as_str()), state, detail);
+
+        // A source that fails names the cause itself, and a kubelet may have lost its Pods API.
+        let can_be_overdue = works && (source != SourceId::Upstream || self.reports.is_kubelet_connected());
+        if !can_be_overdue {
+            return check;
+        }
+        with_problems(check, overdue::source(source, self.last_success(source), self.now))
+    }
+
+    fn is_awaited(&self, source: SourceId) -> bool {
+        self.awaited.contains(&source.as_str())
+    }
+
+    fn last_success(&self, source: SourceId) -> Option<Instant> {
+        let (_, last) = self.last_successes.iter().find(|(id, _)| *id == source)?;
+        *last
+    }
+}
