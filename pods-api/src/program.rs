@@ -3,6 +3,7 @@
 //! The codes are 0 for success, 1 for other failures, 64 for an invalid command line or configuration, and 70 for an
 //! internal failure.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
@@ -55,40 +56,48 @@ enum Command {
 /// Runs the program with the arguments of this process. `commit` is the one that it reports.
 pub fn run(commit: &'static str) -> ExitCode {
     set_commit(commit);
-    if cli::complete(Program::command) {
+    let has_answered_completion = cli::complete(Program::command);
+    if has_answered_completion {
         return ExitCode::SUCCESS;
     }
+
     let mut arguments = cli::arrange_arguments(std::env::args_os());
-    let unknown = StandbyArgs::remove_unused(&mut arguments);
+    let unknown_to_standby = StandbyArgs::remove_unused(&mut arguments);
     let program = match Program::try_parse_from(&arguments) {
         Ok(program) => program,
-        Err(mut error) => {
-            // For an unknown flag, clap suggests to pass it as the name of a pod. No pod has such a name.
-            let tip = error.get(ContextKind::Suggested).map(ToString::to_string);
-            if tip.is_some_and(|tip| tip.contains("as a value")) {
-                error.remove(ContextKind::Suggested);
-            }
-            let advice = match error.get(ContextKind::InvalidSubcommand) {
-                Some(ContextValue::String(command)) => cli::advice_for_kubectl_command(command),
-                _ => cli::advice_for_several_processes(&arguments),
-            };
-            if let Some(advice) = advice {
-                error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice.into()]));
-            }
-            let code = if error.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS };
-            // This fails if the pipe is closed.
-            let _ = error.print();
-            return code;
-        }
+        Err(error) => return print_usage(error, &arguments),
     };
+
     match program.command {
         Command::Serve(args) => app::serve(*args),
         Command::Standby(mut args) => {
-            args.unknown = unknown;
+            args.unknown = unknown_to_standby;
             app::standby(*args)
         }
         Command::InstallSeccompProfile(command) => command.run(),
         Command::Annotate(command) => command.run(),
         Command::Client(command) => cli::run(*command, Program::command),
     }
+}
+
+/// Prints what is wrong with the arguments, with advice, and returns the exit code. clap also returns the
+/// text of `--help` and `--version` as an error, for which the code is 0.
+fn print_usage(mut error: clap::Error, arguments: &[OsString]) -> ExitCode {
+    // For an unknown flag, clap suggests to pass it as the name of a pod. No pod has such a name.
+    let tip = error.get(ContextKind::Suggested).map(ToString::to_string);
+    if tip.is_some_and(|tip| tip.contains("as a value")) {
+        error.remove(ContextKind::Suggested);
+    }
+
+    let advice = match error.get(ContextKind::InvalidSubcommand) {
+        Some(ContextValue::String(command)) => cli::advice_for_kubectl_command(command),
+        _ => cli::advice_for_several_processes(arguments),
+    };
+    if let Some(advice) = advice {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice.into()]));
+    }
+
+    // This fails if the pipe is closed.
+    let _ = error.print();
+    if error.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS }
 }
