@@ -107,10 +107,11 @@ impl RecentCount {
             self.count >>= (period - self.period).min(31);
             self.period = period;
         }
-        (self.count < limit).then(|| {
-            self.count += 1;
-            self.count
-        })
+        if self.count >= limit {
+            return None;
+        }
+        self.count += 1;
+        Some(self.count)
     }
 }
 
