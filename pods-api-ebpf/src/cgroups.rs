@@ -108,6 +108,7 @@ fn admit(recent: &mut RecentCount, limit: u32) -> Option<()> {
     let added = recent.add(now(), limit);
     if added.is_none() {
         count(|counters| &mut counters.over_share);
+        return None;
     }
-    added.map(drop)
+    Some(())
 }

@@ -46,7 +46,8 @@ pub fn report_path(event: &mut PathEvent, length: usize, cgroup_id: u64) -> Opti
         value: 0,
     };
     let bytes = (size_of::<EventHeader>() + length) as u64;
-    let (ring, flags) = (from_ref(&EVENTS).cast_mut().cast(), BPF_RB_FORCE_WAKEUP.into());
+    let ring = from_ref(&EVENTS).cast_mut().cast();
+    let flags = BPF_RB_FORCE_WAKEUP.into();
     // SAFETY: the event is a valid map value. `bytes` covers the header and a part of the path, because `length` is
     // less than `PATH_BYTES`.
     let outcome = unsafe { bpf_ringbuf_output(ring, from_ref(event).cast_mut().cast(), bytes, flags) };

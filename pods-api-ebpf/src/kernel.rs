@@ -251,7 +251,8 @@ pub fn oom_victim(ctx: &RawTracePointContext) -> Result<Task, Option<u32>> {
     if VICTIM_IS_TASK.load() == 1 {
         return Ok(Task(ctx.arg(0)));
     }
-    let (current, id) = (Task::current(), ctx.arg::<u32>(0));
+    let current = Task::current();
+    let id = ctx.arg::<u32>(0);
     let own = bpf_get_current_pid_tgid();
     if id == own as u32 || id == (own >> 32) as u32 {
         Ok(current)
