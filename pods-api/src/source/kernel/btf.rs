@@ -5,9 +5,18 @@
 //! the types, in about five megabytes of BTF. It limits the time and memory for malformed input. No I/O.
 
 use std::ffi::CStr;
+use std::ops::Range;
 
 const MAGIC: u16 = 0xEB9F;
 const HEADER_BYTES: usize = 24;
+// The positions of fields in the header. That of a section has its offset, followed by its length.
+const HEADER_LENGTH_FIELD: usize = 4;
+const TYPES_FIELD: usize = 8;
+const STRINGS_FIELD: usize = 16;
+/// The size of a member of a structure: its name, its type and its offset, with four bytes each.
+const MEMBER_BYTES: usize = 12;
+/// The size of a parameter of a function: its name and its type, with four bytes each.
+const PARAMETER_BYTES: usize = 8;
 /// The maximum nesting of unnamed structures. The kernel has three levels.
 const MAX_NESTING: u32 = 8;
 /// The maximum number of modifiers and type definitions between a reference and its type.
@@ -75,8 +84,16 @@ pub struct Btf<'a> {
     strings: &'a [u8],
     /// The position of each type. The first type has the ID 1.
     positions: Vec<u32>,
-    /// The kind, the offset of the name, and the position of the few types that are searched by name.
-    searched: Vec<(u8, u32, u32)>,
+    /// The few types that are searched by name.
+    searched: Vec<SearchedType>,
+}
+
+/// A structure or a type definition.
+struct SearchedType {
+    kind: u8,
+    /// The offset of the name.
+    name: u32,
+    position: u32,
 }
 
 /// The header of a type.
@@ -94,51 +111,53 @@ struct Type {
     rest: usize,
 }
 
+impl Type {
+    /// The size of the data between this header and the next type.
+    fn data_bytes(&self) -> Result<usize, BtfError> {
+        let count = self.count as usize;
+        match self.kind {
+            INT | VARIABLE | DECL_TAG => Ok(4),
+            ARRAY => Ok(12),
+            STRUCT | UNION | DATA_SECTION | ENUM64 => Ok(count * 12),
+            ENUM | FUNCTION_PROTO => Ok(count * 8),
+            POINTER | FORWARD | TYPEDEF | VOLATILE | CONST | RESTRICT | FUNCTION | FLOAT | TYPE_TAG => Ok(0),
+            unknown => Err(BtfError::UnknownKind(unknown)),
+        }
+    }
+}
+
 impl<'a> Btf<'a> {
     /// Indexes the types.
     ///
     /// # Errors
     /// The bytes do not follow the format.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, BtfError> {
-        let malformed = BtfError::Malformed;
         if !bytes.starts_with(&MAGIC.to_ne_bytes()) {
-            return Err(malformed(0));
+            return Err(BtfError::Malformed(0));
         }
-        let header = u32_at(bytes, 4)? as usize;
-        if header < HEADER_BYTES {
-            return Err(malformed(4));
+        let header_bytes = u32_at(bytes, HEADER_LENGTH_FIELD)? as usize;
+        if header_bytes < HEADER_BYTES {
+            return Err(BtfError::Malformed(HEADER_LENGTH_FIELD));
         }
-        let section = |field: usize| {
-            let start = header.checked_add(u32_at(bytes, field)? as usize).ok_or(malformed(field))?;
-            let end = start.checked_add(u32_at(bytes, field + 4)? as usize).ok_or(malformed(field))?;
-            bytes.get(start..end).map(|_| start..end).ok_or(malformed(field))
-        };
-        let types = section(8)?;
-        let strings = &bytes[section(16)?];
+        let types = section(bytes, header_bytes, TYPES_FIELD)?;
+        let strings = &bytes[section(bytes, header_bytes, STRINGS_FIELD)?];
+
         let mut btf =
             Self { bytes: &bytes[..types.end], strings, positions: Vec::new(), searched: Vec::new() };
         let mut at = types.start;
         while at < types.end {
             let found = btf.type_at(at)?;
-            let position = u32::try_from(at).map_err(|_| malformed(at))?;
+            let position = u32::try_from(at).map_err(|_| BtfError::Malformed(at))?;
             btf.positions.push(position);
             if matches!(found.kind, STRUCT | TYPEDEF) {
-                btf.searched.push((found.kind, found.name, position));
+                btf.searched.push(SearchedType { kind: found.kind, name: found.name, position });
             }
-            let count = found.count as usize;
-            at = found.rest
-                + match found.kind {
-                    INT | VARIABLE | DECL_TAG => 4,
-                    ARRAY => 12,
-                    STRUCT | UNION | DATA_SECTION | ENUM64 => count * 12,
-                    ENUM | FUNCTION_PROTO => count * 8,
-                    POINTER | FORWARD | TYPEDEF | VOLATILE | CONST | RESTRICT | FUNCTION | FLOAT
-                    | TYPE_TAG => 0,
-                    unknown => return Err(BtfError::UnknownKind(unknown)),
-                };
+            at = found.rest + found.data_bytes()?;
         }
+
+        // The last type must end with the section.
         if at != types.end {
-            return Err(malformed(at));
+            return Err(BtfError::Malformed(at));
         }
         Ok(btf)
     }
@@ -174,9 +193,14 @@ impl<'a> Btf<'a> {
         if pointer.kind != POINTER || function.kind != FUNCTION_PROTO {
             return Err(none());
         }
+
         // The first parameter is the tracepoint's own.
         (1..function.count as usize)
-            .map(|index| self.argument(u32_at(self.bytes, function.rest + index * 8 + 4)?))
+            .map(|index| {
+                let parameter = function.rest + index * PARAMETER_BYTES;
+                let type_id = u32_at(self.bytes, parameter + 4)?;
+                self.argument(type_id)
+            })
             .collect()
     }
 
@@ -195,11 +219,12 @@ impl<'a> Btf<'a> {
     fn named(&self, name: &str, kind: u8) -> impl Iterator<Item = usize> {
         self.searched
             .iter()
-            .filter(move |(of_type, offset, _)| *of_type == kind && self.name_at(*offset) == name)
-            .map(|(_, _, position)| *position as usize)
+            .filter(move |searched| searched.kind == kind && self.name_at(searched.name) == name)
+            .map(|searched| searched.position as usize)
     }
 
-    /// Returns the bit offset of a field in a structure.
+    /// Returns the bit offset of a field in a structure, or in an unnamed structure or union in it. `None` if
+    /// there is no such field, or if the search has read as many members as `budget` allows.
     fn find(
         &self,
         structure: Type,
@@ -210,21 +235,26 @@ impl<'a> Btf<'a> {
         for index in 0..structure.count as usize {
             let Some(left) = budget.checked_sub(1) else { return Ok(None) };
             *budget = left;
-            let at = structure.rest + index * 12;
-            let name = u32_at(self.bytes, at)?;
-            let offset = u32_at(self.bytes, at + 8)?;
-            let offset = if structure.has_bit_fields { offset & 0x00FF_FFFF } else { offset };
+
+            let member = structure.rest + index * MEMBER_BYTES;
+            let name = u32_at(self.bytes, member)?;
+            let mut offset = u32_at(self.bytes, member + 8)?;
+            if structure.has_bit_fields {
+                // The highest byte is the width.
+                offset &= 0x00FF_FFFF;
+            }
             if name != 0 {
                 if self.name_at(name) == field {
                     return Ok(Some(offset));
                 }
                 continue;
             }
-            let inner = self.resolve(u32_at(self.bytes, at + 4)?)?;
-            let inner = inner.filter(|inner| matches!(inner.kind, STRUCT | UNION) && nesting < MAX_NESTING);
-            if let Some(inner) = inner
-                && let Some(found) = self.find(inner, field, nesting + 1, budget)?
-            {
+
+            // The member has no name, so the field can be in it.
+            let type_id = u32_at(self.bytes, member + 4)?;
+            let Some(inner) = self.resolve(type_id)? else { continue };
+            let is_searchable = matches!(inner.kind, STRUCT | UNION) && nesting < MAX_NESTING;
+            if is_searchable && let Some(found) = self.find(inner, field, nesting + 1, budget)? {
                 return Ok(offset.checked_add(found));
             }
         }
@@ -261,6 +291,18 @@ impl<'a> Btf<'a> {
     fn name_at(&self, offset: u32) -> &'a str {
         let rest = self.strings.get(offset as usize..).unwrap_or_default();
         CStr::from_bytes_until_nul(rest).ok().and_then(|name| name.to_str().ok()).unwrap_or_default()
+    }
+}
+
+/// Returns where a section is. The header has its offset, from the end of the header, and its length at
+/// `field`.
+fn section(bytes: &[u8], header_bytes: usize, field: usize) -> Result<Range<usize>, BtfError> {
+    let offset = u32_at(bytes, field)? as usize;
+    let start = header_bytes.checked_add(offset).ok_or(BtfError::Malformed(field))?;
+    let length = u32_at(bytes, field + 4)? as usize;
+    match start.checked_add(length) {
+        Some(end) if end <= bytes.len() => Ok(start..end),
+        _ => Err(BtfError::Malformed(field)),
     }
 }
 

@@ -7,6 +7,7 @@
 //! The input is untrusted. The parser reads it once, does not allocate, and limits its length.
 
 use std::fmt;
+use std::iter::Peekable;
 
 use crate::pod::PodUid;
 
@@ -80,69 +81,81 @@ pub struct PodPath<'a> {
     pub depth: usize,
 }
 
+/// A path that has the form of a pod's.
+struct PathMatch<'a> {
+    pod: PodPath<'a>,
+    /// Whether the path is in `user.slice`.
+    is_of_user: bool,
+}
+
+/// What comes before the components of a path in which a pod is searched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PathStart {
+    /// The cgroup root.
+    Root,
+    /// Components that a cgroup namespace hides.
+    CutOff,
+}
+
 impl<'a> PodPath<'a> {
     /// Parses a path below the cgroup mount, or a line of /proc/PID/cgroup. Returns `None` if it belongs to no pod.
     pub fn parse(input: &'a str, root: &CgroupRoot) -> Option<Self> {
-        Self::find(input, root).filter(|(_, is_of_user)| !is_of_user).map(|(pod, _)| pod)
+        let found = Self::find(input, root)?;
+        if found.is_of_user { None } else { Some(found.pod) }
     }
 
     /// Whether a path looks like that of a pod, but is in `user.slice` below the root, where any user can create such a
     /// path.
     pub(super) fn is_of_user(input: &str, root: &CgroupRoot) -> bool {
-        PodPath::find(input, root).is_some_and(|(_, is_of_user)| is_of_user)
+        PodPath::find(input, root).is_some_and(|found| found.is_of_user)
     }
 
     /// Whether a path that has no pod below the root is that of a pod elsewhere. Then the root may be wrong. A pod that
     /// contains the root does not count, because the node itself runs in it.
     pub(super) fn is_beside_root(input: &str, root: &CgroupRoot) -> bool {
         let whole = CgroupRoot::default();
-        PodPath::parse(input, &whole).is_some_and(|pod| {
-            PodPath::parse(&root.to_string(), &whole).is_none_or(|outer| outer.uid != pod.uid)
-        })
+        let Some(pod) = PodPath::parse(input, &whole) else { return false };
+        let root_path = root.to_string();
+        let contains_root = PodPath::parse(&root_path, &whole).is_some_and(|outer| outer.uid == pod.uid);
+        !contains_root
     }
 
-    /// Finds the pod in a path. Also returns whether the path is in `user.slice`.
-    fn find(input: &'a str, root: &CgroupRoot) -> Option<(Self, bool)> {
+    /// Finds the first component below the root that names a pod, and the container after it.
+    fn find(input: &'a str, root: &CgroupRoot) -> Option<PathMatch<'a>> {
         if input.len() > MAX_PATH_BYTES {
             return None;
         }
         let path = path_of(input);
         let mut parts = components(path).peekable();
-        // A cgroup namespace shows `..` instead of the components above its root.
-        let mut is_cut_off = false;
-        while parts.next_if(|part| *part == "..").is_some() {
-            is_cut_off = true;
-        }
-        if is_cut_off {
-            if !root.is_whole() {
-                // It is unknown whether the path is below the root.
-                return None;
-            }
-            parts.next_if(|part| QOS_CLASSES.contains(part));
-        }
-        for wanted in &root.0 {
-            parts.next_if(|part| part == wanted)?;
-        }
-        let (mut is_below_pods, mut is_of_user) = (root.is_pods(), false);
+        let start = skip_root(&mut parts, root)?;
+
+        let mut is_below_pods = root.is_pods();
+        let mut is_of_user = false;
         // `..` can hide `kubepods`. So the first component that is shown can be a pod, if its UID has the usual form.
-        let mut is_first_shown = is_cut_off;
+        let mut is_first_shown = start == PathStart::CutOff;
         while let Some(part) = parts.next() {
-            let pod = pod_of(part).filter(|(uid, _)| match uid {
+            // The name of a slice contains `kubepods`. A plain `pod<uid>` counts only below that cgroup.
+            let is_in_place = |uid: UidText<'_>| match uid {
                 UidText::Escaped(_) => true,
                 UidText::Verbatim(uid) => is_below_pods || (is_first_shown && is_uid(uid)),
-            });
-            if let Some((uid, id)) = pod {
+            };
+            if let Some((uid, mut container)) = pod_of(part)
+                && is_in_place(uid)
+            {
                 // `part` is a slice of `path`, so the difference is its position.
                 let parent = &path[..part.as_ptr() as usize - path.as_ptr() as usize];
-                let container = id.or_else(|| {
-                    let id = parts.peek().copied().and_then(container_of)?;
-                    parts.next();
-                    Some(id)
-                });
-                return Some((Self { uid, parent, container, depth: parts.count() }, is_of_user));
+                if container.is_none() {
+                    container = take_container(&mut parts);
+                }
+                let pod = Self { uid, parent, container, depth: parts.count() };
+                return Some(PathMatch { pod, is_of_user });
             }
-            is_below_pods |= part == KUBEPODS;
-            is_of_user |= part == USERS;
+
+            match part {
+                KUBEPODS => is_below_pods = true,
+                USERS => is_of_user = true,
+                _ => {}
+            }
             is_first_shown = false;
         }
         None
@@ -196,27 +209,71 @@ impl<'a> ProcLine<'a> {
 /// Whether the cgroups of pods can be below a path that belongs to no pod itself. This is so if the path contains
 /// `kubepods` below the root, or if it is the root or one of its ancestors.
 pub(super) fn leads_to_pods(path: &str, root: &CgroupRoot) -> bool {
-    let is_pods = |part: &str| {
-        part == KUBEPODS
-            || part.strip_suffix(".slice").is_some_and(|name| name.split('-').any(|part| part == KUBEPODS))
-    };
     let mut parts = components(path);
     for wanted in &root.0 {
         match parts.next() {
             Some(part) if part == wanted => {}
-            other => return other.is_none(),
+            // The path is beside the root.
+            Some(_) => return false,
+            // The path is an ancestor of the root.
+            None => return true,
         }
     }
+
     let mut below = parts.peekable();
     let is_root = !root.is_whole() && below.peek().is_none();
-    is_root || root.is_pods() || below.any(is_pods)
+    is_root || root.is_pods() || below.any(names_kubepods)
+}
+
+/// Whether a path component is `kubepods`, or a slice with that word in its name.
+fn names_kubepods(part: &str) -> bool {
+    match part.strip_suffix(".slice") {
+        Some(name) => name.split('-').any(|word| word == KUBEPODS),
+        None => part == KUBEPODS,
+    }
+}
+
+/// Consumes the components of the root at the start of a path. If the path begins with `..`, consumes these
+/// and a QoS class after them. Returns `None` if the path is not known to be below the root.
+fn skip_root<'a>(
+    parts: &mut Peekable<impl Iterator<Item = &'a str>>,
+    root: &CgroupRoot,
+) -> Option<PathStart> {
+    // A cgroup namespace shows `..` instead of the components above its root.
+    let mut start = PathStart::Root;
+    while parts.next_if(|part| *part == "..").is_some() {
+        start = PathStart::CutOff;
+    }
+
+    match start {
+        PathStart::Root => {
+            for wanted in &root.0 {
+                parts.next_if(|part| part == wanted)?;
+            }
+        }
+        PathStart::CutOff if root.is_whole() => {
+            parts.next_if(|part| QOS_CLASSES.contains(part));
+        }
+        // It is unknown whether the path is below the root.
+        PathStart::CutOff => return None,
+    }
+    Some(start)
+}
+
+/// Consumes the next component if it names a container, and returns the container's ID.
+fn take_container<'a>(parts: &mut Peekable<impl Iterator<Item = &'a str>>) -> Option<&'a str> {
+    let id = container_of(parts.peek()?)?;
+    parts.next();
+    Some(id)
 }
 
 /// Returns the first component after the `..` with which a path leaves the cgroup namespace of its reader. `None` for
 /// other paths.
 pub(super) fn first_below_namespace(input: &str) -> Option<&str> {
     let mut parts = components(path_of(input));
-    parts.next().filter(|first| *first == "..")?;
+    if parts.next() != Some("..") {
+        return None;
+    }
     parts.find(|part| *part != "..")
 }
 

@@ -55,12 +55,14 @@ impl PodCgroup {
     pub(super) fn of(path: &str, root: &CgroupRoot) -> Option<Self> {
         let pod = PodPath::parse(path, root)?;
         let (UidText::Verbatim(uid) | UidText::Escaped(uid)) = pod.uid;
+        let is_nested = pod.depth > 0;
+        let is_of_crun = pod.depth == 1 && path.ends_with(CRUN_CGROUP);
         Some(Self {
             pod: uid.into(),
             path: path.into(),
             container: pod.container.map(ContainerId::from),
-            is_nested: pod.depth > 0,
-            is_of_runtime: pod.depth == 0 || (pod.depth == 1 && path.ends_with(CRUN_CGROUP)),
+            is_nested,
+            is_of_runtime: !is_nested || is_of_crun,
             is_populated: false,
             is_forgeable: OnceLock::new(),
             released: None,
@@ -74,8 +76,15 @@ impl PodCgroup {
 
     /// Returns the container if this is the cgroup that the runtime created for it.
     pub(super) fn own_container(&self) -> Option<&ContainerId> {
-        self.container.as_ref().filter(|_| !self.is_nested)
+        if self.is_nested { None } else { self.container.as_ref() }
     }
+}
+
+/// A cgroup whose entry differs between two moments. An entry is `None` if the cgroup had none.
+pub(super) struct CgroupChange<'a> {
+    pub(super) id: CgroupId,
+    pub(super) old: Option<&'a PodCgroup>,
+    pub(super) new: Option<&'a PodCgroup>,
 }
 
 /// The cgroups of pods at one moment, for readers.
@@ -117,14 +126,13 @@ impl PodCgroups {
     }
 
     /// Returns each cgroup that differs in `newer`, with its old and its new entry. Skips the memory that both share.
-    pub(super) fn changes<'a>(
-        &'a self,
-        newer: &'a Self,
-    ) -> impl Iterator<Item = (CgroupId, [Option<&'a Arc<PodCgroup>>; 2])> {
+    pub(super) fn changes<'a>(&'a self, newer: &'a Self) -> impl Iterator<Item = CgroupChange<'a>> {
         self.by_id.diff(&newer.by_id).map(|change| match change {
-            DiffItem::Add(id, new) => (*id, [None, Some(new)]),
-            DiffItem::Update { old, new } => (*new.0, [Some(old.1), Some(new.1)]),
-            DiffItem::Remove(id, old) => (*id, [Some(old), None]),
+            DiffItem::Add(id, new) => CgroupChange { id: *id, old: None, new: Some(new) },
+            DiffItem::Update { old: (_, old), new: (id, new) } => {
+                CgroupChange { id: *id, old: Some(old), new: Some(new) }
+            }
+            DiffItem::Remove(id, old) => CgroupChange { id: *id, old: Some(old), new: None },
         })
     }
 
@@ -162,7 +170,8 @@ impl CgroupTable {
     }
 
     fn has_room(&self, is_of_runtime: bool) -> bool {
-        self.existing[usize::from(is_of_runtime)] < if is_of_runtime { MAX_OWN } else { MAX_NESTED }
+        let limit = if is_of_runtime { MAX_OWN } else { MAX_NESTED };
+        self.existing[usize::from(is_of_runtime)] < limit
     }
 
     pub(super) fn get(&self, id: CgroupId) -> Option<&Arc<PodCgroup>> {
@@ -175,13 +184,16 @@ impl CgroupTable {
             if known.path == cgroup.path && known.released.is_none() {
                 return false;
             }
+            // The entry is that of a removed cgroup, or of another path.
             self.remove(id);
         }
+
         let is_share_full =
             self.shares.get(&cgroup.share()).is_some_and(|share| share.existing == MAX_OF_POD);
         if is_share_full || !self.has_room(cgroup.is_of_runtime) {
             return false;
         }
+
         self.shares.entry(cgroup.share()).or_default().existing += 1;
         self.existing[usize::from(cgroup.is_of_runtime)] += 1;
         if let Some(container) = cgroup.own_container() {
@@ -202,17 +214,24 @@ impl CgroupTable {
     /// already.
     pub(super) fn release(&mut self, id: CgroupId, now: Instant) -> Option<Arc<PodCgroup>> {
         let before = self.get(id).filter(|cgroup| cgroup.released.is_none())?.clone();
-        let of_pod = &self.shares.get(&before.share())?.released;
-        if let Some(&(_, oldest)) = of_pod.first().filter(|_| of_pod.len() == MAX_OF_POD) {
+
+        // At a limit of removed cgroups, drop the oldest one of the pod or of the whole table.
+        let released_of_pod = &self.shares.get(&before.share())?.released;
+        if released_of_pod.len() == MAX_OF_POD
+            && let Some(&(_, oldest)) = released_of_pod.first()
+        {
             self.remove(oldest);
         } else if self.released.len() == MAX_RELEASED {
             self.remove_oldest();
         }
+
+        // Count the cgroup as removed, in its share and in the table.
         let share = self.shares.get_mut(&before.share())?;
         share.existing -= 1;
         share.released.insert((now, id));
         self.existing[usize::from(before.is_of_runtime)] -= 1;
         self.released.insert((now, id));
+
         self.edit(id, |cgroup| {
             cgroup.released = Some(now);
             cgroup.is_populated = false;
@@ -241,9 +260,11 @@ impl CgroupTable {
         }
     }
 
+    /// Drops the entry of an existing or a removed cgroup, and takes it out of the counts and the indexes.
     fn remove(&mut self, id: CgroupId) {
         let Some(cgroup) = self.cgroups.by_id.remove(&id) else { return };
         let Some(share) = self.shares.get_mut(&cgroup.share()) else { return };
+
         if let Some(at) = cgroup.released {
             share.released.remove(&(at, id));
             self.released.remove(&(at, id));
@@ -251,6 +272,7 @@ impl CgroupTable {
             share.existing -= 1;
             self.existing[usize::from(cgroup.is_of_runtime)] -= 1;
         }
+
         if share.existing == 0 && share.released.is_empty() {
             self.shares.remove(&cgroup.share());
         }

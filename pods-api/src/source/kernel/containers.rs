@@ -47,25 +47,35 @@ impl Drop for ContainerThread {
     }
 }
 
+/// Publishes the changes of containers after each wakeup, until the hub is closed.
 fn run(hub: &ContainerHub, locator: &Locator, view: &KernelView, store: &PodStore) {
     let mut tracker = ContainerTracker::default();
     while !hub.is_closed() {
-        match (hub.take_work(), view.tables()) {
-            (Some(changed_pods), tables) if tables.host_cgroups.is_some() => {
-                hub.publish(tracker.update(
-                    &tables,
-                    &store.load_full(),
-                    &changed_pods,
-                    locator,
-                    Instant::now(),
-                ));
-            }
-            _ => tracker = ContainerTracker::default(),
-        }
+        update(&mut tracker, hub, locator, view, store);
         match tracker.next_due() {
             Some(due) => thread::park_timeout(due.saturating_duration_since(Instant::now())),
             None => thread::park(),
         }
+    }
+}
+
+/// Publishes what has changed. Resets the tracker instead while nobody watches, and before the first scan.
+fn update(
+    tracker: &mut ContainerTracker,
+    hub: &ContainerHub,
+    locator: &Locator,
+    view: &KernelView,
+    store: &PodStore,
+) {
+    let work = hub.take_work();
+    let tables = view.tables();
+    let is_scanned = tables.host_cgroups.is_some();
+    if is_scanned && let Some(changed_pods) = work {
+        let pods = store.load_full();
+        let changes = tracker.update(&tables, &pods, &changed_pods, locator, Instant::now());
+        hub.publish(changes);
+    } else {
+        *tracker = ContainerTracker::default();
     }
 }
 

@@ -48,6 +48,7 @@ impl CgroupMap for EbpfMaps {
                 Ok(())
             }
         };
+
         self.status.set_overflow(self.cgroups.overflow());
         self.check(id, result)
     }

@@ -35,8 +35,14 @@ pub struct ExitWatcher {
     firsts: aya::maps::HashMap<MapData, u32, u32>,
     processes: Arc<ProcessMaps>,
     status: Arc<EbpfStatus>,
-    /// The container of each process, and [`FirstExit::first_cgroup`].
-    containers: HashMap<Pid, (ContainerId, Option<CgroupId>)>,
+    containers: HashMap<Pid, WatchedContainer>,
+}
+
+/// The container of a watched process.
+struct WatchedContainer {
+    container: ContainerId,
+    /// See [`FirstExit::first_cgroup`].
+    first_cgroup: Option<CgroupId>,
 }
 
 impl ExitWatcher {
@@ -52,11 +58,12 @@ impl ExitWatcher {
     ///
     /// If the map is full, the container's end is noticed when its cgroup is empty.
     pub fn watch(&mut self, container: ContainerId, pid: Pid) -> Option<FirstExit> {
-        self.firsts
-            .insert(pid.as_raw().cast_unsigned(), 1, 0)
-            .inspect_err(|_| self.status.count_map_failure())
-            .ok()?;
-        self.containers.insert(pid, (container, self.processes.cgroup_of_running(pid)));
+        if self.firsts.insert(pid.as_raw().cast_unsigned(), 1, 0).is_err() {
+            self.status.count_map_failure();
+            return None;
+        }
+        let first_cgroup = self.processes.cgroup_of_running(pid);
+        self.containers.insert(pid, WatchedContainer { container, first_cgroup });
         self.take_if_ended(pid)
     }
 
@@ -64,7 +71,7 @@ impl ExitWatcher {
     pub fn outlives(&self, cgroup: CgroupId) -> bool {
         // The programs remove the entry of a process before its cgroup becomes empty, unless the kernel skips them.
         let runs = |pid: Pid| self.firsts.get(&pid.as_raw().cast_unsigned(), 0).is_ok() && is_running(pid);
-        self.containers.iter().any(|(pid, (_, first))| *first == Some(cgroup) && runs(*pid))
+        self.containers.iter().any(|(pid, watched)| watched.first_cgroup == Some(cgroup) && runs(*pid))
     }
 
     /// The number of watched processes.
@@ -74,7 +81,7 @@ impl ExitWatcher {
 
     /// Stops watching a process that has ended. `None` if its exit was returned before.
     pub fn take(&mut self, pid: Pid, cgroup: CgroupId, wait_status: u32) -> Option<FirstExit> {
-        let (container, first_cgroup) = self.containers.remove(&pid)?;
+        let WatchedContainer { container, first_cgroup } = self.containers.remove(&pid)?;
         Some(FirstExit { container, first_cgroup, cgroup, code: exit_code(wait_status) })
     }
 
@@ -86,7 +93,7 @@ impl ExitWatcher {
     /// Returns the exit of a process if its event was lost. Also stops watching a process that is gone without a known exit:
     /// it ran outside of pods, its slot was reused, or the kernel has skipped the program.
     pub(super) fn check(&mut self, pid: Pid) -> Option<FirstExit> {
-        // First, because a process fills its slot before it disappears.
+        // Check this first, because a process fills its slot before it disappears.
         let is_gone = !exists(pid);
         let exit = self.take_if_ended(pid);
         if is_gone && self.containers.remove(&pid).is_some() {
@@ -95,8 +102,9 @@ impl ExitWatcher {
         exit
     }
 
+    /// Stops watching a process, and returns its exit, if the eBPF programs have recorded its end.
     fn take_if_ended(&mut self, pid: Pid) -> Option<FirstExit> {
-        let first_cgroup = self.containers.get(&pid)?.1;
+        let first_cgroup = self.containers.get(&pid)?.first_cgroup;
         // If the kernel has skipped `pods_fork`, the slot can be that of an earlier process with this ID.
         let is_own = |end: &EndedProcess| first_cgroup.is_none_or(|first| first.0 == end.cgroup_id);
         let end = self.processes.end_of(pid).filter(is_own)?;

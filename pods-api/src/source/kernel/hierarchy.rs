@@ -46,36 +46,33 @@ impl Hierarchy {
         found.into_iter().map(|(_, hierarchy)| hierarchy).collect()
     }
 
-    /// Parses a line of mountinfo (proc_pid_mountinfo(5)).
+    /// Parses a line of mountinfo (proc_pid_mountinfo(5)). `None` unless it is a mount of a hierarchy in
+    /// which pods are searched.
     fn of_line(line: &[u8]) -> Option<(Rank, Self)> {
         let line = String::from_utf8_lossy(line);
         let (mount, file_system) = line.split_once(" - ")?;
-        let mut mount = mount.split(' ').skip(3);
-        let (root, point) = (mount.next()?, mount.next()?);
-        let mut file_system = file_system.split(' ');
-        let kind = match file_system.next()? {
-            "cgroup2" => 0,
-            "cgroup" => {
-                let options = file_system.nth(1)?;
-                1 + V1_CONTROLLERS
-                    .iter()
-                    .position(|controller| options.split(',').any(|option| option == *controller))?
-            }
-            _ => return None,
-        };
+        // The mounted directory and the mount point follow the two IDs and the device.
+        let mut fields = mount.split(' ').skip(3);
+        let root = fields.next()?;
+        let point = fields.next()?;
+        let kind = kind_of(file_system)?;
+
         // In a cgroup namespace, the path of a mounted directory above the namespace's root begins with `/..`.
         let levels_above = root.split('/').filter(|part| *part == "..").count();
         let mounted_path = if levels_above > 0 { "" } else { root.trim_end_matches('/') };
+
         let rank = Rank {
             kind,
             levels_above: Reverse(levels_above),
             path_bytes: mounted_path.len(),
             point_bytes: point.len(),
         };
-        Some((
-            rank,
-            Self { mount: unescape(point)?, mounted_path: mounted_path.to_owned(), is_v2: kind == 0 },
-        ))
+        let hierarchy = Self {
+            mount: unescape(point)?,
+            mounted_path: mounted_path.to_owned(),
+            is_v2: kind == HierarchyKind::V2,
+        };
+        Some((rank, hierarchy))
     }
 
     /// Returns the path in the hierarchy of a directory. `None` if the directory is not below the mount.
@@ -88,18 +85,44 @@ impl Hierarchy {
     /// Returns the directory of a path in the hierarchy. `None` if the path is not below the mounted directory.
     pub(super) fn directory_of(&self, path: &str) -> Option<PathBuf> {
         let below = path.strip_prefix(&*self.mounted_path)?;
-        (below.is_empty() || below.starts_with('/')).then(|| self.mount.join(below.trim_start_matches('/')))
+        let is_at_component = below.is_empty() || below.starts_with('/');
+        if !is_at_component {
+            return None;
+        }
+        Some(self.mount.join(below.trim_start_matches('/')))
     }
 }
 
 /// The order of preference among mounts. The lowest comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    kind: usize,
+    kind: HierarchyKind,
     /// How many levels the mounted directory is above the root of the server's cgroup namespace.
     levels_above: Reverse<usize>,
     path_bytes: usize,
     point_bytes: usize,
+}
+
+/// The hierarchies in which pods are searched, in the order of preference.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum HierarchyKind {
+    V2,
+    /// Has the position of its first controller in [`V1_CONTROLLERS`].
+    V1(usize),
+}
+
+/// Parses the end of a line of mountinfo: the type of the file system, its source and its options.
+fn kind_of(file_system: &str) -> Option<HierarchyKind> {
+    let mut fields = file_system.split(' ');
+    match fields.next()? {
+        "cgroup2" => Some(HierarchyKind::V2),
+        "cgroup" => {
+            let options = fields.nth(1)?;
+            let is_mounted = |controller: &str| options.split(',').any(|option| option == controller);
+            V1_CONTROLLERS.into_iter().position(is_mounted).map(HierarchyKind::V1)
+        }
+        _ => None,
+    }
 }
 
 /// Whether no mounted hierarchy has a cgroup with this path. False if no mount could show it.

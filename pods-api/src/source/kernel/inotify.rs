@@ -93,11 +93,14 @@ impl InotifyFeed {
     pub(super) fn update_watches(&mut self, scan: &Scan) {
         self.shortage = None;
         self.node_user = NodeUser::of(&self.hierarchy, &self.root);
+
+        // Forget the directories that are gone.
         self.reported.retain(|directory, _| directory.is_dir());
         let vanished: Vec<_> = self.by_path.keys().filter(|path| !path.exists()).cloned().collect();
         for path in vanished {
             self.unwatch(&path);
         }
+
         self.watch_directory(&self.hierarchy.mount.clone());
         for directory in &scan.above_pods {
             self.watch_directory(directory);
@@ -106,15 +109,17 @@ impl InotifyFeed {
 
     /// Handles a directory that may be new: reports and watches the cgroup of a pod, and watches directories above
     /// pods.
-    fn on_directory(&mut self, Directory { path: directory, id, owner }: &Directory) {
+    fn on_directory(&mut self, cgroup: &Directory) {
+        let directory = &cgroup.path;
         let Some(path) = self.hierarchy.path_of(directory) else { return };
-        let is_of_node = self.node_user.controls(*owner);
+        let is_of_node = self.node_user.controls(cgroup.owner);
         let Some(pod) = PodPath::parse(&path, &self.root) else {
             if is_of_node && leads_to_pods(&path, &self.root) {
                 self.watch_directory(directory);
             }
             return;
         };
+
         let is_container = pod.container.is_some();
         // Another user can own the cgroup of a container, but not that of a pod.
         let is_genuine = is_of_node || is_container;
@@ -122,10 +127,13 @@ impl InotifyFeed {
         if is_nested || !is_genuine {
             return;
         }
-        let id = *id;
-        if self.reported.insert(directory.to_owned(), id) != Some(id) {
+
+        let id = cgroup.id;
+        let last_reported = self.reported.insert(directory.to_owned(), id);
+        if last_reported != Some(id) {
             self.pending.push(KernelEvent::CgroupCreated { id, path });
         }
+
         if !is_container {
             self.watch_directory(directory);
         } else if self.hierarchy.is_v2 {
@@ -159,7 +167,9 @@ impl InotifyFeed {
             self.shortage = Some(Errno::NOSPC);
             return None;
         }
+
         match inotify::add_watch(&self.inotify, path, flags) {
+            // The kernel returns the existing watch if there is one.
             Ok(watch) if self.watches.contains_key(&watch) => None,
             Ok(watch) => {
                 // An earlier directory at this path may still have a watch, because its removal was not reported.
@@ -193,33 +203,54 @@ impl InotifyFeed {
         };
         let Ok(text) = std::fs::read_to_string(file) else { return };
         let is_populated_now = text.lines().any(|line| line == "populated 1");
-        if std::mem::replace(is_populated, is_populated_now) != is_populated_now {
+        if *is_populated != is_populated_now {
+            *is_populated = is_populated_now;
             self.pending.push(KernelEvent::CgroupPopulated { id: *id, is_populated: is_populated_now });
         }
     }
 
-    fn on_event(&mut self, watch: i32, flags: ReadFlags, name: Option<&OsStr>) {
-        if flags.contains(ReadFlags::QUEUE_OVERFLOW) {
+    /// Updates the watches for an event of inotify, and adds what it means for cgroups to the pending events.
+    fn on_event(&mut self, event: &InotifyEvent) {
+        if event.flags.contains(ReadFlags::QUEUE_OVERFLOW) {
             self.pending.push(KernelEvent::EventsLost(1));
-        } else if flags.contains(ReadFlags::IGNORED) {
-            if let Some(watched) = self.watches.remove(&watch) {
+            return;
+        }
+        // The kernel has removed the watch.
+        if event.flags.contains(ReadFlags::IGNORED) {
+            if let Some(watched) = self.watches.remove(&event.watch) {
                 self.by_path.remove(watched.path());
             }
-        } else if let (Some(Watched::Directory(directory)), Some(name)) = (self.watches.get(&watch), name) {
-            let child = directory.join(name);
-            if flags.intersects(ReadFlags::DELETE | ReadFlags::MOVED_FROM) {
-                self.unwatch(&child);
-                self.unwatch(&child.join(EVENTS_FILE));
-                if let Some(id) = self.reported.remove(&child) {
-                    self.pending.push(KernelEvent::CgroupReleased(id));
-                }
-            } else if flags.contains(ReadFlags::ISDIR)
-                && let Ok(child) = Directory::at(child)
-            {
-                self.on_directory(&child);
-            }
+            return;
+        }
+
+        if let Some(Watched::Directory(directory)) = self.watches.get(&event.watch)
+            && let Some(name) = &event.name
+        {
+            let child = directory.join(OsStr::from_bytes(name));
+            self.on_child_changed(child, event.flags);
         } else {
-            self.read_events_file(watch);
+            self.read_events_file(event.watch);
+        }
+    }
+
+    /// Handles an entry that has left a watched directory, or has appeared in it.
+    fn on_child_changed(&mut self, child: PathBuf, flags: ReadFlags) {
+        if flags.intersects(ReadFlags::DELETE | ReadFlags::MOVED_FROM) {
+            self.unwatch(&child);
+            self.unwatch(&child.join(EVENTS_FILE));
+            if let Some(id) = self.reported.remove(&child) {
+                self.pending.push(KernelEvent::CgroupReleased(id));
+            }
+        } else if flags.contains(ReadFlags::ISDIR)
+            && let Ok(cgroup) = Directory::at(child)
+        {
+            self.on_directory(&cgroup);
+        }
+    }
+
+    fn apply_pending(&mut self, apply: &mut dyn FnMut(KernelEvent)) {
+        for event in self.pending.drain(..) {
+            apply(event);
         }
     }
 }
@@ -230,23 +261,29 @@ impl Feed for InotifyFeed {
     }
 
     fn drain(&mut self, apply: &mut dyn FnMut(KernelEvent)) -> bool {
-        self.pending.drain(..).for_each(&mut *apply);
+        self.apply_pending(apply);
         loop {
             let mut buffer = [MaybeUninit::uninit(); BUFFER_BYTES];
             let events = read(&self.inotify, &mut buffer);
             if events.is_empty() {
                 return true;
             }
-            for (watch, flags, name) in events {
-                self.on_event(watch, flags, name.as_deref().map(OsStr::from_bytes));
-                self.pending.drain(..).for_each(&mut *apply);
+            for event in events {
+                self.on_event(&event);
+                self.apply_pending(apply);
             }
         }
     }
 }
 
-/// The watch descriptor, the flags and the name of an inotify event.
-type InotifyEvent = (i32, ReadFlags, Option<Vec<u8>>);
+/// An event of inotify that does not borrow the buffer.
+struct InotifyEvent {
+    /// The watch descriptor.
+    watch: i32,
+    flags: ReadFlags,
+    /// The name of the entry, if the event is about one in a watched directory.
+    name: Option<Vec<u8>>,
+}
 
 /// Reads as many events as fit into the buffer. Returns an empty list if no event is pending.
 fn read(inotify: &OwnedFd, buffer: &mut [MaybeUninit<u8>]) -> Vec<InotifyEvent> {
@@ -255,11 +292,8 @@ fn read(inotify: &OwnedFd, buffer: &mut [MaybeUninit<u8>]) -> Vec<InotifyEvent> 
     loop {
         match reader.next() {
             Ok(event) => {
-                events.push((
-                    event.wd(),
-                    event.events(),
-                    event.file_name().map(|name| name.to_bytes().to_vec()),
-                ));
+                let name = event.file_name().map(|name| name.to_bytes().to_vec());
+                events.push(InotifyEvent { watch: event.wd(), flags: event.events(), name });
             }
             Err(Errno::INTR) => continue,
             // EAGAIN: no more events are pending. There is no other error with a valid descriptor and buffer.

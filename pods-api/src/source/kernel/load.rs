@@ -14,6 +14,7 @@ use std::time::Instant;
 use aya::maps::{Map, MapData, MapError};
 use aya::programs::{ProgramError, RawTracePoint};
 use aya::{Ebpf, EbpfLoader};
+use aya_log::EbpfLogger;
 use pods_api_common::map;
 use rustix::io::Errno;
 use tracing::{debug, info, warn};
@@ -21,6 +22,8 @@ use tracing::{debug, info, warn};
 use super::cgroup_path::CgroupRoot;
 use super::ebpf_maps::EbpfMaps;
 use super::exits::ExitWatcher;
+use super::hierarchy::Hierarchy;
+use super::logger::ToTracing;
 use super::map_sizes::MapSizes;
 use super::object::{EbpfProgram, PEER_PROGRAM, PROGRAMS};
 use super::offsets::{self, Globals};
@@ -77,6 +80,38 @@ pub struct KernelPrograms {
     pub exits: ExitWatcher,
 }
 
+/// The compiled programs, and the values with which they are loaded on this node.
+struct LoadPlan {
+    object: &'static [u8],
+    globals: Globals,
+    mount_id: u64,
+    sizes: MapSizes,
+    /// The configured size of the ring buffer.
+    ring_bytes: u32,
+}
+
+/// The maps, and the programs that are not loaded yet.
+struct CreatedMaps {
+    ebpf: Ebpf,
+    /// The size of the ring buffer for which there was enough memory.
+    ring_bytes: u32,
+}
+
+/// The directory with the pins, or why the server cannot pin. `Ok(None)` if it is configured not to pin.
+type PinsResult = Result<Option<Pins>, PinsError>;
+
+/// The attached programs, while `ebpf` still has all maps.
+struct AttachedPrograms {
+    ebpf: Ebpf,
+    ring_bytes: u32,
+    logger: Option<EbpfLogger<ToTracing>>,
+    skips: Skips,
+    pins: Option<Pins>,
+    pins_problem: Option<String>,
+    /// See [`EbpfStatus::lacks_pins`].
+    lacks_pins: bool,
+}
+
 /// Loads and attaches the programs. If that fails, logs the reason, or returns it if the configuration requires the
 /// programs. `is_successor` is whether this server will replace a running one.
 pub(crate) fn load_as_configured(
@@ -88,6 +123,7 @@ pub(crate) fn load_as_configured(
         Err(error) if config.mode == EbpfMode::Require => return Err(error),
         Err(error) => error,
     };
+
     // The user can have chosen this with a flag or in the build. Then it is not a warning.
     if matches!(error, EbpfUnavailable::Off | EbpfUnavailable::NotBuilt) {
         info!(reason = %error, "eBPF is not used");
@@ -105,6 +141,7 @@ pub fn load(config: &EbpfConfig) -> Result<KernelPrograms, Box<dyn Error>> {
     Ok(load_programs(config, false)?)
 }
 
+/// Checks that this node can run the programs, attaches them, and prepares their maps for the server.
 fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelPrograms, EbpfUnavailable> {
     if config.mode == EbpfMode::Off {
         return Err(EbpfUnavailable::Off);
@@ -112,59 +149,131 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     let started = Instant::now();
     let object = object::embedded().ok_or(EbpfUnavailable::NotBuilt)?;
     let hierarchy = unavailable::check_system()?;
+
+    // The programs learn about the kernel, the node and the machine from their globals.
     let mut globals = offsets::of_running_kernel()?;
     let scope = NodeScope::read(&hierarchy, &config.cgroup_root).map_err(other)?;
     globals.extend(scope.globals());
     let sizes = MapSizes::of_this_machine();
     globals.push(("ENDED_SLOTS", sizes.ended));
-    // The server works without pins.
-    let mut pins = config.is_pinned.then(|| take_pins(is_successor)).transpose();
-    let shared_maps = pins.as_ref().ok().and_then(Option::as_ref).map(|(_, shared_maps)| &**shared_maps);
-    let create =
-        |shared_maps| create_maps(object, &globals, scope.mount_id, sizes, config.ring_bytes, shared_maps);
-    let mut created = create(shared_maps);
-    if let (Err(error), Some(_)) = (&created, shared_maps) {
-        let error = io::Error::other(error.to_string());
-        created = create(None);
-        pins = Err(error.into());
-    }
-    let (mut ebpf, ring_bytes) = created?;
+
+    let plan = LoadPlan { object, globals, mount_id: scope.mount_id, sizes, ring_bytes: config.ring_bytes };
+    let attached = attach_and_pin(&plan, config, is_successor)?;
+    distribute_maps(attached, &scope, hierarchy, &config.cgroup_root, started)
+}
+
+/// Creates the maps, loads and attaches the programs, and pins both if the configuration asks for that. The
+/// server works without pins, so a failure to pin is no error.
+fn attach_and_pin(
+    plan: &LoadPlan,
+    config: &EbpfConfig,
+    is_successor: bool,
+) -> Result<AttachedPrograms, EbpfUnavailable> {
+    let (directory, CreatedMaps { mut ebpf, ring_bytes }) = if config.is_pinned {
+        create_maps_with_pins(plan, is_successor)?
+    } else {
+        (Ok(None), create_maps(plan, &[])?)
+    };
     let logger = logger::take(&mut ebpf);
-    for name in PROGRAMS.iter().map(|program| program.name).chain([PEER_PROGRAM]) {
-        load_program(&mut ebpf, name)?;
-    }
-    let mut skips = Skips::default();
-    for program in &PROGRAMS {
-        attach_program(&mut ebpf, program)?;
-        skips.add(raw_tracepoint(&mut ebpf, program.name)?.fd().map_err(other)?.as_fd(), program.repair);
-    }
-    let pins = pins.and_then(|pins| pins.map(|(pins, _)| pin(&mut ebpf, pins)).transpose());
-    let pins_problem = pins.as_ref().err().map(ToString::to_string);
-    // Without the file system, nobody can read a wrong map, and only `--ebpf require` asks for one.
-    let lacks_pins = match pins {
+    let skips = load_and_attach(&mut ebpf)?;
+
+    let pinned = match directory {
+        Ok(Some(pins)) => pin(&mut ebpf, pins).map(Some),
+        without_pins => without_pins,
+    };
+    let pins_problem = pinned.as_ref().err().map(ToString::to_string);
+    let lacks_pins = match pinned {
+        Ok(_) => false,
+        // Without the file system, nobody can read a wrong map, and only `--ebpf require` asks for one.
         Err(PinsError::NoFilesystem(_)) => config.mode == EbpfMode::Require,
-        _ => pins.is_err(),
+        Err(_) => true,
     };
     if let Some(error) = &pins_problem {
         warn!(error, "cannot pin the maps of the eBPF programs");
     }
-    let pins = Arc::new(Mutex::new(pins.ok().flatten()));
-    // Take the maps only after pinning, which needs all of them in `ebpf`.
-    let (events, counters) = (take_map(&mut ebpf, map::EVENTS)?, take_map(&mut ebpf, map::COUNTERS)?);
+
+    let pins = pinned.ok().flatten();
+    Ok(AttachedPrograms { ebpf, ring_bytes, logger, skips, pins, pins_problem, lacks_pins })
+}
+
+/// Takes the directory for pins, and creates the maps so that they continue the shared maps in it. If either
+/// fails, creates maps that use no pins, and returns the reason instead of the directory.
+fn create_maps_with_pins(
+    plan: &LoadPlan,
+    is_successor: bool,
+) -> Result<(PinsResult, CreatedMaps), EbpfUnavailable> {
+    let (pins, shared_maps) = match take_pins(is_successor) {
+        Ok(taken) => taken,
+        Err(reason) => {
+            let maps = create_maps(plan, &[])?;
+            return Ok((Err(reason), maps));
+        }
+    };
+
+    match create_maps(plan, &shared_maps) {
+        Ok(maps) => Ok((Ok(Some(pins)), maps)),
+        Err(error) => {
+            let reason = PinsError::Directory(io::Error::other(error.to_string()));
+            let maps = create_maps(plan, &[])?;
+            Ok((Err(reason), maps))
+        }
+    }
+}
+
+/// Loads all programs, and then attaches those with a tracepoint. Returns the counts of their skipped runs.
+fn load_and_attach(ebpf: &mut Ebpf) -> Result<Skips, EbpfUnavailable> {
+    for program in &PROGRAMS {
+        load_program(ebpf, program.name)?;
+    }
+    load_program(ebpf, PEER_PROGRAM)?;
+
+    let mut skips = Skips::default();
+    for program in &PROGRAMS {
+        attach_program(ebpf, program)?;
+        let descriptor = raw_tracepoint(ebpf, program.name)?.fd().map_err(other)?;
+        skips.add(descriptor.as_fd(), program.repair);
+    }
+    Ok(skips)
+}
+
+/// Takes the maps from the attached programs, adds the existing cgroups and processes to them, and gives each
+/// map to the part of the server that uses it. `started` is when the loading began, for the log.
+fn distribute_maps(
+    attached: AttachedPrograms,
+    scope: &NodeScope,
+    hierarchy: Hierarchy,
+    root: &CgroupRoot,
+    started: Instant,
+) -> Result<KernelPrograms, EbpfUnavailable> {
+    let AttachedPrograms { mut ebpf, ring_bytes, logger, skips, pins, pins_problem, lacks_pins } = attached;
+    let pins = Arc::new(Mutex::new(pins));
+
+    // Take the maps only after pinning, which needs all of them in `ebpf`. A map with several users is shared
+    // before it is taken.
+    let events = take_map(&mut ebpf, map::EVENTS)?;
+    let counters = take_map(&mut ebpf, map::COUNTERS)?;
     let running = share_map(&ebpf, map::PROCESSES)?;
-    let swept = (share_map(&ebpf, map::TRACKED)?, share_map(&ebpf, map::PROCESSES)?);
-    let (mut processes, mut tracked) =
-        (take_map(&mut ebpf, map::PROCESSES)?, take_map(&mut ebpf, map::TRACKED)?);
-    let (ended, firsts) = (take_map(&mut ebpf, map::ENDED)?, take_map(&mut ebpf, map::FIRSTS)?);
-    let (created, outside) = (take_map(&mut ebpf, map::UNREPORTED)?, take_map(&mut ebpf, "pods_outside")?);
-    let (small, large) = (take_map(&mut ebpf, map::CGROUPS)?, take_map(&mut ebpf, map::LARGE_CGROUPS)?);
-    let (found, seeded_processes) = seed::fill(&scope, &mut tracked, &mut processes);
-    let cgroups = SharedMaps::new(small, large, |id| found.contains(&id) || tracked.get(&id, 0).is_ok());
+    let swept_tracked = share_map(&ebpf, map::TRACKED)?;
+    let swept_processes = share_map(&ebpf, map::PROCESSES)?;
+    let mut processes = take_map(&mut ebpf, map::PROCESSES)?;
+    let mut tracked = take_map(&mut ebpf, map::TRACKED)?;
+    let ended = take_map(&mut ebpf, map::ENDED)?;
+    let firsts = take_map(&mut ebpf, map::FIRSTS)?;
+    let created = take_map(&mut ebpf, map::UNREPORTED)?;
+    let outside = take_map(&mut ebpf, "pods_outside")?;
+    let small = take_map(&mut ebpf, map::CGROUPS)?;
+    let large = take_map(&mut ebpf, map::LARGE_CGROUPS)?;
+
+    // Add what existed before the programs were attached, and remove what an earlier server has left.
+    let seeded = seed::fill(scope, &mut tracked, &mut processes);
+    let cgroup_exists = |id: u64| seeded.cgroups.contains(&id) || tracked.get(&id, 0).is_ok();
+    let cgroups = SharedMaps::new(small, large, cgroup_exists);
+
     let status = Arc::new(EbpfStatus {
         counters,
         unsent: take_map(&mut ebpf, map::UNSENT)?,
         population: take_map(&mut ebpf, "pods_population")?,
-        own_entries: AtomicI64::new(seeded_processes as i64),
+        own_entries: AtomicI64::new(seeded.new_processes as i64),
         skips,
         ring_bytes,
         pins_problem,
@@ -178,12 +287,13 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     info!(
         programs = PROGRAMS.len(),
         ring_bytes,
-        cgroups = found.len(),
-        processes = seeded_processes,
+        cgroups = seeded.cgroups.len(),
+        processes = seeded.new_processes,
         milliseconds = started.elapsed().as_millis() as u64,
         "attached the eBPF programs"
     );
-    let (programs, root) = (Arc::new(ebpf), &config.cgroup_root);
+
+    let programs = Arc::new(ebpf);
     let sees_pods =
         has_initial_pids() || scan(&hierarchy, root).is_ok_and(|scan| sees_pods(&hierarchy, root, &scan));
     let readers =
@@ -191,7 +301,11 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     Ok(KernelPrograms {
         exits: ExitWatcher::new(firsts, readers.clone(), status.clone()),
         processes: readers,
-        sweeper: ProcessSweeper { tracked: swept.0, processes: swept.1, status: status.clone() },
+        sweeper: ProcessSweeper {
+            tracked: swept_tracked,
+            processes: swept_processes,
+            status: status.clone(),
+        },
         ring: EventRing {
             events,
             logger,
@@ -211,53 +325,65 @@ fn load_programs(config: &EbpfConfig, is_successor: bool) -> Result<KernelProgra
     })
 }
 
-/// Creates the maps, except those at `shared_maps` if they exist. Tries smaller ring buffers if there is not enough
-/// memory. Returns the size of the ring buffer.
+/// Creates the maps, except those at `shared_maps` if they exist. Tries smaller ring buffers if there is not
+/// enough memory.
 fn create_maps(
-    object: &[u8],
-    globals: &Globals,
-    mount_id: u64,
-    sizes: MapSizes,
-    ring_bytes: u32,
-    shared_maps: Option<&[(&'static str, PathBuf)]>,
-) -> Result<(Ebpf, u32), EbpfUnavailable> {
+    plan: &LoadPlan,
+    shared_maps: &[(&'static str, PathBuf)],
+) -> Result<CreatedMaps, EbpfUnavailable> {
     // The kernel accepts no smaller one. arm64 also has pages of 16 and 64 KiB.
     let smallest = rustix::param::page_size() as u32;
-    let mut bytes = ring_bytes.max(smallest);
+    let mut ring_bytes = plan.ring_bytes.max(smallest);
     loop {
-        let mut loader = EbpfLoader::new();
-        // The object needs no BTF relocations, because it gets the offsets as globals.
-        loader.btf(None).map_max_entries(map::EVENTS, bytes).override_global("MOUNT_ID", &mount_id, true);
-        loader.map_max_entries(map::PROCESSES, sizes.running).map_max_entries(map::ENDED, sizes.ended);
-        for (name, value) in globals {
-            loader.override_global(name, value, true);
+        let error = match configure_loader(plan, ring_bytes, shared_maps).load(plan.object) {
+            Ok(ebpf) => return Ok(CreatedMaps { ebpf, ring_bytes }),
+            Err(error) => error,
+        };
+
+        if !unavailable::is_errno(&error, Errno::NOMEM) {
+            return Err(forbidden_or(&error, EbpfUnavailable::Other(unavailable::one_line(&error))));
         }
-        for (name, path) in shared_maps.unwrap_or_default() {
-            loader.map_pin_path(name, path.as_path());
+        if ring_bytes <= smallest {
+            return Err(EbpfUnavailable::Memory(ring_bytes));
         }
-        logger::configure(&mut loader);
-        match loader.load(object) {
-            Ok(ebpf) => return Ok((ebpf, bytes)),
-            Err(error) if unavailable::is_errno(&error, Errno::NOMEM) => {
-                if bytes <= smallest {
-                    return Err(EbpfUnavailable::Memory(bytes));
-                }
-                bytes = (bytes / 4).max(smallest);
-                warn!(ring_bytes = bytes, "not enough memory for the ring buffer; trying a smaller one");
-            }
-            Err(error) => {
-                return Err(forbidden_or(&error, EbpfUnavailable::Other(unavailable::one_line(&error))));
-            }
-        }
+        ring_bytes = (ring_bytes / 4).max(smallest);
+        warn!(ring_bytes, "not enough memory for the ring buffer; trying a smaller one");
     }
+}
+
+/// Returns a loader with the sizes of the maps, the globals, and the pins of the shared maps.
+fn configure_loader<'a>(
+    plan: &'a LoadPlan,
+    ring_bytes: u32,
+    shared_maps: &'a [(&'static str, PathBuf)],
+) -> EbpfLoader<'a> {
+    let mut loader = EbpfLoader::new();
+    // The object needs no BTF relocations, because it gets the offsets as globals.
+    loader.btf(None);
+
+    loader.map_max_entries(map::EVENTS, ring_bytes);
+    loader.map_max_entries(map::PROCESSES, plan.sizes.running);
+    loader.map_max_entries(map::ENDED, plan.sizes.ended);
+
+    loader.override_global("MOUNT_ID", &plan.mount_id, true);
+    for (name, value) in &plan.globals {
+        loader.override_global(name, value, true);
+    }
+
+    for (name, path) in shared_maps {
+        loader.map_pin_path(name, path.as_path());
+    }
+    logger::configure(&mut loader);
+    loader
 }
 
 fn load_program(ebpf: &mut Ebpf, program: &'static str) -> Result<(), EbpfUnavailable> {
     let raw = raw_tracepoint(ebpf, program)?;
-    raw.load().map_err(|error| {
+    if let Err(error) = raw.load() {
         debug!(program, %error, "verifier");
-        forbidden_or(&error, EbpfUnavailable::Program { program, reason: verdict(&error) })
-    })
+        return Err(forbidden_or(&error, EbpfUnavailable::Program { program, reason: verdict(&error) }));
+    }
+    Ok(())
 }
 
 /// Returns the verifier's reason, which is the last line of its log before the statistics.
@@ -266,10 +392,10 @@ fn verdict(error: &ProgramError) -> String {
         return unavailable::one_line(error);
     };
     let log = verifier_log.to_string();
-    let is_verdict = |line: &&str| {
-        !["processed ", "verification time", "stack depth"].iter().any(|start| line.starts_with(start))
+    let is_statistics = |line: &str| {
+        ["processed ", "verification time", "stack depth"].iter().any(|start| line.starts_with(start))
     };
-    match log.lines().rev().find(is_verdict) {
+    match log.lines().rev().find(|line| !is_statistics(line)) {
         Some(line) => format!("{line} ({io_error})"),
         None => io_error.to_string(),
     }
@@ -277,10 +403,11 @@ fn verdict(error: &ProgramError) -> String {
 
 fn attach_program(ebpf: &mut Ebpf, program: &EbpfProgram) -> Result<(), EbpfUnavailable> {
     let raw = raw_tracepoint(ebpf, program.name)?;
-    raw.attach(program.tracepoint).map(drop).map_err(|error| {
+    if let Err(error) = raw.attach(program.tracepoint) {
         let reason = unavailable::one_line(&error);
-        forbidden_or(&error, EbpfUnavailable::Attach { program: program.name, reason })
-    })
+        return Err(forbidden_or(&error, EbpfUnavailable::Attach { program: program.name, reason }));
+    }
+    Ok(())
 }
 
 /// Returns `Forbidden` if the error is EPERM, else `reason`.

@@ -62,28 +62,43 @@ impl Membership {
         is_forgeable: impl Fn(&str) -> bool,
     ) -> Self {
         let lines: Vec<_> = text.lines().filter_map(ProcLine::parse).collect();
-        let unified = lines.iter().find(|line| line.hierarchy == 0 && line.controllers.is_empty());
-        let absolute = unified.and_then(|line| namespace.to_absolute(line.path));
-        let unified = absolute.as_deref().or(unified.map(|line| line.path));
-        let of_controller = |wanted: &str| {
-            let has_wanted = |line: &&ProcLine<'_>| line.controllers.split(',').any(|name| name == wanted);
-            lines.iter().find(has_wanted).map(|line| line.path)
-        };
-        let v1 = V1_CONTROLLERS.into_iter().filter_map(of_controller);
-        let paths: Vec<_> = unified.into_iter().chain(v1).collect();
-        for path in &paths {
+        let v2_line = lines.iter().find(|line| line.hierarchy == 0 && line.controllers.is_empty());
+        let v2_shown = v2_line.map(|line| line.path);
+        let v2_absolute = v2_shown.and_then(|path| namespace.to_absolute(path));
+        // A path that cannot be converted is used as the file shows it.
+        let v2_path = v2_absolute.as_deref().or(v2_shown);
+
+        let v1_paths =
+            V1_CONTROLLERS.into_iter().filter_map(|controller| path_of_controller(&lines, controller));
+        let paths: Vec<_> = v2_path.into_iter().chain(v1_paths).collect();
+        Self::of_paths(&paths, root, pods, is_forgeable)
+    }
+
+    /// Decides from the cgroup paths of a process, one for each hierarchy. The first path with a pod counts.
+    /// The process is outside of pods only if no path leaves a doubt.
+    fn of_paths(
+        paths: &[&str],
+        root: &CgroupRoot,
+        pods: &Snapshot,
+        is_forgeable: impl Fn(&str) -> bool,
+    ) -> Self {
+        for &path in paths {
             if let Some(pod) = PodPath::parse(path, root) {
-                let location = locate(&pod, pods).filter(|_| !is_forgeable(pod.parent));
-                return location.map_or_else(|| Self::Unsure((*path).to_owned()), Self::In);
+                return match locate(&pod, pods) {
+                    Some(location) if !is_forgeable(pod.parent) => Self::In(location),
+                    _ => Self::Unsure(path.to_owned()),
+                };
             }
             if path.len() > MAX_PATH_BYTES || PodPath::is_of_user(path, root) {
-                return Self::Unsure((*path).to_owned());
+                return Self::Unsure(path.to_owned());
             }
         }
+
         // With a wrong --cgroup-root, pods must not get the rights of the host.
         if let Some(path) = paths.iter().find(|path| PodPath::is_beside_root(path, root)) {
             return Self::Unsure((*path).to_owned());
         }
+
         // Messages contain the longest path, which has the most details.
         let Some(longest) = paths.iter().max_by_key(|path| path.len()) else {
             // Without a line for these hierarchies, the process can still be in a pod.
@@ -103,15 +118,17 @@ impl Locator {
 
     /// Whether other users than that of the node can create cgroups in the cgroup with this path, in any hierarchy.
     fn is_forgeable(&self, path: &str) -> bool {
-        let is_visible = !path.starts_with("/..");
-        is_visible
-            && self.hierarchies.iter().any(|hierarchy| {
-                let directory = hierarchy.directory_of(path).and_then(|path| std::fs::metadata(path).ok());
-                // Most belong to root, who may always create cgroups.
-                directory
-                    .map(|directory| directory.uid())
-                    .is_some_and(|owner| owner != 0 && !NodeUser::of(hierarchy, &self.root).controls(owner))
-            })
+        let is_cut_off = path.starts_with("/..");
+        if is_cut_off {
+            return false;
+        }
+        self.hierarchies.iter().any(|hierarchy| {
+            let Some(directory) = hierarchy.directory_of(path) else { return false };
+            let Ok(metadata) = std::fs::metadata(directory) else { return false };
+            // Most belong to root, who may always create cgroups.
+            let owner = metadata.uid();
+            owner != 0 && !NodeUser::of(hierarchy, &self.root).controls(owner)
+        })
     }
 
     /// Finds out whether the process of `pidfd` is in a pod. `None` if this cannot be read, or if the process has
@@ -119,8 +136,10 @@ impl Locator {
     fn membership(&self, pid: Pid, pidfd: BorrowedFd<'_>, pods: &Snapshot) -> Option<Membership> {
         let text = process_cgroups::read(pid)?;
         // If the process is still alive after the read, its PID was not reused, so the text is about this process.
-        is_alive(pidfd)
-            .then(|| Membership::of(&text, &self.root, &self.namespace, pods, |path| self.is_forgeable(path)))
+        if !is_alive(pidfd) {
+            return None;
+        }
+        Some(Membership::of(&text, &self.root, &self.namespace, pods, |path| self.is_forgeable(path)))
     }
 
     /// Finds the pod of a process that has ended, and has not been reaped. This is only for lookups: it does
@@ -138,22 +157,30 @@ impl Locator {
     /// Finds the pod of a cgroup that the eBPF programs have named. Applies the same rules as [`Membership::of`].
     fn locate_tracked(&self, id: CgroupId, pods: &Snapshot) -> Option<PodLocation> {
         let tables = self.view.tables();
-        self.locate_cgroup(tables.cgroups.get(id).filter(|_| tables.is_v2)?, pods)
+        if !tables.is_v2 {
+            return None;
+        }
+        self.locate_cgroup(tables.cgroups.get(id)?, pods)
     }
 
     /// Finds the pod of a cgroup of the tables, unless another user can have created it.
     pub(super) fn locate_cgroup(&self, cgroup: &PodCgroup, pods: &Snapshot) -> Option<PodLocation> {
         let pod = PodPath::parse(&cgroup.path, &self.root)?;
         let is_forgeable = *cgroup.is_forgeable.get_or_init(|| self.is_forgeable(pod.parent));
-        locate(&pod, pods).filter(|_| !is_forgeable)
+        if is_forgeable { None } else { locate(&pod, pods) }
     }
 
     /// Returns the directories of cgroups of the tables. Empty if their PIDs would not be those of the node.
     pub(super) fn directories_with_processes(&self, cgroups: &[&PodCgroup]) -> Vec<PathBuf> {
         let report = self.view.report();
-        let mount = report.hierarchy.filter(|_| !report.lacks_processes).map(PathBuf::from);
-        let hierarchy = self.hierarchies.iter().find(|hierarchy| Some(&hierarchy.mount) == mount.as_ref());
-        cgroups.iter().filter_map(|cgroup| hierarchy?.directory_of(&cgroup.path)).collect()
+        if report.lacks_processes {
+            return Vec::new();
+        }
+        let Some(mount) = report.hierarchy.map(PathBuf::from) else { return Vec::new() };
+        let Some(hierarchy) = self.hierarchies.iter().find(|hierarchy| hierarchy.mount == mount) else {
+            return Vec::new();
+        };
+        cgroups.iter().filter_map(|cgroup| hierarchy.directory_of(&cgroup.path)).collect()
     }
 
     /// Decides about a cgroup that the tables lack. Requests a scan if that can find it.
@@ -163,22 +190,28 @@ impl Locator {
         let Some(host_cgroups) = &tables.host_cgroups else { return Located::NotYet(unknown()) };
         // Read this first, so that the other maps include the cgroup.
         let newest = self.view.cgroup_count(CgroupCount::Newest);
-        // The first is the mounted cgroup, and all pods are younger than that.
-        if host_cgroups.contains(&id)
-            || host_cgroups.first() > Some(&id)
-            || self.view.processes.as_ref().is_some_and(|maps| maps.is_outside_of_pods(id))
-        {
+
+        // The first cgroup of the host is the mounted one, and all pods are younger than that.
+        let is_outside_of_pods = host_cgroups.contains(&id)
+            || host_cgroups.first().is_some_and(|mounted| id < *mounted)
+            || self.view.processes.as_ref().is_some_and(|maps| maps.is_outside_of_pods(id));
+        if is_outside_of_pods {
             return Located::Never(format!("no pod has a cgroup with the ID {id}"));
         }
+        // The event of the cgroup can be among those that the `kernel` thread has not read yet.
         if self.view.is_ahead_of(tables) {
             return Located::NotYet(unknown());
         }
+        // The last scan would have found the cgroup if it still existed.
         if id.0 <= tables.scanned_up_to {
             return Located::Never(unknown());
         }
-        if newest.is_none_or(|newest| id.0 <= newest)
-            || host_cgroups.last().copied().max(tables.cgroups.newest()) > Some(id)
-        {
+
+        // IDs only increase, so a scan cannot find an ID above the newest one.
+        let may_exist = newest.is_none_or(|newest| id.0 <= newest)
+            || host_cgroups.last().is_some_and(|newest_of_host| id < *newest_of_host)
+            || tables.cgroups.newest().is_some_and(|newest_of_pods| id < newest_of_pods);
+        if may_exist {
             self.view.request_scan();
         }
         Located::NotYet(unknown())
@@ -189,17 +222,24 @@ impl Locator {
     fn locate_in_maps(&self, pid: Pid, pods: &Snapshot, has_ended: fn(Pid) -> bool) -> Option<PodLocation> {
         let processes = self.view.processes.as_ref()?;
         // A process fills its slot before it leaves the map, so this order cannot miss it.
-        let ended = || processes.cgroup_of_ended(pid).filter(|_| has_ended(pid));
-        self.locate_tracked(processes.cgroup_of_running(pid).or_else(ended)?, pods)
+        if let Some(cgroup) = processes.cgroup_of_running(pid) {
+            return self.locate_tracked(cgroup, pods);
+        }
+        let last_cgroup = processes.cgroup_of_ended(pid)?;
+        if !has_ended(pid) {
+            return None;
+        }
+        self.locate_tracked(last_cgroup, pods)
     }
 
-    /// Finds the pod of a process in `/proc`.
+    /// Finds the pod of a process in `/proc`. For the ID of a thread, finds the pod of its process.
     fn locate_in_proc(&self, pid: Pid, pods: &Snapshot) -> Located {
         if !has_proc_of_this_namespace() {
             return Located::Never(
                 "this server's /proc is of another PID namespace; mount a new /proc for the server".into(),
             );
         }
+
         let raw = rustix::process::Pid::from_raw(pid.as_raw()).expect("a Pid is not 0");
         let pidfd = match pidfd_open(raw, PidfdFlags::empty()) {
             Ok(pidfd) => pidfd,
@@ -218,7 +258,13 @@ impl Locator {
                 };
             }
         };
-        match self.membership(pid, pidfd.as_fd(), pods) {
+        self.locate_opened(pid, pidfd.as_fd(), pods)
+    }
+
+    /// Finds the pod of the process of `pidfd` from its cgroups in `/proc`, even if it has ended and has not
+    /// been reaped.
+    fn locate_opened(&self, pid: Pid, pidfd: BorrowedFd<'_>, pods: &Snapshot) -> Located {
+        match self.membership(pid, pidfd, pods) {
             Some(Membership::In(location)) => Located::Found(location),
             Some(Membership::Outside(path)) => {
                 Located::NotYet(format!("process {pid} runs in no pod: its cgroup is {path}"))
@@ -230,7 +276,7 @@ impl Locator {
             )),
             None => match self.locate_zombie(pid, pods) {
                 Some(location) => Located::Found(location),
-                None if is_alive(pidfd.as_fd()) => {
+                None if is_alive(pidfd) => {
                     Located::NotYet(format!("the cgroup of process {pid} cannot be read"))
                 }
                 None => Located::Never(format!("process {pid} has ended")),
@@ -240,10 +286,13 @@ impl Locator {
 
     /// Finds the container that a path names without its pod, as `/../ID` does for a reader in the same pod.
     fn locate_container(&self, id: &str, pods: &Snapshot) -> Option<PodLocation> {
-        let reported = pods.by_container_prefix(id).next();
-        let reported =
-            reported.map(|(id, pod)| PodLocation { pod: pod.clone(), container: Some(id.clone()) });
-        let mut locations = reported.into_iter().chain(self.containers(id, 1, pods));
+        let reported = pods
+            .by_container_prefix(id)
+            .next()
+            .map(|(container, pod)| PodLocation { pod: pod.clone(), container: Some(container.clone()) });
+        let with_cgroup = self.containers(id, 1, pods);
+        // Both searches are by prefix, but the whole ID must match.
+        let mut locations = reported.into_iter().chain(with_cgroup);
         locations.find(|location| location.container.as_ref().is_some_and(|found| found.as_str() == id))
     }
 }
@@ -259,8 +308,10 @@ impl Identify for Locator {
 
     fn identify_in_kernel(&self, socket: BorrowedFd<'_>, pid: Pid) -> Option<Identity> {
         let processes = self.view.processes.as_ref()?;
-        let cgroup =
-            processes.cgroup_of_running(pid).filter(|cgroup| processes.is_peer_in(socket, *cgroup))?;
+        let cgroup = processes.cgroup_of_running(pid)?;
+        if !processes.is_peer_in(socket, cgroup) {
+            return None;
+        }
         let PodLocation { pod, container } = self.locate_tracked(cgroup, &self.store.load())?;
         Some(Identity::Pod { uid: pod, container })
     }
@@ -279,21 +330,28 @@ impl Locate for Locator {
         if let Some(location) = self.recorded_process(pid, pods) {
             return Located::Found(location);
         }
-        match self.locate_in_proc(pid, pods) {
-            found @ Located::Found(_) => found,
-            // The process is exiting, or has ended meanwhile.
-            missed => self
-                .locate_in_maps(pid, pods, |pid| !process_cgroups::is_running(pid))
-                .map_or(missed, Located::Found),
+
+        let in_proc = self.locate_in_proc(pid, pods);
+        if matches!(in_proc, Located::Found(_)) {
+            return in_proc;
+        }
+
+        // The process may be exiting, or may have ended meanwhile.
+        match self.locate_in_maps(pid, pods, |pid| !process_cgroups::is_running(pid)) {
+            Some(location) => Located::Found(location),
+            None => in_proc,
         }
     }
 
     fn cgroup(&self, id: CgroupId, pods: &Snapshot) -> Located {
         let tables = self.view.tables();
-        if let Some(cgroup) = tables.cgroups.get(id).filter(|_| tables.is_v2) {
+        if tables.is_v2
+            && let Some(cgroup) = tables.cgroups.get(id)
+        {
             return self.cgroup_path(&cgroup.path, pods);
         }
-        if !tables.is_v2 && tables.host_cgroups.is_some() {
+        let is_scanned = tables.host_cgroups.is_some();
+        if is_scanned && !tables.is_v2 {
             return Located::Never(format!(
                 "{UNKNOWN_CGROUP} {id}: cgroups have IDs only in cgroup v2, but this node's pods use v1; look up the path"
             ));
@@ -309,33 +367,38 @@ impl Locate for Locator {
         // Also accept the path of the directory, which shells show.
         let mount = self.view.report().hierarchy;
         let path = mount.and_then(|mount| path.strip_prefix(&*mount)).unwrap_or(path);
+
         // The caller's cgroup namespace can hide the root. The pod's UID still shows whether it is one of this node.
-        let (whole, first_shown) = (CgroupRoot::default(), first_below_namespace(path));
+        let whole = CgroupRoot::default();
+        let first_shown = first_below_namespace(path);
         let root = if first_shown.is_some() { &whole } else { &self.root };
-        let Some(pod) = PodPath::parse(path, root) else {
-            if PodPath::is_of_user(path, root) {
-                return Located::Never(format!(
-                    "the cgroup path {path:?} is in user.slice, where any user can create it; if this node's \
-                     pods are there, set --cgroup-root"
-                ));
-            }
-            if let Some(id) = first_shown.and_then(container_of) {
-                let unknown =
-                    || Located::NotYet(format!("the container of the cgroup path {path:?} is unknown"));
-                return self.locate_container(id, pods).map_or_else(unknown, Located::Found);
-            }
-            return Located::Never(format!("the cgroup path {path:?} names no pod below {}", self.root));
-        };
-        match locate(&pod, pods) {
-            Some(location) => Located::Found(location),
-            None => Located::NotYet(format!("the pod of the cgroup path {path:?} is unknown")),
+
+        if let Some(pod) = PodPath::parse(path, root) {
+            return match locate(&pod, pods) {
+                Some(location) => Located::Found(location),
+                None => Located::NotYet(format!("the pod of the cgroup path {path:?} is unknown")),
+            };
         }
+        if PodPath::is_of_user(path, root) {
+            return Located::Never(format!(
+                "the cgroup path {path:?} is in user.slice, where any user can create it; if this node's \
+                 pods are there, set --cgroup-root"
+            ));
+        }
+        // The namespace can hide the pod, too. Then the path begins with the container.
+        if let Some(id) = first_shown.and_then(container_of) {
+            return match self.locate_container(id, pods) {
+                Some(location) => Located::Found(location),
+                None => Located::NotYet(format!("the container of the cgroup path {path:?} is unknown")),
+            };
+        }
+        Located::Never(format!("the cgroup path {path:?} names no pod below {}", self.root))
     }
 
     fn containers(&self, prefix: &str, limit: usize, pods: &Snapshot) -> Vec<PodLocation> {
         let tables = self.view.tables();
-        let found = tables.cgroups.by_container_prefix(prefix);
-        let found = found.filter_map(|cgroup| locate(&PodPath::parse(&cgroup.path, &self.root)?, pods));
+        let cgroups = tables.cgroups.by_container_prefix(prefix);
+        let found = cgroups.filter_map(|cgroup| locate(&PodPath::parse(&cgroup.path, &self.root)?, pods));
         let mut locations: Vec<_> = found.take(limit).collect();
         // If a container is created again with the same ID, the table has two cgroups of it for a while.
         locations.dedup();
@@ -345,6 +408,12 @@ impl Locate for Locator {
     fn add_waker(&self, waker: &Waker) {
         self.view.add_waker(waker);
     }
+}
+
+/// Returns the path in the v1 hierarchy with this controller.
+fn path_of_controller<'a>(lines: &[ProcLine<'a>], controller: &str) -> Option<&'a str> {
+    let line = lines.iter().find(|line| line.controllers.split(',').any(|name| name == controller))?;
+    Some(line.path)
 }
 
 /// Returns the process of a thread.

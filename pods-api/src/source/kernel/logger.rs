@@ -28,8 +28,13 @@ pub(super) fn take(ebpf: &mut Ebpf) -> Option<EbpfLogger<ToTracing>> {
     if !is_enabled() {
         return None;
     }
-    let logger = EbpfLogger::init_with_logger(ebpf, ToTracing);
-    logger.map_err(|error| warn!(%error, "cannot read the log of the eBPF programs")).ok()
+    match EbpfLogger::init_with_logger(ebpf, ToTracing) {
+        Ok(logger) => Some(logger),
+        Err(error) => {
+            warn!(%error, "cannot read the log of the eBPF programs");
+            None
+        }
+    }
 }
 
 fn is_enabled() -> bool {

@@ -56,34 +56,46 @@ impl MemoryCgroup {
         limits.into_iter().filter(|limit| limit.bytes < UNLIMITED).min()
     }
 
+    /// Returns the cgroup's own limit, and the lowest one of it and its parents, from each mount that shows
+    /// them.
     fn v1_limits(&self, path: &str) -> Vec<CgroupLimit> {
         let mut limits = Vec::new();
         // The hierarchies of other controllers lack these files.
         for directory in self.inside.iter().filter_map(|hierarchy| hierarchy.directory_of(path)) {
-            let own = read_number(&directory.join("memory.limit_in_bytes"), "");
-            limits.extend(own.map(|bytes| CgroupLimit { bytes, is_inherited: false }));
-            let lowest = read_number(&directory.join("memory.stat"), "hierarchical_memory_limit ");
-            limits.extend(lowest.map(|bytes| CgroupLimit { bytes, is_inherited: true }));
+            if let Some(bytes) = read_number(&directory.join("memory.limit_in_bytes"), "") {
+                limits.push(CgroupLimit { bytes, is_inherited: false });
+            }
+            if let Some(bytes) = read_number(&directory.join("memory.stat"), "hierarchical_memory_limit ") {
+                limits.push(CgroupLimit { bytes, is_inherited: true });
+            }
         }
         limits
     }
 
+    /// Returns the limits of the cgroup and its parents, from each mount that shows them. `path` is that in
+    /// the server's cgroup namespace.
     fn v2_limits(&self, path: &str) -> Vec<CgroupLimit> {
-        let absolute = self.namespace.to_absolute(path);
-        let inside =
-            self.inside.iter().filter(|hierarchy| hierarchy.is_v2).map(|hierarchy| (hierarchy, path));
-        let whole = self.whole.as_ref().zip(absolute.as_deref());
-
         let mut limits = Vec::new();
-        for (hierarchy, path) in inside.chain(whole) {
-            let Some(own) = hierarchy.directory_of(path) else { continue };
-            for directory in own.ancestors().take_while(|directory| directory.starts_with(&hierarchy.mount)) {
-                // Without a limit, the file has the word `max`.
-                let limit = read_number(&directory.join("memory.max"), "");
-                limits.extend(limit.map(|bytes| CgroupLimit { bytes, is_inherited: directory != own }));
-            }
+        for hierarchy in self.inside.iter().filter(|hierarchy| hierarchy.is_v2) {
+            add_v2_limits(&mut limits, hierarchy, path);
+        }
+        if let Some(whole) = &self.whole
+            && let Some(absolute) = self.namespace.to_absolute(path)
+        {
+            add_v2_limits(&mut limits, whole, &absolute);
         }
         limits
+    }
+}
+
+/// Adds the limits of a cgroup and of its parents up to the mount.
+fn add_v2_limits(limits: &mut Vec<CgroupLimit>, hierarchy: &Hierarchy, path: &str) {
+    let Some(own) = hierarchy.directory_of(path) else { return };
+    for directory in own.ancestors().take_while(|directory| directory.starts_with(&hierarchy.mount)) {
+        // Without a limit, the file has the word `max`.
+        if let Some(bytes) = read_number(&directory.join("memory.max"), "") {
+            limits.push(CgroupLimit { bytes, is_inherited: directory != own });
+        }
     }
 }
 

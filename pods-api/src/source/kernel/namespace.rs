@@ -45,6 +45,7 @@ impl CgroupNamespace {
         FOUND.get_or_init(|| Self::find().unwrap_or_default()).clone()
     }
 
+    /// Compares the path of this process's cgroup in the mounted hierarchy with that in its namespace.
     fn find() -> Option<Self> {
         let hierarchy = Hierarchy::cgroup2()?;
         let own = directory_of(std::process::id(), &hierarchy.mount)?;

@@ -34,7 +34,7 @@ static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("OUT_DIR"), "/po
 
 /// Returns the compiled programs, if this build contains them.
 pub(super) fn embedded() -> Option<&'static [u8]> {
-    Some(OBJECT).filter(|object| !object.is_empty())
+    if OBJECT.is_empty() { None } else { Some(OBJECT) }
 }
 
 /// Whether this build contains the eBPF programs.

@@ -79,7 +79,10 @@ fn from_btf(bytes: &[u8]) -> Result<Globals, EbpfUnavailable> {
     for (name, structure, field) in FIELDS {
         globals.push((name, btf.offset(structure, field)?));
     }
-    globals.push(("NAMESPACE_INODE", btf.offset("pid_namespace", "ns")? + btf.offset("ns_common", "inum")?));
+    let namespace_inode = btf.offset("pid_namespace", "ns")? + btf.offset("ns_common", "inum")?;
+    globals.push(("NAMESPACE_INODE", namespace_inode));
+
+    // Reject a kernel whose structures or tracepoints differ from what the programs expect.
     if btf.offset("cgroup", "self")? != 0 {
         return Err(EbpfUnavailable::Other("this kernel's cgroups have an unknown layout".to_owned()));
     }
@@ -88,8 +91,11 @@ fn from_btf(bytes: &[u8]) -> Result<Globals, EbpfUnavailable> {
             return Err(EbpfUnavailable::Tracepoint(tracepoint));
         }
     }
+
+    // The arguments of two tracepoints depend on the kernel's version.
     let exit = btf.arguments("sched_process_exit")?;
-    globals.push(("EXIT_HAS_GROUP_DEAD", u32::from(exit.get(1) == Some(&Argument::Value))));
+    let exit_has_group_dead = exit.get(1) == Some(&Argument::Value);
+    globals.push(("EXIT_HAS_GROUP_DEAD", u32::from(exit_has_group_dead)));
     let victim = btf.arguments("mark_victim")?;
     let victim_is_task = match victim.first() {
         Some(&TASK) => 1,

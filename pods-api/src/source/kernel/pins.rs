@@ -27,10 +27,11 @@ const BPFFS: &str = "/sys/fs/bpf";
 const DIRECTORY: &str = "/sys/fs/bpf/pods-api";
 /// Stands between [`DIRECTORY`] and the process ID in the directory of a server that waits for it.
 const WAITING: &str = "-next-";
-/// The maps that other programs read: the name in the programs, the pin that always has the map, and its size. The pin
-/// [`map::CGROUPS`] has one of the two.
-const SHARED: [(&str, &str, u32); 2] =
-    [(map::CGROUPS, "pods_cgroups4k", 4096), (map::LARGE_CGROUPS, map::LARGE_CGROUPS, MAP_ENTRIES)];
+/// The maps that other programs read. The pin [`map::CGROUPS`] has one of the two.
+const SHARED: [PinnedMap; 2] = [SMALL_MAP, LARGE_MAP];
+const SMALL_MAP: PinnedMap = PinnedMap { name: map::CGROUPS, pin: "pods_cgroups4k", entries: 4096 };
+const LARGE_MAP: PinnedMap =
+    PinnedMap { name: map::LARGE_CGROUPS, pin: map::LARGE_CGROUPS, entries: MAP_ENTRIES };
 /// A second pin of the large map, which becomes [`map::CGROUPS`]. Unlike a new pin, a new name needs no capability.
 const SPARE: &str = "spare";
 /// `f_type` of the bpf filesystem (statfs(2)).
@@ -38,6 +39,15 @@ const BPF_FS_MAGIC: u64 = 0xCAFE_4A11;
 
 /// The name of each map that other programs read, and the pin at which it is opened or created.
 pub(super) type SharedPaths = Vec<(&'static str, PathBuf)>;
+
+/// A map that other programs read.
+struct PinnedMap {
+    /// The name in the programs.
+    name: &'static str,
+    /// The pin that always has this map.
+    pin: &'static str,
+    entries: u32,
+}
 
 /// Why the server cannot pin.
 #[derive(Debug, thiserror::Error)]
@@ -76,8 +86,9 @@ impl Pins {
         remove_abandoned(directory);
         match Self::take_at(directory) {
             Err(PinsError::Taken) if is_successor => {
-                let mut pins =
-                    Self::take_at(Path::new(&format!("{DIRECTORY}{WAITING}{}", std::process::id())))?;
+                // The running server has the directory, so wait for it in another one.
+                let waiting = format!("{DIRECTORY}{WAITING}{}", std::process::id());
+                let mut pins = Self::take_at(Path::new(&waiting))?;
                 pins.destination = Some(directory.to_owned());
                 Ok(pins)
             }
@@ -97,17 +108,23 @@ impl Pins {
         Ok(())
     }
 
+    /// Creates and locks a directory, and removes the pins of an earlier server from it, except those of the
+    /// shared maps. Fails with [`PinsError::Taken`] if another server has the lock.
     fn take_at(directory: &Path) -> Result<Self, PinsError> {
-        match fs::create_dir(directory) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error.into()),
-            _ => {}
+        if let Err(error) = fs::create_dir(directory)
+            && error.kind() != io::ErrorKind::AlreadyExists
+        {
+            return Err(error.into());
         }
+
         let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
         let lock = rustix::fs::open(directory, flags, Mode::empty()).map_err(io::Error::from)?;
         match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => {}
             Err(Errno::WOULDBLOCK) => return Err(PinsError::Taken),
-            locked => locked.map_err(io::Error::from)?,
+            Err(error) => return Err(io::Error::from(error).into()),
         }
+
         let pins = Self { directory: directory.to_owned(), destination: None, _lock: lock };
         pins.remove_own()?;
         Ok(pins)
@@ -115,29 +132,34 @@ impl Pins {
 
     /// Returns the paths of the maps that other programs read. If another map has such a pin, removes the pin.
     pub(super) fn shared_maps(&self) -> io::Result<SharedPaths> {
-        let usual = self.shared_path(map::CGROUPS);
-        let sizes = SHARED.map(|(_, _, entries)| entries);
-        let usual_entries = keep_if_expected(&usual, &sizes)?.unwrap_or(sizes[0]);
-        let path = |(name, pin, entries)| {
-            let own = self.shared_path(pin);
-            keep_if_expected(&own, &[entries])?;
-            Ok((name, if entries == usual_entries { usual.clone() } else { own }))
-        };
-        SHARED.into_iter().map(path).collect()
+        // The usual pin has the small map, unless a server has replaced that by the large one.
+        let usual_pin = self.shared_path(map::CGROUPS);
+        let kept_entries = keep_if_expected(&usual_pin, &[SMALL_MAP.entries, LARGE_MAP.entries])?;
+        let usual_entries = kept_entries.unwrap_or(SMALL_MAP.entries);
+
+        let mut paths = SharedPaths::new();
+        for shared in SHARED {
+            let own_pin = self.shared_path(shared.pin);
+            keep_if_expected(&own_pin, &[shared.entries])?;
+            let path = if shared.entries == usual_entries { usual_pin.clone() } else { own_pin };
+            paths.push((shared.name, path));
+        }
+        Ok(paths)
     }
 
     /// Pins a map by its name in the programs.
     ///
     /// The shared maps are pinned again, too: after a handover, a release removes every pin but [`map::CGROUPS`].
     pub(super) fn pin_map(&self, name: &str, map: &Map) -> io::Result<()> {
-        let pin = SHARED.iter().find(|shared| shared.0 == name).map_or(name, |shared| shared.1);
-        // A reader must find a pin at every moment.
+        let pin = SHARED.iter().find(|shared| shared.name == name).map_or(name, |shared| shared.pin);
+        // A reader must find a pin at every moment, so the new pin replaces the old one by a rename.
         let new = self.path("new");
         map.pin(&new).map_err(io::Error::other)?;
         fs::rename(new, self.path(pin))?;
-        if name == map::LARGE_CGROUPS
-            && size_of_shared_map(&self.shared_path(map::CGROUPS)) != Some(MAP_ENTRIES)
-        {
+
+        let needs_spare = name == map::LARGE_CGROUPS
+            && size_of_shared_map(&self.shared_path(map::CGROUPS)) != Some(MAP_ENTRIES);
+        if needs_spare {
             map.pin(self.path(SPARE)).map_err(io::Error::other)?;
         }
         Ok(())
@@ -165,12 +187,13 @@ impl Pins {
         self.directory.join(name)
     }
 
-    /// Removes all pins except those of the maps that other programs read.
+    /// Removes all pins except those of the maps that other programs read. In the directory of a server that
+    /// waits to take over, removes those, too.
     fn remove_own(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
             let name = entry.file_name();
-            let is_shared = SHARED.iter().any(|shared| name == shared.0 || name == shared.1);
+            let is_shared = SHARED.iter().any(|shared| name == shared.name || name == shared.pin);
             if !is_shared || self.destination.is_some() {
                 fs::remove_file(entry.path())?;
             }
@@ -192,9 +215,11 @@ fn keep_if_expected(path: &Path, sizes: &[u32]) -> io::Result<Option<u32>> {
 /// The number of entries that a pinned map can hold, if it has the type in docs/bpf-map.md.
 fn size_of_shared_map(path: &Path) -> Option<u32> {
     let info = MapData::from_pin(path).and_then(|map| map.info()).ok()?;
-    let expected = (MapType::Hash, size_of::<u64>() as u32, size_of::<CgroupEntry>() as u32, 0);
-    ((info.map_type().ok()?, info.key_size(), info.value_size(), info.map_flags()) == expected)
-        .then(|| info.max_entries())
+    let has_documented_type = info.map_type().ok()? == MapType::Hash
+        && info.key_size() == size_of::<u64>() as u32
+        && info.value_size() == size_of::<CgroupEntry>() as u32
+        && info.map_flags() == 0;
+    has_documented_type.then_some(info.max_entries())
 }
 
 impl Drop for Pins {
@@ -211,10 +236,16 @@ impl Drop for Pins {
 /// Removes the directories of servers that were killed before they had moved their pins to `directory`.
 fn remove_abandoned(directory: &Path) {
     let prefix = format!("{}{WAITING}", directory.display());
-    let paths = fs::read_dir(BPFFS).into_iter().flatten().flatten().map(|entry| entry.path());
-    for path in paths.filter(|path| path.to_string_lossy().starts_with(&prefix)) {
+    let Ok(entries) = fs::read_dir(BPFFS) else { return };
+    for entry in entries.filter_map(Result::ok) {
+        let path = entry.path();
+        if !path.to_string_lossy().starts_with(&prefix) {
+            continue;
+        }
+        // This fails if the server still runs. Dropping pins that have a destination removes their directory.
         if let Ok(mut pins) = Pins::take_at(&path) {
             pins.destination = Some(directory.to_owned());
+            drop(pins);
         }
     }
 }

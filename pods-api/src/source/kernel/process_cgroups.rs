@@ -36,17 +36,21 @@ pub(super) fn read_of_zombie(process: Pid) -> Vec<String> {
     let Some(own) = read_file(&directory) else { return Vec::new() };
     // The kernel marks a cgroup that has been removed.
     let mut texts = vec![own.replace(" (deleted)\n", "\n")];
-    if may_be_of_exiting_thread(&own) {
-        let parent = Stat::from_file(directory.join("stat")).ok().and_then(|stat| Pid::new(stat.ppid));
-        texts.extend(parent.and_then(read));
+    if may_be_of_exiting_thread(&own)
+        && let Ok(stat) = Stat::from_file(directory.join("stat"))
+        && let Some(parent) = Pid::new(stat.ppid)
+        && let Some(of_parent) = read(parent)
+    {
+        texts.push(of_parent);
     }
     texts
 }
 
 /// Whether a process has a thread that is not exiting.
 pub(super) fn is_running(process: Pid) -> bool {
-    let threads = std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().take(MAX_THREADS);
-    threads.filter_map(Result::ok).any(|thread| start_if_running(&thread.path(), false).is_some())
+    let Ok(entries) = std::fs::read_dir(format!("/proc/{process}/task")) else { return false };
+    let mut threads = entries.take(MAX_THREADS).filter_map(Result::ok);
+    threads.any(|thread| stat_if_running(&thread.path()).is_some())
 }
 
 /// Whether the thread may have been exiting while the kernel wrote these lines. In this case, at least the last line of
@@ -60,12 +64,16 @@ fn may_be_of_exiting_thread(text: &str) -> bool {
 fn read_of_running_thread(process: Pid) -> Option<String> {
     let directory = PathBuf::from(format!("/proc/{process}/task"));
     let threads = std::fs::read_dir(&directory).ok()?.take(MAX_THREADS).filter_map(Result::ok);
-    threads.map(|thread| thread.path()).find_map(|thread| {
+    for entry in threads {
+        let thread = entry.path();
         let is_first = thread == directory.join(process.to_string());
-        let before = start_if_running(&thread, is_first)?;
-        let text = read_file(&thread)?;
-        (start_if_running(&thread, is_first) == Some(before)).then_some(text)
-    })
+        let Some(start_before) = start_if_running(&thread, is_first) else { continue };
+        let Some(text) = read_file(&thread) else { continue };
+        if start_if_running(&thread, is_first) == Some(start_before) {
+            return Some(text);
+        }
+    }
+    None
 }
 
 /// Returns the start time of a thread. Returns `None` if the thread is exiting.
@@ -74,16 +82,25 @@ fn read_of_running_thread(process: Pid) -> Option<String> {
 /// thread can seem to run before and after the read, although it has exited in between. This returns `None` for the
 /// first thread unless it is the only one.
 fn start_if_running(thread: &Path, is_first: bool) -> Option<u64> {
+    let stat = stat_if_running(thread)?;
+    if is_first && stat.num_threads != 1 {
+        return None;
+    }
+    Some(stat.starttime)
+}
+
+/// Reads the status of a thread. `None` if the thread is exiting or gone.
+fn stat_if_running(thread: &Path) -> Option<Stat> {
     let stat = Stat::from_file(thread.join("stat")).ok()?;
     let is_exiting = StatFlags::from_bits_retain(stat.flags).contains(StatFlags::PF_EXITING);
-    (!is_exiting && (!is_first || stat.num_threads == 1)).then_some(stat.starttime)
+    if is_exiting { None } else { Some(stat) }
 }
 
 fn read_file(directory: &Path) -> Option<String> {
     // The usual length. Without it, the text would be read in pieces of 32 bytes.
     let mut text = String::with_capacity(1024);
-    let length =
-        File::open(directory.join("cgroup")).ok()?.take(MAX_FILE_BYTES).read_to_string(&mut text).ok()?;
+    let file = File::open(directory.join("cgroup")).ok()?;
+    let length = file.take(MAX_FILE_BYTES).read_to_string(&mut text).ok()?;
     // Reject a longer file, because the rest could contain a pod.
     ((length as u64) < MAX_FILE_BYTES).then_some(text)
 }

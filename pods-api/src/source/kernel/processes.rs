@@ -40,8 +40,8 @@ impl ProcessMaps {
     pub(super) fn cgroup_of_ended(&self, pid: Pid) -> Option<CgroupId> {
         let end = self.end_of(pid)?;
         let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).ok()?;
-        (now < Duration::from_nanos(end.ended_at.saturating_add(ENDED_KEEP_NANOS)))
-            .then_some(CgroupId(end.cgroup_id))
+        let kept_until = Duration::from_nanos(end.ended_at.saturating_add(ENDED_KEEP_NANOS));
+        (now < kept_until).then_some(CgroupId(end.cgroup_id))
     }
 
     /// How the last process with this ID has ended, if it ran in a pod.
@@ -57,7 +57,8 @@ impl ProcessMaps {
 
     /// Whether the programs have seen that a new cgroup belongs to no pod.
     pub(super) fn is_outside_of_pods(&self, CgroupId(id): CgroupId) -> bool {
-        self.outside.get(&((id % u64::from(OUTSIDE_SLOTS)) as u32), 0).is_ok_and(|newest| newest == id)
+        let slot = (id % u64::from(OUTSIDE_SLOTS)) as u32;
+        self.outside.get(&slot, 0).is_ok_and(|newest| newest == id)
     }
 
     /// Whether the process that connected a UNIX socket still has its ID. This works in every PID namespace.
@@ -71,6 +72,8 @@ impl ProcessMaps {
         self.check_peer(socket, cgroup) == Some(PeerState::InCgroup as u32)
     }
 
+    /// Runs the program that checks the peer of a socket. Returns its [`PeerState`], or `None` if it cannot
+    /// run.
     fn check_peer(&self, socket: BorrowedFd<'_>, cgroup: CgroupId) -> Option<u32> {
         let program: &RawTracePoint = self.programs.program(PEER_PROGRAM)?.try_into().ok()?;
         let mut options = RawTracePointRunOptions::new();

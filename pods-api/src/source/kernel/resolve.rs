@@ -16,21 +16,27 @@ pub(super) fn locate(path: &PodPath<'_>, pods: &Snapshot) -> Option<PodLocation>
 pub(super) fn resolve(text: UidText<'_>, pods: &Snapshot) -> Option<PodUid> {
     let is_known = |uid: &str| pods.get(uid).is_some() || pods.tombstones().get(uid).is_some();
     let usual = text.usual_uid();
-    if let Some(uid) = usual.as_ref().filter(|uid| is_known(uid.as_str())) {
-        return Some(uid.clone());
+    if usual.as_ref().is_some_and(|uid| is_known(uid.as_str())) {
+        return usual;
     }
+
     let known = match text {
-        UidText::Verbatim(uid) => is_known(uid).then(|| uid.into()),
-        UidText::Escaped(escaped) => {
-            let live = pods.iter().map(|pod| pod.uid()).find(|uid| text.matches(uid.as_str())).cloned();
-            live.or_else(|| {
-                // Tombstones are found only by the exact UID, so try the two most likely ones.
-                let likely = [escaped.to_owned(), escaped.replace('_', "-")];
-                likely.into_iter().find(|uid| pods.tombstones().get(uid).is_some()).map(PodUid::from)
-            })
-        }
+        UidText::Verbatim(uid) if is_known(uid) => Some(uid.into()),
+        UidText::Verbatim(_) => None,
+        UidText::Escaped(escaped) => find_escaped(escaped, pods),
     };
     known.or(usual)
+}
+
+/// Searches the pods, and then the deleted ones, for a UID that the systemd driver writes as `escaped`.
+fn find_escaped(escaped: &str, pods: &Snapshot) -> Option<PodUid> {
+    let text = UidText::Escaped(escaped);
+    if let Some(uid) = pods.iter().map(|pod| pod.uid()).find(|uid| text.matches(uid.as_str())) {
+        return Some(uid.clone());
+    }
+    // Tombstones are found only by the exact UID, so try the two most likely ones.
+    let likely = [escaped.to_owned(), escaped.replace('_', "-")];
+    likely.into_iter().find(|uid| pods.tombstones().get(uid).is_some()).map(PodUid::from)
 }
 
 #[cfg(test)]

@@ -40,7 +40,8 @@ impl EventRing {
     /// Reports the events that were lost since the last call. `lost` is the number of all lost events.
     fn report_losses(&mut self, lost: u64, apply: &mut dyn FnMut(KernelEvent)) {
         // `lost` is 0 if the counters could not be read.
-        if let Some(count) = lost.checked_sub(self.reported_lost).filter(|count| *count > 0) {
+        if lost > self.reported_lost {
+            let count = lost - self.reported_lost;
             self.reported_lost = lost;
             apply(KernelEvent::EventsLost(count));
         }
@@ -55,6 +56,7 @@ impl Feed for EventRing {
     fn drain(&mut self, apply: &mut dyn FnMut(KernelEvent)) -> bool {
         // Read the counters first, so that the loop below reads every event that is older than these losses.
         let lost = self.status.lost();
+
         let mut is_empty = false;
         for _ in 0..BATCH {
             let Some(bytes) = self.events.next() else {
@@ -69,6 +71,7 @@ impl Feed for EventRing {
                 None => warn!(bytes = bytes.len(), "ignored an unknown event of the eBPF programs"),
             }
         }
+
         if is_empty {
             self.report_losses(lost, apply);
         }
@@ -79,6 +82,8 @@ impl Feed for EventRing {
     }
 }
 
+/// Parses a record of the ring buffer. `None` if it is malformed or of an unknown kind. `mounted_path` is put
+/// before the path of a new cgroup.
 fn parse(bytes: &[u8], mounted_path: &str) -> Option<(EventKind, KernelEvent)> {
     let (kind, header, path) = EventHeader::parse(bytes)?;
     let id = CgroupId(header.cgroup_id);

@@ -41,33 +41,129 @@ pub(super) struct Scan {
     pub(super) missing: Option<String>,
 }
 
-impl Scan {
-    /// Adds the cgroup of a pod and those below it. In one layout, it is that of a container, too.
-    fn add_pod(
-        &mut self,
-        hierarchy: &Hierarchy,
-        pod: &Directory,
-        is_container: bool,
-        pause: &mut dyn FnMut(),
-    ) -> io::Result<()> {
-        pause();
-        let found =
-            |cgroup: &Directory| Some(FoundCgroup { id: cgroup.id, path: hierarchy.path_of(&cgroup.path)? });
-        self.cgroups.extend(found(pod));
-        if is_container {
-            self.cgroups.extend(descendants(&pod.path)?.iter().filter_map(found));
-            return Ok(());
+/// A scan in progress.
+struct Scanner<'a> {
+    hierarchy: &'a Hierarchy,
+    root: &'a CgroupRoot,
+    node_user: NodeUser,
+    /// Called after each small step.
+    pause: &'a mut dyn FnMut(),
+    scan: Scan,
+}
+
+impl Scanner<'_> {
+    /// Reads the directories from the mount down, as far as the limits allow, and adds their cgroups.
+    fn walk(&mut self) {
+        let mut unread = vec![(self.hierarchy.mount.clone(), 0)];
+        let mut count = 0;
+        while let Some((directory, depth)) = unread.pop() {
+            count += 1;
+            if count > MAX_DIRECTORIES || depth > MAX_DEPTH {
+                let reason = "there are too many cgroups, or they are nested too deeply";
+                self.scan.missing.get_or_insert_with(|| reason.to_owned());
+                continue;
+            }
+
+            for child in self.read_directory(&directory) {
+                (self.pause)();
+                let must_read = self.add(&child);
+                if must_read {
+                    unread.push((child.path, depth + 1));
+                }
+            }
         }
-        let containers = first_children(&pod.path, MAX_OF_CONTAINER)?;
-        containers.iter().try_for_each(|container| self.add_pod(hierarchy, container, true, pause))
+    }
+
+    /// Returns the cgroups in a directory outside of pods. Empty if it was removed or cannot be read.
+    fn read_directory(&mut self, directory: &Path) -> Vec<Directory> {
+        let error = match children(directory) {
+            Ok(children) => return children,
+            Err(error) => error,
+        };
+        let was_removed = matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::NODEV));
+        if !was_removed {
+            self.note_unreadable(directory, &error);
+        }
+        Vec::new()
+    }
+
+    /// Adds a cgroup whose parent is outside of pods. Returns whether the walk must read its directory. It
+    /// need not for a cgroup of a pod or of another user: this adds what counts below those.
+    fn add(&mut self, cgroup: &Directory) -> bool {
+        // `None` if the path is not UTF-8. Then it names no pod.
+        let path = self.hierarchy.path_of(&cgroup.path);
+        let is_of_node = self.node_user.controls(cgroup.owner);
+
+        if let Some(path) = &path
+            && let Some(pod) = PodPath::parse(path, self.root)
+        {
+            let added = match pod.container {
+                // In one layout, the cgroup that names the pod is that of a container. Any user can own it.
+                Some(_) => self.add_container(cgroup),
+                None if is_of_node => self.add_pod(cgroup),
+                None => Ok(()),
+            };
+            if let Err(error) = added {
+                self.note_unreadable(&cgroup.path, &error);
+            }
+            return false;
+        }
+
+        self.scan.host_cgroups.insert(cgroup.id);
+        if !is_of_node {
+            if self.scan.host_cgroups.len() < MAX_DIRECTORIES {
+                self.add_of_user(&cgroup.path);
+            }
+            return false;
+        }
+
+        if path.is_some_and(|path| leads_to_pods(&path, self.root)) {
+            add_with_parents(&mut self.scan.above_pods, &cgroup.path, &self.hierarchy.mount);
+        }
+        true
+    }
+
+    /// Adds the cgroup of a pod and those below it.
+    fn add_pod(&mut self, pod: &Directory) -> io::Result<()> {
+        (self.pause)();
+        self.push(pod);
+        for container in first_children(&pod.path, MAX_OF_CONTAINER)? {
+            self.add_container(&container)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the cgroup of a container and those below it.
+    fn add_container(&mut self, container: &Directory) -> io::Result<()> {
+        (self.pause)();
+        self.push(container);
+        for nested in descendants(&container.path)? {
+            self.push(&nested);
+        }
+        Ok(())
+    }
+
+    /// Adds one cgroup to those of pods, unless its path is not UTF-8.
+    fn push(&mut self, cgroup: &Directory) {
+        if let Some(path) = self.hierarchy.path_of(&cgroup.path) {
+            self.scan.cgroups.push(FoundCgroup { id: cgroup.id, path });
+        }
     }
 
     /// Adds the cgroups below one of another user, who can create any number of them.
-    fn add_of_user(&mut self, hierarchy: &Hierarchy, root: &CgroupRoot, directory: &Path) {
-        let is_pod = |path: &str| PodPath::parse(path, root).is_some();
-        let found = descendants(directory).unwrap_or_default().into_iter();
-        let found = found.filter(|cgroup| !hierarchy.path_of(&cgroup.path).is_some_and(|path| is_pod(&path)));
-        self.host_cgroups.extend(found.map(|cgroup| cgroup.id));
+    fn add_of_user(&mut self, directory: &Path) {
+        for cgroup in descendants(directory).unwrap_or_default() {
+            let path = self.hierarchy.path_of(&cgroup.path);
+            let names_pod = path.is_some_and(|path| PodPath::parse(&path, self.root).is_some());
+            if !names_pod {
+                self.scan.host_cgroups.insert(cgroup.id);
+            }
+        }
+    }
+
+    /// Records that the scan is incomplete, unless it has a reason for that already.
+    fn note_unreadable(&mut self, directory: &Path, error: &io::Error) {
+        self.scan.missing.get_or_insert_with(|| format!("{}: {error}", directory.display()));
     }
 }
 
@@ -101,62 +197,25 @@ pub(super) fn scan_with_pauses(
     root: &CgroupRoot,
     pause: &mut dyn FnMut(),
 ) -> io::Result<Scan> {
+    // The walk would only note an unreadable mount as missing.
     std::fs::read_dir(&hierarchy.mount)?;
     let node_user = NodeUser::of(hierarchy, root);
     let mut scan = Scan::default();
     scan.host_cgroups.insert(Directory::at(hierarchy.mount.clone())?.id);
-    let mut directories = vec![(hierarchy.mount.clone(), 0)];
-    let mut count = 0;
-    while let Some((directory, depth)) = directories.pop() {
-        count += 1;
-        if count > MAX_DIRECTORIES || depth > MAX_DEPTH {
-            let reason = "there are too many cgroups, or they are nested too deeply";
-            scan.missing.get_or_insert_with(|| reason.to_owned());
-            continue;
-        }
-        let children = match children(&directory) {
-            Ok(children) => children,
-            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::NODEV)) => {
-                continue;
-            }
-            Err(error) => {
-                scan.missing.get_or_insert_with(|| format!("{}: {error}", directory.display()));
-                continue;
-            }
-        };
-        for child in children {
-            pause();
-            // `None` if the path is not UTF-8. Then it names no pod.
-            let path = hierarchy.path_of(&child.path);
-            let pod = path.as_deref().and_then(|path| PodPath::parse(path, root));
-            let (is_pod, is_container) = (pod.is_some(), pod.is_some_and(|pod| pod.container.is_some()));
-            scan.host_cgroups.extend((!is_pod).then_some(child.id));
-            if !node_user.controls(child.owner) && !is_container {
-                if !is_pod && scan.host_cgroups.len() < MAX_DIRECTORIES {
-                    scan.add_of_user(hierarchy, root, &child.path);
-                }
-                continue;
-            }
-            if is_pod {
-                if let Err(error) = scan.add_pod(hierarchy, &child, is_container, pause) {
-                    scan.missing.get_or_insert_with(|| format!("{}: {error}", child.path.display()));
-                }
-                continue;
-            }
-            if path.is_some_and(|path| leads_to_pods(&path, root)) {
-                add_with_parents(&mut scan.above_pods, &child.path, &hierarchy.mount);
-            }
-            directories.push((child.path, depth + 1));
-        }
-    }
-    Ok(scan)
+
+    let mut scanner = Scanner { hierarchy, root, node_user, pause, scan };
+    scanner.walk();
+    Ok(scanner.scan)
 }
 
 /// Returns the cgroups below that of a container, the highest first, as far as the limits allow.
 pub(super) fn descendants(container: &Path) -> io::Result<Vec<Directory>> {
     let mut found = Vec::new();
     let mut unread = VecDeque::from([(container.to_owned(), 0)]);
-    while let Some((directory, depth)) = unread.pop_front().filter(|(_, depth)| *depth < MAX_DEPTH) {
+    while let Some((directory, depth)) = unread.pop_front() {
+        if depth >= MAX_DEPTH {
+            break;
+        }
         let children = first_children(&directory, MAX_OF_CONTAINER - found.len())?;
         unread.extend(children.iter().map(|child| (child.path.clone(), depth + 1)));
         found.extend(children);
@@ -178,6 +237,7 @@ pub(super) fn children(directory: &Path) -> io::Result<Vec<Directory>> {
     read_children(directory, usize::MAX)
 }
 
+/// Returns up to `limit` directories in a directory, in the order in which the kernel lists them.
 fn read_children(directory: &Path, limit: usize) -> io::Result<Vec<Directory>> {
     let mut children = Vec::new();
     let mut entries = std::fs::read_dir(directory)?;

@@ -60,15 +60,23 @@ impl NodeScope {
 
 /// Whether the server can see the processes of the node's pods. Without `hostPID`, it cannot.
 pub(super) fn sees_pods(hierarchy: &Hierarchy, root: &CgroupRoot, scan: &Scan) -> bool {
+    if has_initial_pids() {
+        return true;
+    }
+    if !has_proc_of_this_namespace() {
+        return false;
+    }
+    let is_container = |path: &str| PodPath::parse(path, root).is_some_and(|pod| pod.container.is_some());
+    let mut containers = scan.cgroups.iter().filter(|cgroup| is_container(&cgroup.path));
+    !containers.any(|container| has_only_hidden_processes(hierarchy, &container.path))
+}
+
+/// Whether a cgroup has processes, and all of them are outside of the server's PID namespace.
+fn has_only_hidden_processes(hierarchy: &Hierarchy, path: &str) -> bool {
+    let Some(directory) = hierarchy.directory_of(path) else { return false };
+    let Ok(pids) = fs::read_to_string(directory.join("cgroup.procs")) else { return false };
     // Cgroup v2 lists a process of another PID namespace as 0.
-    let is_hidden = |path: &str| {
-        let file =
-            hierarchy.directory_of(path).and_then(|path| fs::read_to_string(path.join("cgroup.procs")).ok());
-        file.is_some_and(|pids| !pids.is_empty() && pids.lines().all(|pid| pid == "0"))
-    };
-    let is_container = |path: &&str| PodPath::parse(path, root).is_some_and(|pod| pod.container.is_some());
-    let mut containers = scan.cgroups.iter().map(|cgroup| &*cgroup.path).filter(is_container);
-    has_initial_pids() || (has_proc_of_this_namespace() && !containers.any(is_hidden))
+    !pids.is_empty() && pids.lines().all(|pid| pid == "0")
 }
 
 /// Whether the server is in the initial PID namespace, which shows every process.

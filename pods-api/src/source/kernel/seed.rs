@@ -20,8 +20,16 @@ const MAX_DEPTH: usize = 16;
 /// `BPF_NOEXIST`. Keeps the entries that the programs have written since they were attached, which are newer.
 const ONLY_NEW: u64 = 1;
 
-/// Adds the entries, by the same rules as the programs. Returns the IDs of the cgroups that it has found, also below
-/// containers, and the number of new processes.
+/// The result of [`fill`].
+#[derive(Default)]
+pub(super) struct Seeded {
+    /// The IDs of the cgroups that were found, also below containers.
+    pub(super) cgroups: HashSet<u64>,
+    /// The number of processes that were added.
+    pub(super) new_processes: usize,
+}
+
+/// Adds the entries, by the same rules as the programs.
 ///
 /// Ignores errors. They mean that a cgroup was removed, that the programs have already added an entry, or that the map
 /// is full.
@@ -29,29 +37,44 @@ pub(super) fn fill(
     scope: &NodeScope,
     tracked: &mut HashMap<MapData, u64, TrackedCgroup>,
     processes: &mut HashMap<MapData, u32, ProcessEntry>,
-) -> (HashSet<u64>, usize) {
-    let (mut found, mut new_processes) = (HashSet::new(), 0);
-    let Ok(root) = Directory::at(scope.root.clone()) else { return (found, 0) };
-    let share = POD_PROCESSES as usize;
+) -> Seeded {
+    let mut seeded = Seeded::default();
+    let Ok(root) = Directory::at(scope.root.clone()) else { return seeded };
+
     walk(&root, scope, 0, &mut |cgroup, role| {
-        let pod = cgroup.id.0;
-        let _ = tracked.insert(pod, TrackedCgroup::new(role, pod), ONLY_NEW);
-        found.insert(pod);
-        if role != Role::Pod {
-            return;
+        let id = cgroup.id.0;
+        let _ = tracked.insert(id, TrackedCgroup::new(role, id), ONLY_NEW);
+        seeded.cgroups.insert(id);
+        if role == Role::Pod {
+            add_contents_of_pod(cgroup, tracked, processes, &mut seeded);
         }
-        let mut added = add_processes(processes, cgroup, pod, share);
-        for container in first_children(&cgroup.path, POD_CONTAINERS as usize).unwrap_or_default() {
-            // If it is new and its pod had no entry yet, the programs have taken it for a pod.
-            let _ = tracked.insert(container.id.0, TrackedCgroup::new(Role::Container, pod), 0);
-            for cgroup in [&container].into_iter().chain(&descendants(&container.path).unwrap_or_default()) {
-                found.insert(cgroup.id.0);
-                added += add_processes(processes, cgroup, container.id.0, share - added);
-            }
-        }
-        new_processes += added;
     });
-    (found, new_processes)
+    seeded
+}
+
+/// Adds the containers of a pod to `tracked`, and its processes to `processes`, up to the pod's shares. A
+/// process in a cgroup below that of a container is added as one of the container.
+fn add_contents_of_pod(
+    pod: &Directory,
+    tracked: &mut HashMap<MapData, u64, TrackedCgroup>,
+    processes: &mut HashMap<MapData, u32, ProcessEntry>,
+    seeded: &mut Seeded,
+) {
+    let share = POD_PROCESSES as usize;
+    let mut added = add_processes(processes, pod, pod.id.0, share);
+
+    for container in first_children(&pod.path, POD_CONTAINERS as usize).unwrap_or_default() {
+        // This replaces an entry: if the container is new and its pod had no entry yet, the programs have
+        // taken it for a pod.
+        let _ = tracked.insert(container.id.0, TrackedCgroup::new(Role::Container, pod.id.0), 0);
+
+        let nested = descendants(&container.path).unwrap_or_default();
+        for cgroup in std::iter::once(&container).chain(&nested) {
+            seeded.cgroups.insert(cgroup.id.0);
+            added += add_processes(processes, cgroup, container.id.0, share - added);
+        }
+    }
+    seeded.new_processes += added;
 }
 
 /// Adds up to `limit` processes of a cgroup, as those of the tracked cgroup `owner`. Returns their number.
@@ -62,15 +85,20 @@ fn add_processes(
     limit: usize,
 ) -> usize {
     let members = fs::read_to_string(cgroup.path.join("cgroup.procs")).unwrap_or_default();
+    let pids = members.lines().filter_map(|line| line.parse::<u32>().ok()).filter(|pid| *pid != 0);
+
     let mut added = 0;
-    for pid in members.lines().filter_map(|line| line.parse::<u32>().ok()).filter(|pid| *pid != 0).take(limit)
-    {
+    for pid in pids.take(limit) {
         if processes.insert(pid, ProcessEntry { cgroup_id: owner }, ONLY_NEW).is_err() {
             continue;
         }
-        // A process can exit before it has its entry. If it exits later, the programs remove the entry and count that.
-        added +=
-            usize::from(Pid::new(pid.cast_signed()).is_some_and(exists) || processes.remove(&pid).is_err());
+        // A process can exit before it has its entry, which is then removed here. If it exits later, the
+        // programs remove the entry and count that, so it must count as added.
+        let is_alive = Pid::new(pid.cast_signed()).is_some_and(exists);
+        if !is_alive && processes.remove(&pid).is_ok() {
+            continue;
+        }
+        added += 1;
     }
     added
 }
@@ -78,15 +106,19 @@ fn add_processes(
 /// Calls `found` for each cgroup in or below `directory` from `kubepods` down to the pods.
 fn walk(directory: &Directory, scope: &NodeScope, depth: usize, found: &mut dyn FnMut(&Directory, Role)) {
     let above_root = scope.root.parent().map_or(0, |parent| parent.as_os_str().len());
-    let role = Role::of_path(&directory.path.as_os_str().as_bytes()[above_root..]);
+    let path_from_root = &directory.path.as_os_str().as_bytes()[above_root..];
+    let role = Role::of_path(path_from_root);
     if let Some(role) = role {
         found(directory, role);
     }
+
     // The owner of a cgroup can create others in it.
-    if role != Some(Role::Pod) && depth <= MAX_DEPTH && scope.user.controls(directory.owner) {
-        for child in children(&directory.path).unwrap_or_default() {
-            walk(&child, scope, depth + 1, found);
-        }
+    let is_of_node = scope.user.controls(directory.owner);
+    if role == Some(Role::Pod) || depth > MAX_DEPTH || !is_of_node {
+        return;
+    }
+    for child in children(&directory.path).unwrap_or_default() {
+        walk(&child, scope, depth + 1, found);
     }
 }
 

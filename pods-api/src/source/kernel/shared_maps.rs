@@ -49,9 +49,14 @@ impl SharedMaps {
         // These calls fail if the programs have already removed the entries.
         let _ = self.large.remove(&id);
         let _ = self.small.remove(&id);
+
         while let Some(&next) = self.waiting.first() {
-            if self.large.get(&next, 0).is_ok_and(|entry| write(&mut self.small, next, &entry).is_err()) {
-                break;
+            // A cgroup that has left the large map needs no room.
+            if let Ok(entry) = self.large.get(&next, 0) {
+                let is_full = write(&mut self.small, next, &entry).is_err();
+                if is_full {
+                    break;
+                }
             }
             self.waiting.pop_first();
         }
@@ -64,6 +69,7 @@ impl SharedMaps {
     }
 }
 
+/// Writes an entry, unless it lacks the name of the pod and the map has the same entry with a name.
 fn write(map: &mut Entries, id: u64, entry: &CgroupEntry) -> Result<(), MapError> {
     // After a restart of the server, the map can have the name before a source reports it.
     if map.get(&id, 0).is_ok_and(|known| known.is_with_name(entry)) {

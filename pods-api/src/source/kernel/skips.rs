@@ -47,11 +47,15 @@ impl Skips {
 
     /// Reads the counts of the programs with this repair. Returns whether one has grown since the last call.
     pub(super) fn update(&self, repair: Repair) -> bool {
-        let has_grown = |program: &&ProgramSkips| {
+        let mut has_grown = false;
+        for program in self.with(repair) {
             let count = program.read();
-            program.seen.fetch_max(count, Ordering::Relaxed) < count
-        };
-        self.with(repair).filter(has_grown).count() > 0
+            let seen_before = program.seen.fetch_max(count, Ordering::Relaxed);
+            if count > seen_before {
+                has_grown = true;
+            }
+        }
+        has_grown
     }
 
     /// The skipped runs that [`Skips::update`] has found for this repair.
@@ -70,7 +74,7 @@ impl Skips {
 }
 
 impl ProgramSkips {
-    /// A kernel without this count skips nothing.
+    /// Reads how often the program was skipped. A kernel without this count skips nothing.
     fn read(&self) -> u64 {
         let mut text = [0; 1024];
         let length = self.info.read_at(&mut text, 0).unwrap_or(0);

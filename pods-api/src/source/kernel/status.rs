@@ -49,8 +49,16 @@ pub struct EbpfStatus {
     pub(super) map_failures: AtomicU64,
     /// The entries that the small map of cgroups lacks.
     pub(super) overflow: AtomicUsize,
-    /// The count of each of [`LOSSES`], and when it was last seen to grow. Both threads update them.
-    pub(super) losses: Mutex<[(u64, Option<Instant>); LOSSES.len()]>,
+    /// One for each of [`LOSSES`]. Both threads update them.
+    pub(super) losses: Mutex<[LossCount; LOSSES.len()]>,
+}
+
+/// How often one kind of loss has occurred.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LossCount {
+    count: u64,
+    /// When the count was last seen to grow.
+    last_growth: Option<Instant>,
 }
 
 impl EbpfStatus {
@@ -61,8 +69,9 @@ impl EbpfStatus {
 
     /// After a handover, moves the pins into place once the previous server has removed its own. Call this every second.
     pub(crate) fn check_pins(&self) {
-        if let Some(pins) = self.pins.upgrade()
-            && let Some(Err(error)) = lock(&pins).as_mut().map(Pins::move_into_place)
+        let Some(shared) = self.pins.upgrade() else { return };
+        if let Some(pins) = lock(&shared).as_mut()
+            && let Err(error) = pins.move_into_place()
         {
             tracing::debug!(%error, "cannot move the pins yet");
         }
@@ -71,7 +80,7 @@ impl EbpfStatus {
     /// Leaves the directory of the pins to the next server. The programs stay attached.
     pub(crate) fn release_pins(&self) {
         if let Some(pins) = self.pins.upgrade() {
-            lock(&pins).take();
+            *lock(&pins) = None;
         }
     }
 
@@ -112,21 +121,30 @@ impl EbpfStatus {
     fn note_losses(&self, counters: &[Counters]) -> [Option<Instant>; LOSSES.len()] {
         let sum = |field: fn(&Counters) -> u64| counters.iter().map(field).sum::<u64>();
         let counts = [
-            sum(|it| it.ring_full),
-            sum(|it| it.tracked_full) + self.map_failures(),
-            sum(|it| it.processes_full),
+            sum(|cpu| cpu.ring_full),
+            sum(|cpu| cpu.tracked_full) + self.map_failures(),
+            sum(|cpu| cpu.processes_full),
         ];
+
         let mut losses = lock(&self.losses);
-        for (loss, count) in losses.iter_mut().zip(counts).filter(|(loss, count)| *count > loss.0) {
-            *loss = (count, Some(Instant::now()));
+        for (loss, count) in losses.iter_mut().zip(counts) {
+            if count > loss.count {
+                *loss = LossCount { count, last_growth: Some(Instant::now()) };
+            }
         }
-        losses.map(|(_, at)| at)
+        losses.map(|loss| loss.last_growth)
     }
 
-    /// The help that pods have lost in the minute before `now`, and what to do.
+    /// Describes each kind of loss that has occurred in the minute before `now`, and what to do about it.
     pub fn problems(&self, now: Instant) -> Vec<&'static str> {
-        let losses = LOSSES.into_iter().zip(self.note_losses(&self.counters()));
-        losses.filter(|(_, at)| at.is_some_and(|at| now < at + LOSS_TIME)).map(|(text, _)| text).collect()
+        let last_losses = self.note_losses(&self.counters());
+        let mut problems = Vec::new();
+        for (text, last_loss) in LOSSES.into_iter().zip(last_losses) {
+            if last_loss.is_some_and(|at| now < at + LOSS_TIME) {
+                problems.push(text);
+            }
+        }
+        problems
     }
 
     /// Whether other programs cannot read the map of cgroups, or miss entries in it. All other losses have a fallback.
@@ -136,10 +154,15 @@ impl EbpfStatus {
 
     /// Records how many entries the small map of cgroups lacks. With the first one, pins the large map in its place.
     pub(super) fn set_overflow(&self, entries: usize) {
-        if self.overflow.swap(entries, Ordering::Relaxed) == 0
-            && entries > 0
-            && let Some(pins) = self.pins.upgrade()
-            && let Some(Err(error)) = lock(&pins).as_ref().map(Pins::enlarge_shared_map)
+        let before = self.overflow.swap(entries, Ordering::Relaxed);
+        let has_just_filled = before == 0 && entries > 0;
+        if !has_just_filled {
+            return;
+        }
+
+        let Some(shared) = self.pins.upgrade() else { return };
+        if let Some(pins) = lock(&shared).as_ref()
+            && let Err(error) = pins.enlarge_shared_map()
         {
             tracing::warn!(%error, "pods_cgroups is full and cannot be replaced; read pods_cgroups16k");
         }
@@ -158,10 +181,9 @@ impl EbpfStatus {
     pub fn received(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let unsent = self.unsent.get(&0, 0).map(|cpus| cpus.to_vec()).unwrap_or_default();
         EventKind::ALL.iter().enumerate().map(move |(kind, (_, label))| {
-            (
-                *label,
-                self.received[kind].load(Ordering::Relaxed) + unsent.iter().map(|cpu| cpu[kind]).sum::<u64>(),
-            )
+            let read = self.received[kind].load(Ordering::Relaxed);
+            let only_counted: u64 = unsent.iter().map(|cpu| cpu[kind]).sum();
+            (*label, read + only_counted)
         })
     }
 
@@ -173,8 +195,10 @@ impl EbpfStatus {
     /// Describes the status in one line, for `/readyz?verbose` and `doctor`.
     pub fn summary(&self) -> String {
         let received: u64 = self.received().map(|(_, count)| count).sum();
-        let (counters, skipped) = (self.counters(), self.skipped());
+        let counters = self.counters();
+        let skipped = self.skipped();
         let lost = counters.iter().map(Counters::lost).sum::<u64>() + skipped;
+
         let mut text = format!(
             "attached, ring buffer of {} KiB, {received} events, {lost} lost",
             self.ring_bytes / 1024
@@ -183,15 +207,18 @@ impl EbpfStatus {
             text =
                 format!("{text} (the kernel skipped a program {skipped} times, and the maps were repaired)");
         }
-        if let count @ 1.. = counters.iter().map(|counters| counters.over_share).sum::<u64>() {
-            text = format!("{text}, {count} left out for pods above their share");
+        let over_share: u64 = counters.iter().map(|cpu| cpu.over_share).sum();
+        if over_share > 0 {
+            text = format!("{text}, {over_share} left out for pods above their share");
         }
+
         for problem in self.problems(Instant::now()) {
             text = format!("{text}; {problem}");
         }
-        if let count @ 1.. = self.overflow.load(Ordering::Relaxed) {
+        let overflow = self.overflow.load(Ordering::Relaxed);
+        if overflow > 0 {
             text = format!(
-                "{text}; readers of the map with 4,096 entries miss {count} cgroups; use pods_cgroups16k"
+                "{text}; readers of the map with 4,096 entries miss {overflow} cgroups; use pods_cgroups16k"
             );
         }
         if let Some(problem) = &self.pins_problem {

@@ -22,37 +22,77 @@ pub(crate) struct ProcessSweeper {
     pub(super) status: Arc<EbpfStatus>,
 }
 
+/// What a pass over the map of processes has found.
+#[derive(Default)]
+struct Census {
+    /// The PIDs that have an entry, but no process.
+    gone: Vec<u32>,
+    /// The number of existing processes, by the cgroup ID of their pod.
+    counts: BTreeMap<u64, u64>,
+}
+
 impl ProcessSweeper {
     /// Removes the processes for which `exists` returns `false`, and corrects each pod's count of processes, which the
     /// programs keep without a lock. Calls `pause` after each small step.
     pub(super) fn sweep(&mut self, exists: &dyn Fn(Pid) -> bool, pause: &mut dyn FnMut()) {
-        let exists = |number: u32| i32::try_from(number).ok().and_then(Pid::new).is_some_and(exists);
-        let tracked = self.tracked.iter().take(2 * MAP_ENTRIES as usize).inspect(|_| pause());
-        let tracked: BTreeMap<_, _> = tracked.filter_map(Result::ok).collect();
-        let (mut seen, mut gone, mut counts) = (BTreeSet::new(), Vec::new(), BTreeMap::<u64, u64>::new());
-        let processes = self.processes.iter().take(MAX_STEPS).inspect(|_| pause()).filter_map(Result::ok);
-        for (number, entry) in processes.filter(|(number, _)| seen.insert(*number)) {
-            if !exists(number) {
-                gone.push(number);
-            } else if let Some(cgroup) = tracked.get(&entry.cgroup_id) {
-                *counts.entry(cgroup.pod).or_default() += 1;
-            }
-        }
-        for number in gone {
+        let tracked = self.read_tracked(pause);
+        let census = self.count_processes(&tracked, exists, pause);
+
+        for number in census.gone {
             // If the PID was just reused, the new process loses its entry. The programs still report its exit.
             if self.processes.remove(&number).is_ok() {
                 self.status.count_own_entries(-1);
             }
             pause();
         }
+
         for (id, entry) in tracked {
-            let processes = counts.get(&id).copied().unwrap_or(0);
-            if entry.processes != processes
-                && let Ok(current) = self.tracked.get(&id, 0)
-            {
-                let _ = self.tracked.insert(id, TrackedCgroup { processes, ..current }, ONLY_EXISTING);
-                pause();
+            let processes = census.counts.get(&id).copied().unwrap_or(0);
+            if entry.processes == processes {
+                continue;
+            }
+            // Read the entry again, because the programs may have changed its other fields.
+            let Ok(current) = self.tracked.get(&id, 0) else { continue };
+            let _ = self.tracked.insert(id, TrackedCgroup { processes, ..current }, ONLY_EXISTING);
+            pause();
+        }
+    }
+
+    /// Copies the map of tracked cgroups.
+    fn read_tracked(&self, pause: &mut dyn FnMut()) -> BTreeMap<u64, TrackedCgroup> {
+        let mut entries = Vec::new();
+        for entry in self.tracked.iter().take(2 * MAP_ENTRIES as usize) {
+            pause();
+            let Ok(entry) = entry else { continue };
+            entries.push(entry);
+        }
+        BTreeMap::from_iter(entries)
+    }
+
+    /// Reads the map of processes. Finds those that are gone, and counts the others for their pods.
+    fn count_processes(
+        &self,
+        tracked: &BTreeMap<u64, TrackedCgroup>,
+        exists: &dyn Fn(Pid) -> bool,
+        pause: &mut dyn FnMut(),
+    ) -> Census {
+        let mut census = Census::default();
+        let mut seen = BTreeSet::new();
+        for entry in self.processes.iter().take(MAX_STEPS) {
+            pause();
+            let Ok((number, process)) = entry else { continue };
+            // An iteration that starts again returns entries twice.
+            if !seen.insert(number) {
+                continue;
+            }
+
+            let pid = i32::try_from(number).ok().and_then(Pid::new);
+            if !pid.is_some_and(exists) {
+                census.gone.push(number);
+            } else if let Some(cgroup) = tracked.get(&process.cgroup_id) {
+                *census.counts.entry(cgroup.pod).or_default() += 1;
             }
         }
+        census
     }
 }

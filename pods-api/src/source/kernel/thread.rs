@@ -5,6 +5,7 @@
 //!
 //! Scans and sweeps take long on a dense node, so they pause to pass on the events that have arrived meanwhile.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use super::scope::sees_pods;
 use super::sweep::ProcessSweeper;
 use super::tracker::Tracker;
 use super::view::KernelView;
-use crate::pod::{PodStore, RuntimeHint};
+use crate::pod::{PodStore, RuntimeHint, Snapshot};
 use crate::util::scheduling::{ask_for_short_slice, avoid_preempting_programs, can_preempt_programs};
 use crate::util::supervisor::spawn_thread;
 
@@ -86,6 +87,7 @@ impl KernelThread {
         Self::spawn_over(config, Hierarchy::mounted)
     }
 
+    /// Starts the thread. Each scan calls `mounted` for the hierarchies in which it searches for pods.
     fn spawn_over(
         config: KernelConfig,
         mounted: impl Fn() -> io::Result<Vec<Hierarchy>> + Send + 'static,
@@ -139,6 +141,24 @@ struct KernelLoop {
     next_pause: Instant,
 }
 
+/// The result of one read of the events of the eBPF programs.
+struct EventBatch {
+    /// The events that count for the report.
+    count: u64,
+    /// Whether no event is left.
+    is_drained: bool,
+}
+
+/// What a scan adds to the report.
+struct ScanOutcome {
+    started: Instant,
+    /// `None` if no hierarchy can be read.
+    hierarchy: Option<Hierarchy>,
+    /// Whether the processes of pods are outside of the server's PID namespace.
+    lacks_processes: bool,
+    problems: Vec<String>,
+}
+
 /// The times of work that runs regularly, and earlier on request.
 struct Schedule {
     next: Instant,
@@ -151,11 +171,13 @@ impl Schedule {
         Self { next: Instant::now(), earliest: Instant::now() }
     }
 
+    /// Plans the next run when the one that began at `started` has ended.
     fn after_run(started: Instant, interval: Duration) -> Self {
         let pause = MIN_SCAN_INTERVAL.max(started.elapsed() * MIN_SCAN_PAUSE_FACTOR);
         Self { next: started + interval, earliest: started + pause }
     }
 
+    /// Whether to run now. A request moves the next run forward to the earliest time that is allowed.
     fn is_due(&mut self, is_requested: bool) -> bool {
         if is_requested {
             self.next = self.next.min(self.earliest);
@@ -165,12 +187,14 @@ impl Schedule {
 }
 
 impl KernelLoop {
+    /// Handles events, and scans and sweeps when they are due, until the thread is stopped.
     fn run(&mut self) {
         if self.feed.is_some() && can_preempt_programs() {
             avoid_preempting_programs();
         } else {
             ask_for_short_slice();
         }
+
         self.scan();
         while !self.view.is_stopping() {
             // Scan only after all pending events were applied. Otherwise, an old event could revert the result of the
@@ -178,7 +202,10 @@ impl KernelLoop {
             if !self.handle_events() {
                 continue;
             }
-            if self.scans.is_due(self.view.take_scan_request() | self.tracker.take_scan_request()) {
+
+            let is_scan_requested = self.view.take_scan_request();
+            let has_lost_events = self.tracker.take_scan_request();
+            if self.scans.is_due(is_scan_requested || has_lost_events) {
                 self.scan();
             } else if self.sweeps.is_due(self.view.take_sweep_request()) {
                 self.sweep();
@@ -215,61 +242,94 @@ impl KernelLoop {
     /// Passes the pending events to the tracker. Reads only a limited number of events of the eBPF programs at a time.
     /// Returns whether it has read all.
     fn drain(&mut self) -> bool {
-        let (pods, now) = (self.store.load(), Instant::now());
-        let (mut count, mut is_all) = (0, true);
-        let Self { root, tracker, feed, exits, inotify, view, .. } = self;
-        if let Some(feed) = feed {
-            let mut apply = |event| match event {
-                KernelEvent::FirstProcessExited(cgroup, pid, wait_status) => {
-                    count += 1;
-                    let exit = exits.as_mut().and_then(|exits| exits.take(pid, cgroup, wait_status));
-                    exit.into_iter().for_each(|exit| tracker.exit(exit));
-                }
-                KernelEvent::EventsLost(..) => {
-                    count += 1;
-                    if let Some(exits) = exits {
-                        let lost = exits.processes().into_iter().filter_map(|pid| exits.check(pid));
-                        lost.for_each(|exit| tracker.exit(exit));
-                    }
-                    tracker.apply(event, now, &pods);
-                }
-                // The container has left its cgroup, and has not ended.
-                KernelEvent::CgroupPopulated { id, is_populated: false }
-                    if exits.as_ref().is_some_and(|exits| exits.outlives(id)) =>
-                {
-                    count += 1;
-                }
-                _ if tracker.is_v2 => {
-                    count += 1;
-                    tracker.apply(event, now, &pods);
-                }
-                // If both versions are mounted, a runtime creates a pod's cgroups in v1 first. The last scan ran before
-                // this cgroup existed, so it chose v1. Scan again to choose cgroup2.
-                KernelEvent::CgroupCreated { path, .. } if PodPath::parse(&path, root).is_some() => {
-                    view.request_scan();
-                }
-                _ => {}
-            };
-            let mut created = 0;
-            is_all = feed.drain(&mut |event| {
-                created += u64::from(matches!(event, KernelEvent::CgroupCreated { .. }));
-                apply(event);
-            });
-            tracker.count_read_cgroups(created);
-        }
-        if let Some(inotify) = inotify {
-            let had_shortage = inotify.shortage.is_some();
-            inotify.drain(&mut |event| {
+        let pods = self.store.load();
+        let now = Instant::now();
+        let ebpf_batch = self.drain_ebpf(now, &pods);
+        let inotify_count = self.drain_inotify(now, &pods);
+        self.view.edit_report(|report| report.events_total += ebpf_batch.count + inotify_count);
+        ebpf_batch.is_drained
+    }
+
+    /// Handles one batch of events of the eBPF programs.
+    fn drain_ebpf(&mut self, now: Instant, pods: &Snapshot) -> EventBatch {
+        // The feed is taken out while it is read, because the handler borrows all of `self`.
+        let Some(mut feed) = self.feed.take() else {
+            return EventBatch { count: 0, is_drained: true };
+        };
+
+        let mut count = 0;
+        let mut created_cgroups = 0;
+        let is_drained = feed.drain(&mut |event| {
+            if matches!(event, KernelEvent::CgroupCreated { .. }) {
+                created_cgroups += 1;
+            }
+            if self.handle_ebpf_event(event, now, pods) {
                 count += 1;
-                tracker.apply(event, now, &pods);
-            });
-            // All processes of root share one limit of watches, also those in pods. The scan reports the shortage.
-            if inotify.shortage.is_some() && !had_shortage {
-                view.request_scan();
+            }
+        });
+        self.feed = Some(feed);
+
+        self.tracker.count_read_cgroups(created_cgroups);
+        EventBatch { count, is_drained }
+    }
+
+    /// Passes an event of the eBPF programs to the tracker. Returns `false` if the event does not count for
+    /// the report, because it is one of cgroup2 and the pods are not in that hierarchy.
+    fn handle_ebpf_event(&mut self, event: KernelEvent, now: Instant, pods: &Snapshot) -> bool {
+        match event {
+            KernelEvent::FirstProcessExited(cgroup, pid, wait_status) => {
+                if let Some(exits) = &mut self.exits
+                    && let Some(exit) = exits.take(pid, cgroup, wait_status)
+                {
+                    self.tracker.exit(exit);
+                }
+            }
+            KernelEvent::EventsLost(..) => {
+                self.report_missed_exits();
+                self.tracker.apply(event, now, pods);
+            }
+            // The container has left its cgroup, and has not ended.
+            KernelEvent::CgroupPopulated { id, is_populated: false }
+                if self.exits.as_ref().is_some_and(|exits| exits.outlives(id)) => {}
+            _ if self.tracker.is_v2 => self.tracker.apply(event, now, pods),
+            // If both versions are mounted, a runtime creates a pod's cgroups in v1 first. The last scan ran
+            // before this cgroup existed, so it chose v1. Scan again to choose cgroup2.
+            KernelEvent::CgroupCreated { path, .. } if PodPath::parse(&path, &self.root).is_some() => {
+                self.view.request_scan();
+                return false;
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Checks all watched first processes, and reports those that have ended without an event.
+    fn report_missed_exits(&mut self) {
+        let Some(exits) = &mut self.exits else { return };
+        for pid in exits.processes() {
+            if let Some(exit) = exits.check(pid) {
+                self.tracker.exit(exit);
             }
         }
-        view.edit_report(|report| report.events_total += count);
-        is_all
+    }
+
+    /// Passes all pending events of inotify to the tracker. Returns their number.
+    fn drain_inotify(&mut self, now: Instant, pods: &Snapshot) -> u64 {
+        let Some(inotify) = &mut self.inotify else { return 0 };
+        let had_shortage = inotify.shortage.is_some();
+
+        let mut count = 0;
+        inotify.drain(&mut |event| {
+            count += 1;
+            self.tracker.apply(event, now, pods);
+        });
+
+        // All processes of root share one limit of watches, also those in pods. The scan reports the
+        // shortage.
+        if inotify.shortage.is_some() && !had_shortage {
+            self.view.request_scan();
+        }
+        count
     }
 
     /// Watches the first processes that the runtime has named since the last call.
@@ -283,56 +343,89 @@ impl KernelLoop {
         self.view.edit_report(|report| report.first_processes = exits.count());
     }
 
-    /// Scans the hierarchy that contains the pods, and updates its watches.
+    /// Scans the hierarchy that contains the pods, and updates the tables, the watches and the report. Plans
+    /// the next scan.
     fn scan(&mut self) {
-        let now = Instant::now();
-        let mut problems = Vec::new();
+        let started = Instant::now();
         // Read this first, because the scan can miss a cgroup that is created while it runs.
-        let newest =
-            self.view.cgroup_count(CgroupCount::Newest).unwrap_or(0).max(self.tracker.newest_known());
+        let newest_in_kernel = self.view.cgroup_count(CgroupCount::Newest).unwrap_or(0);
+        let newest_cgroup = newest_in_kernel.max(self.tracker.newest_known());
         let was_v2 = self.tracker.is_v2;
-        let found = self.scan_mounted(&mut problems);
-        let is_complete = found
-            .as_ref()
-            .is_some_and(|(hierarchy, scan)| hierarchy.is_v2 == was_v2 && scan.missing.is_none());
-        if let Some((hierarchy, scan)) = &found {
-            self.apply_scan(hierarchy, scan);
-            if let Some(missing) = &scan.missing {
-                problems.push(format!("some cgroups could not be read: {missing}"));
-            }
-            problems.extend(self.watch_with_inotify(hierarchy, scan).err());
-        }
-        let lacks_processes =
-            found.as_ref().is_some_and(|(hierarchy, scan)| !sees_pods(hierarchy, &self.root, scan));
-        problems.extend(lacks_processes.then(|| OTHER_PID_NAMESPACE.to_owned()));
-        let (events, interval) = match (&self.inotify, &self.feed) {
-            (Some(inotify), _) if inotify.shortage.is_some() => {
-                (Some("inotify"), SCAN_INTERVAL_WITH_SHORTAGE)
-            }
-            (Some(_), _) => (Some("inotify"), SCAN_INTERVAL),
-            (None, Some(_)) => (Some("eBPF"), SCAN_INTERVAL),
-            (None, _) => (None, SCAN_INTERVAL_WITHOUT_EVENTS),
+
+        let mut problems = Vec::new();
+        let Some((hierarchy, scan)) = self.scan_mounted(&mut problems) else {
+            self.scans = Schedule::after_run(started, self.scan_interval());
+            self.tracker.finish_scan(BTreeSet::new(), 0);
+            self.report_scan(&ScanOutcome { started, hierarchy: None, lacks_processes: false, problems });
+            return;
         };
-        self.scans = Schedule::after_run(now, interval);
-        let root = found.as_ref().and_then(|(hierarchy, _)| hierarchy.directory_of(&self.root.to_string()));
-        let (mount, host_cgroups) =
-            found.map(|(hierarchy, scan)| (hierarchy.mount.display().to_string(), scan.host_cgroups)).unzip();
-        self.tracker.finish_scan(host_cgroups.unwrap_or_default(), if is_complete { newest } else { 0 });
-        let problem = (!problems.is_empty()).then(|| problems.join("; "));
+
+        self.apply_scan(&hierarchy, &scan);
+        if let Some(missing) = &scan.missing {
+            problems.push(format!("some cgroups could not be read: {missing}"));
+        }
+        if let Err(problem) = self.watch_with_inotify(&hierarchy, &scan) {
+            problems.push(problem);
+        }
+        let lacks_processes = !sees_pods(&hierarchy, &self.root, &scan);
+        if lacks_processes {
+            problems.push(OTHER_PID_NAMESPACE.to_owned());
+        }
+
+        self.scans = Schedule::after_run(started, self.scan_interval());
+        // Only a complete scan of the same hierarchy has seen all cgroups up to the newest one.
+        let is_complete = hierarchy.is_v2 == was_v2 && scan.missing.is_none();
+        let scanned_up_to = if is_complete { newest_cgroup } else { 0 };
+        self.tracker.finish_scan(scan.host_cgroups, scanned_up_to);
+        self.report_scan(&ScanOutcome { started, hierarchy: Some(hierarchy), lacks_processes, problems });
+    }
+
+    /// The time between regular scans. It is shorter if events do not report all changes.
+    fn scan_interval(&self) -> Duration {
+        match &self.inotify {
+            Some(inotify) if inotify.shortage.is_some() => SCAN_INTERVAL_WITH_SHORTAGE,
+            Some(_) => SCAN_INTERVAL,
+            None if self.feed.is_some() => SCAN_INTERVAL,
+            None => SCAN_INTERVAL_WITHOUT_EVENTS,
+        }
+    }
+
+    /// Names the source of the events of cgroups. `None` if there is none.
+    fn event_source(&self) -> Option<&'static str> {
+        if self.inotify.is_some() {
+            Some("inotify")
+        } else if self.feed.is_some() {
+            Some("eBPF")
+        } else {
+            None
+        }
+    }
+
+    /// Writes the outcome of a scan to the report, and logs what differs from the scan before.
+    fn report_scan(&self, outcome: &ScanOutcome) {
+        let hierarchy = outcome.hierarchy.as_ref();
+        let root = hierarchy.and_then(|hierarchy| hierarchy.directory_of(&self.root.to_string()));
+        let mount = hierarchy.map(|hierarchy| hierarchy.mount.display().to_string());
+        let events = self.event_source();
+        let problem = if outcome.problems.is_empty() { None } else { Some(outcome.problems.join("; ")) };
+
         let before = self.view.report();
-        if (&before.hierarchy, &before.problem, before.events) != (&mount, &problem, events) {
+        let has_changed = before.hierarchy != mount || before.problem != problem || before.events != events;
+        if has_changed {
             tracing::info!(hierarchy = mount, events, problem, "watching cgroups");
         }
         let is_new_root = before.root != root;
+
         self.view.edit_report(|report| {
             report.hierarchy = mount;
             report.root = root;
             report.problem = problem;
-            report.lacks_processes = lacks_processes;
+            report.lacks_processes = outcome.lacks_processes;
             report.events = events;
-            report.last_scan = Some(now);
+            report.last_scan = Some(outcome.started);
             report.scans_total += 1;
         });
+
         if is_new_root && let Some(root) = self.view.report().missing_root() {
             tracing::warn!(
                 "{} does not exist, so no process is in a pod; unless the kubelet creates it soon, \
@@ -342,10 +435,15 @@ impl KernelLoop {
         }
     }
 
+    /// Corrects the tracker where it differs from a scan, after another look at each such cgroup.
     fn apply_scan(&mut self, hierarchy: &Hierarchy, scan: &Scan) {
-        // Its events are those of the former hierarchy.
-        self.inotify.take_if(|inotify| inotify.hierarchy != *hierarchy);
+        let watches_other_hierarchy =
+            self.inotify.as_ref().is_some_and(|inotify| inotify.hierarchy != *hierarchy);
+        if watches_other_hierarchy {
+            self.inotify = None;
+        }
         self.tracker.use_hierarchy(hierarchy.is_v2, Instant::now());
+
         for cgroup in self.tracker.differences(scan) {
             if let Some(exists) = is_in(hierarchy, &cgroup) {
                 self.tracker.correct(&cgroup, exists, Instant::now(), &self.store.load());
@@ -357,80 +455,120 @@ impl KernelLoop {
     /// Looks for processes whose exit the eBPF programs have missed.
     fn sweep(&mut self) {
         let started = Instant::now();
-        for pid in self.exits.as_ref().map(ExitWatcher::processes).unwrap_or_default() {
-            if let Some(exit) = self.exits.as_mut().and_then(|exits| exits.check(pid)) {
+
+        let first_processes = self.exits.as_ref().map(ExitWatcher::processes).unwrap_or_default();
+        for pid in first_processes {
+            if let Some(exits) = &mut self.exits
+                && let Some(exit) = exits.check(pid)
+            {
                 self.tracker.exit(exit);
             }
             self.pause();
         }
+
+        // The sweeper is taken out while it runs, because a pause borrows all of `self`.
         if let Some(mut sweeper) = self.sweeper.take() {
             sweeper.sweep(&exists, &mut || self.pause());
             self.sweeper = Some(sweeper);
         }
+
         self.sweeps = Schedule::after_run(started, SCAN_INTERVAL);
     }
 
     /// Scans the mounted hierarchies. Returns the first one with pods, or the first readable one if there are no pods.
     fn scan_mounted(&mut self, problems: &mut Vec<String>) -> Option<(Hierarchy, Scan)> {
-        let mounted = (self.mounted)().unwrap_or_else(|error| {
-            problems.push(format!("/proc/self/mountinfo: {error}"));
-            Vec::new()
-        });
+        let mounted = match (self.mounted)() {
+            Ok(mounted) => mounted,
+            Err(error) => {
+                problems.push(format!("/proc/self/mountinfo: {error}"));
+                Vec::new()
+            }
+        };
+
         let mut first = None;
         for hierarchy in mounted {
             match scan_with_pauses(&hierarchy, &self.root.clone(), &mut || self.pause()) {
                 Ok(scan) if !scan.cgroups.is_empty() => return Some((hierarchy, scan)),
-                Ok(scan) => first = first.or(Some((hierarchy, scan))),
+                Ok(scan) if first.is_none() => first = Some((hierarchy, scan)),
+                Ok(_) => {}
                 Err(error) => problems.push(format!("{}: {error}", hierarchy.mount.display())),
             }
         }
+
         if first.is_none() {
             problems.push("no cgroup hierarchy can be read; mount the node's /sys/fs/cgroup".to_owned());
         }
         first
     }
 
-    /// Watches a hierarchy with inotify, unless the eBPF programs report its events.
+    /// Watches a hierarchy with inotify, unless the eBPF programs report its events. The error is a problem
+    /// for the report: some or all cgroups are not watched.
     fn watch_with_inotify(&mut self, hierarchy: &Hierarchy, scan: &Scan) -> Result<(), String> {
-        let known = self.inotify.take();
-        if hierarchy.is_v2 && self.feed.is_some() {
+        let has_ebpf_events = hierarchy.is_v2 && self.feed.is_some();
+        if has_ebpf_events {
+            self.inotify = None;
             return Ok(());
         }
-        let inotify = known.map_or_else(|| InotifyFeed::new(hierarchy.clone(), self.root.clone()), Ok);
-        let inotify =
-            inotify.map_err(|error| format!("polling every {SCAN_INTERVAL_WITHOUT_EVENTS:?}, because inotify fails: {error}; raise fs.inotify.max_user_instances, or allow eBPF"))?;
-        let inotify = self.inotify.insert(inotify);
+
+        let inotify = match &mut self.inotify {
+            Some(inotify) => inotify,
+            None => {
+                let new = InotifyFeed::new(hierarchy.clone(), self.root.clone()).map_err(|error| {
+                    format!(
+                        "polling every {SCAN_INTERVAL_WITHOUT_EVENTS:?}, because inotify fails: {error}; \
+                         raise fs.inotify.max_user_instances, or allow eBPF"
+                    )
+                })?;
+                self.inotify.insert(new)
+            }
+        };
+
         inotify.update_watches(scan);
-        inotify.shortage.map_or(Ok(()), |error| {
-            Err(format!(
-                "polling every {SCAN_INTERVAL_WITH_SHORTAGE:?}, because not all cgroups are watched: {error}; raise fs.inotify.max_user_watches, or allow eBPF"
-            ))
-        })
+        match inotify.shortage {
+            None => Ok(()),
+            Some(error) => Err(format!(
+                "polling every {SCAN_INTERVAL_WITH_SHORTAGE:?}, because not all cgroups are watched: \
+                 {error}; raise fs.inotify.max_user_watches, or allow eBPF"
+            )),
+        }
     }
 
     /// Waits for an event, a wakeup by another thread or a deadline.
     fn wait(&self) {
-        let due =
-            self.tracker.next_due().into_iter().fold(self.scans.next.min(self.sweeps.next), Instant::min);
-        let time = due.saturating_duration_since(Instant::now());
-        let mut fds = vec![PollFd::new(&self.view.wakeup, PollFlags::IN)];
-        fds.extend(self.feed.iter().map(|feed| PollFd::from_borrowed_fd(feed.fd(), PollFlags::IN)));
-        fds.extend(self.inotify.iter().map(|inotify| PollFd::from_borrowed_fd(inotify.fd(), PollFlags::IN)));
-        let timeout = Timespec::try_from(time).ok();
-        // The loop checks everything after each wait. The call fails at once if the kernel has no memory.
-        if poll(&mut fds, timeout.as_ref()).is_err_and(|error| error != rustix::io::Errno::INTR) {
-            std::thread::sleep(time.min(MIN_SCAN_INTERVAL));
+        let mut due = self.scans.next.min(self.sweeps.next);
+        if let Some(tracker_due) = self.tracker.next_due() {
+            due = due.min(tracker_due);
         }
+        let time = due.saturating_duration_since(Instant::now());
+
+        let mut fds = vec![PollFd::new(&self.view.wakeup, PollFlags::IN)];
+        if let Some(feed) = &self.feed {
+            fds.push(PollFd::from_borrowed_fd(feed.fd(), PollFlags::IN));
+        }
+        if let Some(inotify) = &self.inotify {
+            fds.push(PollFd::from_borrowed_fd(inotify.fd(), PollFlags::IN));
+        }
+
+        // The loop checks everything after each wait, so it does not matter which descriptor is ready.
+        let timeout = Timespec::try_from(time).ok();
+        match poll(&mut fds, timeout.as_ref()) {
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            // The call fails at once if the kernel has no memory.
+            Err(_) => std::thread::sleep(time.min(MIN_SCAN_INTERVAL)),
+        }
+
+        // Reset the eventfd. This fails if nobody has written to it.
         let _ = rustix::io::read(self.view.wakeup.as_fd(), &mut [0; 8]);
     }
 }
 
 /// Whether a cgroup exists now. `None` if that cannot be read.
 fn is_in(hierarchy: &Hierarchy, cgroup: &FoundCgroup) -> Option<bool> {
-    match hierarchy.directory_of(&cgroup.path).map(Directory::at) {
-        Some(Ok(directory)) => Some(directory.id == cgroup.id),
-        Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => None,
-        _ => Some(false),
+    let Some(path) = hierarchy.directory_of(&cgroup.path) else { return Some(false) };
+    match Directory::at(path) {
+        Ok(directory) => Some(directory.id == cgroup.id),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Some(false),
+        Err(_) => None,
     }
 }
 

@@ -34,6 +34,15 @@ struct PendingCgroup {
     hints_end: Option<Instant>,
 }
 
+/// How the tracker has learned of a cgroup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FoundBy {
+    /// An event has reported its creation.
+    Event,
+    /// A scan has found it.
+    Scan,
+}
+
 /// Applies events and scans. The function `H` receives the hints.
 pub(super) struct Tracker<H> {
     root: CgroupRoot,
@@ -96,7 +105,7 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
     /// Applies an event.
     pub(super) fn apply(&mut self, event: KernelEvent, now: Instant, pods: &Snapshot) {
         match event {
-            KernelEvent::CgroupCreated { id, path } => self.create(id, &path, true, now, pods),
+            KernelEvent::CgroupCreated { id, path } => self.create(id, &path, FoundBy::Event, now, pods),
             KernelEvent::CgroupPopulated { id, is_populated } => self.populate(id, is_populated),
             KernelEvent::CgroupReleased(id) => self.release(id, now),
             // The eBPF programs keep the maps of processes. Exits of containers arrive by `Self::exit`.
@@ -104,10 +113,11 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
             | KernelEvent::ProcessExecuted(..)
             | KernelEvent::ProcessExited(..)
             | KernelEvent::FirstProcessExited(..) => {}
-            KernelEvent::OomKilled(cgroup, _) => {
-                let cgroup = self.cgroups.get(cgroup);
-                if let Some(container) = cgroup.and_then(|cgroup| cgroup.container.clone()) {
-                    (self.hint)(RuntimeHint::OutOfMemory(container));
+            KernelEvent::OomKilled(id, _) => {
+                if let Some(cgroup) = self.cgroups.get(id)
+                    && let Some(container) = &cgroup.container
+                {
+                    (self.hint)(RuntimeHint::OutOfMemory(container.clone()));
                 }
             }
             KernelEvent::EventsLost(count) => {
@@ -120,12 +130,21 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
 
     /// Sets the hierarchy that has the pods. The IDs in v1 and v2 are independent, so no known cgroup exists in the other one.
     pub(super) fn use_hierarchy(&mut self, is_v2: bool, now: Instant) {
-        if self.is_v2 != is_v2 {
-            let known: Vec<_> = self.cgroups.cgroups().iter().map(|(id, _)| id).collect();
-            known.into_iter().for_each(|id| self.release(id, now));
-            self.host_cgroups.iter_mut().for_each(|cgroups| *cgroups = Arc::default());
-            (self.is_v2, self.scanned_up_to, self.is_changed) = (is_v2, 0, true);
+        if self.is_v2 == is_v2 {
+            return;
         }
+
+        let known: Vec<_> = self.cgroups.cgroups().iter().map(|(id, _)| id).collect();
+        for id in known {
+            self.release(id, now);
+        }
+        if let Some(host_cgroups) = &mut self.host_cgroups {
+            *host_cgroups = Arc::default();
+        }
+
+        self.is_v2 = is_v2;
+        self.scanned_up_to = 0;
+        self.is_changed = true;
     }
 
     /// Returns the cgroups that only the table has, and then those that only the scan has.
@@ -133,22 +152,29 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
     /// A scan leaves out cgroups, and events are applied while it runs. So the caller must look whether each of these exists
     /// now, and then call [`Tracker::correct`].
     pub(super) fn differences(&self, scan: &Scan) -> Vec<FoundCgroup> {
-        let found: HashSet<_> = scan.cgroups.iter().map(|cgroup| cgroup.id).collect();
-        let known = self.cgroups.cgroups().iter().filter(|(_, cgroup)| cgroup.released.is_none());
-        let missing = known.filter(|(id, _)| !found.contains(id));
-        let is_known = |found: &FoundCgroup| {
-            self.cgroups
-                .get(found.id)
-                .is_some_and(|known| known.released.is_none() && *known.path == found.path)
-        };
-        let missing = missing.map(|(id, cgroup)| FoundCgroup { id, path: cgroup.path.to_string() });
-        missing.chain(scan.cgroups.iter().filter(|found| !is_known(found)).cloned()).collect()
+        let scanned: HashSet<_> = scan.cgroups.iter().map(|cgroup| cgroup.id).collect();
+        let mut differences = Vec::new();
+
+        for (id, known) in self.cgroups.cgroups().iter() {
+            if known.released.is_none() && !scanned.contains(&id) {
+                differences.push(FoundCgroup { id, path: known.path.to_string() });
+            }
+        }
+
+        for found in &scan.cgroups {
+            let known = self.cgroups.get(found.id);
+            let is_known = known.is_some_and(|known| known.released.is_none() && *known.path == found.path);
+            if !is_known {
+                differences.push(found.clone());
+            }
+        }
+        differences
     }
 
     /// Adds or removes a cgroup whose event is missing.
     pub(super) fn correct(&mut self, cgroup: &FoundCgroup, exists: bool, now: Instant, pods: &Snapshot) {
         if exists {
-            self.create(cgroup.id, &cgroup.path, false, now, pods);
+            self.create(cgroup.id, &cgroup.path, FoundBy::Scan, now, pods);
         } else {
             self.release(cgroup.id, now);
         }
@@ -156,7 +182,8 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
 
     /// Sets [`KernelTables::host_cgroups`] and [`KernelTables::scanned_up_to`].
     pub(super) fn finish_scan(&mut self, host_cgroups: BTreeSet<CgroupId>, scanned_up_to: u64) {
-        (self.host_cgroups, self.scanned_up_to) = (Some(Arc::new(host_cgroups)), scanned_up_to);
+        self.host_cgroups = Some(Arc::new(host_cgroups));
+        self.scanned_up_to = scanned_up_to;
         self.is_changed = true;
     }
 
@@ -174,48 +201,74 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
     /// Adds to [`KernelTables::read_cgroups`].
     pub(super) fn count_read_cgroups(&mut self, count: u64) {
         self.read_cgroups += count;
-        self.is_changed |= count > 0;
+        if count > 0 {
+            self.is_changed = true;
+        }
     }
 
     /// Reports the exit of a container's first process, if that process has run in the container's cgroup. Otherwise it
     /// was something else, such as a virtual machine, and its exit code is not that of the container.
-    pub(super) fn exit(&mut self, FirstExit { container, first_cgroup, cgroup, code }: FirstExit) {
-        let mut cgroups = first_cgroup.into_iter().chain([cgroup]).filter_map(|id| self.cgroups.get(id));
-        if self.is_v2 && cgroups.any(|cgroup| cgroup.container.as_ref() == Some(&container)) {
+    pub(super) fn exit(&mut self, exit: FirstExit) {
+        if !self.is_v2 {
+            return;
+        }
+        let FirstExit { container, first_cgroup, cgroup: last_cgroup, code } = exit;
+        let is_of_container = |id: CgroupId| {
+            self.cgroups.get(id).is_some_and(|cgroup| cgroup.container.as_ref() == Some(&container))
+        };
+        if first_cgroup.is_some_and(is_of_container) || is_of_container(last_cgroup) {
             (self.hint)(RuntimeHint::Exited(container, code));
         }
     }
 
     /// Handles deadlines, and publishes the tables if they have changed.
     pub(super) fn advance(&mut self, now: Instant, pods: &Snapshot) {
-        self.is_changed |= self.cgroups.expire(now, self.keep);
-        for _ in 0..RETRY_BATCH {
-            let Some(due) = self.pending.first_entry().filter(|first| first.key().0 <= now) else { break };
-            let ((_, id), pending) = due.remove_entry();
-            self.retry(id, &pending, now, pods);
+        if self.cgroups.expire(now, self.keep) {
+            self.is_changed = true;
         }
+        self.retry_due_cgroups(now, pods);
+
         if self.is_everything_due && self.next_everything().is_none_or(|next| next <= now) {
             self.is_everything_due = false;
             self.last_everything = Some(now);
             (self.hint)(RuntimeHint::Everything);
         }
-        if std::mem::take(&mut self.is_changed) {
-            self.view.edit_report(|report| report.is_table_full = self.cgroups.is_full());
-            self.view.publish(KernelTables {
-                cgroups: self.cgroups.cgroups().clone(),
-                is_v2: self.is_v2,
-                scanned_up_to: self.scanned_up_to,
-                read_cgroups: self.read_cgroups,
-                host_cgroups: self.host_cgroups.clone(),
-            });
+
+        if self.is_changed {
+            self.is_changed = false;
+            self.publish();
         }
+    }
+
+    /// Retries up to [`RETRY_BATCH`] pending cgroups whose time has come.
+    fn retry_due_cgroups(&mut self, now: Instant, pods: &Snapshot) {
+        for _ in 0..RETRY_BATCH {
+            let Some(first) = self.pending.first_entry() else { return };
+            let (due, id) = *first.key();
+            if now < due {
+                return;
+            }
+            let pending = first.remove();
+            self.retry(id, &pending, now, pods);
+        }
+    }
+
+    fn publish(&self) {
+        self.view.edit_report(|report| report.is_table_full = self.cgroups.is_full());
+        self.view.publish(KernelTables {
+            cgroups: self.cgroups.cgroups().clone(),
+            is_v2: self.is_v2,
+            scanned_up_to: self.scanned_up_to,
+            read_cgroups: self.read_cgroups,
+            host_cgroups: self.host_cgroups.clone(),
+        });
     }
 
     /// The next deadline of [`Tracker::advance`].
     pub(super) fn next_due(&self) -> Option<Instant> {
         let expiry = self.cgroups.oldest_release().map(|at| at + self.keep);
         let retry = self.pending.first_key_value().map(|((at, _), _)| *at);
-        let everything = self.next_everything().filter(|_| self.is_everything_due);
+        let everything = if self.is_everything_due { self.next_everything() } else { None };
         [expiry, retry, everything].into_iter().flatten().min()
     }
 
@@ -229,11 +282,14 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         std::mem::take(&mut self.is_scan_requested)
     }
 
-    fn create(&mut self, id: CgroupId, path: &str, is_seen_from_start: bool, now: Instant, pods: &Snapshot) {
+    /// Adds a cgroup of a pod to the table and to the kernel's map, and sends a hint if it is that of a
+    /// container. Plans a retry if its entry in the map is incomplete. Ignores cgroups outside of pods.
+    fn create(&mut self, id: CgroupId, path: &str, found_by: FoundBy, now: Instant, pods: &Snapshot) {
         let Some(mut cgroup) = PodCgroup::of(path, &self.root) else { return };
         // A cgroup that a scan has found probably has processes. If not, its removal only causes an unnecessary hint.
-        cgroup.is_populated = !is_seen_from_start;
+        cgroup.is_populated = found_by == FoundBy::Scan;
         let container = cgroup.own_container().cloned();
+
         if !self.cgroups.insert(id, cgroup) {
             // The table or the pod's share of it is full. A later scan may find room.
             if self.cgroups.get(id).is_none() {
@@ -242,21 +298,29 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
             return;
         }
         self.is_changed = true;
+
         let pod = self.pod_of(path, pods);
-        if let (Some(pod), Some(container)) = (&pod, &container) {
+        if let Some(pod) = &pod
+            && let Some(container) = &container
+        {
             (self.hint)(RuntimeHint::Appeared(pod.clone(), container.clone()));
         }
-        if !self.write_entry(id, pods) {
+
+        let is_complete = self.write_entry(id, pods);
+        if !is_complete {
             let pending = PendingCgroup { delay: FIRST_RETRY, hints_end: Some(now + HINT_TIME) };
             self.pending.insert((now + FIRST_RETRY, id), pending);
         }
     }
 
+    /// Records whether a cgroup has processes. Sends a hint if a container has lost its last one.
     fn populate(&mut self, id: CgroupId, is_populated: bool) {
-        let Some(known) = self.cgroups.get(id).filter(|known| known.is_populated != is_populated) else {
+        let Some(known) = self.cgroups.get(id) else { return };
+        if known.is_populated == is_populated {
             return;
-        };
-        let ended = known.own_container().filter(|_| !is_populated).cloned();
+        }
+        let ended = if is_populated { None } else { known.own_container().cloned() };
+
         self.cgroups.edit(id, |cgroup| cgroup.is_populated = is_populated);
         self.is_changed = true;
         if let Some(container) = ended {
@@ -264,64 +328,104 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         }
     }
 
+    /// Marks a cgroup as removed, and removes it from the kernel's map. Sends a hint if this is the first
+    /// sign of the end of a container.
     fn release(&mut self, id: CgroupId, now: Instant) {
         let Some(cgroup) = self.cgroups.release(id, now) else { return };
         self.is_changed = true;
-        if let Some(map) = self.map.as_mut().filter(|_| self.is_v2) {
+        if self.is_v2
+            && let Some(map) = &mut self.map
+        {
             map.remove(id);
         }
+
         // In v1, the removal of the cgroup is the first event at the end of a container. In v2, there was an earlier
         // event, unless it was lost.
-        if let Some(container) = cgroup.own_container().filter(|_| cgroup.is_populated || !self.is_v2) {
+        let is_first_sign = cgroup.is_populated || !self.is_v2;
+        if is_first_sign && let Some(container) = cgroup.own_container() {
             (self.hint)(RuntimeHint::Ended(container.clone()));
         }
     }
 
     /// Tries again to find the pod of a new cgroup, and to complete its entry in the kernel's map.
+    ///
+    /// While the pod is unknown, the retries repeat the hint, with growing pauses, for [`HINT_TIME`]. Later
+    /// retries only try to complete the entry.
     fn retry(&mut self, id: CgroupId, pending: &PendingCgroup, now: Instant, pods: &Snapshot) {
         let Some(cgroup) = self.cgroups.get(id).filter(|cgroup| cgroup.released.is_none()).cloned() else {
             return;
         };
-        let (container, pod) = (cgroup.own_container().cloned(), self.pod_of(&cgroup.path, pods));
-        let is_known = pod.as_ref().is_some_and(|pod| pods.get(pod.as_str()).is_some());
-        if is_known && self.write_entry(id, pods) {
+        let container = cgroup.own_container().cloned();
+        let pod = self.pod_of(&cgroup.path, pods);
+
+        let is_pod_known = pod.as_ref().is_some_and(|pod| pods.get(pod.as_str()).is_some());
+        if is_pod_known {
+            let is_complete = self.write_entry(id, pods);
+            if !is_complete {
+                // The map is full, so hints would not help.
+                self.retry_late(id, pending, now);
+            }
             return;
         }
-        // If the pod is known, the map is full, and hints would not help.
-        if !is_known && pending.hints_end.is_some_and(|end| now < end) {
+
+        if pending.hints_end.is_some_and(|end| now < end) {
             let delay = (pending.delay * 2).min(LAST_RETRY);
             self.pending.insert((now + delay, id), PendingCgroup { delay, ..*pending });
-            if let (Some(pod), Some(container)) = (pod, container) {
+            if let Some(pod) = pod
+                && let Some(container) = container
+            {
                 (self.hint)(RuntimeHint::Appeared(pod, container));
             }
             return;
         }
-        if !is_known && pending.hints_end.is_some() && container.is_some() {
+
+        let have_hints_just_ended = pending.hints_end.is_some();
+        if have_hints_just_ended && container.is_some() {
             tracing::debug!(cgroup = &*cgroup.path, "no source knows the pod of this cgroup");
             self.view.edit_report(|report| report.unknown_total += 1);
         }
+        self.retry_late(id, pending, now);
+    }
+
+    /// Ends the hints for a cgroup, and adds it to the next retry that all such cgroups share.
+    fn retry_late(&mut self, id: CgroupId, pending: &PendingCgroup, now: Instant) {
         // Without the map, there is no entry to complete.
-        if self.map.is_some() && self.is_v2 {
-            let next =
-                *self.late_retry.insert(self.late_retry.filter(|at| now < *at).unwrap_or(now + LATE_RETRY));
-            self.pending.insert((next, id), PendingCgroup { hints_end: None, ..*pending });
+        if self.map.is_none() || !self.is_v2 {
+            return;
         }
+        let next = match self.late_retry {
+            Some(planned) if now < planned => planned,
+            _ => now + LATE_RETRY,
+        };
+        self.late_retry = Some(next);
+        self.pending.insert((next, id), PendingCgroup { hints_end: None, ..*pending });
     }
 
     /// Writes the entry of a cgroup to the kernel's map, which contains only cgroups of cgroup2. Returns whether the
     /// entry is complete or the cgroup needs none. Until a source reports the pod, the entry lacks the pod's name.
     fn write_entry(&mut self, id: CgroupId, pods: &Snapshot) -> bool {
-        let cgroup = self.cgroups.get(id).filter(|cgroup| cgroup.is_of_runtime);
-        let Some(cgroup) = cgroup else { return true };
+        let Some(cgroup) = self.cgroups.get(id) else { return true };
+        if !cgroup.is_of_runtime {
+            return true;
+        }
+
         let container = cgroup.container.clone();
         let Some(pod) = self.pod_of(&cgroup.path, pods) else { return false };
         let name = pods.get(pod.as_str()).map(|record| (record.namespace().clone(), record.name().clone()));
         let has_name = name.is_some();
-        let map = self.map.as_mut().filter(|_| self.is_v2);
-        map.is_none_or(|map| {
-            (cgroup.is_nested || map.track(id, container.is_some()))
-                && map.put(id, &CgroupOwner { pod, container, name })
-        }) && has_name
+
+        let map = match &mut self.map {
+            Some(map) if self.is_v2 => map,
+            _ => return has_name,
+        };
+        if !cgroup.is_nested {
+            let is_tracked = map.track(id, container.is_some());
+            if !is_tracked {
+                return false;
+            }
+        }
+        let is_written = map.put(id, &CgroupOwner { pod, container, name });
+        is_written && has_name
     }
 
     fn pod_of(&self, path: &str, pods: &Snapshot) -> Option<PodUid> {

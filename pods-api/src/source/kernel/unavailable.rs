@@ -102,14 +102,20 @@ pub(super) fn check_system() -> Result<Hierarchy, EbpfUnavailable> {
     if version < FIRST_KERNEL {
         return Err(EbpfUnavailable::OldKernel(release));
     }
+
     // A container has no securityfs. There, the kernel's command line can show the mode.
-    let modes = std::fs::read_to_string("/sys/kernel/security/lockdown");
-    if modes.or_else(|_| std::fs::read_to_string("/proc/cmdline")).is_ok_and(|text| is_confidential(&text)) {
+    let modes = std::fs::read_to_string("/sys/kernel/security/lockdown")
+        .or_else(|_| std::fs::read_to_string("/proc/cmdline"));
+    if modes.is_ok_and(|text| is_confidential(&text)) {
         return Err(EbpfUnavailable::Lockdown);
     }
-    if let Some(missing) = capabilities(None).ok().and_then(|own| missing_capabilities(own.effective)) {
+
+    if let Ok(own) = capabilities(None)
+        && let Some(missing) = missing_capabilities(own.effective)
+    {
         return Err(EbpfUnavailable::Capability(missing));
     }
+
     let hierarchy = Hierarchy::cgroup2().ok_or(EbpfUnavailable::CgroupV1)?;
     if version < FIRST_WITHOUT_MEMLOCK {
         raise_memlock()?;
@@ -129,7 +135,9 @@ fn kernel_release() -> String {
 /// Returns the major and minor version of a kernel release such as `6.1.0-13-amd64`.
 fn version(release: &str) -> (u32, u32) {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse().unwrap_or(0));
-    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
+    let major = numbers.next().unwrap_or(0);
+    let minor = numbers.next().unwrap_or(0);
+    (major, minor)
 }
 
 /// Whether the lockdown mode, which is in brackets, is `confidentiality`.
@@ -144,8 +152,12 @@ fn missing_capabilities(effective: CapabilitySet) -> Option<String> {
     if effective.contains(CapabilitySet::SYS_ADMIN) {
         return None;
     }
-    let missing = NEEDED.iter().filter(|(capability, _)| !effective.contains(*capability));
-    let missing: Vec<_> = missing.map(|(_, name)| *name).collect();
+
+    let missing: Vec<_> = NEEDED
+        .iter()
+        .filter(|(capability, _)| !effective.contains(*capability))
+        .map(|(_, name)| *name)
+        .collect();
     match missing[..] {
         [] => None,
         [one] => Some(format!("{one} is")),

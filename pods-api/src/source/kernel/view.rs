@@ -123,12 +123,16 @@ impl KernelView {
 
     /// The containers whose cgroup has processes. `None` unless the kernel reports each cgroup that appears or becomes empty.
     pub(crate) fn watched_containers(&self) -> Option<HashSet<ContainerId>> {
-        let (report, tables) = (self.report(), self.tables());
+        let report = self.report();
+        let tables = self.tables();
         let has_problem = report.problem.is_some() || report.is_degraded();
-        (tables.is_v2 && report.events.is_some() && !has_problem).then(|| {
-            let populated = tables.cgroups.iter().filter(|(_, it)| it.is_populated && it.released.is_none());
-            populated.filter_map(|(_, cgroup)| cgroup.own_container().cloned()).collect()
-        })
+        if !tables.is_v2 || report.events.is_none() || has_problem {
+            return None;
+        }
+
+        let cgroups = tables.cgroups.iter().map(|(_, cgroup)| cgroup);
+        let populated = cgroups.filter(|cgroup| cgroup.is_populated && cgroup.released.is_none());
+        Some(populated.filter_map(|cgroup| cgroup.own_container().cloned()).collect())
     }
 
     /// Describes the state in one line, for `/readyz?verbose` and `doctor`.
@@ -148,6 +152,7 @@ impl KernelView {
         if report.lost_total > 0 {
             text = format!("{text}, {} events lost", report.lost_total);
         }
+
         if let Some(root) = report.missing_root() {
             text = format!(
                 "{text}; {} does not exist, so no process is in a pod; correct --cgroup-root, or leave it out",

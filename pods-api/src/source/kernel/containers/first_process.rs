@@ -30,55 +30,78 @@ impl FirstProcess {
     /// Searches the directories of a container's cgroups. `None` while the runtime still prepares the process.
     pub(super) fn find(cgroups: &[PathBuf]) -> Option<Self> {
         let pids = members(cgroups);
-        let processes = pids.iter().filter_map(|pid| Process::new(*pid).ok());
-        let (stat, process) = processes
-            .filter_map(|process| Some((process.stat().ok()?, process)))
+        let opened = pids.iter().filter_map(|pid| Process::new(*pid).ok());
+        let with_stat = opened.filter_map(|process| Some((process.stat().ok()?, process)));
+        // The first process is the oldest one whose parent is not in the container.
+        let (stat, process) = with_stat
             .filter(|(stat, _)| !pids.contains(&stat.ppid))
             .min_by_key(|(stat, _)| stat.starttime)?;
+
         let has_executed = stat.flags & StatFlags::PF_FORKNOEXEC.bits() == 0;
+        if !has_executed {
+            return None;
+        }
         // The PID may have been reused before its directory was opened.
-        (has_executed && members(cgroups).contains(&stat.pid)).then(|| Self::read(&process, &stat))?
+        if !members(cgroups).contains(&stat.pid) {
+            return None;
+        }
+        Self::read(&process, &stat)
     }
 
     /// Reads the namespaces again, because a privileged process can change them. `None` if the process has ended.
     pub(super) fn read_again(&self) -> Option<Self> {
         let namespaces = NAMESPACES.map(|kind| namespace_of(self.pid.as_raw(), kind));
+
         let process = Process::new(self.pid.as_raw()).ok()?;
-        let stat = process.stat().ok().filter(|stat| stat.starttime == self.started && is_running(stat))?;
+        let stat = process.stat().ok()?;
+        let is_same_process = stat.starttime == self.started;
+        if !is_same_process || !is_running(&stat) {
+            return None;
+        }
+
         if namespaces == self.namespaces.map(Some) { Some(*self) } else { Self::read(&process, &stat) }
     }
 
     /// Whether the process is still in its mount and network namespace. It cannot leave its PID namespace.
     pub(super) fn has_stayed(&self) -> bool {
-        let mut own = NAMESPACES.into_iter().zip(self.namespaces).take(2).filter(|(_, inode)| *inode != 0);
-        own.all(|(kind, inode)| namespace_of(self.pid.as_raw(), kind) == Some(inode))
+        let is_still_in =
+            |kind: &str, inode: u64| inode == 0 || namespace_of(self.pid.as_raw(), kind) == Some(inode);
+        let [mount, network, _] = self.namespaces;
+        is_still_in("mnt", mount) && is_still_in("net", network)
     }
 
     /// Whether the process can get the capability to change its namespaces. Others need a new user namespace for that.
     pub(super) fn is_privileged(&self) -> bool {
-        let status = Process::new(self.pid.as_raw()).and_then(|process| process.status());
-        status.is_ok_and(|status| status.capbnd.is_none_or(|set| set & CapabilitySet::SYS_ADMIN.bits() != 0))
+        let Ok(status) = Process::new(self.pid.as_raw()).and_then(|process| process.status()) else {
+            return false;
+        };
+        status.capbnd.is_none_or(|bounding_set| bounding_set & CapabilitySet::SYS_ADMIN.bits() != 0)
     }
 
     /// Reads the namespaces of a process. `None` if it has ended.
     pub(crate) fn read(process: &Process, stat: &Stat) -> Option<Self> {
-        let namespaces = NAMESPACES.map(|kind| {
-            let own = namespace_of(stat.pid, kind)?;
-            // The parent belongs to the runtime, which can have other namespaces than the first process of the node.
-            // A security module can hide the latter.
-            (namespace_of(stat.ppid, kind)? != own && namespace_of(1, kind) != Some(own)).then_some(own)
-        });
+        let namespaces = NAMESPACES.map(|kind| own_namespace(stat, kind).unwrap_or(0));
+
         // This goes through the open directory of the process, so it fails if the PID has been reused.
-        process.stat().ok().filter(is_running)?;
-        Some(Self {
-            pid: Pid::new(stat.pid)?,
-            started: stat.starttime,
-            namespaces: namespaces.map(Option::unwrap_or_default),
-        })
+        let stat_after = process.stat().ok()?;
+        if !is_running(&stat_after) {
+            return None;
+        }
+        Some(Self { pid: Pid::new(stat.pid)?, started: stat.starttime, namespaces })
     }
 }
 
-/// The first thread can end before the others.
+/// Returns the inode of a namespace of a process. `None` for one of the node, and if it cannot be read.
+fn own_namespace(stat: &Stat, kind: &str) -> Option<u64> {
+    let own = namespace_of(stat.pid, kind)?;
+    // The parent belongs to the runtime, which can have other namespaces than the first process of the node.
+    // A security module can hide the latter.
+    let of_runtime = namespace_of(stat.ppid, kind)?;
+    let is_of_node = own == of_runtime || namespace_of(1, kind) == Some(own);
+    if is_of_node { None } else { Some(own) }
+}
+
+/// Whether a process has a thread that has not ended. The first thread can end before the others.
 fn is_running(stat: &Stat) -> bool {
     stat.state != 'Z' || stat.num_threads > 1
 }
@@ -86,9 +109,11 @@ fn is_running(stat: &Stat) -> bool {
 /// Reads the inode from a link such as `net:[4026531840]`. To follow the link, the kernel would create a file.
 fn namespace_of(pid: i32, kind: &str) -> Option<u64> {
     let link = fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok()?;
-    link.to_str()?.strip_suffix(']')?.split_once('[')?.1.parse().ok()
+    let (_, inode) = link.to_str()?.strip_suffix(']')?.split_once('[')?;
+    inode.parse().ok()
 }
 
+/// Returns the PIDs in these cgroups, up to [`MAX_PROCESSES`].
 fn members(cgroups: &[PathBuf]) -> BTreeSet<i32> {
     let lists: String =
         cgroups.iter().filter_map(|cgroup| fs::read_to_string(cgroup.join("cgroup.procs")).ok()).collect();

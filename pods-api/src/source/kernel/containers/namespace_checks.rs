@@ -25,6 +25,7 @@ pub(super) struct NamespaceChecks {
 }
 
 impl NamespaceChecks {
+    /// Adds a running container as a new one, unless it is known. Removes a container that does not run.
     pub(super) fn set(&mut self, id: &ContainerId, is_running: bool, now: Instant) {
         if !is_running {
             for containers in [&mut self.new, &mut self.privileged, &mut self.ordinary] {
@@ -40,26 +41,43 @@ impl NamespaceChecks {
         self.next_round
     }
 
-    /// Returns the containers to check now.
+    /// Returns the containers to check now: none before the next round, and otherwise the next ordinary ones,
+    /// the privileged and the new ones. Each new one then becomes privileged or ordinary.
     pub(super) fn take_due(
         &mut self,
         now: Instant,
         is_privileged: impl Fn(&ContainerId) -> bool,
     ) -> Vec<ContainerId> {
-        if self.next_round.take_if(|at| *at <= now).is_none() {
+        let is_round_due = self.next_round.is_some_and(|at| at <= now);
+        if !is_round_due {
             return Vec::new();
         }
-        let count = ORDINARY_PER_ROUND.max(self.ordinary.len().div_ceil(MAX_ROUNDS)).min(self.ordinary.len());
-        let after = self.position.take().map_or(Bound::Unbounded, Bound::Excluded);
-        let ordinary = self.ordinary.range((after, Bound::Unbounded)).chain(&self.ordinary).take(count);
-        let mut due: Vec<_> = ordinary.cloned().collect();
-        self.position = due.last().cloned();
+
+        let mut due = self.next_ordinary();
         due.extend(self.privileged.iter().chain(&self.new).cloned());
+
         for id in std::mem::take(&mut self.new) {
-            if is_privileged(&id) { &mut self.privileged } else { &mut self.ordinary }.insert(id);
+            if is_privileged(&id) {
+                self.privileged.insert(id);
+            } else {
+                self.ordinary.insert(id);
+            }
         }
-        self.next_round = (!due.is_empty()).then_some(now + ROUND);
+
+        self.next_round = if due.is_empty() { None } else { Some(now + ROUND) };
         due
+    }
+
+    /// Returns the ordinary containers of this round. Continues after those of the last round, and wraps
+    /// around.
+    fn next_ordinary(&mut self) -> Vec<ContainerId> {
+        let total = self.ordinary.len();
+        let count = ORDINARY_PER_ROUND.max(total.div_ceil(MAX_ROUNDS)).min(total);
+        let after = self.position.take().map_or(Bound::Unbounded, Bound::Excluded);
+        let rest = self.ordinary.range((after, Bound::Unbounded));
+        let next: Vec<_> = rest.chain(&self.ordinary).take(count).cloned().collect();
+        self.position = next.last().cloned();
+        next
     }
 }
 

@@ -6,8 +6,8 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pods_api_proto::podsapi::v1::ContainerEvent;
 use pods_api_proto::podsapi::v1::container_event::Type;
+use pods_api_proto::podsapi::v1::{Container, ContainerEvent};
 
 use super::first_process::FirstProcess;
 use super::namespace_checks::NamespaceChecks;
@@ -54,10 +54,25 @@ struct TrackedContainer {
     cgroups: BTreeSet<CgroupId>,
     pod: Option<PodUid>,
     process: ProcessState,
-    /// When the next search is due, and the pause before it.
-    retry: Option<(Instant, Duration)>,
-    /// The last event, and a hash of the pod's labels. Selectors depend on them, so their change repeats the event.
-    sent: Option<(Arc<ContainerEvent>, Option<u64>)>,
+    /// The last search that was planned.
+    retry: Option<PlannedSearch>,
+    sent: Option<SentEvent>,
+}
+
+/// A further search for the first process of a container.
+#[derive(Clone, Copy)]
+struct PlannedSearch {
+    due: Instant,
+    /// The pause before it.
+    pause: Duration,
+}
+
+/// The last event of a container.
+#[derive(PartialEq)]
+struct SentEvent {
+    event: Arc<ContainerEvent>,
+    /// A hash of the pod's labels. Selectors depend on them, so their change repeats the event.
+    labels_hash: Option<u64>,
 }
 
 #[derive(Default, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +81,26 @@ enum ProcessState {
     Unknown,
     Running(FirstProcess),
     Ended,
+}
+
+/// The order of the cgroups of a container. The first one gives the container its path.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum CgroupRank {
+    Own,
+    RemovedOwn,
+    Nested,
+}
+
+impl CgroupRank {
+    fn of(cgroup: &PodCgroup) -> Self {
+        if cgroup.is_nested {
+            Self::Nested
+        } else if cgroup.released.is_some() {
+            Self::RemovedOwn
+        } else {
+            Self::Own
+        }
+    }
 }
 
 impl ContainerTracker {
@@ -79,71 +114,115 @@ impl ContainerTracker {
         now: Instant,
     ) -> Vec<ContainerChange> {
         let mut due = self.apply_cgroups(&tables.cgroups);
-        for pod in changed_pods.iter().cloned().map(Some).chain((!changed_pods.is_empty()).then_some(None)) {
-            let of_pod =
-                self.by_pod.range((pod.clone(), ContainerId::from(""))..).take_while(|(of, _)| *of == pod);
-            due.extend(of_pod.map(|(_, id)| id.clone()));
+        for pod in changed_pods {
+            self.add_containers_of(Some(pod), &mut due);
         }
-        while self.retries.first().is_some_and(|(at, _)| *at <= now) {
-            due.extend(self.retries.pop_first().map(|(_, id)| id));
+        // Any changed pod can be that of a container whose pod is not certain.
+        if !changed_pods.is_empty() {
+            self.add_containers_of(None, &mut due);
         }
-        let process = |id: &ContainerId| match &self.containers.get(id)?.process {
-            ProcessState::Running(process) => Some(process),
-            _ => None,
-        };
-        let checked = self.checks.take_due(now, |id| process(id).is_some_and(|it| facts.is_privileged(it)));
-        due.extend(checked.into_iter().filter(|id| !process(id).is_some_and(|it| facts.has_stayed(it))));
+        self.take_due_retries(now, &mut due);
+        self.check_namespaces(facts, now, &mut due);
+
         let mut changes = Vec::new();
         for id in due {
             let Some(mut container) = self.containers.remove(&id) else { continue };
             self.by_pod.remove(&(container.pod.clone(), id.clone()));
-            let event = container.describe(&id, tables, pods, facts);
-            let pod = container.pod.as_ref().and_then(|uid| pods.get_or_deleted(uid.as_str()));
-            let sent =
-                event.map(|event| (Arc::new(event), pod.map(|pod| self.hasher.hash_one(pod.labels()))));
-            if let Some((event, _)) = sent.as_ref().filter(|_| sent != container.sent) {
-                changes.push((id.clone(), Some(event.clone())));
-                container.sent = sent;
+
+            if let Some(event) = container.describe(&id, tables, pods, facts)
+                && let Some(event) = container.record_if_new(event, pods, &self.hasher)
+            {
+                changes.push((id.clone(), Some(event)));
             }
-            // The program of a sandbox only sleeps.
-            let is_sandbox =
-                container.sent.iter().flat_map(|(event, _)| &event.container).any(|it| it.sandbox);
-            self.checks.set(&id, matches!(container.process, ProcessState::Running(_)) && !is_sandbox, now);
+            self.checks.set(&id, container.needs_namespace_checks(), now);
+
             if container.cgroups.is_empty() {
                 changes.push((id, None));
-                continue;
+            } else {
+                self.put_back(id, container, now);
             }
-            self.retries.extend(container.schedule_retry(now).map(|at| (at, id.clone())));
-            self.by_pod.insert((container.pod.clone(), id.clone()));
-            self.containers.insert(id, container);
         }
         changes
     }
 
-    /// When [`ContainerTracker::update`] is due although nothing has changed.
-    pub(super) fn next_due(&self) -> Option<Instant> {
-        self.retries.first().map(|(at, _)| *at).into_iter().chain(self.checks.next_round()).min()
+    /// Adds the containers of a pod to `due`. `None` stands for those whose pod is not certain.
+    fn add_containers_of(&self, pod: Option<&PodUid>, due: &mut BTreeSet<ContainerId>) {
+        let first = (pod.cloned(), ContainerId::from(""));
+        let of_pod = self.by_pod.range(first..).take_while(|(owner, _)| owner.as_ref() == pod);
+        due.extend(of_pod.map(|(_, id)| id.clone()));
     }
 
-    /// Returns the containers whose cgroups have changed.
+    /// Moves the containers whose next search is due to `due`.
+    fn take_due_retries(&mut self, now: Instant, due: &mut BTreeSet<ContainerId>) {
+        while self.retries.first().is_some_and(|(at, _)| *at <= now) {
+            if let Some((_, id)) = self.retries.pop_first() {
+                due.insert(id);
+            }
+        }
+    }
+
+    /// Runs a round of the checks of namespaces, if it is time for one. Adds each checked container to `due`,
+    /// unless its first process is still in its namespaces.
+    fn check_namespaces(
+        &mut self,
+        facts: &impl ContainerFacts,
+        now: Instant,
+        due: &mut BTreeSet<ContainerId>,
+    ) {
+        let process_of = |id: &ContainerId| self.containers.get(id)?.running_process();
+        let is_privileged =
+            |id: &ContainerId| process_of(id).is_some_and(|process| facts.is_privileged(process));
+        for id in self.checks.take_due(now, is_privileged) {
+            let has_stayed = process_of(&id).is_some_and(|process| facts.has_stayed(process));
+            if !has_stayed {
+                due.insert(id);
+            }
+        }
+    }
+
+    /// Tracks a container again that an update has taken out, and plans another search if it needs one.
+    fn put_back(&mut self, id: ContainerId, mut container: TrackedContainer, now: Instant) {
+        if let Some(at) = container.schedule_retry(now) {
+            self.retries.insert((at, id.clone()));
+        }
+        self.by_pod.insert((container.pod.clone(), id.clone()));
+        self.containers.insert(id, container);
+    }
+
+    /// When [`ContainerTracker::update`] is due although nothing has changed.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        let next_retry = self.retries.first().map(|(at, _)| *at);
+        [next_retry, self.checks.next_round()].into_iter().flatten().min()
+    }
+
+    /// Assigns the cgroups that differ in `newer` to their containers. Returns the containers whose cgroups
+    /// have changed.
     fn apply_cgroups(&mut self, newer: &PodCgroups) -> BTreeSet<ContainerId> {
+        let older = std::mem::replace(&mut self.cgroups, newer.clone());
         let mut changed = BTreeSet::new();
-        for (cgroup, entries) in std::mem::replace(&mut self.cgroups, newer.clone()).changes(newer) {
-            let [old, new] = entries.map(|entry| entry?.container.clone());
-            if let Some(container) = old.as_ref().and_then(|id| self.containers.get_mut(id)) {
-                container.cgroups.remove(&cgroup);
+        for change in older.changes(newer) {
+            if let Some(old) = change.old
+                && let Some(id) = &old.container
+            {
+                if let Some(container) = self.containers.get_mut(id) {
+                    container.cgroups.remove(&change.id);
+                }
+                changed.insert(id.clone());
             }
-            if let Some(id) = &new {
-                self.containers.entry(id.clone()).or_default().cgroups.insert(cgroup);
+            if let Some(new) = change.new
+                && let Some(id) = &new.container
+            {
+                self.containers.entry(id.clone()).or_default().cgroups.insert(change.id);
+                changed.insert(id.clone());
             }
-            changed.extend(old.into_iter().chain(new));
         }
         changed
     }
 }
 
 impl TrackedContainer {
-    /// Returns the current state as an event. `None` if there is nothing to report yet.
+    /// Updates the pod and the first process, and returns the current state as an event. `None` while the pod
+    /// is not certain.
     fn describe(
         &mut self,
         id: &ContainerId,
@@ -153,65 +232,154 @@ impl TrackedContainer {
     ) -> Option<ContainerEvent> {
         let mut cgroups: Vec<_> =
             self.cgroups.iter().filter_map(|id| Some((*id, &**tables.cgroups.get(*id)?))).collect();
-        // A privileged container can give a cgroup of its own pod the name of another pod's container.
-        self.pod = self.pod.take().or_else(|| facts.pod_of(cgroups.first()?.1, pods));
+
+        // A privileged container can give a cgroup of its own pod the name of another pod's container. So the
+        // oldest cgroup determines the pod, and those of other pods do not count.
+        if self.pod.is_none() {
+            let (_, oldest) = cgroups.first()?;
+            self.pod = facts.pod_of(oldest, pods);
+        }
         let uid = self.pod.clone()?;
         cgroups.retain(|(_, cgroup)| facts.pod_of(cgroup, pods).is_none_or(|pod| pod == uid));
-        cgroups.sort_by_key(|(_, cgroup)| (cgroup.is_nested, cgroup.released.is_some() && !cgroup.is_nested));
-        let existing = cgroups.iter().map(|(_, cgroup)| *cgroup).filter(|cgroup| cgroup.released.is_none());
-        let existing: Vec<_> = existing.take(MAX_SEARCHED).collect();
-        // The removal of a nested cgroup can lack its event.
-        let own = existing.first().filter(|cgroup| !cgroup.is_nested);
         let pod = pods.get_or_deleted(uid.as_str()).map(Arc::as_ref);
-        self.process = match (self.process, own) {
-            (_, None) => ProcessState::Unknown,
-            // An empty cgroup proves no end, because the process can have left it.
-            (ProcessState::Running(process), _) => {
-                facts.read_again(&process).map_or(ProcessState::Ended, ProcessState::Running)
-            }
-            // Until the container runs, a process in the node's mount namespace belongs to the runtime.
-            (ProcessState::Unknown, _) => facts
-                .find_process(&existing)
-                .filter(|process| {
-                    process.namespaces[0] != 0 || pod.is_some_and(|pod| pod.view().shows_running(id.as_str()))
-                })
-                .map_or(ProcessState::Unknown, ProcessState::Running),
-            (ended, _) => ended,
-        };
+
+        cgroups.sort_by_key(|(_, cgroup)| CgroupRank::of(cgroup));
+        let existing: Vec<_> = cgroups
+            .iter()
+            .map(|(_, cgroup)| *cgroup)
+            .filter(|cgroup| cgroup.released.is_none())
+            .take(MAX_SEARCHED)
+            .collect();
+        // Only the container's own cgroup counts here, because the removal of a nested one can lack its
+        // event.
+        let exists = existing.first().is_some_and(|cgroup| !cgroup.is_nested);
+        self.process =
+            if exists { self.read_process(id, &existing, pod, facts) } else { ProcessState::Unknown };
 
         // What is no longer known of a removed container stays as it was.
-        let mut event = self.sent.as_ref().map(|(event, _)| ContainerEvent::clone(event)).unwrap_or_default();
-        let was_removed = event.r#type() == Type::Removed;
-        event.set_type(if own.is_some() { Type::Updated } else { Type::Removed });
+        let mut event = self.sent.as_ref().map(|sent| ContainerEvent::clone(&sent.event)).unwrap_or_default();
+        let stays_removed = !exists && event.r#type() == Type::Removed;
+        event.set_type(if exists { Type::Updated } else { Type::Removed });
+
         let container = event.container.get_or_insert_default();
-        (container.id, container.pod_uid) = (id.to_string(), uid.to_string());
-        if let Some((_, first)) = cgroups.first().filter(|_| own.is_some() || !was_removed) {
-            container.cgroup_path = first.path.to_string();
-            container.cgroup_ids = cgroups.iter().filter(|_| tables.is_v2).map(|(id, _)| id.0).collect();
+        set_names(container, id, &uid, pod);
+        if !stays_removed {
+            set_cgroups(container, &cgroups, tables);
         }
-        if let Some(known) =
-            pod.map(Record::containers).unwrap_or_default().iter().find(|known| known.id == *id)
-        {
-            (container.name, container.sandbox) =
-                (known.name.as_deref().unwrap_or_default().to_owned(), known.name.is_none());
-        }
-        (container.pid, [container.mount_namespace, container.network_namespace, container.pid_namespace]) =
-            match self.process {
-                ProcessState::Running(process) => (process.pid.as_raw(), process.namespaces),
-                _ => (0, [0; 3]),
-            };
+        set_process(container, self.running_process());
         Some(event)
     }
 
-    /// Returns the time of another search, if the process is unknown and none is planned.
+    /// Returns the new state of the first process of a container that exists. Searches `cgroups` if the
+    /// process is unknown, and reads it again if it was running.
+    fn read_process(
+        &self,
+        id: &ContainerId,
+        cgroups: &[&PodCgroup],
+        pod: Option<&Record>,
+        facts: &impl ContainerFacts,
+    ) -> ProcessState {
+        match self.process {
+            ProcessState::Unknown => {
+                let Some(process) = facts.find_process(cgroups) else { return ProcessState::Unknown };
+                // Until the container runs, a process in the node's mount namespace belongs to the runtime.
+                let [mount_namespace, ..] = process.namespaces;
+                let is_of_container =
+                    mount_namespace != 0 || pod.is_some_and(|pod| pod.view().shows_running(id.as_str()));
+                if is_of_container { ProcessState::Running(process) } else { ProcessState::Unknown }
+            }
+            // An empty cgroup proves no end, because the process can have left it.
+            ProcessState::Running(process) => match facts.read_again(&process) {
+                Some(process) => ProcessState::Running(process),
+                None => ProcessState::Ended,
+            },
+            ProcessState::Ended => ProcessState::Ended,
+        }
+    }
+
+    /// Records an event as the last one, and returns it for sending. `None` if neither the event nor the
+    /// labels of the pod have changed.
+    fn record_if_new(
+        &mut self,
+        event: ContainerEvent,
+        pods: &Snapshot,
+        hasher: &RandomState,
+    ) -> Option<Arc<ContainerEvent>> {
+        let pod = self.pod.as_ref().and_then(|uid| pods.get_or_deleted(uid.as_str()));
+        let labels_hash = pod.map(|pod| hasher.hash_one(pod.labels()));
+        let new = SentEvent { event: Arc::new(event), labels_hash };
+        if self.sent.as_ref() == Some(&new) {
+            return None;
+        }
+        let event = new.event.clone();
+        self.sent = Some(new);
+        Some(event)
+    }
+
+    fn running_process(&self) -> Option<&FirstProcess> {
+        match &self.process {
+            ProcessState::Running(process) => Some(process),
+            ProcessState::Unknown | ProcessState::Ended => None,
+        }
+    }
+
+    /// Whether the first process runs, and may change its namespaces. The program of a sandbox only sleeps.
+    fn needs_namespace_checks(&self) -> bool {
+        let described = self.sent.as_ref().and_then(|sent| sent.event.container.as_ref());
+        let is_sandbox = described.is_some_and(|container| container.sandbox);
+        self.running_process().is_some() && !is_sandbox
+    }
+
+    /// Plans another search if the process of an existing container is unknown, and returns its time. `None`
+    /// if no search is needed, one is planned already, or the last one is over.
     fn schedule_retry(&mut self, now: Instant) -> Option<Instant> {
-        let event = &self.sent.as_ref()?.0;
+        let event = &self.sent.as_ref()?.event;
         if self.process != ProcessState::Unknown || event.r#type() == Type::Removed {
             return None;
         }
-        let pause = self.retry.map_or(Some(FIRST_RETRY), |(due, pause)| (due <= now).then_some(2 * pause));
-        pause.filter(|pause| *pause <= LAST_RETRY).map(|pause| self.retry.insert((now + pause, pause)).0)
+
+        let pause = match self.retry {
+            None => FIRST_RETRY,
+            Some(planned) if now < planned.due => return None,
+            Some(past) => 2 * past.pause,
+        };
+        if pause > LAST_RETRY {
+            return None;
+        }
+
+        let due = now + pause;
+        self.retry = Some(PlannedSearch { due, pause });
+        Some(due)
     }
+}
+
+/// Sets the IDs of a container and its pod. Also sets its name, if the pod has the container.
+fn set_names(container: &mut Container, id: &ContainerId, uid: &PodUid, pod: Option<&Record>) {
+    container.id = id.to_string();
+    container.pod_uid = uid.to_string();
+
+    let of_pod = pod.map(Record::containers).unwrap_or_default();
+    if let Some(known) = of_pod.iter().find(|known| known.id == *id) {
+        container.name = known.name.as_deref().unwrap_or_default().to_owned();
+        container.sandbox = known.name.is_none();
+    }
+}
+
+/// Sets the path of the first cgroup and, in cgroup2, the IDs of all. Changes nothing if there is no cgroup.
+fn set_cgroups(container: &mut Container, cgroups: &[(CgroupId, &PodCgroup)], tables: &KernelTables) {
+    let Some((_, first)) = cgroups.first() else { return };
+    container.cgroup_path = first.path.to_string();
+    container.cgroup_ids =
+        if tables.is_v2 { cgroups.iter().map(|(id, _)| id.0).collect() } else { Vec::new() };
+}
+
+/// Sets the PID and the namespaces. They are 0 without a running process.
+fn set_process(container: &mut Container, process: Option<&FirstProcess>) {
+    container.pid = process.map_or(0, |process| process.pid.as_raw());
+    let [mount, network, pid] = process.map_or([0; 3], |process| process.namespaces);
+    container.mount_namespace = mount;
+    container.network_namespace = network;
+    container.pid_namespace = pid;
 }
 
 #[cfg(test)]

@@ -2,8 +2,6 @@
 
 use std::cell::Cell;
 
-use pods_api_proto::podsapi::v1::Container;
-
 use super::*;
 use crate::pod::Pid;
 use crate::source::kernel::cgroup_path::{CgroupRoot, PodPath};
