@@ -79,12 +79,16 @@ fn name_of(pod: &SourcePod) -> (Namespace, PodName) {
     (pod.namespace.clone(), pod.name.clone())
 }
 
+/// Adds a claim to its group, and the group's former winner to `affected`.
 fn insert<K: Eq + Hash>(groups: &mut Groups<K>, key: K, claim: Claim, affected: &mut BTreeSet<Arc<OsStr>>) {
     let group = groups.entry(key).or_default();
-    affected.extend(group.last().map(|last| Arc::clone(&last.file)));
+    if let Some(last) = group.last() {
+        affected.insert(Arc::clone(&last.file));
+    }
     group.insert(claim);
 }
 
+/// Removes the claim of a file from its group, and adds the group's new winner to `affected`.
 fn remove<K: Eq + Hash>(
     groups: &mut Groups<K>,
     key: &K,

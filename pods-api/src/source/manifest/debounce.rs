@@ -68,6 +68,7 @@ impl Debouncer {
             FileChange::Replaced => QUIET,
             FileChange::Gone => ABSENCE,
         };
+
         if let Some(pending) = self.pending.get_mut(name) {
             // A chmod in the middle of a write does not complete the file.
             if change == FileChange::Replaced && pending.change == FileChange::Writing {
@@ -77,6 +78,7 @@ impl Debouncer {
             pending.change = change;
             return true;
         }
+
         if self.pending.len() == MAX_PENDING {
             return false;
         }
@@ -85,6 +87,8 @@ impl Debouncer {
         true
     }
 
+    /// Records a write, and returns the pause before the file is read. The pause grows fourfold with each
+    /// write in quick succession.
     fn quiet_after_write(&mut self, name: &OsStr, now: Instant) -> Duration {
         self.writes.retain(|_, (last, _)| now.duration_since(*last) < PIECES);
         let pieces = self.writes.get(name).map_or(0, |&(_, pieces)| pieces + 1);

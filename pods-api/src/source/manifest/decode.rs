@@ -6,7 +6,8 @@ use super::problem::{Problem, Problems};
 use super::validate::{Findings, text, validate};
 use crate::pod::{PodUid, SourcePod};
 use crate::wire::{
-    TextError, TreeNode, Value, decode_yaml_text, encode_pod, parse_json, parse_yaml, spaces, unknown_fields,
+    FieldError, TextError, TreeNode, Value, decode_yaml_text, encode_pod, parse_json, parse_yaml, spaces,
+    unknown_fields,
 };
 
 /// The number of unknown fields that are reported for a manifest.
@@ -30,20 +31,26 @@ pub fn decode(
     origin: Origin<'_>,
     seen: impl FnOnce(&PodUid) -> String,
 ) -> Result<DecodedManifest, Problems> {
-    decode_pod(bytes, origin, seen).map_err(|mut problems| {
-        let Ok(text) = decode_yaml_text(bytes) else { return problems };
-        if text.trim().is_empty() {
-            return Problems::one(1, "", "the file is empty");
-        }
-        let first_line = problems.kept().first().map_or(0, |problem| problem.line as usize);
-        if let Some((line, space)) = spaces::find_near(&text, first_line) {
-            let line = line.try_into().unwrap_or_default();
-            problems.insert(Problem { line, field: String::new(), reason: format!("this line has {space}") });
-        }
-        problems
-    })
+    decode_pod(bytes, origin, seen).map_err(|problems| explain(problems, bytes))
 }
 
+/// Names the causes of problems that an editor does not show: an empty file, or an unusual space near the
+/// first problem.
+fn explain(mut problems: Problems, bytes: &[u8]) -> Problems {
+    let Ok(text) = decode_yaml_text(bytes) else { return problems };
+    if text.trim().is_empty() {
+        return Problems::one(1, "", "the file is empty");
+    }
+
+    let first_line = problems.kept().first().map_or(0, |problem| problem.line as usize);
+    if let Some((line, space)) = spaces::find_near(&text, first_line) {
+        let line = line.try_into().unwrap_or_default();
+        problems.insert(Problem { line, field: String::new(), reason: format!("this line has {space}") });
+    }
+    problems
+}
+
+/// Parses a manifest, sets its defaults, makes it a pod of this node, validates it and encodes it.
 fn decode_pod(
     bytes: &[u8],
     origin: Origin<'_>,
@@ -52,31 +59,31 @@ fn decode_pod(
     let mut pod = parse(bytes)?;
     check_kind(&pod)?;
     set_defaults(&mut pod);
-    // Some defaults copy a value. An error must name the field that the user has written, and not the copy.
-    let content = encode_pod(&pod)
-        .map_err(|error| parse(bytes).ok().and_then(|written| encode_pod(&written).err()).unwrap_or(error))?;
+    let content = encode_pod(&pod).map_err(|error| error_as_written(bytes).unwrap_or(error))?;
     check_name(&pod)?;
+
     let (uid, is_uid_provisional) = pod_uid(&pod, origin, &content);
     let seen = seen(&uid);
     place_on_node(&mut pod, origin.node_name, &uid, &seen);
+
     let Findings { mut problems, notices } = validate(&pod);
     let unknown = unknown_fields(&pod).into_iter().take(MAX_UNKNOWN_FIELDS).map(Problem::from);
     if !problems.kept().is_empty() {
         // A misspelled field can be the reason why another one is missing.
-        unknown.for_each(|problem| problems.insert(problem));
+        for problem in unknown {
+            problems.insert(problem);
+        }
         return Err(problems);
     }
+
     let mut notices = notices.kept().to_vec();
     notices.extend(unknown);
-    notices.extend(second_document(bytes).map(|line| {
-        Problem {
-            line,
-            field: String::new(),
-            reason:
-                "ignored this and later YAML documents, as the kubelet does; give each pod a file of its own"
-                    .into(),
-        }
-    }));
+    if let Some(line) = second_document(bytes) {
+        let reason =
+            "ignored this and later YAML documents, as the kubelet does; give each pod a file of its own";
+        notices.push(Problem { line, field: String::new(), reason: reason.into() });
+    }
+
     let metadata = pod.get("metadata").expect("the name is in it");
     Ok(DecodedManifest {
         pod: SourcePod {
@@ -88,6 +95,13 @@ fn decode_pod(
         },
         notices,
     })
+}
+
+/// Returns the error of encoding a manifest without its defaults, if there is one. Some defaults copy a
+/// value. An error must name the field that the user has written, and not the copy.
+fn error_as_written(bytes: &[u8]) -> Option<FieldError> {
+    let written = parse(bytes).ok()?;
+    encode_pod(&written).err()
 }
 
 /// Parses JSON or YAML. As in the kubelet, the text is JSON if its first character is `{`.
@@ -107,17 +121,25 @@ pub(super) fn parse(bytes: &[u8]) -> Result<TreeNode, TextError> {
 
 /// Returns the line at which a second YAML document begins. Like the kubelet, [`parse`] reads only the first one.
 fn second_document(bytes: &[u8]) -> Option<u32> {
-    let (mut has_first, mut separator) = (false, None);
+    let mut has_first_document = false;
+    // The line of the last `---` after the first document.
+    let mut separator = None;
     for (line, number) in bytes.split(|byte| *byte == b'\n').zip(1..) {
         let line = line.trim_ascii_end();
         // YAML allows `---` at the start of a line only between documents, also within texts of several lines.
         if line == b"---" || line.starts_with(b"--- ") {
-            separator = has_first.then_some(number);
-        } else if !line.is_empty() && !line.trim_ascii_start().starts_with(b"#") && line != b"..." {
+            if has_first_document {
+                separator = Some(number);
+            }
+            continue;
+        }
+
+        let has_content = !line.is_empty() && !line.trim_ascii_start().starts_with(b"#") && line != b"...";
+        if has_content {
             if separator.is_some() {
                 return separator;
             }
-            has_first = true;
+            has_first_document = true;
         }
     }
     None

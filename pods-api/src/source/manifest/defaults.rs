@@ -81,6 +81,7 @@ pub(super) fn set_defaults(pod: &mut TreeNode) {
     let Some(spec) = pod.get_mut("spec") else { return };
     set_each(spec, &SPEC);
     set_service_account(spec);
+
     let host_network = spec.get("hostNetwork").is_some_and(|node| node.value == Value::Bool(true));
     visit(spec, "volumes[]", &mut set_volume_defaults);
     for list in ["containers[]", "initContainers[]", "ephemeralContainers[]"] {
@@ -92,6 +93,7 @@ pub(super) fn set_defaults(pod: &mut TreeNode) {
             visit(spec, list, &mut |container| visit(container, "ports[]", &mut set_host_port));
         }
     }
+
     visit(spec, "overhead", &mut round_up_resources);
     visit(spec, "resources", &mut round_up_requirements);
 }
@@ -100,15 +102,18 @@ pub(super) fn set_defaults(pod: &mut TreeNode) {
 /// `[]` after a name stands for all elements of the list. Missing fields are skipped.
 fn visit(node: &mut TreeNode, path: &str, change: &mut dyn FnMut(&mut TreeNode)) {
     if path.is_empty() {
-        return change(node);
+        change(node);
+        return;
     }
+
     let (field, rest) = path.split_once('.').unwrap_or((path, ""));
-    match field.strip_suffix("[]") {
-        Some(list) => {
-            let items = node.get_mut(list).map(TreeNode::items_mut).unwrap_or_default();
-            items.iter_mut().for_each(|item| visit(item, rest, change));
+    if let Some(list) = field.strip_suffix("[]") {
+        let items = node.get_mut(list).map(TreeNode::items_mut).unwrap_or_default();
+        for item in items {
+            visit(item, rest, change);
         }
-        None => node.get_mut(field).into_iter().for_each(|next| visit(next, rest, change)),
+    } else if let Some(next) = node.get_mut(field) {
+        visit(next, rest, change);
     }
 }
 
@@ -128,7 +133,8 @@ fn set_default(message: &mut TreeNode, field: &str, default: FieldDefault) {
         Bool(value) => (Value::Bool(value), true),
         EmptyObject => (Value::Object(Vec::new()), true),
     };
-    if message.get(field).is_none_or(|old| !is_pointer && is_zero(old)) {
+    let has_value = message.get(field).is_some_and(|old| is_pointer || !is_zero(old));
+    if !has_value {
         message.set(field, TreeNode::new(value));
     }
 }
@@ -146,7 +152,9 @@ fn set_service_account(spec: &mut TreeNode) {
     let fields = ["serviceAccountName", "serviceAccount"];
     let Some(given) = fields.into_iter().find(|field| !text(spec, field).is_empty()) else { return };
     if let Some(account) = spec.get(given).cloned() {
-        fields.into_iter().for_each(|field| spec.set(field, account.clone()));
+        for field in fields {
+            spec.set(field, account.clone());
+        }
     }
 }
 
@@ -167,7 +175,11 @@ fn set_container_defaults(container: &mut TreeNode) {
 
 /// Returns `Always` for an image with the tag `latest`, or with neither tag nor digest.
 fn pull_policy(image: &str) -> &'static str {
-    let (name, digest) = image.split_once('@').map_or((image, None), |(name, digest)| (name, Some(digest)));
+    let (name, digest) = match image.split_once('@') {
+        Some((name, digest)) => (name, Some(digest)),
+        None => (image, None),
+    };
+    // The host of the registry can have a port, so look for a tag only after the last slash.
     let repository = name.rsplit('/').next().unwrap_or(name);
     match repository.split_once(':') {
         Some((_, "latest")) => "Always",
@@ -185,6 +197,7 @@ fn set_requests_from_limits(container: &mut TreeNode) {
     if limits.is_empty() {
         return;
     }
+
     set_default(resources, "requests", EmptyObject);
     let Some(requests) = resources.get_mut("requests") else { return };
     for ObjectMember { key, value } in limits {
@@ -196,8 +209,8 @@ fn set_requests_from_limits(container: &mut TreeNode) {
 
 /// Sets a missing host port to the container port. In the network of the host they are the same.
 fn set_host_port(port: &mut TreeNode) {
-    let number = port.get("containerPort").map(|node| node.value.clone());
-    if let Some(number) = number.filter(|_| port.get("hostPort").is_none_or(is_zero)) {
+    let Some(number) = port.get("containerPort").map(|node| node.value.clone()) else { return };
+    if port.get("hostPort").is_none_or(is_zero) {
         port.set("hostPort", TreeNode::new(number));
     }
 }
@@ -205,9 +218,11 @@ fn set_host_port(port: &mut TreeNode) {
 fn set_volume_defaults(volume: &mut TreeNode) {
     // A volume without a source is an `emptyDir`. An unknown member can be a source of a newer Kubernetes.
     let may_be_source = |member: &ObjectMember| &*member.key != "name" && volume.get(&member.key).is_some();
-    if !matches!(&volume.value, Value::Object(members) if members.iter().any(may_be_source)) {
+    let has_source = matches!(&volume.value, Value::Object(members) if members.iter().any(may_be_source));
+    if !has_source {
         volume.set("emptyDir", TreeNode::new(Value::Object(Vec::new())));
     }
+
     set_each(volume, &VOLUME);
     visit(volume, "ephemeral.volumeClaimTemplate.spec.resources", &mut round_up_requirements);
     visit(volume, "image", &mut |image| {

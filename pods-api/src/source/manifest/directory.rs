@@ -48,10 +48,14 @@ fn is_missing(error: &io::Error) -> bool {
 /// Whether a file with this name can be a manifest. Ignores names that begin with a dot. Without `extensions`, accepts
 /// all others, like the kubelet.
 pub(super) fn is_manifest_name(name: &OsStr, extensions: &[String]) -> bool {
-    let is_known =
-        |extension: &OsStr| extensions.iter().any(|known| *extension == *known.trim_start_matches('.'));
-    !name.as_bytes().starts_with(b".")
-        && (extensions.is_empty() || Path::new(name).extension().is_some_and(is_known))
+    if name.as_bytes().starts_with(b".") {
+        return false;
+    }
+    if extensions.is_empty() {
+        return true;
+    }
+    let Some(extension) = Path::new(name).extension() else { return false };
+    extensions.iter().any(|known| *extension == *known.trim_start_matches('.'))
 }
 
 /// Returns the names of the files in a directory that can be manifests, sorted by their bytes as in the kubelet.
@@ -96,6 +100,7 @@ pub(super) fn read(path: &Path, known: Option<FileVersion>) -> ReadResult {
     })
 }
 
+/// Like [`read`], but returns the error of a system call.
 fn try_read(path: &Path, known: Option<FileVersion>) -> io::Result<ReadResult> {
     // Check the type before opening the file: opening a device or a pipe can have side effects.
     let metadata = fs::metadata(path)?;
@@ -105,22 +110,27 @@ fn try_read(path: &Path, known: Option<FileVersion>) -> io::Result<ReadResult> {
     if known == Some(FileVersion::from(&metadata)) {
         return Ok(ReadResult::Unchanged);
     }
+
     let read_at = SystemTime::now();
     let flags = (OFlags::NONBLOCK | OFlags::NOCTTY).bits().cast_signed();
     let file = File::options().read(true).custom_flags(flags).open(path)?;
+    // The file may have been replaced since the check.
     let metadata = file.metadata()?;
     if !metadata.is_file() {
         return Ok(ReadResult::NotAFile);
     }
+
     // With space for one more byte, two reads are enough to find the end.
     let mut bytes = Vec::with_capacity(metadata.len().min(MAX_MANIFEST_BYTES) as usize + 1);
     file.take(MAX_MANIFEST_BYTES + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > MAX_MANIFEST_BYTES {
         return Ok(ReadResult::Failed(format!("is longer than {} MiB", MAX_MANIFEST_BYTES >> 20)));
     }
+
     let version = FileVersion::from(&metadata);
     let is_recent = read_at < version.changed_at + TIMESTAMP_SLACK;
-    Ok(ReadResult::Content { digest: digest_of(&bytes), bytes, version: (!is_recent).then_some(version) })
+    let reliable_version = if is_recent { None } else { Some(version) };
+    Ok(ReadResult::Content { digest: digest_of(&bytes), bytes, version: reliable_version })
 }
 
 #[cfg(test)]

@@ -15,9 +15,10 @@ use imbl::OrdMap;
 
 use super::claims::Claims;
 use super::config::ManifestConfig;
-use super::decode::decode;
+use super::decode::{DecodedManifest, decode};
 use super::directory::{self, PathKind, ReadResult};
 use super::identity::Origin;
+use super::problem::Problem;
 use super::status::{MAX_DESCRIBED, ManifestReport};
 use crate::pod::{PodUid, SourcePod};
 use crate::util::file_version::FileVersion;
@@ -139,7 +140,9 @@ impl Files {
         self.waiting.remove(name);
         if let Some(loaded) = &pod {
             self.claims.insert(name, &loaded.pod, waits_until.is_none());
-            self.waiting.extend(waits_until.map(|until| (name.to_owned(), until)));
+            if let Some(until) = waits_until {
+                self.waiting.insert(name.to_owned(), until);
+            }
         }
         file.pod = pod;
     }
@@ -156,11 +159,18 @@ impl Files {
         let is_absent = |name: &&OsString| !listed.contains(name.as_os_str()) && !is_changing(name);
         let mut missing: Vec<_> = self.files.keys().filter(is_absent).cloned().collect();
         self.skipped.retain(|name| listed.contains(name.as_os_str()));
+
         for name in names {
-            if !is_changing(name) && !self.read(name, now) && self.files.contains_key(name) {
+            if is_changing(name) {
+                continue;
+            }
+            // A file can disappear after it was listed.
+            let exists = self.read(name, now);
+            if !exists && self.files.contains_key(name) {
                 missing.push(name.clone());
             }
         }
+
         self.remove_expired_pods(now);
         missing
     }
@@ -179,10 +189,15 @@ impl Files {
         if self.path_kind == PathKind::File {
             return;
         }
-        let expired = self.failures.iter().filter(|(name, failure)| {
-            now.duration_since(failure.since) >= self.config.retention && self.pod_of(name).is_some()
-        });
-        for name in expired.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+
+        let is_expired = |failure: &FileFailure| now.duration_since(failure.since) >= self.config.retention;
+        let expired: Vec<_> = self
+            .failures
+            .iter()
+            .filter(|(name, failure)| is_expired(failure) && self.pod_of(name).is_some())
+            .map(|(name, _)| name.clone())
+            .collect();
+        for name in expired {
             self.set_pod(&name, None, None);
             let path = self.path_of(&name);
             tracing::warn!(path = %path.display(), "manifest is still invalid; removing its pod");
@@ -193,7 +208,8 @@ impl Files {
     /// missing.
     fn read(&mut self, name: &OsStr, now: Instant) -> bool {
         let path = self.path_of(name);
-        match directory::read(&path, self.files.get(name).and_then(|file| file.version)) {
+        let known_version = self.files.get(name).and_then(|file| file.version);
+        match directory::read(&path, known_version) {
             ReadResult::Unchanged => {}
             ReadResult::Missing => return false,
             ReadResult::NotAFile => {
@@ -204,13 +220,15 @@ impl Files {
             }
             ReadResult::Failed(reason) => {
                 let file = self.files.entry(name.to_owned()).or_default();
-                (file.version, file.digest) = (None, None);
+                file.version = None;
+                file.digest = None;
                 self.fail(name, format!("{}: {reason}", path.display()), now);
             }
             ReadResult::Content { bytes, digest, version } => {
                 let file = self.files.entry(name.to_owned()).or_default();
                 file.version = version;
-                if file.digest.replace(digest) != Some(digest) {
+                if file.digest != Some(digest) {
+                    file.digest = Some(digest);
                     self.notices.remove(name);
                     self.load(name, &path, &bytes, now);
                 }
@@ -219,40 +237,56 @@ impl Files {
         true
     }
 
+    /// Decodes the new content of a file, and updates its pod and its notices. If the content is invalid,
+    /// records the failure instead.
     fn load(&mut self, name: &OsStr, path: &Path, bytes: &[u8], now: Instant) {
         let origin = Origin { node_name: &self.config.node_name, path };
+        // The time depends on the UID, which only the decoder knows.
         let mut first_seen = Arc::from("");
         let result = decode(bytes, origin, |uid| {
             first_seen = self.seen.get(uid).cloned().unwrap_or_else(now_text);
             first_seen.to_string()
         });
-        let pod = match result {
-            Ok(pod) => pod,
-            Err(error) => return self.fail(name, error.describe(path), now),
+        let DecodedManifest { pod, notices } = match result {
+            Ok(decoded) => decoded,
+            Err(problems) => {
+                self.fail(name, problems.describe(path), now);
+                return;
+            }
         };
-        let is_duplicate = self.published.is_some() && self.claims.has_other(name, &pod.pod);
+
         if self.failures.remove(name).is_some() {
             tracing::info!(path = %path.display(), "manifest is valid again");
         }
-        for notice in &pod.notices {
+        self.add_notices(name, path, &notices);
+        tracing::debug!(path = %path.display(), uid = %pod.uid, name = %pod.name, "manifest loaded");
+
+        self.update_pod(name, LoadedPod { pod, seen: first_seen }, now);
+    }
+
+    /// Logs the notices of a file, and keeps them for the report.
+    fn add_notices(&mut self, name: &OsStr, path: &Path, notices: &[Problem]) {
+        for notice in notices {
             self.notices.entry(name.to_owned()).or_default().push(format!("{}:{notice}", path.display()));
-            let (line, field, reason) = (notice.line, &notice.field, &notice.reason);
+            let Problem { line, field, reason } = notice;
             tracing::warn!(path = %path.display(), line, "problem in a manifest: {field}: {reason}");
         }
-        tracing::debug!(path = %path.display(), uid = %pod.pod.uid, name = %pod.pod.name, "manifest loaded");
-        match self.pod_of(name) {
-            // Keep the same `Arc`, so that the pod does not count as changed.
-            Some(loaded) if loaded.pod == pod.pod => {}
-            before => {
-                let waits_until = if before.is_none() && is_duplicate {
-                    Some(now + DUPLICATE_WAIT)
-                } else {
-                    self.waiting.get(name).copied()
-                };
-                let loaded = Arc::new(LoadedPod { pod: pod.pod, seen: first_seen });
-                self.set_pod(name, Some(loaded), waits_until);
-            }
+    }
+
+    /// Sets the pod of a file, unless it is unchanged. After the first update, a file that had no pod waits
+    /// for [`DUPLICATE_WAIT`] if another file defines the same pod.
+    fn update_pod(&mut self, name: &OsStr, loaded: LoadedPod, now: Instant) {
+        let before = self.pod_of(name);
+        // Keep the same `Arc`, so that the pod does not count as changed.
+        if before.is_some_and(|before| before.pod == loaded.pod) {
+            return;
         }
+
+        let is_new_duplicate =
+            before.is_none() && self.published.is_some() && self.claims.has_other(name, &loaded.pod);
+        let waits_until =
+            if is_new_duplicate { Some(now + DUPLICATE_WAIT) } else { self.waiting.get(name).copied() };
+        self.set_pod(name, Some(Arc::new(loaded)), waits_until);
     }
 
     /// Records that a file is invalid. The last valid pod of the file stays. Logs each reason only once. `reason` contains
@@ -306,6 +340,7 @@ impl Files {
         report.failing = self.failures.len();
         report.failures_total = self.failures_total;
         report.duplicates_total = self.duplicates_total;
+
         for (name, failure) in self.failures.iter().take(MAX_DESCRIBED) {
             report.problems.push(format!("{}; {}", failure.reason, self.effect_of_failure(name)));
         }
@@ -314,18 +349,22 @@ impl Files {
         let mut duplicates: Vec<_> = self.duplicates.iter().take(MAX_DESCRIBED).collect();
         duplicates.sort();
         for name in duplicates {
-            if let Some(loaded) = self.pod_of(name)
-                && let Some(winner) = self.claims.winner_over(name, &loaded.pod)
-            {
-                let (path, winner) = (self.path_of(name), self.path_of(winner));
-                let pod = &loaded.pod.name;
-                report.problems.push(format!(
-                    "{}: ignored, because {} defines the same pod, {pod}",
-                    path.display(),
-                    winner.display()
-                ));
+            if let Some(problem) = self.describe_duplicate(name) {
+                report.problems.push(problem);
             }
         }
+    }
+
+    /// Says which other file defines the pod of an ignored file. `None` if the file is no longer ignored.
+    fn describe_duplicate(&self, name: &OsStr) -> Option<String> {
+        let pod = &self.pod_of(name)?.pod;
+        let winner = self.claims.winner_over(name, pod)?;
+        Some(format!(
+            "{}: ignored, because {} defines the same pod, {}",
+            self.path_of(name).display(),
+            self.path_of(winner).display(),
+            pod.name
+        ))
     }
 }
 

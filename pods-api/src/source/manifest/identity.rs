@@ -34,7 +34,8 @@ pub(super) fn pod_uid(pod: &TreeNode, origin: Origin<'_>, content: &[u8]) -> (Po
         return (uid.into(), false);
     }
     // Neither a node name nor a path contains a zero byte, so different origins never give the same input.
-    let (node_name, path) = (origin.node_name.as_str().as_bytes(), origin.path.as_os_str().as_bytes());
+    let node_name = origin.node_name.as_str().as_bytes();
+    let path = origin.path.as_os_str().as_bytes();
     let digest = digest_of(&[node_name, path, content].join(&0));
     (format!("{digest:032x}").into(), true)
 }
@@ -57,14 +58,17 @@ pub(super) fn place_on_node(pod: &mut TreeNode, node_name: &NodeName, uid: &PodU
     if text(metadata, "namespace").is_empty() {
         metadata.set("namespace", TreeNode::string("default"));
     }
+
     let annotations = object(metadata, "annotations");
     // The kubelet also uses the UID as the hash, because the UIDs that it generates are hashes.
     annotations.set(CONFIG_HASH, TreeNode::string(uid.as_str()));
     annotations.set(CONFIG_SOURCE, TreeNode::string("file"));
     annotations.set(CONFIG_SEEN, TreeNode::string(seen));
+
     let spec = object(pod, "spec");
     spec.set("nodeName", TreeNode::string(node_name.as_str()));
     tolerate_no_execute(spec);
+
     object(pod, "status").set("phase", TreeNode::string("Pending"));
 }
 
@@ -82,15 +86,15 @@ fn tolerate_no_execute(spec: &mut TreeNode) {
     let mut toleration = TreeNode::new(Value::Object(Vec::new()));
     toleration.set("operator", TreeNode::string("Exists"));
     toleration.set("effect", TreeNode::string("NoExecute"));
+
     if spec.get("tolerations").is_none() {
         spec.set("tolerations", TreeNode::new(Value::Array(Vec::new())));
     }
     let Some(TreeNode { value: Value::Array(tolerations), .. }) = spec.get_mut("tolerations") else { return };
+
     let mut is_replaced = false;
     for old in tolerations.iter_mut() {
-        if ["key", "operator", "value", "effect"].map(|field| text(old, field))
-            == ["", "Exists", "", "NoExecute"]
-        {
+        if tolerates_all_no_execute(old) {
             *old = toleration.clone();
             is_replaced = true;
         }
@@ -98,6 +102,14 @@ fn tolerate_no_execute(spec: &mut TreeNode) {
     if !is_replaced {
         tolerations.push(toleration);
     }
+}
+
+/// Whether a toleration is for all `NoExecute` taints, with or without a limit in time.
+fn tolerates_all_no_execute(toleration: &TreeNode) -> bool {
+    text(toleration, "key").is_empty()
+        && text(toleration, "operator") == "Exists"
+        && text(toleration, "value").is_empty()
+        && text(toleration, "effect") == "NoExecute"
 }
 
 #[cfg(test)]

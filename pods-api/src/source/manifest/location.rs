@@ -57,17 +57,18 @@ pub(crate) fn find_manifests(root: &Path) -> ManifestLocation {
         Some(agent) => Path::new(agent).join("pod-manifests"),
         None => DEFAULT.into(),
     };
+
     let mut location = ManifestLocation { path: default, is_guessed: false, problem: None };
     for file in KUBELET_CONFIGURATIONS {
         match static_pod_path(&below_root(file)) {
             // A relative path begins in the directory of the file.
             Ok(StaticPodPath::Set(path)) => {
-                return ManifestLocation::named(Path::new(file).with_file_name("").join(path));
+                let directory = Path::new(file).with_file_name("");
+                return ManifestLocation::named(directory.join(path));
             }
             Ok(StaticPodPath::Unset) => location.is_guessed = true,
             Ok(StaticPodPath::Unknown) => {}
-            Err(error)
-                if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {}
+            Err(error) if is_missing_or_forbidden(&error) => {}
             Err(error) => {
                 location.problem = Some(format!(
                     "cannot use the kubelet's configuration {file}: {error}; correct it and restart, or set --manifests"
@@ -78,6 +79,12 @@ pub(crate) fn find_manifests(root: &Path) -> ManifestLocation {
     location
 }
 
+fn is_missing_or_forbidden(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied)
+}
+
+/// Reads `staticPodPath` from a configuration file of the kubelet.
+///
 /// Reads the file with the parsers of manifests, which follow those of the kubelet.
 fn static_pod_path(file: &Path) -> io::Result<StaticPodPath> {
     check_size(file)?;
@@ -86,6 +93,7 @@ fn static_pod_path(file: &Path) -> io::Result<StaticPodPath> {
     if !metadata.is_file() || metadata.len() == 0 {
         return Ok(StaticPodPath::Unknown);
     }
+
     let configuration = parse(&std::fs::read(file)?).map_err(io::Error::other)?;
     if !matches!(configuration.value, Value::Object(_)) {
         return Err(io::Error::other("it is not an object"));

@@ -73,6 +73,7 @@ impl ManifestSource {
         // The path is part of the UIDs, so it must be absolute, and a slash at its end must make no difference.
         let path = std::path::absolute(&config.path)?.components().collect();
         let config = ManifestConfig { path, ..config };
+
         let report = ManifestReport {
             path: config.path.clone(),
             is_path_guessed: config.is_path_guessed,
@@ -80,6 +81,7 @@ impl ManifestSource {
         };
         let status = Arc::new(ArcCell::new(report));
         let stop = Arc::new(rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
+
         let worker = worker::ManifestWorker::new(config, Arc::clone(&status), watch::inotify, sink);
         let thread = spawn_thread("manifest", {
             let stop = Arc::clone(&stop);
@@ -93,8 +95,10 @@ impl Drop for ManifestSource {
     fn drop(&mut self) {
         // This fails only if the counter is full. Then the thread has been woken already.
         let _ = rustix::io::write(&self.stop, &1_u64.to_ne_bytes());
-        // The panic hook has reported a panic.
-        drop(self.thread.take().map(JoinHandle::join));
+        if let Some(thread) = self.thread.take() {
+            // The panic hook has reported a panic.
+            let _ = thread.join();
+        }
     }
 }
 

@@ -68,12 +68,14 @@ impl ManifestReport {
     pub(crate) fn summary(&self, now: Instant) -> String {
         let mut text = match self.last_scan {
             Some(scan) => {
-                let (pods, files) = (counted(self.pods.len(), "static pod"), counted(self.files, "file"));
+                let pods = counted(self.pods.len(), "static pod");
+                let files = counted(self.files, "file");
                 format!("{pods} in {files}, last complete scan {} ago", format_age(scan, now))
             }
             None => "not scanned yet".to_owned(),
         };
         text = format!("{}: {text}", self.path.display());
+
         if let Some(problem) = &self.path_problem {
             let next_attempt = describe_next_attempt(self.next_attempt, now);
             text = format!("{text}; the path of the manifests {problem}, {next_attempt}");

@@ -65,28 +65,21 @@ impl PathWatch {
     pub(super) fn open(path: &Path, inotify: Result<OwnedFd, Errno>) -> io::Result<Self> {
         let mut watch =
             Self { inotify, path: path.to_owned(), kind: PathKind::Missing, directory: None, parent: None };
-        let add = |inotify: &OwnedFd, path: &Path| {
-            let entries = WatchFlags::CREATE
-                | WatchFlags::MOVED_TO
-                | WatchFlags::MOVED_FROM
-                | WatchFlags::DELETE
-                | WatchFlags::MODIFY
-                | WatchFlags::CLOSE_WRITE
-                | WatchFlags::ATTRIB;
-            let itself = WatchFlags::DELETE_SELF | WatchFlags::MOVE_SELF | WatchFlags::ONLYDIR;
-            inotify::add_watch(inotify, path, entries | itself)
-        };
+
         // Watch the parent first, so that no later change of the path is missed.
-        if let (Ok(inotify), Some(parent)) = (&watch.inotify, path.parent()) {
-            watch.parent = add(inotify, parent).ok();
+        if let Ok(inotify) = &watch.inotify
+            && let Some(parent) = path.parent()
+        {
+            watch.parent = watch_directory(inotify, parent).ok();
         }
+
         watch.kind = kind_of(path)?;
         if watch.kind == PathKind::Directory
             && let Ok(inotify) = &watch.inotify
         {
             // Determine the identity after adding the watch. If the directory is replaced in between, the event of the
             // parent or the next scan opens the path again.
-            match add(inotify, path) {
+            match watch_directory(inotify, path) {
                 Ok(id) => watch.directory = Some((id, id_of(path)?)),
                 Err(error) => watch.inotify = Err(error),
             }
@@ -96,13 +89,18 @@ impl PathWatch {
 
     /// Whether the path is a directory or a file, and still the same one as when it was opened. `false` without events.
     pub(super) fn is_current(&self) -> bool {
-        self.inotify.is_ok()
-            && matches!(self.kind, PathKind::Directory | PathKind::File)
-            && kind_of(&self.path).is_ok_and(|kind| kind == self.kind)
-            && self
-                .directory
-                .as_ref()
-                .is_none_or(|(_, watched)| id_of(&self.path).is_ok_and(|now| now == *watched))
+        let is_watched = self.inotify.is_ok() && matches!(self.kind, PathKind::Directory | PathKind::File);
+        if !is_watched {
+            return false;
+        }
+        let has_same_kind = kind_of(&self.path).is_ok_and(|kind| kind == self.kind);
+        if !has_same_kind {
+            return false;
+        }
+        match self.directory {
+            Some((_, watched)) => id_of(&self.path).is_ok_and(|current| current == watched),
+            None => true,
+        }
     }
 
     /// Whether there are events that [`PathWatch::read`] has not read yet.
@@ -122,6 +120,7 @@ impl PathWatch {
                 Err(Errno::INTR) => continue,
                 Err(error) => return Err(error.into()),
             };
+
             let flags = event.events();
             if flags.contains(ReadFlags::QUEUE_OVERFLOW) {
                 on_event(ManifestEvent::Overflow);
@@ -135,36 +134,60 @@ impl PathWatch {
         }
     }
 
+    /// Converts an event of inotify. `None` if it changes neither the path nor a file in it.
     fn event_of(&self, watch: i32, flags: ReadFlags, name: Option<&OsStr>) -> Option<ManifestEvent> {
         let lost = ReadFlags::DELETE_SELF | ReadFlags::MOVE_SELF | ReadFlags::IGNORED | ReadFlags::UNMOUNT;
         if flags.intersects(lost) {
             return Some(ManifestEvent::Path);
         }
+
         let name = name?;
-        if self.directory.as_ref().is_some_and(|(directory, _)| *directory == watch) {
-            if name == VERSION_LINK {
-                return Some(ManifestEvent::Links);
-            }
-            return Some(ManifestEvent::File(name.to_owned(), change_of(flags, &self.path.join(name))?));
+        if self.directory.is_some_and(|(directory, _)| directory == watch) {
+            self.event_in_directory(flags, name)
+        } else if self.parent == Some(watch) {
+            self.event_in_parent(flags, name)
+        } else {
+            None
         }
-        if self.parent != Some(watch) {
-            return None;
+    }
+
+    /// Converts an event about an entry of the directory with the manifests.
+    fn event_in_directory(&self, flags: ReadFlags, name: &OsStr) -> Option<ManifestEvent> {
+        if name == VERSION_LINK {
+            return Some(ManifestEvent::Links);
         }
+        let change = change_of(flags, &self.path.join(name))?;
+        Some(ManifestEvent::File(name.to_owned(), change))
+    }
+
+    /// Converts an event about an entry of the path's parent, which can be the path itself.
+    fn event_in_parent(&self, flags: ReadFlags, name: &OsStr) -> Option<ManifestEvent> {
         let is_path = self.path.file_name() == Some(name);
+        let is_edit = flags.intersects(ReadFlags::MODIFY | ReadFlags::CLOSE_WRITE | ReadFlags::ATTRIB);
         match self.kind {
             PathKind::File if is_path => {
-                Some(ManifestEvent::File(name.to_owned(), change_of(flags, &self.path)?))
+                let change = change_of(flags, &self.path)?;
+                Some(ManifestEvent::File(name.to_owned(), change))
             }
             PathKind::File if name == VERSION_LINK => Some(ManifestEvent::Links),
             // The watch on the directory reports the changes in it.
-            _ if is_path
-                && !flags.intersects(ReadFlags::MODIFY | ReadFlags::CLOSE_WRITE | ReadFlags::ATTRIB) =>
-            {
-                Some(ManifestEvent::Path)
-            }
+            _ if is_path && !is_edit => Some(ManifestEvent::Path),
             _ => None,
         }
     }
+}
+
+/// Watches a directory and its entries. Returns the watch descriptor.
+fn watch_directory(inotify: &OwnedFd, path: &Path) -> Result<i32, Errno> {
+    let entries = WatchFlags::CREATE
+        | WatchFlags::MOVED_TO
+        | WatchFlags::MOVED_FROM
+        | WatchFlags::DELETE
+        | WatchFlags::MODIFY
+        | WatchFlags::CLOSE_WRITE
+        | WatchFlags::ATTRIB;
+    let itself = WatchFlags::DELETE_SELF | WatchFlags::MOVE_SELF | WatchFlags::ONLYDIR;
+    inotify::add_watch(inotify, path, entries | itself)
 }
 
 fn id_of(path: &Path) -> io::Result<DirectoryId> {
@@ -176,12 +199,9 @@ fn id_of(path: &Path) -> io::Result<DirectoryId> {
 /// it.
 fn change_of(flags: ReadFlags, path: &Path) -> Option<FileChange> {
     if flags.contains(ReadFlags::CREATE) {
-        let is_link = |metadata: std::fs::Metadata| metadata.is_symlink() || metadata.nlink() > 1;
-        return Some(if std::fs::symlink_metadata(path).is_ok_and(is_link) {
-            FileChange::Replaced
-        } else {
-            FileChange::Writing
-        });
+        let metadata = std::fs::symlink_metadata(path);
+        let is_link = metadata.is_ok_and(|metadata| metadata.is_symlink() || metadata.nlink() > 1);
+        return Some(if is_link { FileChange::Replaced } else { FileChange::Writing });
     }
     if flags.contains(ReadFlags::MOVED_TO) {
         return Some(FileChange::Moved);

@@ -41,6 +41,17 @@ pub(super) struct ManifestWorker<S> {
     is_dirty: bool,
 }
 
+/// What a batch of events requires, besides reading the files that they name.
+#[derive(Default)]
+struct FollowUp {
+    /// The path has changed, or its events cannot be read.
+    must_reopen: bool,
+    /// Events were lost, or the debouncer has no room for them.
+    must_scan: bool,
+    /// The targets of symlinks have changed.
+    must_read_links: bool,
+}
+
 impl<S: FnMut(Update)> ManifestWorker<S> {
     pub(super) fn new(
         config: ManifestConfig,
@@ -69,7 +80,8 @@ impl<S: FnMut(Update)> ManifestWorker<S> {
         self.open(Instant::now());
         loop {
             self.publish(Instant::now());
-            if self.wait(stop) {
+            let must_end = self.wait(stop);
+            if must_end {
                 return;
             }
             let now = Instant::now();
@@ -86,9 +98,14 @@ impl<S: FnMut(Update)> ManifestWorker<S> {
             let wait = deadline.saturating_duration_since(Instant::now());
             Timespec::try_from(wait).unwrap_or(Timespec { tv_sec: 1, tv_nsec: 0 })
         });
+
         let mut fds = vec![PollFd::new(stop, PollFlags::IN)];
-        let events = self.watch.as_ref().and_then(|watch| watch.inotify.as_ref().ok());
-        fds.extend(events.iter().map(|events| PollFd::new(events, PollFlags::IN)));
+        if let Some(watch) = &self.watch
+            && let Ok(inotify) = &watch.inotify
+        {
+            fds.push(PollFd::new(inotify, PollFlags::IN));
+        }
+
         match rustix::event::poll(&mut fds, timeout.as_ref()) {
             Ok(_) => !fds[0].revents().is_empty(),
             Err(Errno::INTR) => false,
@@ -99,49 +116,76 @@ impl<S: FnMut(Update)> ManifestWorker<S> {
         }
     }
 
+    /// Passes the changed files to the debouncer. Opens the path again or scans it if that is not enough.
     fn handle_events(&mut self, now: Instant) {
-        let Some(watch) = &self.watch else { return };
-        let (mut reopen, mut rescan, mut links) = (false, false, false);
-        let (debouncer, extensions, kind) = (&mut self.debouncer, &self.config.extensions, watch.kind);
-        let read = watch.read(|event| match event {
-            ManifestEvent::File(name, change) => {
-                // If the path is a file, it can have any name.
-                let is_manifest = kind == PathKind::File || directory::is_manifest_name(&name, extensions);
-                rescan |= is_manifest && !debouncer.on_change(&name, change, now);
-            }
-            ManifestEvent::Path => reopen = true,
-            ManifestEvent::Links => links = true,
-            ManifestEvent::Overflow => {
-                self.report.overflows_total += 1;
-                rescan = true;
-            }
-        });
-        if let Err(error) = read {
-            tracing::warn!(%error, "cannot read file events");
-            reopen = true;
-        }
-        if links {
+        let mut follow_up = self.read_events(now);
+
+        if follow_up.must_read_links {
             for name in self.files.symlinks() {
-                rescan |= !self.debouncer.on_change(&name, FileChange::Replaced, now);
+                let is_enqueued = self.debouncer.on_change(&name, FileChange::Replaced, now);
+                if !is_enqueued {
+                    follow_up.must_scan = true;
+                }
             }
         }
-        if reopen {
+
+        // Opening includes a scan.
+        if follow_up.must_reopen {
             self.open(now);
-        } else if rescan {
+        } else if follow_up.must_scan {
             self.scan(now);
         }
     }
 
+    /// Reads the pending events, and passes those of manifests to the debouncer. Returns what else they
+    /// require.
+    fn read_events(&mut self, now: Instant) -> FollowUp {
+        let mut follow_up = FollowUp::default();
+        let Some(watch) = &self.watch else { return follow_up };
+
+        let result = watch.read(|event| match event {
+            ManifestEvent::File(name, change) => {
+                // If the path is a file, it can have any name.
+                let is_manifest = watch.kind == PathKind::File
+                    || directory::is_manifest_name(&name, &self.config.extensions);
+                if !is_manifest {
+                    return;
+                }
+                let is_enqueued = self.debouncer.on_change(&name, change, now);
+                if !is_enqueued {
+                    follow_up.must_scan = true;
+                }
+            }
+            ManifestEvent::Path => follow_up.must_reopen = true,
+            ManifestEvent::Links => follow_up.must_read_links = true,
+            ManifestEvent::Overflow => {
+                self.report.overflows_total += 1;
+                follow_up.must_scan = true;
+            }
+        });
+
+        if let Err(error) = result {
+            tracing::warn!(%error, "cannot read file events");
+            follow_up.must_reopen = true;
+        }
+        follow_up
+    }
+
+    /// Reads the files whose edit is complete, scans the path if that is due, and notes the end of a wait.
     fn handle_deadlines(&mut self, now: Instant) {
         let due = self.debouncer.take_due(now);
         if !due.is_empty() {
             // The path may have been a file, and may be a directory now.
-            if self.watch.as_ref().is_some_and(|watch| watch.kind == PathKind::File && !watch.is_current()) {
-                return self.open(now);
+            let is_file_outdated =
+                self.watch.as_ref().is_some_and(|watch| watch.kind == PathKind::File && !watch.is_current());
+            if is_file_outdated {
+                self.open(now);
+                return;
             }
             self.refresh(due, now);
             self.is_dirty = true;
         }
+
         if self.next_scan <= now {
             if self.watch.as_ref().is_some_and(PathWatch::is_current) {
                 self.scan(now);
@@ -149,7 +193,11 @@ impl<S: FnMut(Update)> ManifestWorker<S> {
                 self.open(now);
             }
         }
-        self.is_dirty |= self.files.next_wait_end().is_some_and(|end| end <= now);
+
+        // A file that has waited can now replace another one, which changes the published pods.
+        if self.files.next_wait_end().is_some_and(|end| end <= now) {
+            self.is_dirty = true;
+        }
     }
 
     /// Reads the files that are due, and forgets those that were removed.
@@ -159,7 +207,8 @@ impl<S: FnMut(Update)> ManifestWorker<S> {
     fn refresh(&mut self, due: Vec<(OsString, PendingFile)>, now: Instant) {
         let mut gone = Vec::new();
         for (name, file) in due {
-            if self.files.refresh(&name, now) {
+            let exists = self.files.refresh(&name, now);
+            if exists {
                 continue;
             }
             if file.change == FileChange::Gone {
@@ -171,10 +220,12 @@ impl<S: FnMut(Update)> ManifestWorker<S> {
         if gone.is_empty() {
             return;
         }
-        let is_all_read =
-            !self.debouncer.has_complete() && !self.watch.as_ref().is_some_and(PathWatch::has_unread);
+
+        let has_more_to_read =
+            self.debouncer.has_complete() || self.watch.as_ref().is_some_and(PathWatch::has_unread);
         for (name, file) in gone {
-            if is_all_read || now.duration_since(file.since) >= self.config.retention {
+            let has_waited_enough = now.duration_since(file.since) >= self.config.retention;
+            if !has_more_to_read || has_waited_enough {
                 self.files.forget(&name);
             } else {
                 self.debouncer.postpone(name, &file, now);
@@ -184,7 +235,8 @@ impl<S: FnMut(Update)> ManifestWorker<S> {
 
     /// Handles a missing file like an event of its removal, because it may have been renamed.
     fn enqueue_missing(&mut self, name: &OsStr, now: Instant) {
-        if !self.debouncer.on_change(name, FileChange::Gone, now) {
+        let is_enqueued = self.debouncer.on_change(name, FileChange::Gone, now);
+        if !is_enqueued {
             self.files.forget(name);
         }
     }
@@ -194,8 +246,12 @@ impl<S: FnMut(Update)> ManifestWorker<S> {
         self.debouncer.clear();
         let watch = match PathWatch::open(&self.config.path, (self.inotify)()) {
             Ok(watch) => self.watch.insert(watch),
-            Err(error) => return self.handle_path_error(&format!("cannot be watched: {error}"), now),
+            Err(error) => {
+                self.handle_path_error(&format!("cannot be watched: {error}"), now);
+                return;
+            }
         };
+
         match watch.kind {
             kind @ (PathKind::Directory | PathKind::File) => {
                 self.files.set_path_kind(kind);
@@ -206,56 +262,72 @@ impl<S: FnMut(Update)> ManifestWorker<S> {
         }
     }
 
-    /// Scans all files.
+    /// Reads all files that have changed, updates the report, and plans the next scan. Does nothing unless
+    /// the path was opened as a directory or a file.
     fn scan(&mut self, now: Instant) {
-        let names = match self.watch.as_ref().map(|watch| watch.kind) {
+        let listed = match self.watch.as_ref().map(|watch| watch.kind) {
             Some(PathKind::Directory) => directory::candidates(&self.config.path, &self.config.extensions),
             Some(PathKind::File) => {
                 Ok(self.config.path.file_name().map(OsString::from).into_iter().collect())
             }
             _ => return,
         };
-        let names = match names {
+        let names = match listed {
             Ok(names) => names,
-            // If the directory was removed, an event or the retry detects it.
-            Err(error) => return self.handle_path_error(&format!("cannot be listed: {error}"), now),
+            Err(error) => {
+                // If the directory was removed, an event or the retry detects it.
+                self.handle_path_error(&format!("cannot be listed: {error}"), now);
+                return;
+            }
         };
-        let (debouncer, limit) = (&self.debouncer, self.config.retention);
-        let missing = self.files.rescan(&names, now, |name| debouncer.is_pending(name, limit, now));
+
+        let is_changing = |name: &OsStr| self.debouncer.is_pending(name, self.config.retention, now);
+        let missing = self.files.rescan(&names, now, is_changing);
         for name in missing {
             self.enqueue_missing(&name, now);
         }
+
         self.report.rescans_total += 1;
+        self.report.last_scan = Some(now);
         if self.report.path_problem.take().is_some() {
             tracing::info!(path = %self.config.path.display(), files = names.len(), "can read the manifests again");
         }
-        let polling = self.watch.as_ref().and_then(|watch| watch.inotify.as_ref().err()).map(|error| {
-            let limit = if *error == Errno::NOSPC { "watches" } else { "instances" };
-            format!(
-                "polling every {:?}, because inotify fails: {error}; to see changes at once, raise the sysctl \
-                 fs.inotify.max_user_{limit}",
-                self.config.rescan
-            )
-        });
-        if let Some(polling) = polling.as_ref().filter(|_| self.report.polling.is_none()) {
-            tracing::info!(path = %self.config.path.display(), "{polling}");
-        }
-        self.report.polling = polling;
+        self.report_polling();
+
         self.missing_since = None;
-        self.report.last_scan = Some(now);
         self.next_scan = now + self.config.rescan;
         self.is_dirty = true;
+    }
+
+    /// Writes to the report whether the source polls because inotify fails. Logs when that begins.
+    fn report_polling(&mut self) {
+        let Some(PathWatch { inotify: Err(error), .. }) = &self.watch else {
+            self.report.polling = None;
+            return;
+        };
+
+        let limit = if *error == Errno::NOSPC { "watches" } else { "instances" };
+        let polling = format!(
+            "polling every {:?}, because inotify fails: {error}; to see changes at once, raise the sysctl \
+             fs.inotify.max_user_{limit}",
+            self.config.rescan
+        );
+        if self.report.polling.is_none() {
+            tracing::info!(path = %self.config.path.display(), "{polling}");
+        }
+        self.report.polling = Some(polling);
     }
 
     /// Handles a missing path. Removes all pods after [`PATH_ABSENCE`].
     fn handle_missing_path(&mut self, now: Instant) {
         let since = *self.missing_since.get_or_insert(now);
         let absence = now.duration_since(since);
-        let never_scanned = self.report.last_scan.is_none();
-        if absence < PATH_ABSENCE && !never_scanned {
+        let may_be_replaced = absence < PATH_ABSENCE && self.report.last_scan.is_some();
+        if may_be_replaced {
             self.next_scan = since + PATH_ABSENCE;
             return;
         }
+
         self.next_scan = now + RETRY_INTERVAL;
         if self.config.must_exist {
             self.set_problem("does not exist");

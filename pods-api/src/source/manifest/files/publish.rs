@@ -5,49 +5,71 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::{Files, LoadedPod, PathKind};
-use crate::pod::{SourceId, Update};
+use crate::pod::{PodUid, SourceId, Update};
+
+/// How the published pods have changed. A file whose pod was replaced adds to both lists.
+#[derive(Default)]
+struct PublishedChanges {
+    new: Vec<Arc<LoadedPod>>,
+    gone: Vec<PodUid>,
+}
 
 impl Files {
     /// Returns the next update, if there is one. The first update contains all pods, and can be empty. Later ones
     /// contain only changes.
     pub(in crate::source::manifest) fn take_changed(&mut self, now: Instant) -> Option<Update> {
         self.end_waits(now);
+        let is_first = self.published.is_none();
         // Like the kubelet, do not publish an empty set while a single file is invalid.
-        if self.path_kind == PathKind::File && self.published.is_none() && !self.failures.is_empty() {
+        if is_first && self.path_kind == PathKind::File && !self.failures.is_empty() {
             return None;
         }
-        let is_first = self.published.is_none();
-        let mut published = self.published.take().unwrap_or_default();
-        let (mut pods, mut gone) = (Vec::new(), Vec::new());
-        for name in self.claims.take_affected() {
-            let winner = self.winner(&name);
-            let before = match &winner {
-                Some(loaded) => published.insert(name, Arc::clone(loaded)),
-                None => published.remove(&name),
-            };
-            if let (Some(before), Some(winner)) = (&before, &winner)
-                && Arc::ptr_eq(before, winner)
-            {
-                continue;
-            }
-            gone.extend(before.map(|before| before.pod.uid.clone()));
-            pods.extend(winner);
-        }
-        self.published = Some(published);
+
+        let PublishedChanges { new, gone } = self.update_published();
+        // Remove first, so that a pod that was replaced by one with the same UID keeps its time.
         for uid in &gone {
             self.seen.remove(uid);
         }
-        self.seen.extend(pods.iter().map(|loaded| (loaded.pod.uid.clone(), Arc::clone(&loaded.seen))));
-        let pods: Vec<_> = pods.iter().map(|loaded| loaded.pod.clone()).collect();
+        self.seen.extend(new.iter().map(|loaded| (loaded.pod.uid.clone(), Arc::clone(&loaded.seen))));
+
+        let pods: Vec<_> = new.iter().map(|loaded| loaded.pod.clone()).collect();
         if is_first {
-            Some(Update::Set { source: SourceId::Manifest, pods })
-        } else {
-            let is_changed = !pods.is_empty() || !gone.is_empty();
-            is_changed.then_some(Update::Changes { source: SourceId::Manifest, pods, gone })
+            return Some(Update::Set { source: SourceId::Manifest, pods });
         }
+        if pods.is_empty() && gone.is_empty() {
+            return None;
+        }
+        Some(Update::Changes { source: SourceId::Manifest, pods, gone })
     }
 
-    /// Returns the pod of a file. Returns `None` if another file that defines the same pod is used.
+    /// Updates the published pod of each file that may have started or stopped to win.
+    fn update_published(&mut self) -> PublishedChanges {
+        let mut published = self.published.take().unwrap_or_default();
+        let mut changes = PublishedChanges::default();
+        for name in self.claims.take_affected() {
+            let after = self.winner(&name);
+            let before = match &after {
+                Some(loaded) => published.insert(name, Arc::clone(loaded)),
+                None => published.remove(&name),
+            };
+
+            let is_unchanged = before.as_ref().map(Arc::as_ptr) == after.as_ref().map(Arc::as_ptr);
+            if is_unchanged {
+                continue;
+            }
+            if let Some(before) = before {
+                changes.gone.push(before.pod.uid.clone());
+            }
+            if let Some(after) = after {
+                changes.new.push(after);
+            }
+        }
+        self.published = Some(published);
+        changes
+    }
+
+    /// Returns the pod of a file. Returns `None` if it has none, or if another file that defines the same pod
+    /// is used. Keeps the set of ignored files current, and logs a file when it enters that set.
     fn winner(&mut self, name: &Arc<OsStr>) -> Option<Arc<LoadedPod>> {
         let Some(loaded) = self.pod_of(name).cloned() else {
             self.duplicates.remove(name);
@@ -57,10 +79,16 @@ impl Files {
             self.duplicates.remove(name);
             return Some(loaded);
         };
+
         // A file that is still waiting can be a temporary copy.
-        if !self.waiting.contains_key(&**name) && self.duplicates.insert(Arc::clone(name)) {
+        if self.waiting.contains_key(&**name) {
+            return None;
+        }
+        let is_newly_ignored = self.duplicates.insert(Arc::clone(name));
+        if is_newly_ignored {
             self.duplicates_total += 1;
-            let (path, winner) = (self.path_of(name), self.path_of(winner));
+            let path = self.path_of(name);
+            let winner = self.path_of(winner);
             tracing::warn!(path = %path.display(), winner = %winner.display(), pod = %loaded.pod.name,
                 "ignored a manifest: another one defines the same pod");
         }

@@ -12,13 +12,13 @@ const PORTS: std::ops::RangeInclusive<i64> = 1..=65_535;
 #[derive(Default)]
 struct UsedNames<'a> {
     names: HashSet<&'a str>,
+    /// The protocol, the IP address and the number of each port.
     host_ports: HashSet<(&'a str, &'a str, i64)>,
 }
 
 impl Validator {
     /// Validates all containers of a pod spec. `volumes` are the names of the pod's volumes.
     pub(super) fn check_containers(&mut self, spec: &TreeNode, volumes: &HashSet<&str>, at: &FieldPath<'_>) {
-        let mut used = UsedNames::default();
         if spec.get("containers").is_none_or(|list| list.items().is_empty()) {
             self.add_problem(spec, &at.field("containers"), "a pod must have at least one container");
         }
@@ -26,41 +26,42 @@ impl Validator {
             let reason = "ephemeral containers can only be added to a running pod";
             self.add_problem(ephemeral, &at.field("ephemeralContainers"), reason);
         }
+
         let host_network = spec.get("hostNetwork").is_some_and(|node| node.value == Value::Bool(true));
+        let mut used = UsedNames::default();
         for list in ["containers", "initContainers"] {
             let at = at.field(list);
             for (container, at) in items(spec, list, &at) {
                 self.check_container(container, volumes, &at);
                 self.check_unique(&mut used.names, text(container, "name"), container, &at.field("name"));
-                // Of the init containers, only sidecars can have probes and hooks.
-                let is_init = list == "initContainers";
-                let is_sidecar = text(container, "restartPolicy") == "Always";
-                if is_init && !is_sidecar {
-                    for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
-                        if let Some(node) = container.get(field) {
-                            let reason = "an init container can have this only with restartPolicy Always";
-                            self.add_problem(node, &at.field(field), reason);
-                        }
-                    }
-                }
-                // Init containers run one after another, so they can use the same ports of the host.
-                if !is_init {
+                if list == "initContainers" {
+                    // Init containers run one after another, so they can use the same ports of the host.
+                    self.check_init_container(container, &at);
+                } else {
                     self.check_host_ports(container, host_network, &mut used, &at);
                 }
             }
         }
     }
 
+    /// Checks that an init container has no probes and hooks, unless it is a sidecar.
+    fn check_init_container(&mut self, container: &TreeNode, at: &FieldPath<'_>) {
+        let is_sidecar = text(container, "restartPolicy") == "Always";
+        if is_sidecar {
+            return;
+        }
+        for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
+            if let Some(node) = container.get(field) {
+                let reason = "an init container can have this only with restartPolicy Always";
+                self.add_problem(node, &at.field(field), reason);
+            }
+        }
+    }
+
+    /// Checks what applies to containers and init containers alike.
     fn check_container(&mut self, container: &TreeNode, volumes: &HashSet<&str>, at: &FieldPath<'_>) {
         self.check_required(container, "name", at, syntax::DNS_LABEL);
-        let image = container.get("image").unwrap_or(container);
-        match image.as_str().unwrap_or_default() {
-            "" => self.add_problem(image, &at.field("image"), "is required"),
-            name if name.trim() != name => {
-                self.add_problem(image, &at.field("image"), "must not begin or end with white space");
-            }
-            _ => {}
-        }
+        self.check_image(container, at);
         self.check_one_of(container, "imagePullPolicy", at, &["Always", "IfNotPresent", "Never"]);
         self.check_one_of(container, "terminationMessagePolicy", at, &["File", "FallbackToLogsOnError"]);
         self.check_one_of(container, "restartPolicy", at, &["", "Always", "OnFailure", "Never"]);
@@ -68,6 +69,22 @@ impl Validator {
         self.check_environment(container, at);
         self.check_mounts(container, volumes, at);
         self.check_resources(container, at);
+        self.check_probes(container, at);
+        self.check_hooks(container, at);
+    }
+
+    fn check_image(&mut self, container: &TreeNode, at: &FieldPath<'_>) {
+        // If the field is missing, the problem has the line of the container.
+        let node = container.get("image").unwrap_or(container);
+        let image = node.as_str().unwrap_or_default();
+        if image.is_empty() {
+            self.add_problem(node, &at.field("image"), "is required");
+        } else if image.trim() != image {
+            self.add_problem(node, &at.field("image"), "must not begin or end with white space");
+        }
+    }
+
+    fn check_probes(&mut self, container: &TreeNode, at: &FieldPath<'_>) {
         for field in ["livenessProbe", "readinessProbe", "startupProbe"] {
             let Some(probe) = container.get(field) else { continue };
             let at = at.field(field);
@@ -76,12 +93,14 @@ impl Validator {
                 self.add_problem(probe, &at.field("successThreshold"), "must be 1");
             }
         }
-        if let Some(lifecycle) = container.get("lifecycle") {
-            let at = at.field("lifecycle");
-            for hook in ["postStart", "preStop"] {
-                if let Some(handler) = lifecycle.get(hook) {
-                    self.check_handler(handler, &["exec", "httpGet", "tcpSocket", "sleep"], &at.field(hook));
-                }
+    }
+
+    fn check_hooks(&mut self, container: &TreeNode, at: &FieldPath<'_>) {
+        let Some(lifecycle) = container.get("lifecycle") else { return };
+        let at = at.field("lifecycle");
+        for hook in ["postStart", "preStop"] {
+            if let Some(handler) = lifecycle.get(hook) {
+                self.check_handler(handler, &["exec", "httpGet", "tcpSocket", "sleep"], &at.field(hook));
             }
         }
     }
@@ -101,6 +120,8 @@ impl Validator {
         }
     }
 
+    /// Checks that a container's host ports are not in `used`, and adds them. In the network of the host,
+    /// each must also be equal to its container port.
     fn check_host_ports<'a>(
         &mut self,
         container: &'a TreeNode,
@@ -110,14 +131,18 @@ impl Validator {
     ) {
         let at = at.field("ports");
         for (port, at) in items(container, "ports", &at) {
-            let of = |field| port.get(field).and_then(number).unwrap_or_default();
-            let (container_port, host_port) = (of("containerPort"), of("hostPort"));
+            let container_port = port.get("containerPort").and_then(number).unwrap_or(0);
+            let host_port = port.get("hostPort").and_then(number).unwrap_or(0);
             if host_network && host_port != container_port {
                 let reason = "must be the containerPort, because hostNetwork is set";
                 self.add_problem(port, &at.field("hostPort"), reason);
             }
-            let key = (text(port, "protocol"), text(port, "hostIP"), host_port);
-            if host_port != 0 && !used.host_ports.insert(key) {
+
+            if host_port == 0 {
+                continue;
+            }
+            let is_new = used.host_ports.insert((text(port, "protocol"), text(port, "hostIP"), host_port));
+            if !is_new {
                 self.add_problem(port, &at.field("hostPort"), "is used twice");
             }
         }
@@ -141,6 +166,7 @@ impl Validator {
                 }
             }
         }
+
         let env_from = at.field("envFrom");
         for (source, at) in items(container, "envFrom", &env_from) {
             self.check_exactly_one(source, &["configMapRef", "secretRef"], &at);
@@ -161,6 +187,7 @@ impl Validator {
                 self.check_no_parent_directory(mount, text(mount, field), &at.field(field));
             }
         }
+
         let devices = at.field("volumeDevices");
         for (device, at) in items(container, "volumeDevices", &devices) {
             self.check_volume_name(device, volumes, &at);
@@ -178,26 +205,23 @@ impl Validator {
         }
     }
 
+    /// Checks the names and quantities of limits and requests, that no request is above its limit, and that
+    /// there are no claims.
     fn check_resources(&mut self, container: &TreeNode, at: &FieldPath<'_>) {
         let Some(resources) = container.get("resources") else { return };
         let at = at.field("resources");
-        let limits = resources.get("limits");
         for list in ["limits", "requests"] {
             let at = at.field(list);
             for (name, node) in entries(resources, list) {
                 let at = at.key(name);
                 self.check_key_syntax(name, node, &at, syntax::QUALIFIED_NAME);
                 let Some(quantity) = self.check_quantity(node, &at) else { continue };
-                let limit = limits.filter(|_| list == "requests").and_then(|limits| limits.get(name));
-                if let Some(limit) = limit
-                    && let Value::String(text) | Value::Number(text) = &limit.value
-                    && let Ok(limit) = Quantity::parse(text)
-                    && quantity > limit
-                {
+                if list == "requests" && limit_of(resources, name).is_some_and(|limit| quantity > limit) {
                     self.add_problem(node, &at, "is more than the limit");
                 }
             }
         }
+
         if let Some(claims) = resources.get("claims").filter(|claims| !claims.items().is_empty()) {
             self.add_problem(claims, &at.field("claims"), "a static pod cannot use resource claims");
         }
@@ -211,6 +235,8 @@ impl Validator {
         }
     }
 
+    /// Checks that a probe or a hook has exactly one of the actions in `kinds`, and the port and the scheme
+    /// of an action that connects to the pod.
     fn check_handler(&mut self, handler: &TreeNode, kinds: &[&str], at: &FieldPath<'_>) {
         self.check_exactly_one(handler, kinds, at);
         for field in ["httpGet", "tcpSocket"] {
@@ -218,10 +244,10 @@ impl Validator {
             let at = at.field(field);
             match action.get("port") {
                 None => self.add_problem(action, &at.field("port"), "is required"),
-                Some(port) => match port.as_str() {
-                    Some(_) => self.check_optional(action, "port", &at, syntax::PORT_NAME),
-                    None => self.check_range(action, "port", &at, PORTS),
-                },
+                Some(port) if port.as_str().is_some() => {
+                    self.check_optional(action, "port", &at, syntax::PORT_NAME);
+                }
+                Some(_) => self.check_range(action, "port", &at, PORTS),
             }
             if field == "httpGet" {
                 self.check_one_of(action, "scheme", &at, &["HTTP", "HTTPS"]);
@@ -236,4 +262,11 @@ impl Validator {
             _ => self.add_problem(message, at, format!("only one of {} is allowed", fields.join(", "))),
         }
     }
+}
+
+/// Returns the limit of a resource. `None` if it is missing or invalid.
+fn limit_of(resources: &TreeNode, name: &str) -> Option<Quantity> {
+    let limit = resources.get("limits")?.get(name)?;
+    let (Value::String(text) | Value::Number(text)) = &limit.value else { return None };
+    Quantity::parse(text).ok()
 }

@@ -50,6 +50,7 @@ impl Validator {
         self.check_required(metadata, "name", at, syntax::DNS_SUBDOMAIN);
         self.check_required(metadata, "namespace", at, syntax::DNS_LABEL);
         self.check_labels(metadata, "labels", at);
+
         let at = at.field("annotations");
         let mut bytes = 0;
         for (key, value) in entries(metadata, "annotations") {
@@ -69,6 +70,7 @@ impl Validator {
     fn check_spec(&mut self, spec: &TreeNode, at: &FieldPath<'_>) {
         let volumes = self.check_volumes(spec, at);
         self.check_containers(spec, &volumes, at);
+
         self.check_one_of(spec, "restartPolicy", at, &["Always", "OnFailure", "Never"]);
         self.check_one_of(
             spec,
@@ -83,14 +85,16 @@ impl Validator {
         self.check_range(spec, "terminationGracePeriodSeconds", at, 0..=i64::MAX);
         self.check_range(spec, "activeDeadlineSeconds", at, 1..=i64::from(i32::MAX));
         self.check_tolerations(spec, at);
+
         if let Some(claims) = spec.get("resourceClaims").filter(|claims| !claims.items().is_empty()) {
             self.add_problem(claims, &at.field("resourceClaims"), "a static pod cannot use resource claims");
         }
+
         // A kubelet rejects these only if a feature gate is on.
         for field in ["serviceAccountName", "imagePullSecrets"] {
-            if let Some(value) =
-                spec.get(field).filter(|value| !value.items().is_empty() || value.as_str().is_some())
-            {
+            let Some(value) = spec.get(field) else { continue };
+            let is_set = !value.items().is_empty() || value.as_str().is_some();
+            if is_set {
                 self.add_notice(value, &at.field(field));
             }
         }
@@ -108,7 +112,8 @@ impl Validator {
     fn check_tolerations(&mut self, spec: &TreeNode, at: &FieldPath<'_>) {
         let at = at.field("tolerations");
         for (toleration, at) in items(spec, "tolerations", &at) {
-            let (operator, effect) = (text(toleration, "operator"), text(toleration, "effect"));
+            let operator = text(toleration, "operator");
+            let effect = text(toleration, "effect");
             self.check_optional(toleration, "key", &at, syntax::QUALIFIED_NAME);
             self.check_one_of(toleration, "operator", &at, &["", "Exists", "Equal", "Lt", "Gt"]);
             self.check_one_of(
@@ -117,6 +122,7 @@ impl Validator {
                 &at,
                 &["", "NoSchedule", "PreferNoSchedule", "NoExecute"],
             );
+
             if text(toleration, "key").is_empty() && operator != "Exists" {
                 self.add_problem(toleration, &at.field("operator"), "must be Exists if the key is empty");
             }
@@ -159,9 +165,13 @@ impl Validator {
 
     /// Checks a string field that must not be missing or empty.
     fn check_required(&mut self, message: &TreeNode, field: &str, at: &FieldPath<'_>, syntax: Syntax) {
-        match message.get(field).and_then(|node| Some((node, node.as_str()?))) {
-            Some((node, text)) if !text.is_empty() => self.check_syntax(text, node, &at.field(field), syntax),
-            _ => self.add_problem(message, &at.field(field), "is required"),
+        if let Some(node) = message.get(field)
+            && let Some(text) = node.as_str()
+            && !text.is_empty()
+        {
+            self.check_syntax(text, node, &at.field(field), syntax);
+        } else {
+            self.add_problem(message, &at.field(field), "is required");
         }
     }
 
@@ -194,7 +204,8 @@ impl Validator {
         let Some(node) = message.get(field) else { return };
         let Some(value) = number(node) else { return };
         if !allowed.contains(&value) {
-            let (low, high) = (allowed.start(), allowed.end());
+            let low = allowed.start();
+            let high = allowed.end();
             let expected =
                 if *high == i64::MAX { format!("at least {low}") } else { format!("from {low} to {high}") };
             self.add_problem(node, &at.field(field), format!("must be {expected}"));

@@ -18,28 +18,34 @@ impl Validator {
         for (volume, at) in items(spec, "volumes", &at) {
             self.check_required(volume, "name", &at, syntax::DNS_LABEL);
             self.check_unique(&mut names, text(volume, "name"), volume, &at.field("name"));
-            let mut sources: Vec<_> =
-                volume_sources().filter(|source| volume.get(source).is_some()).collect();
-            sources.sort_unstable();
-            if let [first, second, ..] = sources[..] {
-                self.add_problem(volume, &at, format!("has two sources, {first} and {second}"));
-            }
-            if let Some(path) = volume.get("hostPath") {
-                self.check_path(path, "path", &at.field("hostPath"));
-            }
-            if let Some(limit) = volume.get("emptyDir").and_then(|source| source.get("sizeLimit")) {
-                self.check_quantity(limit, &at.field("emptyDir").field("sizeLimit"));
-            }
-            for source in API_SOURCES {
-                if let Some(node) = volume.get(source) {
-                    self.add_notice(node, &at.field(source));
-                }
-            }
-            if let Some(projected) = volume.get("projected") {
-                self.check_projected(projected, &at.field("projected"));
-            }
+            self.check_source(volume, &at);
         }
         names
+    }
+
+    /// Checks that a volume has at most one source, and the fields of that source.
+    fn check_source(&mut self, volume: &TreeNode, at: &FieldPath<'_>) {
+        let mut sources: Vec<_> = volume_sources().filter(|source| volume.get(source).is_some()).collect();
+        sources.sort_unstable();
+        if let [first, second, ..] = sources[..] {
+            self.add_problem(volume, at, format!("has two sources, {first} and {second}"));
+        }
+
+        if let Some(path) = volume.get("hostPath") {
+            self.check_path(path, "path", &at.field("hostPath"));
+        }
+        if let Some(limit) = volume.get("emptyDir").and_then(|source| source.get("sizeLimit")) {
+            self.check_quantity(limit, &at.field("emptyDir").field("sizeLimit"));
+        }
+
+        for source in API_SOURCES {
+            if let Some(node) = volume.get(source) {
+                self.add_notice(node, &at.field(source));
+            }
+        }
+        if let Some(projected) = volume.get("projected") {
+            self.check_projected(projected, &at.field("projected"));
+        }
     }
 
     fn check_projected(&mut self, projected: &TreeNode, at: &FieldPath<'_>) {
