@@ -101,7 +101,9 @@ impl ProbeUrl {
 
         let escaped = escape(reference)?;
         let (path, query) = split_query(&escaped);
-        let (old_path, _) = split_query(&self.target);
+        let (old_path, old_query) = split_query(&self.target);
+        // A reference that has only a fragment keeps the query (RFC 3986, section 5.2.2).
+        let query = if escaped.is_empty() { old_query } else { query };
         let new_path = if path.is_empty() {
             old_path.to_owned()
         } else if path.starts_with('/') {
@@ -240,6 +242,7 @@ mod tests {
             ("./c", "http://[::1]:81/a/c"),
             ("../../c/.", "http://[::1]:81/c/"),
             ("?new", "http://[::1]:81/a/b?new"),
+            ("#top", "http://[::1]:81/a/b?old"),
             ("https://[::1]", "https://[::1]:443/"),
             ("//[::1]:82/c", "http://[::1]:82/c"),
             ("HTTP://user@[::1]:82/c/../d e", "http://[::1]:82/d%20e"),
