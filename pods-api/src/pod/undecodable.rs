@@ -29,13 +29,13 @@ impl Undecodable {
         self.total.fetch_add(1, Ordering::Relaxed);
         let mut current = self.current();
         if current.len() < MAX_PODS {
-            current.insert(shorten(uid), shorten(&error.to_string()));
+            current.insert(shorten(uid).to_owned(), shorten(&error.to_string()).to_owned());
         }
     }
 
     /// Records that the pod with this UID was decoded, or is gone.
     pub(crate) fn resolve(&self, uid: &str) {
-        self.retain(|affected| affected != uid);
+        self.retain(|affected| affected != shorten(uid));
     }
 
     /// Forgets the pods whose UIDs `keep` rejects.
@@ -78,8 +78,11 @@ impl Undecodable {
     }
 }
 
-fn shorten(text: &str) -> String {
-    text.chars().take(MAX_TEXT_CHARS).collect()
+fn shorten(text: &str) -> &str {
+    match text.char_indices().nth(MAX_TEXT_CHARS) {
+        Some((end, _)) => &text[..end],
+        None => text,
+    }
 }
 
 #[cfg(test)]
@@ -95,6 +98,15 @@ mod tests {
         assert_eq!(undecodable.problem().unwrap(), r#"pods affected: 1, such as "a\nb": "damaged""#);
         assert!(undecodable.check(&pod, Ok::<_, &str>(())).is_ok());
         assert_eq!((undecodable.total(), undecodable.problem()), (1, None));
+    }
+
+    #[test]
+    fn pod_with_a_shortened_uid_is_resolved() {
+        let undecodable = Undecodable::default();
+        let uid = "u".repeat(MAX_TEXT_CHARS + 1);
+        undecodable.record(&uid, &"damaged");
+        undecodable.resolve(&uid);
+        assert_eq!(undecodable.problem(), None);
     }
 
     #[test]
