@@ -167,7 +167,6 @@ impl<S: FnMut(Update)> PodSource<S> {
 
     /// Sends the store what an event changes, and brings the cluster's facts and the report up to date.
     fn apply_event(&mut self, event: Event<ApiPod>, is_watching: bool) {
-        let count_before = self.sent.len();
         let version = event.version();
         let update = match event {
             Event::Listed(pods, _) => Some(self.apply_list(pods)),
@@ -177,10 +176,7 @@ impl<S: FnMut(Update)> PodSource<S> {
             Event::Connected { .. } | Event::Bookmark(_) => None,
         };
 
-        let is_list = matches!(update, Some(Update::Set { .. }));
-        if is_list || self.sent.len() != count_before {
-            self.send_namespaces();
-        }
+        self.send_namespaces();
         if let Some(update) = update {
             (self.sink)(update);
             // An update from the watch shows that the database works.
@@ -386,8 +382,9 @@ impl<S: FnMut(Update)> PodSource<S> {
     }
 
     /// Publishes the namespaces of the pods. Wakes the readers only if they have changed.
-    fn send_namespaces(&self) {
-        let namespaces = Some(self.sent.namespaces());
+    fn send_namespaces(&mut self) {
+        let Some(namespaces) = self.sent.take_namespaces() else { return };
+        let namespaces = Some(namespaces);
         self.config.facts.send_if_modified(|facts| {
             let has_changed = facts.namespaces != namespaces;
             facts.namespaces = namespaces;

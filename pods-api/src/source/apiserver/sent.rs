@@ -10,15 +10,24 @@ use crate::wire::PodView;
 
 /// The pods in the store, by the UID that they were sent with.
 #[derive(Debug, Default)]
-pub(super) struct SentApiPods(HashMap<PodUid, ApiObject>);
+pub(super) struct SentApiPods {
+    pods: HashMap<PodUid, ApiObject>,
+    /// Whether the namespaces of the pods may have changed since they were last taken.
+    are_namespaces_due: bool,
+}
 
 impl SentApiPods {
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.pods.len()
     }
 
-    pub(super) fn namespaces(&self) -> BTreeSet<Namespace> {
-        self.0.values().map(|pod| pod.namespace.clone()).collect()
+    /// Returns the namespaces of the pods, or `None` if they cannot have changed since the last call.
+    pub(super) fn take_namespaces(&mut self) -> Option<BTreeSet<Namespace>> {
+        if !self.are_namespaces_due {
+            return None;
+        }
+        self.are_namespaces_due = false;
+        Some(self.pods.values().map(|pod| pod.namespace.clone()).collect())
     }
 
     /// Starts with pods that an earlier process saved.
@@ -34,7 +43,7 @@ impl SentApiPods {
                 namespace: pod.namespace.clone(),
                 name: pod.name.clone(),
             };
-            self.0.insert(pod.uid.clone(), object);
+            self.pods.insert(pod.uid.clone(), object);
         }
         Update::Saved { pods }
     }
@@ -48,16 +57,18 @@ impl SentApiPods {
     /// Handles the deletion of a pod.
     pub(super) fn delete(&mut self, pod: &ApiPod) -> Option<Update> {
         // The kubelet may already have replaced a deleted mirror pod. Then the static pod stays.
-        if self.0.get(&pod.uid)?.uid != pod.object.uid {
+        if self.pods.get(&pod.uid)?.uid != pod.object.uid {
             return None;
         }
-        self.0.remove(&pod.uid);
+        self.pods.remove(&pod.uid);
+        self.are_namespaces_due = true;
         Some(Update::Changes { source: SourceId::ApiServer, pods: Vec::new(), gone: vec![pod.uid.clone()] })
     }
 
     /// Replaces all pods with those of a list.
     pub(super) fn replace(&mut self, mut pods: Vec<ApiPod>) -> Update {
-        let before = std::mem::take(&mut self.0);
+        let before = std::mem::take(&mut self.pods);
+        self.are_namespaces_due = true;
         // If several pods have the same UID, the first one is accepted. So pods of the API server come before
         // mirror pods, then those with a status of the kubelet, and then those that were accepted before.
         pods.sort_by_cached_key(|pod| {
@@ -81,7 +92,7 @@ impl SentApiPods {
     /// with another name only if it has a status and the other one does not.
     fn accept(&mut self, pod: &ApiPod) -> Option<SourcePod> {
         if pod.object.is_mirror
-            && let Some(sent) = self.0.get(&pod.uid)
+            && let Some(sent) = self.pods.get(&pod.uid)
         {
             let is_proven = pod.object.has_kubelet_status && !sent.has_kubelet_status;
             let may_replace = sent.is_mirror && (sent.has_same_name(&pod.object) || is_proven);
@@ -89,7 +100,10 @@ impl SentApiPods {
                 return None;
             }
         }
-        self.0.insert(pod.uid.clone(), pod.object.clone());
+        let replaced = self.pods.insert(pod.uid.clone(), pod.object.clone());
+        if replaced.is_none_or(|replaced| replaced.namespace != pod.object.namespace) {
+            self.are_namespaces_due = true;
+        }
         Some(pod.to_source_pod())
     }
 }

@@ -171,6 +171,23 @@ async fn mirror_pod_of_the_kubelet_replaces_a_forged_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn namespaces_follow_a_mirror_pod_that_replaces_a_forged_one() {
+    let fixture = Fixture::start(|cluster| drop(cluster.put("pods", mirror("forged", "0123"))));
+    fixture.eventually_equal().await;
+
+    let mut real = mirror("real", "0123");
+    real.json["metadata"]["namespace"] = json!("kube-system");
+    real.json["status"] = json!({"phase": "Running", "startTime": "2026-01-02T03:04:05Z"});
+    fixture.server.change(|cluster| cluster.put("pods", real));
+    fixture
+        .eventually("the real pod", |fixture| fixture.name_of("0123").as_deref() == Some("pod-real"))
+        .await;
+
+    let namespaces = fixture.facts.borrow().namespaces.clone();
+    assert_eq!(namespaces, Some(["kube-system".into()].into()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn forged_mirror_pod_does_not_replace_an_api_pod() {
     let fixture = Fixture::start(|cluster| {
         cluster.put("pods", mirror("0-forged", "victim"));
