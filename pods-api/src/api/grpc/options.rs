@@ -9,7 +9,14 @@ use crate::wire::Mask;
 /// The last mask that a connection has received, as sent and parsed. Agents send the same mask with every call, and
 /// parsing it takes longer than a GetPod.
 #[derive(Debug, Default)]
-pub(super) struct LastMask(Option<(Box<[u8]>, VisibleFields)>);
+pub(super) struct LastMask(Option<(MaskEncoding, Box<[u8]>, VisibleFields)>);
+
+/// How a client has sent a mask. The same bytes, such as `spec`, can be both a path and base64.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum MaskEncoding {
+    Text,
+    Base64,
+}
 
 impl Metadata {
     /// Returns the fields that the call requests and its caller may see. `last` and `reader` must belong to the same
@@ -23,11 +30,11 @@ impl Metadata {
             (Some(_), Some(_)) => Err(Status::invalid_argument(
                 "invalid field mask: both x-kubernetes-fieldmask and x-kubernetes-fieldmask-bin are given",
             )),
-            (Some(text), None) => last.get_or_parse(text, reader, |text| {
+            (Some(text), None) => last.get_or_parse(MaskEncoding::Text, text, reader, |text| {
                 let text = std::str::from_utf8(text).map_err(|_| "not UTF-8".to_owned())?;
                 Mask::parse(text).map_err(|error| error.to_string())
             }),
-            (None, Some(bin)) => last.get_or_parse(bin, reader, |bin| {
+            (None, Some(bin)) => last.get_or_parse(MaskEncoding::Base64, bin, reader, |bin| {
                 let encoded = decode_bin(bin).ok_or("x-kubernetes-fieldmask-bin is not base64")?;
                 Mask::from_field_mask(&encoded).map_err(|error| error.to_string())
             }),
@@ -93,12 +100,13 @@ impl LastMask {
     /// Returns the parsed mask for `value`, as the client has sent it.
     fn get_or_parse(
         &mut self,
+        encoding: MaskEncoding,
         value: &[u8],
         reader: PodReader<'_>,
         parse: impl FnOnce(&[u8]) -> Result<Mask, String>,
     ) -> Result<VisibleFields, Status> {
-        // The text and the binary form of a mask are never the same bytes: base64 contains no valid path.
-        if let Some((known, fields)) = &self.0
+        if let Some((known_encoding, known, fields)) = &self.0
+            && *known_encoding == encoding
             && **known == *value
         {
             return Ok(fields.clone());
@@ -106,7 +114,7 @@ impl LastMask {
         let mask = parse(value)
             .map_err(|reason| Status::invalid_argument(format!("invalid field mask: {reason}")))?;
         let fields = reader.fields(&mask);
-        self.0 = Some((value.into(), fields.clone()));
+        self.0 = Some((encoding, value.into(), fields.clone()));
         Ok(fields)
     }
 }
@@ -183,6 +191,17 @@ mod tests {
         assert_eq!(mask_of(&twice).unwrap_err(), "given more than once");
         let bad = Metadata { field_mask_bin: bytes("!"), ..Default::default() };
         assert!(mask_of(&bad).unwrap_err().contains("not base64"));
+    }
+
+    #[test]
+    fn last_mask_in_text_is_not_taken_for_one_in_base64() {
+        let text = Metadata { field_mask: bytes("spec"), ..Default::default() };
+        let bin = Metadata { field_mask_bin: bytes("spec"), ..Default::default() };
+        with_reader(|reader| {
+            let mut last = LastMask::default();
+            assert!(text.fields(reader, &mut last).is_ok());
+            assert!(bin.fields(reader, &mut last).is_err());
+        });
     }
 
     #[test]
